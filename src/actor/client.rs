@@ -17,6 +17,8 @@ mod pump;
 mod pump_test;
 mod recheck;
 mod record;
+mod spare;
+mod unsent;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -28,7 +30,6 @@ use std::task::Waker;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context};
-use bytes::BytesMut;
 use bytestring::ByteString;
 use tokio::sync::oneshot;
 
@@ -50,12 +51,13 @@ use super::{clock, holding, shared_subscription};
 use partial::Partial;
 pub use partial::Room;
 use recheck::Withdrawn;
+use unsent::Unsent;
 
 /// Payload bytes of one client that may wait to be stored: one message of the largest size does not stop the reading, two do.
 const STORING_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Packets taken before others get their turn: a read can hold thousands of small ones.
-const TURN_PACKETS_MAX: u32 = 512;
+const TURN_PACKETS_MAX: u16 = 512;
 /// Effects that gather before they are run.
 const EFFECTS_MAX: usize = 32;
 
@@ -130,6 +132,8 @@ thread_local! {
 struct Rare {
     /// Entries of shared subscriptions handed to this client and not done with; of one no more than `window`.
     shared: Vec<(GroupId, u64)>,
+    /// Those that it is done with, of which their dispatchers are yet to be told.
+    shared_done: Vec<(GroupId, u64)>,
     /// Dropped when there is nothing to read.
     settling: Vec<oneshot::Sender<()>>,
     /// Why the client says it goes.
@@ -157,11 +161,11 @@ pub struct Client {
     effects: Vec<Effect>,
     /// Bytes of a packet that is not complete yet.
     partial: Partial,
-    out: BytesMut,
+    out: Unsent,
     /// Deliveries that came while the send quota was used up (by shared subscriptions), in order.
     held: Seldom<VecDeque<Delivery>>,
     /// The send quota of this connection, when nothing is in flight.
-    window: usize,
+    window: u16,
     rare: Seldom<Rare>,
     /// Highest position of the replicated queue handed to the client.
     sent_seq: u64,
@@ -183,7 +187,7 @@ pub struct Client {
     sips: bool,
     timed_out: TimedOut,
     /// Packets taken since others had their turn.
-    turn_packets: u32,
+    turn_packets: u16,
     /// The time of this turn, read once for all that is done in it.
     now: Now,
     /// Close when `out` is written.
@@ -241,7 +245,7 @@ impl Client {
             inbox: Arc::default(),
             effects: Vec::new(),
             partial: Partial::new(Arc::clone(&node.incomplete)),
-            out: BytesMut::new(),
+            out: Unsent::default(),
             held: Seldom::default(),
             window: 0,
             rare: Seldom::default(),
@@ -308,7 +312,7 @@ impl Client {
                     let held = shared.iter().filter(|(known, _)| known == group).count();
                     // Before this client knows that it is registered it does not know its window either, and refuses nothing: the dispatcher
                     // takes a refusal for a window that is full.
-                    if delivery.qos != QoS::AtMostOnce && self.window > 0 && held >= self.window {
+                    if delivery.qos != QoS::AtMostOnce && self.window > 0 && held >= usize::from(self.window) {
                         shared_subscription::refuse(self.local.node(), group, *seq, self.connection);
                         return;
                     }
@@ -422,7 +426,7 @@ impl Client {
 
     /// Takes a credit for a packet that costs one.
     fn spend(&mut self, packet: &Packet) {
-        let node = Arc::clone(self.local.node());
+        let node = self.local.node();
         if node.load.credits.is_limited() && credits::costs(packet) {
             node.load.credits.spend(&mut self.rare.get_mut().spent, self.now.mono_ms);
         }

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use actix::{Actor, AsyncContext, Context};
 use ahash::AHashMap;
 use bytestring::ByteString;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use crate::cluster::chance;
@@ -24,12 +25,11 @@ use super::essential::Essential;
 use super::holding::Holding;
 use super::inbox::{Attends, Inbox, Mail, attend};
 use super::node::Node;
-use super::queue::{Queue, QueueItem};
+use super::queue::{Queue, QueueItem, QueueMail};
 use super::timers::{self, Timers};
 
 pub type HubMail = Mail<HubItem>;
 pub type ClientMail = Mail<ClientItem>;
-pub type QueueMail = Mail<QueueItem>;
 
 /// One local receiver of a fan-out.
 #[derive(Debug, Clone)]
@@ -40,11 +40,14 @@ pub struct LocalTarget {
     pub subscription_ids: SubscriptionIds,
 }
 
+/// The receivers of a message on one arbiter; most messages have one.
+pub type LocalTargets = SmallVec<[LocalTarget; 1]>;
+
 /// What a hub is handed.
 #[derive(Debug)]
 pub enum HubItem {
     /// One message for several connections of this arbiter.
-    Publish { message: Arc<Message>, targets: Vec<LocalTarget> },
+    Publish { message: Arc<Message>, targets: LocalTargets },
     /// One delivery for one connection, through its queue.
     Enqueue { connection: u64, delivery: Box<Delivery> },
     /// An entry of a shared subscription, straight to the connection that was chosen.
@@ -86,7 +89,7 @@ impl Grant {
 /// One of very many: small. Of its grant it has what is not known otherwise.
 struct LocalClient {
     mail: ClientMail,
-    queue: Option<Box<QueueMail>>,
+    queue: Option<Rc<QueueMail>>,
     /// `None` until its CONNECT is accepted.
     facts: Option<Arc<ConnectionFacts>>,
     shard: ShardId,
@@ -117,13 +120,22 @@ pub struct Local {
     arbiter: usize,
     clients: RefCell<AHashMap<u64, LocalClient>>,
     timers: RefCell<Timers>,
+    /// Connections in whose queues something may expire.
+    ticking: RefCell<Vec<u64>>,
     pub(super) holding: Holding,
 }
 
 impl Local {
     pub fn new(node: Arc<Node>, arbiter: usize) -> Rc<Self> {
         let clients = RefCell::new(AHashMap::with_hasher(chance::hasher()));
-        Rc::new(Self { node, arbiter, clients, timers: RefCell::default(), holding: Holding::default() })
+        Rc::new(Self {
+            node,
+            arbiter,
+            clients,
+            timers: RefCell::default(),
+            ticking: RefCell::default(),
+            holding: Holding::default(),
+        })
     }
 
     pub fn node(&self) -> &Arc<Node> {
@@ -148,7 +160,7 @@ impl Local {
     }
 
     /// The connection was registered: its queue may deliver.
-    pub fn grant(self: &Rc<Self>, connection: u64, grant: Grant) {
+    pub fn grant(self: &Rc<Self>, connection: u64, grant: Grant, resumed: bool) {
         let queue = {
             let mut clients = self.clients.borrow_mut();
             let Some(client) = clients.get_mut(&connection) else { return };
@@ -158,10 +170,20 @@ impl Local {
         };
         match queue {
             Some(queue) => queue.post(QueueItem::Grant(grant)),
-            // A queue that outlives connections may have entries already: look at once.
-            None if grant.may_have_entries => self.post(connection, QueueItem::Queued),
+            // Of what is queued from now on the shard tells: most of a fleet that comes back needs no Queue actor yet.
+            None if resumed && self.has_entries(&grant) => self.post(connection, QueueItem::Queued),
             None => {}
         }
+    }
+
+    fn has_entries(&self, grant: &Grant) -> bool {
+        let read = |state: &State| state.session(grant.client()).is_some_and(|session| !session.queue.entries.is_empty());
+        self.node.cluster().and_then(|cluster| cluster.read(grant.shard, read)).unwrap_or(true)
+    }
+
+    /// Asks for one `QueueItem::Tick`, with the next of the arbiter.
+    pub(super) fn ask_for_tick(&self, connection: u64) {
+        self.ticking.borrow_mut().push(connection);
     }
 
     /// Posts to the connection's queue actor, which is started at the first need. Nothing happens where the connection is gone.
@@ -174,7 +196,26 @@ impl Local {
         }
         let grant = client.grant(self.node.connection_ref(connection));
         let queue = Queue::start_for(Rc::clone(self), connection, client.mail.clone(), grant);
-        client.queue.insert(Box::new(queue)).post(item);
+        client.queue.insert(queue).post(item);
+    }
+
+    /// Hands a message to the connection's queue, or past it where that is idle.
+    fn deliver(self: &Rc<Self>, connection: u64, delivery: Box<Delivery>) {
+        if let Some(LocalClient { mail, queue: Some(queue), .. }) = self.clients.borrow().get(&connection)
+            && queue.passage.pass(delivery.qos, delivery.message.size_bytes(), mail.len())
+        {
+            return mail.post(ClientItem::Deliver(delivery));
+        }
+        self.post(connection, QueueItem::Push { delivery, retained: false });
+    }
+
+    /// So many deliveries of QoS above 0 are done with; an idle queue is not woken for it.
+    pub(super) fn completed(&self, connection: u64, count: usize) {
+        match self.clients.borrow().get(&connection).and_then(|client| client.queue.as_ref()) {
+            Some(queue) if queue.passage.is_open() => queue.passage.completed(count),
+            Some(queue) => queue.post(QueueItem::Completed(count)),
+            None => {}
+        }
     }
 
     /// Posts to the queue actor if it was ever needed.
@@ -230,7 +271,7 @@ impl Hub {
         match item {
             HubItem::Publish { message, targets } => self.publish(&message, targets),
             HubItem::Enqueue { connection, delivery } => {
-                self.local.post(connection, QueueItem::Push { delivery, retained: false });
+                self.local.deliver(connection, delivery);
             }
             HubItem::Dispatch { connection, delivery } => {
                 // For a connection that is gone nothing is to be done: its end reaches the dispatcher through the routing table.
@@ -302,7 +343,7 @@ impl Hub {
         }
     }
 
-    fn publish(&self, message: &Arc<Message>, targets: Vec<LocalTarget>) {
+    fn publish(&self, message: &Arc<Message>, targets: LocalTargets) {
         for target in targets {
             let delivery = Box::new(Delivery {
                 message: Arc::clone(message),
@@ -312,7 +353,7 @@ impl Hub {
                 dup: false,
                 source: Source::Local,
             });
-            self.local.post(target.connection, QueueItem::Push { delivery, retained: false });
+            self.local.deliver(target.connection, delivery);
         }
     }
 }
@@ -327,10 +368,8 @@ impl Actor for Hub {
             hub.local.fire_timers(now.mono_ms);
             hub.ticks += 1;
             if hub.ticks.is_multiple_of(QUEUE_TICKS) {
-                let queues: Vec<QueueMail> =
-                    hub.local.clients.borrow().values().filter_map(|c| c.queue.as_deref().cloned()).collect();
-                for queue in queues {
-                    queue.post(QueueItem::Tick);
+                for connection in hub.local.ticking.take() {
+                    hub.local.post_existing(connection, QueueItem::Tick);
                 }
             }
         });

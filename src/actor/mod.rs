@@ -23,6 +23,7 @@ pub mod node;
 pub mod outbox_taker;
 pub mod overload;
 pub mod parting;
+mod passage;
 pub mod prevented;
 pub mod publish;
 pub mod queue;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use futures_util::future::try_join_all;
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
 use crate::cluster::{Cluster, Lane, PeerMessage, SubmitError};
 use crate::mqtt::packet::PacketId;
@@ -19,7 +19,7 @@ use crate::signal::{DropReason, Receiver};
 
 use super::clock;
 use super::congestion;
-use super::hub::{HubItem, LocalTarget};
+use super::hub::{HubItem, LocalTarget, LocalTargets};
 use super::node::Node;
 use super::retaining::{self, Reserved, Room};
 
@@ -131,7 +131,7 @@ fn retain(node: &Node, cluster: &Cluster, message: &Arc<Message>, reserved: Rese
 }
 
 /// The local receivers of a message that is to be acknowledged late; empty, nearly always, where it is not.
-fn congested_receivers(node: &Node, message: &Message, local: &[(usize, Vec<LocalTarget>)]) -> Vec<u64> {
+fn congested_receivers(node: &Node, message: &Message, local: &[(usize, LocalTargets)]) -> Vec<u64> {
     if message.qos == QoS::AtMostOnce || !node.congestion.is_any() {
         return Vec::new();
     }
@@ -272,7 +272,7 @@ pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> 
 /// Where one message goes.
 #[derive(Default)]
 struct Plan {
-    local: SmallVec<[(usize, Vec<LocalTarget>); 4]>,
+    local: SmallVec<[(usize, LocalTargets); 4]>,
     nodes: SmallVec<[NodeId; 4]>,
     shards: SmallVec<[(ShardId, Vec<Target>); 4]>,
 }
@@ -300,7 +300,7 @@ impl Plan {
         let arbiter = usize::try_from(connection.2 & 0xFF).unwrap_or(0);
         match self.local.iter_mut().find(|(a, _)| *a == arbiter) {
             Some((_, targets)) => targets.push(target),
-            None => self.local.push((arbiter, vec![target])),
+            None => self.local.push((arbiter, smallvec![target])),
         }
         true
     }
@@ -324,7 +324,7 @@ impl Plan {
     }
 }
 
-fn hand_to_hubs(node: &Node, message: &Arc<Message>, local: SmallVec<[(usize, Vec<LocalTarget>); 4]>) {
+fn hand_to_hubs(node: &Node, message: &Arc<Message>, local: SmallVec<[(usize, LocalTargets); 4]>) {
     for (arbiter, targets) in local {
         if let Some(hub) = node.hubs().get(arbiter) {
             hub.post(HubItem::Publish { message: Arc::clone(message), targets });

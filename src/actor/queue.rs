@@ -22,8 +22,9 @@ use crate::signal::{DropReason, Receiver};
 use super::client::ClientItem;
 use super::clock;
 use super::fetch::{self, Fetched};
-use super::hub::{ClientMail, Grant, Local, QueueMail};
+use super::hub::{ClientMail, Grant, Local};
 use super::inbox::{Attends, Inbox, Mail, attend};
+use super::passage::Passage;
 
 /// Entries read from the replica at a time.
 const READ_MAX: usize = 64;
@@ -55,6 +56,19 @@ pub enum QueueItem {
     /// Look for expired messages.
     Tick,
     Stop,
+}
+
+/// How the actors of its arbiter reach a queue.
+pub(super) struct QueueMail {
+    mail: Mail<QueueItem>,
+    pub(super) passage: Passage,
+}
+
+impl QueueMail {
+    pub(super) fn post(&self, item: QueueItem) {
+        self.passage.close();
+        self.mail.post(item);
+    }
 }
 
 /// What is handed out in one turn.
@@ -98,8 +112,7 @@ pub struct Queue {
     may_have_entries: bool,
     /// Entries of the replicated queue that were read from the disk.
     fetched: Fetched,
-    /// Deliveries of QoS above 0 handed out and not done with.
-    outstanding: usize,
+    own: Rc<QueueMail>,
     writable: bool,
     /// The client has a full batch.
     handing: bool,
@@ -108,17 +121,20 @@ pub struct Queue {
     looking: bool,
     /// Told to `Node::congestion`.
     congested: bool,
+    /// A `Tick` is to come.
+    ticking: bool,
 }
 
 impl Queue {
     /// Starts the queue of a connection on the arbiter it is called on.
-    pub fn start_for(local: Rc<Local>, connection: u64, client: ClientMail, grant: Option<Grant>) -> QueueMail {
+    pub(super) fn start_for(local: Rc<Local>, connection: u64, client: ClientMail, grant: Option<Grant>) -> Rc<QueueMail> {
         tracing::trace!(connection, "queue starts");
         let inbox = Arc::new(Inbox::default());
+        let mail = Rc::new(QueueMail { mail: Mail::new(Arc::clone(&inbox)), passage: Passage::default() });
         let queue = Self {
             local,
             client,
-            inbox: Arc::clone(&inbox),
+            inbox,
             batch: Vec::new(),
             grant: None,
             waiting: ClientQueue::new(),
@@ -126,15 +142,15 @@ impl Queue {
             sent_seq: 0,
             may_have_entries: false,
             fetched: Fetched::default(),
-            outstanding: 0,
+            own: Rc::clone(&mail),
             writable: true,
             handing: false,
             connection,
             looking: false,
             congested: false,
+            ticking: false,
         };
         queue.start();
-        let mail = Mail::new(inbox);
         if let Some(grant) = grant {
             mail.post(QueueItem::Grant(grant));
         }
@@ -143,16 +159,19 @@ impl Queue {
 
     fn handle_item(&mut self, item: QueueItem, ctx: &mut Context<Self>) {
         match item {
-            QueueItem::Push { delivery, retained } => self.push(*delivery, retained),
+            QueueItem::Push { delivery, retained } => self.push(delivery, retained),
             QueueItem::Queued => self.may_have_entries = true,
             QueueItem::Grant(grant) => self.granted(grant),
-            QueueItem::Completed(count) => self.outstanding = self.outstanding.saturating_sub(count),
+            QueueItem::Completed(count) => self.own.passage.completed(count),
             QueueItem::Writable(writable) => {
                 self.writable = writable;
                 self.handing = false;
             }
             QueueItem::HandMore => self.handing = false,
-            QueueItem::Tick => self.expire(),
+            QueueItem::Tick => {
+                self.ticking = false;
+                self.expire();
+            }
             QueueItem::Stop => ctx.stop(),
         }
     }
@@ -166,7 +185,7 @@ impl Queue {
         self.grant = Some(grant);
     }
 
-    fn push(&mut self, delivery: Delivery, retained: bool) {
+    fn push(&mut self, delivery: Box<Delivery>, retained: bool) {
         let node = self.local.node();
         // What goes on at once needs no memory of the node's: slow readers cost the others nothing.
         let waits = !self.writable || self.handing || self.grant.is_none() || self.waiting.qos0_bytes() >= BATCH_BYTES_MAX;
@@ -176,7 +195,7 @@ impl Queue {
             return;
         }
         let before = self.waiting.qos0_bytes();
-        let in_flight = u32::try_from(self.outstanding).unwrap_or(u32::MAX);
+        let in_flight = u32::try_from(self.own.passage.in_flight()).unwrap_or(u32::MAX);
         let outcome = self.waiting.push(delivery, retained, in_flight, &node.settings.queue);
         self.account(before);
         if let Push::Dropped { delivery, reason, .. } = outcome {
@@ -195,13 +214,22 @@ impl Queue {
         }
     }
 
+    fn open_passage_if_idle(&self) {
+        let is_idle =
+            self.writable && !self.handing && !self.may_have_entries && self.waiting.is_empty() && self.inbox.is_empty();
+        if let Some(grant) = self.grant.as_ref().filter(|_| is_idle) {
+            // What is in flight counts against the queue's limit (spec/hivemq.md 2.2).
+            self.own.passage.open(usize::from(grant.window).min(self.local.node().settings.queue.max_queue_size as usize));
+        }
+    }
+
     /// Keeps the node's sum of waiting QoS 0 bytes.
     fn account(&self, before: usize) {
         let after = self.waiting.qos0_bytes();
         let total = &self.local.node().qos0_bytes;
-        if after >= before {
+        if after > before {
             total.fetch_add(after - before, Ordering::Relaxed);
-        } else {
+        } else if after < before {
             total.fetch_sub(before - after, Ordering::Relaxed);
         }
     }
@@ -226,18 +254,18 @@ impl Queue {
         }
         let window = usize::from(grant.window);
         let mut batch = Batch::default();
-        if self.may_have_entries && self.outstanding < window {
-            self.pump_entries(window - self.outstanding, &mut batch, ctx);
+        if self.may_have_entries && self.own.passage.in_flight() < window {
+            self.pump_entries(window - self.own.passage.in_flight(), &mut batch, ctx);
         }
         let now_ms = clock::wall_ms();
         let before = self.waiting.qos0_bytes();
         while !batch.is_full() {
             // What a session kept, and goes on without being kept, is older than what comes now [MQTT-4.6.0-5].
-            let room = if self.may_have_entries { 0 } else { window.saturating_sub(self.outstanding) };
+            let room = if self.may_have_entries { 0 } else { window.saturating_sub(self.own.passage.in_flight()) };
             match self.waiting.pop(room, now_ms) {
                 Pop::Deliver(delivery) => {
                     if delivery.qos != QoS::AtMostOnce {
-                        self.outstanding += 1;
+                        self.own.passage.handed_out();
                     }
                     batch.add(Some(&delivery.message));
                     self.client.post(ClientItem::Deliver(delivery));
@@ -284,7 +312,7 @@ impl Queue {
             };
             batch.add(entry.message.as_deref());
             self.cursor = entry.seq;
-            self.outstanding += 1;
+            self.own.passage.handed_out();
             self.client.post(self.item_of(entry));
         }
     }
@@ -411,5 +439,10 @@ impl Attends for Queue {
         self.batch = batch;
         self.pump(ctx);
         self.tell_congestion();
+        self.open_passage_if_idle();
+        let may_expire = self.may_have_entries || self.waiting.next_expiry_ms().is_some();
+        if may_expire && !std::mem::replace(&mut self.ticking, true) {
+            self.local.ask_for_tick(self.connection);
+        }
     }
 }

@@ -141,21 +141,21 @@ pub fn leadership(node: &Arc<Node>, shard: ShardId, leads: bool) {
     }
 }
 
-/// A member of this node is done with an entry: tells the dispatcher, wherever it is.
-pub fn report(node: &Node, group: &GroupId, seq: u64) {
+/// A member of this node is done with entries: tells the dispatcher, wherever it is.
+pub fn report(node: &Node, group: &GroupId, seqs: Vec<u64>) {
     let Some(cluster) = node.cluster() else { return };
     let shard = node.shard_of(&group.full());
     let reached = match cluster.leader(shard) {
-        Some(leader) if leader == cluster.node() => {
-            done(node, group, vec![seq]);
-            true
+        Some(leader) if leader == cluster.node() => return done(node, group, seqs),
+        Some(leader) => {
+            let entries = seqs.iter().map(|seq| (*seq, true)).collect();
+            cluster.send(leader, PeerMessage::DispatchDone { group: group.clone(), entries })
         }
-        Some(leader) => cluster.send(leader, PeerMessage::DispatchDone { group: group.clone(), entries: vec![(seq, true)] }),
         None => false,
     };
     if !reached {
         // No leader in reach: what was finished is still stored, when there is one.
-        submit_steps(node, group, vec![(seq, QueueStep::Completed)]);
+        submit_steps(node, group, seqs.into_iter().map(|seq| (seq, QueueStep::Completed)).collect());
     }
 }
 
@@ -168,7 +168,7 @@ pub fn lose(node: &Arc<Node>, group: GroupId, seq: u64, step: QueueStep, connect
     let node = Arc::clone(node);
     tokio::spawn(async move {
         match submitted.await {
-            Ok(_) => report(&node, &group, seq),
+            Ok(_) => report(&node, &group, vec![seq]),
             Err(_) => refuse(&node, &group, seq, connection),
         }
     });

@@ -1,6 +1,6 @@
 //! A connection's byte stream, whatever carries it. `listener` implements it for TCP, TLS and WebSocket.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
 
 use bytestring::ByteString;
@@ -18,6 +18,14 @@ pub trait Transport {
     }
     /// Writes some of `bytes`.
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
+    /// Whether the peer cannot tell bytes written in pieces from bytes written at once. (Of WebSocket each write is a message.)
+    fn is_write_vectored(&self) -> bool {
+        false
+    }
+    /// Writes some of `slices`, of which the first is not empty.
+    fn poll_write_vectored(&mut self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        self.poll_write(cx, slices.first().map_or(&[], |first| first))
+    }
     /// Drives what a transport buffers itself to the socket.
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
     /// Says goodbye and closes the sending side.

@@ -84,8 +84,8 @@ impl ClientQueue {
 
     /// `in_flight` = QoS 1/2 deliveries already handed out and not acknowledged: they count. `retained` = the delivery comes from
     /// a retained message at subscribe time (own limit of 100,000).
-    pub fn push(&mut self, delivery: Delivery, retained: bool, in_flight: u32, limits: &QueueLimits) -> Push {
-        let delivery = Box::new(delivery);
+    pub fn push(&mut self, delivery: impl Into<Box<Delivery>>, retained: bool, in_flight: u32, limits: &QueueLimits) -> Push {
+        let delivery: Box<Delivery> = delivery.into();
         let (kind, is_full) = match (delivery.qos, retained) {
             (QoS::AtMostOnce, false) => (Kind::Qos0, self.qos0_bytes >= limits.qos0_bytes_max),
             // They come all at once, however fast the client reads, and cost little.

@@ -101,7 +101,8 @@ impl ClientMatch {
 #[derive(Default)]
 struct Index {
     indexed: usize,
-    by_address: HashMap<usize, usize, RandomState>,
+    /// Made when it is needed: a new hasher draws on a counter that all threads share.
+    by_address: Option<HashMap<usize, usize, RandomState>>,
 }
 
 impl Index {
@@ -111,7 +112,7 @@ impl Index {
         if self.indexed <= Self::SEARCHED_MAX {
             return clients.get_mut(..self.indexed)?.iter_mut().find(|known| Arc::ptr_eq(&known.route, &route.0));
         }
-        clients.get_mut(*self.by_address.get(&route.address())?)
+        clients.get_mut(*self.by_address.as_ref()?.get(&route.address())?)
     }
 
     /// Takes in the last of `clients`.
@@ -120,9 +121,10 @@ impl Index {
         if self.indexed <= Self::SEARCHED_MAX {
             return;
         }
-        let known = self.by_address.len();
+        let by_address = self.by_address.get_or_insert_default();
+        let known = by_address.len();
         for (at, client) in clients.iter().enumerate().skip(known) {
-            self.by_address.insert(Arc::as_ptr(&client.route).addr(), at);
+            by_address.insert(Arc::as_ptr(&client.route).addr(), at);
         }
     }
 }

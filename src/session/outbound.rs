@@ -73,7 +73,7 @@ impl Outbound {
                 _ => return false,
             },
         };
-        let Some(packet) = self.within_size(publish(&delivery, packet_id, peer, now), peer) else {
+        let Some(packet) = self.within_size(publish(&delivery, packet_id, peer, now), &delivery.message.topic, peer) else {
             // [MQTT-3.1.2-24] [MQTT-3.1.2-25]
             out.push(Effect::Dropped { delivery: Box::new(delivery), reason: DropReason::MaximumPacketSizeExceeded });
             return true;
@@ -95,9 +95,8 @@ impl Outbound {
 
     /// The packet that is to be sent, with a Topic Alias where one serves; `None` where it is too large. An alias stands for a topic
     /// only once it is sent.
-    fn within_size(&mut self, publish: Publish, peer: &Peer) -> Option<Packet> {
-        let mut choice = self.aliases.choose(&publish.topic);
-        let topic = publish.topic.clone();
+    fn within_size(&mut self, publish: Publish, topic: &str, peer: &Peer) -> Option<Packet> {
+        let mut choice = self.aliases.choose(topic);
         let mut packet = with_alias(publish, choice);
         if matches!(choice, Choice::Set(_)) && !peer.fits(&packet) {
             // Setting the alias is what made it too large, perhaps.
@@ -109,7 +108,7 @@ impl Outbound {
         if !peer.fits(&packet) {
             return None;
         }
-        self.aliases.sent(&topic, choice);
+        self.aliases.sent(topic, choice);
         Some(packet)
     }
 

@@ -1,5 +1,6 @@
 //! The metric registry of one node.
 
+use parking_lot::Mutex;
 use prometheus::{IntGauge, Registry, TextEncoder};
 
 use super::addon_counter::AddonCounter;
@@ -7,6 +8,7 @@ use super::hivemq::HiveMqMetrics;
 use super::naming::{self, Kind};
 use super::own::OwnMetrics;
 use super::packet_type::{IncomingPacket, OutgoingPacket, PacketCounts};
+use super::per_thread::PerThread;
 use super::process::ProcessMetrics;
 use super::recent::RecentMetrics;
 use super::system::SystemMetrics;
@@ -15,7 +17,7 @@ use super::vitals::VitalMetrics;
 use crate::mqtt::{Packet, ReasonCode};
 use crate::signal::{DropReason, Initiator};
 
-/// All metrics of one node. Made once, shared as `Arc`; moving a counter is one atomic addition without a lock.
+/// All metrics of one node. Made once, shared as `Arc`; moving a counter takes no lock.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
@@ -26,6 +28,10 @@ pub struct Metrics {
     /// Of them, those of threads, disk and links.
     pub vitals: VitalMetrics,
     packets: PacketCounts,
+    /// Bytes of clients, at `READ` and `WRITTEN`.
+    transferred: PerThread<2>,
+    /// Held while what the threads counted is added up: of two scrapes at once, the slower must not set a counter back.
+    summing: Mutex<()>,
     addon: Vec<IntGauge>,
     process: ProcessMetrics,
     system: SystemMetrics,
@@ -56,6 +62,8 @@ impl Metrics {
             own: OwnMetrics::register(&registry)?,
             vitals: VitalMetrics::register(&registry)?,
             packets: PacketCounts::register(&registry)?,
+            transferred: PerThread::default(),
+            summing: Mutex::default(),
             addon,
             process: ProcessMetrics::register(&registry)?,
             system: SystemMetrics::register(&registry)?,
@@ -76,7 +84,7 @@ impl Metrics {
 
     /// Counts `count` packets read from clients.
     pub fn received_many(&self, kind: IncomingPacket, count: usize) {
-        self.packets.received(kind, clamp(count));
+        self.packets.received(kind, count);
     }
 
     /// Counts a packet that was written to a client.
@@ -88,7 +96,7 @@ impl Metrics {
 
     /// Counts `count` packets written to clients; for fan-out that shares encoded bytes.
     pub fn sent_many(&self, kind: OutgoingPacket, count: usize) {
-        self.packets.sent(kind, clamp(count));
+        self.packets.sent(kind, count);
     }
 
     pub fn received_count(&self, kind: IncomingPacket) -> i64 {
@@ -111,8 +119,8 @@ impl Metrics {
 
     /// To be called several times a second, for what is told of the last seconds and minutes.
     pub fn tick(&self, mono_ms: u64) {
-        let HiveMqMetrics { bytes_read_total, bytes_written_total, connections_current, .. } = &self.hivemq;
-        self.recent.tick(mono_ms, bytes_read_total.get(), bytes_written_total.get(), connections_current.get());
+        let [read, written] = [READ, WRITTEN].map(|way| self.transferred.signed_sum(way));
+        self.recent.tick(mono_ms, read, written, self.hivemq.connections_current.get());
     }
 
     /// Retained messages of the shards that this node leads, at a look.
@@ -134,12 +142,8 @@ impl Metrics {
 
     /// Adds bytes read from and written to clients.
     pub fn transferred(&self, read_bytes: usize, written_bytes: usize) {
-        if read_bytes > 0 {
-            self.hivemq.bytes_read_total.add(clamp(read_bytes));
-        }
-        if written_bytes > 0 {
-            self.hivemq.bytes_written_total.add(clamp(written_bytes));
-        }
+        self.transferred.add(READ, read_bytes);
+        self.transferred.add(WRITTEN, written_bytes);
     }
 
     /// A CONNECT was accepted. Sockets that never came so far are not counted.
@@ -189,7 +193,7 @@ impl Metrics {
 
     /// The text exposition format 0.0.4 of everything as it stands.
     pub fn encode(&self) -> String {
-        self.packets.sum_up();
+        self.sum_up();
         self.process.sample();
         self.system.sample();
         self.recent.show();
@@ -199,7 +203,17 @@ impl Metrics {
         }
         naming::untype_reserved(&text)
     }
+
+    fn sum_up(&self) {
+        let _summing = self.summing.lock();
+        self.packets.sum_up();
+        self.hivemq.bytes_read_total.set(self.transferred.signed_sum(READ));
+        self.hivemq.bytes_written_total.set(self.transferred.signed_sum(WRITTEN));
+    }
 }
+
+const READ: usize = 0;
+const WRITTEN: usize = 1;
 
 /// Content type of [`Metrics::encode`].
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";

@@ -240,9 +240,9 @@ fn two_nodes_in_one_process_count_apart() {
     let (one, other) = (Metrics::new().unwrap(), Metrics::new().unwrap());
     one.transferred(10, 0);
     one.transferred(0, 7);
-    assert_eq!(one.hivemq.bytes_read_total.get(), 10);
-    assert_eq!(one.hivemq.bytes_written_total.get(), 7);
-    assert_eq!(other.hivemq.bytes_read_total.get(), 0);
+    assert_eq!(value(&one.encode(), "com_hivemq_networking_bytes_read_total"), Some(10.0));
+    assert_eq!(value(&one.encode(), "com_hivemq_networking_bytes_write_total"), Some(7.0));
+    assert_eq!(value(&other.encode(), "com_hivemq_networking_bytes_read_total"), Some(0.0));
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod names_test;
 mod naming;
 pub mod own;
 pub mod packet_type;
+mod per_thread;
 mod process;
 pub mod rate_limited;
 mod recent;

@@ -3,6 +3,7 @@
 use prometheus::{IntCounter, IntGauge, Registry};
 
 use super::naming::{self, Kind};
+use super::per_thread::PerThread;
 use crate::mqtt::Packet;
 
 macro_rules! packets {
@@ -97,9 +98,11 @@ impl OutgoingPacket {
     }
 }
 
-/// Counts of packets in both directions. Moving one is one relaxed atomic addition; the sums are made when they are read.
+/// Counts of packets in both directions. Each thread counts its own; the gauges are set when they are read.
 #[derive(Debug)]
 pub(super) struct PacketCounts {
+    received: PerThread<{ IncomingPacket::ALL.len() }>,
+    sent: PerThread<{ OutgoingPacket::ALL.len() }>,
     incoming: Vec<IntGauge>,
     incoming_connect: IntGauge,
     incoming_total: IntGauge,
@@ -131,31 +134,34 @@ impl PacketCounts {
             let meter = naming::register_meter(registry, &format!("com.hivemq.messages.{name}.rate"))?;
             meters.extend(gauge.map(|gauge| (gauge.clone(), meter)));
         }
-        Ok(Self { incoming, incoming_connect, incoming_total, outgoing, outgoing_total, meters })
+        let (received, sent) = Default::default();
+        Ok(Self { received, sent, incoming, incoming_connect, incoming_total, outgoing, outgoing_total, meters })
     }
 
-    pub(super) fn received(&self, packet: IncomingPacket, count: i64) {
-        if let Some(counter) = self.incoming.get(packet as usize) {
-            counter.add(count);
-        }
+    pub(super) fn received(&self, packet: IncomingPacket, count: usize) {
+        self.received.add(packet as usize, count);
     }
 
-    pub(super) fn sent(&self, packet: OutgoingPacket, count: i64) {
-        if let Some(counter) = self.outgoing.get(packet as usize) {
-            counter.add(count);
-        }
+    pub(super) fn sent(&self, packet: OutgoingPacket, count: usize) {
+        self.sent.add(packet as usize, count);
     }
 
     pub(super) fn received_count(&self, packet: IncomingPacket) -> i64 {
-        self.incoming.get(packet as usize).map_or(0, IntGauge::get)
+        self.received.signed_sum(packet as usize)
     }
 
     pub(super) fn sent_count(&self, packet: OutgoingPacket) -> i64 {
-        self.outgoing.get(packet as usize).map_or(0, IntGauge::get)
+        self.sent.signed_sum(packet as usize)
     }
 
-    /// Brings the sums up to date.
+    /// Brings the gauges up to date; for one thread at a time.
     pub(super) fn sum_up(&self) {
+        for (gauge, packet) in self.incoming.iter().zip(IncomingPacket::ALL) {
+            gauge.set(self.received_count(*packet));
+        }
+        for (gauge, packet) in self.outgoing.iter().zip(OutgoingPacket::ALL) {
+            gauge.set(self.sent_count(*packet));
+        }
         let connects = self.received_count(IncomingPacket::ConnectMqtt3) + self.received_count(IncomingPacket::ConnectMqtt5);
         self.incoming_connect.set(connects);
         self.incoming_total.set(self.incoming.iter().map(IntGauge::get).sum());

@@ -3,7 +3,6 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use prometheus::Registry;
@@ -11,6 +10,7 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Metric, MetricFamily, MetricType, Quantile, Summary as Shown};
 
 use super::naming;
+use super::per_thread::PerThread;
 use super::tally::Tally;
 
 const QUANTILES: [f64; 6] = [0.5, 0.75, 0.95, 0.98, 0.99, 0.999];
@@ -111,11 +111,11 @@ const PLACES: usize = EXACT + (29 - 4) * PER_POWER;
 const KEPT: usize = 5;
 const KEEP_MS: u64 = 60_000;
 
-/// Sizes of packets. Counting one is two atomic additions.
-#[derive(Debug)]
+/// Sizes of packets.
+#[derive(Debug, Default)]
 pub(super) struct Sizes {
-    places: Vec<AtomicU64>,
-    bytes: AtomicU64,
+    places: PerThread<PLACES>,
+    bytes: PerThread<1>,
     earlier: Mutex<Earlier>,
 }
 
@@ -125,18 +125,10 @@ struct Earlier {
     counts: VecDeque<Vec<u64>>,
 }
 
-impl Default for Sizes {
-    fn default() -> Self {
-        Self { places: (0..PLACES).map(|_| AtomicU64::new(0)).collect(), bytes: AtomicU64::new(0), earlier: Mutex::default() }
-    }
-}
-
 impl Sizes {
     pub(super) fn count(&self, bytes: usize) {
-        if let Some(place) = self.places.get(place(bytes)) {
-            place.fetch_add(1, Ordering::Relaxed);
-            self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        }
+        self.places.add(place(bytes), 1);
+        self.bytes.add(0, bytes);
     }
 
     /// To be called now and then, with the time that has passed.
@@ -153,7 +145,7 @@ impl Sizes {
     }
 
     fn counts(&self) -> Vec<u64> {
-        self.places.iter().map(|place| place.load(Ordering::Relaxed)).collect()
+        (0..PLACES).map(|place| self.places.sum(place)).collect()
     }
 
     /// Of these and, where there are others, those together.
@@ -165,7 +157,7 @@ impl Sizes {
             let earlier = sizes.earlier.lock();
             let now = sizes.counts();
             count += now.iter().sum::<u64>();
-            bytes += sizes.bytes.load(Ordering::Relaxed);
+            bytes += sizes.bytes.sum(0);
             let before = earlier.counts.front();
             for (index, (recent, now)) in recent.iter_mut().zip(now).enumerate() {
                 *recent += now - before.and_then(|before| before.get(index)).copied().unwrap_or(0);

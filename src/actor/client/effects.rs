@@ -22,10 +22,9 @@ use crate::telemetry::RateLimited;
 use super::super::endings::{Claim, NotRegistered, Registering};
 use super::super::hub::Grant;
 use super::super::publish::{self, Published};
-use super::super::queue::QueueItem;
 use super::super::retained::{self, Retained};
 use super::super::{clock, endings, retaining, settle, shared_subscription};
-use super::{Client, Identity, recheck};
+use super::{Client, Identity, recheck, spare};
 
 /// What is done with an answer.
 type Continuation = Box<dyn FnOnce(&mut Client, &mut Context<Client>)>;
@@ -54,24 +53,39 @@ fn text_of_node_ip(ip: IpAddr) -> Arc<str> {
 impl Client {
     /// Runs effects until there are none, then hands on what they gathered.
     pub(super) fn run_effects(&mut self, ctx: &mut Context<Self>) {
+        self.run_gathering(ctx);
+        self.hand_on(ctx);
+    }
+
+    /// Runs effects until there are none.
+    pub(super) fn run_gathering(&mut self, ctx: &mut Context<Self>) {
         loop {
             while !self.effects.is_empty() {
-                for effect in std::mem::take(&mut self.effects) {
+                let mut running = std::mem::replace(&mut self.effects, spare::effects());
+                for effect in running.drain(..) {
                     self.run(effect, ctx);
                 }
+                spare::give_back_effects(running);
             }
             self.deliver_held();
             if self.effects.is_empty() {
                 break;
             }
         }
+    }
+
+    /// Tells shard, dispatchers and queue of the deliveries that went on since the last time, each of them once.
+    pub(super) fn hand_on(&mut self, ctx: &mut Context<Self>) {
+        if let Some(rare) = self.rare.existing() {
+            for done in std::mem::take(&mut rare.shared_done).chunk_by(|(one, _), (next, _)| one == next) {
+                let [(group, _), ..] = done else { continue };
+                shared_subscription::report(self.local.node(), group, done.iter().map(|(_, seq)| *seq).collect());
+            }
+        }
         self.submit_steps(ctx);
         if self.completed > 0 {
             let completed = std::mem::take(&mut self.completed);
-            self.local.post_existing(self.connection.connection, QueueItem::Completed(completed as usize));
-        }
-        if self.effects.capacity() > 64 {
-            self.effects = Vec::new();
+            self.local.completed(self.connection.connection, completed as usize);
         }
     }
 
@@ -128,7 +142,7 @@ impl Client {
             Effect::Expired { delivery } => self.not_delivered(&delivery, QueueStep::Expired),
             Effect::End(end) => {
                 // What the client acknowledged before it went counts.
-                self.submit_steps(ctx);
+                self.hand_on(ctx);
                 self.end(end);
             }
             Effect::Close => {
@@ -271,7 +285,7 @@ impl Client {
         }
         self.run_effects(ctx);
         if connected {
-            self.window = self.machine.send_quota();
+            self.window = u16::try_from(self.machine.send_quota()).unwrap_or(u16::MAX);
             self.counted = true;
             self.local.node().metrics.connection_opened();
             let grant = Grant {
@@ -279,9 +293,9 @@ impl Client {
                 connection: self.connection,
                 shard: identity.shard,
                 may_have_entries: identity.persistent || resumed,
-                window: u16::try_from(self.window).unwrap_or(u16::MAX),
+                window: self.window,
             };
-            self.local.grant(self.connection.connection, grant);
+            self.local.grant(self.connection.connection, grant, resumed);
         }
     }
 
@@ -317,18 +331,18 @@ impl Client {
         }
         let bytes = message.payload.len();
         let told = self.identity.as_ref().is_some_and(|identity| retaining::can_be_told(identity.facts.protocol, message.qos));
-        let lane = Arc::clone(self.lane.get_or_insert_with(|| {
+        let lane = &*self.lane.get_or_insert_with(|| {
             let lane = Arc::new(Lane::default());
             if let Some(waker) = &self.waker {
                 lane.register(waker);
             }
             lane
-        }));
+        });
         let published = match (receive, &self.identity) {
             (Some(packet_id), Some(identity)) => {
-                publish::receive(node, &message, (identity.client(), self.connection, packet_id), told, &lane)
+                publish::receive(node, &message, (identity.client(), self.connection, packet_id), told, lane)
             }
-            _ => publish::publish(node, &message, told, Some(&lane)),
+            _ => publish::publish(node, &message, told, Some(lane)),
         };
         match published {
             Published::Done(code) => self.machine.handle_published(ticket, code, self.now, &mut self.effects),
@@ -468,10 +482,9 @@ impl Client {
     }
 
     fn shared_done(&mut self, group: crate::mqtt::GroupId, seq: u64) {
-        if let Some(rare) = self.rare.existing() {
-            rare.shared.retain(|(known, at)| *at != seq || *known != group);
-        }
-        shared_subscription::report(self.local.node(), &group, seq);
+        let rare = self.rare.get_mut();
+        rare.shared.retain(|(known, at)| *at != seq || *known != group);
+        rare.shared_done.push((group, seq));
     }
 
     pub(super) fn not_delivered(&mut self, delivery: &Delivery, step: QueueStep) {

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use actix::Context;
-use bytes::BytesMut;
 
-use super::{Client, TURN_PACKETS_MAX, effects};
+use super::{Client, TURN_PACKETS_MAX, Unsent, effects};
 use crate::mqtt::codec;
 use crate::mqtt::{Packet, ReasonCode};
 use crate::telemetry::RateLimited;
@@ -56,9 +55,12 @@ impl Client {
             let rest = bytes.get(used..).unwrap_or_default();
             match codec::frame(rest, self.machine.max_packet_size_bytes()) {
                 Ok(Some(frame)) if rest.len() >= frame.total_len() => {
-                    let packet = bytes::Bytes::copy_from_slice(rest.get(..frame.total_len()).unwrap_or_default());
+                    let packet = rest.get(..frame.total_len()).unwrap_or_default();
                     used += frame.total_len();
-                    self.on_packet(frame, packet, ctx);
+                    match self.machine.protocol().and_then(|_| codec::decode_bare_ack(packet)) {
+                        Some(ack) => self.on_decoded(ack, packet.len(), ctx),
+                        None => self.on_packet(frame, bytes::Bytes::copy_from_slice(packet), ctx),
+                    }
                 }
                 Ok(_) => break,
                 Err(error) => {
@@ -67,6 +69,7 @@ impl Client {
                 }
             }
         }
+        self.hand_on(ctx);
         used
     }
 
@@ -86,6 +89,7 @@ impl Client {
                 }
             }
         }
+        self.hand_on(ctx);
         self.partial.tidy();
     }
 
@@ -94,27 +98,34 @@ impl Client {
         !self.closing && !self.leaving && self.turn_packets < TURN_PACKETS_MAX && self.machine.wants_input() && !self.is_spent()
     }
 
-    pub(super) fn on_packet(&mut self, frame: codec::Frame, packet: bytes::Bytes, ctx: &mut Context<Self>) {
-        self.turn_packets += 1;
+    fn on_packet(&mut self, frame: codec::Frame, packet: bytes::Bytes, ctx: &mut Context<Self>) {
         let size_bytes = packet.len();
         // A first packet that is broken is looked at again for the version to answer in.
         let first = self.machine.protocol().is_none().then(|| packet.clone());
         match codec::decode(frame, packet, self.machine.protocol()) {
-            Ok(decoded) => {
-                self.local.node().metrics.received(&decoded);
-                self.local.node().metrics.received_bytes(matches!(decoded, Packet::Publish(_)), size_bytes);
-                self.record_received(&decoded);
-                self.spend(&decoded);
-                let claim = self.claim_of(&decoded);
-                let assigned = || effects::assigned_client_id(self.connection);
-                self.machine.handle_packet(decoded, &assigned, self.now, &mut self.effects);
-                if let Some(claim) = claim {
-                    self.claimed(claim);
-                }
-                self.run_effects(ctx);
-            }
+            Ok(decoded) => self.on_decoded(decoded, size_bytes, ctx),
             Err(error) => self.on_decode_error(&error, first.as_deref().unwrap_or_default(), ctx),
         }
+    }
+
+    /// What acknowledgements in a row finish is gathered: the caller hands it on behind the last packet.
+    fn on_decoded(&mut self, packet: Packet, size_bytes: usize, ctx: &mut Context<Self>) {
+        self.turn_packets += 1;
+        if !matches!(packet, Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_)) {
+            // Commands keep the order of their packets: a message may need the place in a queue that an acknowledgement before it frees.
+            self.hand_on(ctx);
+        }
+        self.local.node().metrics.received(&packet);
+        self.local.node().metrics.received_bytes(matches!(packet, Packet::Publish(_)), size_bytes);
+        self.record_received(&packet);
+        self.spend(&packet);
+        let claim = self.claim_of(&packet);
+        let assigned = || effects::assigned_client_id(self.connection);
+        self.machine.handle_packet(packet, &assigned, self.now, &mut self.effects);
+        if let Some(claim) = claim {
+            self.claimed(claim);
+        }
+        self.run_gathering(ctx);
     }
 
     pub(super) fn on_decode_error(&mut self, error: &codec::DecodeError, bytes: &[u8], ctx: &mut Context<Self>) {
@@ -130,7 +141,7 @@ impl Client {
             return;
         }
         self.gone = true;
-        self.out = BytesMut::new();
+        self.out = Unsent::default();
         // Its turn comes after what the client sent before; `Close` follows then.
         if !self.closing {
             self.machine.handle_closed(self.now, &mut self.effects);

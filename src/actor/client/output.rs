@@ -2,11 +2,8 @@
 
 use std::task::{Context as TaskContext, Poll};
 
-use bytes::{Buf, BytesMut};
-
 use super::super::queue::QueueItem;
 use super::Client;
-use crate::mqtt::codec;
 use crate::mqtt::{Packet, ProtocolVersion};
 
 /// Unsent bytes above which a socket counts as not writable, and below which it is writable again (spec/hivemq.md 2.4).
@@ -23,7 +20,7 @@ impl Client {
             return;
         }
         let before_bytes = self.out.len();
-        codec::encode(packet, version, &mut self.out);
+        self.out.push(packet, version, || self.transport.is_write_vectored());
         let size_bytes = self.out.len() - before_bytes;
         self.local.node().metrics.sent_bytes(matches!(packet, Packet::Publish(_)), size_bytes);
         if self.writable && self.out.len() > HIGH_WATER_BYTES {
@@ -46,7 +43,11 @@ impl Client {
     /// Writes what the socket takes; false where it failed.
     pub(super) fn write_out(&mut self, cx: &mut TaskContext<'_>) -> bool {
         while !self.out.is_empty() {
-            match self.transport.poll_write(cx, &self.out) {
+            let written = match self.out.whole() {
+                Some(bytes) => self.transport.poll_write(cx, bytes),
+                None => self.transport.poll_write_vectored(cx, &self.out.slices()),
+            };
+            match written {
                 Poll::Ready(Ok(0)) => return false,
                 Poll::Ready(Ok(count)) => {
                     self.local.node().metrics.transferred(0, count);
@@ -78,11 +79,8 @@ impl Client {
         self.local.post_existing(self.connection.connection, QueueItem::Writable(writable));
     }
 
-    /// Something was written: the socket may be writable again; an empty buffer is given back.
+    /// Something was written: the socket may be writable again.
     pub(super) fn written(&mut self) {
-        if self.out.is_empty() && self.out.capacity() > 0 {
-            self.out = BytesMut::new();
-        }
         if !self.writable && self.out.len() < LOW_WATER_BYTES {
             self.set_writable(true);
         }

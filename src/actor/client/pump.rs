@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use actix::{AsyncContext, Context};
 use super::super::clock;
 use super::super::transport::BadFrame;
 use super::output::HIGH_WATER_BYTES;
-use super::{Client, TURN_PACKETS_MAX, TimedOut};
+use super::{Client, TURN_PACKETS_MAX, TimedOut, spare};
 
 /// The thread's read buffer.
 const READ_BUFFER_BYTES: usize = 64 * 1024;
@@ -108,8 +108,8 @@ impl Pump {
 
     /// Reads a few times; true where there is more.
     fn read(client: &mut Client, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) -> bool {
-        let node = Arc::clone(client.local.node());
-        let Some(throttle) = &node.throttle else {
+        let local = Rc::clone(&client.local);
+        let Some(throttle) = &local.node().throttle else {
             // A peer that does not read its answers is not read either.
             return (0..READS_MAX).all(|_| client.writable && Self::read_once(client, READ_BUFFER_BYTES, ctx, cx) > 0);
         };
@@ -193,6 +193,9 @@ impl ActorFuture<Client> for Pump {
             client.inbox.register(cx.waker());
             client.waker = Some(cx.waker().clone());
         }
+        if client.effects.capacity() == 0 {
+            client.effects = spare::effects();
+        }
         if !client.inbox.is_empty() {
             client.on_mail(ctx);
         }
@@ -266,6 +269,9 @@ impl ActorFuture<Client> for Pump {
             cx.waker().wake_by_ref();
         }
         client.schedule();
+        if client.effects.is_empty() {
+            spare::give_back_effects(std::mem::take(&mut client.effects));
+        }
         Poll::Pending
     }
 }

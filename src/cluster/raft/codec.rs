@@ -2,6 +2,7 @@
 
 use std::io;
 
+use bincode::enc::write::SizeWriter;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -10,7 +11,17 @@ const FORMAT_VERSION: u8 = 1;
 
 /// Encodes a value behind the version byte.
 pub fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![FORMAT_VERSION];
+    encode_behind(0, value)
+}
+
+/// The same behind `front_bytes` zeros, for the caller to fill in.
+pub fn encode_behind<T: Serialize>(front_bytes: usize, value: &T) -> io::Result<Vec<u8>> {
+    // Counted first: a vector that grows is copied a dozen times, and keeps up to twice the room.
+    let mut counted = SizeWriter::default();
+    bincode::serde::encode_into_writer(value, &mut counted, bincode::config::standard()).map_err(io::Error::other)?;
+    let mut bytes = Vec::with_capacity(front_bytes + 1 + counted.bytes_written);
+    bytes.resize(front_bytes, 0);
+    bytes.push(FORMAT_VERSION);
     bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard()).map_err(io::Error::other)?;
     Ok(bytes)
 }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::cluster::control::Control;
 use crate::cluster::peer_message::PeerMessage;
-use crate::cluster::raft::codec::{decode, decode_small, encode};
+use crate::cluster::raft::codec::{decode, decode_small, encode_behind};
 use crate::cluster::raft::rpc::{Request, Response};
 use crate::cluster::visibility::Progress;
 
@@ -65,14 +65,13 @@ pub enum Inbound {
 
 /// Encodes a value as one frame.
 pub fn frame<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
-    let body = encode(value)?;
+    let mut bytes = encode_behind(size_of::<u32>(), value)?;
+    let (front, body) = bytes.split_at_mut(size_of::<u32>());
     let length = u32::try_from(body.len())
         .ok()
         .filter(|_| body.len() <= FRAME_BYTES_MAX)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("a frame of {} bytes is too long", body.len())))?;
-    let mut bytes = Vec::with_capacity(body.len() + 4);
-    bytes.extend_from_slice(&length.to_le_bytes());
-    bytes.extend_from_slice(&body);
+    front.copy_from_slice(&length.to_le_bytes());
     Ok(bytes)
 }
 

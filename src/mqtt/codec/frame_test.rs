@@ -67,3 +67,20 @@ fn a_packet_that_is_not_as_long_as_its_frame_is_refused() {
     let absurd = Frame { first_byte: 0xC0, header_len: 2, remaining_len: usize::MAX };
     assert!(decode(absurd, Bytes::from_static(&[0xC0, 0]), Some(ProtocolVersion::V5)).is_err());
 }
+
+#[test]
+fn a_bare_acknowledgement_is_what_every_version_decodes() {
+    let mut bare = 0;
+    for first_byte in 0..=u8::MAX {
+        for [high, low] in [0, 1, 0x1234, u16::MAX].map(u16::to_be_bytes) {
+            let bytes = [first_byte, 2, high, low];
+            let Some(packet) = decode_bare_ack(&bytes) else { continue };
+            bare += 1;
+            let frame = frame(&bytes, MAX_PACKET_SIZE).unwrap().unwrap();
+            for version in [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1, ProtocolVersion::V5] {
+                assert_eq!(decode(frame, Bytes::copy_from_slice(&bytes), Some(version)).as_ref(), Ok(&packet));
+            }
+        }
+    }
+    assert_eq!(bare, 4 * 3, "four kinds, and no identifier 0");
+}

@@ -26,7 +26,7 @@ mod v3_test;
 #[cfg(test)]
 mod v5_test;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 pub use connect::connect_version;
 pub use error::DecodeError;
@@ -34,8 +34,8 @@ pub use utf8::has_discouraged;
 pub use v3_1_1::v3_return_code;
 pub use v5::disconnect_code_from_client;
 
-use super::packet::Publish;
-use super::{Packet, ProtocolVersion};
+use super::packet::{PacketId, Publish, PublishAck};
+use super::{Packet, ProtocolVersion, ReasonCode};
 use fixed_header::{check_flags, first_byte};
 use reader::Reader;
 use writer::{Counter, Sink, VAR_INT_MAX, var_int_len};
@@ -93,14 +93,15 @@ pub fn frame(buffer: &[u8], max_packet_size: usize) -> Result<Option<Frame>, Dec
 ///
 /// # Errors
 /// Any [`DecodeError`] but `RemainingLength` and `PacketTooLarge`, which are `frame`'s.
-pub fn decode(frame: Frame, packet: Bytes, version: Option<ProtocolVersion>) -> Result<Packet, DecodeError> {
+pub fn decode(frame: Frame, mut packet: Bytes, version: Option<ProtocolVersion>) -> Result<Packet, DecodeError> {
     if packet.len() != frame.total_len() {
         return Err(DecodeError::Malformed("packet is not as long as its fixed header says"));
     }
     let packet_type = frame.first_byte >> 4;
     let flags = frame.first_byte & 0x0F;
     check_flags(packet_type, flags, version)?;
-    let mut reader = Reader::new(packet.slice(frame.header_len..));
+    packet.advance(frame.header_len);
+    let mut reader = Reader::new(packet);
     let decoded = if packet_type == fixed_header::CONNECT {
         connect::read(&mut reader)?
     } else {
@@ -113,6 +114,21 @@ pub fn decode(frame: Frame, packet: Bytes, version: Option<ProtocolVersion>) -> 
     };
     reader.finish()?;
     Ok(decoded)
+}
+
+/// Decodes a whole PUBACK, PUBREC, PUBREL or PUBCOMP that has nothing but its Packet Identifier, as nearly all have: it is the same in every
+/// version, and needs no copy of its bytes. `None` for anything else, which is for [`decode`].
+pub fn decode_bare_ack(packet: &[u8]) -> Option<Packet> {
+    let &[first_byte, 2, high, low] = packet else { return None };
+    let kind = match first_byte >> 4 {
+        fixed_header::PUBACK => Packet::Puback,
+        fixed_header::PUBREC => Packet::Pubrec,
+        fixed_header::PUBREL => Packet::Pubrel,
+        fixed_header::PUBCOMP => Packet::Pubcomp,
+        _ => return None,
+    };
+    check_flags(first_byte >> 4, first_byte & 0x0F, None).ok()?;
+    Some(kind(PublishAck::new(PacketId::new(u16::from_be_bytes([high, low]))?, ReasonCode::Success)))
 }
 
 /// Appends the packet to `out`. What the version lacks is left out. The caller has checked lengths (strings up to 65,535 bytes,

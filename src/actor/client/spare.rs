@@ -1,0 +1,68 @@
+//! Room that a client needs for one turn, lent by its thread: an idle connection keeps none, and a busy one asks the allocator for none.
+
+use std::cell::RefCell;
+
+use bytes::BytesMut;
+
+use crate::session::Effect;
+
+/// Lists of effects that a turn needs at a time: the one that is run, and the one that gathers what comes of it.
+const LISTS_MAX: usize = 2;
+/// Larger ones go back to the allocator. A buffer stays with a client whose socket does not take all of it.
+const LIST_EFFECTS_MAX: usize = 64;
+const OUTPUT_BYTES_MAX: usize = 16 * 1024;
+
+thread_local! {
+    static LISTS: RefCell<Vec<Vec<Effect>>> = const { RefCell::new(Vec::new()) };
+    static OUTPUT: RefCell<Option<BytesMut>> = const { RefCell::new(None) };
+}
+
+/// An empty list.
+pub(super) fn effects() -> Vec<Effect> {
+    LISTS.with_borrow_mut(Vec::pop).unwrap_or_default()
+}
+
+pub(super) fn give_back_effects(list: Vec<Effect>) {
+    LISTS.with_borrow_mut(|lists| {
+        if list.is_empty() && lists.len() < LISTS_MAX && list.capacity() <= LIST_EFFECTS_MAX {
+            lists.push(list);
+        }
+    });
+}
+
+/// An empty buffer for packets to be written.
+pub(super) fn output() -> BytesMut {
+    OUTPUT.take().unwrap_or_default()
+}
+
+pub(super) fn give_back_output(mut buffer: BytesMut) {
+    buffer.clear();
+    // Its capacity does not tell of the part that was written.
+    if !buffer.try_reclaim(OUTPUT_BYTES_MAX + 1) {
+        OUTPUT.set(Some(buffer));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Buf;
+
+    use super::*;
+
+    #[test]
+    fn the_next_client_gets_the_room_and_nothing_that_was_in_it() {
+        give_back_output(BytesMut::from(&b"another's message"[..]));
+        let lent = output();
+        assert!(lent.is_empty() && lent.capacity() > 0);
+        give_back_effects(vec![Effect::Close]);
+        assert!(effects().is_empty());
+    }
+
+    #[test]
+    fn the_room_of_a_large_packet_is_not_kept_however_little_is_left_of_it() {
+        let mut large = BytesMut::zeroed(4 * OUTPUT_BYTES_MAX);
+        large.advance(large.len() - 1);
+        give_back_output(large);
+        assert_eq!(output().capacity(), 0);
+    }
+}

@@ -1,0 +1,60 @@
+//! Counters for what happens with every packet. One that all arbiters add to travels between their cores with each addition; here each thread
+//! has its own, and who reads adds them up.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use thread_local::ThreadLocal;
+
+/// `N` counters that only go up. What a thread counted stays when it ends.
+#[derive(Debug, Default)]
+pub(super) struct PerThread<const N: usize>(ThreadLocal<Counts<N>>);
+
+/// Aligned to the two cache lines that processors fetch together.
+#[derive(Debug)]
+#[repr(align(128))]
+struct Counts<const N: usize>([AtomicU64; N]);
+
+impl<const N: usize> PerThread<N> {
+    /// Adds to the counter at `index`; nothing where there is none.
+    #[inline]
+    pub(super) fn add(&self, index: usize, count: usize) {
+        let Counts(own) = self.0.get().unwrap_or_else(|| self.begin());
+        if let Some(counter) = own.get(index) {
+            // No other thread writes it.
+            counter.store(counter.load(Ordering::Relaxed).wrapping_add(count as u64), Ordering::Relaxed);
+        }
+    }
+
+    /// What all threads counted at `index`.
+    pub(super) fn sum(&self, index: usize) -> u64 {
+        self.0.iter().filter_map(|Counts(counts)| counts.get(index)).map(|counter| counter.load(Ordering::Relaxed)).sum()
+    }
+
+    /// The same as a gauge holds it.
+    pub(super) fn signed_sum(&self, index: usize) -> i64 {
+        i64::try_from(self.sum(index)).unwrap_or(i64::MAX)
+    }
+
+    #[cold]
+    fn begin(&self) -> &Counts<N> {
+        self.0.get_or(|| Counts([const { AtomicU64::new(0) }; N]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_lost_of_threads_that_count_at_once_or_have_ended() {
+        let counters = PerThread::<2>::default();
+        for _ in 0..3 {
+            std::thread::scope(|threads| {
+                for _ in 0..4 {
+                    threads.spawn(|| (0..30_000).for_each(|number| counters.add(number % 3, 1 + number % 3)));
+                }
+            });
+        }
+        assert_eq!([0, 1, 2].map(|index| counters.sum(index)), [120_000, 240_000, 0]);
+    }
+}
