@@ -59,12 +59,12 @@ pub fn publish(node: &Node, message: &Arc<Message>, told: bool, lane: Option<&Ar
         Some(None) => {}
         None => retaining::raise_not_retained(node, message),
     }
-    for (shard, targets) in plan.shards {
+    for (shard, targets) in plan.shards.drain(..) {
         let command = Command::Enqueue { message: Arc::clone(message), targets };
         stored.push(Box::pin(cluster.submit_in_lane(shard, command, lane)));
     }
     let receivers = congested_receivers(node, message, &plan.local);
-    hand_to_hubs(node, message, plan.local);
+    hand_to_hubs(node, message, &mut plan.local);
     for peer in plan.nodes {
         if !send_to_node(node, cluster, peer, PeerMessage::Publish { message: Arc::clone(message) }) {
             raise_lost(node, message, &matches, peer);
@@ -207,7 +207,7 @@ pub fn deliver_local(node: &Node, message: &Arc<Message>) -> usize {
         plan.add_client(node, message, found);
     }
     let receivers = plan.local.iter().map(|(_, targets)| targets.len()).sum();
-    hand_to_hubs(node, message, plan.local);
+    hand_to_hubs(node, message, &mut plan.local);
     receivers
 }
 
@@ -324,10 +324,10 @@ impl Plan {
     }
 }
 
-fn hand_to_hubs(node: &Node, message: &Arc<Message>, local: SmallVec<[(usize, LocalTargets); 4]>) {
+fn hand_to_hubs(node: &Node, message: &Arc<Message>, local: &mut [(usize, LocalTargets)]) {
     for (arbiter, targets) in local {
-        if let Some(hub) = node.hubs().get(arbiter) {
-            hub.post(HubItem::Publish { message: Arc::clone(message), targets });
+        if let Some(hub) = node.hubs().get(*arbiter) {
+            hub.post(HubItem::Publish { message: Arc::clone(message), targets: std::mem::take(targets) });
         }
     }
 }

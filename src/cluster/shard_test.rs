@@ -235,7 +235,7 @@ async fn changes_are_written_together_when_there_are_many_of_them() {
 }
 
 /// Enough to be written if it were not known that they passed.
-const PASSING_MAX: u64 = 16 * UNWRITTEN_RECORDS_MAX as u64;
+const PASSING_MAX: u64 = 4 * UNWRITTEN_RECORDS_MAX as u64;
 
 /// What comes and goes between two writes costs the disk nothing, however much of it there is.
 #[tokio::test]

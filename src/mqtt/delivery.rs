@@ -50,6 +50,6 @@ pub struct GroupId {
 impl GroupId {
     /// `$share/<name>/<filter>`.
     pub fn full(&self) -> ByteString {
-        format!("$share/{}/{}", self.share, self.filter).into()
+        ["$share/", &self.share, "/", &self.filter].concat().into()
     }
 }

@@ -108,9 +108,10 @@ impl Queue {
 
     /// Where the entry with that `seq` is.
     pub(super) fn find(&self, seq: u64) -> Option<usize> {
-        // Acknowledgements come nearly always in order.
-        if self.entries.front().is_some_and(|entry| entry.seq() == seq) {
-            return Some(0);
+        // Entries go nearly always in order, and leave no gaps then.
+        let without_gaps = usize::try_from(seq.checked_sub(self.entries.front()?.seq())?).unwrap_or(usize::MAX);
+        if self.entries.get(without_gaps).is_some_and(|entry| entry.seq() == seq) {
+            return Some(without_gaps);
         }
         self.entries.binary_search_by_key(&seq, Slot::seq).ok()
     }

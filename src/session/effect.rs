@@ -1,5 +1,7 @@
 //! What a machine asks of the outside.
 
+use std::sync::Arc;
+
 use bytestring::ByteString;
 
 use super::authenticate::Evidence;
@@ -24,7 +26,7 @@ pub enum Effect {
     /// `NotAuthorized` matters, and none need come.
     /// `receive` is set for QoS 2 of a session that outlives its connection: the identifier is stored with the message in the
     /// publisher's shard, so that a resend after a failover is recognised.
-    Publish { ticket: Ticket, message: Box<Message>, receive: Option<PacketId> },
+    Publish { ticket: Ticket, message: Arc<Message>, receive: Option<PacketId> },
     /// PUBREL arrived for an identifier stored by `receive`; answer with `Machine::handle_released`.
     Release { ticket: Ticket, packet_id: PacketId },
     /// Answer with `Machine::handle_subscribed`. Filters that the machine itself refused are not in the list.

@@ -7,6 +7,7 @@
 //! connection the shard stores the identifier with the message, else it lives here only.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use super::connected::{Connected, Question};
 use super::effect::{Effect, Ticket};
@@ -160,7 +161,7 @@ impl Connected {
                     return Err(Offence::Refused(ReasonCode::NotAuthorized));
                 }
                 let ticket = self.next_ticket();
-                out.push(Effect::Publish { ticket, message: Box::new(message), receive: None });
+                out.push(Effect::Publish { ticket, message: Arc::new(message), receive: None });
                 Ok(())
             }
             (QoS::AtLeastOnce, Some(packet_id)) => {
@@ -205,7 +206,7 @@ impl Connected {
             return Verdict::Known(ReasonCode::NotAuthorized);
         }
         let ticket = self.next_ticket();
-        out.push(Effect::Publish { ticket, message: Box::new(message), receive });
+        out.push(Effect::Publish { ticket, message: Arc::new(message), receive });
         Verdict::Awaited(ticket)
     }
 

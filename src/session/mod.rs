@@ -19,6 +19,7 @@ mod connected;
 pub mod effect;
 mod end;
 mod error;
+mod in_flight;
 mod inbound;
 mod keep_alive;
 mod lifetime;

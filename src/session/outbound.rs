@@ -3,12 +3,12 @@
 //! The Packet Identifier of an entry of the session's replicated queue is a function of its position; identifiers of the upper
 //! half are dealt round robin to the rest. Nothing is sent twice on one connection.
 
-use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use bytestring::ByteString;
 
 use super::effect::{AckOutcome, Effect};
+use super::in_flight::InFlightMap;
 use super::machine::Now;
 use super::peer::{Peer, ack};
 use super::sent_alias::{Choice, SentAliases};
@@ -24,7 +24,7 @@ const QUEUE_ID_MAX: u16 = 32_767;
 pub(super) struct Outbound {
     /// Messages of QoS above 0 that may be in flight.
     window: u32,
-    in_flight: BTreeMap<PacketId, InFlight>,
+    in_flight: InFlightMap<InFlight>,
     /// The identifier dealt last to a source other than the session's queue.
     last_dealt: u16,
     aliases: SentAliases,
@@ -49,7 +49,7 @@ enum Step {
 impl Outbound {
     pub(super) fn new(window: usize, aliases: SentAliases) -> Self {
         let window = u32::try_from(window).unwrap_or(u32::MAX);
-        Self { window, in_flight: BTreeMap::new(), last_dealt: u16::MAX, aliases }
+        Self { window, in_flight: InFlightMap::new(), last_dealt: u16::MAX, aliases }
     }
 
     /// Messages of QoS above 0 that may be sent now.
@@ -115,7 +115,7 @@ impl Outbound {
     /// PUBREL for a queue entry whose PUBREC is stored, on a new connection [MQTT-4.4.0-1].
     pub(super) fn resume_release(&mut self, seq: u64, peer: &Peer, out: &mut Vec<Effect>) {
         let packet_id = queue_packet_id(seq);
-        if self.in_flight.contains_key(&packet_id) {
+        if self.in_flight.contains(packet_id) {
             return;
         }
         self.in_flight.insert(packet_id, InFlight { source: Source::Queue { seq }, step: Step::AwaitPubcomp });
@@ -131,7 +131,7 @@ impl Outbound {
     pub(super) fn pubrec(&mut self, ack: &PublishAck, peer: &Peer, out: &mut Vec<Effect>) {
         let packet_id = ack.packet_id;
         let failed = ack.reason_code.is_error();
-        let Some(in_flight) = self.in_flight.get_mut(&packet_id) else {
+        let Some(in_flight) = self.in_flight.get_mut(packet_id) else {
             // A failure is answered by nothing; anything else is told that the exchange is over (MQTT 5 section 4.13.2).
             if !failed {
                 send_pubrel(packet_id, ReasonCode::PacketIdentifierNotFound, peer, out);
@@ -166,7 +166,7 @@ impl Outbound {
     pub(super) fn received_stored(&mut self, source: &Source, peer: &Peer, out: &mut Vec<Effect>) {
         let Source::Queue { seq } = source else { return };
         let packet_id = queue_packet_id(*seq);
-        let Some(in_flight) = self.in_flight.get_mut(&packet_id) else { return };
+        let Some(in_flight) = self.in_flight.get_mut(packet_id) else { return };
         if in_flight.step == Step::StoringPubrec && in_flight.source == *source {
             in_flight.step = Step::AwaitPubcomp;
             send_pubrel(packet_id, ReasonCode::Success, peer, out);
@@ -174,11 +174,11 @@ impl Outbound {
     }
 
     fn step(&self, packet_id: PacketId) -> Option<Step> {
-        self.in_flight.get(&packet_id).map(|m| m.step)
+        self.in_flight.get(packet_id).map(|m| m.step)
     }
 
     fn complete(&mut self, ack: &PublishAck, out: &mut Vec<Effect>) {
-        if let Some(InFlight { source, .. }) = self.in_flight.remove(&ack.packet_id) {
+        if let Some(InFlight { source, .. }) = self.in_flight.remove(ack.packet_id) {
             out.push(Effect::Acknowledge { source, outcome: AckOutcome::Completed(ack.reason_code) });
         }
     }
@@ -186,13 +186,13 @@ impl Outbound {
     /// A free identifier for the source [MQTT-2.2.1-4].
     fn packet_id(&self, source: &Source) -> Option<PacketId> {
         match source {
-            Source::Queue { seq } => Some(queue_packet_id(*seq)).filter(|id| !self.in_flight.contains_key(id)),
+            Source::Queue { seq } => Some(queue_packet_id(*seq)).filter(|id| !self.in_flight.contains(*id)),
             Source::Local | Source::Share { .. } | Source::Member { .. } => {
                 // At most `in_flight.len()` steps find a used one, and the window is far smaller than the range.
                 let first = QUEUE_ID_MAX + 1;
                 let from = self.last_dealt.checked_add(1).unwrap_or(first);
                 let ids = (from..=u16::MAX).chain(first..from);
-                ids.filter_map(NonZeroU16::new).find(|id| !self.in_flight.contains_key(id))
+                ids.filter_map(NonZeroU16::new).find(|id| !self.in_flight.contains(*id))
             }
         }
     }

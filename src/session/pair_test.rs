@@ -173,7 +173,7 @@ impl World {
             }
             Effect::Publish { ticket, message, receive } => {
                 if self.received.insert(receive.unwrap()) {
-                    let entry = Entry { seq: self.next_seq, message: Some(Arc::from(message)), handed_out: false, dup: false };
+                    let entry = Entry { seq: self.next_seq, message: Some(message), handed_out: false, dup: false };
                     self.queue.push_back(entry);
                     self.next_seq += 1;
                 }

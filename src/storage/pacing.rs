@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Flushes are begun at most so far apart. What waits for one waits for half of it more, and where a fleet has a bounded number of handshakes under
 /// way, it comes in no faster than they are answered: with 4 ms a node alone left a quarter of its processor idle in a connect storm.
-const INTERVAL_MAX: Duration = Duration::from_millis(1);
+const INTERVAL_MAX: Duration = Duration::from_millis(2);
 /// So late comes a thread that is woken where the processor is free, and a timer that is due.
 const FREE: Duration = Duration::from_micros(100);
 /// The distance is so many times what a wake-up comes late beyond that.
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn a_little_shortage_moves_them_apart_a_little() {
-        let interval = paced(1000, FREE + FREE / 4).interval();
+        let interval = paced(1000, FREE + FREE / 2).interval();
         assert!(interval > INTERVAL_MAX / 3 && interval < INTERVAL_MAX, "{interval:?}");
     }
 

@@ -132,7 +132,7 @@ impl Client {
             Effect::Send(packet) => self.write(&packet),
             Effect::Authenticate(evidence) => self.authenticate(*evidence),
             Effect::Register(registration) => self.register(*registration),
-            Effect::Publish { ticket, message, receive } => self.publish(ticket, *message, receive),
+            Effect::Publish { ticket, message, receive } => self.publish(ticket, message, receive),
             Effect::Release { ticket, packet_id } => self.release(ticket, packet_id),
             Effect::Subscribe { ticket, subscriptions } => self.subscribe(ticket, subscriptions),
             Effect::Unsubscribe { ticket, filters } => self.unsubscribe(ticket, filters),
@@ -311,14 +311,13 @@ impl Client {
         self.lane.as_ref().is_some_and(|lane| lane.is_broken())
     }
 
-    fn publish(&mut self, ticket: Ticket, message: crate::mqtt::Message, receive: Option<crate::mqtt::packet::PacketId>) {
+    fn publish(&mut self, ticket: Ticket, message: Arc<crate::mqtt::Message>, receive: Option<crate::mqtt::packet::PacketId>) {
         if self.has_broken_lane() {
             // Behind a message that will be sent again it would come too early.
             self.unavailable();
             return;
         }
         let node = self.local.node();
-        let message = Arc::new(message);
         if let Some(identity) = &self.identity
             && node.settings.prevented.is_inbound(&message.topic, identity.client())
         {

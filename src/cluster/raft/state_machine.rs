@@ -27,7 +27,7 @@ const APPLY_ENTRIES_MAX: usize = 64;
 /// Records that differ from those of the state, or bytes of the commands that changed them, before they are written at the latest. The log has
 /// them, so nothing is lost by waiting, and what comes and goes meanwhile (an event of the outbox, a message that is acknowledged, a client
 /// that stays for a moment) is never written. Until then it is in memory: more is waited for only where queued messages pass through.
-pub const UNWRITTEN_RECORDS_MAX: usize = 256;
+pub const UNWRITTEN_RECORDS_MAX: usize = 1024;
 const UNWRITTEN_BYTES_MAX: usize = 256 * 1024;
 /// The same where messages pass. Two thousand in flight through the queue of a shared subscription are as many records that are new and as many
 /// that are gone. A write of so many takes some ten milliseconds, in which the group applies nothing.

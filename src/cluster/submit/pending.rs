@@ -31,7 +31,10 @@ pub const PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of large payloads waiting for one shard; the last may pass it. They are shared with whoever sent them, not copies.
 pub const PENDING_BULK_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// Batches on their way at a time; what is submitted meanwhile goes together in the next.
-pub const WINDOW_BATCHES: usize = 4;
+/// The leader packs all that it has into one entry, and what a full window holds back misses that entry.
+pub const WINDOW_BATCHES: usize = 16;
+/// The same once they are enough for a whole entry.
+pub const WINDOW_LARGE_BATCHES: usize = 4;
 /// A waiter is answered after so long without an outcome, if nothing moves.
 pub const GIVE_UP_MS: u64 = 10_000;
 
@@ -233,8 +236,13 @@ impl Pending {
 
     /// Whether there is a batch to be sent: otherwise an answer has to come first.
     pub fn has_next(&self) -> bool {
-        let has_room = self.sent.len() < WINDOW_BATCHES;
-        self.resend < self.sent.len() || (has_room && !(self.unsent.is_empty() && self.bulk.is_empty()))
+        self.resend < self.sent.len() || (self.has_room() && !(self.unsent.is_empty() && self.bulk.is_empty()))
+    }
+
+    fn has_room(&self) -> bool {
+        let sum = |of: fn(&Sent) -> usize| self.sent.iter().map(of).sum::<usize>();
+        let is_little = || sum(|sent| sent.waiters.len()) < COMMANDS_MAX && sum(|sent| sent.bytes + sent.bulk_bytes) < BYTES_MAX;
+        self.sent.len() < WINDOW_LARGE_BATCHES || (self.sent.len() < WINDOW_BATCHES && is_little())
     }
 
     /// The batch to be sent next, the same again until `batch_sent`.

@@ -364,3 +364,10 @@ fn a_registration_is_taken_back_only_before_it_is_sent() {
     send(&mut pending);
     assert!(!pending.withdraw_connect(connection));
 }
+
+#[test]
+fn few_batches_are_on_their_way_where_they_are_large() {
+    let mut pending = pending();
+    let _waiting: Vec<_> = (0..WINDOW_BATCHES * COMMANDS_MAX).map(|_| push(&mut pending, 0)).collect();
+    assert_eq!(std::iter::from_fn(|| send(&mut pending)).count(), WINDOW_LARGE_BATCHES);
+}

@@ -17,6 +17,9 @@ use super::estimate::{BYTES_MAX, COMMANDS_MAX, command_bytes};
 const QUEUE_BATCHES_MAX: usize = 1024;
 /// One hides nothing, two hide the flush, more only make entries smaller.
 const IN_FLIGHT_MAX: usize = 2;
+/// A second proposal goes beside the first once it is one part in so many of a full one. An entry costs three nodes as much as several connects
+/// do, whatever is in it: a few commands are served sooner by waiting for the first and going with all that come meanwhile.
+const BESIDE_PART: usize = 8;
 /// Before a proposal is made again that a leader without its quorum, or about to hand over, refused.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 
@@ -60,11 +63,11 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
             // Whoever leads now gets them from their origins.
             waiting.clear();
         }
-        while !waiting.is_empty() && in_flight.len() < IN_FLIGHT_MAX {
+        while is_due(&waiting, in_flight.len()) {
             let Some(next) = propose(&raft, Arc::new(pack(&mut waiting, clock.now_ms()))).await else { return };
             in_flight.push_back(next);
         }
-        let room = in_flight.len() < IN_FLIGHT_MAX;
+        let room = in_flight.len() < IN_FLIGHT_MAX && waiting.len() < QUEUE_BATCHES_MAX;
         tokio::select! {
             biased;
             batch = queue.recv(), if room => match batch {
@@ -74,6 +77,8 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
             done = oldest(&mut in_flight) => {
                 let Some(proposed) = in_flight.pop_front() else { continue };
                 if done {
+                    // What was applied made room in the submitter's window: its next batch is to be in the next entry.
+                    tokio::task::yield_now().await;
                     continue;
                 }
                 match propose_again(&raft, proposed, &mut in_flight).await {
@@ -83,6 +88,16 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
             }
         }
     }
+}
+
+/// Whether what waits is proposed now, with so many proposals in flight.
+fn is_due(waiting: &VecDeque<Batch>, in_flight: usize) -> bool {
+    let commands = || waiting.iter().flat_map(|batch| batch.commands.iter());
+    let is_much = || {
+        commands().count() >= COMMANDS_MAX / BESIDE_PART
+            || commands().map(command_bytes).sum::<usize>() >= BYTES_MAX / BESIDE_PART
+    };
+    !waiting.is_empty() && (in_flight == 0 || (in_flight < IN_FLIGHT_MAX && is_much()))
 }
 
 /// `None` where the group has stopped.
@@ -138,6 +153,7 @@ fn pack(waiting: &mut VecDeque<Batch>, at_ms: u64) -> Proposal {
 mod tests {
     use super::*;
     use crate::replica::Command;
+    use crate::replica::command::PartCommand;
 
     fn batch(first_seq: u64, commands: usize) -> Batch {
         let commands = Arc::new(vec![Command::Expire { limit: 1 }; commands]);
@@ -153,6 +169,16 @@ mod tests {
         let second = pack(&mut waiting, 7);
         assert_eq!(second.batches.iter().map(|b| b.first_seq).collect::<Vec<_>>(), [501]);
         assert!(waiting.is_empty());
+    }
+
+    #[test]
+    fn little_waits_for_the_proposal_in_flight_and_much_goes_beside_it() {
+        let due = |batches: &[Batch]| [0, 1, 2].map(|in_flight| is_due(&batches.iter().cloned().collect(), in_flight));
+        assert_eq!(due(&[]), [false, false, false]);
+        assert_eq!(due(&[batch(1, 63)]), [true, false, false]);
+        assert_eq!(due(&[batch(1, 63), batch(64, 1)]), [true, true, false]);
+        let part = PartCommand { bytes_total: 1 << 30, offset: 0, bytes: vec![0; BYTES_MAX].into() };
+        assert_eq!(due(&[Batch { commands: Arc::new(vec![Command::Part(part)]), ..batch(1, 1) }]), [true, true, false]);
     }
 
     #[test]
