@@ -47,6 +47,24 @@ pub fn verdict(scene: &str, figure: &str, ours: f64, theirs: Option<f64>) -> &'s
     }
 }
 
+/// mosquitto's CPU time on the machine that the bounds of CPU time were set on: it tells how this machine differs from that.
+pub fn reference_cpu(scene: &str, figure: &str) -> Option<f64> {
+    let is_cpu = [Figure::CPU_CONNECT, Figure::CPU_MESSAGE].contains(&figure);
+    REFERENCE_CPU.iter().find(|(of, _)| is_cpu && *of == scene).map(|(_, cpu)| *cpu)
+}
+
+const REFERENCE_CPU: [(&str, f64); 9] = [
+    ("connect", 0.29),
+    ("pairs-0", 6.6),
+    ("pairs-1", 19.0),
+    ("pairs-2", 36.0),
+    ("paced-1", 35.0),
+    ("fanout-0", 3.3),
+    ("fanout-1", 9.7),
+    ("fanin-1", 17.0),
+    ("shared-1", 14.0),
+];
+
 use Bound::{AtLeast, AtMost, Times};
 
 const GOALS: [(&str, &str, Bound, Bound); 32] = [

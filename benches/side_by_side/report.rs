@@ -15,7 +15,7 @@ use troupemq::telemetry::utc::Utc;
 use crate::Failure;
 use crate::broker::Kind;
 use crate::common::machine::Machine;
-use crate::goals;
+use crate::goals::{self, Bound};
 use crate::plot::{self, Storm};
 use crate::scene::{Combine, Figure, Scene};
 use crate::settings::{Settings, bench_directory};
@@ -113,7 +113,8 @@ impl Report {
         text += &self.head.join("\n\n");
         text += "\n\n";
         text += &self.table()?;
-        text += "\n\"Must\" and \"goal\" are the issue's; \"2 x\" is twice mosquitto's figure of the same run. A figure without them is for the reader.\n\n";
+        text += "\n\"Must\" and \"goal\" are the project's targets; \"2 x\" is twice mosquitto's figure of the same run. A figure without them is for the reader.\n\n";
+        text += &self.cpu_table();
         if !self.storms.is_empty() {
             let storms: Vec<Storm> =
                 self.storms.iter().map(|(kind, slices)| Storm { name: kind.name().into(), slices: slices.clone() }).collect();
@@ -173,6 +174,29 @@ impl Report {
             writeln!(self.file, "{line}")?;
         }
         Ok(text)
+    }
+
+    /// The bounds of CPU time as parts of mosquitto's, which depend less on the machine than seconds do.
+    fn cpu_table(&self) -> String {
+        let line = |row: &Row| {
+            let reference = goals::reference_cpu(row.scene, row.name)?;
+            let (Bound::AtMost(must), Bound::AtMost(goal)) = goals::of(row.scene, row.name)? else { return None };
+            let theirs = row.combined(Kind::Mosquitto)?;
+            let (ratio, slower) = (row.combined(Kind::Troupemq)? / theirs, theirs / reference);
+            let reached = goals::verdict(row.scene, row.name, ratio * reference, None);
+            let (title, must, goal) = (row.title, must / reference, goal / reference);
+            Some(format!("| {title} | {slower:.2} | {ratio:.2} | <= {must:.2} | <= {goal:.2} | {reached} |\n"))
+        };
+        let lines: String = self.rows.iter().filter_map(line).collect();
+        if self.quick || lines.is_empty() {
+            return String::new();
+        }
+        format!(
+            "The bounds in seconds of CPU were set on a reference machine. Here each is divided by what mosquitto took there, and held against the \
+             ratio of this run.\n\n\
+             | Server CPU | mosquitto here / there | TroupeMQ / mosquitto | Must | Goal | Reached as a ratio |\n\
+             | --- | ---: | ---: | ---: | ---: | --- |\n{lines}\n"
+        )
     }
 
     /// What a reader of the table must know.

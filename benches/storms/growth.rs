@@ -1,6 +1,7 @@
 //! What one connection, subscription or queued message costs among ten times as many: none may cost more than n log n.
 
 use std::fmt::Write as _;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use tokio::runtime;
@@ -10,6 +11,7 @@ use troupemq::mqtt::QoS;
 use crate::Failure;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
+use crate::fleet::Fleet;
 use crate::load::{Watch, connects, figure, offline, pairs, play, target, user_bytes};
 use crate::settings::Settings;
 
@@ -66,6 +68,7 @@ impl Kind {
 
 pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     connections(settings)?.report(settings, report);
+    cluster_connections(settings)?.report(settings, report);
     for (what, wild) in [("subscriptions without wildcard", false), ("subscriptions with wildcard", true)] {
         subscriptions(settings, what, wild)?.report(settings, report);
     }
@@ -98,6 +101,22 @@ fn connections(settings: &Settings) -> Result<Kind, Failure> {
     Ok(Kind { what: "connections", costs: &["us of CPU each", "us each", "KiB each"], readings })
 }
 
+/// More than one process may have files for: three nodes, each of which has a third of the connections and all sessions.
+fn cluster_connections(settings: &Settings) -> Result<Kind, Failure> {
+    let mut readings = Vec::new();
+    for count in [1_000, 10_000, 50_000].into_iter().filter(|count| *count <= 3 * settings.connections) {
+        let trio = Trio::start(&settings.program, 1_000)?;
+        trio.wait_spread()?;
+        let (before, cpu_before) = (user_bytes(&trio), trio.cpu_time());
+        let _fleet = Fleet::connect(&settings.program, &trio, count, HANDSHAKES)?;
+        let cpu = trio.cpu_time().saturating_sub(cpu_before);
+        thread::sleep(SETTLE);
+        let kib = user_bytes(&trio).saturating_sub(before) as f64 / 1024.0;
+        readings.push(Reading { count, costs: vec![cpu.as_secs_f64() * 1e6 / count as f64, kib / count as f64] });
+    }
+    Ok(Kind { what: "connections of three nodes", costs: &["us of CPU each", "KiB each"], readings })
+}
+
 fn sizes(settings: &Settings) -> impl Iterator<Item = usize> {
     (3..=settings.growth).map(|power| 10_usize.pow(power))
 }
@@ -114,22 +133,29 @@ fn subscriptions(settings: &Settings, what: &'static str, wild: bool) -> Result<
         let took = began.elapsed();
         let cpu = trio.cpu_time().saturating_sub(cpu_before);
         let bytes = user_bytes(&trio).saturating_sub(before);
-        // Messages that match one subscription each, among all of these.
-        let mut watch = Watch::new(&trio, Mark::Begin, Mark::End, Mark::End);
-        let flow = play(server, Scene::Flow(pairs(PAIRS, None, Duration::from_millis(500), settings.measure)), &mut watch)?;
+        let message_us = message_cpu_us(settings, &trio)?;
         let each = |of: f64| of / count as f64;
         readings.push(Reading {
             count,
-            costs: vec![
-                each(took.as_secs_f64() * 1e6),
-                each(cpu.as_secs_f64() * 1e6),
-                each(bytes as f64),
-                watch.cpu_s() * 1e6 / figure(&flow, "measured_messages").max(1.0),
-            ],
+            costs: vec![each(took.as_secs_f64() * 1e6), each(cpu.as_secs_f64() * 1e6), each(bytes as f64), message_us],
         });
         drop(clients);
     }
     Ok(Kind { what, costs: &["us each", "us of CPU each", "bytes each", "us of CPU of a message among them"], readings })
+}
+
+/// Of a message that matches one subscription among all; the median of three, for the first may share the node with the compaction of what was
+/// just stored.
+fn message_cpu_us(settings: &Settings, trio: &Trio) -> Result<f64, Failure> {
+    let mut readings = [0.0; 3];
+    for reading in &mut readings {
+        let mut watch = Watch::new(trio, Mark::Begin, Mark::End, Mark::End);
+        let scene = Scene::Flow(pairs(PAIRS, None, Duration::from_millis(500), settings.measure));
+        let flow = play(target(trio.mqtt()[0]), scene, &mut watch)?;
+        *reading = watch.cpu_s() * 1e6 / figure(&flow, "measured_messages").max(1.0);
+    }
+    readings.sort_by(f64::total_cmp);
+    Ok(readings[1])
 }
 
 /// One filter in a SUBSCRIBE, each awaited.

@@ -12,6 +12,7 @@ mod churn;
 #[path = "../common/mod.rs"]
 mod common;
 mod device;
+mod fleet;
 mod growth;
 mod load;
 mod overload;

@@ -26,7 +26,7 @@ pub struct Settings {
     pub churn: Duration,
     pub churners: usize,
     pub growth: u32,
-    /// The largest number of connections of the growth table.
+    /// The largest number of connections of one node in the growth table.
     pub connections: usize,
     pub measure: Duration,
 }
@@ -48,7 +48,7 @@ impl Settings {
             churners: number("TROUPEMQ_BENCH_CHURN", pick(200, 20))?,
             growth: number("TROUPEMQ_BENCH_GROWTH", if quick { 4 } else { 6 })?,
             connections: pick(19_000, 1_000),
-            measure: Duration::from_secs(if quick { 1 } else { 3 }),
+            measure: Duration::from_secs(if quick { 1 } else { 2 }),
         };
         if !(3..=7).contains(&settings.growth) {
             return Err(format!("TROUPEMQ_BENCH_GROWTH is {}; allowed: 3 to 7", settings.growth).into());

@@ -1,0 +1,66 @@
+//! More idle clients than this process may have files for: a `troupemq bench connect` for each node.
+
+use std::io;
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::Failure;
+use crate::common::environment::Program;
+use crate::common::nodes::Trio;
+
+const CONNECTED_WITHIN: Duration = Duration::from_secs(120);
+/// A look is a scrape, which costs the nodes too.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// Its clients stay connected until it is dropped.
+pub struct Fleet(Vec<Child>);
+
+impl Fleet {
+    /// Returns when the nodes count all `clients`, of which `handshakes` come at a time.
+    pub fn connect(program: &Program, trio: &Trio, clients: usize, handshakes: usize) -> Result<Self, Failure> {
+        let nodes = trio.nodes.len();
+        let mut fleet = Self(Vec::new());
+        for (number, server) in trio.mqtt().into_iter().enumerate() {
+            let mut tool = Command::new(&program.path);
+            tool.args(["bench", "connect", "--threads", "1", "--source", "127.0.0.1..127.0.0.8"])
+                .arg(format!("--client-id=fleet{number}-"))
+                .arg(format!("--clients={}", (clients + number) / nodes))
+                .arg(format!("--handshakes={}", handshakes / nodes))
+                .arg(format!("--hold={}", CONNECTED_WITHIN.as_secs()))
+                .arg(server.to_string());
+            fleet.0.push(tool.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?);
+        }
+        let began = Instant::now();
+        loop {
+            thread::sleep(LOOK);
+            let connected = trio.sum("com_hivemq_networking_connections_current");
+            if connected >= clients as f64 {
+                return Ok(fleet);
+            }
+            fleet.check_running()?;
+            if began.elapsed() > CONNECTED_WITHIN {
+                return Err(format!("{connected} of {clients} clients are connected after {CONNECTED_WITHIN:?}").into());
+            }
+        }
+    }
+
+    fn check_running(&mut self) -> Result<(), Failure> {
+        for tool in &mut self.0 {
+            if let Some(status) = tool.try_wait()? {
+                let said = tool.stderr.take().map(io::read_to_string).transpose()?.unwrap_or_default();
+                return Err(format!("a load tool ended early ({status}): {said}").into());
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Fleet {
+    fn drop(&mut self) {
+        for tool in &mut self.0 {
+            let _ = tool.kill();
+            let _ = tool.wait();
+        }
+    }
+}
