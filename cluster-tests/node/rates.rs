@@ -215,3 +215,53 @@ async fn throttled_clients_share_what_the_node_reads() {
     let (middle, last) = (ends[CLIENTS / 2], ends[CLIENTS - 1]);
     assert!(middle > last * 3 / 4, "{ends:?}");
 }
+
+/// Small messages pass an idle queue and are copied to the socket; large ones go through the queue and are written from where they are.
+#[tokio::test]
+async fn small_and_large_messages_arrive_whole_and_in_order() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config::default());
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    let mut subscriber = Client::connect(node.mqtt(), &Options::v5("subscriber")).await;
+    subscriber.subscribe("t", QoS::AtLeastOnce).await;
+    let text = |number: usize| format!("{number:04}").repeat([1, 1, 1023, 1, 1024, 1, 2500][number % 7]);
+    for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
+        // Within the subscriber's window, beyond it, and within it again.
+        for count in [7, 120, 7] {
+            for number in 0..count {
+                publisher.publish("t", text(number).as_bytes(), qos).await;
+            }
+            for number in 0..count {
+                assert!(subscriber.text().await == text(number), "message {number} of {count}, {qos:?}");
+            }
+        }
+    }
+}
+
+/// A shared subscription fills the socket without the connection's own queue, which starts later and must know of it.
+#[tokio::test]
+async fn qos_0_waits_for_a_socket_that_a_shared_subscription_has_filled() {
+    const LARGE: usize = 30;
+    const SMALL: usize = 1_500;
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config::default());
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    let mut slow = Client::connect(node.mqtt(), &Options::v5("slow").persistent()).await;
+    slow.subscribe("$share/g/large", QoS::AtLeastOnce).await;
+    slow.subscribe("small", QoS::AtMostOnce).await;
+    for _ in 0..LARGE {
+        publisher.publish("large", &vec![0; 500_000], QoS::AtLeastOnce).await;
+    }
+    wait::until("the socket is full", SOON, || {
+        (node.metric("com_hivemq_mqtt_connection_not_writable_current") > 0.0).then_some(())
+    });
+    for _ in 0..SMALL {
+        publisher.publish("small", b"x", QoS::AtMostOnce).await;
+        publisher.ping().await;
+    }
+    let mut small = 0;
+    for _ in 0..LARGE + SMALL {
+        small += usize::from(slow.message().await.topic == "small");
+    }
+    assert_eq!(small, SMALL);
+}

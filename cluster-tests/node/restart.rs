@@ -139,10 +139,9 @@ async fn a_will_is_published_when_its_node_was_killed() {
     watcher.nothing().await;
 }
 
-/// Clients whose sessions end with their connections are let in before that is flushed, on a node alone. What is told of them is of one piece all
-/// the same: a connection that began for a subscriber whose session stays also ended for it.
+/// A node alone lets clients in before that is flushed only where nobody hears of them: here somebody does.
 #[tokio::test]
-async fn connections_of_a_node_that_is_killed_begin_and_end_or_were_never_heard_of() {
+async fn connections_of_a_node_that_is_killed_are_all_told_to_begin_and_end() {
     const CLIENTS: usize = 60;
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
@@ -168,7 +167,7 @@ async fn connections_of_a_node_that_is_killed_begin_and_end_or_were_never_heard_
         assert!(watcher.session_present());
         let mut told: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let last = format!("{prefix}last");
-        while told.get(&last).is_none_or(|events| events.len() < 2) || told.values().any(|events| events.len() < 2) {
+        while told.len() <= CLIENTS || told.values().any(|events| events.len() < 2) {
             let Ok(message) = watcher.try_message(SOON).await else { panic!("in round {round} there is no more than {told:?}") };
             let event = Event::of(&message);
             if event.client_id.starts_with(&prefix) {

@@ -27,7 +27,7 @@ pub fn propose(node: Arc<Node>, of: &Identity, command: Command, connection: Con
     let submit = move |node: &Node, command: &Command| {
         let command = node.as_heard(command.clone());
         let cluster = node.cluster()?;
-        Some(if leaves_nothing {
+        Some(if leaves_nothing && command.is_unheard() {
             Either::Left(cluster.submit_volatile(shard, command))
         } else {
             Either::Right(cluster.submit(shard, command))

@@ -139,7 +139,8 @@ async fn propose(
     let command = node.as_heard(Command::connect(command, window, cluster.level()));
     if ends_subscriptions {
         Box::pin(cluster.submit_everywhere(shard, command)).await
-    } else if is_volatile {
+    } else if is_volatile && command.is_unheard() {
+        // An event that somebody may have seen must still be true after a crash.
         cluster.submit_volatile(shard, command).await
     } else {
         cluster.submit(shard, command).await

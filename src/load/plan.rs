@@ -91,7 +91,7 @@ pub struct FlowPlan {
     pub rate: Option<f64>,
     /// Messages of a publisher that are not acknowledged (QoS 0 in the closed loop: not received).
     pub in_flight: u16,
-    /// Closed loop: a message is in flight until all its subscribers have it, whatever the QoS, so that no queue of the server overflows.
+    /// Closed loop: a message is in flight until all its subscribers have it, whatever the QoS, so that no more wait in the server than are in flight.
     pub until_received: bool,
     /// Seconds that sessions outlive their connections; 0: clean.
     pub session_expiry_s: u32,

@@ -198,6 +198,11 @@ impl Command {
         if level >= Self::UNHEARD_SINCE { Self::Unheard(Box::new(self)) } else { self }
     }
 
+    /// Whether nobody hears of its lifecycle events.
+    pub fn is_unheard(&self) -> bool {
+        matches!(self, Self::Unheard(_))
+    }
+
     /// What it does, whoever hears of it.
     fn plain(&self) -> &Self {
         if let Self::Unheard(command) = self { command } else { self }

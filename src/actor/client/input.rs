@@ -93,6 +93,14 @@ impl Client {
         self.partial.tidy();
     }
 
+    /// Whether a whole packet is kept that could be taken now.
+    pub(super) fn has_packet_to_take(&self) -> bool {
+        let kept = self.partial.bytes();
+        let is_whole =
+            || codec::frame(kept, codec::MAX_PACKET_SIZE).ok().flatten().is_some_and(|frame| kept.len() >= frame.total_len());
+        !kept.is_empty() && !self.gone && self.takes_packets() && is_whole()
+    }
+
     /// Whether another packet may be taken in this turn.
     pub(super) fn takes_packets(&self) -> bool {
         !self.closing && !self.leaving && self.turn_packets < TURN_PACKETS_MAX && self.machine.wants_input() && !self.is_spent()

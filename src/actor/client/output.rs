@@ -76,7 +76,8 @@ impl Client {
         } else {
             gauge.inc()
         }
-        self.local.post_existing(self.connection.connection, QueueItem::Writable(writable));
+        // Starts the queue if need be: one that started later would take the socket for writable.
+        self.local.post(self.connection.connection, QueueItem::Writable(writable));
     }
 
     /// Something was written: the socket may be writable again.

@@ -230,6 +230,8 @@ impl ActorFuture<Client> for Pump {
                 }
             }
             more |= client.turn_packets >= TURN_PACKETS_MAX;
+            // Credits that ran out in this turn may be back by its end: it is not held then, and nothing of the socket would wake it.
+            more |= client.has_packet_to_take();
             if timed_out == TimedOut::Due && !client.is_held() {
                 Self::check_timer(client, ctx, cx);
             }

@@ -9,7 +9,7 @@ Examples:
 Any MQTT server will do. Latencies begin when a message was to be sent, so that a server that stops shows; what is measured begins after a
 warm-up. Ctrl-C ends a scene with what there is so far. `troupemq bench SCENE --help` has the options of a scene.
 
-Exit status: 0 fine, 1 acknowledged messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
+Exit status: 0 fine, 1 messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
 line is wrong.";
 
 pub const CONNECT: &str = "\
@@ -37,7 +37,7 @@ Examples:
   troupemq bench pubsub broker.example:8000 --ws /mqtt --qos 0
 
 Units: messages per second; milliseconds from when a message was to be sent until it is received, and until it is acknowledged.
-Exit status: 0 fine, 1 acknowledged messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
+Exit status: 0 fine, 1 messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
 line is wrong.";
 
 pub const FANOUT: &str = "\
@@ -46,7 +46,7 @@ Examples:
   troupemq bench fanout --subscribers 1000 --qos 1 --rate 50
 
 Units: messages received per second by all subscribers together (--rate is what is published); milliseconds.
-Exit status: 0 fine, 1 acknowledged messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
+Exit status: 0 fine, 1 messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
 line is wrong.";
 
 pub const FANIN: &str = "\
@@ -57,7 +57,7 @@ Examples:
       Unless messages are in flight until they are received
 
 Units: messages per second; milliseconds.
-Exit status: 0 fine, 1 acknowledged messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
+Exit status: 0 fine, 1 messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
 line is wrong.";
 
 pub const SHARED: &str = "\
@@ -67,7 +67,7 @@ Examples:
 
 Each message must come to one member: with QoS 1 at least once, with QoS 2 once. Order is not judged.
 Units: messages per second; milliseconds.
-Exit status: 0 fine, 1 acknowledged messages were lost, or messages doubled (QoS 0 and 2), or the scene failed, 2 the command line is wrong.";
+Exit status: 0 fine, 1 messages were lost, or messages doubled (QoS 0 and 2), or the scene failed, 2 the command line is wrong.";
 
 pub const RETAINED: &str = "\
 Examples:
@@ -86,7 +86,7 @@ Examples:
 
 The server must be set to queue as many messages for a session, or it loses what it acknowledged and the exit status is 1.
 Units: messages per second, acknowledged while the sessions are away, and received from when they begin to come back.
-Exit status: 0 fine, 1 acknowledged messages were lost, doubled (QoS 2) or out of order, or the scene failed, 2 the command line is wrong.";
+Exit status: 0 fine, 1 messages were lost, doubled (QoS 2) or out of order, or the scene failed, 2 the command line is wrong.";
 
 pub const FAILOVER: &str = "\
 Examples:
@@ -97,5 +97,5 @@ Examples:
 
 Units: milliseconds; the gaps are the longest time each client was without an acknowledgement or a message, with --rate meaningful from the
 time between two of its messages on.
-Exit status: 0 fine, 1 acknowledged messages or kept sessions were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed,
+Exit status: 0 fine, 1 messages or kept sessions were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed,
 2 the command line is wrong.";

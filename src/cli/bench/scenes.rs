@@ -96,7 +96,7 @@ pub struct FlowArgs {
     #[arg(long, value_name = "NUMBER")]
     pub in_flight: Option<u16>,
 
-    /// Closed loop: a message is in flight until all its subscribers have it, so that no queue of the server overflows (QoS 0: always)
+    /// Closed loop: a message is in flight until all its subscribers have it, so that no more wait in the server than are in flight (QoS 0: always)
     #[arg(long, conflicts_with = "rate")]
     pub until_received: bool,
 

@@ -30,6 +30,16 @@ pub(super) struct Rules {
     pub(super) ordered: bool,
 }
 
+impl Rules {
+    fn lost(self) -> &'static str {
+        if self.qos == QoS::AtMostOnce { "messages lost" } else { "acknowledged messages lost" }
+    }
+}
+
+/// The usual cause of a loss.
+const FULL_QUEUES: &str = "servers drop what a subscriber's queue has no room for, most of them beyond 1,000 messages: if more can wait for one \
+                           subscriber here, raise that limit (max-queue-size, max_queued_messages) or send less at a time";
+
 /// The sums.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Verdict {
@@ -108,8 +118,7 @@ impl Books {
 
 impl Verdict {
     pub(super) fn report(&self, rules: Rules, outcome: &mut Outcome) {
-        let lost = if rules.qos == QoS::AtMostOnce { "messages lost" } else { "acknowledged messages lost" };
-        outcome.add("lost", lost, "", self.lost as f64);
+        outcome.add("lost", rules.lost(), "", self.lost as f64);
         outcome.add("doubled", "messages doubled", "", self.doubled as f64);
         outcome.add("out_of_order", "messages out of order", "", self.out_of_order as f64);
         if self.foreign > 0 {
@@ -119,9 +128,9 @@ impl Verdict {
 
     /// Adds what must not be; not for a scene that failed anyway, where the sums say little.
     pub(super) fn accuse(&self, rules: Rules, outcome: &mut Outcome) {
-        // Nobody promised anything for QoS 0.
-        if rules.qos != QoS::AtMostOnce {
-            outcome.fault_if(self.lost, "acknowledged messages lost");
+        outcome.fault_if(self.lost, rules.lost());
+        if self.lost > 0 {
+            outcome.notes.push(FULL_QUEUES.to_owned());
         }
         if rules.qos == QoS::AtLeastOnce {
             if self.doubled > 0 {
@@ -185,7 +194,7 @@ mod tests {
             verdict.accuse(Rules { qos, ordered }, &mut outcome);
             outcome.faults.join(", ")
         };
-        assert_eq!(faults(QoS::AtMostOnce, true), "1 messages doubled, 1 messages out of order");
+        assert_eq!(faults(QoS::AtMostOnce, true), "1 messages lost, 1 messages doubled, 1 messages out of order");
         assert_eq!(faults(QoS::AtLeastOnce, true), "1 acknowledged messages lost, 1 messages out of order");
         assert_eq!(faults(QoS::ExactlyOnce, false), "1 acknowledged messages lost, 1 messages doubled");
         let mut outcome = Outcome::default();
