@@ -135,17 +135,18 @@ async fn what_goes_to_a_node_that_has_just_died_is_told(trio: &mut Trio, [mut pe
     let mut publisher = Client::connect(trio.mqtt(1), &Options::v5("live")).await;
     trio.nodes[0].kill();
     let mut told = BTreeMap::new();
-    crate::harness::wait::until_async("what is lost is told", SOON, async || {
+    let began = std::time::Instant::now();
+    // Without a pause: the others may know within 50 ms.
+    while told.len() < 2 {
+        assert!(began.elapsed() < SOON, "of what is lost no more is told than {told:?}");
         publisher.publish("live/1", b"x", QoS::AtMostOnce).await;
-        while let Ok(message) = clean.try_message(Duration::from_millis(50)).await {
+        while let Ok(message) = clean.try_message(Duration::from_millis(1)).await {
             let value = |name: &str| user_property(&message, name).unwrap_or("none").to_owned();
             assert_eq!((&*message.topic, &*message.payload), ("$dropped/live/1", &b"x"[..]));
             assert_eq!(value("hmq-drop-reason"), "Internal Error");
             told.insert(value("hmq-drop-client"), (value("hmq-drop-origin"), value("hmq-drop-shared-subscription")));
         }
-        (told.len() == 2).then_some(())
-    })
-    .await;
+    }
     let of = |origin: &str, shared: &str| (origin.to_owned(), shared.to_owned());
     assert_eq!(told["lost"], of("client", "none"));
     assert_eq!(told["member"], of("shared subscription", "$share/g/live/+"));
