@@ -26,7 +26,7 @@ JAVASCRIPT := cluster-tests/interop/javascript
 TEST_COMMANDS := mosquitto:mosquitto mosquitto_pub:mosquitto-clients mosquitto_sub:mosquitto-clients
 INTEROP_COMMANDS := curl:curl node:nodejs npm:npm chromium:chromium prometheus:prometheus promtool:prometheus
 
-.PHONY: help build run cluster image test bench bench-cluster bench-addons bench-storms bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs
+.PHONY: help build run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -66,21 +66,26 @@ test-containers: container-needs ## Run the tests with containers that stand in 
 	echo "Tests with containers: $$(ls *.ran 2>/dev/null | wc -l) ran, $$(ls *.skipped 2>/dev/null | wc -l) skipped"; \
 	cat /dev/null $$(ls *.skipped 2>/dev/null)
 
+# `cargo bench` builds the program anew with the features of the tests (a clock that can be stopped): what is measured is a copy of the real one.
+BENCH = TROUPEMQ_BENCH_BROKER="$${TROUPEMQ_BENCH_BROKER:-$(CURDIR)/target/bench/troupemq}" $(CARGO) bench --bench
+bench-program: build
+	@install -D target/release/troupemq target/bench/troupemq
+
 # benches/side_by_side/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. A whole run writes benches/RESULTS.md.
-bench: build test-commands ## Measure side by side with mosquitto
-	$(CARGO) bench --bench side_by_side
+bench: bench-program test-commands ## Measure side by side with mosquitto
+	$(BENCH) side_by_side
 
 # KILLS=50 for the figures to quote; benches/cluster/settings.rs lists all variables.
-bench-cluster: build ## Measure a cluster of three: fail-over, restart, replicated messages
-	$(CARGO) bench --bench cluster
+bench-cluster: bench-program ## Measure a cluster of three: fail-over, restart, replicated messages
+	$(BENCH) cluster
 
 # benches/addons/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Ends with 1 where a goal is missed.
-bench-addons: build ## Measure the add-on topics, each beside the same load without it
-	$(CARGO) bench --bench addons
+bench-addons: bench-program ## Measure the add-on topics, each beside the same load without it
+	$(BENCH) addons
 
 # benches/storms/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Ends with 1 where a goal is missed.
-bench-storms: build ## Measure storms beyond the limit and over TLS, half an hour of churn, and growth
-	$(CARGO) bench --bench storms
+bench-storms: bench-program ## Measure storms beyond the limit and over TLS, half an hour of churn, and growth
+	$(BENCH) storms
 
 # A filter by name: ARGS='match'.
 bench-micro: ## Measure the pure rooms alone: codec, session, queue, routing, apply
