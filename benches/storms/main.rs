@@ -15,6 +15,7 @@ mod device;
 mod fleet;
 mod growth;
 mod load;
+mod outrun;
 mod overload;
 mod settings;
 mod tls;
@@ -36,8 +37,8 @@ fn main() -> ExitCode {
 fn run(settings: &Settings) -> Result<bool, Failure> {
     let began = Instant::now();
     let mut report = Report::new(&settings.command(), settings.quick);
-    let scenes: [(&str, Scene); 4] =
-        [("overload", overload::run), ("tls", tls::run), ("growth", growth::run), ("churn", churn::run)];
+    let scenes: [(&str, Scene); 5] =
+        [("overload", overload::run), ("outrun", outrun::run), ("tls", tls::run), ("growth", growth::run), ("churn", churn::run)];
     for (name, scene) in scenes.into_iter().filter(|(name, _)| settings.scenes.wants(name)) {
         eprintln!("{name} ({} s)", began.elapsed().as_secs());
         scene(settings, &mut report).map_err(|error| format!("{name}: {error}"))?;

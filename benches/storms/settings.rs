@@ -1,6 +1,6 @@
 //! How large a run is.
 //!
-//! Environment: `TROUPEMQ_BENCH_SCENES=overload,tls,growth,churn` some scenes only; `TROUPEMQ_BENCH_BROKER` the program under test;
+//! Environment: `TROUPEMQ_BENCH_SCENES=overload,outrun,tls,growth,churn` some scenes only; `TROUPEMQ_BENCH_BROKER` the program under test;
 //! `TROUPEMQ_BENCH_QUICK=1` small numbers; `TROUPEMQ_BENCH_KEEP=1` leaves the node's configuration, data and log in `target/bench`; and the
 //! numbers `TROUPEMQ_BENCH_LIMIT` connects a second that the listener allows, `_STORM` clients that come at ten times that, `_TLS` clients of
 //! the storm over TLS, `_CHURN_S` seconds of churn, `_CHURN` clients that come and go at a time, `_GROWTH` powers of ten of subscriptions and

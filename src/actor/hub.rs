@@ -43,11 +43,18 @@ pub struct LocalTarget {
 /// The receivers of a message on one arbiter; most messages have one.
 pub type LocalTargets = SmallVec<[LocalTarget; 1]>;
 
+/// The receiver by which a message is counted in transit: one stands for all of its arbiter.
+pub(super) fn counted_receiver(targets: &[LocalTarget]) -> Option<u64> {
+    targets.iter().find(|target| target.qos != QoS::AtMostOnce).map(|target| target.connection)
+}
+
 /// What a hub is handed.
 #[derive(Debug)]
 pub enum HubItem {
-    /// One message for several connections of this arbiter.
+    /// One message for several connections of this arbiter, counted in `Node::transit`.
     Publish { message: Arc<Message>, targets: LocalTargets },
+    /// `seen` is dropped when the connection's queue has seen all that was posted before.
+    Barrier { connection: u64, seen: oneshot::Sender<()> },
     /// One delivery for one connection, through its queue.
     Enqueue { connection: u64, delivery: Box<Delivery> },
     /// An entry of a shared subscription, straight to the connection that was chosen.
@@ -270,6 +277,7 @@ impl Hub {
     fn handle_item(&self, item: HubItem) {
         match item {
             HubItem::Publish { message, targets } => self.publish(&message, targets),
+            HubItem::Barrier { connection, seen } => self.local.post_existing(connection, QueueItem::Barrier(seen)),
             HubItem::Enqueue { connection, delivery } => {
                 self.local.deliver(connection, delivery);
             }
@@ -344,6 +352,9 @@ impl Hub {
     }
 
     fn publish(&self, message: &Arc<Message>, targets: LocalTargets) {
+        if let Some(connection) = counted_receiver(&targets) {
+            self.local.node().transit.leave(connection);
+        }
         for target in targets {
             let delivery = Box::new(Delivery {
                 message: Arc::clone(message),

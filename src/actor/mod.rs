@@ -12,6 +12,8 @@ pub mod detours;
 pub mod endings;
 pub mod essential;
 mod fetch;
+#[cfg(test)]
+mod fixture;
 pub mod gate;
 pub mod guard;
 pub mod holding;

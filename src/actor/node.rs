@@ -16,7 +16,7 @@ use crate::telemetry::EventLog;
 use crate::telemetry::metrics::Metrics;
 
 use super::client::Room;
-use super::congestion::Congestion;
+use super::congestion::{Congestion, Transit};
 use super::detours::Detours;
 use super::fetch::FETCHES_MAX;
 use super::gate::Gate;
@@ -63,6 +63,7 @@ pub struct Node {
     pub renderer: Arc<dyn Renderer>,
     pub groups: Groups,
     pub congestion: Arc<Congestion>,
+    pub transit: Transit,
     pub settling: Asked,
     /// Retained messages on their way.
     pub retaining: Retaining,
@@ -98,6 +99,7 @@ impl Node {
         Self {
             throttle: Throttle::new(settings.inbound_bytes_per_s),
             incomplete: Arc::new(Room::new(settings.incomplete_bytes_max)),
+            transit: Transit::new(settings.queue.max_queue_size),
             has_declared: AtomicBool::new(settings.declared.is_empty()),
             settings,
             routing: Table::new(),

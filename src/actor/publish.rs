@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use futures_util::future::try_join_all;
 use smallvec::{SmallVec, smallvec};
+use tokio::sync::oneshot;
 
 use crate::cluster::{Cluster, Lane, PeerMessage, SubmitError};
 use crate::mqtt::packet::PacketId;
@@ -18,8 +19,8 @@ use crate::routing::{ClientMatch, GroupMatch, Matches, Member};
 use crate::signal::{DropReason, Receiver};
 
 use super::clock;
-use super::congestion;
-use super::hub::{HubItem, LocalTarget, LocalTargets};
+use super::congestion::Late;
+use super::hub::{HubItem, LocalTarget, LocalTargets, counted_receiver};
 use super::node::Node;
 use super::retaining::{self, Reserved, Room};
 
@@ -63,8 +64,7 @@ pub fn publish(node: &Node, message: &Arc<Message>, told: bool, lane: Option<&Ar
         let command = Command::Enqueue { message: Arc::clone(message), targets };
         stored.push(Box::pin(cluster.submit_in_lane(shard, command, lane)));
     }
-    let receivers = congested_receivers(node, message, &plan.local);
-    hand_to_hubs(node, message, &mut plan.local);
+    let late = hand_to_hubs(node, message, &mut plan.local, message.qos != QoS::AtMostOnce);
     for peer in plan.nodes {
         if !send_to_node(node, cluster, peer, PeerMessage::Publish { message: Arc::clone(message) }) {
             raise_lost(node, message, &matches, peer);
@@ -73,14 +73,14 @@ pub fn publish(node: &Node, message: &Arc<Message>, told: bool, lane: Option<&Ar
     if !matches.any {
         node.signals.dead(message, clock::wall_ms());
     }
-    if (stored.is_empty() && receivers.is_empty()) || is_planted(Plant::PubackBeforeStored) {
+    if (stored.is_empty() && late.is_none()) || is_planted(Plant::PubackBeforeStored) {
         return Published::Done(code);
     }
-    let congestion = Arc::clone(&node.congestion);
     Published::Stored(Box::pin(async move {
         let code = worst(try_join_all(stored).await?, code);
-        if !receivers.is_empty() {
-            congestion::wait(congestion, receivers).await;
+        if let Some(late) = late {
+            // Seldom, and large: every stored message would carry its timers.
+            Box::pin(late.wait()).await;
         }
         Ok(code)
     }))
@@ -128,15 +128,6 @@ fn retain(node: &Node, cluster: &Cluster, message: &Arc<Message>, reserved: Rese
         outcome
     });
     Box::pin(async move { waited.await.unwrap_or(Err(SubmitError::Unknown)) })
-}
-
-/// The local receivers of a message that is to be acknowledged late; empty, nearly always, where it is not.
-fn congested_receivers(node: &Node, message: &Message, local: &[(usize, LocalTargets)]) -> Vec<u64> {
-    if message.qos == QoS::AtMostOnce || !node.congestion.is_any() {
-        return Vec::new();
-    }
-    let receivers: Vec<u64> = local.iter().flat_map(|(_, targets)| targets).map(|target| target.connection).collect();
-    if node.congestion.holds(&receivers) { receivers } else { Vec::new() }
 }
 
 /// QoS 2 of a session that outlives its connection: the publisher's shard stores identifier and message together and its outbox hands the
@@ -207,7 +198,7 @@ pub fn deliver_local(node: &Node, message: &Arc<Message>) -> usize {
         plan.add_client(node, message, found);
     }
     let receivers = plan.local.iter().map(|(_, targets)| targets.len()).sum();
-    hand_to_hubs(node, message, &mut plan.local);
+    hand_to_hubs(node, message, &mut plan.local, false);
     receivers
 }
 
@@ -324,12 +315,28 @@ impl Plan {
     }
 }
 
-fn hand_to_hubs(node: &Node, message: &Arc<Message>, local: &mut [(usize, LocalTargets)]) {
+/// Tells what the message's acknowledgement is to wait for, where this node is `to_acknowledge` it; nearly always nothing.
+fn hand_to_hubs(node: &Node, message: &Arc<Message>, local: &mut [(usize, LocalTargets)], to_acknowledge: bool) -> Option<Late> {
+    let mut behind = Vec::new();
+    for connection in local.iter().filter_map(|(_, targets)| counted_receiver(targets)) {
+        if node.transit.enter(connection) && to_acknowledge {
+            behind.push(connection);
+        }
+    }
+    let receivers = (to_acknowledge && (!behind.is_empty() || node.congestion.is_any()))
+        .then(|| local.iter().flat_map(|(_, targets)| targets).map(|target| target.connection).collect::<Vec<_>>());
     for (arbiter, targets) in local {
         if let Some(hub) = node.hubs().get(*arbiter) {
             hub.post(HubItem::Publish { message: Arc::clone(message), targets: std::mem::take(targets) });
         }
     }
+    let receivers = receivers.filter(|receivers| !behind.is_empty() || node.congestion.holds(receivers))?;
+    let barrier = |connection| {
+        let (seen, waiting) = oneshot::channel();
+        node.hub_of(connection)?.post(HubItem::Barrier { connection, seen });
+        Some(waiting)
+    };
+    Some(Late { congestion: Arc::clone(&node.congestion), receivers, seen: behind.into_iter().filter_map(barrier).collect() })
 }
 
 /// False, counted, where the link is down or full.
@@ -363,3 +370,7 @@ fn worst(outcomes: Vec<Outcome>, code: ReasonCode) -> ReasonCode {
     let refused = |outcome| if let Outcome::Refused(refused) = outcome { Some(refused) } else { None };
     outcomes.into_iter().filter_map(refused).next_back().unwrap_or(code)
 }
+
+#[cfg(test)]
+#[path = "publish_test.rs"]
+mod publish_test;

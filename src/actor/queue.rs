@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use actix::fut::ActorFutureExt;
 use actix::{Actor, ActorContext, AsyncContext, Context, WrapFuture};
+use tokio::sync::oneshot;
 
 use crate::mqtt::{Delivery, Message, QoS, Source};
 use crate::queue::{ClientQueue, Pop, Push};
@@ -53,6 +54,8 @@ pub enum QueueItem {
     Writable(bool),
     /// The client is done with what was handed out.
     HandMore,
+    /// Dropped when publishers can know how full the queue is with all that came before.
+    Barrier(oneshot::Sender<()>),
     /// Look for expired messages.
     Tick,
     Stop,
@@ -168,6 +171,10 @@ impl Queue {
                 self.handing = false;
             }
             QueueItem::HandMore => self.handing = false,
+            QueueItem::Barrier(seen) => {
+                self.tell_congestion();
+                drop(seen);
+            }
             QueueItem::Tick => {
                 self.ticking = false;
                 self.expire();

@@ -125,7 +125,7 @@ impl SignalBus {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mqtt::{Origin, QoS};
+    use crate::actor::fixture::message;
 
     /// Keeps nothing; says that so many wait.
     struct Deaf(usize);
@@ -136,23 +136,6 @@ mod tests {
         fn pending(&self) -> usize {
             self.0
         }
-    }
-
-    fn message(bytes: usize) -> Arc<Message> {
-        Arc::new(Message {
-            topic: "t".into(),
-            payload: vec![0; bytes].into(),
-            qos: QoS::AtMostOnce,
-            retain: false,
-            payload_format_indicator: None,
-            content_type: None,
-            response_topic: None,
-            correlation_data: None,
-            user_properties: Vec::new(),
-            message_expiry_interval: None,
-            received_at_ms: 0,
-            origin: Origin::Broker,
-        })
     }
 
     fn bus(waiting: usize) -> SignalBus {

@@ -8,12 +8,8 @@ use std::time::Duration;
 use actix::Actor;
 
 use super::*;
-use crate::actor::node::Node;
+use crate::actor::fixture::local;
 use crate::actor::transport::ListenerName;
-use crate::addon::AddonSettings;
-use crate::addon::supervisor::AddonRenderer;
-use crate::broker::settings as rooms;
-use crate::telemetry::Metrics;
 
 /// A socket on which nothing comes. It tells when it is read.
 struct Silent(Option<oneshot::Sender<()>>);
@@ -35,14 +31,6 @@ impl Transport for Silent {
     fn poll_shutdown(&mut self, _: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
-}
-
-fn local() -> Rc<Local> {
-    let settings = crate::config::embedded_default().unwrap().settings;
-    let metrics = Arc::new(Metrics::new().unwrap());
-    let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
-    let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)));
-    Local::new(Arc::new(Node::new(rooms::node(&settings), metrics, renderer)), 0)
 }
 
 fn accepted() -> Accepted {
