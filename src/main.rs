@@ -10,6 +10,7 @@ use troupemq::broker::{Broker, reachable};
 use troupemq::cli::{self, Command, ConfigCommand, EXIT_CONFIG, PasswordCommand, StartArgs};
 use troupemq::config::{self, Loaded, Settings};
 use troupemq::edge::Surface;
+use troupemq::listener::open_files;
 use troupemq::telemetry::logging;
 
 #[global_allocator]
@@ -45,6 +46,9 @@ fn start(arguments: &StartArgs) -> ExitCode {
     }
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
+    }
+    if let Err(error) = open_files::make_room() {
+        tracing::warn!(%error, "cannot make room for open files: see that `ulimit -n` allows one for each client");
     }
     actix_rt::System::new().block_on(run(&loaded, &arguments.data))
 }

@@ -265,10 +265,15 @@ impl Node {
         kill_process(pid, signal).expect("the process can be signalled");
     }
 
+    /// A file of the process in `/proc`.
+    pub fn proc_file(&self, name: &str) -> String {
+        let pid = self.process.as_ref().unwrap_or_else(|| panic!("{} does not run", self.name)).id();
+        fs::read_to_string(format!("/proc/{pid}/{name}")).expect("the process runs")
+    }
+
     /// The most memory the process ever held, and what it holds now, in bytes.
     pub fn memory_bytes(&self) -> (usize, usize) {
-        let pid = self.process.as_ref().unwrap_or_else(|| panic!("{} does not run", self.name)).id();
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process runs");
+        let status = self.proc_file("status");
         let of = |name: &str| {
             let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("a line of the status");
             line.trim().trim_end_matches(" kB").parse::<usize>().expect("a number") * 1024

@@ -265,3 +265,19 @@ async fn qos_0_waits_for_a_socket_that_a_shared_subscription_has_filled() {
     }
     assert_eq!(small, SMALL);
 }
+
+/// Shells and systemd give a process 1,024 files, and a table for 64 that stops all threads when it grows.
+#[tokio::test]
+async fn a_node_has_room_for_as_many_clients_as_the_hard_limit_of_files_allows() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::new(Config::default());
+    node.within = ["bash", "-c", r#"ulimit -Sn 100 && ulimit -Hn 1000 && exec "$0" "$@""#].map(str::to_owned).into();
+    node.start();
+    node.wait_ready();
+    let table = node.proc_file("status").lines().find_map(|line| line.strip_prefix("FDSize:")?.trim().parse::<u32>().ok());
+    assert!(table >= Some(1000), "{table:?}");
+    let mut clients = Vec::new();
+    for number in 0..120 {
+        clients.push(Client::connect(node.mqtt(), &Options::v5(&format!("client-{number}"))).await);
+    }
+}

@@ -4,6 +4,7 @@
 mod admission;
 mod connect_rate;
 pub mod connection;
+pub mod open_files;
 pub mod proxy;
 pub mod socket;
 pub mod stream;

@@ -1,5 +1,6 @@
 //! How many files this process may open: every client is one.
 
+use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::Failure;
@@ -14,9 +15,13 @@ const SPARE: u64 = 100;
 pub fn make_room(clients: usize) -> Result<(), Failure> {
     let needed = SPARE.saturating_add(clients as u64);
     let limit = getrlimit(Resource::Nofile);
-    let Some(wanted) = wanted(needed, limit.current, limit.maximum)? else { return Ok(()) };
-    setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum: limit.maximum })
-        .map_err(|error| Failure::Local { what: "raise the limit of open files", reason: error.to_string() })
+    if let Some(wanted) = wanted(needed, limit.current, limit.maximum)? {
+        setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum: limit.maximum })
+            .map_err(|error| Failure::Local { what: "raise the limit of open files", reason: error.to_string() })?;
+    }
+    // Linux stops a process with threads for some 10 ms whenever its table of descriptors grows, which would count as the server's time.
+    drop(i32::try_from(needed - 1).map(|last| fcntl_dupfd_cloexec(std::io::stderr(), last)));
+    Ok(())
 }
 
 /// The soft limit to be set, if one is. No limit is `None`.
