@@ -47,6 +47,9 @@ const RECORD_BYTES_USUAL: usize = 128;
 /// No record is longer: a damaged length must not become an allocation.
 const RECORD_BYTES_MAX: usize = 1 << 29;
 
+/// Keys for which there is room after a write, at the most.
+const DIRTY_RESERVED_MAX: usize = 1024;
+
 /// Keys of records that differ from what was last written. What comes and goes in between is never written, nor deleted.
 #[derive(Debug, Default)]
 pub(super) struct DirtyRecords {
@@ -127,6 +130,8 @@ impl State {
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         self.settle_bodies();
         let DirtyRecords { keys, .. } = std::mem::take(&mut self.dirty);
+        // As many are likely to come again, and a table that grows hashes all its keys anew.
+        self.dirty.keys.reserve(keys.len().min(DIRTY_RESERVED_MAX));
         if self.cold.is_some() {
             let entry = |key: &RecordKey| if let RecordKey::Entry(owner, seq) = key { Some((owner.clone(), *seq)) } else { None };
             self.fresh.extend(keys.keys().filter_map(entry));

@@ -273,6 +273,7 @@ pub(super) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark)
         late.into_iter().for_each(|late| pacing.woken_late(late));
         began = Instant::now();
         let result = shared.engine().and_then(|engine| write(shared, &engine, &changes, &mut batch_number, &mut mark));
+        pacing.flushed(began.elapsed());
         if let Err(error) = &result {
             shared.health.poison(error);
         }

@@ -9,12 +9,14 @@ use std::time::Duration;
 /// Flushes are begun at most so far apart. What waits for one waits for half of it more, and where a fleet has a bounded number of handshakes under
 /// way, it comes in no faster than they are answered: with 4 ms a node alone left a quarter of its processor idle in a connect storm.
 const INTERVAL_MAX: Duration = Duration::from_millis(2);
+/// Nor farther than so many flushes take: where they are quick there is little to save, and a pause is most of what a client waits for.
+const INTERVAL_FLUSHES_MAX: u32 = 3;
 /// So late comes a thread that is woken where the processor is free, and a timer that is due.
 const FREE: Duration = Duration::from_micros(100);
 /// The distance is so many times what a wake-up comes late beyond that.
 const FACTOR: u32 = 20;
 /// A single observation counts at most as much: one stall is not a shortage.
-const LATE_MAX: Duration = Duration::from_millis(2);
+const OBSERVED_MAX: Duration = Duration::from_millis(2);
 /// Of how many observations, about, the mean is kept.
 const MEMORY: u32 = 32;
 
@@ -22,18 +24,28 @@ const MEMORY: u32 = 32;
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
     late: Duration,
+    flush: Duration,
 }
 
 impl Pacing {
     /// The thread ran so long after it was woken, or after its timer was due.
     pub(super) fn woken_late(&mut self, by: Duration) {
-        self.late = (self.late * (MEMORY - 1) + by.min(LATE_MAX)) / MEMORY;
+        self.late = mean(self.late, by);
+    }
+
+    /// A flush took so long.
+    pub(super) fn flushed(&mut self, took: Duration) {
+        self.flush = mean(self.flush, took);
     }
 
     /// The least time from the beginning of a flush to that of the next.
     pub(super) fn interval(&self) -> Duration {
-        (self.late.saturating_sub(FREE) * FACTOR).min(INTERVAL_MAX)
+        (self.late.saturating_sub(FREE) * FACTOR).min(self.flush * INTERVAL_FLUSHES_MAX).min(INTERVAL_MAX)
     }
+}
+
+fn mean(before: Duration, observed: Duration) -> Duration {
+    (before * (MEMORY - 1) + observed.min(OBSERVED_MAX)) / MEMORY
 }
 
 #[cfg(test)]
@@ -41,7 +53,7 @@ mod tests {
     use super::*;
 
     fn paced(times: usize, late: Duration) -> Pacing {
-        let mut pacing = Pacing::default();
+        let mut pacing = Pacing { flush: INTERVAL_MAX, ..Pacing::default() };
         for _ in 0..times {
             pacing.woken_late(late);
         }
@@ -69,6 +81,13 @@ mod tests {
     fn a_little_shortage_moves_them_apart_a_little() {
         let interval = paced(1000, FREE + FREE / 2).interval();
         assert!(interval > INTERVAL_MAX / 3 && interval < INTERVAL_MAX, "{interval:?}");
+    }
+
+    #[test]
+    fn quick_flushes_stay_close_together() {
+        let (mut pacing, quick) = (paced(200, Duration::from_millis(2)), Duration::from_micros(200));
+        (0..1000).for_each(|_| pacing.flushed(quick));
+        assert_eq!(pacing.interval(), quick * INTERVAL_FLUSHES_MAX);
     }
 
     #[test]

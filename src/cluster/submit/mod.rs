@@ -1,5 +1,6 @@
 //! Submission: a command's way from this node to the shard's leader, and its outcome's way back.
 
+mod bell;
 pub mod estimate;
 pub mod lane;
 pub mod pending;

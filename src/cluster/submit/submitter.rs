@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 use crate::cluster::clock::monotonic_ms;
 use crate::cluster::group::LeaderView;
@@ -17,6 +17,7 @@ use crate::replica::event::{Answer, Outcome};
 use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId};
 use crate::telemetry::RateLimited;
 
+use super::bell::Bell;
 use super::estimate::{COMMAND_BYTES_MAX, command_bytes};
 use super::pending::{Pending, Settled, Waiter, tell};
 use super::{Lane, Proposer};
@@ -36,7 +37,7 @@ pub struct Submitter {
     shard: ShardId,
     node: NodeId,
     pending: Mutex<Pending>,
-    wake: Notify,
+    bell: Arc<Bell>,
     closed: AtomicBool,
 }
 
@@ -46,7 +47,7 @@ impl Submitter {
             shard,
             node,
             pending: Mutex::new(Pending::new(node, incarnation)),
-            wake: Notify::new(),
+            bell: Arc::default(),
             closed: AtomicBool::new(false),
         }
     }
@@ -119,7 +120,7 @@ impl Submitter {
             pending.has_next()
         };
         if has_next {
-            self.wake.notify_one();
+            self.bell.ring_after_turn();
         }
         Ok(())
     }
@@ -154,7 +155,7 @@ impl Submitter {
         };
         tell(told);
         if has_next {
-            self.wake.notify_one();
+            self.bell.ring();
         }
     }
 
@@ -173,7 +174,7 @@ impl Submitter {
 
     /// A link came up: looks at once whether something is to be sent again.
     pub fn wake(&self) {
-        self.wake.notify_one();
+        self.bell.ring();
     }
 
     /// Commands without an outcome yet.
@@ -209,7 +210,7 @@ impl Submitter {
             let pause = if sent_all { TICK } else { RETRY };
             tokio::select! {
                 biased;
-                () = self.wake.notified(), if sent_all => {}
+                () = self.bell.rung(), if sent_all => {}
                 changed = leader.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(pause) => self.look_at_clock(&mut rewound_ms),
             }
