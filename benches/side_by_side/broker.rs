@@ -47,7 +47,7 @@ impl Kind {
     pub fn mode(self) -> &'static str {
         match self {
             Self::Troupemq => {
-                "persistence mode `file` (every connection registered through the Raft log), all four add-on topics on, lifecycle events with them"
+                "persistence mode `file` (every connection registered through the Raft log), all four add-on topics on, lifecycle events with them (nobody subscribes to them), queues of up to 1,000,000 messages"
             }
             Self::Mosquitto => "`persistence false`, nothing written to disk, no lifecycle events",
         }

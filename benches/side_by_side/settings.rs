@@ -20,7 +20,7 @@ use crate::common::environment::text;
 pub use crate::common::environment::{Program, bench_directory, keeps_directories, profile_directory};
 
 /// Files of a broker beside its connections.
-const BROKER_FILES: usize = 200;
+const BROKER_FILES: usize = 800;
 
 pub struct Settings {
     pub quick: bool,

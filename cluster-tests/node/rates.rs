@@ -266,18 +266,41 @@ async fn qos_0_waits_for_a_socket_that_a_shared_subscription_has_filled() {
     assert_eq!(small, SMALL);
 }
 
+fn with_open_files(soft: usize, hard: usize) -> Node {
+    let mut node = Node::new(Config::default());
+    node.within = vec!["bash".into(), "-c".into(), format!(r#"ulimit -Sn {soft} && ulimit -Hn {hard} && exec "$0" "$@""#)];
+    node.start();
+    node.wait_ready();
+    node
+}
+
 /// Shells and systemd give a process 1,024 files, and a table for 64 that stops all threads when it grows.
 #[tokio::test]
 async fn a_node_has_room_for_as_many_clients_as_the_hard_limit_of_files_allows() {
     let _permit = acquire(Weight::Node);
-    let mut node = Node::new(Config::default());
-    node.within = ["bash", "-c", r#"ulimit -Sn 100 && ulimit -Hn 1000 && exec "$0" "$@""#].map(str::to_owned).into();
-    node.start();
-    node.wait_ready();
+    let node = with_open_files(100, 1000);
     let table = node.proc_file("status").lines().find_map(|line| line.strip_prefix("FDSize:")?.trim().parse::<u32>().ok());
     assert!(table >= Some(1000), "{table:?}");
     let mut clients = Vec::new();
     for number in 0..120 {
         clients.push(Client::connect(node.mqtt(), &Options::v5(&format!("client-{number}"))).await);
     }
+}
+
+#[tokio::test]
+async fn more_sockets_than_there_are_files_for_leave_the_storage_its_own() {
+    const FILES: usize = 300;
+    let _permit = acquire(Weight::Node);
+    let node = with_open_files(FILES, FILES);
+    let mut client = Client::connect(node.mqtt(), &Options::v5("client").persistent()).await;
+    client.subscribe("t", QoS::AtLeastOnce).await;
+    let flood: Vec<_> = (0..FILES).map(|_| std::net::TcpStream::connect(node.mqtt()).unwrap()).collect();
+    wait::until("a quarter is closed", SOON, || (node.metric(REFUSED) >= (FILES / 4) as f64).then_some(()));
+    // More than a memtable of the log holds: it needs new files.
+    for _ in 0..20 {
+        client.publish("t", &vec![0; 500_000], QoS::AtLeastOnce).await;
+        client.message().await;
+    }
+    assert!(node.stderr().contains("ulimit -Hn"), "{}", node.stderr());
+    drop(flood);
 }

@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use parking_lot::RwLock;
 use tokio::sync::oneshot;
 
-/// How late an acknowledgement may be.
+/// How long an acknowledgement waits for its message to be seen, and then for room.
 const PATIENCE: Duration = Duration::from_millis(200);
 const LOOK: Duration = Duration::from_millis(1);
 

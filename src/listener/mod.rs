@@ -29,11 +29,13 @@ use crate::config::tls::TlsError;
 use crate::telemetry::RateLimited;
 use admission::{Admission, Admitted};
 use connection::{Endpoint, HandshakeFailed, Opened};
+use open_files::Reserve;
 use tls::reload::{self, Reloader};
 
 /// Time of each step before MQTT where the configuration sets no limit.
 const STEP_MAX: Duration = Duration::from_secs(60);
 
+static NO_FILES: RateLimited = RateLimited::new(Duration::from_secs(5));
 static HANDSHAKE: RateLimited = RateLimited::new(Duration::from_secs(5));
 
 /// Why a listener does not listen.
@@ -146,7 +148,17 @@ async fn accept(
     endpoint: Arc<Endpoint>,
     admission: Arc<Admission>,
 ) {
+    let reserve = Reserve::of_this_process();
     socket::accept_loop(socket, stop.clone(), |stream, peer| {
+        if reserve.contains(&stream) {
+            local.node().metrics.own.connects_refused_total.inc();
+            crate::warn_limited!(
+                NO_FILES,
+                limit = open_files::allowed(),
+                "new connections are closed: the node needs the rest of its open files; raise the hard limit (`ulimit -Hn`)"
+            );
+            return ready(());
+        }
         let (local, endpoint) = (Rc::clone(&local), Arc::clone(&endpoint));
         match admission.admit(&local.node().metrics.own) {
             Admitted::Now => open(local, endpoint, stream, peer),

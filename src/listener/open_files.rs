@@ -1,12 +1,40 @@
 //! Room for connections among the open files of the process.
 
 use std::io;
+use std::os::fd::{AsRawFd, RawFd};
 
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors that the table has from the start, at 8 bytes of the kernel's memory each. Containers often allow a billion.
 const TABLE_MAX: i32 = 256 * 1024;
+/// What the storage keeps open at the most (576 tables) and some for peers and probes; of a small limit one part in so many.
+const RESERVED_MAX: i32 = 704;
+const RESERVED_PART: i32 = 4;
+
+/// The descriptors that clients do not get: a storage that cannot open its next file stops the node.
+///
+/// They are the highest. The system hands out the lowest that is free, so a socket's number tells that all others are taken, whoever has them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reserve {
+    first: RawFd,
+}
+
+impl Reserve {
+    pub(super) fn of_this_process() -> Self {
+        let allowed = allowed();
+        Self { first: allowed - (allowed / RESERVED_PART).min(RESERVED_MAX) }
+    }
+
+    pub(super) fn contains(self, socket: &impl AsRawFd) -> bool {
+        socket.as_raw_fd() >= self.first
+    }
+}
+
+/// The soft limit.
+pub(super) fn allowed() -> i32 {
+    getrlimit(Resource::Nofile).current.and_then(|limit| i32::try_from(limit).ok()).unwrap_or(i32::MAX)
+}
 
 /// Raises the soft limit of open files to the hard one, and grows the kernel's table of descriptors.
 ///
@@ -18,8 +46,7 @@ const TABLE_MAX: i32 = 256 * 1024;
 pub fn make_room() -> io::Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-    let allowed = getrlimit(Resource::Nofile).current.and_then(|limit| i32::try_from(limit).ok());
     // The table never shrinks.
-    drop(fcntl_dupfd_cloexec(io::stderr(), allowed.unwrap_or(TABLE_MAX).min(TABLE_MAX) - 1)?);
+    drop(fcntl_dupfd_cloexec(io::stderr(), allowed().min(TABLE_MAX) - 1)?);
     Ok(raised?)
 }

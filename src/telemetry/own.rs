@@ -132,7 +132,8 @@ pub struct OwnMetrics {
     peers_left_out_total: IntCounter,
     /// Connections that waited unread for their turn, since their listener let in its rate.
     pub connects_held_total: IntCounter,
-    /// Connections closed before they were connected, since their listener let in its rate and more were waiting than can be let in in time.
+    /// Connections closed before they were connected, since their listener let in its rate and more were waiting than can be let in in time,
+    /// or open files ran short.
     pub connects_refused_total: IntCounter,
     /// TLS handshakes of clients that came to nothing, but those whose connection broke or whose time ran out.
     pub tls_handshakes_failed_total: IntCounter,
@@ -239,7 +240,7 @@ impl OwnMetrics {
             connects_refused_total: counter(
                 registry,
                 "connects_refused_total",
-                "Connections that connect-overload-protection closed.",
+                "Connections closed by connect-overload-protection, or for want of open files.",
             )?,
             tls_handshakes_failed_total: counter(
                 registry,
