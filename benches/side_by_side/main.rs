@@ -53,9 +53,10 @@ fn run(settings: &Settings) -> Result<(), Failure> {
     let began = Instant::now();
     let mut report = Report::new(settings, &kinds)?;
     for scene in scene::SCENES.iter().filter(|scene| settings.wants(scene.name)) {
-        for round in 1..=settings.rounds {
+        let rounds = scene.rounds(settings);
+        for round in 1..=rounds {
             for kind in kinds.iter().filter(|kind| scene.nodes == 1 || **kind == Kind::Troupemq) {
-                eprintln!("{} · round {round} of {} · {}", scene.title, settings.rounds, kind.name());
+                eprintln!("{} · round {round} of {rounds} · {}", scene.title, kind.name());
                 let (outcome, watched) = watch::play(scene, *kind, settings)
                     .map_err(|error| format!("{} with {}: {error}", scene.title, kind.name()))?;
                 report.add(scene, *kind, round, &outcome, &watched)?;

@@ -246,14 +246,15 @@ fn head(settings: &Settings, machine: &Machine, versions: &[(Kind, String)], com
     let number = |number: usize| show(number as f64);
     let mut lines = vec![
         format!(
-            "{} UTC, {}, {} cores, Linux {}, load average {} at the start. Command: `{command}`. Median of {} round(s), brokers in turn, each \
+            "{} UTC, {}, {} cores, Linux {}, load average {} at the start. Command: `{command}`. Median of {} round(s) ({} of the storms on one node), brokers in turn, each \
              scene with a fresh broker on loopback; nothing is pinned, load tool and brokers share the cores.",
             Utc::of(now).for_log(),
             machine.processor,
             machine.cores,
             machine.kernel,
             machine.load_average,
-            settings.rounds
+            settings.rounds,
+            settings.rounds * crate::scene::STORMS_PER_ROUND
         ),
         format!(
             "{version}, {} bytes a message. Connect: {} clients from {} addresses, {} handshakes under way; {} at once. Pairs: {}, {} messages of each \

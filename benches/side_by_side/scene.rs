@@ -39,6 +39,16 @@ pub struct Scene {
     pub figures: fn(&Outcome, &Watched) -> Vec<Figure>,
 }
 
+/// A storm on one node is over in half a second, and its rate scatters by a quarter: it is played so many times in each round.
+pub const STORMS_PER_ROUND: usize = 5;
+
+impl Scene {
+    pub fn rounds(&self, settings: &Settings) -> usize {
+        let is_storm = matches!((self.plan)(settings), Load::Connect(plan) if plan.pace != ConnectPace::Burst);
+        settings.rounds * if is_storm && self.nodes == 1 { STORMS_PER_ROUND } else { 1 }
+    }
+}
+
 const fn one(
     name: &'static str,
     title: &'static str,
