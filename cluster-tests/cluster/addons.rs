@@ -10,7 +10,7 @@ use crate::addons::counters::{Counters, moves};
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
-use crate::harness::{QUIET, SOON, events};
+use crate::harness::{QUIET, SOON, events, wait};
 
 /// Enough for every shard to have some.
 const SLEEPERS: usize = 18;
@@ -119,6 +119,56 @@ async fn events_of_all_nodes_are_told_once_to_watchers_at_all_nodes_and_counted_
     }
     counters.moved("three clients go", &moves(&[("client-lifecycle-topic.published.count", 3)]));
     what_goes_to_a_node_that_has_just_died_is_told(&mut trio, watchers).await;
+}
+
+/// Visitors come and go, and their events are counted, while the leadership of every shard goes round.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_are_told_and_counted_once_while_leadership_is_handed_over() {
+    let trio = Trio::ready(Weight::Cluster);
+    let nodes: Vec<_> = trio.nodes.iter().collect();
+    let counted = |name: &str| nodes.iter().map(|node| node.metric(name)).sum::<f64>();
+    let published = || counted("com_hivemq_messages_client_lifecycle_topic_published_count");
+    let wait_counted = |what: &str, events: usize| {
+        wait::until(what, SOON, || (published() >= events as f64).then_some(()));
+        std::thread::sleep(QUIET);
+        assert_eq!(published(), events as f64, "{what}");
+    };
+
+    let unheard = visit_while_leadership_goes_round(&trio, "unheard").await;
+    wait_counted("events that nobody hears are counted", 2 * unheard);
+
+    let mut watcher = Client::connect(trio.mqtt(1), &Options::v5("watcher").persistent()).await;
+    watcher.subscribe(events::FILTER, QoS::AtLeastOnce).await;
+    let heard = visit_while_leadership_goes_round(&trio, "heard").await;
+    let mut told: BTreeMap<String, usize> = BTreeMap::new();
+    for _ in 0..2 * heard {
+        *told.entry(watcher.try_message(SOON).await.expect("an event").topic.to_string()).or_default() += 1;
+    }
+    assert!(watcher.try_message(QUIET).await.is_err(), "there are more events than two for each visitor");
+    assert!(told.len() == heard && told.values().all(|events| *events == 2), "{told:?}");
+    wait_counted("events that go through the outboxes are counted", 2 * (unheard + heard) + 1);
+}
+
+/// How many visitors there were; their events fit into a queue of the default size.
+async fn visit_while_leadership_goes_round(trio: &Trio, name: &'static str) -> usize {
+    const VISITS_MAX: usize = 480;
+    let (addresses, (going_round, over)) = (trio.all_mqtt(), tokio::sync::oneshot::channel::<()>());
+    let visits = tokio::spawn(async move {
+        let mut visits = 0;
+        while !going_round.is_closed() && visits < VISITS_MAX {
+            Client::connect(addresses[visits % 3], &Options::v5(&format!("{name}-{visits}"))).await.disconnect().await;
+            visits += 1;
+        }
+        visits
+    });
+    for to in ["node2", "node3", "node1"] {
+        for group in ["0", "1", "2", "3", "4", "5"] {
+            let moved = trio.nodes[0].admin(&["transfer-leadership", "--to", to, "--group", group]);
+            assert_eq!(moved.code, Some(0), "{moved:?}");
+        }
+    }
+    drop(over);
+    visits.await.expect("the visits")
 }
 
 /// Live messages for clients of a node that was killed, until the others know: each is told as an internal error, of QoS 0 for a shared

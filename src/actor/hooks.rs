@@ -68,9 +68,7 @@ impl Hooks for NodeHooks {
             outbox |= matches!(event, Event::Outbox { .. });
             self.event(shard, event, leads);
         }
-        if leads {
-            self.0.renderer.count_unheard_lifecycle(&mut events.iter().filter_map(unheard));
-        }
+        self.0.renderer.count_unheard_lifecycle(&mut events.iter().filter_map(|event| self.unheard(event)));
         if outbox {
             for taker in self.0.takers() {
                 taker.post(TakerItem::Look);
@@ -204,6 +202,12 @@ impl NodeHooks {
         }
     }
 
+    /// The lifecycle event, where it is one that nobody hears and this node is to count.
+    fn unheard<'a>(&self, event: &'a Event) -> Option<&'a Lifecycle> {
+        let Event::Unheard { lifecycle, node, incarnation } = event else { return None };
+        self.0.is_local((*node, *incarnation, 0)).then_some(lifecycle)
+    }
+
     fn queued(&self, client: &str) {
         let connection = self.0.routing.client(client).and_then(|route| route.state().connection);
         if let Some(connection) = connection.filter(|c| self.0.is_local(*c))
@@ -212,10 +216,6 @@ impl NodeHooks {
             hub.post(HubItem::Queued { connection: connection.2 });
         }
     }
-}
-
-fn unheard(event: &Event) -> Option<&Lifecycle> {
-    if let Event::Unheard { lifecycle } = event { Some(lifecycle) } else { None }
 }
 
 fn triple(connection: ConnectionRef) -> (u64, u64, u64) {

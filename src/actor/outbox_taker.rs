@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::mqtt::{GroupId, Message, Origin, QoS, SubscriptionIds};
 use crate::replica::command::TakeCommand;
+use crate::replica::event::Outcome;
 use crate::replica::{Command, OutboxEvent, Position, ShardId, Target};
 use crate::routing::GroupMatch;
 use crate::signal::namespace::{Namespace, is_told_already};
@@ -61,10 +62,10 @@ pub struct OutboxTaker {
     busy: bool,
     /// Looks again in a moment: this node does not know all subscriptions yet.
     is_waiting: bool,
-    /// For each source how far this leader has looked; the stored position may be behind where nothing matched.
-    seen: Vec<Position>,
+    /// For each source what this leader has looked at and not stored: nothing of it matched.
+    seen: Vec<Seen>,
     stored_at: Instant,
-    /// Of its own shard, behind the stored position.
+    /// Of what it has seen of its own shard.
     uncounted: Vec<Uncounted>,
     /// A time to store its own shard's position is set.
     to_count: bool,
@@ -72,7 +73,26 @@ pub struct OutboxTaker {
     next: usize,
 }
 
-/// Counted by the leader of its shard, as soon as no other will look at it again: once in the cluster.
+/// The part of an outbox behind `from`, up to and with `to`. `from` was the stored position when the look began: where another leader's command
+/// has moved that since, a command that begins there does nothing.
+#[derive(Debug, Clone, Copy, Default)]
+struct Seen {
+    from: Position,
+    to: Position,
+}
+
+impl Seen {
+    fn nothing_behind(position: Position) -> Self {
+        Self { from: position, to: position }
+    }
+
+    /// The command that stores nothing but how far it has come.
+    fn command(self, source: ShardId) -> TakeCommand {
+        TakeCommand { source, from: self.from, to: self.to, enqueue: Vec::new(), retain: Vec::new(), republish: Vec::new() }
+    }
+}
+
+/// Counted by the node whose command took it out of its own shard's outbox, whoever leads by then: once in the cluster.
 enum Uncounted {
     Event(Arc<OutboxEvent>),
     /// What nobody subscribes to; whether a message tells of it.
@@ -130,7 +150,7 @@ impl OutboxTaker {
             leads: false,
             busy: false,
             is_waiting: false,
-            seen: vec![Position::default(); usize::from(shards)],
+            seen: vec![Seen::default(); usize::from(shards)],
             stored_at: Instant::now(),
             uncounted: Vec::new(),
             to_count: false,
@@ -163,10 +183,7 @@ impl OutboxTaker {
             let Ok(number) = u16::try_from(source) else { break };
             while let Some(mut taken) = self.take(ShardId(number)) {
                 self.uncounted.append(&mut taken.uncounted);
-                let moved = taken.command.to;
-                if let Some(seen) = self.seen.get_mut(source) {
-                    *seen = moved;
-                }
+                self.set_seen(ShardId(number), Seen { from: taken.command.from, to: taken.command.to });
                 if !taken.empty {
                     self.propose(taken, ctx);
                     return;
@@ -203,25 +220,31 @@ impl OutboxTaker {
         self.node.cluster().and_then(|c| c.read(shard, |state| state.taken(source))).unwrap_or_default()
     }
 
-    fn seen(&self, source: ShardId) -> Position {
-        let seen = self.seen.get(usize::from(source.0)).copied().unwrap_or_default();
-        seen.max(self.stored(source))
+    fn seen(&self, source: ShardId) -> Seen {
+        let seen = self.seen.get(usize::from(source.0)).copied().filter(|seen| seen.to > seen.from);
+        seen.unwrap_or_else(|| Seen::nothing_behind(self.stored(source)))
+    }
+
+    fn set_seen(&mut self, source: ShardId, now: Seen) {
+        if let Some(seen) = self.seen.get_mut(usize::from(source.0)) {
+            *seen = now;
+        }
     }
 
     fn position_to_store(&self, source: ShardId) -> Option<TakeCommand> {
-        let (from, to) = (self.stored(source), self.seen(source));
-        (to > from).then(|| TakeCommand { source, from, to, enqueue: Vec::new(), retain: Vec::new(), republish: Vec::new() })
+        let seen = self.seen(source);
+        (seen.to > seen.from).then(|| seen.command(source))
     }
 
     /// The next part of a source's outbox; `None` where there is no more.
     fn take(&self, source: ShardId) -> Option<Taken> {
-        let after = self.seen(source);
-        let events = self.node.cluster()?.read(source, |state| state.outbox_after(after, TAKE_MAX))?;
-        let to = events.first()?.0;
-        let command =
-            TakeCommand { source, from: self.stored(source), to, enqueue: Vec::new(), retain: Vec::new(), republish: Vec::new() };
+        let seen = self.seen(source);
+        let events = self.node.cluster()?.read(source, |state| state.outbox_after(seen.to, TAKE_MAX))?;
+        if events.is_empty() {
+            return None;
+        }
         let now_ms = clock::wall_ms();
-        let mut taken = Taken::only(command);
+        let mut taken = Taken::only(seen.command(source));
         let (mut bytes, mut names) = (0, 0);
         for (at, (position, event)) in events.iter().enumerate() {
             bytes += event.size_bytes();
@@ -434,9 +457,9 @@ impl OutboxTaker {
         None
     }
 
-    fn count(&mut self) {
+    fn count(&self, all: Vec<Uncounted>) {
         let now_ms = clock::wall_ms();
-        for uncounted in std::mem::take(&mut self.uncounted) {
+        for uncounted in all {
             match uncounted {
                 Uncounted::Event(event) => self.node.renderer.count_outbox(&event, now_ms),
                 Uncounted::Dead { signal, made } => self.node.renderer.count(&signal, made, now_ms),
@@ -450,22 +473,21 @@ impl OutboxTaker {
         let Some(cluster) = self.node.cluster() else { return };
         self.busy = true;
         let (source, to) = (command.source, command.to);
+        // They go with the command: it may take effect when this node leads no more.
+        let uncounted = if source == self.shard { std::mem::take(&mut self.uncounted) } else { Vec::new() };
         let enqueued: Vec<(Arc<Message>, usize)> =
             command.enqueue.iter().map(|(message, targets)| (Arc::clone(message), targets.len())).collect();
         let submitted = cluster.submit(self.shard, Command::Take(Box::new(command)));
         ctx.spawn(submitted.into_actor(self).map(move |outcome, taker, ctx| {
             taker.busy = false;
-            let is_taken = taker.stored(source) == to;
-            if is_taken && source == taker.shard {
-                taker.count();
-            }
-            // Applied is not taken: a command of another leader may have moved the position first, and this one did nothing then.
-            if outcome.is_err() || !is_taken {
+            if !matches!(outcome, Ok(Outcome::Done)) {
                 tracing::debug!(shard = taker.shard.0, ?outcome, "outbox events were not taken, trying again");
                 taker.reset();
                 ctx.run_later(RETRY, |taker, ctx| taker.look(ctx));
                 return;
             }
+            taker.set_seen(source, Seen::nothing_behind(to));
+            taker.count(uncounted);
             for (message, receivers) in enqueued {
                 taker.node.renderer.enqueued(&message, receivers);
             }
@@ -488,7 +510,7 @@ impl OutboxTaker {
 
     /// Starts again from the stored positions.
     fn reset(&mut self) {
-        self.seen.fill(Position::default());
+        self.seen.fill(Seen::default());
         self.uncounted.clear();
     }
 }

@@ -166,7 +166,7 @@ impl State {
             Command::LendShared { group, from, through } => self.lend_shared(group, *from, *through),
             Command::RemoveGroup { group, next_seq } => self.remove_group(scope, group, *next_seq),
             Command::Retain { message } => self.retain(scope.now_ms, message),
-            Command::Take(take) => self.take(scope, take),
+            Command::Take(take) => return self.take(scope, take),
             Command::TrimOutbox { through } => self.trim_outbox(*through),
             Command::Expire { limit } => self.expire(scope, *limit),
             Command::RemoveSession { client, reason_code, will } => self.kick(scope, client, *reason_code, *will, true),

@@ -25,6 +25,8 @@ pub enum Outcome {
     Connected(Box<ConnectOutcome>),
     /// Not done: the session has a connection that the submitter does not know of.
     Occupied(ConnectionRef),
+    /// Not done: a `Take` that does not begin at the stored position, for another leader's came first.
+    Stale,
     /// Not done, with the code for the client.
     Refused(ReasonCode),
     /// For each subscription whether it existed before.
@@ -117,9 +119,12 @@ pub enum Event {
         group: GroupId,
         declared: bool,
     },
-    /// A lifecycle event that nobody subscribes to, to be counted by the leader.
+    /// A lifecycle event that nobody subscribes to, to be counted by the submitter of its command: there is one, where an entry may be applied
+    /// while two nodes take themselves for the leader, or none.
     Unheard {
         lifecycle: Lifecycle,
+        node: NodeId,
+        incarnation: Incarnation,
     },
     /// An entry was added to the outbox.
     Outbox {

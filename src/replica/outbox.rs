@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::apply::Scope;
 use super::command::TakeCommand;
-use super::event::{Event, OutboxEvent, Position};
+use super::event::{Event, OutboxEvent, Outcome, Position};
 use super::record_key::RecordKey;
 use super::state::State;
 use crate::mqtt::Origin;
@@ -37,16 +37,17 @@ impl State {
     pub(super) fn raise_lifecycle(&mut self, scope: &mut Scope, event: LifecycleEvent, facts: Arc<ConnectionFacts>) {
         let lifecycle = Lifecycle { event, at_ms: scope.now_ms, facts, rendered: RenderedOnce::default() };
         if scope.unheard {
-            scope.tell(Event::Unheard { lifecycle });
+            let (node, incarnation, _) = scope.origin;
+            scope.tell(Event::Unheard { lifecycle, node, incarnation });
         } else {
             self.append_outbox(scope, OutboxEvent::Lifecycle(lifecycle));
         }
     }
 
     /// Queues, retains and re-publishes what matched of a part of an outbox, unless that part, or some of it, was taken before.
-    pub(super) fn take(&mut self, scope: &mut Scope, take: &TakeCommand) {
+    pub(super) fn take(&mut self, scope: &mut Scope, take: &TakeCommand) -> Outcome {
         if (take.from != self.taken(take.source) && !is_planted(Plant::TakePositionNotChecked)) || take.to < take.from {
-            return;
+            return Outcome::Stale;
         }
         for (message, targets) in &take.enqueue {
             self.enqueue(scope, message, targets);
@@ -58,6 +59,7 @@ impl State {
             self.append_outbox(scope, OutboxEvent::Publish { message: message.clone(), dead_known: false });
         }
         self.head.taken.insert(take.source, take.to);
+        Outcome::Done
     }
 
     /// Cuts what all shards have taken.

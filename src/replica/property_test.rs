@@ -384,7 +384,7 @@ impl Watcher {
                 | Event::GroupQueued { .. }
                 | Event::GroupDeclared { .. }
                 | Event::GroupRemoved { .. } => {}
-                Event::Unheard { lifecycle } => self.lifecycle(lifecycle),
+                Event::Unheard { lifecycle, .. } => self.lifecycle(lifecycle),
             }
         }
     }

@@ -430,13 +430,14 @@ fn a_part_of_an_outbox_is_taken_once() {
             republish: vec![message("$dead/x")],
         }))
     };
-    let (_, events) = bench.run(take(Position::default(), at(5)));
+    let (outcome, events) = bench.run(take(Position::default(), at(5)));
+    assert_eq!(outcome, Outcome::Done);
     assert_eq!(outbox_of(&events), ["publish $dead/x"]);
     assert!(matches!(&*last_outbox(&bench), OutboxEvent::Publish { dead_known: false, .. }));
     assert_eq!(bench.state.taken(source), at(5));
     // Again, from elsewhere, and backwards.
     for (from, to) in [(Position::default(), at(5)), (at(4), at(9)), (at(6), at(9)), (at(5), at(4))] {
-        assert_eq!(bench.run(take(from, to)), (Outcome::Done, Vec::new()));
+        assert_eq!(bench.run(take(from, to)), (Outcome::Stale, Vec::new()));
     }
     assert_eq!((bench.state.queued_count(), bench.state.retained_count()), (1, 1));
     assert_eq!(bench.run(take(at(5), at(9))).1.len(), 2);
