@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use troupemq::mqtt::QoS;
 
 use crate::addons::counters::{Counters, moves};
@@ -118,7 +119,7 @@ async fn events_of_all_nodes_are_told_once_to_watchers_at_all_nodes_and_counted_
         publisher.disconnect().await;
     }
     counters.moved("three clients go", &moves(&[("client-lifecycle-topic.published.count", 3)]));
-    what_goes_to_a_node_that_has_just_died_is_told(&mut trio, watchers).await;
+    what_goes_to_a_node_that_has_just_died_is_told(&mut trio).await;
 }
 
 /// Visitors come and go, and their events are counted, while the leadership of every shard goes round.
@@ -173,8 +174,8 @@ async fn visit_while_leadership_goes_round(trio: &Trio, name: &'static str) -> u
 
 /// Live messages for clients of a node that was killed, until the others know: each is told as an internal error, of QoS 0 for a shared
 /// subscription with the member that was chosen.
-async fn what_goes_to_a_node_that_has_just_died_is_told(trio: &mut Trio, [mut persistent, mut clean]: [Client; 2]) {
-    persistent.unsubscribe("$dropped/brief/#").await;
+async fn what_goes_to_a_node_that_has_just_died_is_told(trio: &mut Trio) {
+    let mut clean = Client::connect(trio.mqtt(1), &Options::v5("watcher of losses")).await;
     clean.subscribe("$dropped/live/#", QoS::AtMostOnce).await;
     let mut lost = Vec::new();
     for (id, filter) in [("lost", "live/+"), ("member", "$share/g/live/+")] {
@@ -183,10 +184,11 @@ async fn what_goes_to_a_node_that_has_just_died_is_told(trio: &mut Trio, [mut pe
         lost.push(client);
     }
     let mut publisher = Client::connect(trio.mqtt(1), &Options::v5("live")).await;
+    // Two nodes would agree on the death within 50 ms; one alone goes on for as long as its lease runs.
+    trio.nodes[2].signal(Signal::STOP);
     trio.nodes[0].kill();
     let mut told = BTreeMap::new();
     let began = std::time::Instant::now();
-    // Without a pause: the others may know within 50 ms.
     while told.len() < 2 {
         assert!(began.elapsed() < SOON, "of what is lost no more is told than {told:?}");
         publisher.publish("live/1", b"x", QoS::AtMostOnce).await;
