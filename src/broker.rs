@@ -32,6 +32,7 @@ use crate::config::Settings;
 use crate::config::settings::{PersistenceMode, SHARDS};
 use crate::edge::{HttpError, HttpHandle};
 use crate::internal_client::InternalClient;
+use crate::listener::open_files::{Shares, TooFewFiles};
 use crate::listener::{Bound, ListenerError};
 use crate::replica::ShardId;
 use crate::storage::{Mode, ShardCount, Storage, StorageError};
@@ -54,6 +55,8 @@ pub enum BrokerError {
     Http(#[from] HttpError),
     #[error("{0}")]
     Metrics(#[from] MetricsError),
+    #[error("{0}")]
+    OpenFiles(#[from] TooFewFiles),
     #[error("cannot start threads: {0}")]
     Runtime(#[source] std::io::Error),
     #[error("a part of the broker stopped while it started")]
@@ -98,6 +101,7 @@ impl Broker {
     /// Starts everything. Listeners are bound when it returns, and refuse clients until the node is ready. To be called inside an
     /// actix `System`.
     pub async fn start(settings: &Settings, data: &Path) -> Result<Self, BrokerError> {
+        let files = Shares::of_this_process(arbiter_count(), settings.http.len())?;
         let storage = Arc::new(open_storage(settings, data)?);
         let shards = storage.identity().shards;
         let metrics = Arc::new(Metrics::new()?);
@@ -154,11 +158,13 @@ impl Broker {
             let address = SocketAddr::new(http.bind_address, http.port);
             let (element, surface) = settings::surface(http);
             let (metrics, health) = (Arc::clone(&metrics), Arc::clone(&health));
-            broker.http.push(crate::edge::serve(address, element, surface, metrics, sampler.clone(), health).await?);
+            let serving =
+                crate::edge::serve(address, element, surface, files.http_connections_max, metrics, sampler.clone(), health);
+            broker.http.push(serving.await?);
         }
         for listener in &settings.listeners {
             let timeout_ms = settings.restrictions.no_connect_idle_timeout_ms;
-            broker.listeners.push(crate::listener::start(listener, &handles, local, timeout_ms)?);
+            broker.listeners.push(crate::listener::start(listener, &handles, local, timeout_ms, files)?);
         }
         health.set_listeners(broker.listeners.clone());
         let admin = Arc::new(admin::NodeAdmin::new(Arc::clone(&broker.node), broker.cluster.clone(), health, left_sender));

@@ -266,9 +266,14 @@ async fn qos_0_waits_for_a_socket_that_a_shared_subscription_has_filled() {
     assert_eq!(small, SMALL);
 }
 
-fn with_open_files(soft: usize, hard: usize) -> Node {
+fn limited_to(soft: usize, hard: usize) -> Node {
     let mut node = Node::new(Config::default());
     node.within = vec!["bash".into(), "-c".into(), format!(r#"ulimit -Sn {soft} && ulimit -Hn {hard} && exec "$0" "$@""#)];
+    node
+}
+
+fn with_open_files(soft: usize, hard: usize) -> Node {
+    let mut node = limited_to(soft, hard);
     node.start();
     node.wait_ready();
     node
@@ -296,11 +301,21 @@ async fn more_sockets_than_there_are_files_for_leave_the_storage_its_own() {
     client.subscribe("t", QoS::AtLeastOnce).await;
     let flood: Vec<_> = (0..FILES).map(|_| std::net::TcpStream::connect(node.mqtt()).unwrap()).collect();
     wait::until("a quarter is closed", SOON, || (node.metric(REFUSED) >= (FILES / 4) as f64).then_some(()));
+    let http: Vec<_> = (0..FILES / 2).map(|_| std::net::TcpStream::connect(node.http()).unwrap()).collect();
     // More than a memtable of the log holds: it needs new files.
     for _ in 0..20 {
         client.publish("t", &vec![0; 500_000], QoS::AtLeastOnce).await;
         client.message().await;
     }
     assert!(node.stderr().contains("ulimit -Hn"), "{}", node.stderr());
-    drop(flood);
+    drop((flood, http));
+    assert_eq!(node.metric("troupemq_ready"), 1.0);
+}
+
+#[test]
+fn a_node_with_too_few_files_says_so_and_does_not_start() {
+    let _permit = acquire(Weight::Node);
+    let refusal = limited_to(20, 20).refused();
+    assert!(refusal.stderr.contains("may have 20 open files") && refusal.stderr.contains("ulimit -Hn"), "{}", refusal.stderr);
+    assert!(!refusal.stderr.contains("panicked"), "{}", refusal.stderr);
 }

@@ -71,15 +71,15 @@ impl HttpHandle {
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const SHUTDOWN_TIMEOUT_S: u64 = 1;
 const BACKLOG: u32 = 1024;
-const CONNECTIONS_MAX: usize = 4096;
 
 /// Starts a server on one address, on a thread of its own, so that a scrape never waits for clients nor they for it. Must be called
-/// inside an actix `System`.
+/// inside an actix `System`. Connections beyond `connections_max` wait to be accepted.
 #[allow(clippy::unused_async, reason = "being async it cannot be called outside a runtime, where it would panic")]
 pub async fn serve(
     addr: SocketAddr,
     element: &'static str,
     surface: Surface,
+    connections_max: usize,
     metrics: Arc<Metrics>,
     sampled: Arc<dyn Sampled + Send + Sync>,
     health: Arc<dyn HealthSource>,
@@ -91,7 +91,7 @@ pub async fn serve(
         HttpServer::new(move || actix_web::App::new().app_data(app.clone()).configure(|routes| configure(routes, &served)))
             .workers(1)
             .backlog(BACKLOG)
-            .max_connections(CONNECTIONS_MAX)
+            .max_connections(connections_max)
             .client_request_timeout(REQUEST_TIMEOUT)
             .shutdown_timeout(SHUTDOWN_TIMEOUT_S)
             .disable_signals()

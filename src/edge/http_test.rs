@@ -230,8 +230,16 @@ fn loopback(port: u16) -> SocketAddr {
 }
 
 async fn serve_on(port: u16) -> Result<HttpHandle, HttpError> {
-    serve(loopback(port), "http", Surface::All, Arc::new(Metrics::new().unwrap()), Arc::new(Nodes), Arc::new(Fixture::ready()))
-        .await
+    serve(
+        loopback(port),
+        "http",
+        Surface::All,
+        16,
+        Arc::new(Metrics::new().unwrap()),
+        Arc::new(Nodes),
+        Arc::new(Fixture::ready()),
+    )
+    .await
 }
 
 #[actix_web::test]

@@ -29,7 +29,7 @@ use crate::config::tls::TlsError;
 use crate::telemetry::RateLimited;
 use admission::{Admission, Admitted};
 use connection::{Endpoint, HandshakeFailed, Opened};
-use open_files::Reserve;
+use open_files::Shares;
 use tls::reload::{self, Reloader};
 
 /// Time of each step before MQTT where the configuration sets no limit.
@@ -86,6 +86,7 @@ pub fn start(
     arbiters: &[ArbiterHandle],
     local: fn() -> Option<Rc<Local>>,
     no_connect_idle_timeout_ms: u64,
+    files: Shares,
 ) -> Result<Bound, ListenerError> {
     let stop = CancellationToken::new();
     let tls = start_tls(settings, &stop)?;
@@ -118,7 +119,7 @@ pub fn start(
         let (endpoint, admission, stop) = (Arc::clone(&endpoint), Arc::clone(&admission), stop.clone());
         arbiter.spawn_fn(move || {
             let Some(local) = local() else { return };
-            actix_rt::spawn(accept(socket, local, stop, endpoint, admission));
+            actix_rt::spawn(accept(socket, local, stop, endpoint, admission, files));
         });
     }
     Ok(Bound { name: settings.name.clone(), kind, address, stop })
@@ -147,10 +148,10 @@ async fn accept(
     stop: CancellationToken,
     endpoint: Arc<Endpoint>,
     admission: Arc<Admission>,
+    files: Shares,
 ) {
-    let reserve = Reserve::of_this_process();
     socket::accept_loop(socket, stop.clone(), |stream, peer| {
-        if reserve.contains(&stream) {
+        if files.is_reserved(&stream) {
             local.node().metrics.own.connects_refused_total.inc();
             crate::warn_limited!(
                 NO_FILES,
