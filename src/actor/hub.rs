@@ -23,13 +23,29 @@ use super::client::ClientItem;
 use super::clock;
 use super::essential::Essential;
 use super::holding::Holding;
-use super::inbox::{Attends, Inbox, Mail, attend};
+use super::inbox::{Attends, Crowding, Inbox, Mail, attend};
 use super::node::Node;
 use super::queue::{Queue, QueueItem, QueueMail};
 use super::timers::{self, Timers};
 
-pub type HubMail = Mail<HubItem>;
 pub type ClientMail = Mail<ClientItem>;
+
+/// The way to a hub.
+pub struct HubMail {
+    mail: Mail<HubItem>,
+    crowding: Arc<Crowding>,
+}
+
+impl HubMail {
+    pub fn post(&self, item: HubItem) {
+        self.crowding.post(&self.mail, item);
+    }
+
+    /// Items waiting.
+    pub fn pending(&self) -> usize {
+        self.mail.len()
+    }
+}
 
 /// One local receiver of a fan-out.
 #[derive(Debug, Clone)]
@@ -269,9 +285,9 @@ pub struct Hub {
 impl Hub {
     /// Starts the hub of the arbiter it is called on.
     pub fn start(local: Rc<Local>) -> HubMail {
-        let inbox = Arc::new(Inbox::default());
+        let (inbox, crowding) = (Arc::new(Inbox::default()), Arc::clone(&local.node.hub_crowding));
         Self { _essential: Essential("a hub"), local, inbox: Arc::clone(&inbox), batch: Vec::new(), ticks: 0 }.start();
-        Mail::new(inbox)
+        HubMail { mail: Mail::new(inbox), crowding }
     }
 
     fn handle_item(&self, item: HubItem) {
@@ -399,7 +415,7 @@ impl Attends for Hub {
 
     fn on_mail(&mut self, _: &mut Self::Context) {
         let mut batch = std::mem::take(&mut self.batch);
-        self.inbox.take(&mut batch);
+        self.local.node.hub_crowding.take(&self.inbox, &mut batch);
         for item in batch.drain(..) {
             self.handle_item(item);
         }

@@ -6,6 +6,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicIsize, Ordering};
 use std::task::{Context as TaskContext, Poll, Waker};
 
 use actix::fut::ActorFuture;
@@ -32,9 +33,9 @@ impl<T> Default for Inbox<T> {
 }
 
 impl<T> Inbox<T> {
-    /// Adds an item, and wakes the actor where it is the first: who is woken takes all there is.
-    fn push(&self, item: T) {
-        let task = {
+    /// Adds an item, and wakes the actor where it is the first: who is woken takes all there is. Tells how many wait.
+    fn push(&self, item: T) -> usize {
+        let (task, count) = {
             let mut waiting = self.waiting.lock();
             let Waiting { items, task } = &mut *waiting;
             if items.capacity() == 0 {
@@ -42,11 +43,12 @@ impl<T> Inbox<T> {
                 items.reserve_exact(1);
             }
             items.push(item);
-            task.as_ref().filter(|_| items.len() == 1).cloned()
+            (task.as_ref().filter(|_| items.len() == 1).cloned(), items.len())
         };
         if let Some(task) = task {
             task.wake();
         }
+        count
     }
 
     /// Who is woken from now on. Called in the actor's turn before it looks whether something is there.
@@ -108,6 +110,41 @@ impl<T> Mail<T> {
     }
 }
 
+/// Whether too much waits in any of several inboxes. Every client asks that in every turn: a look into each inbox would take as many locks as
+/// there are cores, each of them last held on another. This is written only when an inbox passes the limit, and when it is emptied after that.
+#[derive(Debug)]
+pub struct Crowding {
+    items_max: usize,
+    /// Below zero for a moment where an inbox is emptied before who filled it has said so.
+    crowded: AtomicIsize,
+}
+
+impl Crowding {
+    pub fn new(items_max: usize) -> Self {
+        Self { items_max, crowded: AtomicIsize::new(0) }
+    }
+
+    /// In place of `Mail::post`, for all items of that inbox.
+    pub fn post<T>(&self, mail: &Mail<T>, item: T) {
+        if mail.inbox.push(item) == self.items_max + 1 {
+            self.crowded.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// In place of `Inbox::take`.
+    pub fn take<T>(&self, inbox: &Inbox<T>, into: &mut Vec<T>) {
+        let before = into.len();
+        inbox.take(into);
+        if into.len() - before > self.items_max {
+            self.crowded.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    pub fn is_any(&self) -> bool {
+        self.crowded.load(Ordering::Relaxed) > 0
+    }
+}
+
 /// An actor that is told things through an inbox.
 pub trait Attends: Actor<Context = Context<Self>> + Unpin {
     type Item: 'static;
@@ -145,7 +182,7 @@ impl<A: Attends> ActorFuture<A> for Attending {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU32, Ordering};
+    use std::sync::atomic::AtomicU32;
     use std::task::Wake;
 
     use super::*;
@@ -179,6 +216,23 @@ mod tests {
         mail.post(4);
         mail.inbox.take(&mut taken);
         assert_eq!((taken, woken()), (vec![0, 1, 2, 3, 4], 2));
+    }
+
+    #[test]
+    fn inboxes_are_crowded_from_the_first_item_too_many_until_each_of_them_is_emptied() {
+        let crowding = Crowding::new(2);
+        let [one, other] = [(); 2].map(|()| Mail::new(Arc::new(Inbox::default())));
+        let post = |mail: &Mail<()>, count: usize| {
+            (0..count).for_each(|_| crowding.post(mail, ()));
+            crowding.is_any()
+        };
+        let take = |mail: &Mail<()>| {
+            crowding.take(&mail.inbox, &mut vec![(); 5]);
+            crowding.is_any()
+        };
+        assert_eq!([post(&one, 2), post(&other, 2), take(&one)], [false; 3]);
+        assert_eq!([post(&other, 1), post(&one, 9), take(&other), take(&other)], [true; 4]);
+        assert_eq!([take(&one), post(&one, 2), post(&one, 1)], [false, false, true]);
     }
 
     /// Adds what it is told; ends at 0.

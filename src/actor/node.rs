@@ -22,6 +22,7 @@ use super::fetch::FETCHES_MAX;
 use super::gate::Gate;
 use super::guard::Guard;
 use super::hub::HubMail;
+use super::inbox::Crowding;
 use super::outbox_taker::TakerMail;
 use super::overload::Load;
 use super::prevented::Prevented;
@@ -88,6 +89,7 @@ pub struct Node {
     gate: Option<Arc<Gate>>,
     cluster: OnceLock<Cluster>,
     hubs: OnceLock<Vec<HubMail>>,
+    pub(super) hub_crowding: Arc<Crowding>,
     takers: OnceLock<Vec<TakerMail>>,
     arbiters: OnceLock<Vec<ArbiterHandle>>,
     next_connection: AtomicU64,
@@ -122,6 +124,7 @@ impl Node {
             gate: None,
             cluster: OnceLock::new(),
             hubs: OnceLock::new(),
+            hub_crowding: Arc::new(Crowding::new(PRESSED_ITEMS)),
             takers: OnceLock::new(),
             arbiters: OnceLock::new(),
             next_connection: AtomicU64::new(1),
@@ -248,7 +251,7 @@ impl Node {
 
     /// Whether so much waits for the arbiters, or for the add-ons, that publishers should not be read for a moment.
     pub fn is_pressed(&self) -> bool {
-        self.hubs().iter().any(|hub| hub.len() > PRESSED_ITEMS) || self.signals.is_pressed()
+        self.hub_crowding.is_any() || self.signals.is_pressed()
     }
 
     /// Whether clients are not read for the moment.

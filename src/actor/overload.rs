@@ -24,6 +24,7 @@ use crate::cluster::PeerMessage;
 
 use super::clock;
 use super::credits::{self, Credits};
+use super::hub::HubMail;
 use super::loop_lag::LoopLags;
 use super::node::{Node, PRESSED_ITEMS, UNTAKEN_EVENTS_MAX};
 
@@ -194,7 +195,7 @@ fn tell_peers(node: &Node, level: u8, mono_ms: u64, (told, told_ms): &mut (u8, u
 #[expect(clippy::cast_precision_loss, reason = "shares of limits far below 2^53")]
 fn shares(node: &Node, mono_ms: u64) -> [(Resource, f64); 7] {
     let share = |used: usize, max: usize| used as f64 / max.max(1) as f64;
-    let arbiter = node.hubs().iter().map(|hub| hub.len()).max().unwrap_or(0);
+    let arbiter = node.hubs().iter().map(HubMail::pending).max().unwrap_or(0);
     let cluster = node.cluster();
     let qos0 = node.qos0_bytes.load(Ordering::Relaxed);
     [

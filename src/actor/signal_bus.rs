@@ -11,7 +11,7 @@ use crate::signal::{Dead, DropReason, Dropped, Expired, Receiver, RenderedOnce, 
 use crate::telemetry::RateLimited;
 
 /// Signals waiting for the supervisor, and of messages it makes that are not stored yet, at most.
-const PENDING_MAX: usize = 100_000;
+pub const PENDING_MAX: usize = 100_000;
 /// Bytes of their messages, at most.
 const PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -30,6 +30,10 @@ pub enum BusItem {
 pub trait BusListener: Send + Sync + 'static {
     fn post(&self, item: BusItem);
     fn pending(&self) -> usize;
+    /// Whether `PENDING_MAX` wait. Asked in every turn of every client.
+    fn is_full(&self) -> bool {
+        self.pending() >= PENDING_MAX
+    }
 }
 
 /// The bus; one for a node.
@@ -52,7 +56,7 @@ impl SignalBus {
 
     /// Whether so much waits for the supervisor that clients should not be read for a moment.
     pub fn is_pressed(&self) -> bool {
-        self.listener.get().is_some_and(|listener| listener.pending() >= PENDING_MAX)
+        self.listener.get().is_some_and(|listener| listener.is_full())
     }
 
     /// How much of what may wait for the supervisor does.

@@ -12,10 +12,10 @@ use bytestring::ByteString;
 use super::settings::AddonSettings;
 use super::{AddonCounter, dead::record_unheard, lifecycle, on_enqueued, record, record_made, render};
 use crate::actor::essential::Essential;
-use crate::actor::inbox::{Attends, Inbox, Mail, attend};
+use crate::actor::inbox::{Attends, Crowding, Inbox, Mail, attend};
 use crate::actor::publish::Stored;
 use crate::actor::render::Renderer;
-use crate::actor::signal_bus::{BusItem, BusListener};
+use crate::actor::signal_bus::{BusItem, BusListener, PENDING_MAX};
 use crate::internal_client::InternalClient;
 use crate::mqtt::Message;
 use crate::replica::OutboxEvent;
@@ -157,35 +157,44 @@ pub struct Supervisor {
     client: InternalClient,
     renderer: Arc<dyn Renderer>,
     inbox: Arc<Inbox<BusItem>>,
+    crowding: Arc<Crowding>,
     batch: Vec<BusItem>,
 }
 
 /// The way to the supervisor.
-pub struct SupervisorMail(Mail<BusItem>);
+pub struct SupervisorMail {
+    mail: Mail<BusItem>,
+    crowding: Arc<Crowding>,
+}
 
 impl BusListener for SupervisorMail {
     fn post(&self, item: BusItem) {
-        self.0.post(item);
+        self.crowding.post(&self.mail, item);
     }
 
     fn pending(&self) -> usize {
-        self.0.len()
+        self.mail.len()
+    }
+
+    fn is_full(&self) -> bool {
+        self.crowding.is_any()
     }
 }
 
 impl Supervisor {
     /// Starts the supervisor on the arbiter it is called on.
     pub fn start_for(client: InternalClient, renderer: Arc<dyn Renderer>) -> SupervisorMail {
-        let inbox = Arc::new(Inbox::default());
+        let (inbox, crowding) = (Arc::new(Inbox::default()), Arc::new(Crowding::new(PENDING_MAX - 1)));
         let supervisor = Self {
             _essential: Essential("the add-on supervisor"),
             client,
             renderer,
             inbox: Arc::clone(&inbox),
+            crowding: Arc::clone(&crowding),
             batch: Vec::new(),
         };
         supervisor.start();
-        SupervisorMail(Mail::new(inbox))
+        SupervisorMail { mail: Mail::new(inbox), crowding }
     }
 
     fn handle_item(&self, item: BusItem) {
@@ -238,7 +247,7 @@ impl Attends for Supervisor {
 
     fn on_mail(&mut self, _: &mut Self::Context) {
         let mut batch = std::mem::take(&mut self.batch);
-        self.inbox.take(&mut batch);
+        self.crowding.take(&self.inbox, &mut batch);
         for item in batch.drain(..) {
             self.handle_item(item);
         }
