@@ -7,12 +7,18 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Connections that wait in the kernel to be accepted.
 const BACKLOG: i32 = 4096;
 /// Pause after an accept that failed for want of file descriptors or memory.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Accepts in one pass over an arbiter's tasks. A message takes three passes, and each holds the work of the connections accepted in the ones
+/// before: in a storm the rest is to wait in the kernel, not in front of clients that are in.
+const PASS_ACCEPTS: u128 = 32;
+/// Where passes are long for other reasons, one for so much of their time: busy clients do not keep new ones out.
+const ACCEPT_EVERY: Duration = Duration::from_micros(500);
 
 /// Binds `count` sockets to one address; port 0 becomes the same free port for all.
 pub fn bind_shared(address: SocketAddr, count: usize) -> io::Result<Vec<StdListener>> {
@@ -56,7 +62,14 @@ where
             return;
         }
     };
+    let mut left = PASS_ACCEPTS;
     loop {
+        if left == 0 {
+            let began = Instant::now();
+            tokio::task::yield_now().await;
+            left = (began.elapsed().as_micros() / ACCEPT_EVERY.as_micros()).max(PASS_ACCEPTS);
+        }
+        left -= 1;
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = stop.cancelled() => return,
@@ -70,5 +83,38 @@ where
                 actix_rt::time::sleep(PAUSE).await;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::future::{poll_fn, ready};
+    use std::pin::pin;
+
+    use super::*;
+
+    /// The clock stands still: passes take no time.
+    #[tokio::test(start_paused = true)]
+    async fn others_have_a_turn_between_the_accepts_of_a_full_backlog() {
+        const CLIENTS: usize = 100;
+        let socket = bind_shared(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
+        let _clients: Vec<_> =
+            (0..CLIENTS).map(|_| std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap()).collect();
+        let (stop, turns) = (CancellationToken::new(), RefCell::new(Vec::new()));
+        let mut accepting = pin!(accept_loop(socket, stop.clone(), |_, _| {
+            let mut turns = turns.borrow_mut();
+            *turns.last_mut().unwrap() += 1;
+            if turns.iter().sum::<usize>() == CLIENTS {
+                stop.cancel();
+            }
+            ready(())
+        }));
+        poll_fn(|cx| {
+            turns.borrow_mut().push(0);
+            accepting.as_mut().poll(cx)
+        })
+        .await;
+        assert_eq!(turns.borrow().iter().max().map(|most| *most as u128), Some(PASS_ACCEPTS), "{turns:?}");
     }
 }
