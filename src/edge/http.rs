@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::dev::{Handler, ServerHandle};
+use actix_web::http::KeepAlive;
 use actix_web::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, X_CONTENT_TYPE_OPTIONS};
 use actix_web::web::{self, Data, ServiceConfig};
 use actix_web::{FromRequest, HttpRequest, HttpResponse, HttpServer, Resource, Responder};
@@ -92,6 +93,8 @@ pub async fn serve(
             .workers(1)
             .backlog(BACKLOG)
             .max_connections(connections_max)
+            // Only a connection's first request has a time limit: those that stop within a second one would keep probes out for good.
+            .keep_alive(KeepAlive::Disabled)
             .client_request_timeout(REQUEST_TIMEOUT)
             .shutdown_timeout(SHUTDOWN_TIMEOUT_S)
             .disable_signals()

@@ -11,10 +11,11 @@ const TABLE_MAX: i32 = 256 * 1024;
 /// What the storage keeps open at the most (576 tables) and some for peers; of a small limit one part in so many.
 const RESERVED_MAX: i32 = 704;
 const RESERVED_PART: i32 = 4;
-/// Connections of one HTTP listener: one part in so many, within these bounds.
+/// Connections of one HTTP listener: one part in so many, within these bounds; of a small limit no more than one part in the last.
 const HTTP_PART: i32 = 256;
-const HTTP_MIN: i32 = 16;
+const HTTP_MIN: i32 = 64;
 const HTTP_MAX: i32 = 4096;
+const HTTP_PART_MAX: i32 = 16;
 /// What a node needs to start and to serve a few clients: so many, and more for each arbiter (its reactor and listening sockets).
 const NEEDED: usize = 128;
 const NEEDED_BY_ARBITER: usize = 8;
@@ -53,7 +54,7 @@ impl Shares {
         if count(allowed) < needed {
             return Err(TooFewFiles { allowed: count(allowed), needed });
         }
-        let http_each = (allowed / HTTP_PART).clamp(HTTP_MIN, HTTP_MAX);
+        let http_each = (allowed / HTTP_PART).clamp(HTTP_MIN, HTTP_MAX).min(allowed / HTTP_PART_MAX);
         let http = http_each.saturating_mul(i32::try_from(http_listeners).unwrap_or(i32::MAX));
         let first_reserved = (allowed - (allowed / RESERVED_PART).min(RESERVED_MAX)).saturating_sub(http);
         Ok(Self { first_reserved, http_connections_max: count(http_each) })
@@ -91,7 +92,7 @@ mod tests {
 
     #[test]
     fn clients_get_what_storage_and_http_leave() {
-        let table = [(300, 1, 209, 16), (1024, 3, 720, 16), (20_000, 1, 19_218, 78), (1 << 20, 2, (1 << 20) - 8896, 4096)];
+        let table = [(300, 1, 207, 18), (1024, 3, 576, 64), (20_000, 1, 19_218, 78), (1 << 20, 2, (1 << 20) - 8896, 4096)];
         for (allowed, http_listeners, first_reserved, http_connections_max) in table {
             assert_eq!(Shares::of(allowed, 2, http_listeners), Ok(Shares { first_reserved, http_connections_max }));
         }
