@@ -319,3 +319,59 @@ fn a_node_with_too_few_files_says_so_and_does_not_start() {
     assert!(refusal.stderr.contains("may have 20 open files") && refusal.stderr.contains("ulimit -Hn"), "{}", refusal.stderr);
     assert!(!refusal.stderr.contains("panicked"), "{}", refusal.stderr);
 }
+
+/// Only a connection's first request has a time limit.
+#[test]
+fn http_connections_that_stop_within_a_second_request_keep_no_probe_out() {
+    use std::io::{Read, Write};
+
+    const FILES: usize = 300;
+    let _permit = acquire(Weight::Node);
+    let node = with_open_files(FILES, FILES);
+    let stalled = |_| {
+        let mut stream = std::net::TcpStream::connect(node.http()).unwrap();
+        stream.set_read_timeout(Some(SOON)).unwrap();
+        stream.write_all(b"GET /nothing HTTP/1.1\r\nHost: node\r\n\r\n").unwrap();
+        stream.read_exact(&mut [0]).expect("an answer");
+        // The node may have closed by now.
+        let _ = stream.write_all(b"G");
+        stream
+    };
+    let _stalled: Vec<_> = (0..FILES / 4).map(stalled).collect();
+    assert_eq!(node.metric("troupemq_ready"), 1.0);
+}
+
+/// Subscribers say DISCONNECT and close while more is on its way to them than one write takes. They are many, so that they step aside for each
+/// other, and the node stands still meanwhile, so that it finds both at once.
+#[tokio::test]
+async fn who_said_disconnect_has_no_will_published_though_writes_to_him_fail() {
+    const CLIENTS: usize = 200;
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::ready(Config::default());
+    let mut watcher = Client::connect(node.mqtt(), &Options::v5("watcher")).await;
+    watcher.subscribe("will", QoS::AtMostOnce).await;
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    for is_published_first in [true, false] {
+        let mut clients = Vec::new();
+        for number in 0..CLIENTS {
+            let options = Options::v5(&format!("client-{number}")).will("will", "false", 0);
+            clients.push(Client::connect(node.mqtt(), &options).await);
+            clients[number].subscribe("t", QoS::AtMostOnce).await;
+        }
+        let mut publish = async |now: bool| {
+            for _ in 0..if now { 4 } else { 0 } {
+                publisher.publish("t", &[0; 40_000], QoS::AtMostOnce).await;
+            }
+        };
+        node.signal(rustix::process::Signal::STOP);
+        publish(is_published_first).await;
+        for mut client in clients {
+            client.send_bytes(&[0xE0, 0]).await.expect("DISCONNECT");
+        }
+        publish(!is_published_first).await;
+        node.signal(rustix::process::Signal::CONT);
+        let connections = || node.metric("com_hivemq_networking_connections_current");
+        wait::until("all have gone", SOON, || (connections() == 2.0).then_some(()));
+        watcher.nothing().await;
+    }
+}

@@ -179,7 +179,7 @@ pub struct Client {
     writable: bool,
     /// QoS 0 messages put onto the socket since it is not writable.
     stuffed: u32,
-    /// A write outside the pump failed.
+    /// A write failed.
     write_failed: bool,
     /// Since when the client is not read though it might send, monotonic ms: the node has too much to do, or has read its share of bytes.
     held_since_ms: Option<NonZeroU64>,

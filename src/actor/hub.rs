@@ -21,6 +21,7 @@ use crate::signal::ConnectionFacts;
 
 use super::client::ClientItem;
 use super::clock;
+use super::ebb::Ebb;
 use super::essential::Essential;
 use super::holding::Holding;
 use super::inbox::{Attends, Crowding, Inbox, Mail, attend};
@@ -146,6 +147,7 @@ pub struct Local {
     /// Connections in whose queues something may expire.
     ticking: RefCell<Vec<u64>>,
     pub(super) holding: Holding,
+    pub(super) ebb: Rc<Ebb>,
 }
 
 impl Local {
@@ -158,6 +160,7 @@ impl Local {
             timers: RefCell::default(),
             ticking: RefCell::default(),
             holding: Holding::default(),
+            ebb: Rc::default(),
         })
     }
 

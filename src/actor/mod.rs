@@ -9,6 +9,7 @@ pub mod congestion;
 pub mod credits;
 pub mod declared;
 pub mod detours;
+mod ebb;
 pub mod endings;
 pub mod essential;
 mod fetch;

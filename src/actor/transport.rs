@@ -16,6 +16,10 @@ pub trait Transport {
     fn take_heard(&mut self) -> bool {
         false
     }
+    /// Whether the peer is known to have closed, without a system call; bytes may be left to read.
+    fn is_closed_by_peer(&self) -> bool {
+        false
+    }
     /// Writes some of `bytes`.
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
     /// Whether the peer cannot tell bytes written in pieces from bytes written at once. (Of WebSocket each write is a message.)

@@ -5,7 +5,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use futures_util::FutureExt;
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
@@ -21,10 +22,14 @@ pub struct Replay {
     heard: bool,
 }
 
-/// A socket that tells whether bytes came.
+/// A socket that tells what came.
 pub(super) trait Heard {
     /// Whether bytes came since the last time.
     fn take_heard(&mut self) -> bool;
+    /// Whether the reactor has seen the peer close.
+    fn is_closed_by_peer(&self) -> bool {
+        false
+    }
 }
 
 impl Replay {
@@ -102,6 +107,14 @@ impl Heard for Socket {
         };
         std::mem::take(&mut stream.heard)
     }
+
+    fn is_closed_by_peer(&self) -> bool {
+        let Replay { stream, .. } = match self {
+            Self::Plain(stream) => stream,
+            Self::Tls(stream) => stream.get_ref().0,
+        };
+        matches!(stream.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
+    }
 }
 
 impl AsyncWrite for Socket {
@@ -161,6 +174,10 @@ impl Transport for StreamTransport {
 
     fn take_heard(&mut self) -> bool {
         self.socket.take_heard()
+    }
+
+    fn is_closed_by_peer(&self) -> bool {
+        self.socket.is_closed_by_peer()
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {

@@ -42,6 +42,14 @@ thread_local! {
 
 /// The loop of one connection.
 pub(super) struct Pump {
+    /// Its end is counted.
+    ending: bool,
+    /// Among many that end it steps aside once, and once more where its peer closes only after it.
+    stepped_aside: bool,
+    /// The turn that it gave up is yet to be had.
+    owes_turn: bool,
+    /// A write failed, and the timer runs that ends the connection.
+    broken: bool,
     lingering: bool,
     shut: bool,
     /// The timer runs that makes `settle_due`.
@@ -51,7 +59,26 @@ pub(super) struct Pump {
 
 impl Pump {
     pub(super) fn new() -> Self {
-        Self { lingering: false, shut: false, settling: false, drained_bytes: 0 }
+        Self {
+            ending: false,
+            stepped_aside: false,
+            owes_turn: false,
+            broken: false,
+            lingering: false,
+            shut: false,
+            settling: false,
+            drained_bytes: 0,
+        }
+    }
+
+    /// Whether a connection that `ends` lets others go first. Whatever wakes it ends its wait.
+    fn steps_aside(&mut self, client: &Client, cx: &TaskContext<'_>, ends: impl FnOnce() -> bool) -> bool {
+        let steps_aside = !self.stepped_aside && client.local.ebb.is_on() && ends();
+        if steps_aside {
+            self.stepped_aside = true;
+            client.local.ebb.step_aside(cx.waker());
+        }
+        steps_aside
     }
 
     /// Closes the sending side, then reads on for a moment: closing a socket with unread bytes would reset the connection, and the
@@ -63,7 +90,7 @@ impl Pump {
                 Poll::Ready(Err(_)) => return true,
                 Poll::Ready(Ok(())) => {}
             }
-            self.shut = true;
+            (self.shut, self.stepped_aside) = (true, false);
             ctx.run_later(DRAIN, |client, ctx| client.now_stop(ctx));
         }
         READ_BUFFER.with_borrow_mut(|buffer| {
@@ -127,6 +154,17 @@ impl Pump {
         count > 0
     }
 
+    /// A write failed. A peer that has closed makes it fail, and may have said DISCONNECT before: its Will is not due then [MQTT-3.14.4-3].
+    fn end_broken(client: &mut Client, ctx: &mut Context<Client>) {
+        if let Some(waker) = client.waker.clone().filter(|_| !client.local.node().is_stale()) {
+            client.turn_packets = 0;
+            let cx = &mut TaskContext::from_waker(&waker);
+            let _ = (0..READS_MAX).all(|_| Self::read_once(client, READ_BUFFER_BYTES, ctx, cx) > 0);
+        }
+        client.on_closed(ctx);
+        client.wake();
+    }
+
     /// Reads up to `max` bytes; 0 where there is no more, for now or for good.
     fn read_once(client: &mut Client, max: usize, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) -> usize {
         if !client.may_read() {
@@ -185,7 +223,6 @@ impl ActorFuture<Client> for Pump {
         ctx: &mut Context<Client>,
         cx: &mut TaskContext<'_>,
     ) -> Poll<Self::Output> {
-        client.now = clock::now();
         if client.waker.as_ref().is_none_or(|waker| !waker.will_wake(cx.waker())) {
             if let Some(lane) = &client.lane {
                 lane.register(cx.waker());
@@ -193,10 +230,18 @@ impl ActorFuture<Client> for Pump {
             client.inbox.register(cx.waker());
             client.waker = Some(cx.waker().clone());
         }
+        if self.steps_aside(client, cx, || client.transport.is_closed_by_peer() && client.inbox.is_empty()) {
+            self.owes_turn = true;
+            return Poll::Pending;
+        }
+        client.now = clock::now();
         if client.effects.capacity() == 0 {
             client.effects = spare::effects();
         }
-        if !client.inbox.is_empty() {
+        if std::mem::take(&mut self.owes_turn) {
+            // What came while it stood aside must not overtake its client's DISCONNECT.
+            cx.waker().wake_by_ref();
+        } else if !client.inbox.is_empty() {
             client.on_mail(ctx);
         }
         client.turn_packets = 0;
@@ -250,8 +295,10 @@ impl ActorFuture<Client> for Pump {
             client.run_effects(ctx);
         }
         let stuffed = !client.writable;
-        if !client.gone && !Self::write(client, cx) {
-            client.on_closed(ctx);
+        if !client.gone && !self.broken && !Self::write(client, cx) {
+            (self.broken, client.write_failed) = (true, true);
+            // When a timer fires the reactor has looked at the socket.
+            ctx.run_later(TURN, Self::end_broken);
         }
         if stuffed && client.writable {
             client.run_effects(ctx); // what was held back
@@ -259,11 +306,19 @@ impl ActorFuture<Client> for Pump {
         }
         if client.closing {
             client.partial.take_all();
-            if client.gone || (client.out.is_empty() && self.say_goodbye(client, ctx, cx)) {
+            let begins = !std::mem::replace(&mut self.ending, true);
+            if begins {
+                client.local.ebb.count_end();
+            }
+            if self.steps_aside(client, cx, || begins) {
+                // Closing the socket is most of what an end costs.
+            } else if client.gone || (client.out.is_empty() && self.say_goodbye(client, ctx, cx)) {
+                if !begins {
+                    client.local.ebb.count_end();
+                }
                 client.now_stop(ctx);
                 return Poll::Ready(());
-            }
-            if !self.lingering {
+            } else if !self.lingering {
                 self.lingering = true;
                 ctx.run_later(LINGER, |client, ctx| client.now_stop(ctx));
             }

@@ -1,5 +1,6 @@
 //! No turn of a client ends with something to do and nobody to wake it.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::task::{Context as TaskContext, Poll};
@@ -57,4 +58,80 @@ fn a_client_that_may_be_read_again_at_the_end_of_its_turn_has_another() {
         tokio::time::timeout(Duration::from_secs(10), read).await
     });
     assert_eq!(read, Ok(Ok(())));
+}
+
+/// A socket whose peer closes when it is told; it counts itself as it is closed.
+struct Leaving {
+    peer: Rc<Peer>,
+    /// Whether the reactor knows of the end before it is read.
+    is_told: bool,
+    closed: Rc<Cell<usize>>,
+}
+
+#[derive(Default)]
+struct Peer {
+    has_closed: Cell<bool>,
+    reader: Cell<Option<Waker>>,
+}
+
+impl Transport for Leaving {
+    fn poll_read(&mut self, cx: &mut TaskContext<'_>, _: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.peer.reader.set(Some(cx.waker().clone()));
+        if self.peer.has_closed.get() { Poll::Ready(Ok(0)) } else { Poll::Pending }
+    }
+
+    fn is_closed_by_peer(&self) -> bool {
+        self.is_told && self.peer.has_closed.get()
+    }
+
+    fn poll_write(&mut self, _: &mut TaskContext<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Poll::Ready(Ok(bytes.len()))
+    }
+
+    fn poll_flush(&mut self, _: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(&mut self, _: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Drop for Leaving {
+    fn drop(&mut self) {
+        self.closed.update(|closed| closed + 1);
+    }
+}
+
+#[test]
+fn a_task_that_is_woken_behind_a_thousand_ends_waits_for_few_of_them_and_all_end() {
+    const FLEET: usize = 1_000;
+    let fleet_goes = async |is_told| {
+        let (local, closed) = (local(), Rc::new(Cell::new(0)));
+        let peers: Vec<Rc<Peer>> = (0..FLEET).map(|_| Rc::default()).collect();
+        for peer in &peers {
+            let socket = Leaving { peer: Rc::clone(peer), is_told, closed: Rc::clone(&closed) };
+            Client::start_for(Rc::clone(&local), Box::new(socket), accepted());
+        }
+        let closed_by_its_turn = || {
+            let closed = Rc::clone(&closed);
+            actix_rt::spawn(async move { closed.get() })
+        };
+        assert_eq!(closed_by_its_turn().await.unwrap(), 0);
+        for peer in &peers {
+            peer.has_closed.set(true);
+            peer.reader.take().unwrap().wake();
+        }
+        let before = closed_by_its_turn().await.unwrap();
+        assert!(before < FLEET / 10, "{before}");
+        let mut passes = 0;
+        while closed_by_its_turn().await.unwrap() < FLEET {
+            passes += 1;
+            assert!(passes < FLEET, "{} have ended", closed.get());
+        }
+        assert_eq!(local.node().connections.load(Ordering::Relaxed), 0);
+    };
+    for is_told in [true, false] {
+        actix_rt::System::new().block_on(fleet_goes(is_told));
+    }
 }

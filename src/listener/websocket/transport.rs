@@ -127,6 +127,10 @@ impl<S: AsyncRead + AsyncWrite + Heard + Unpin> Transport for WebSocketTransport
         self.socket.take_heard()
     }
 
+    fn is_closed_by_peer(&self) -> bool {
+        self.socket.is_closed_by_peer()
+    }
+
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.drain(cx) {
             Poll::Ready(Ok(())) => {}
