@@ -1,4 +1,6 @@
 //! Clients that come, subscribe, publish and go, and come again, for half an hour: whether the node grows.
+//!
+//! They come at a given rate. What a node holds of the last moments follows the rate, so in a closed loop the line would show how busy the machine is.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -7,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime;
 use tokio::task::{LocalSet, spawn_local};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Interval, MissedTickBehavior, interval_at, sleep, timeout};
 use troupemq::load::{Client, Session, Target};
 use troupemq::mqtt::QoS;
 
@@ -19,6 +21,8 @@ use crate::settings::Settings;
 
 /// Names that a client of the churn has, in turn: a session that is kept is found again.
 const NAMES: usize = 50;
+/// One visit in so many is under a name that was never there and does not come again; odd, so that both kinds of session have such.
+const STRANGERS: usize = 5;
 const MESSAGES: u16 = 5;
 /// Kept sessions live as long between two visits.
 const EXPIRY_S: u32 = 60;
@@ -47,8 +51,8 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let mib = |bytes: f64| bytes / 1_048_576.0;
     report.add(
         &format!(
-            "Churn of {} clients at a time, {:.0} s, the last {seconds:.0} measured",
-            settings.churners,
+            "Churn of {} visits a second, {:.0} s, the last {seconds:.0} measured",
+            settings.churn_rate,
             settings.churn.as_secs_f64()
         ),
         settings.program.name,
@@ -69,9 +73,13 @@ async fn churn(settings: &Settings, trio: &Trio) -> Result<(usize, Vec<(f64, f64
     let server = trio.mqtt()[0];
     let began = Instant::now();
     let visits = Rc::new(Cell::new(0));
-    let clients: Vec<_> = (0..settings.churners)
-        .map(|number| spawn_local(come_and_go(server, number, began + settings.churn, Rc::clone(&visits))))
-        .collect();
+    let gap = Duration::from_secs(1) / settings.churn_rate;
+    let client = |number: u32| {
+        let mut beat = interval_at((began + gap * number).into(), gap * settings.churners);
+        beat.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        spawn_local(come_and_go(server, number as usize, beat, began + settings.churn, Rc::clone(&visits)))
+    };
+    let clients: Vec<_> = (0..settings.churners).map(client).collect();
     let mut samples = Vec::new();
     while began.elapsed() < settings.churn {
         sleep(SAMPLE).await;
@@ -84,12 +92,20 @@ async fn churn(settings: &Settings, trio: &Trio) -> Result<(usize, Vec<(f64, f64
 }
 
 /// Every other visit is of a session that is kept.
-async fn come_and_go(server: SocketAddr, number: usize, until: Instant, visits: Rc<Cell<usize>>) -> Result<(), Failure> {
+async fn come_and_go(
+    server: SocketAddr,
+    number: usize,
+    mut beat: Interval,
+    until: Instant,
+    visits: Rc<Cell<usize>>,
+) -> Result<(), Failure> {
     let target = Target::find(&target(server))?;
     let mut turn = number;
     while Instant::now() < until {
+        beat.tick().await;
         turn += 1;
-        let id = format!("churn-{number}-{}", turn % NAMES);
+        let name = if turn.is_multiple_of(STRANGERS) { NAMES + turn } else { turn % NAMES };
+        let id = format!("churn-{number}-{name}");
         let session = if turn.is_multiple_of(2) { Session::kept(EXPIRY_S) } else { Session::CLEAN };
         let visited = timeout(VISIT_WITHIN, visit(&target, number, &id, &session)).await;
         visited.map_err(|_| format!("a visit of {id} took more than {} s", VISIT_WITHIN.as_secs()))??;

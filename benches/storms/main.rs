@@ -1,5 +1,5 @@
-//! What a node makes of storms: clients that come at ten times the rate that is allowed, handshakes of TLS, clients that come and go for half an
-//! hour; and what connections, subscriptions and queued messages cost as they grow by ten.
+//! What a node makes of storms: clients that come at ten times the rate that is allowed, a fleet that goes at once, handshakes of TLS, clients that
+//! come and go for half an hour; and what connections, subscriptions and queued messages cost as they grow by ten.
 //!
 //! Builds nothing but itself and `target/release/troupemq`, which cargo builds with it. `settings.rs` lists the environment variables.
 
@@ -12,6 +12,7 @@ mod churn;
 #[path = "../common/mod.rs"]
 mod common;
 mod device;
+mod ebb;
 mod fleet;
 mod growth;
 mod load;
@@ -37,8 +38,14 @@ fn main() -> ExitCode {
 fn run(settings: &Settings) -> Result<bool, Failure> {
     let began = Instant::now();
     let mut report = Report::new(&settings.command(), settings.quick);
-    let scenes: [(&str, Scene); 5] =
-        [("overload", overload::run), ("outrun", outrun::run), ("tls", tls::run), ("growth", growth::run), ("churn", churn::run)];
+    let scenes: [(&str, Scene); 6] = [
+        ("overload", overload::run),
+        ("ebb", ebb::run),
+        ("outrun", outrun::run),
+        ("tls", tls::run),
+        ("growth", growth::run),
+        ("churn", churn::run),
+    ];
     for (name, scene) in scenes.into_iter().filter(|(name, _)| settings.scenes.wants(name)) {
         eprintln!("{name} ({} s)", began.elapsed().as_secs());
         scene(settings, &mut report).map_err(|error| format!("{name}: {error}"))?;

@@ -1,10 +1,10 @@
 //! How large a run is.
 //!
-//! Environment: `TROUPEMQ_BENCH_SCENES=overload,outrun,tls,growth,churn` some scenes only; `TROUPEMQ_BENCH_BROKER` the program under test;
+//! Environment: `TROUPEMQ_BENCH_SCENES=overload,ebb,outrun,tls,growth,churn` some scenes only; `TROUPEMQ_BENCH_BROKER` the program under test;
 //! `TROUPEMQ_BENCH_QUICK=1` small numbers; `TROUPEMQ_BENCH_KEEP=1` leaves the node's configuration, data and log in `target/bench`; and the
 //! numbers `TROUPEMQ_BENCH_LIMIT` connects a second that the listener allows, `_STORM` clients that come at ten times that, `_TLS` clients of
-//! the storm over TLS, `_CHURN_S` seconds of churn, `_CHURN` clients that come and go at a time, `_GROWTH` powers of ten of subscriptions and
-//! queued messages (6: up to a million).
+//! the storm over TLS, `_CHURN_S` seconds of churn, `_CHURN_RATE` visits a second, `_CHURN` clients that share them, `_GROWTH` powers of ten of
+//! subscriptions and queued messages (6: up to a million).
 
 use std::time::Duration;
 
@@ -24,7 +24,9 @@ pub struct Settings {
     pub devices: usize,
     pub tls: usize,
     pub churn: Duration,
-    pub churners: usize,
+    /// Visits a second, of all churners together.
+    pub churn_rate: u32,
+    pub churners: u32,
     pub growth: u32,
     /// The largest number of connections of one node in the growth table.
     pub connections: usize,
@@ -45,7 +47,8 @@ impl Settings {
             devices: pick(500, 50),
             tls: number("TROUPEMQ_BENCH_TLS", pick(5_000, 200))?,
             churn: Duration::from_secs(number("TROUPEMQ_BENCH_CHURN_S", if quick { 5 } else { 1_800 })?),
-            churners: number("TROUPEMQ_BENCH_CHURN", pick(200, 20))?,
+            churn_rate: number("TROUPEMQ_BENCH_CHURN_RATE", 500)?,
+            churners: number("TROUPEMQ_BENCH_CHURN", if quick { 20 } else { 200 })?,
             growth: number("TROUPEMQ_BENCH_GROWTH", if quick { 4 } else { 6 })?,
             connections: pick(19_000, 1_000),
             measure: Duration::from_secs(if quick { 1 } else { 2 }),
@@ -53,8 +56,10 @@ impl Settings {
         if !(3..=7).contains(&settings.growth) {
             return Err(format!("TROUPEMQ_BENCH_GROWTH is {}; allowed: 3 to 7", settings.growth).into());
         }
-        if settings.limit == 0 {
-            return Err("TROUPEMQ_BENCH_LIMIT is 0".into());
+        for (name, value) in [("LIMIT", settings.limit), ("CHURN_RATE", settings.churn_rate), ("CHURN", settings.churners)] {
+            if value == 0 {
+                return Err(format!("TROUPEMQ_BENCH_{name} is 0").into());
+            }
         }
         Ok(settings)
     }
