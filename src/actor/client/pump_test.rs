@@ -12,7 +12,7 @@ use super::*;
 use crate::actor::fixture::local;
 use crate::actor::transport::ListenerName;
 
-/// A socket on which nothing comes. It tells when it is read.
+/// A socket on which nothing comes, and nothing goes. It tells when it is read.
 struct Silent(Option<oneshot::Sender<()>>);
 
 impl Transport for Silent {
@@ -21,8 +21,8 @@ impl Transport for Silent {
         Poll::Pending
     }
 
-    fn poll_write(&mut self, _: &mut TaskContext<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Poll::Ready(Ok(bytes.len()))
+    fn poll_write(&mut self, _: &mut TaskContext<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
+        Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()))
     }
 
     fn poll_flush(&mut self, _: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
@@ -54,6 +54,20 @@ fn a_client_that_may_be_read_again_at_the_end_of_its_turn_has_another() {
             if looks < 2 { Poll::Pending } else { Poll::Ready(()) }
         });
         client.defer(answer, |(), client, _| client.storing_bytes = 0);
+        client.start();
+        tokio::time::timeout(Duration::from_secs(10), read).await
+    });
+    assert_eq!(read, Ok(Ok(())));
+}
+
+/// A client that takes nothing is not read, and the write that fails may be the first sign that it has said DISCONNECT.
+#[test]
+fn a_client_is_read_once_more_when_a_write_has_failed() {
+    let read = actix_rt::System::new().block_on(async {
+        let (told, read) = oneshot::channel();
+        let mut client = Client::new(&local(), Box::new(Silent(Some(told))), accepted());
+        client.write(&Packet::Pingresp);
+        client.set_writable(false);
         client.start();
         tokio::time::timeout(Duration::from_secs(10), read).await
     });
