@@ -309,7 +309,7 @@ async fn a_snapshot_interrupted_at_either_end_begins_anew_and_leaves_nothing() {
     wait::until("all serve", FILLS, || trio.nodes.iter().all(Node::is_up).then_some(()));
     // What the killed sender began is given up when nobody continued it for a minute.
     wait::until("what was interrupted is deleted", FILLS, || (keyspaces(&trio.nodes[2]) == clean).then_some(()));
-    votes_again(&trio.nodes[0], &trio.nodes[2].name);
+    trio.nodes.iter().for_each(|asked| votes_again(asked, &trio.nodes[2].name));
     trio.nodes[1].kill();
     let mut late =
         wait::until_async("the node serves", SOON, async || Client::try_connect(trio.mqtt(2), &Options::v5("late")).await.ok())

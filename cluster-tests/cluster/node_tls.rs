@@ -94,7 +94,8 @@ async fn nodes_with_tls_serve_fail_over_and_come_back() {
     let large = vec![b'x'; 3 * 1024 * 1024];
     publisher.publish("to/kept", &large, QoS::AtLeastOnce).await;
     assert_eq!(client.message().await.payload.len(), large.len());
-    client.ping().await;
+    // Stored behind its PUBACK, which a PINGRESP would not wait for: the message does not come again after the kill.
+    client.subscribe("to/kept", QoS::ExactlyOnce).await;
     drop(client);
 
     trio.nodes[2].kill();

@@ -202,7 +202,8 @@ pub(super) fn votes_again(asked: &Node, name: &str) {
         let groups = status["groups"].as_array()?;
         let votes =
             |group: &serde_json::Value| group["voters"].as_array().is_some_and(|all| all.iter().any(|voter| voter == name));
-        (!groups.is_empty() && groups.iter().all(votes)).then_some(())
+        // Halfway through the change it is among the voters, and the others cannot yet do without one of them.
+        (!groups.is_empty() && groups.iter().all(|group| votes(group) && group["changing"] != true)).then_some(())
     });
 }
 
