@@ -1,4 +1,5 @@
-//! `docs/addons.md` says of each sentence of HiveMQ's page on its add-ons what is done, and which tests prove it: they must be there and run.
+//! Checks `statements.md`, which maps each statement of HiveMQ's add-on documentation to tests:
+//! every named test must exist and run. Also checks that `docs/addons.md` lists every counter.
 
 use std::collections::HashMap;
 use std::fs;
@@ -7,7 +8,7 @@ use super::counters::NAMES;
 use crate::conformance::manifest::is_test;
 use crate::harness::repository;
 
-/// What stands in the place of tests where there can be none yet.
+/// Accepted in place of test names for features that are not implemented.
 const LATER: [&str; 2] = ["issue of the Kafka bridge", "issue of the REST API"];
 
 struct Row<'a> {
@@ -37,7 +38,7 @@ fn tests(proof: &str) -> Vec<(&str, &str)> {
 
 #[test]
 fn every_sentence_has_a_test_that_runs_or_says_when_it_will() {
-    let page = fs::read_to_string(repository().join("docs/addons.md")).expect("the page");
+    let page = fs::read_to_string(repository().join("cluster-tests/addons/statements.md")).expect("the table");
     let mut sources = HashMap::new();
     let rows = rows(&page);
     assert!(rows.len() > 90, "{} rows", rows.len());
@@ -63,7 +64,7 @@ fn every_counter_is_in_the_page() {
     }
 }
 
-/// The tests above can fail.
+/// Checks the table parser, so that the tests above cannot pass vacuously.
 #[test]
 fn a_row_without_proof_is_found_out() {
     let page = "x\n## Sentence by sentence\n| The page says | We do | Proof |\n| --- | --- | --- |\n| A. | B. | `a/b.rs::c`, `d.rs::e` |\n";
