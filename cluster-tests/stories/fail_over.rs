@@ -1,5 +1,5 @@
-//! README's fail-over to watch: `make cluster` and the blocks marked `sh fail-over` as they stand there, but for the ports, and what they print is held
-//! against what README says they print.
+//! Runs the walkthrough in `docs/failover.md`: `make cluster`, then each block marked
+//! `sh fail-over`, with the ports replaced by free ones. The output must match the page.
 
 use std::collections::HashMap;
 use std::fs;
@@ -19,18 +19,18 @@ use crate::harness::script::{interop_skipped, run};
 use crate::harness::{SOON, http, ports, program, repository, wait};
 use crate::kubernetes::guide::blocks_of;
 
-const README: &str = "README.md";
+const WALKTHROUGH: &str = "docs/failover.md";
 const MARK: &str = "sh fail-over";
-/// What the files of `config/cluster` and the blocks have; each node has one of each kind.
+/// The MQTT, WebSocket, HTTP and cluster ports that `config/cluster` gives the three nodes.
 const PORTS: [[u16; 3]; 4] = [[1883, 1884, 1885], [8000, 8001, 8002], [8080, 8081, 8082], [7001, 7002, 7003]];
 const HTTP: [u16; 3] = PORTS[2];
 const START: Duration = Duration::from_secs(60);
-/// `meta` and the shards.
+/// The number of Raft groups: the shards and `meta`.
 const GROUPS: usize = SHARDS as usize + 1;
-/// Printed behind what a block prints.
+/// Marks the end of a block's output.
 const DONE: &str = "-- the block is done --";
 
-/// The files of `make cluster` in a folder of their own, with other ports.
+/// `make cluster`, running in a temporary directory on free ports.
 struct Cluster {
     folder: tempfile::TempDir,
     ports: HashMap<u16, u16>,
@@ -53,9 +53,9 @@ impl Cluster {
             fs::write(to.join(file), with_ports(&text, &ports)).expect("a file");
         }
         fs::copy(repository().join("config/cluster/run.sh"), to.join("run.sh")).expect("a file");
-        // The program is built already.
+        // The broker is already built, so `true` stands in for cargo.
         let mut make = Command::new("make");
-        make.args(["-s", "-o", "build", "cluster"]).current_dir(path).stdin(Stdio::null());
+        make.args(["-s", "CARGO=true", "cluster"]).current_dir(path).stdin(Stdio::null());
         let log = fs::File::create(path.join("make.log")).expect("a file");
         let make = make.stdout(log.try_clone().expect("a file")).stderr(log).spawn().expect("make starts");
         Self { folder, ports, make }
@@ -76,7 +76,7 @@ impl Cluster {
 
     fn wait_ready(&self, nodes: &[usize]) {
         for index in nodes {
-            wait::until("a node is ready, and so are the others", START, || {
+            wait::until("the node is ready and sees its peers", START, || {
                 let (status, _) = http::get(self.http(*index), "/api/v1/health/readiness")?;
                 let alive = self.samples(*index)?.get("com_hivemq_cluster_nodes_count").copied();
                 (status == 200 && alive == Some(nodes.len() as f64)).then_some(())
@@ -84,7 +84,8 @@ impl Cluster {
         }
     }
 
-    /// The founder leads everything, but where the machine was so busy that others stood in.
+    /// Moves all leadership to the first node. It leads after bootstrap, but a busy machine can
+    /// cause elections.
     fn lead(&self, name: &str) {
         wait::until("the first node leads all groups", SOON, || {
             if by_group(&self.samples(0)?, "is_leader").iter().filter(|value| **value == 1.0).count() == GROUPS {
@@ -97,7 +98,7 @@ impl Cluster {
         });
     }
 
-    /// Subscriptions in the whole cluster.
+    /// Waits until the cluster has `count` subscriptions in total.
     fn wait_subscriptions(&self, count: usize) {
         wait::until(&format!("{count} subscriptions"), SOON, || {
             let of = |index| self.samples(index)?.get("com_hivemq_subscriptions_overall_current").copied();
@@ -119,7 +120,7 @@ impl Drop for Cluster {
                 _ = kill_process(pid, Signal::KILL);
             }
         }
-        // It ends when no node is left.
+        // `make` exits when the last node has exited.
         _ = self.make.wait();
         if std::thread::panicking() {
             eprintln!("{}", self.log());
@@ -127,7 +128,7 @@ impl Drop for Cluster {
     }
 }
 
-/// A terminal: what is typed into it is done one after the other, by one shell.
+/// One shell that runs the blocks in sequence, like a reader's terminal.
 struct Terminal {
     shell: Child,
     input: ChildStdin,
@@ -146,7 +147,7 @@ impl Terminal {
         Self { shell, input, lines }
     }
 
-    /// Types, and waits until the shell wants more. Returns what was printed.
+    /// Runs a block to its end and returns the lines that it printed.
     fn run(&mut self, text: &str) -> Vec<String> {
         writeln!(self.input, "{text}echo '{DONE}'").expect("bash reads");
         let mut printed = Vec::new();
@@ -162,13 +163,13 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // The clients that it left in the background.
+        // Stop the clients that are still running in the background.
         _ = self.input.write_all(b"kill $(jobs -p)\nexit\n");
         _ = self.shell.wait();
     }
 }
 
-/// The text with each port that is in the map replaced.
+/// Replaces each number in `text` that is a key of `ports`.
 fn with_ports(text: &str, ports: &HashMap<u16, u16>) -> String {
     let mut made = String::new();
     for part in text.split_inclusive(|c: char| !c.is_ascii_digit()) {
@@ -181,20 +182,20 @@ fn with_ports(text: &str, ports: &HashMap<u16, u16>) -> String {
     made
 }
 
-/// The values of a metric of all Raft groups.
+/// The values of one metric, for all Raft groups.
 fn by_group(samples: &HashMap<String, f64>, name: &str) -> Vec<f64> {
     let prefix = format!("troupemq_raft_{name}{{");
     samples.iter().filter(|(series, _)| series.starts_with(&prefix)).map(|(_, value)| *value).collect()
 }
 
-/// Not the watcher's own connection, which it sees if it subscribes before that is told.
-fn is_told(event: &str) -> bool {
+/// Excludes the watcher's own connect event, which it receives only if it subscribes early enough.
+fn is_documented(event: &str) -> bool {
     !event.contains("/client-id/watcher ")
 }
 
-/// Whether a line is what README has, in which `…` stands for anything, and so does a time.
-fn is_like(line: &str, told: &str) -> bool {
-    let mut pieces = told.split('…').flat_map(without_time);
+/// Whether a line matches the documented one, where `…` and timestamps match any text.
+fn is_like(line: &str, expected: &str) -> bool {
+    let mut pieces = expected.split('…').flat_map(without_time);
     let Some(mut rest) = pieces.next().and_then(|first| line.strip_prefix(first)) else { return false };
     for piece in pieces {
         let Some(at) = rest.find(piece) else { return false };
@@ -203,7 +204,7 @@ fn is_like(line: &str, told: &str) -> bool {
     rest.is_empty()
 }
 
-/// What stands around a time, where there is one.
+/// Splits `piece` around the value of its timestamp, if it has one.
 fn without_time(piece: &str) -> Vec<&str> {
     let name = "\"Timestamp\":";
     match piece.find(name) {
@@ -216,18 +217,18 @@ fn without_time(piece: &str) -> Vec<&str> {
 }
 
 #[test]
-fn what_readme_tells_of_a_fail_over_happens() {
-    if interop_skipped("README's fail-over") {
+fn the_failover_walkthrough_prints_the_documented_output() {
+    if interop_skipped("the failover walkthrough") {
         return;
     }
     let _permit = acquire(Weight::Cluster);
-    let all = blocks_of(README);
+    let all = blocks_of(WALKTHROUGH);
     let typed: Vec<String> = all.iter().filter(|block| block.info == MARK).map(|block| block.text.clone()).collect();
-    // What a block prints stands behind it.
+    // The `text` block after a command block is its expected output.
     let printed: Vec<&str> =
         all.windows(2).filter(|pair| pair[0].info == MARK && pair[1].info == "text").map(|pair| pair[1].text.as_str()).collect();
     let [watcher, pump, kill, publish, events, metrics] = &typed[..] else { panic!("{} blocks", typed.len()) };
-    let [message, told_events, told_metrics] = printed[..] else { panic!("{} outputs", printed.len()) };
+    let [message, expected_events, expected_metrics] = printed[..] else { panic!("{} outputs", printed.len()) };
 
     let cluster = Cluster::start();
     cluster.wait_ready(&[0, 1, 2]);
@@ -241,51 +242,51 @@ fn what_readme_tells_of_a_fail_over_happens() {
     let lines = |count: usize| {
         wait::until(&format!("{count} events"), SOON, || {
             let text = fs::read_to_string(cluster.path().join("events.txt")).ok()?;
-            (text.lines().filter(|line| is_told(line)).count() >= count).then_some(())
+            (text.lines().filter(|line| is_documented(line)).count() >= count).then_some(())
         });
     };
     lines(1);
     assert!(run(kill).is_empty());
-    // Whoever types takes as long.
+    // A reader who types the next block takes at least this long.
     cluster.wait_ready(&[1, 2]);
     assert_eq!(run(publish), message.lines().collect::<Vec<_>>());
 
-    let told: Vec<String> = told_events.lines().map(|line| with_ports(line, &cluster.ports)).collect();
-    lines(told.len());
-    let seen: Vec<String> = run(events).into_iter().filter(|line| is_told(line)).collect();
-    assert_eq!(seen.len(), told.len(), "each event once: {seen:?}");
+    let expected: Vec<String> = expected_events.lines().map(|line| with_ports(line, &cluster.ports)).collect();
+    lines(expected.len());
+    let seen: Vec<String> = run(events).into_iter().filter(|line| is_documented(line)).collect();
+    assert_eq!(seen.len(), expected.len(), "each event once: {seen:?}");
     for client in ["client-id/pump ", "client-id/sensor "] {
-        // In order for each client; events of two may come in any order.
+        // Events are ordered per client only.
         let of = |lines: &[String]| lines.iter().filter(|line| line.contains(client)).cloned().collect::<Vec<_>>();
-        let (seen, told) = (of(&seen), of(&told));
-        assert_eq!(seen.len(), told.len(), "{client}: {seen:?}");
-        for (seen, told) in seen.iter().zip(&told) {
-            assert!(is_like(seen, told), "{seen}\nis not what README says:\n{told}");
+        let (seen, expected) = (of(&seen), of(&expected));
+        assert_eq!(seen.len(), expected.len(), "{client}: {seen:?}");
+        for (seen, expected) in seen.iter().zip(&expected) {
+            assert!(is_like(seen, expected), "{seen}\ndoes not match the walkthrough:\n{expected}");
         }
     }
 
     let counted = run(metrics);
-    let (seen, told) = (http::samples(&counted.join("\n")), http::samples(told_metrics));
-    let unknown: Vec<&String> = told.keys().filter(|name| !seen.contains_key(*name)).collect();
-    assert!(unknown.is_empty() && told.len() >= 6, "README has {unknown:?}, which is not in {counted:?}");
+    let (seen, expected) = (http::samples(&counted.join("\n")), http::samples(expected_metrics));
+    let unknown: Vec<&String> = expected.keys().filter(|name| !seen.contains_key(*name)).collect();
+    assert!(unknown.is_empty() && expected.len() >= 6, "documented metrics {unknown:?} are not in {counted:?}");
     for same in ["com_hivemq_cluster_nodes_count", "troupemq_raft_failover_seconds_count"] {
-        assert_eq!(seen[same], told[same], "{same}");
+        assert_eq!(seen[same], expected[same], "{same}");
     }
     let leads = by_group(&seen, "is_leader");
     assert_eq!(leads.len(), GROUPS, "{counted:?}");
     let seconds = seen["troupemq_raft_failover_seconds_sum"];
-    assert!(seconds > 0.0, "nobody led for a while");
+    assert!(seconds > 0.0, "the failover time is recorded");
     let log = cluster.log();
     let again = "target/release/troupemq start --config";
-    assert!(log.contains("node1 was killed (signal 9)") && log.contains(again), "how to start it again is said: {log}");
+    assert!(log.contains("node1 was killed (signal 9)") && log.contains(again), "the restart command is printed: {log}");
 }
 
 #[test]
 fn ports_are_replaced_and_nothing_else() {
     let ports = HashMap::from([(1883, 20_001), (8080, 20_002)]);
     assert_eq!(with_ports("-p 1883 :8080/x 18830 21883 1883", &ports), "-p 20001 :20002/x 18830 21883 20001");
-    let told = r#"a {"Timestamp":1796091418980,…,"port":1883,…}"#;
-    assert!(is_like(r#"a {"Timestamp":1700000000000,"x":1,"port":1883,"y":2}"#, told));
-    assert!(!is_like(r#"a {"Timestamp":1700000000000,"x":1,"port":1884,"y":2}"#, told));
-    assert!(!is_like(r#"b {"Timestamp":1700000000000,"x":1,"port":1883,"y":2}"#, told));
+    let expected = r#"a {"Timestamp":1796091418980,…,"port":1883,…}"#;
+    assert!(is_like(r#"a {"Timestamp":1700000000000,"x":1,"port":1883,"y":2}"#, expected));
+    assert!(!is_like(r#"a {"Timestamp":1700000000000,"x":1,"port":1884,"y":2}"#, expected));
+    assert!(!is_like(r#"b {"Timestamp":1700000000000,"x":1,"port":1883,"y":2}"#, expected));
 }
