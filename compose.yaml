@@ -1,23 +1,25 @@
-# Three nodes, a load that says whether anything was lost, and a watcher that prints every connect and disconnect.
+# Three nodes, a load generator that checks for message loss, and a watcher that prints every
+# connect and disconnect. Also works with docker-compose 1.29.
 #
-#   docker compose up --build          (or docker-compose 1.29)
-#   docker compose kill node3          in another terminal: its clients go on at the other nodes, and the watcher tells each once
+#   docker compose up --build
+#   docker compose kill node3          # in another terminal; its clients move to the other nodes
 #   docker compose start node3
 #   docker compose exec node1 troupemq cluster status
+#   docker compose down --volumes      # removes the containers and their data
 #
-# From this machine: MQTT 1883, 1884, 1885; status and metrics http://127.0.0.1:8080/, 8081, 8082. `docker compose down --volumes` removes all.
+# Ports on 127.0.0.1: MQTT 1883, 1884 and 1885; status page and metrics 8080, 8081 and 8082.
 
 x-node: &node
   image: troupemq
   build: .
   restart: unless-stopped
-  # Longer than shutdown/timeout of config.xml, 25 s.
+  # Longer than shutdown/timeout in config.xml (25 s).
   stop_grace_period: 30s
   networks:
     default:
       aliases: [troupemq]
   healthcheck:
-    # Readiness: the load waits for it. Nothing is restarted for it here.
+    # A readiness check that the load waits for. A failure does not restart the container.
     test: ["CMD", "troupemq", "health"]
     interval: 2s
     timeout: 5s
@@ -25,12 +27,12 @@ x-node: &node
   environment:
     TROUPEMQ_CLUSTER: "true"
     TROUPEMQ_EXPECTED_NODES: "3"
-    # Published with the source, so it keeps nobody out: set your own where others reach the network.
+    # The default secret is public. Set your own if others can reach the network.
     TROUPEMQ_CLUSTER_SECRET: ${TROUPEMQ_CLUSTER_SECRET:-compose-try-out-only-not-a-secret}
     HIVEMQ_DNS_DISCOVERY_ADDRESS: troupemq
 
 services:
-  # The host name is the node's name. Its data belong to it, and the others reach it by it, whatever address it has after a start.
+  # The host name is the node name. It identifies the node and its data when its address changes.
   node1:
     <<: *node
     hostname: node1
@@ -47,7 +49,8 @@ services:
     volumes: ["node3:/opt/hivemq/data"]
     ports: ["127.0.0.1:1885:1883", "127.0.0.1:8082:8080"]
 
-  # Its clients are at all three nodes, and go to another one when theirs ends. It exits with 1 when an acknowledged message was lost.
+  # Load generator. Its clients use all three nodes and fail over between them. Exits with status 1
+  # if an acknowledged message is lost.
   load:
     image: troupemq
     command: ["bench", "failover", "node1", "node2", "node3", "--pairs", "20", "--rate", "200", "--duration", "${LOAD_DURATION:-10m}"]
@@ -57,7 +60,7 @@ services:
       node2: {condition: service_healthy}
       node3: {condition: service_healthy}
 
-  # A session that outlives the connection, at any node: nothing is missed when its node ends.
+  # Uses a persistent session, so it misses no events when its node fails.
   watcher:
     image: ${WATCHER_IMAGE:-eclipse-mosquitto:2}
     command: ["mosquitto_sub", "-h", "troupemq", "-V", "5", "-i", "watcher", "-c", "-x", "3600", "-q", "1", "-t", "$$client-events/#", "-v"]

@@ -1,11 +1,11 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What `troupemq start` runs with when no file is given: one node that this machine alone can reach. -->
+<!-- The built-in default of `troupemq start`: one node, reachable only from this machine. -->
 <hivemq>
     <listeners>
         <tcp-listener>
             <port>1883</port>
             <bind-address>127.0.0.1</bind-address>
-            <!-- Without this element a listener lets in 500 connections a second. Nobody has to be kept from this machine's own tools. -->
+            <!-- Turns off the default limit of 500 connections per second for local tools. -->
             <connect-overload-protection>
                 <enabled>false</enabled>
             </connect-overload-protection>

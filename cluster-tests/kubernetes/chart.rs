@@ -1,4 +1,4 @@
-//! The chart by itself: its values, what it refuses, and what it does to what is installed already.
+//! Tests of the Helm chart: its values, its validation, and upgrades of an existing release.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,7 +28,7 @@ fn helm_finds_nothing_to_say_about_the_chart() {
     }
 }
 
-/// Each with a word of the message: the place and what is allowed, or what to do.
+/// Each case gives part of the expected message: the path and the allowed values, or the fix.
 #[test]
 fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
     let Some(tools) = tools("refused values") else { return };
@@ -52,10 +52,10 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
         ("monitoring: {serviceMonitor: {interval: often}}", "at '/monitoring/serviceMonitor/interval'"),
         ("monitoring: {serviceMonitor: {port: health}}", "at '/monitoring/serviceMonitor/port'"),
         ("prometheus: {path: metrics}", "at '/prometheus/path'"),
-        ("prometheus: {port: 8889}", "port 8889 is taken twice, by health.port and prometheus.port"),
+        ("prometheus: {port: 8889}", "port 8889 is used by both health.port and prometheus.port"),
         (
             "monitoring: {serviceMonitor: {enabled: true}}\nprometheus: {enabled: false}",
-            "set that, or monitoring.serviceMonitor.port=http",
+            "set prometheus.enabled=true or monitoring.serviceMonitor.port=http",
         ),
         ("fullnameOverride: Broker", "at '/fullnameOverride'"),
         ("authentication: {user: 'a<b'}", "at '/authentication/user'"),
@@ -64,24 +64,24 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
         ("tls: {enabled: true, certManager: {enabled: true}}", "tls.certManager.issuerRef.name is empty"),
         ("tls: {certManager: {enabled: true, issuerRef: {name: x}}}", "has no effect without tls.enabled"),
         ("tls: {clientAuthentication: REQUIRED}", "tls.clientAuthentication has no effect without tls.enabled"),
-        ("podDisruptionBudget: {maxUnavailable: 2}", "allowed with 3 replicas: 1 at most"),
-        ("replicas: 1\npodDisruptionBudget: {maxUnavailable: 2}", "allowed with 1 replicas: 1 at most"),
+        ("podDisruptionBudget: {maxUnavailable: 2}", "the maximum for replicas=3 is 1"),
+        ("replicas: 1\npodDisruptionBudget: {maxUnavailable: 2}", "the maximum for replicas=1 is 1"),
         ("cluster: {tls: {enabled: true}}", "name a Secret with tls.crt, tls.key and ca.crt in cluster.tls.secretName"),
         ("cluster: {tls: {enabled: true, certManager: {enabled: true}}}", "cluster.tls.certManager.issuerRef.name is empty"),
         ("cluster: {tls: {optional: true}}", "have no effect without cluster.tls.enabled"),
         ("cluster: {tls: {enabled: true, verify: false}}", "at '/cluster/tls': additional properties 'verify' not allowed"),
         ("authentication: {clientCertificate: {enabled: true}}", "needs tls.enabled, and tls.clientAuthentication"),
-        ("authentication: {anonymous: true, existingSecret: x}", "exclude each other: empty one of them"),
+        ("authentication: {anonymous: true, existingSecret: x}", "are mutually exclusive: set only one"),
         (
             "authentication: {anonymous: true, clientCertificate: {enabled: true}}\ntls: {enabled: true, secretName: x, clientAuthentication: REQUIRED}",
-            "exclude each other: unset one of them",
+            "are mutually exclusive: enable only one",
         ),
-        ("cluster: {secret: sixteen-characters-or-more, existingSecret: x}", "exclude each other: empty one of them"),
-        ("cluster: {expectedNodes: 2}", "cluster.expectedNodes is 2 and replicas 3"),
-        ("cluster: {expectedNodes: 6}", "cluster.expectedNodes is 6 and replicas 3"),
-        ("http: {port: 1883}", "port 1883 is taken twice, by mqtt and http.port"),
-        ("listeners: {mqtt: {enabled: false}, websocket: {enabled: false}}", "no listener is left for clients"),
-        ("shutdown: {clientsPerNode: 1000000, clientsPerSecond: 7}", "takes 142864 seconds; allowed: 86400"),
+        ("cluster: {secret: sixteen-characters-or-more, existingSecret: x}", "are mutually exclusive: set only one"),
+        ("cluster: {expectedNodes: 2}", "cluster.expectedNodes is 2 but replicas is 3"),
+        ("cluster: {expectedNodes: 6}", "cluster.expectedNodes is 6 but replicas is 3"),
+        ("http: {port: 1883}", "port 1883 is used by both mqtt and http.port"),
+        ("listeners: {mqtt: {enabled: false}, websocket: {enabled: false}}", "no client listener is enabled"),
+        ("shutdown: {clientsPerNode: 1000000, clientsPerSecond: 7}", "takes 142864 seconds, but the limit is 86400"),
     ];
     for (values, message) in cases {
         let refused = tools.template(values, &[]);
@@ -89,7 +89,7 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
     }
 }
 
-/// Every value has its type in the schema, and the schema names no value that there is not.
+/// Every value is in the schema, and the schema has no value that `values.yaml` lacks.
 #[test]
 fn values_and_their_schema_name_the_same() {
     let Some(tools) = tools("values and schema") else { return };
@@ -104,7 +104,7 @@ fn values_and_their_schema_name_the_same() {
     let (mut of_values, mut of_schema) = (BTreeSet::new(), BTreeSet::new());
     paths_of_values(&values, &schema, "", &mut of_values);
     paths_of_schema(&schema, "", &mut of_schema);
-    // What Helm itself puts there for charts that have this one inside; probes may have a delay.
+    // Helm adds `global` to subcharts, and probes accept an optional initial delay.
     for extra in ["/global", "/probes/liveness/initialDelaySeconds", "/probes/readiness/initialDelaySeconds"] {
         assert!(of_schema.remove(extra), "{extra}");
     }
@@ -117,7 +117,7 @@ fn paths_of_values(value: &Value, schema: &Value, path: &str, found: &mut BTreeS
         found.insert(path.to_owned());
         return;
     };
-    // Maps whose keys are the user's are no further looked into.
+    // Free-form maps count as leaves.
     for (name, inside) in map {
         paths_of_values(inside, known.get(name).unwrap_or(&Value::Null), &format!("{path}/{name}"), found);
     }
@@ -136,7 +136,7 @@ fn paths_of_schema(schema: &Value, path: &str, found: &mut BTreeSet<String>) {
 fn every_value_has_a_comment() {
     let values = fs::read_to_string(chart().join("values.yaml")).expect("a file");
     let mut before = "";
-    // Below these, names are Kubernetes' own.
+    // Keys under these values are defined by Kubernetes.
     let mut foreign = false;
     let mut seen = 0;
     for line in values.lines() {
@@ -154,7 +154,7 @@ fn every_value_has_a_comment() {
     assert!(seen > 70, "{seen}");
 }
 
-/// Runs `api.py` with these objects; ends with the guard.
+/// A mock API server (`api.py`) that serves the given objects. Stops on drop.
 struct Api {
     child: Child,
     port: u16,
@@ -173,7 +173,7 @@ impl Api {
         Self { child, port }
     }
 
-    /// What an upgrade would apply.
+    /// Renders the manifests that an upgrade would apply.
     fn upgrade(&self, tools: &Tools, values: &str) -> crate::harness::script::Finished {
         let server = format!("http://127.0.0.1:{}", self.port);
         tools.template(values, &["--dry-run=server", "--disable-openapi-validation", "--kube-apiserver", &server])
@@ -216,7 +216,7 @@ fn secrets_are_drawn_once_and_kept_over_upgrades() {
     let drawn = tools.objects(&[0, 1].map(|_| succeeded("template", tools.template("", &[]))));
     let (first, second) = (secrets(&drawn[0]), secrets(&drawn[1]));
     assert!(first.0.len() >= 48 && first.1.len() >= 32, "{first:?}");
-    assert!(first.0 != second.0 && first.1 != second.1, "each is drawn");
+    assert!(first.0 != second.0 && first.1 != second.1, "each rendering generates new secrets");
 
     let encode = |value: &str| STANDARD.encode(value);
     let old = [
@@ -232,7 +232,7 @@ fn secrets_are_drawn_once_and_kept_over_upgrades() {
     assert_eq!(
         text(&cluster["metadata"]["annotations"]["helm.sh/resource-policy"]),
         "keep",
-        "the volumes outlive an uninstall, too"
+        "the secret must survive an uninstall"
     );
 }
 
@@ -252,7 +252,7 @@ fn pods_are_not_taken_away_before_they_have_left() {
     }
 }
 
-/// To scale restarts nobody; another setting does.
+/// Scaling does not restart pods, but a configuration change does.
 #[test]
 fn only_a_changed_configuration_changes_the_pods() {
     let Some(tools) = tools("checksum") else { return };

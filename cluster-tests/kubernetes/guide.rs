@@ -1,4 +1,5 @@
-//! docs/kubernetes.md: what needs no cluster is run as it stands there; of the rest, values, files and commands of the program are looked up.
+//! Checks docs/kubernetes.md. Runs the commands that need no cluster, and validates the chart
+//! values, files and subcommands named in the rest.
 
 use std::fs;
 use std::path::Path;
@@ -22,7 +23,7 @@ fn blocks() -> Vec<Block> {
     blocks_of("docs/kubernetes.md")
 }
 
-/// The fenced blocks of a document, with what stands behind the fence.
+/// The fenced code blocks of a document, with their info strings.
 pub fn blocks_of(document: &str) -> Vec<Block> {
     let text = fs::read_to_string(repository().join(document)).expect("a document");
     let mut blocks = Vec::new();
@@ -43,13 +44,13 @@ pub fn blocks_of(document: &str) -> Vec<Block> {
     blocks
 }
 
-/// All lines of commands.
+/// Every line of the guide's shell blocks.
 fn commands() -> Vec<String> {
     let shell = blocks().into_iter().filter(|block| block.info.starts_with("sh"));
     shell.flat_map(|block| block.text.lines().map(str::to_owned).collect::<Vec<_>>()).collect()
 }
 
-/// A folder that looks like the top of the repository, with the programs on its PATH.
+/// A shell in a directory that mirrors the repository root, with the tools on its PATH.
 fn shell(tools: &Tools, directory: &Path) -> Command {
     for name in ["k8s", "config", "docs"] {
         std::os::unix::fs::symlink(repository().join(name), directory.join(name)).expect("a link");
@@ -75,7 +76,7 @@ fn the_commands_that_need_no_cluster_work_in_their_order() {
     let mut command = shell(&tools, directory.path());
     let printed = succeeded(&script, run(command.args(["-euo", "pipefail", "-c", &script]), WITHIN));
     assert!(printed.contains("<max-queue-size>10000</max-queue-size>"), "{printed}");
-    // What they wrote are objects that fit their schemas.
+    // The files that the commands wrote must pass schema validation.
     let files = [
         "troupemq-cluster",
         "troupemq-users",
@@ -102,7 +103,7 @@ fn the_commands_that_need_no_cluster_work_in_their_order() {
     assert!(manifests[6].find("Secret", "troupemq-cluster").is_none(), "it is to be there already");
 }
 
-/// Each `helm install` and `helm upgrade` is rendered with the values it names, those behind `--set` also by themselves.
+/// Renders each `helm install` and `helm upgrade` command with the values it sets.
 #[test]
 fn the_values_in_the_helm_commands_are_values_of_the_chart() {
     let Some(tools) = tools("guide's values") else { return };
@@ -125,7 +126,7 @@ fn the_values_in_the_helm_commands_are_values_of_the_chart() {
     succeeded(&script, run(command.args(["-euo", "pipefail", "-c", &script]), WITHIN));
 }
 
-/// `kubectl exec POD -- troupemq ..`: the program has the command and its options.
+/// For each `kubectl exec POD -- troupemq ..`, the subcommand and its options must exist.
 #[test]
 fn the_commands_in_pods_are_commands_of_the_program() {
     let _permit = acquire(Weight::Node);
@@ -136,7 +137,7 @@ fn the_commands_in_pods_are_commands_of_the_program() {
         let mut command = Command::new(program());
         let finished = run(command.args(inside.split(' ')).arg("--help"), WITHIN);
         assert!(finished.code == Some(0) && finished.stdout.contains("Usage: troupemq"), "{line}: {finished:?}");
-        // Not --help: without a node to talk to the command is understood and cannot be carried out.
+        // Without --help, the command must parse and then fail because no node is running.
         let directory = tempfile::tempdir().expect("a directory");
         let mut command = Command::new(program());
         let finished = run(command.args(inside.split(' ')).current_dir(directory.path()), WITHIN);

@@ -1,4 +1,4 @@
-//! Objects as they would be applied, and ways to find what is in them.
+//! Rendered Kubernetes objects and accessors for their contents.
 
 use serde_json::{Map, Value};
 
@@ -48,14 +48,14 @@ impl Manifest {
         text
     }
 
-    /// The number of a port of the container.
+    /// The number of a named container port.
     pub fn port(&self, name: &str) -> Option<u16> {
         let port = list(&self.container()["ports"]).iter().find(|port| port["name"] == name)?;
         u16::try_from(port["containerPort"].as_u64()?).ok()
     }
 }
 
-/// A list; none where there is nothing.
+/// The elements of an array; empty if the value is missing.
 pub fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
@@ -68,13 +68,13 @@ pub fn number(value: &Value) -> u64 {
     value.as_u64().unwrap_or_else(|| panic!("no number: {value}"))
 }
 
-/// Whether labels have all that a selector asks for, which is to be something.
+/// Whether the labels match the selector, which must not be empty.
 pub fn selects(selector: &Value, labels: &Value) -> bool {
     let wanted: &Map<String, Value> = selector.as_object().unwrap_or_else(|| panic!("no selector: {selector}"));
     !wanted.is_empty() && wanted.iter().all(|(name, value)| labels.get(name) == Some(value))
 }
 
-/// The text of an element of `config.xml`, by the names on the way to it.
+/// The text of the `config.xml` element at the given path.
 #[track_caller]
 pub fn element<'a>(config: &'a str, path: &str) -> &'a str {
     path.split('/').fold(config, |inside, name| {

@@ -1,5 +1,6 @@
-//! The manifests of `k8s/` without a cluster: what the chart and the overlays give is held against Kubernetes' schemas and against itself, its
-//! `config.xml` against the program, and nodes are started as the pods would be. docs/kubernetes.md is held against all of that.
+//! Tests of `k8s/` that need no cluster. They validate the rendered chart and overlays against the
+//! Kubernetes schemas and each other, load each `config.xml`, start nodes as pods would, and check
+//! docs/kubernetes.md.
 
 mod chart;
 pub mod guide;

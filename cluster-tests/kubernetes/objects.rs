@@ -1,4 +1,4 @@
-//! What no schema sees: that the objects fit each other and the program.
+//! Checks that the rendered objects are consistent with each other and with the broker.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -12,7 +12,7 @@ use super::pod::{Pod, shutdown};
 use super::sets::{Rendered, rendered};
 use super::tools::tools;
 
-/// Runs a check on everything that can be installed.
+/// Runs a check on every chart value set and overlay.
 fn on_all(test: &str, check: impl Fn(&Rendered)) {
     let Some(tools) = tools(test) else { return };
     let _permit = acquire(Weight::Node);
@@ -22,7 +22,8 @@ fn on_all(test: &str, check: impl Fn(&Rendered)) {
     }
 }
 
-/// Rendering holds each object against the schemas of the oldest and the newest Kubernetes, unknown keys included.
+/// Rendering validates each object against the strict schemas of the oldest and newest supported
+/// Kubernetes.
 #[test]
 fn every_object_fits_its_schema_and_stands_once() {
     on_all("schemas", |rendered| {
@@ -35,7 +36,7 @@ fn every_object_fits_its_schema_and_stands_once() {
     });
 }
 
-/// A misspelt key, a wrong type, a key that stands twice and a kind that nobody knows are found: the test above can fail.
+/// The schema check detects a misspelt key, a wrong type, a duplicate key and an unknown kind.
 #[test]
 fn the_check_of_schemas_finds_what_is_wrong() {
     let Some(tools) = tools("schemas that find") else { return };
@@ -117,7 +118,7 @@ fn selectors_select_the_pods_and_ports_exist() {
     });
 }
 
-/// All ports are let in, each by one rule; the cluster port for pods of the same set alone.
+/// Exactly one rule admits each port. Only pods of the same release reach the cluster port.
 fn guard(name: &str, policy: &Value, ports: &HashSet<&str>, cluster: Option<u16>) {
     let mut let_in = BTreeMap::new();
     for rule in list(&policy["spec"]["ingress"]) {
@@ -158,7 +159,7 @@ fn what_is_mounted_and_referred_to_is_there() {
                 assert!(manifest.find("ConfigMap", map).is_some(), "{name}: no ConfigMap {map}");
             }
         }
-        // The data are where all commands look without --data, and outlive the pod.
+        // The data is on a persistent volume, at the default path of `--data`.
         let data = mounts.iter().find(|mount| mount["name"] == claims[0]["metadata"]["name"]).expect("the data are mounted");
         assert_eq!(data["mountPath"], manifest.container()["workingDir"], "{name}");
         assert!(!list(&manifest.container()["args"]).iter().any(|argument| argument == "--data"), "{name}");
@@ -195,8 +196,8 @@ fn containers_may_do_no_more_than_they_must() {
     });
 }
 
-/// The formula of values.yaml, from what `src/broker/stop.rs` does: delay, 2 s to hand leadership over, clients at their rate, and 4 s kept
-/// for what comes behind.
+/// The formula in values.yaml mirrors the broker's shutdown: the delay, 2 s for leadership
+/// handover, client disconnects at the configured rate, and 4 s for the remaining steps.
 #[test]
 fn the_grace_period_is_enough_to_part_with_all_clients_at_the_rate() {
     on_all("grace", |Rendered { name, set, manifest }| {
@@ -229,7 +230,7 @@ fn liveness_never_asks_whether_the_node_is_ready() {
     });
 }
 
-/// The number of founders is in force for pods without data before `replicas` is, and restarts nobody.
+/// `expected-nodes` must reach pods without data before `replicas` does, without a restart.
 #[test]
 fn pods_found_a_cluster_only_with_a_majority_of_all_replicas() {
     on_all("founders", |Rendered { name, manifest, .. }| {
@@ -268,7 +269,7 @@ fn the_program_takes_the_config_xml_of_every_pod() {
         let cluster = manifest.port("cluster").expect("a cluster port");
         assert_eq!(in_force("reached by other nodes at"), format!("{set_name}-1.{peers}:{cluster}"), "{name}");
         assert_eq!(manifest.stateful_set()["spec"]["serviceName"], peers, "{name}");
-        // Each port of the container is one that the program listens on, and the other way round.
+        // The container's ports are exactly those that the broker listens on.
         let bound: BTreeSet<u16> = checked
             .stdout
             .lines()

@@ -1,4 +1,4 @@
-//! The chart and the overlays of kustomize say the same.
+//! Checks that the Helm chart and the kustomize overlays produce the same objects.
 
 use serde_json::Value;
 
@@ -8,9 +8,9 @@ use super::manifest::{Manifest, text};
 use super::sets::{one, rendered};
 use super::tools::tools;
 
-/// Labels by which Helm knows its own.
+/// Labels that only the Helm chart sets.
 const HELMS: [&str; 3] = ["helm.sh/chart", "app.kubernetes.io/managed-by", "app.kubernetes.io/version"];
-/// What the TLS overlays have beside: certificate authorities for a trial.
+/// Test CAs that only the TLS overlays create.
 const TRIAL: [&str; 6] = [
     "Certificate troupemq-ca",
     "Issuer troupemq-ca",
@@ -45,8 +45,8 @@ fn the_chart_and_the_overlays_give_the_same_objects() {
     }
 }
 
-/// Names and objects in order, without what has to differ: Helm's labels, Secrets (Helm draws them, kustomize expects them), and the two ways by which a
-/// changed configuration restarts pods.
+/// Sorted names and objects, without the expected differences: Helm's labels, Secrets (which only
+/// Helm generates), and each tool's mechanism for restarting pods on a configuration change.
 fn comparable(manifest: &Manifest) -> Vec<(String, Value)> {
     let mut objects = Vec::new();
     for (name, object) in manifest.names().into_iter().zip(&manifest.0) {
@@ -71,7 +71,7 @@ fn plain(value: &mut Value) {
                 annotations.remove("checksum/config");
             }
             map.values_mut().for_each(plain);
-            // The base has no namespace, and its objects go where kubectl is told.
+            // The base has no namespace; kubectl supplies one.
             map.remove("namespace");
             map.retain(|name, inside| name != "annotations" || inside.as_object().is_some_and(|inside| !inside.is_empty()));
         }
@@ -82,7 +82,7 @@ fn plain(value: &mut Value) {
             }
         }
         Value::String(text) => {
-            // kustomize puts a hash behind the name.
+            // kustomize appends a hash to the name.
             if let Some((name, hash)) = text.rsplit_once('-')
                 && name == "troupemq-config"
                 && hash.len() == 10
@@ -94,7 +94,7 @@ fn plain(value: &mut Value) {
     }
 }
 
-/// The same text for equal values, whatever the order of their keys.
+/// A sort key that does not depend on the order of object keys.
 fn in_order(value: &Value) -> String {
     match value {
         Value::Object(map) => {

@@ -1,5 +1,5 @@
-//! What a pod's container finds when it starts: the files that are mounted, the environment, its command. Below a folder of the test in
-//! place of `/`.
+//! Recreates a container's mounted files, environment and command under a test directory that
+//! stands in for `/`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +18,7 @@ use crate::transports::pki::Pki;
 use super::manifest::{Manifest, element, list, text};
 
 const WITHIN: Duration = Duration::from_secs(30);
-/// Stands in for a Secret that the manifests expect to be there.
+/// Placeholder for a Secret that the manifests expect to exist.
 const CLUSTER_SECRET: &str = "a-secret-that-somebody-made";
 
 /// One pod of the StatefulSet.
@@ -26,12 +26,12 @@ pub struct Pod {
     pub name: String,
     root: PathBuf,
     pub env: Vec<(String, String)>,
-    /// The text of `config.xml`, with paths below the folder.
+    /// The text of `config.xml`, with paths moved under the test directory.
     pub config: String,
 }
 
 impl Pod {
-    /// Lays everything out below `root`.
+    /// Writes the pod's files under `root`.
     pub fn new(manifest: &Manifest, ordinal: usize, root: &Path, pki: &Pki) -> Self {
         let name = format!("{}-{ordinal}", text(&manifest.stateful_set()["metadata"]["name"]));
         let mut pod = Self { env: env(manifest, &name), name, root: root.to_owned(), config: String::new() };
@@ -42,7 +42,7 @@ impl Pod {
             fs::create_dir_all(&folder).expect("a directory");
             for (file, mut content) in files(manifest, text(&mount["name"]), pki) {
                 places.iter().for_each(|place| content = content.replace(*place, &pod.place(place).display().to_string()));
-                // The folder of an extension is the parent of what is mounted.
+                // The extension folder is the parent of the mount point.
                 let (users, below) = ("/etc/troupemq/users<", pod.place("/etc/troupemq/users"));
                 content = content.replace(users, &format!("{}<", below.display()));
                 fs::write(folder.join(file), content).expect("a file");
@@ -56,14 +56,14 @@ impl Pod {
         self.root.join(path.trim_start_matches('/'))
     }
 
-    /// The file that the container's command names.
+    /// The configuration file named in the container's command.
     fn config_path(&self, manifest: &Manifest) -> PathBuf {
         let arguments = list(&manifest.container()["args"]);
         let at = arguments.iter().position(|argument| argument == "--config").expect("--config");
         self.place(text(&arguments[at + 1]))
     }
 
-    /// `troupemq config check` of that file in the pod's environment, and no other.
+    /// Runs `troupemq config check` on that file with only the pod's environment.
     pub fn check(&self, manifest: &Manifest) -> Finished {
         let mut command = Command::new(program());
         command.env_clear().envs(self.env.iter().map(|(name, value)| (name, value)));
@@ -121,7 +121,7 @@ fn files(manifest: &Manifest, volume: &str, pki: &Pki) -> BTreeMap<String, Strin
     if let Some(secret) = manifest.find("Secret", name) {
         return contents(secret);
     }
-    // Made by somebody else: cert-manager, or a person who read the guide.
+    // Created outside the manifests, by cert-manager or an operator.
     let read = |path: PathBuf| fs::read_to_string(path).expect("a file");
     if volume["name"] == "tls" {
         let server = || read(pki.path().join("server.pem"));
@@ -138,7 +138,8 @@ fn files(manifest: &Manifest, volume: &str, pki: &Pki) -> BTreeMap<String, Strin
     [("credentials.xml".to_owned(), read(repository().join(credentials)))].into_iter().collect()
 }
 
-/// The names that cert-manager would put into a Secret's certificate; some where a person makes it who does not want them looked at.
+/// The DNS names that cert-manager would put in a Secret's certificate, or placeholder names if the
+/// operator supplies it.
 fn node_names(manifest: &Manifest, secret: &str) -> Vec<String> {
     let made = manifest.of_kind("Certificate").find(|certificate| certificate["spec"]["secretName"] == secret);
     let Some(spec) = made.map(|certificate| &certificate["spec"]) else { return vec!["node.example".to_owned()] };
@@ -146,7 +147,7 @@ fn node_names(manifest: &Manifest, secret: &str) -> Vec<String> {
     list(&spec["dnsNames"]).iter().map(|name| text(name).to_owned()).collect()
 }
 
-/// Seconds that `config.xml` gives the program to stop, and what it says of the way.
+/// The shutdown settings in `config.xml`.
 pub struct Shutdown {
     pub delay: u64,
     pub clients_per_second: u64,

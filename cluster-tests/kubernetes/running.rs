@@ -1,5 +1,5 @@
-//! Nodes started as the chart's pods would be: its `config.xml`, its environment, names that resolve as the headless Service would have them. Each
-//! node has an address of its own, as a pod has.
+//! Starts nodes as the chart's pods would run: with its `config.xml` and environment, one address
+//! per node, and host names that resolve as the headless Service's would.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -24,9 +24,9 @@ use super::pod::{Pod, contents};
 use super::sets::{CERT_MANAGER, CLUSTER_TLS, MONITORING};
 use super::tools::{succeeded, tools};
 
-/// A replica joins and is made a voter within this, on a busy machine.
+/// Time allowed for a replica to join and become a voter on a busy machine.
 const JOINED: Duration = Duration::from_secs(60);
-/// A node that left and is started again by the kubelet ends so.
+/// The exit status of a node that is restarted after leaving the cluster.
 const WRONG_CONFIGURATION: i32 = 2;
 
 /// The pods of one release.
@@ -35,11 +35,12 @@ struct Pods {
     nodes: Vec<Node>,
     hosts: PathBuf,
     pki: Pki,
-    /// Last, so that nodes go before their files.
+    /// Declared last, so that the nodes stop before their files are deleted.
     home: tempfile::TempDir,
 }
 
-/// `None`, with the reason printed, where the chart cannot be rendered or processes cannot have names of their own.
+/// Prints the reason and returns `None` if the chart cannot be rendered or per-process host names
+/// are unavailable.
 fn pods(test: &str, values: &str) -> Option<Pods> {
     let tools = tools(test)?;
     if !private_hosts() {
@@ -66,17 +67,17 @@ fn ip(ordinal: usize) -> Ipv4Addr {
 }
 
 impl Pods {
-    /// Names of so many pods, and the one of all, as the headless Service would publish them.
+    /// Publishes the pod names and the Service name, as the headless Service would.
     fn resolve(&self, count: usize) {
         let set = self.manifest.stateful_set();
         let (pod, peers) = (text(&set["metadata"]["name"]), text(&set["spec"]["serviceName"]));
         let names = (0..count).map(|ordinal| format!("{0} {pod}-{ordinal}.{peers}\n{0} {peers}\n", ip(ordinal)));
         let text: String = std::iter::once("127.0.0.1 localhost\n".to_owned()).chain(names).collect();
-        // In place: the file is mounted.
+        // Overwritten in place, because the file is bind-mounted.
         fs::write(&self.hosts, text).expect("a file");
     }
 
-    /// The next pod; started and not waited for.
+    /// Starts the next pod without waiting for it.
     fn launch(&mut self, expected_nodes: usize) {
         let ordinal = self.nodes.len();
         let root = self.home.path().join(ordinal.to_string());
@@ -97,7 +98,7 @@ impl Pods {
         SocketAddr::from((ip(ordinal), self.manifest.port(port).unwrap_or_else(|| panic!("no port {port}"))))
     }
 
-    /// What a probe of the StatefulSet is answered; `None` where nobody answers.
+    /// The response to one of the StatefulSet's probes, or `None` if there is none.
     fn probe(&self, ordinal: usize, kind: &str) -> Option<u16> {
         let get = &self.manifest.container()[format!("{kind}Probe")]["httpGet"];
         Some(http::get(self.at(ordinal, text(&get["port"])), text(&get["path"]))?.0)
@@ -123,7 +124,7 @@ impl Pods {
         });
     }
 
-    /// Until so many vote in every group.
+    /// Waits until every group has the given number of voters.
     fn wait_voters(&self, count: usize) {
         wait::until(&format!("{count} voters in every group"), JOINED, || {
             let status = self.nodes[0].status()?;
@@ -139,7 +140,8 @@ impl Pods {
     }
 }
 
-/// The steps of docs/kubernetes.md: a pod that is alone, three, one more, one that leaves, one that is only stopped.
+/// Follows docs/kubernetes.md: starts one pod, then three, adds a fourth, removes it, and restarts
+/// one.
 #[tokio::test]
 async fn pods_found_a_cluster_grow_and_shrink_as_the_guide_says() {
     let _permit = acquire(Weight::Cluster);
@@ -164,18 +166,18 @@ async fn pods_found_a_cluster_grow_and_shrink_as_the_guide_says() {
     assert!(shown.stdout.contains(&address), "{}", shown.stdout);
 
     scraped(&pods);
-    // The one user of the Secret may read what happens; nobody else comes in.
+    // The generated user can read the add-on topics. Other clients are rejected.
     let mut user = Client::connect(pods.at(1, "mqtt"), &pods.user()).await;
     assert_eq!(user.subscribe("$client-events/#", QoS::AtLeastOnce).await, ReasonCode::GrantedQoS1);
     let stranger = Client::try_connect(pods.at(2, "mqtt"), &Options::v5("stranger")).await;
     assert!(matches!(stranger, Err(ConnectError::Refused(_))), "without a password");
     user.disconnect().await;
 
-    // Up: the number of founders first, then a pod.
+    // Scale up: raise `expected-nodes`, then add a pod.
     pods.launch(founders + 1);
     pods.wait_ready(3);
     pods.wait_voters(4);
-    // Down: it leaves. The kubelet starts it again, and it stays out until it is scaled away.
+    // Scale down: the node leaves, and refuses to start when the kubelet restarts it.
     let left = pods.nodes[3].admin(&["leave"]);
     assert_eq!(left.code, Some(0), "{left:?}");
     assert!(pods.nodes[3].wait_ended().success());
@@ -184,7 +186,7 @@ async fn pods_found_a_cluster_grow_and_shrink_as_the_guide_says() {
     assert!(refused.stderr.contains("left cluster"), "{}", refused.stderr);
     pods.wait_members("three members again", &three);
 
-    // SIGTERM alone changes no membership, and the pod comes back to its volume.
+    // SIGTERM does not change the membership, and the pod resumes from its volume.
     assert!(pods.nodes[2].stop().success());
     pods.wait_members("a member that is away", &[three[0], three[1], ("troupemq-2", false)]);
     pods.nodes[2].launch();
@@ -192,7 +194,7 @@ async fn pods_found_a_cluster_grow_and_shrink_as_the_guide_says() {
     pods.wait_members("all are back", &three);
 }
 
-/// What the ServiceMonitor has scraped holds every series that an alert asks for.
+/// The endpoint that the ServiceMonitor scrapes serves every series that the alerts use.
 fn scraped(pods: &Pods) {
     let endpoint = &pods.manifest.get("ServiceMonitor", "troupemq")["spec"]["endpoints"][0];
     let (status, page) = http::get(pods.at(0, text(&endpoint["port"])), text(&endpoint["path"])).expect("metrics");
@@ -204,7 +206,7 @@ fn scraped(pods: &Pods) {
         let words = text(&rule["expr"]).split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let series: Vec<&str> =
             words.filter(|word| ["troupemq_", "com_hivemq_"].iter().any(|prefix| word.starts_with(prefix))).collect();
-        // `up` is of Prometheus itself.
+        // Prometheus generates `up` itself.
         assert!(!series.is_empty() || text(&rule["expr"]).starts_with("up{"), "{rule}");
         asked.extend(series);
     }
@@ -212,7 +214,7 @@ fn scraped(pods: &Pods) {
     assert!(missing.is_empty() && asked.len() >= 8, "{missing:?} of {asked:?}");
 }
 
-/// As pods whose Secret cert-manager made: one certificate for all, by the name that they call each other by.
+/// All pods share one certificate for their peer names, as issued by cert-manager.
 #[tokio::test]
 async fn pods_with_tls_between_them_find_each_other() {
     let _permit = acquire(Weight::Cluster);

@@ -1,19 +1,19 @@
-//! Values for the chart, each a way to install it; and what the chart gives for them.
+//! The sets of chart values under test, and their rendered manifests.
 
 use std::sync::OnceLock;
 
 use super::manifest::Manifest;
 use super::tools::{Tools, succeeded};
 
-/// What values.yaml has.
+/// The default in values.yaml.
 const CLIENTS_PER_NODE: u64 = 20_000;
 
 pub struct Set {
     pub name: &'static str,
     pub values: &'static str,
-    /// What `shutdown.clientsPerNode` is.
+    /// The value of `shutdown.clientsPerNode`.
     pub clients_per_node: u64,
-    /// What `troupemq config check` warns of.
+    /// The expected warnings of `troupemq config check`.
     pub warns_of: &'static [&'static str],
 }
 
@@ -150,18 +150,18 @@ monitoring: {serviceMonitor: {enabled: true, interval: 1m, labels: {prometheus: 
     ),
 ];
 
-/// Folders of `k8s`.
+/// The kustomize folders in `k8s`.
 pub const FOLDERS: [&str; 5] = ["base", "overlays/three-nodes", "overlays/tls", "overlays/cluster-tls", "overlays/monitoring"];
 
-/// What there is to install: by the chart with each set, and by each folder.
+/// One installation, rendered from a set of chart values or a kustomize folder.
 pub struct Rendered {
     pub name: &'static str,
-    /// By the chart, where it is.
+    /// The value set, if the chart rendered it.
     pub set: Option<&'static Set>,
     pub manifest: Manifest,
 }
 
-/// Everything, with its objects held against their schemas. Rendered once for all tests.
+/// All installations, validated against their schemas. Rendered once for all tests.
 pub fn rendered(tools: &Tools) -> &'static [Rendered] {
     static RENDERED: OnceLock<Vec<Rendered>> = OnceLock::new();
     RENDERED.get_or_init(|| {
@@ -179,7 +179,7 @@ pub fn rendered(tools: &Tools) -> &'static [Rendered] {
     })
 }
 
-/// One of them.
+/// The manifest of the installation with this name.
 pub fn one<'a>(all: &'a [Rendered], name: &str) -> &'a Manifest {
     &all.iter().find(|rendered| rendered.name == name).unwrap_or_else(|| panic!("no {name}")).manifest
 }

@@ -1,4 +1,4 @@
-//! helm, kubectl and the schemas, from `.kube`, which `make test-needs` makes.
+//! Runs helm, kubectl and the schema validator from `.kube`, which `make test-needs` creates.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,17 +14,17 @@ use super::manifest::Manifest;
 
 pub const RELEASE: &str = "troupemq";
 pub const NAMESPACE: &str = "mqtt";
-/// The oldest release that the chart says it supports, and the newest that the schemas know.
+/// The oldest Kubernetes that the chart supports, and the newest that has schemas.
 const KUBERNETES: [&str; 2] = ["1.30", "1.37"];
 const WITHIN: Duration = Duration::from_secs(60);
 
 pub struct Tools {
     bin: PathBuf,
-    /// Files that the programs are given.
+    /// Holds input files for the tools.
     directory: tempfile::TempDir,
 }
 
-/// `None`, with the reason printed, where the tools could not be installed or are not wanted.
+/// Prints the reason and returns `None` if the tools are unavailable or disabled.
 pub fn tools(test: &str) -> Option<Tools> {
     if interop_skipped(test) {
         return None;
@@ -44,7 +44,7 @@ pub fn chart() -> PathBuf {
 }
 
 impl Tools {
-    /// helm, kubectl and python stand in this folder.
+    /// The folder that contains helm, kubectl and python.
     pub fn bin(&self) -> &Path {
         &self.bin
     }
@@ -53,7 +53,7 @@ impl Tools {
         self.directory.path()
     }
 
-    /// One of the programs, kept from a cluster that the machine may know.
+    /// A command for one of the tools, isolated from any cluster configured on this machine.
     pub fn command(&self, program: &str) -> Command {
         let mut command = Command::new(self.bin.join(program));
         command.env("KUBECONFIG", "/dev/null").env("HOME", self.path());
@@ -82,7 +82,7 @@ impl Tools {
         run(self.command("kubectl").arg("kustomize").arg(repository().join("k8s").join(folder)), WITHIN)
     }
 
-    /// The objects in these texts, each held against its schema.
+    /// Parses the objects in these texts and validates each against its schema.
     pub fn objects(&self, texts: &[String]) -> Vec<Manifest> {
         let files: Vec<PathBuf> = (0..texts.len()).map(|index| self.path().join(format!("{index}.yaml"))).collect();
         for (file, text) in files.iter().zip(texts) {
@@ -99,7 +99,7 @@ impl Tools {
     }
 }
 
-/// What a program printed that has to end well.
+/// Asserts that the program succeeded and returns its output.
 #[track_caller]
 pub fn succeeded(what: &str, finished: Finished) -> String {
     assert_eq!(finished.code, Some(0), "{what}:\n{}\n{}", finished.stdout, finished.stderr);

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Node 1 of three on this machine: troupemq start with this file and a data directory of its own. -->
+<!-- Node 1 of a three-node cluster on one machine. Give each node its own data directory. -->
 <hivemq>
     <listeners>
         <tcp-listener>
@@ -22,7 +22,7 @@
     <cluster>
         <enabled>true</enabled>
         <node-name>node1</node-name>
-        <!-- Published with the source, so it keeps nobody out: good for 127.0.0.1 only. -->
+        <!-- This secret is public. Use it only on the loopback interface. -->
         <secret>local-try-out-only-not-a-secret</secret>
         <transport>
             <tcp>

@@ -1,14 +1,17 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What the container image runs with. Mount a file of your own over it, or keep it and set variables:
+<!-- The container image's configuration. Mount your own file over it, or set these variables:
 
-     HIVEMQ_ALLOW_ALL_CLIENTS       false: nobody comes in without credentials, whatever is written below
-     TROUPEMQ_CLUSTER               true: this container is a node of a cluster; then these are needed, the same on all nodes:
-     TROUPEMQ_CLUSTER_SECRET        16 characters or more
-     TROUPEMQ_EXPECTED_NODES        how many nodes found the cluster (3)
-     HIVEMQ_DNS_DISCOVERY_ADDRESS   a name whose addresses are the nodes
-     and each container keeps its host name over restarts: the node is called so, and the others reach it by that name.
+     HIVEMQ_ALLOW_ALL_CLIENTS       false: require credentials, overriding the setting below
+     TROUPEMQ_CLUSTER               true: run as a cluster node
 
-     README.md has all variables. The image sets those that stand in dollar and braces, so that none is missing. -->
+     A cluster also needs these, with the same values on all nodes:
+
+     TROUPEMQ_CLUSTER_SECRET        at least 16 characters
+     TROUPEMQ_EXPECTED_NODES        the number of nodes that bootstrap the cluster (default 3)
+     HIVEMQ_DNS_DISCOVERY_ADDRESS   a DNS name that resolves to all nodes
+
+     Each container must keep its host name across restarts: it is the node's name and address.
+     The image defines every variable that this file refers to. docs/containers.md lists them. -->
 <hivemq>
     <listeners>
         <tcp-listener>
@@ -22,14 +25,14 @@
         </websocket-listener>
     </listeners>
 
-    <!-- Metrics, health and status page. A container is reached from outside where its ports are published, and nowhere else. -->
+    <!-- Metrics, health and status page. Reachable from outside only if you publish the port. -->
     <http>
         <port>8080</port>
         <bind-address>0.0.0.0</bind-address>
     </http>
 
     <security>
-        <!-- As in HiveMQ's image. -->
+        <!-- Matches HiveMQ's image. -->
         <allow-anonymous>
             <enabled>true</enabled>
         </allow-anonymous>
@@ -40,7 +43,7 @@
         <secret>${TROUPEMQ_CLUSTER_SECRET}</secret>
         <expected-nodes>${TROUPEMQ_EXPECTED_NODES}</expected-nodes>
         <discovery>
-            <!-- HIVEMQ_DNS_DISCOVERY_ADDRESS says where. -->
+            <!-- Discovers peers by resolving HIVEMQ_DNS_DISCOVERY_ADDRESS. -->
             <extension/>
         </discovery>
     </cluster>

@@ -1,6 +1,7 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- MQTT over TLS and over secure WebSocket, behind a load balancer that speaks the PROXY protocol. Paths are relative to this file. Stores
-     are PKCS12 or PEM; a changed file is taken up within 10 seconds, without dropping a connection. -->
+<!-- MQTT over TLS and secure WebSocket, behind a load balancer that uses the PROXY protocol. Paths
+     are relative to this file. Stores are PKCS12 or PEM. Changed files are reloaded within 10
+     seconds without dropping connections. -->
 <hivemq>
     <listeners>
         <tls-tcp-listener>
@@ -8,13 +9,14 @@
             <bind-address>0.0.0.0</bind-address>
             <tls>
                 <keystore>
-                    <!-- PEM as Kubernetes lays it out; a PKCS12 file needs <path> and <password> only. -->
+                    <!-- PEM files as in a Kubernetes TLS Secret. For PKCS12, set only <path> and
+                         <password>. -->
                     <path>tls.crt</path>
                     <private-key-path>tls.key</private-key-path>
                 </keystore>
                 <truststore>
                     <path>ca.crt</path>
-                    <!-- With revocation lists, every issuer in a client's chain needs one.
+                    <!-- If you use CRLs, every issuer in a client's chain needs one.
                     <crl>ca.crl</crl> -->
                 </truststore>
                 <client-authentication-mode>REQUIRED</client-authentication-mode>
@@ -24,7 +26,8 @@
             <port>8884</port>
             <bind-address>0.0.0.0</bind-address>
             <path>/mqtt</path>
-            <!-- Whoever reaches a port that believes proxies can name any client address: open it to the proxies alone. -->
+            <!-- Any peer of a PROXY protocol port can claim any client address. Allow only your
+                 proxies to reach it. -->
             <proxy-protocol>true</proxy-protocol>
             <tls>
                 <keystore>

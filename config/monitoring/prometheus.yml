@@ -2,7 +2,7 @@
 #
 #   prometheus --config.file=config/monitoring/prometheus.yml
 #
-# For nodes of your own change the targets; on Kubernetes the chart's ServiceMonitor does it.
+# Change the targets to scrape your own nodes. On Kubernetes, use the chart's ServiceMonitor.
 global:
   scrape_interval: 5s
   evaluation_interval: 5s

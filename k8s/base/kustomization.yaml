@@ -1,6 +1,7 @@
-# One node, to try; overlays/three-nodes is what the chart installs. Two Secrets have to be there, see docs/kubernetes.md:
-#   troupemq-cluster, key `secret`: by which pods know each other
-#   troupemq-users, key `credentials.xml`: who may connect
+# One node, for evaluation. overlays/three-nodes matches the Helm chart's defaults.
+# Create two Secrets first (see docs/kubernetes.md):
+#   troupemq-cluster, key `secret`: the cluster secret
+#   troupemq-users, key `credentials.xml`: users and permissions
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -10,7 +11,7 @@ resources:
   - poddisruptionbudget.yaml
   - networkpolicy.yaml
 configMapGenerator:
-  # Its name ends in a hash, so that a change restarts the pods, one at a time.
+  # The name gets a hash suffix, so a change triggers a rolling restart.
   - name: troupemq-config
     files:
       - config.xml
@@ -18,8 +19,8 @@ configMapGenerator:
       labels: &labels
         app.kubernetes.io/name: troupemq
         app.kubernetes.io/instance: troupemq
-  # This one has no hash: the number matters to pods without data only, and a change restarts nobody. Not below `replicas`: pods that lost their
-  # volumes could then take themselves for a new cluster.
+  # No hash suffix: only pods without data use this number, so a change needs no restart. Do not set
+  # it below `replicas`, or pods that lose their volumes could bootstrap a second cluster.
   - name: troupemq-founding
     literals:
       - expected-nodes=1

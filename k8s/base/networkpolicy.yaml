@@ -14,7 +14,7 @@ spec:
     - Ingress
     - Egress
   ingress:
-    # The pods among themselves.
+    # Traffic between pods.
     - from:
         - podSelector:
             matchLabels:
@@ -29,7 +29,8 @@ spec:
           protocol: TCP
         - port: websocket
           protocol: TCP
-    # Metrics and health: this namespace, and who is named. (Probes come from the machine the pod runs on, which no policy keeps out.)
+    # Metrics and health, from this namespace and any listed peers. Probes come from the pod's host,
+    # which network policies do not block.
     - from:
         - podSelector: {}
       ports:
@@ -48,7 +49,7 @@ spec:
       ports:
         - port: 7000
           protocol: TCP
-    # DNS, wherever it is answered.
+    # DNS, to any server.
     - ports:
         - port: 53
           protocol: UDP

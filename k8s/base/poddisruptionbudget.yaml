@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: troupemq
 spec:
   maxUnavailable: 1
-  # Ready means that it serves: one that does not may be moved at any time.
+  # A pod that is not ready serves no clients, so it may always be evicted.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

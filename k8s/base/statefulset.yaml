@@ -8,8 +8,8 @@ metadata:
 spec:
   replicas: 1
   serviceName: troupemq-peers
-  # Together: pods wait for each other to found the cluster, and all that were killed at once must come back at once. A rolling update still goes
-  # one pod at a time.
+  # Pods must start in parallel, because they wait for a majority to become ready. Rolling updates
+  # still restart one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -28,7 +28,7 @@ spec:
         app.kubernetes.io/instance: troupemq
     spec:
       serviceAccountName: troupemq
-      # The program asks DNS, never the API.
+      # The broker uses DNS and never calls the Kubernetes API.
       automountServiceAccountToken: false
       enableServiceLinks: false
       # 5 (preStop) + 26 (shutdown/timeout of config.xml) + 5.
@@ -62,7 +62,8 @@ spec:
           imagePullPolicy: IfNotPresent
           command: ["troupemq"]
           args: ["start", "--config", "/etc/troupemq/conf/config.xml", "--log", "info"]
-          # The data are in ./data, which is where all commands look without --data: `kubectl exec POD -- troupemq cluster status`.
+          # Commands default to ./data, so `kubectl exec POD -- troupemq cluster status` needs no
+          # --data.
           workingDir: /var/lib/troupemq
           env:
             - name: POD_NAME
@@ -98,7 +99,7 @@ spec:
             - name: metrics
               containerPort: 9399
               protocol: TCP
-          # Data are opened before anybody answers; after a crash with much of it that takes a while.
+          # The health API starts after the data is opened, which can be slow after a crash.
           startupProbe:
             httpGet:
               path: /api/v1/health/liveness
@@ -106,7 +107,7 @@ spec:
             periodSeconds: 1
             timeoutSeconds: 3
             failureThreshold: 600
-          # True as long as the process answers, also while it waits for the others.
+          # Succeeds whenever the process responds, even while it waits for peers.
           livenessProbe:
             httpGet:
               path: /api/v1/health/liveness
@@ -114,7 +115,7 @@ spec:
             failureThreshold: 6
             periodSeconds: 10
             timeoutSeconds: 5
-          # Member of the cluster, caught up, a majority in reach, listeners bound, not draining.
+          # Ready: a member, caught up, a majority reachable, listeners bound, not draining.
           readinessProbe:
             httpGet:
               path: /api/v1/health/readiness
@@ -124,7 +125,8 @@ spec:
             timeoutSeconds: 3
           lifecycle:
             preStop:
-              # The Services forget the pod meanwhile, and it goes on as ever; what parts it from its clients is SIGTERM.
+              # The pod keeps serving until the Services have removed it. SIGTERM then disconnects
+              # its clients.
               sleep:
                 seconds: 5
           resources:

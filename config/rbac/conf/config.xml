@@ -1,6 +1,7 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- One node that clients log in to, laid out as HiveMQ's home: the credentials are in
-     ../extensions/hivemq-file-rbac-extension/conf/credentials.xml, and are in force because that folder is there. -->
+<!-- One node with password authentication, laid out like a HiveMQ home directory. File RBAC is
+     enabled because ../extensions/hivemq-file-rbac-extension exists; the users are in its
+     conf/credentials.xml. -->
 <hivemq>
     <listeners>
         <tcp-listener>

@@ -1,4 +1,4 @@
-# One for all pods, which show it when they connect to each other and when they are connected to.
+# One certificate for all pods, used as both server and client certificate.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -23,7 +23,7 @@ spec:
     encoding: PKCS8
     rotationPolicy: Always
   dnsNames:
-    # What pods call each other by is the first.
+    # Pods address each other by the first name.
     - "*.troupemq-peers"
     - "*.troupemq-peers.mqtt.svc"
     - "*.troupemq-peers.mqtt.svc.cluster.local"

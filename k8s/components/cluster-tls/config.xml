@@ -27,13 +27,13 @@
         <port>8080</port>
         <bind-address>0.0.0.0</bind-address>
     </http>
-    <!-- Metrics alone, for Prometheus. -->
+    <!-- Metrics only, for Prometheus. -->
     <prometheus>
         <port>9399</port>
         <bind-address>0.0.0.0</bind-address>
         <metric-path>/metrics</metric-path>
     </prometheus>
-    <!-- What the probes ask. -->
+    <!-- Health API for the probes. -->
     <health-api>
         <enabled>true</enabled>
         <listeners>
@@ -46,7 +46,7 @@
 
     <security>
         <authentication>
-            <!-- A Secret: credentials.xml and, where it is not to be HiveMQ's default, config.xml. -->
+            <!-- A mounted Secret with credentials.xml and an optional config.xml. -->
             <file-rbac>
                 <folder>/etc/troupemq/users</folder>
             </file-rbac>
@@ -55,16 +55,16 @@
 
     <cluster>
         <enabled>true</enabled>
-        <!-- The pod's name: the same at every start, whatever its address. -->
+        <!-- The pod name is stable across restarts; its address is not. -->
         <node-name>${POD_NAME}</node-name>
         <secret>${TROUPEMQ_CLUSTER_SECRET}</secret>
         <transport>
             <tcp>
                 <bind-address>0.0.0.0</bind-address>
                 <bind-port>7000</bind-port>
-                <!-- Resolved anew at each connect, in the pods' own namespace. -->
+                <!-- Resolved on every connect, in the pod's namespace. -->
                 <external-address>${POD_NAME}.troupemq-peers</external-address>
-                <!-- Each pod shows its certificate to the other. -->
+                <!-- Mutual TLS between pods. -->
                 <tls>
                     <keystore>
                         <path>/etc/troupemq/cluster-tls/tls.crt</path>
@@ -86,7 +86,7 @@
         <expected-nodes>${EXPECTED_NODES}</expected-nodes>
     </cluster>
 
-    <!-- Below terminationGracePeriodSeconds. -->
+    <!-- The timeout must be less than terminationGracePeriodSeconds. -->
     <shutdown>
         <delay>0</delay>
         <clients-per-second>1000</clients-per-second>

@@ -1,5 +1,6 @@
-# TLS between pods, and their certificate. In a cluster that runs without, first roll out with <optional>true</optional> in config.xml. For TLS with clients
-# too, copy the listeners of ../tls/config.xml into config.xml here and name this component behind that one.
+# TLS between pods, with a certificate. On a running cluster, first roll out with
+# <optional>true</optional> in config.xml. To combine it with client TLS, copy the listeners from
+# ../tls/config.xml into this config.xml and list this component after that one.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

@@ -12,7 +12,7 @@ spec:
               mountPath: /etc/troupemq/cluster-tls
               readOnly: true
       volumes:
-        # A renewed certificate is taken up without a restart.
+        # Renewed certificates are loaded without a restart.
         - name: cluster-tls
           secret:
             secretName: troupemq-peers-tls

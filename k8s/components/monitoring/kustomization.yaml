@@ -1,4 +1,4 @@
-# What the Prometheus operator scrapes, and alerts. Its Prometheus has to select these objects: give them the labels it asks for.
+# ServiceMonitor and alert rules. Add the labels that your Prometheus selects them by.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
@@ -9,7 +9,7 @@ patches:
       kind: NetworkPolicy
       name: troupemq
     patch: |-
-      # The rule for metrics and health.
+      # The ingress rule for metrics and health.
       - op: test
         path: /spec/ingress/2/ports/0/port
         value: http

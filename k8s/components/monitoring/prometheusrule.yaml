@@ -14,119 +14,119 @@ spec:
           for: 2m
           labels: {severity: critical}
           annotations:
-            summary: "No node tells its metrics"
-            description: "No node runs, or Prometheus looks for them in the wrong place."
+            summary: "No node is reporting metrics"
+            description: "All nodes are down, or the Prometheus targets are wrong."
         - alert: TroupeMQDown
           expr: up{namespace="mqtt",service="troupemq-peers"} == 0
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: "{{ $labels.pod }} does not answer"
-            description: "Sessions of its clients go on at the other nodes. Start it again; its data are taken up."
+            summary: "{{ $labels.pod }} is unreachable"
+            description: "Its clients can resume their sessions on the other nodes. Restart the node; it resumes from its data."
         - alert: TroupeMQNotReady
           expr: troupemq_ready{namespace="mqtt",service="troupemq-peers"} == 0 and troupemq_draining{namespace="mqtt",service="troupemq-peers"} == 0
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.pod }} takes no clients"
-            description: "/api/v1/health/readiness says what it waits for and since when."
+            summary: "{{ $labels.pod }} is not ready for clients"
+            description: "/api/v1/health/readiness shows what the node is waiting for, and since when."
         - alert: TroupeMQNoLeader
           expr: max by (group) (troupemq_raft_has_leader{namespace="mqtt",service="troupemq-peers"}) == 0
           for: 30s
           labels: {severity: critical}
           annotations:
             summary: "Raft group {{ $labels.group }} has no leader"
-            description: "A majority of the nodes is away: nothing of this group is acknowledged until it is back."
+            description: "A majority of the nodes is unavailable. The group acknowledges no writes until they return."
         - alert: TroupeMQElectionsOften
           expr: max by (group) (increase(troupemq_raft_term{namespace="mqtt",service="troupemq-peers"}[10m])) > 5
           labels: {severity: warning}
           annotations:
-            summary: "Raft group {{ $labels.group }} changes its leader often"
-            description: "A node without enough processor time, a slow disk, or a network that loses packets. Compare the flush time of the nodes."
+            summary: "Raft group {{ $labels.group }} holds frequent elections"
+            description: "Check for CPU starvation, slow disks and packet loss. Compare the flush times of the nodes."
         - alert: TroupeMQFailoverSlow
           expr: increase(troupemq_raft_failover_seconds_sum{namespace="mqtt",service="troupemq-peers"}[15m]) / increase(troupemq_raft_failover_seconds_count{namespace="mqtt",service="troupemq-peers"}[15m]) > 5
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.pod }} had no leader to follow for more than 5 s at a time"
-            description: "Clients waited for so long. A network that was cut takes as long to be noticed; else nodes lack processor time."
+            summary: "Failovers on {{ $labels.pod }} average more than 5 s"
+            description: "Clients wait during a failover. Check for a network partition, which takes time to detect, or CPU starvation."
         - alert: TroupeMQReplicaBehind
           expr: troupemq_raft_last_log_index{namespace="mqtt",service="troupemq-peers"} - troupemq_raft_applied_index{namespace="mqtt",service="troupemq-peers"} > 10000
           for: 1m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.pod }} is behind in group {{ $labels.group }}"
-            description: "It applies more slowly than the cluster writes; its clients see messages late."
+            summary: "{{ $labels.pod }} is lagging in Raft group {{ $labels.group }}"
+            description: "The node applies entries more slowly than the cluster writes them, so its clients receive messages late."
         - alert: TroupeMQPeerLinkDown
           expr: troupemq_peer_link_up{namespace="mqtt",service="troupemq-peers"} == 0
           for: 5m
           labels: {severity: warning}
           annotations:
             summary: "{{ $labels.pod }} has no connection to {{ $labels.peer }}"
-            description: "That node is down, or the network between the two is cut in this direction. The log of both says why."
+            description: "The peer is down, or the network is blocked in this direction. Check the logs of both nodes."
         - alert: TroupeMQStorageFailed
           expr: troupemq_storage_poisoned{namespace="mqtt",service="troupemq-peers"} > 0
           labels: {severity: critical}
           annotations:
             summary: "{{ $labels.pod }} cannot write to its data directory"
-            description: "The log says which file and why: a full disk, a disk that fails. The node acknowledges nothing more."
+            description: "The node has stopped acknowledging writes. Its log gives the file and the cause, such as a full or failing disk."
         - alert: TroupeMQFlushSlow
           expr: rate(troupemq_storage_flush_seconds_total{namespace="mqtt",service="troupemq-peers"}[5m]) / rate(troupemq_storage_flushes_total{namespace="mqtt",service="troupemq-peers"}[5m]) > 0.05
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "A flush on {{ $labels.pod }} takes more than 50 ms on average"
-            description: "Every acknowledgement waits for one. The disk is busy, or slow."
+            summary: "Disk flushes on {{ $labels.pod }} average more than 50 ms"
+            description: "Acknowledgements of stored messages wait for a flush. The disk is slow or overloaded."
         - alert: TroupeMQQueuesNearlyFull
           expr: sum(troupemq_queues_nearly_full{namespace="mqtt",service="troupemq-peers"}) > 0
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "Queues hold 80 % of what they may, or more"
-            description: "`troupemq queues` shows which. When they are full, messages are dropped by the queue's strategy and told on $dropped."
+            summary: "Queues are at least 80% full"
+            description: "`troupemq queues` lists them. A full queue drops messages according to its strategy and reports them on $dropped."
         - alert: TroupeMQMessagesDropped
           expr: sum(rate(com_hivemq_messages_dropped_count{namespace="mqtt",service="troupemq-peers"}[5m])) > 0
           for: 5m
           labels: {severity: warning}
           annotations:
             summary: "Messages have been dropped for five minutes"
-            description: "The counters com_hivemq_messages_dropped_* say why, $dropped/# says which."
+            description: "The com_hivemq_messages_dropped_* counters give the reason, and $dropped/# gives the messages."
         - alert: TroupeMQOverloaded
           expr: com_hivemq_overload_protection_level{namespace="mqtt",service="troupemq-peers"} >= 6
           for: 2m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.pod }} uses two thirds of what it has, or more"
-            description: "Its log and /api/v1/health/overload-protection say of what. At level 9 clients are held back or messages dropped."
+            summary: "{{ $labels.pod }} is at overload level 6 or higher"
+            description: "The log and /api/v1/health/overload-protection name the resource. At level 9, reads pause or messages are dropped."
         - alert: TroupeMQEventLoopLate
           expr: rate(troupemq_event_loop_lag_seconds_sum{namespace="mqtt",service="troupemq-peers"}[5m]) / rate(troupemq_event_loop_lag_seconds_count{namespace="mqtt",service="troupemq-peers"}[5m]) > 0.1
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "Thread {{ $labels.arbiter }} of {{ $labels.pod }} is 100 ms late on average"
-            description: "Its clients wait for so long. The node lacks processor time: limits of the pod, neighbours, or too much to do."
+            summary: "Thread {{ $labels.arbiter }} on {{ $labels.pod }} lags by more than 100 ms on average"
+            description: "Its clients see the same delay. Check CPU limits, other workloads on the machine, and the load on the node."
         - alert: TroupeMQClientsHeldBack
           expr: com_hivemq_overload_protection_clients_backpressure_active{namespace="mqtt",service="troupemq-peers"} > 0
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.pod }} reads publishers more slowly than they send"
-            description: "The cluster is at its limit: more nodes, or fewer messages."
+            summary: "{{ $labels.pod }} is applying backpressure to publishers"
+            description: "The cluster is at capacity. Add nodes or reduce the message rate."
         - alert: TroupeMQPeerMessagesLost
           expr: increase(troupemq_peer_messages_lost_total{namespace="mqtt",service="troupemq-peers"}[10m]) > 0
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.pod }} lost QoS 0 messages on their way to another node"
-            description: "A link between nodes was cut or full. Acknowledged messages are not among them."
+            summary: "{{ $labels.pod }} lost non-replicated messages sent to another node"
+            description: "A peer link was down or full. This affects QoS 0 messages and messages for clean sessions."
         - alert: TroupeMQEventsLost
           expr: increase(troupemq_addon_signals_lost_total{namespace="mqtt",service="troupemq-peers"}[10m]) > 0 or increase(troupemq_addon_messages_not_stored_total{namespace="mqtt",service="troupemq-peers"}[10m]) > 0
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.pod }} could not tell everything on the add-on topics"
-            description: "Somebody who subscribes to them is too slow, or more is dropped than can be told. The counters are exact all the same."
+            summary: "{{ $labels.pod }} could not publish all add-on events"
+            description: "A subscriber is too slow, or events occur faster than they can be published. The counters remain exact."
         - alert: TroupeMQLoginsFail
           expr: sum(rate(troupemq_login_failures_total{namespace="mqtt",service="troupemq-peers"}[5m])) > 1
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "More than one login a second fails"
-            description: "By cause: sum by (cause) (rate(troupemq_login_failures_total[5m])). log/event.log has the addresses."
+            summary: "More than one login per second is failing"
+            description: "Query sum by (cause) (rate(troupemq_login_failures_total[5m])) for the causes. log/event.log has the addresses."

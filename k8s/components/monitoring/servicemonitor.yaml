@@ -6,7 +6,7 @@ metadata:
     app.kubernetes.io/name: troupemq
     app.kubernetes.io/instance: troupemq
 spec:
-  # The headless Service: a pod that is not ready is the one whose metrics are wanted most.
+  # Selects the headless Service, so that pods that are not ready are scraped too.
   selector:
     matchLabels:
       app.kubernetes.io/name: troupemq

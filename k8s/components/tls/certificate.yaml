@@ -25,7 +25,7 @@ spec:
     - troupemq.mqtt
     - troupemq.mqtt.svc
     - troupemq.mqtt.svc.cluster.local
-    # Single pods, by their own names.
+    # Individual pods.
     - "*.troupemq-peers"
     - "*.troupemq-peers.mqtt.svc"
     - "*.troupemq-peers.mqtt.svc.cluster.local"

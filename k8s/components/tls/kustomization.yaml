@@ -1,4 +1,4 @@
-# TLS listeners in place of the plain ones, and their certificate.
+# Replaces the plaintext listeners with TLS listeners, and adds their certificate.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
@@ -15,7 +15,7 @@ patches:
       kind: NetworkPolicy
       name: troupemq
     patch: |-
-      # The rule for clients.
+      # The ingress rule for clients.
       - op: test
         path: /spec/ingress/1/ports/0/port
         value: mqtt

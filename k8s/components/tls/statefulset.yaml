@@ -32,7 +32,7 @@ spec:
               mountPath: /etc/troupemq/tls
               readOnly: true
       volumes:
-        # A renewed certificate is taken up without a restart.
+        # Renewed certificates are loaded without a restart.
         - name: tls
           secret:
             secretName: troupemq-tls

@@ -1,231 +1,251 @@
-# Values of the TroupeMQ chart. values.schema.json holds each one to its type and refuses names that are not here. The guide is docs/kubernetes.md.
+# Values of the TroupeMQ chart. values.schema.json checks their types and rejects unknown names.
+# See docs/kubernetes.md for the deployment guide.
 
-# -- Pods, each a node of the cluster. 1, 3 or 5: of two or four, no more may fail than of one or three.
-# To take pods away, have each leave first (`troupemq cluster leave` in it); see the guide. To add some, raise this number here.
+# -- Number of pods, each a cluster node. Use 1, 3 or 5: an even number tolerates no more failures
+# than the odd number below it. Before lowering it, run `troupemq cluster leave` in each pod that
+# will be removed.
 replicas: 3
-# -- An upgrade that lowers `replicas` is refused without this. Set it for that one upgrade (--set allowShrink=true), when the pods have left.
+# -- Allows an upgrade to lower `replicas`. Set it for that one upgrade, after the nodes have left.
 allowShrink: false
 
-# -- Takes the place of the chart's name in names of objects.
+# -- Replaces the chart name in object names.
 nameOverride: ""
-# -- Takes the place of release and chart in names of objects.
+# -- Replaces both the release and chart name in object names.
 fullnameOverride: ""
 
 image:
-  # -- The program `troupemq` must be on the image's PATH; nothing else is called in it.
+  # -- The image needs only `troupemq` on its PATH.
   repository: troupemq
-  # -- Empty: the chart's appVersion.
+  # -- Defaults to the chart's appVersion.
   tag: ""
   # -- Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
-# -- Names of Secrets, each as `name: ..`.
+# -- Image pull Secrets, each as `name: ...`.
 imagePullSecrets: []
 
-# -- What to log: error, warn, info, debug, trace, or a filter such as info,troupemq::cluster=debug.
+# -- error, warn, info, debug, trace, or a filter such as info,troupemq::cluster=debug.
 logLevel: info
 
-# -- Address that all listeners bind: 0.0.0.0, or :: in clusters with IPv6.
+# -- Bind address of all listeners: 0.0.0.0, or :: for IPv6.
 bindAddress: 0.0.0.0
 
 listeners:
   mqtt:
-    # -- MQTT over plain TCP. Left out where tls.only is set.
+    # -- MQTT over plain TCP. Omitted if tls.enabled and tls.only are set.
     enabled: true
-    # -- Of the pods and the Services.
+    # -- Pod and Service port.
     port: 1883
   websocket:
-    # -- MQTT over plain WebSocket. Left out where tls.only is set.
+    # -- MQTT over plain WebSocket. Omitted if tls.enabled and tls.only are set.
     enabled: true
-    # -- Of the pods and the Services.
+    # -- Pod and Service port.
     port: 8000
-    # -- The path of the URL, also over TLS.
+    # -- URL path, also used for secure WebSocket.
     path: /mqtt
   connectRate:
-    # -- Whether a listener holds back connects beyond the rate, per pod.
+    # -- Delays new connections that exceed the rate.
     enabled: true
-    # -- Connects per second that a listener of a pod lets in.
+    # -- Connections per second, per listener and pod.
     perSecond: 500
-    # -- Connects that may come at once.
+    # -- Connections allowed in a burst.
     burst: 1000
 
-# TLS for clients; that between pods is cluster.tls.
+# TLS for clients. For TLS between pods, see cluster.tls.
 tls:
-  # -- Adds the listeners for MQTT over TLS and over secure WebSocket.
+  # -- Adds listeners for MQTT over TLS and secure WebSocket.
   enabled: false
-  # -- MQTT over TLS.
+  # -- Port for MQTT over TLS.
   mqttPort: 8883
-  # -- MQTT over secure WebSocket.
+  # -- Port for MQTT over secure WebSocket.
   websocketPort: 8884
-  # -- Leaves the plain listeners out.
+  # -- Removes the plaintext listeners when TLS is enabled.
   only: true
-  # -- A Secret with tls.crt and tls.key, and ca.crt where clients are asked for certificates. Empty: that of certManager below.
-  # A renewed certificate is taken up within a minute or two without a restart.
+  # -- A Secret with tls.crt and tls.key, plus ca.crt for client certificates. If empty, certManager
+  # provides it. Renewed certificates load within about two minutes, without a restart.
   secretName: ""
-  # -- Whether clients show certificates: NONE, OPTIONAL, REQUIRED.
+  # -- Client certificates: NONE, OPTIONAL or REQUIRED.
   clientAuthentication: NONE
   certManager:
-    # -- Has cert-manager (1.5 or later) make and renew the certificate.
+    # -- Issues and renews the certificate with cert-manager 1.5 or later.
     enabled: false
     issuerRef:
-      # -- Name of an Issuer or ClusterIssuer that is there.
+      # -- Name of an existing issuer.
       name: ""
-      # -- Issuer or ClusterIssuer, or that of another group.
+      # -- Issuer, ClusterIssuer, or the kind of an external issuer.
       kind: Issuer
-      # -- The group of that kind.
+      # -- API group of the issuer.
       group: cert-manager.io
-    # -- Names by which clients come from outside. Those of the Services are always in it.
+    # -- Extra DNS names for external clients. The Service names are always included.
     dnsNames: []
-    # -- How long a certificate is good for.
+    # -- Certificate lifetime.
     duration: 2160h
-    # -- How long before its end it is renewed.
+    # -- How long before expiry to renew the certificate.
     renewBefore: 720h
 
 cluster:
-  # -- Port at which pods talk to each other.
+  # -- Port for traffic between pods.
   port: 7000
-  # -- How many nodes found the cluster; null: `replicas`. Only pods without data look at it, so a change restarts nobody. Do not set it lower
-  # than `replicas`: pods that lost their volumes could then take themselves for a new cluster.
+  # -- Number of nodes that bootstrap the cluster; null means `replicas`. Only pods without data use
+  # it, so a change restarts no pods. It must not be below `replicas`, or pods that lose their
+  # volumes could bootstrap a second cluster.
   expectedNodes: null
-  # -- Raft groups the sessions are spread over. Fixed when the cluster is founded; null: 3, or as many as the data on the volumes have.
+  # -- Number of Raft groups that hold the sessions, fixed at bootstrap. Null means the number
+  # stored on the volume, or 3 if the volume is empty.
   shards: null
-  # -- The secret by which pods know each other, 16 characters or more. Empty: one is drawn at the first install and kept over upgrades. Do set
-  # existingSecret where manifests are rendered without a cluster at hand (`helm template`, Argo CD): each rendering would draw another.
+  # -- The secret with which pods authenticate each other, at least 16 characters. If empty, one is
+  # generated at install and kept across upgrades. When rendering without cluster access (`helm
+  # template`, Argo CD), set existingSecret, or every rendering generates a new one.
   secret: ""
-  # -- A Secret of yours with that under secretKey.
+  # -- An existing Secret that holds the cluster secret.
   existingSecret: ""
-  # -- The key in that Secret, or in the one that is made.
+  # -- The key of the cluster secret in the existing or generated Secret.
   secretKey: secret
-  # TLS between pods, with a certificate at both ends. Without it they prove the secret to each other and do not encrypt. To switch it on in a cluster that
-  # runs, set `optional` with it, wait for the rollout, and unset `optional`.
+  # Mutual TLS between pods. Without it, pods authenticate with the secret but do not encrypt. To
+  # enable it on a running cluster, also set `optional`, wait for the rollout, then unset
+  # `optional`.
   tls:
-    # -- Pods encrypt what they say to each other, and take nothing else.
+    # -- Requires TLS between pods.
     enabled: false
-    # -- A Secret with tls.crt, tls.key and ca.crt, one for all pods: for server auth and client auth, with *.<name>-peers as a DNS name, by an authority that
-    # signs nothing else. Empty: that of certManager below. A renewed certificate is taken up within a minute or two without a restart.
+    # -- A Secret with tls.crt, tls.key and ca.crt, shared by all pods. The certificate needs server
+    # and client auth, the DNS name *.<name>-peers, and a CA that signs nothing else. If empty,
+    # certManager provides it. Renewed certificates load within about two minutes, without a
+    # restart.
     secretName: ""
-    # -- Whether a pod's certificate has to be for its name. Without, any that ca.crt signed will do.
+    # -- Requires a pod's certificate to match its name. If false, any certificate signed by ca.crt
+    # is accepted.
     hostnameVerification: true
-    # -- Pods talk without TLS to those that have none yet: for the time of a change.
+    # -- Allows plaintext connections to pods without TLS. For migration only.
     optional: false
     certManager:
-      # -- Has cert-manager (1.5 or later) make and renew the certificate.
+      # -- Issues and renews the certificate with cert-manager 1.5 or later.
       enabled: false
       issuerRef:
-        # -- Name of an Issuer or ClusterIssuer that is there.
+        # -- Name of an existing issuer.
         name: ""
-        # -- Issuer or ClusterIssuer, or that of another group.
+        # -- Issuer, ClusterIssuer, or the kind of an external issuer.
         kind: Issuer
-        # -- The group of that kind.
+        # -- API group of the issuer.
         group: cert-manager.io
-      # -- How long a certificate is good for.
+      # -- Certificate lifetime.
       duration: 2160h
-      # -- How long before its end it is renewed.
+      # -- How long before expiry to renew the certificate.
       renewBefore: 720h
 
 authentication:
-  # -- Lets everybody in, without a name. For a trial in a cluster of your own.
+  # -- Disables authentication. For test clusters only.
   anonymous: false
-  # -- A Secret of yours with credentials.xml, as HiveMQ's File RBAC extension has it, and optionally that extension's config.xml. Empty: one with a
-  # single user is made at the first install and kept over upgrades. A changed file is in force within two minutes or so without a restart.
+  # -- An existing Secret with File RBAC's credentials.xml and, optionally, its config.xml. If
+  # empty, a Secret with one user is generated at install and kept across upgrades. Changes take
+  # effect within about two minutes, without a restart.
   existingSecret: ""
-  # -- The name of that single user, who may publish, subscribe, and read all add-on topics.
+  # -- Name of the generated user, who can publish, subscribe and read all add-on topics.
   user: operator
   clientCertificate:
-    # -- Lets in who shows a certificate that ca.crt of the TLS Secret signed.
+    # -- Accepts clients with a certificate signed by ca.crt in the TLS Secret.
     enabled: false
-    # -- What of it is the user name: COMMON_NAME or SUBJECT_ALTERNATIVE_NAME.
+    # -- Certificate field used as the user name: COMMON_NAME or SUBJECT_ALTERNATIVE_NAME.
     userName: COMMON_NAME
 
 addons:
-  # -- $expired/<topic>
+  # -- Publishes expired messages on $expired/<topic>.
   expired: true
-  # -- $dropped/<topic>
+  # -- Publishes dropped messages on $dropped/<topic>.
   dropped: true
-  # -- $dead/<topic>
+  # -- Publishes messages without a subscriber on $dead/<topic>.
   dead: true
-  # -- $client-events/..
+  # -- Publishes connects and disconnects under $client-events.
   clientEvents: true
 
-# -- Shared subscriptions that have a queue before anybody subscribes, each as {shareName: .., topicFilter: ..}.
+# -- Shared subscriptions that queue messages before any client subscribes, each as {shareName: ...,
+# topicFilter: ...}.
 declaredSharedSubscriptions: []
 
-# -- More elements of config.xml, inside <hivemq>; sections that the chart writes itself (listeners, http, prometheus, health-api, cluster, security/authentication,
-# shutdown, persistence, mqtt-addons) must not be in it. `troupemq config check` lists all elements. ${NAME} stands for a variable of extraEnv.
+# -- Extra elements inside <hivemq> in config.xml; see docs/configuration.md. Do not repeat sections
+# that the chart writes: listeners, http, prometheus, health-api, cluster, security/authentication,
+# shutdown, persistence and mqtt-addons. ${NAME} expands to a variable from extraEnv.
 extraConfig: ""
-# -- More variables of the pods' environment, as Kubernetes has them.
+# -- Extra environment variables, in Kubernetes format.
 extraEnv: []
-# -- More volumes, for keys of tokens for example.
+# -- Extra volumes, for example for JWT keys.
 extraVolumes: []
-# -- Where they are mounted.
+# -- Mounts for extraVolumes.
 extraVolumeMounts: []
 
 http:
-  # -- Metrics (/metrics), status page (/), health. Nobody is asked for a password: the NetworkPolicy says who reaches it.
+  # -- Port for metrics, the status page and health. It has no authentication; the NetworkPolicy
+  # restricts access.
   port: 8080
 health:
-  # -- Port of the health API alone, for probes.
+  # -- Port of the health API, used by the probes.
   port: 8889
 prometheus:
-  # -- A port for metrics alone, as HiveMQ's Prometheus extension opens it: who may scrape need not reach the status page.
+  # -- Opens a metrics-only port, so that scrapers need no access to the status page.
   enabled: true
-  # -- HiveMQ's number.
+  # -- The default matches HiveMQ's Prometheus extension.
   port: 9399
-  # -- Where the metrics are on it; `/metrics` and `/` have them as well.
+  # -- Metrics path. `/metrics` and `/` also serve them.
   path: /metrics
 
-# How a pod ends. SIGTERM is a restart of the node, never a leave: it stays a member, and its clients find their sessions on the other pods.
-#   timeout of the program = delaySeconds + 2 (leadership is handed over) + clientsPerNode / clientsPerSecond, rounded up + 4 (ends of sessions are
-#                            stored, goodbye, flush), 10 at least
-#   terminationGracePeriodSeconds = noticeSeconds + that timeout + 5
+# SIGTERM stops a node without removing it from the cluster. Its clients resume their sessions on
+# the other pods. The chart computes:
+#   timeout = max(10, delaySeconds + 2 + ceil(clientsPerNode / clientsPerSecond) + 4)
+#   terminationGracePeriodSeconds = noticeSeconds + timeout + 5
+# The 2 s are for leadership handover; the 4 s for storing disconnects, notifying peers and
+# flushing.
 shutdown:
-  # -- Seconds between the removal of the pod from the Services and SIGTERM (preStop: sleep): what kube-proxy and load balancers need to
-  # notice. Everything goes on meanwhile.
+  # -- Seconds between removal from the Services and SIGTERM (preStop sleep), for kube-proxy and
+  # load balancers to catch up. The pod keeps serving.
   noticeSeconds: 5
-  # -- Seconds after SIGTERM in which the node says that it is not ready and still serves: for load balancers that ask the health API themselves.
+  # -- Seconds after SIGTERM during which the node reports not ready but keeps serving. For load
+  # balancers that poll the health API.
   delaySeconds: 0
-  # -- Clients of a pod that are asked to leave in a second.
+  # -- Clients disconnected per second during shutdown.
   clientsPerSecond: 1000
-  # -- The most clients that a pod has, while another one is away. More than that are asked faster, so that all are told in time.
+  # -- Most clients expected on one pod while another is down. A pod with more disconnects them
+  # faster, to finish in time.
   clientsPerNode: 20000
 
-# All probes ask the health API. Liveness is true as long as the process answers: a pod that waits for others is not killed.
+# All probes use the health API. Liveness succeeds whenever the process responds, so a pod that
+# waits for peers is not restarted.
 probes:
   startup:
-    # -- Seconds in all (one try a second) until the stored data must be open.
+    # -- Seconds allowed for opening stored data. The probe runs once per second.
     withinSeconds: 600
   liveness:
-    # -- Seconds between two probes.
+    # -- Seconds between probes.
     periodSeconds: 10
-    # -- Seconds that an answer may take.
+    # -- Probe timeout in seconds.
     timeoutSeconds: 5
-    # -- So many without an answer in a row, and the container is restarted.
+    # -- Consecutive failures before the container is restarted.
     failureThreshold: 6
   readiness:
-    # -- Seconds between two probes.
+    # -- Seconds between probes.
     periodSeconds: 2
-    # -- Seconds that an answer may take.
+    # -- Probe timeout in seconds.
     timeoutSeconds: 3
-    # -- So many that say no in a row, and the Services send nobody any more.
+    # -- Consecutive failures before the pod is removed from the Services.
     failureThreshold: 2
-# -- Seconds a pod must have been ready before the next one is restarted in a rolling update: clients find their places meanwhile.
+# -- Seconds a pod must be ready before a rolling update continues. Gives clients time to reconnect.
 minReadySeconds: 10
 
 persistence:
-  # -- Size of each pod's volume. There is no way without volumes: all pods restarted would be all data lost.
+  # -- Size of each pod's volume. Volumes are mandatory: without them, restarting all pods would
+  # lose all data.
   size: 8Gi
-  # -- Null: the cluster's default class.
+  # -- Null selects the default storage class.
   storageClassName: null
-  # -- ReadWriteOnce or ReadWriteOncePod: each pod has its own.
+  # -- ReadWriteOnce or ReadWriteOncePod. Each pod has its own volume.
   accessModes:
     - ReadWriteOnce
-  # -- Of the claims.
+  # -- Annotations for the volume claims.
   annotations: {}
-  # -- What becomes of the volumes when the StatefulSet is deleted: Retain or Delete.
+  # -- Volume policy when the StatefulSet is deleted: Retain or Delete.
   whenDeleted: Retain
-  # -- And when it is scaled down.
+  # -- Volume policy when the StatefulSet is scaled down: Retain or Delete.
   whenScaled: Retain
 
-# -- No limit of CPU: a throttled node misses heartbeats. A quarter of the memory is a node's budget for messages on their way.
+# -- No CPU limit, because a throttled node misses heartbeats. A node uses up to a quarter of its
+# memory for messages in transit.
 resources:
   requests:
     cpu: 500m
@@ -234,80 +254,82 @@ resources:
     memory: 1Gi
 
 podDisruptionBudget:
-  # -- Keeps drains of machines from taking more pods at a time than the cluster can lose.
+  # -- Stops evictions from removing more pods than the cluster can tolerate.
   enabled: true
-  # -- Pods that may be away at a time by eviction.
+  # -- Pods that may be evicted at the same time.
   maxUnavailable: 1
 
 topologySpread:
-  # -- What to do when pods would share a machine: DoNotSchedule or ScheduleAnyway. With one machine in all both put them there.
+  # -- Policy when pods cannot spread evenly across machines: DoNotSchedule or ScheduleAnyway. Both
+  # work on a single-machine cluster.
   host: DoNotSchedule
-  # -- The same for zones.
+  # -- The same policy for zones.
   zone: ScheduleAnyway
 
 # The Service for clients inside the cluster.
 service:
   # -- ClusterIP or NodePort.
   type: ClusterIP
-  # -- Of the Service.
+  # -- Annotations for the Service.
   annotations: {}
 
-# A second Service, for clients outside.
+# A second Service, for external clients.
 loadBalancer:
-  # -- Makes the Service.
+  # -- Creates the Service.
   enabled: false
-  # -- What your cloud wants to know.
+  # -- Annotations for your cloud provider.
   annotations: {}
-  # -- spec.loadBalancerClass; empty: the cluster's default.
+  # -- spec.loadBalancerClass. Empty selects the default.
   class: ""
-  # -- Networks that may connect, such as 192.0.2.0/24; empty: all.
+  # -- Networks allowed to connect, such as 192.0.2.0/24. Empty allows all.
   sourceRanges: []
-  # -- Local keeps the clients' addresses (bans and logs name them).
+  # -- Local preserves client addresses, which bans and logs rely on.
   externalTrafficPolicy: Local
 
 networkPolicy:
-  # -- Who may connect: pods of this release to the cluster port, clients to MQTT, monitoring to HTTP.
+  # -- Creates a NetworkPolicy. Only pods of this release can reach the cluster port.
   enabled: true
-  # -- NetworkPolicyPeers for the MQTT ports; empty: everybody.
+  # -- NetworkPolicyPeers allowed on the MQTT ports. Empty allows all.
   clientsFrom: []
-  # -- NetworkPolicyPeers for the HTTP, health and metrics ports, beside the pods of the same namespace.
+  # -- NetworkPolicyPeers allowed on the HTTP, health and metrics ports, in addition to pods in the
+  # same namespace.
   metricsFrom: []
-  # -- Lets pods connect to each other and to DNS only.
+  # -- Limits outgoing traffic to peers and DNS.
   restrictEgress: true
 
 monitoring:
   serviceMonitor:
-    # -- Needs the Prometheus operator.
+    # -- Creates a ServiceMonitor. Requires the Prometheus Operator.
     enabled: false
-    # -- What is scraped: `metrics` (prometheus.port), or `http` (http.port).
+    # -- Port to scrape: `metrics` (prometheus.port) or `http` (http.port).
     port: metrics
-    # -- Between two scrapes.
+    # -- Scrape interval.
     interval: 15s
     # -- Labels by which your Prometheus selects it.
     labels: {}
   prometheusRule:
-    # -- Alerts. Needs the Prometheus operator.
+    # -- Creates the alert rules. Requires the Prometheus Operator.
     enabled: false
     # -- Labels by which your Prometheus selects it.
     labels: {}
 
 serviceAccount:
-  # -- False: the pods run as `name`, or as default.
+  # -- If false, pods use the account in `name`, or the default account.
   create: true
-  # -- Empty: the name of the StatefulSet.
+  # -- Defaults to the name of the StatefulSet.
   name: ""
-  # -- Of the account.
+  # -- Annotations for the service account.
   annotations: {}
 
-# -- More labels of the pods.
+# -- Extra pod labels.
 podLabels: {}
-# -- More annotations of the pods.
+# -- Extra pod annotations.
 podAnnotations: {}
-# -- Labels of the machines that pods may run on.
+# -- Node selector for the pods.
 nodeSelector: {}
-# -- Taints that pods bear.
+# -- Tolerations for the pods.
 tolerations: []
-# -- Affinities, beside topologySpread.
+# -- Affinity rules, applied in addition to topologySpread.
 affinity: {}
-# -- Whom pods may push aside.
+# -- Priority class of the pods.
 priorityClassName: ""

@@ -1,5 +1,5 @@
-# Three nodes with TLS between them. Needs cert-manager. issuer.yaml makes a certificate authority that signs the nodes' certificate and nothing else, for a
-# trial; name one of yours in components/cluster-tls/certificate.yaml.
+# Three nodes with TLS between them. Requires cert-manager. issuer.yaml creates a dedicated test CA;
+# name your own in components/cluster-tls/certificate.yaml.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: mqtt

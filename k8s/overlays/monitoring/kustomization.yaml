@@ -1,4 +1,4 @@
-# Three nodes, scraped and watched by the Prometheus operator, which runs in the namespace `monitoring`.
+# Three nodes, monitored by a Prometheus Operator in the namespace `monitoring`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: mqtt

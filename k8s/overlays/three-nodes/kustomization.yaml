@@ -1,4 +1,4 @@
-# Three nodes: outlives the loss of one. For five, write 5 in both places.
+# Three nodes, which tolerate the loss of one. For five, change both numbers below.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: mqtt

@@ -1,28 +1,29 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- A builder of machines: when does each gateway at a customer's site connect and disconnect, and why? Customers may see the same of their own
-     gateways. -->
+<!-- Example: track when and why gateways connect and disconnect. Each customer can see the events
+     of its own gateways. -->
 <hivemq>
     <listeners>
-        <!-- Gateways that come over the internet. -->
+        <!-- Gateways on the internet. -->
         <tls-tcp-listener>
             <port>8883</port>
             <bind-address>0.0.0.0</bind-address>
             <name>internet</name>
             <tls>
                 <keystore>
-                    <!-- PEM; relative to this file. ../../certificate.sh makes a pair for a first try. -->
+                    <!-- PEM files, relative to this file. ../../certificate.sh creates a test
+                         pair. -->
                     <path>tls.crt</path>
                     <private-key-path>tls.key</private-key-path>
                 </keystore>
             </tls>
         </tls-tcp-listener>
-        <!-- Gateways that come by the leased line. -->
+        <!-- Gateways on the leased line. -->
         <tcp-listener>
             <port>1884</port>
             <bind-address>0.0.0.0</bind-address>
             <name>leased-line</name>
         </tcp-listener>
-        <!-- For tools on this machine. It asks for a user as the others do. -->
+        <!-- For local tools. Requires a login like the other listeners. -->
         <tcp-listener>
             <port>1883</port>
             <bind-address>127.0.0.1</bind-address>
@@ -30,7 +31,7 @@
         </tcp-listener>
     </listeners>
 
-    <!-- Metrics and health, for this machine alone. -->
+    <!-- Metrics and health, local only. -->
     <http>
         <port>8080</port>
         <bind-address>127.0.0.1</bind-address>
@@ -41,11 +42,11 @@
             <max-interval>604800</max-interval>
         </session-expiry>
         <message-expiry>
-            <!-- Events have no expiry of their own; what no analyst has read in a week is not kept, s. -->
+            <!-- Seconds. Events have no expiry of their own; discard unread ones after a week. -->
             <max-interval>604800</max-interval>
         </message-expiry>
         <queued-messages>
-            <!-- Two events for each reconnect: a night of a bad link, for the analysts together. -->
+            <!-- Shared by the analysts. Holds a night of reconnects at two events each. -->
             <max-queue-size>10000</max-queue-size>
             <strategy>discard-oldest</strategy>
         </queued-messages>
@@ -53,7 +54,7 @@
             <max-packet-size>262144</max-packet-size>
         </packets>
         <keep-alive>
-            <!-- A gateway that is cut off without a word is found out after 90 s. -->
+            <!-- Seconds. Detects a silent gateway after 90 s. -->
             <max-keep-alive>60</max-keep-alive>
             <allow-unlimited>false</allow-unlimited>
         </keep-alive>
@@ -62,11 +63,11 @@
     <restrictions>
         <max-client-id-length>128</max-client-id-length>
         <max-topic-length>512</max-topic-length>
-        <!-- Milliseconds from the connection to the CONNECT. -->
+        <!-- Milliseconds allowed between opening a connection and CONNECT. -->
         <no-connect-idle-timeout>10000</no-connect-idle-timeout>
     </restrictions>
 
-    <!-- Queues, sessions and what they hold outlive the process. -->
+    <!-- Sessions and queued messages survive a restart. -->
     <persistence>
         <mode>file</mode>
     </persistence>
@@ -74,11 +75,11 @@
     <mqtt-addons>
         <client-lifecycle-topic>
             <enabled>true</enabled>
-            <!-- The user name is the customer: a customer may read one topic, that of its own gateways. -->
+            <!-- The user name identifies the customer, so each customer gets one topic. -->
             <identifier>
                 <username/>
             </identifier>
-            <!-- Without <triggers> all events are told: connects, and disconnects whoever caused them. -->
+            <!-- Without <triggers>, all connects and disconnects are published. -->
         </client-lifecycle-topic>
     </mqtt-addons>
 </hivemq>

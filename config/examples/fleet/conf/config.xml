@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- A trucking company: the driving times of its drivers are legal records, and none may be lost, not even while the service that keeps them
-     is away for longer than its queue lasts. -->
+<!-- Example: drivers' working times are legal records and must not be lost, even if the reporting
+     service is offline until its queue overflows. -->
 <hivemq>
     <listeners>
         <!-- Trucks. -->
@@ -10,13 +10,14 @@
             <name>trucks</name>
             <tls>
                 <keystore>
-                    <!-- PEM; relative to this file. ../../certificate.sh makes a pair for a first try. -->
+                    <!-- PEM files, relative to this file. ../../certificate.sh creates a test
+                         pair. -->
                     <path>tls.crt</path>
                     <private-key-path>tls.key</private-key-path>
                 </keystore>
             </tls>
         </tls-tcp-listener>
-        <!-- For tools on this machine. It asks for a user as the others do. -->
+        <!-- For local tools. Requires a login like the other listeners. -->
         <tcp-listener>
             <port>1883</port>
             <bind-address>127.0.0.1</bind-address>
@@ -24,7 +25,7 @@
         </tcp-listener>
     </listeners>
 
-    <!-- Metrics and health, for this machine alone. -->
+    <!-- Metrics and health, local only. -->
     <http>
         <port>8080</port>
         <bind-address>127.0.0.1</bind-address>
@@ -32,22 +33,22 @@
 
     <mqtt>
         <session-expiry>
-            <!-- Neither trucks nor services are forgotten before a month is over, s. -->
+            <!-- Seconds. Keeps the sessions of trucks and services for up to 30 days. -->
             <max-interval>2592000</max-interval>
         </session-expiry>
-        <!-- No message-expiry: a record is a record. -->
+        <!-- No message-expiry, because records must not expire. -->
         <queued-messages>
-            <!-- Records that wait for the reporting service; those beyond go to $dropped. Those who archive $dropped have as much room, for them
-                 together. -->
+            <!-- Records queued for the reporting service; the rest go to $dropped. The archive's
+                 shared queue has the same limit. -->
             <max-queue-size>500</max-queue-size>
-            <!-- The new one is dropped, so that what the service gets has no hole before its end. -->
+            <!-- Drops the newest message, so the service receives a sequence without gaps. -->
             <strategy>discard</strategy>
         </queued-messages>
         <receive-maximum>
             <server-receive-maximum>50</server-receive-maximum>
         </receive-maximum>
         <retained-messages>
-            <!-- Nothing here is a state that a later subscriber is to find. -->
+            <!-- Records are events, so there is no state to retain for later subscribers. -->
             <enabled>false</enabled>
         </retained-messages>
         <packets>
@@ -58,11 +59,11 @@
     <restrictions>
         <max-client-id-length>128</max-client-id-length>
         <max-topic-length>512</max-topic-length>
-        <!-- Milliseconds from the connection to the CONNECT. -->
+        <!-- Milliseconds allowed between opening a connection and CONNECT. -->
         <no-connect-idle-timeout>10000</no-connect-idle-timeout>
     </restrictions>
 
-    <!-- Queues, sessions and what they hold outlive the process. -->
+    <!-- Sessions and queued messages survive a restart. -->
     <persistence>
         <mode>file</mode>
     </persistence>

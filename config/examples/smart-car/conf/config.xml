@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- A manufacturer of smart cars: an unlock request that does not reach its car in time must never open a door later, and the manufacturer wants
-     to know of each. -->
+<!-- Example: a late unlock request must never open a car, and the manufacturer wants to see every
+     request that expired. -->
 <hivemq>
     <listeners>
         <!-- Cars. -->
@@ -10,7 +10,8 @@
             <name>cars</name>
             <tls>
                 <keystore>
-                    <!-- PEM; relative to this file. ../../certificate.sh makes a pair for a first try. -->
+                    <!-- PEM files, relative to this file. ../../certificate.sh creates a test
+                         pair. -->
                     <path>tls.crt</path>
                     <private-key-path>tls.key</private-key-path>
                 </keystore>
@@ -24,13 +25,14 @@
             <path>/mqtt</path>
             <tls>
                 <keystore>
-                    <!-- PEM; relative to this file. ../../certificate.sh makes a pair for a first try. -->
+                    <!-- PEM files, relative to this file. ../../certificate.sh creates a test
+                         pair. -->
                     <path>tls.crt</path>
                     <private-key-path>tls.key</private-key-path>
                 </keystore>
             </tls>
         </tls-websocket-listener>
-        <!-- For tools on this machine. It asks for a user as the others do. -->
+        <!-- For local tools. Requires a login like the other listeners. -->
         <tcp-listener>
             <port>1883</port>
             <bind-address>127.0.0.1</bind-address>
@@ -38,7 +40,7 @@
         </tcp-listener>
     </listeners>
 
-    <!-- Metrics and health, for this machine alone. -->
+    <!-- Metrics and health, local only. -->
     <http>
         <port>8080</port>
         <bind-address>127.0.0.1</bind-address>
@@ -46,15 +48,17 @@
 
     <mqtt>
         <session-expiry>
-            <!-- A car may be away for two weeks, s. -->
+            <!-- Seconds. A car may be offline for two weeks. -->
             <max-interval>1209600</max-interval>
         </session-expiry>
         <message-expiry>
-            <!-- The app asks for a few seconds. Whatever asks for none is of no use after an hour, s; that holds for what waits in $expired too. -->
+            <!-- Seconds. The app sets a shorter interval. All other messages, including those
+                 queued for $expired, expire after an hour. -->
             <max-interval>3600</max-interval>
         </message-expiry>
         <queued-messages>
-            <!-- For each car, and for the analysts together. Seconds of requests wait for a car, an hour of expired ones for the analysts. -->
+            <!-- Per car, and shared by the analysts. A car's queue holds seconds of requests; the
+                 analysts' queue holds an hour of expired ones. -->
             <max-queue-size>1000</max-queue-size>
             <strategy>discard</strategy>
         </queued-messages>
@@ -62,7 +66,7 @@
             <max-packet-size>16384</max-packet-size>
         </packets>
         <keep-alive>
-            <!-- A car that is silent is found out after a minute and a half, s. -->
+            <!-- Seconds. Detects a silent car after 90 s. -->
             <max-keep-alive>60</max-keep-alive>
         </keep-alive>
     </mqtt>
@@ -70,11 +74,11 @@
     <restrictions>
         <max-client-id-length>128</max-client-id-length>
         <max-topic-length>512</max-topic-length>
-        <!-- Milliseconds from the connection to the CONNECT. -->
+        <!-- Milliseconds allowed between opening a connection and CONNECT. -->
         <no-connect-idle-timeout>10000</no-connect-idle-timeout>
     </restrictions>
 
-    <!-- Queues, sessions and what they hold outlive the process. -->
+    <!-- Sessions and queued messages survive a restart. -->
     <persistence>
         <mode>file</mode>
     </persistence>

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- A manufacturer of smart-home devices: a status message for a device that nobody has activated yet tells that it was sold, and its buyer is
-     welcomed as soon as it is. -->
+<!-- Example: a dead status message shows that a device was sold but not yet activated. A service
+     greets the buyer on activation. -->
 <hivemq>
     <listeners>
         <!-- Devices. -->
@@ -10,13 +10,14 @@
             <name>devices</name>
             <tls>
                 <keystore>
-                    <!-- PEM; relative to this file. ../../certificate.sh makes a pair for a first try. -->
+                    <!-- PEM files, relative to this file. ../../certificate.sh creates a test
+                         pair. -->
                     <path>tls.crt</path>
                     <private-key-path>tls.key</private-key-path>
                 </keystore>
             </tls>
         </tls-tcp-listener>
-        <!-- For tools on this machine. It asks for a user as the others do. -->
+        <!-- For local tools. Requires a login like the other listeners. -->
         <tcp-listener>
             <port>1883</port>
             <bind-address>127.0.0.1</bind-address>
@@ -24,7 +25,7 @@
         </tcp-listener>
     </listeners>
 
-    <!-- Metrics and health, for this machine alone. -->
+    <!-- Metrics and health, local only. -->
     <http>
         <port>8080</port>
         <bind-address>127.0.0.1</bind-address>
@@ -32,14 +33,14 @@
 
     <mqtt>
         <session-expiry>
-            <!-- A device that is unplugged for longer begins anew, s. -->
+            <!-- Seconds. A device that is offline for longer starts a new session. -->
             <max-interval>604800</max-interval>
         </session-expiry>
         <message-expiry>
             <max-interval>604800</max-interval>
         </message-expiry>
         <queued-messages>
-            <!-- For each device and each service, and for the analysts together. -->
+            <!-- Per device and service, and shared by the analysts. -->
             <max-queue-size>1000</max-queue-size>
             <strategy>discard</strategy>
         </queued-messages>
@@ -54,11 +55,11 @@
     <restrictions>
         <max-client-id-length>128</max-client-id-length>
         <max-topic-length>512</max-topic-length>
-        <!-- Milliseconds from the connection to the CONNECT. -->
+        <!-- Milliseconds allowed between opening a connection and CONNECT. -->
         <no-connect-idle-timeout>10000</no-connect-idle-timeout>
     </restrictions>
 
-    <!-- Queues, sessions and what they hold outlive the process. -->
+    <!-- Sessions and queued messages survive a restart. -->
     <persistence>
         <mode>file</mode>
     </persistence>

@@ -24,7 +24,7 @@
 {{- end -}}
 
 {{- define "troupemq.clusterTls" -}}
-<!-- Each pod shows its certificate to the other. -->
+<!-- Mutual TLS between pods. -->
 <tls>
     <keystore>
         <path>/etc/troupemq/cluster-tls/tls.crt</path>
@@ -38,7 +38,7 @@
 </tls>
 {{- end -}}
 
-{{/* The same text as k8s/base/config.xml where values are the defaults. */}}
+{{/* With default values, this must equal k8s/base/config.xml. */}}
 {{- define "troupemq.config" -}}
 <?xml version="1.0" encoding="UTF-8"?>
 <hivemq>
@@ -83,14 +83,14 @@
         <bind-address>{{ .Values.bindAddress }}</bind-address>
     </http>
     {{- if .Values.prometheus.enabled }}
-    <!-- Metrics alone, for Prometheus. -->
+    <!-- Metrics only, for Prometheus. -->
     <prometheus>
         <port>{{ .Values.prometheus.port }}</port>
         <bind-address>{{ .Values.bindAddress }}</bind-address>
         <metric-path>{{ .Values.prometheus.path }}</metric-path>
     </prometheus>
     {{- end }}
-    <!-- What the probes ask. -->
+    <!-- Health API for the probes. -->
     <health-api>
         <enabled>true</enabled>
         <listeners>
@@ -109,7 +109,7 @@
         {{- else }}
         <authentication>
             {{- if include "troupemq.hasUsers" . }}
-            <!-- A Secret: credentials.xml and, where it is not to be HiveMQ's default, config.xml. -->
+            <!-- A mounted Secret with credentials.xml and an optional config.xml. -->
             <file-rbac>
                 <folder>/etc/troupemq/users</folder>
             </file-rbac>
@@ -125,14 +125,14 @@
 
     <cluster>
         <enabled>true</enabled>
-        <!-- The pod's name: the same at every start, whatever its address. -->
+        <!-- The pod name is stable across restarts; its address is not. -->
         <node-name>${POD_NAME}</node-name>
         <secret>${TROUPEMQ_CLUSTER_SECRET}</secret>
         <transport>
             <tcp>
                 <bind-address>{{ .Values.bindAddress }}</bind-address>
                 <bind-port>{{ .Values.cluster.port }}</bind-port>
-                <!-- Resolved anew at each connect, in the pods' own namespace. -->
+                <!-- Resolved on every connect, in the pod's namespace. -->
                 <external-address>${POD_NAME}.{{ include "troupemq.fullname" . }}-peers</external-address>
                 {{- if .Values.cluster.tls.enabled }}
                 {{- include "troupemq.clusterTls" . | nindent 16 }}
@@ -150,7 +150,7 @@
         {{- end }}
     </cluster>
 
-    <!-- Below terminationGracePeriodSeconds. -->
+    <!-- The timeout must be less than terminationGracePeriodSeconds. -->
     <shutdown>
         <delay>{{ .Values.shutdown.delaySeconds | int }}</delay>
         <clients-per-second>{{ .Values.shutdown.clientsPerSecond | int }}</clients-per-second>

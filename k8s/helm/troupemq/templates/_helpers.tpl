@@ -2,7 +2,7 @@
 {{- default .Chart.Name .Values.nameOverride | trunc 40 | trimSuffix "-" -}}
 {{- end -}}
 
-{{/* Names of pods are names of nodes, and end in -0, -1, ..; what is derived from this one adds up to 10 characters. */}}
+{{/* Pod and node names derive from this name. Derived names add up to 10 characters. */}}
 {{- define "troupemq.fullname" -}}
 {{- if .Values.fullnameOverride -}}
 {{- .Values.fullnameOverride | trunc 50 | trimSuffix "-" -}}
@@ -56,7 +56,7 @@ labels:
 {{- default (printf "%s-peers-tls" (include "troupemq.fullname" .)) .Values.cluster.tls.secretName -}}
 {{- end -}}
 
-{{/* Whether File RBAC decides who comes in: not where everybody does, nor where certificates do and no file was given. */}}
+{{/* Whether File RBAC is used: not with anonymous access, nor with client certificates alone. */}}
 {{- define "troupemq.hasUsers" -}}
 {{- if not .Values.authentication.anonymous -}}
 {{- if or .Values.authentication.existingSecret (not .Values.authentication.clientCertificate.enabled) -}}true{{- end -}}
@@ -67,7 +67,7 @@ labels:
 {{- if not (and .Values.tls.enabled .Values.tls.only) -}}true{{- end -}}
 {{- end -}}
 
-{{/* Ports for clients, as YAML: name and number. */}}
+{{/* Client ports as a YAML list of name and port. */}}
 {{- define "troupemq.clientPorts" -}}
 {{- if include "troupemq.hasPlain" . }}
 {{- if .Values.listeners.mqtt.enabled }}
@@ -95,8 +95,8 @@ labels:
 {{- end -}}
 {{- end -}}
 
-{{/* Seconds that the program may take to stop; the formula stands in values.yaml. 2 and 4 are what src/broker/stop.rs keeps for the hand-over and
-for what comes after the clients. */}}
+{{/* The broker's shutdown timeout in seconds; values.yaml explains the formula. The broker reserves
+2 s for leadership handover and 4 s for the steps after clients are disconnected. */}}
 {{- define "troupemq.stopSeconds" -}}
 {{- $rate := .Values.shutdown.clientsPerSecond | int -}}
 {{- $clients := .Values.shutdown.clientsPerNode | int -}}
@@ -108,76 +108,76 @@ for what comes after the clients. */}}
 {{- add (.Values.shutdown.noticeSeconds | int) (include "troupemq.stopSeconds" . | int) 5 -}}
 {{- end -}}
 
-{{/* What no schema can say. */}}
+{{/* Checks that the values schema cannot express. */}}
 {{- define "troupemq.check" -}}
 {{- if not (trim (include "troupemq.clientPorts" .)) -}}
-{{- fail "no listener is left for clients: set listeners.mqtt.enabled, listeners.websocket.enabled or tls.enabled" -}}
+{{- fail "no client listener is enabled: set listeners.mqtt.enabled, listeners.websocket.enabled or tls.enabled" -}}
 {{- end -}}
 {{- if and .Values.tls.enabled (not .Values.tls.secretName) (not .Values.tls.certManager.enabled) -}}
 {{- fail "tls.enabled needs a certificate: name a Secret with tls.crt and tls.key in tls.secretName, or set tls.certManager.enabled" -}}
 {{- end -}}
 {{- if and .Values.tls.certManager.enabled (not .Values.tls.enabled) -}}
-{{- fail "tls.certManager.enabled has no effect without tls.enabled: set that too" -}}
+{{- fail "tls.certManager.enabled has no effect without tls.enabled: set tls.enabled=true" -}}
 {{- end -}}
 {{- if and .Values.tls.certManager.enabled (not .Values.tls.certManager.issuerRef.name) -}}
 {{- fail "tls.certManager.issuerRef.name is empty: name the Issuer or ClusterIssuer that signs the certificate" -}}
 {{- end -}}
 {{- if and (ne .Values.tls.clientAuthentication "NONE") (not .Values.tls.enabled) -}}
-{{- fail "tls.clientAuthentication has no effect without tls.enabled: set that too" -}}
+{{- fail "tls.clientAuthentication has no effect without tls.enabled: set tls.enabled=true" -}}
 {{- end -}}
 {{- $away := max 1 (div (sub (int .Values.replicas) 1) 2) -}}
 {{- if and .Values.podDisruptionBudget.enabled (gt (int .Values.podDisruptionBudget.maxUnavailable) (int $away)) -}}
-{{- fail (printf "podDisruptionBudget.maxUnavailable is %d; allowed with %d replicas: %d at most, or evictions may take a majority at once" (int .Values.podDisruptionBudget.maxUnavailable) (int .Values.replicas) $away) -}}
+{{- fail (printf "podDisruptionBudget.maxUnavailable is %d, but the maximum for replicas=%d is %d: lower it, or evictions could remove a majority of the nodes" (int .Values.podDisruptionBudget.maxUnavailable) (int .Values.replicas) $away) -}}
 {{- end -}}
 {{- with .Values.cluster.tls -}}
 {{- if and .enabled (not .secretName) (not .certManager.enabled) -}}
 {{- fail "cluster.tls.enabled needs a certificate: name a Secret with tls.crt, tls.key and ca.crt in cluster.tls.secretName, or set cluster.tls.certManager.enabled" -}}
 {{- end -}}
 {{- if and (or .certManager.enabled .optional) (not .enabled) -}}
-{{- fail "cluster.tls.certManager.enabled and cluster.tls.optional have no effect without cluster.tls.enabled: set that too" -}}
+{{- fail "cluster.tls.certManager.enabled and cluster.tls.optional have no effect without cluster.tls.enabled: set cluster.tls.enabled=true" -}}
 {{- end -}}
 {{- if and .certManager.enabled (not .certManager.issuerRef.name) -}}
-{{- fail "cluster.tls.certManager.issuerRef.name is empty: name the Issuer or ClusterIssuer that signs the pods' certificate, and nothing else" -}}
+{{- fail "cluster.tls.certManager.issuerRef.name is empty: name an Issuer or ClusterIssuer that signs only the pods' certificate" -}}
 {{- end -}}
 {{- end -}}
 {{- if .Values.authentication.clientCertificate.enabled -}}
 {{- if or (not .Values.tls.enabled) (eq .Values.tls.clientAuthentication "NONE") -}}
-{{- fail "authentication.clientCertificate.enabled needs tls.enabled, and tls.clientAuthentication OPTIONAL or REQUIRED: nobody shows a certificate otherwise" -}}
+{{- fail "authentication.clientCertificate.enabled needs tls.enabled, and tls.clientAuthentication set to OPTIONAL or REQUIRED: otherwise clients are not asked for a certificate" -}}
 {{- end -}}
 {{- end -}}
 {{- if gt (include "troupemq.stopSeconds" . | int) 86400 -}}
-{{- fail (printf "shutdown: to part with %d clients at %d in a second takes %s seconds; allowed: 86400 in all, delaySeconds included; raise shutdown.clientsPerSecond" (.Values.shutdown.clientsPerNode | int) (.Values.shutdown.clientsPerSecond | int) (include "troupemq.stopSeconds" .)) -}}
+{{- fail (printf "shutdown: disconnecting %d clients at %d per second takes %s seconds, but the limit is 86400 including delaySeconds: raise shutdown.clientsPerSecond" (.Values.shutdown.clientsPerNode | int) (.Values.shutdown.clientsPerSecond | int) (include "troupemq.stopSeconds" .)) -}}
 {{- end -}}
 {{- if and .Values.authentication.anonymous .Values.authentication.existingSecret -}}
-{{- fail "authentication.anonymous and authentication.existingSecret exclude each other: empty one of them" -}}
+{{- fail "authentication.anonymous and authentication.existingSecret are mutually exclusive: set only one" -}}
 {{- end -}}
 {{- if and .Values.authentication.anonymous .Values.authentication.clientCertificate.enabled -}}
-{{- fail "authentication.anonymous and authentication.clientCertificate.enabled exclude each other: unset one of them" -}}
+{{- fail "authentication.anonymous and authentication.clientCertificate.enabled are mutually exclusive: enable only one" -}}
 {{- end -}}
 {{- if and .Values.cluster.secret .Values.cluster.existingSecret -}}
-{{- fail "cluster.secret and cluster.existingSecret exclude each other: empty one of them" -}}
+{{- fail "cluster.secret and cluster.existingSecret are mutually exclusive: set only one" -}}
 {{- end -}}
 {{- if lt (include "troupemq.expectedNodes" . | int) (.Values.replicas | int) -}}
-{{- fail (printf "cluster.expectedNodes is %s and replicas %d: pods that lost their volumes could take themselves for a new cluster; raise cluster.expectedNodes, or leave it null" (include "troupemq.expectedNodes" .) (.Values.replicas | int)) -}}
+{{- fail (printf "cluster.expectedNodes is %s but replicas is %d: pods that lose their volumes could bootstrap a second cluster; raise cluster.expectedNodes, or leave it null" (include "troupemq.expectedNodes" .) (.Values.replicas | int)) -}}
 {{- end -}}
 {{- $running := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "troupemq.fullname" .) | default dict) | int -}}
 {{- if and (eq $running 0) (le (mul 2 (.Values.replicas | int)) (include "troupemq.expectedNodes" . | int)) -}}
-{{- fail (printf "cluster.expectedNodes is %s and replicas %d: more than half of the expected nodes found the cluster, these would wait for ever; lower cluster.expectedNodes, or leave it null" (include "troupemq.expectedNodes" .) (.Values.replicas | int)) -}}
+{{- fail (printf "cluster.expectedNodes is %s but replicas is %d: bootstrap needs more than half of the expected nodes, so the pods would wait forever; lower cluster.expectedNodes, or leave it null" (include "troupemq.expectedNodes" .) (.Values.replicas | int)) -}}
 {{- end -}}
 {{- if and (gt $running (.Values.replicas | int)) (not .Values.allowShrink) -}}
 {{- $pod := printf "%s-%d" (include "troupemq.fullname" .) (sub $running 1) -}}
-{{- fail (printf "replicas would go from %d to %d, and pods that are only taken away stay members that count for majorities: have each leave first, %s before the others (kubectl -n %s exec %s -- troupemq cluster leave), then upgrade with --set allowShrink=true" $running (.Values.replicas | int) $pod .Release.Namespace $pod) -}}
+{{- fail (printf "replicas would go from %d to %d, but deleted pods remain members and count towards the quorum size: make each node leave first, starting with %s (kubectl -n %s exec %s -- troupemq cluster leave), then upgrade with --set allowShrink=true" $running (.Values.replicas | int) $pod .Release.Namespace $pod) -}}
 {{- end -}}
 {{- with .Values.monitoring.serviceMonitor -}}
 {{- if and .enabled (eq .port "metrics") (not $.Values.prometheus.enabled) -}}
-{{- fail "monitoring.serviceMonitor.port is metrics, and prometheus.enabled is false: set that, or monitoring.serviceMonitor.port=http" -}}
+{{- fail "monitoring.serviceMonitor.port is metrics, but prometheus.enabled is false: set prometheus.enabled=true or monitoring.serviceMonitor.port=http" -}}
 {{- end -}}
 {{- end -}}
 {{- $ports := dict -}}
 {{- range concat (include "troupemq.clientPorts" . | fromYamlArray) (list (dict "name" "cluster.port" "port" .Values.cluster.port) (dict "name" "http.port" "port" .Values.http.port) (dict "name" "health.port" "port" .Values.health.port)) (ternary (list (dict "name" "prometheus.port" "port" .Values.prometheus.port)) list .Values.prometheus.enabled) -}}
 {{- $port := .port | int | toString -}}
 {{- if hasKey $ports $port -}}
-{{- fail (printf "port %s is taken twice, by %s and %s: choose another for one of them" $port (get $ports $port) .name) -}}
+{{- fail (printf "port %s is used by both %s and %s: change one of them" $port (get $ports $port) .name) -}}
 {{- end -}}
 {{- $_ := set $ports $port .name -}}
 {{- end -}}

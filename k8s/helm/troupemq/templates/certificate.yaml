@@ -25,7 +25,7 @@ spec:
     - {{ $name }}.{{ $namespace }}
     - {{ $name }}.{{ $namespace }}.svc
     - {{ $name }}.{{ $namespace }}.svc.cluster.local
-    # Single pods, by their own names.
+    # Individual pods.
     - "*.{{ $name }}-peers"
     - "*.{{ $name }}-peers.{{ $namespace }}.svc"
     - "*.{{ $name }}-peers.{{ $namespace }}.svc.cluster.local"
@@ -37,7 +37,7 @@ spec:
 {{- $name := include "troupemq.fullname" . }}
 {{- $namespace := .Release.Namespace }}
 ---
-# One for all pods, which show it when they connect to each other and when they are connected to.
+# One certificate for all pods, used as both server and client certificate.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -62,7 +62,7 @@ spec:
     encoding: PKCS8
     rotationPolicy: Always
   dnsNames:
-    # What pods call each other by is the first.
+    # Pods address each other by the first name.
     - "*.{{ $name }}-peers"
     - "*.{{ $name }}-peers.{{ $namespace }}.svc"
     - "*.{{ $name }}-peers.{{ $namespace }}.svc.cluster.local"

@@ -14,7 +14,7 @@ data:
     {{- include "troupemq.declared" . | nindent 4 }}
   {{- end }}
 ---
-# Apart from config.xml, whose change restarts the pods: this number matters to pods without data only.
+# Separate from config.xml so that a change restarts no pods. Only pods without data use it.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -13,7 +13,7 @@ spec:
     - Egress
     {{- end }}
   ingress:
-    # The pods among themselves.
+    # Traffic between pods.
     - from:
         - podSelector:
             matchLabels:
@@ -31,7 +31,8 @@ spec:
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-    # Metrics and health: this namespace, and who is named. (Probes come from the machine the pod runs on, which no policy keeps out.)
+    # Metrics and health, from this namespace and any listed peers. Probes come from the pod's host,
+    # which network policies do not block.
     - from:
         - podSelector: {}
         {{- with .Values.networkPolicy.metricsFrom }}
@@ -55,7 +56,7 @@ spec:
       ports:
         - port: {{ .Values.cluster.port }}
           protocol: TCP
-    # DNS, wherever it is answered.
+    # DNS, to any server.
     - ports:
         - port: 53
           protocol: UDP

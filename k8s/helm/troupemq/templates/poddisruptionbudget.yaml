@@ -5,7 +5,7 @@ metadata:
   {{- include "troupemq.metadata" . | nindent 2 }}
 spec:
   maxUnavailable: {{ .Values.podDisruptionBudget.maxUnavailable }}
-  # Ready means that it serves: one that does not may be moved at any time.
+  # A pod that is not ready serves no clients, so it may always be evicted.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

@@ -10,7 +10,7 @@ metadata:
   labels:
     {{- include "troupemq.labels" . | nindent 4 }}
   annotations:
-    # The volumes outlive an uninstall, so what lets their nodes talk to each other does too.
+    # Volumes survive an uninstall, so the cluster secret is kept too.
     helm.sh/resource-policy: keep
 type: Opaque
 data:
@@ -35,7 +35,7 @@ metadata:
     {{- include "troupemq.labels" . | nindent 4 }}
 type: Opaque
 stringData:
-  # For people; the program reads the files below.
+  # For operators. The broker reads only the files below.
   user: {{ .Values.authentication.user | quote }}
   password: {{ $password | quote }}
   config.xml: |
@@ -63,7 +63,7 @@ stringData:
                     <permission>
                         <topic>#</topic>
                     </permission>
-                    <!-- No wildcard at the first level reaches these. -->
+                    <!-- A first-level wildcard does not cover $ topics. -->
                     {{- range list "$expired" "$dropped" "$dead" "$client-events" }}
                     <permission>
                         <topic>{{ . }}/#</topic>

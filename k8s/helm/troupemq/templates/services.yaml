@@ -1,7 +1,7 @@
 {{- $name := include "troupemq.fullname" . }}
 {{- $ports := include "troupemq.clientPorts" . | fromYamlArray }}
-# For the pods themselves: a name for each, and one whose addresses are all of them. Pods that are not ready are among them, for they have to find each
-# other to become ready.
+# Headless Service for peer discovery. It includes pods that are not ready, because pods must find
+# each other to become ready.
 apiVersion: v1
 kind: Service
 metadata:

@@ -6,8 +6,8 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-peers
-  # Together: pods wait for each other to found the cluster, and all that were killed at once must come back at once. A rolling update still goes
-  # one pod at a time.
+  # Pods must start in parallel, because they wait for a majority to become ready. Rolling updates
+  # still restart one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -26,14 +26,14 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
-        # A changed configuration restarts the pods, one at a time.
+        # A configuration change triggers a rolling restart.
         checksum/config: {{ printf "%s%s" (include "troupemq.config" .) (include "troupemq.declared" .) | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
       serviceAccountName: {{ include "troupemq.serviceAccount" . }}
-      # The program asks DNS, never the API.
+      # The broker uses DNS and never calls the Kubernetes API.
       automountServiceAccountToken: false
       enableServiceLinks: false
       {{- with .Values.imagePullSecrets }}
@@ -72,7 +72,8 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: ["troupemq"]
           args: ["start", "--config", "/etc/troupemq/conf/config.xml", "--log", {{ .Values.logLevel | quote }}]
-          # The data are in ./data, which is where all commands look without --data: `kubectl exec POD -- troupemq cluster status`.
+          # Commands default to ./data, so `kubectl exec POD -- troupemq cluster status` needs no
+          # --data.
           workingDir: /var/lib/troupemq
           env:
             - name: POD_NAME
@@ -112,7 +113,7 @@ spec:
               containerPort: {{ .Values.prometheus.port }}
               protocol: TCP
             {{- end }}
-          # Data are opened before anybody answers; after a crash with much of it that takes a while.
+          # The health API starts after the data is opened, which can be slow after a crash.
           startupProbe:
             httpGet:
               path: /api/v1/health/liveness
@@ -120,13 +121,13 @@ spec:
             periodSeconds: 1
             timeoutSeconds: 3
             failureThreshold: {{ .Values.probes.startup.withinSeconds }}
-          # True as long as the process answers, also while it waits for the others.
+          # Succeeds whenever the process responds, even while it waits for peers.
           livenessProbe:
             httpGet:
               path: /api/v1/health/liveness
               port: health
             {{- toYaml .Values.probes.liveness | nindent 12 }}
-          # Member of the cluster, caught up, a majority in reach, listeners bound, not draining.
+          # Ready: a member, caught up, a majority reachable, listeners bound, not draining.
           readinessProbe:
             httpGet:
               path: /api/v1/health/readiness
@@ -135,7 +136,8 @@ spec:
           {{- if .Values.shutdown.noticeSeconds }}
           lifecycle:
             preStop:
-              # The Services forget the pod meanwhile, and it goes on as ever; what parts it from its clients is SIGTERM.
+              # The pod keeps serving until the Services have removed it. SIGTERM then disconnects
+              # its clients.
               sleep:
                 seconds: {{ .Values.shutdown.noticeSeconds }}
           {{- end }}

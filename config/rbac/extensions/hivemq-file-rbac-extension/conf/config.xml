@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <extension-configuration>
-    <!-- Seconds between two looks at credentials.xml. -->
+    <!-- Seconds between checks for a changed credentials.xml. No restart is needed. -->
     <credentials-reload-interval>60</credentials-reload-interval>
     <!-- HASHED or PLAIN. -->
     <password-type>HASHED</password-type>

@@ -1,5 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- For a first try only: the passwords are analyst-secret and device-secret. Your own: troupemq password hash -->
+<!-- For testing only: the passwords are analyst-secret and device-secret. Hash your own with
+     `troupemq password hash`. -->
 <file-rbac>
     <users>
         <user>
@@ -8,7 +9,7 @@
             <roles><id>analysts</id></roles>
         </user>
         <user>
-            <!-- By the authentication method SCRAM-SHA-256 of MQTT 5; an element of TroupeMQ's own. -->
+            <!-- Key for the MQTT 5 method SCRAM-SHA-256. Specific to TroupeMQ. -->
             <name>device</name>
             <scram-sha-256>10000:GhcOq7p7hKtpEH7ERZNdqw==:k/FeuFwjS7sZ7dUmIaQRcNatBg4JxvWWAq5dtX7fWGI=:D/pZyFlP5MrP+UfpyrShZ4zmwFKwcFANdJQmU4DNCtU=</scram-sha-256>
             <roles><id>devices</id></roles>
@@ -26,7 +27,7 @@
             <id>analysts</id>
             <permissions>
                 <permission><topic>#</topic></permission>
-                <!-- No wildcard at the first level reaches these. -->
+                <!-- A first-level wildcard does not cover $ topics. -->
                 <permission><topic>$expired/#</topic><activity>SUBSCRIBE</activity></permission>
                 <permission><topic>$dropped/#</topic><activity>SUBSCRIBE</activity></permission>
                 <permission><topic>$dead/#</topic><activity>SUBSCRIBE</activity></permission>

@@ -1,8 +1,9 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- For a first try only: every password is the user's name with -secret behind it. Your own: troupemq password hash. -->
+<!-- For testing only: each password is the user name followed by -secret. Hash your own with
+     `troupemq password hash`. -->
 <file-rbac>
     <users>
-        <!-- The customers. Their gateways log in by the customer's name, with a client identifier of their own that never changes. -->
+        <!-- Customers. Each gateway logs in with its customer's name and a fixed client ID. -->
         <user>
             <name>acme</name>
             <password>VVhSU3QwNGZwMm9welpiNUZtcE12YlBtaldBSzRYN0k=:10000:hFw8DORNOkQ1lvMEmN11MuWSWdrGHGk0E3grOo2hU5pzyhOA6dAzEeBjNLw+Aos/hKdUvliR6mdQf5NKQqfHnA==</password>
@@ -21,7 +22,8 @@
         </user>
     </users>
     <roles>
-        <!-- Own machines, and the one topic with the events of own gateways: no wildcard, which would show those of all customers. -->
+        <!-- A customer's own machines and event topic. A wildcard would expose other customers'
+             events. -->
         <role>
             <id>customers</id>
             <permissions>
@@ -29,7 +31,8 @@
                 <permission><topic>$client-events/all/username/${{username}}</topic><activity>SUBSCRIBE</activity></permission>
             </permissions>
         </role>
-        <!-- All events and nothing but that. A wildcard at the first level, such as #, would not reach them: a $ name is to be named. -->
+        <!-- Only $client-events. It must be named: a first-level wildcard does not cover $
+             topics. -->
         <role>
             <id>analysts</id>
             <permissions>

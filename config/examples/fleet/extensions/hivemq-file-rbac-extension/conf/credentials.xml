@@ -1,8 +1,9 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- For a first try only: every password is the user's name with -secret behind it. Your own: troupemq password hash. -->
+<!-- For testing only: each password is the user name followed by -secret. Hash your own with
+     `troupemq password hash`. -->
 <file-rbac>
     <users>
-        <!-- Drivers log in by their card. -->
+        <!-- Drivers log in with their driver card. -->
         <user>
             <name>driver-1</name>
             <password>MDcwTXlDbUdXTXNCU0V1Q09ZczRLY1ZCTFNTaUtsNTQ=:10000:vw1V5cg7FWPTWtqF5W5sJUbUa/WGNWNaP7O2yv1zpfOg0MpF+gx+599KeQHXTknHjYjACn7xZA84LZR4OiHTZA==</password>
@@ -23,13 +24,13 @@
             <password>WjBNeGRzWGVMbnFQYWhUWjI3blJ3d1pkNUVrSE4wblk=:10000:Wpo/TsRvst8HPM98aoKugZ5C+EBjLJ4N4aZqruitQUpc02QTwqs6VgGbxmg4IZVgj5SICi+8Ki1xsGt25HPoiQ==</password>
             <roles><id>drivers</id></roles>
         </user>
-        <!-- Keeps the records. -->
+        <!-- Stores the records. -->
         <user>
             <name>reporting</name>
             <password>WW93QVJuNEdRZ24xWEhCdnYwNWw2UVFBaDNxM0hlR2U=:10000:5sa3vo2811DEELw++TeJjZ83T11XkmllD1UrvyUvz8IJiMI7u+Hkzkf1KdtxtTa4biKTG+W9KePWHHm1/MdGAw==</password>
             <roles><id>reporting</id></roles>
         </user>
-        <!-- Stores what the reporting service missed. -->
+        <!-- Stores the records that the reporting service missed. -->
         <user>
             <name>archive</name>
             <password>bWtoSGNRZEpFcWFMNUVqcVp4SmlRUE5kNFRBV0FiOEo=:10000:T/7gww5RHNokdn5wUNOkV1lgLXSTzKQXRz8wSKZkIGvfYxPI5xnYvl14oiHmMmwbhN6L5EV70LSRZRvtF3V3cg==</password>
@@ -37,7 +38,7 @@
         </user>
     </users>
     <roles>
-        <!-- A driver writes own records, with QoS 1 or 2 as QoS 0 may be lost on the way. -->
+        <!-- Drivers publish their own records with QoS 1 or 2, because QoS 0 can be lost. -->
         <role>
             <id>drivers</id>
             <permissions>
@@ -50,7 +51,7 @@
                 <permission><topic>drivers/+/times</topic><activity>SUBSCRIBE</activity><qos>ONE_TWO</qos></permission>
             </permissions>
         </role>
-        <!-- The whole of $dropped and nothing but that. A wildcard at the first level, such as #, would not reach it: a $ name is to be named. -->
+        <!-- Only $dropped. It must be named: a first-level wildcard does not cover $ topics. -->
         <role>
             <id>analysts</id>
             <permissions>

@@ -1,8 +1,9 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- For a first try only: every password is the user's name with -secret behind it. Your own: troupemq password hash. -->
+<!-- For testing only: each password is the user name followed by -secret. Hash your own with
+     `troupemq password hash`. -->
 <file-rbac>
     <users>
-        <!-- A car logs in by its number. -->
+        <!-- A car logs in with its vehicle identification number. -->
         <user>
             <name>vin-1001</name>
             <password>TGsyYnpKak9aaWN5d3gySFh3YjVheWR1dThqVEdUT3o=:10000:L02w2qDQNkLQV8QNoocZ99b/p7eu0yjGIYg9o6MUhBDJ4uikwuEmxzY8X7wjlUSrZfGGWv6yjLrMUjnhJhDI7Q==</password>
@@ -13,7 +14,7 @@
             <password>MnJBaU16bEFlQUVTYUFRWXYyNDJkUkxmUWNDZjlXUnc=:10000:XbL/gY+xbHJleTNuwXPfhdgnyT5Ipwb32Wd8gaLR4kVUSsX1wjtz7zt5N/G+ATjkE2zmnE54LuLwCGNF9cdJiQ==</password>
             <roles><id>cars</id></roles>
         </user>
-        <!-- A customer, by the app. -->
+        <!-- A customer using the app. -->
         <user>
             <name>anna</name>
             <password>eDE3b0J0ZkJESHI1dlNRM29iRDdoMjZhZzdNQnp2NVQ=:10000:9Kk61I7B4kJpN8f1jLadPJmo+rmehwlqrurT7RCQ7NN/jDpIDIIVIHKPQdDG1+L3U0t7Uo0WQfGkxTzaxNKKZw==</password>
@@ -26,7 +27,8 @@
         </user>
     </users>
     <roles>
-        <!-- A car is told what concerns itself and nothing else. No permission here begins with a $, so that all of $expired is closed to cars. -->
+        <!-- A car receives only its own requests. No permission starts with $, so cars cannot read
+             $expired. -->
         <role>
             <id>cars</id>
             <permissions>
@@ -34,7 +36,8 @@
                 <permission><topic>cars/${{username}}/state</topic><activity>PUBLISH</activity></permission>
             </permissions>
         </role>
-        <!-- QoS 1, and never retained: a retained request would open the door at the next connect. -->
+        <!-- QoS 1 and never retained: a retained request would open the door on the next
+             connect. -->
         <role>
             <id>owner-of-vin-1001</id>
             <permissions>
@@ -42,7 +45,7 @@
                 <permission><topic>cars/vin-1001/state</topic><activity>SUBSCRIBE</activity></permission>
             </permissions>
         </role>
-        <!-- The whole of $expired and nothing but that. A wildcard at the first level, such as #, would not reach it: a $ name is to be named. -->
+        <!-- Only $expired. It must be named: a first-level wildcard does not cover $ topics. -->
         <role>
             <id>analysts</id>
             <permissions>

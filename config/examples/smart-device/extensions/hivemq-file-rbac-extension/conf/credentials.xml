@@ -1,8 +1,9 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- For a first try only: every password is the user's name with -secret behind it. Your own: troupemq password hash. -->
+<!-- For testing only: each password is the user name followed by -secret. Hash your own with
+     `troupemq password hash`. -->
 <file-rbac>
     <users>
-        <!-- A device logs in by its serial number. -->
+        <!-- A device logs in with its serial number. -->
         <user>
             <name>sn-42</name>
             <password>ZmNUNzFGYWtIelN2SUN3NTRSUFlBUGFQSG1GVUxKZFE=:10000:hEbjeoQPEd5zYmJNJNUBeQvIV1CuDRYMCFMparGid9IcRSu0bYyXW/B+GniUyQe4rtjzFqZNWrMYTN54WGe4BA==</password>
@@ -13,7 +14,7 @@
             <password>NzlsVUFnbzg1TGRNeTFzakhNZU52MDN6VnpiZzFERDQ=:10000:f3c9TywsU4rp222/V2opjZjen3rsBtwWNT2Hcdrj3Jaxj1Cnz6qEu475W/3LLyBDxZwVgQ5pghvh1QKTHGjQmg==</password>
             <roles><id>devices</id></roles>
         </user>
-        <!-- Tells a device that it was sold. -->
+        <!-- Publishes a status message when a device is sold. -->
         <user>
             <name>shop</name>
             <password>TEZtZG1wYndvVkZ0M1ViajlzU1pMWVA1YUxHU2xUeFk=:10000:wB7WpStIBCan3meFIXMY/CKveXOxhCT84Ygh9rEpGEGYdLJAzI6k6Ao3cfafSsFGxUKa61Bu2yvhbZo8Nw5mmw==</password>
@@ -32,7 +33,7 @@
         </user>
     </users>
     <roles>
-        <!-- A device reads what concerns itself, and says when it is activated. No permission here begins with a $. -->
+        <!-- A device reads its own topics and reports its activation. It cannot read $ topics. -->
         <role>
             <id>devices</id>
             <permissions>
@@ -47,7 +48,7 @@
                 <permission><topic>devices/+/status</topic><activity>PUBLISH</activity><qos>ONE_TWO</qos><retain>NOT_RETAINED</retain></permission>
             </permissions>
         </role>
-        <!-- Of $dead only what it needs: not $dead/# as a whole. -->
+        <!-- Only the part of $dead that the service needs. -->
         <role>
             <id>welcome</id>
             <permissions>
@@ -56,7 +57,7 @@
                 <permission><topic>devices/+/welcome</topic><activity>PUBLISH</activity></permission>
             </permissions>
         </role>
-        <!-- The whole of $dead and nothing but that. A wildcard at the first level, such as #, would not reach it: a $ name is to be named. -->
+        <!-- Only $dead. It must be named: a first-level wildcard does not cover $ topics. -->
         <role>
             <id>analysts</id>
             <permissions>
