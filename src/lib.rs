@@ -1,5 +1,6 @@
-//! TroupeMQ: a clustered MQTT broker in which each client, queue and shared subscription is an actor and every session is replicated
-//! by Raft. ARCHITECTURE.md has the map of the rooms; a room uses rooms above it in this list only.
+//! TroupeMQ: a clustered MQTT broker in which each client, queue and shared subscription is an actor and sessions are replicated by Raft.
+//!
+//! This crate assembles the broker and the command line from the `troupemq-*` crates, and re-exports them. ARCHITECTURE.md has the crate map.
 
 #![cfg_attr(
     any(test, feature = "fuzzing", feature = "sim"),
@@ -14,46 +15,19 @@
     )
 )]
 
-pub mod plant;
-
-pub mod mqtt;
-
-pub mod signal;
-
-pub mod config;
-
-pub mod auth;
-
-pub mod session;
-
-pub mod queue;
-
-pub mod routing;
-
-pub mod replica;
-
-pub mod storage;
-
-pub mod cluster;
-
-pub mod telemetry;
-
-pub mod actor;
-
-pub mod internal_client;
-
-pub mod addon;
-
-pub mod listener;
-
-pub mod edge;
+pub use troupemq_cluster as cluster;
+pub use troupemq_config as config;
+pub use troupemq_core::{plant, queue, replica, routing, signal};
+pub use troupemq_http as edge;
+pub use troupemq_load as load;
+pub use troupemq_mqtt as mqtt;
+pub use troupemq_server::{actor, addon, internal_client, listener};
+pub use troupemq_session::{self as session, auth};
+pub use troupemq_storage as storage;
+pub use troupemq_telemetry::{self as telemetry, warn_limited};
 
 pub mod admin;
-
 pub mod broker;
-
-pub mod load;
-
 pub mod cli;
 
 #[cfg(any(test, feature = "fuzzing"))]

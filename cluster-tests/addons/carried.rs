@@ -1,7 +1,7 @@
 //! What of an expired, dropped or dead message is on its add-on topic, and for whom.
 
-use troupemq::mqtt::packet::{Publish, RetainHandling, SubscriptionOptions};
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::packet::{Publish, RetainHandling, SubscriptionOptions};
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use super::keeper;
 use crate::harness::client::{Client, Options, publish, user_property};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use troupemq::mqtt::QoS;
-use troupemq::mqtt::packet::Publish;
+use troupemq_mqtt::QoS;
+use troupemq_mqtt::packet::Publish;
 
 use super::ear;
 use crate::harness::client::{Client, Options, Session, publish, user_property};

@@ -1,7 +1,7 @@
 //! `$client-events` with its options, and what its messages hold.
 
 use serde_json::json;
-use troupemq::mqtt::{ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
 use super::ear;
 use crate::harness::client::{Client, Options};

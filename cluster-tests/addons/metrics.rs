@@ -1,6 +1,6 @@
 //! Every counter of the add-ons moves with what it counts, by exactly the number, and no other does.
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::counters::{Counters, Moves, NAMES, moves};
 use super::{ear, keeper};

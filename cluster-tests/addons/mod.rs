@@ -11,7 +11,7 @@ mod prevented;
 mod silent;
 mod slow;
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options};
 use crate::harness::node::Node;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::{ear, keeper};
 use crate::harness::client::{Client, Options, publish};

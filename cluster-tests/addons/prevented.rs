@@ -1,7 +1,7 @@
 //! `restrictions/prevented-messages`, TroupeMQ's own: messages that the operator keeps back are told as what an extension prevented.
 
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::ear;
 use crate::harness::client::{Client, Options, user_property};

@@ -1,7 +1,7 @@
 //! What add-on topics do not tell.
 
-use troupemq::mqtt::packet::{RetainHandling, SubscriptionOptions};
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::ear;
 use crate::harness::client::{Client, Options, publish, user_property};

@@ -1,6 +1,6 @@
 //! An analyst that does not keep up: its queue's limit applies, and what it misses is counted, not told again.
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::counters::{Counters, moves};
 use super::{ear, keeper};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::kit::{self, BrokerClock, expiring, node_with, publisher, queue_of, subscriber};
 use crate::harness::client::{Client, Gone, Options};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::kit::{self, BOTH, persistent, publisher, subscriber, texts};
 use crate::harness::client::{Client, Options};

@@ -1,6 +1,6 @@
 //! Message expiry.
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::kit::{self, BrokerClock, before_marker, expiring, publisher, subscriber, wait_metric};
 use crate::harness::client::{Client, Options};

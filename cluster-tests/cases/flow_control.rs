@@ -1,7 +1,7 @@
 //! Flow control and back-pressure.
 
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{Packet, QoS};
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{Packet, QoS};
 
 use super::kit::{self, node_with, publisher, queue_of, subscriber, wait_metric};
 use crate::harness::client::{Client, Gone, Options, user_property};

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{ProtocolVersion, ReasonCode};
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{ProtocolVersion, ReasonCode};
 
 use super::kit::{BOTH, subscriber};
 use crate::harness::SOON;

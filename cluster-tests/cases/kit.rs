@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use troupemq::mqtt::packet::{Publish, PublishAck, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishAck, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;

@@ -1,6 +1,6 @@
 //! Lifecycle events.
 
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::kit::{self, subscriber, wait_metric};
 use crate::harness::client::{Client, Options};

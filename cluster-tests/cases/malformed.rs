@@ -1,8 +1,8 @@
 //! Malformed and forbidden packets.
 
 use bytes::{BufMut, BytesMut};
-use troupemq::mqtt::packet::PublishProperties;
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::packet::PublishProperties;
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use super::kit::{BOTH, publisher, subscriber};
 use crate::harness::SOON;

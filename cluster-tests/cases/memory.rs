@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::kit::{self, memory_mib, node_with, publisher, queue_of, subscriber, wait_metric};
 use crate::harness::SOON;

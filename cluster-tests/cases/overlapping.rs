@@ -1,6 +1,6 @@
 //! Overlapping subscriptions.
 
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use super::kit::{before_marker, publisher};
 use crate::harness::client::{Client, Options};

@@ -1,6 +1,6 @@
 //! Packet size limits.
 
-use troupemq::mqtt::{ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
 use super::kit::{self, before_marker, node_with, publisher, subscriber, wait_metric};
 use crate::harness::SOON;

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytestring::ByteString;
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use super::kit::{node_with, queue_of};
 use crate::harness::SOON;

@@ -1,6 +1,6 @@
 //! Permissions.
 
-use troupemq::mqtt::{ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options, publish, user_property};
 use crate::harness::config::Config;

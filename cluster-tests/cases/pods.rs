@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::kit::{publisher, texts};
 use crate::harness::client::{Client, ConnectError, Options};

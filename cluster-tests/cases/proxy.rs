@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use troupemq::mqtt::{Packet, ProtocolVersion};
+use troupemq_mqtt::{Packet, ProtocolVersion};
 
 use super::kit::subscriber;
 use crate::harness::client::{Client, Options};
@@ -31,7 +31,7 @@ async fn a_proxy_header_may_come_in_two_segments_late_and_with_the_first_packet(
     let mut watcher = subscriber(node.mqtt(), &Options::v5("watcher"), events::FILTER).await;
     let connect = {
         let mut bytes = bytes::BytesMut::new();
-        troupemq::mqtt::codec::encode(&Options::v5("proxied").packet(), ProtocolVersion::V5, &mut bytes);
+        troupemq_mqtt::codec::encode(&Options::v5("proxied").packet(), ProtocolVersion::V5, &mut bytes);
         bytes
     };
     for header in [V1, V2] {

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::num::NonZeroU16;
 
-use troupemq::mqtt::packet::PublishAck;
-use troupemq::mqtt::{Packet, QoS, ReasonCode};
+use troupemq_mqtt::packet::PublishAck;
+use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use super::kit::{BOTH, BrokerClock, before_marker, expiring, persistent, publisher, send_ack, subscriber};
 use crate::harness::SOON;

@@ -1,7 +1,7 @@
 //! Retained messages.
 
-use troupemq::mqtt::packet::PublishProperties;
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::packet::PublishProperties;
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use super::kit::{BOTH, before_marker, persistent, publisher, subscriber};
 use crate::harness::client::{Client, Options, publish};

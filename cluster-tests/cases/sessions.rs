@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::kit::{self, BOTH, BrokerClock, before_marker, node_with, persistent, publisher, subscriber, wait_metric};
 use crate::harness::client::{Client, Options};

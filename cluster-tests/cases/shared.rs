@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use troupemq::mqtt::QoS;
-use troupemq::mqtt::packet::Publish;
+use troupemq_mqtt::QoS;
+use troupemq_mqtt::packet::Publish;
 
 use super::kit::{self, node_with, publisher, queue_of, wait_metric};
 use crate::harness::client::{Client, Gone, Options, publish};

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use super::kit::{self, node_with, publisher, queue_of, subscriber, wait_metric};
 use crate::harness::client::{Client, Options};
@@ -109,7 +109,7 @@ async fn gauges_come_back_after_churn() {
     }
     // The lists agree with the gauges: nobody is subscribed.
     let code = publisher(address).await.publish("t", b"", QoS::AtLeastOnce).await;
-    assert_eq!(code, troupemq::mqtt::ReasonCode::NoMatchingSubscribers);
+    assert_eq!(code, troupemq_mqtt::ReasonCode::NoMatchingSubscribers);
     wait_metric(&node, kit::SESSIONS, |count| count == 0.0);
     assert!(!node.stderr().contains("panicked"), "{}", node.stderr());
 }

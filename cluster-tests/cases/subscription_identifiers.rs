@@ -1,6 +1,6 @@
 //! Subscription Identifiers.
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::kit::{before_marker, publisher, subscribe_as};
 use crate::harness::client::{Client, Options};

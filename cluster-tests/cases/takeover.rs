@@ -1,6 +1,6 @@
 //! Takeover of a client id, and the state of a resumed one.
 
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use super::kit::{BOTH, persistent, publisher, send_ack};
 use crate::harness::SOON;

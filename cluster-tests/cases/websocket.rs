@@ -1,7 +1,7 @@
 //! WebSocket transport.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::kit::{CONNECTIONS, publisher, wait_metric};
 use crate::harness::SOON;

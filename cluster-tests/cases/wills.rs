@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::kit::{BOTH, before_marker, persistent, publisher, subscriber};
 use crate::harness::client::{Client, Options};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use crate::addons::counters::{Counters, moves};
 use crate::harness::client::{Client, Options, publish, user_property};

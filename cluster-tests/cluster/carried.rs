@@ -1,6 +1,6 @@
 //! What a message carries, over three nodes: to subscribers of other nodes, from queues that were handed over, after the loss of a node.
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options};

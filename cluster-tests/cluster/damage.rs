@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use troupemq::mqtt::QoS;
-use troupemq::replica::ShardId;
-use troupemq::storage::{Mode, Storage};
+use troupemq_core::replica::ShardId;
+use troupemq_mqtt::QoS;
+use troupemq_storage::{Mode, Storage};
 
 use super::disks::payload;
 use super::upgrade::{storage, votes_again};

@@ -1,6 +1,6 @@
 //! Declared shared subscriptions (spec/hivemq.md 1.9).
 
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, user_property};
 use crate::harness::config::Config;

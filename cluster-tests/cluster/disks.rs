@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use troupemq::mqtt::QoS;
-use troupemq::replica::ShardId;
+use troupemq_core::replica::ShardId;
+use troupemq_mqtt::QoS;
 
 use super::upgrade::{storage, votes_again};
 use crate::harness::client::{Client, Options, publish};

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Gone, Options, publish};
 use crate::harness::events;

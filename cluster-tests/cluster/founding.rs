@@ -1,6 +1,6 @@
 //! How three nodes become a cluster, and what a minority does.
 
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options};
 use crate::harness::config::{Config, SHARDS};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options};
 use crate::harness::node::Node;

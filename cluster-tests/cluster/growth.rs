@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::{ClusterConfig, Config, SECRET, SHARDS};

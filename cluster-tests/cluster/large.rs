@@ -1,7 +1,7 @@
 //! Large payloads between nodes, and to nodes that were away.
 
 use bytes::Bytes;
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options};
 use crate::harness::large::{Bystander, LONG, MIB, assert_bounded, connect, expect, largest, payload, publish_large};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Gone, Options, publish};
 use crate::harness::permit::Weight;

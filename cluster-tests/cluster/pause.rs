@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rustix::process::Signal;
 use tokio::time::Instant;
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use super::node_loss::connect_soon;
 use crate::harness::client::{Client, Options};

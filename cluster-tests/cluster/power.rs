@@ -9,7 +9,7 @@ use std::process::Command;
 
 use rustix::process::Signal;
 use tokio::task::JoinHandle;
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::disks::{MIB, Mount, TOOL, leave_out};
 use crate::harness::client::{Client, Options, publish};

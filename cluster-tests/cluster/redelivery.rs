@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::node_loss::connect_soon;
 use crate::harness::client::{Client, Options};

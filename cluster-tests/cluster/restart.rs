@@ -1,6 +1,6 @@
 //! All nodes end and come back.
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options};
 use crate::harness::node::Node;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rustix::process::Signal;
-use troupemq::mqtt::packet::{Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
-use troupemq::mqtt::{Packet, QoS};
+use troupemq_mqtt::packet::{Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
+use troupemq_mqtt::{Packet, QoS};
 
 use super::node_loss::connect_soon;
 

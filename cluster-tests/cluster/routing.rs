@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::permit::Weight;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use troupemq::mqtt::packet::{Publish, SubscriptionOptions};
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, SubscriptionOptions};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::node_loss::connect_soon;
 use crate::harness::client::{Client, Gone, Options, publish, user_property};
@@ -449,7 +449,7 @@ async fn a_member_on_another_node_gets_its_own_qos_and_retain() {
         qos: QoS::AtMostOnce,
         no_local: false,
         retain_as_published: true,
-        retain_handling: troupemq::mqtt::packet::RetainHandling::Send,
+        retain_handling: troupemq_mqtt::packet::RetainHandling::Send,
     };
     member.subscribe_as(GROUP, options, Some(7)).await;
     let mut sleeper = self::member(&trio, 2, &Options::v5("sleeper").persistent(), QoS::ExactlyOnce).await;

@@ -49,7 +49,7 @@ async fn every_connection_has_one_connected_and_one_disconnected_while_nodes_are
         config.lifecycle = ALL_OPTIONS.to_owned();
     });
     let mut watcher = Roamer::connect(trio.all_mqtt(), 0, Options::v5("watcher").persistent()).await;
-    watcher.client().await.subscribe(events::FILTER, troupemq::mqtt::QoS::ExactlyOnce).await;
+    watcher.client().await.subscribe(events::FILTER, troupemq_mqtt::QoS::ExactlyOnce).await;
     events::effective(watcher.client().await, &trio.all_mqtt()).await;
     let told = Arc::new(Mutex::new(Told::new()));
     let (stop_watching, watching) = watch::channel(false);

@@ -1,6 +1,6 @@
 //! The same client id on another node.
 
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options};
 use crate::harness::events;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use troupemq::mqtt::packet::{Publish, PublishAck};
-use troupemq::mqtt::{Packet, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishAck};
+use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::node::Node;

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use troupemq::mqtt::packet::{Publish, PublishAck};
-use troupemq::mqtt::{Packet, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishAck};
+use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use super::node_loss::connect_soon;
 use crate::harness::client::{Client, Gone, Options, publish};

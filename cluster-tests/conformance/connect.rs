@@ -1,6 +1,6 @@
 //! CONNECT packets that are refused.
 
-use troupemq::mqtt::{Packet, ProtocolVersion, ReasonCode};
+use troupemq_mqtt::{Packet, ProtocolVersion, ReasonCode};
 
 use crate::harness::SOON;
 use crate::harness::client::{Client, Gone};

@@ -1,9 +1,9 @@
 //! The order of acknowledgements, and the first sending of a message.
 
 use bytes::BytesMut;
-use troupemq::mqtt::codec;
-use troupemq::mqtt::packet::{PacketId, Publish, PublishAck};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::codec;
+use troupemq_mqtt::packet::{PacketId, Publish, PublishAck};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options, publish};

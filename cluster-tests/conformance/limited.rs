@@ -1,7 +1,7 @@
 //! A node that serves as little as its configuration can make it.
 
-use troupemq::mqtt::packet::{Publish, PublishProperties};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishProperties};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use super::connect::{connect, refusal, text};
 use crate::harness::client::{Client, Options, publish};

@@ -1,6 +1,6 @@
 //! Subscriptions that are replaced while messages flow.
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;

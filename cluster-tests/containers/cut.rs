@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::pods::{MQTT_PORT, Pods, probe};
 use crate::harness::client::{Client, ConnectError, Options};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::engine::{Engine, IMAGE, engine};
 use super::pods::{MQTT_PORT, probe};

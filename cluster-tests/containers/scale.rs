@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::load::Sleepers;
 use super::pods::Pods;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use super::history::Recorder;
 use super::islands::Islands;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::campaign::shape;
 use super::islands::Islands;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use troupemq::mqtt::packet::{Publish, PublishAck};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishAck};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use super::kit::{Leaders, resume, until_text};
 use crate::harness::SOON;

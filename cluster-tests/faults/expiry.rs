@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::kit::{Leaders, messages_within, resume};
 use super::random::{Random, from_environment};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use troupemq::mqtt::QoS;
-use troupemq::mqtt::packet::Publish;
-use troupemq::replica::ShardId;
+use troupemq_core::replica::ShardId;
+use troupemq_mqtt::QoS;
+use troupemq_mqtt::packet::Publish;
 
 use crate::harness::client::{Client, ConnectError, Gone, Options, Session};
 use crate::harness::config::SHARDS;

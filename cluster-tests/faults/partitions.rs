@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::campaign::shape;
 use super::islands::Islands;

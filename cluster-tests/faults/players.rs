@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
-use troupemq::mqtt::{Packet, QoS};
+use troupemq_mqtt::{Packet, QoS};
 
 use super::history::{Pen, Recorder};
 use super::judge::ATTEMPT;

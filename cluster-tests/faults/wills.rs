@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::kit::{Leaders, resume};
 use super::random::{Random, from_environment};

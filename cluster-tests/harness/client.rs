@@ -11,12 +11,12 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
-use troupemq::mqtt::codec::{self, MAX_PACKET_SIZE};
-use troupemq::mqtt::packet::{
+use troupemq_mqtt::codec::{self, MAX_PACKET_SIZE};
+use troupemq_mqtt::packet::{
     Connack, Disconnect, DisconnectProperties, PacketId, Publish, PublishAck, PublishProperties, RetainHandling, Subscribe,
     SubscriptionOptions, SubscriptionRequest, Unsubscribe,
 };
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use super::{QUIET, SOON, wait};
 pub use options::Options;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use troupemq::mqtt::packet::Publish;
+use troupemq_mqtt::packet::Publish;
 
 use super::client::{Client, Gone, Options};
 use super::{SOON, wait};

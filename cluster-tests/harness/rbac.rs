@@ -9,8 +9,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::{digest, hmac, pbkdf2};
 use tempfile::TempDir;
-use troupemq::auth::password;
-use troupemq::auth::scram::Mechanism;
+use troupemq_session::auth::password;
+use troupemq_session::auth::scram::Mechanism;
 
 /// Whom the files do not let in may come in otherwise.
 pub const PASS_ON: &str = "<next-extension-instead-of-fail>true</next-extension-instead-of-fail>";

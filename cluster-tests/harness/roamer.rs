@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use troupemq::mqtt::QoS;
-use troupemq::mqtt::packet::{PacketId, Publish};
+use troupemq_mqtt::QoS;
+use troupemq_mqtt::packet::{PacketId, Publish};
 
 use super::client::{Client, Gone, Options, Session};
 

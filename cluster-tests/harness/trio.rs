@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use tempfile::TempDir;
-use troupemq::replica::ShardId;
+use troupemq_core::replica::ShardId;
 
 use super::config::{ClusterConfig, Config, SECRET, SHARDS};
 use super::node::Node;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::cluster::disks::leave_out;
 use crate::harness::client::{Client, ConnectError, Options};

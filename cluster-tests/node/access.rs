@@ -1,7 +1,7 @@
 //! What those who came in may not do, and how each version is told (spec/hivemq.md 4.7, 7.5).
 
-use troupemq::mqtt::packet::{PacketId, Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::packet::{PacketId, Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Gone, Options, publish};
 use crate::harness::config::Config;

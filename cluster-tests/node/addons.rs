@@ -1,7 +1,7 @@
 //! `$expired` and `$dead`, and the rule of nesting.
 
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;

@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
-use troupemq::mqtt::packet::{Auth, AuthProperties, Connack};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Auth, AuthProperties, Connack};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Gone, Options, publish};
 use crate::harness::config::Config;
@@ -372,7 +372,7 @@ async fn before_connack_nothing_but_auth_is_processed_and_not_for_ever() {
     let (mut client, data) = begin(&node, "c", &scram, method).await;
     let mut both = bytes::BytesMut::new();
     for packet in [&further(method, &scram.last(&data).0), &early] {
-        troupemq::mqtt::codec::encode(packet, ProtocolVersion::V5, &mut both);
+        troupemq_mqtt::codec::encode(packet, ProtocolVersion::V5, &mut both);
     }
     client.send_bytes(&both).await.expect("sent");
     assert_eq!(connack(&mut client).await.reason_code, ReasonCode::ProtocolError);
@@ -383,7 +383,7 @@ async fn before_connack_nothing_but_auth_is_processed_and_not_for_ever() {
         let connect = Options::v5("c").username("ann").password(password).packet();
         let packet = Packet::Publish(Box::new(publish("dev/ann/early", password.as_bytes(), QoS::AtMostOnce)));
         for packet in [&connect, &packet] {
-            troupemq::mqtt::codec::encode(packet, ProtocolVersion::V5, &mut both);
+            troupemq_mqtt::codec::encode(packet, ProtocolVersion::V5, &mut both);
         }
         client.send_bytes(&both).await.expect("sent");
         connack(&mut client).await;

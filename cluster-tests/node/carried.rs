@@ -1,8 +1,8 @@
 //! Everything that a PUBLISH carries, and every subscription option, on each way that a message can take: live, from a queue, from a queue
 //! after `kill -9`, as retained message, as Will, to each protocol version. What is to arrive is computed here.
 
-use troupemq::mqtt::packet::{Publish, PublishProperties, RetainHandling, SubscriptionOptions, Will, WillProperties};
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::packet::{Publish, PublishProperties, RetainHandling, SubscriptionOptions, Will, WillProperties};
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;

@@ -1,6 +1,6 @@
 //! What CONNACK and DISCONNECT tell beyond their code, and text that is not wanted in names.
 
-use troupemq::mqtt::{ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options};
 use crate::harness::config::Config;

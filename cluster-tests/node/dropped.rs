@@ -1,6 +1,6 @@
 //! `$dropped`.
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options, user_property};
 use crate::harness::config::Config;

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use troupemq::mqtt::packet::{
+use troupemq_mqtt::packet::{
     Auth, AuthProperties, Disconnect, DisconnectProperties, PacketId, RetainHandling, Subscribe, SubscriptionOptions,
     SubscriptionRequest,
 };
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options, publish};
 use crate::harness::config::Config;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use troupemq::mqtt::packet::{Publish, PublishProperties, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
-use troupemq::mqtt::{Packet, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishProperties, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
+use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options, publish};
 use crate::harness::config::Config;

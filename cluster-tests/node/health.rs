@@ -1,6 +1,6 @@
 //! Metrics and the health API.
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use troupemq::mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, codec};
+use troupemq_mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, codec};
 
 use crate::harness::client::{Client, Gone, Options, publish};
 use crate::harness::config::Config;
@@ -238,7 +238,7 @@ async fn a_publisher_that_never_reads_its_acknowledgements_is_not_read() {
         // MQTT 3 has no Receive Maximum to offend against.
         let mut client = Client::connect(node.mqtt(), &Options::v3("pipeline")).await;
         let packet_id = Some(std::num::NonZeroU16::MIN);
-        let packet = troupemq::mqtt::packet::Publish { packet_id, ..publish("t", b"", QoS::AtLeastOnce) };
+        let packet = troupemq_mqtt::packet::Publish { packet_id, ..publish("t", b"", QoS::AtLeastOnce) };
         let mut bytes = BytesMut::new();
         while bytes.len() < 64 * 1024 {
             codec::encode(&Packet::Publish(Box::new(packet.clone())), ProtocolVersion::V3_1_1, &mut bytes);

@@ -10,8 +10,8 @@ use std::time::Duration;
 use memchr::memmem;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use troupemq::mqtt::packet::{Auth, AuthProperties};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Auth, AuthProperties};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options};
 use crate::harness::config::Config;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Gone, Options, publish};
 use crate::harness::config::Config;
@@ -158,7 +158,7 @@ async fn a_client_that_sends_one_large_packet_slowly_is_not_cut() {
         let mut client = Client::connect(node.mqtt(), &Options::of(version, "slow").keep_alive(1)).await;
         let mut bytes = bytes::BytesMut::new();
         let packet = publish("slow", &vec![b'x'; 600_000], QoS::AtMostOnce);
-        troupemq::mqtt::codec::encode(&Packet::Publish(Box::new(packet)), version, &mut bytes);
+        troupemq_mqtt::codec::encode(&Packet::Publish(Box::new(packet)), version, &mut bytes);
         let since = Instant::now();
         for piece in bytes.chunks(bytes.len() / PIECES + 1) {
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -1,8 +1,8 @@
 //! Payloads up to the largest legal packet, on every way through a node.
 
 use bytes::Bytes;
-use troupemq::mqtt::packet::{Publish, PublishProperties};
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishProperties};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::SOON;
 use crate::harness::client::{Options, publish, user_property};

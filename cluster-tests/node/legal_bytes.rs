@@ -1,8 +1,8 @@
 //! Client ids, topics and payloads of any legal bytes: they work live, in a queue, retained, and after `kill -9`.
 
-use troupemq::mqtt::packet::RetainHandling;
-use troupemq::mqtt::packet::SubscriptionOptions;
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::packet::RetainHandling;
+use troupemq_mqtt::packet::SubscriptionOptions;
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use super::carried::{LEVELS, name};
 use crate::harness::client::{Client, Options, publish};

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use troupemq::mqtt::packet::{
+use troupemq_mqtt::packet::{
     Publish, PublishProperties, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest, Will, WillProperties,
 };
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options, publish};
 use crate::harness::config::Config;

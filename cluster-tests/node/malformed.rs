@@ -1,6 +1,6 @@
 //! Bad input gets the right answer and touches nobody else.
 
-use troupemq::mqtt::{ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;

@@ -1,7 +1,7 @@
 //! What peers can make a node hold is bounded: messages for those who do not read, packets of which the rest does not come.
 
 use bytes::BytesMut;
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, codec};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, codec};
 
 use crate::harness::client::{Client, ConnectError, Options, publish, user_property};
 use crate::harness::config::Config;

@@ -1,6 +1,6 @@
 //! MQTT 3.1 clients (MQIsdp, level 3): that version's answers, byte for byte where they differ from 3.1.1.
 
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use crate::harness::client::{Client, Gone, Options};
 use crate::harness::config::Config;

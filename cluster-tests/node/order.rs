@@ -1,7 +1,7 @@
 //! The order of messages and of acknowledgements (MQTT 5 section 4.6).
 
-use troupemq::mqtt::packet::PublishAck;
-use troupemq::mqtt::{Packet, QoS, ReasonCode};
+use troupemq_mqtt::packet::PublishAck;
+use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options, publish};

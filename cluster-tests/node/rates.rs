@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options};
 use crate::harness::config::Config;
@@ -173,7 +173,7 @@ async fn clients_that_pinged_in_time_outlive_a_pause_of_the_node() {
     node.signal(rustix::process::Signal::STOP);
     tokio::time::sleep(Duration::from_secs(2)).await;
     for client in &mut clients {
-        client.send(&troupemq::mqtt::Packet::Pingreq).await.expect("sent");
+        client.send(&troupemq_mqtt::Packet::Pingreq).await.expect("sent");
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
     node.signal(rustix::process::Signal::CONT);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tokio::task::JoinSet;
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options};

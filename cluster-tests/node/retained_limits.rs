@@ -1,7 +1,7 @@
 //! `mqtt/retained-messages/max-messages` and `max-bytes`, TroupeMQ's own.
 
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;
@@ -98,7 +98,7 @@ async fn who_cannot_be_told_is_acknowledged_and_the_drop_is_signalled() {
         [Options::v3("old"), Options::v3("old kept").persistent(), Options::v5("new"), Options::v5("new kept").persistent()]
     {
         let mut publisher = Client::connect(node.mqtt(), &options).await;
-        let old = options.version() != troupemq::mqtt::ProtocolVersion::V5;
+        let old = options.version() != troupemq_mqtt::ProtocolVersion::V5;
         let all = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
         for qos in all.into_iter().take(if old { 3 } else { 1 }) {
             number += 1;

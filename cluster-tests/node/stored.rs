@@ -1,6 +1,6 @@
 //! Queued messages are on disk: what they cost in memory, and that all of them come, in order, whatever is in memory.
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;

@@ -1,6 +1,6 @@
 //! The same client id again, and the lifecycle of one client.
 
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, user_property};
 use crate::harness::config::Config;

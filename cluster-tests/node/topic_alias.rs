@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use troupemq::mqtt::packet::{Publish, PublishProperties};
-use troupemq::mqtt::{Packet, QoS};
+use troupemq_mqtt::packet::{Publish, PublishProperties};
+use troupemq_mqtt::{Packet, QoS};
 
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;

@@ -12,7 +12,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use troupemq::config::settings::SHARDS;
+use troupemq_config::settings::SHARDS;
 
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::{interop_skipped, run};

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::{self, Config};

@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::kit::{Story, line, login, may_not_publish, may_not_subscribe, text};
 use crate::harness::client::{Client, publish, user_property};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::kit::{Story, line, login, may_not_publish, may_not_subscribe, text};
 use crate::harness::client::{Client, user_property};

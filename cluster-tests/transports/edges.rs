@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::HandshakeKind;
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::pki::Pki;
 use super::relay::{Way, client_frame, read_frame};

@@ -144,7 +144,7 @@ mod tests {
         fs::create_dir_all(&rbac).unwrap();
         let text = document();
         let examples: Vec<&str> = text.split("```xml\n").skip(1).filter_map(|rest| rest.split("\n```").next()).collect();
-        let (ca, keys) = (Ca::new("ca"), Path::new(env!("CARGO_MANIFEST_DIR")).join("src/auth/jwt/fixtures"));
+        let (ca, keys) = (Ca::new("ca"), Path::new(env!("CARGO_MANIFEST_DIR")).join("src/config/jwt/fixtures"));
         let server = ca.server();
         put(&conf, "server.pem", server.certificate.pem() + &server.key.serialize_pem());
         put(&conf, "ca.pem", ca.certificate.pem());

@@ -4,7 +4,7 @@ use tokio::task::JoinError;
 
 /// Runs `work` where it may block.
 pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> Result<R, JoinError> {
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     if super::simulated::is_on() {
         return Ok(work());
     }
@@ -13,7 +13,7 @@ pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'stat
 
 /// Runs `work`, for whose end nobody waits, where it may block.
 pub fn beside(work: impl FnOnce() + Send + 'static) {
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     if super::simulated::is_on() {
         return work();
     }

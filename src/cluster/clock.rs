@@ -6,7 +6,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 /// Wall clock, milliseconds since 1970.
 #[expect(clippy::disallowed_methods, reason = "the one place where it is read")]
 pub fn wall_ms() -> u64 {
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     if let Some(ms) = super::simulated::wall_ms() {
         return ms;
     }
@@ -16,7 +16,7 @@ pub fn wall_ms() -> u64 {
 
 /// Milliseconds since some moment early in this process; at least 1, so 0 can mean never.
 pub fn monotonic_ms() -> u64 {
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     if let Some(ms) = super::simulated::monotonic_ms() {
         return ms;
     }

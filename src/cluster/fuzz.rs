@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::transport::frame::{Class, Inbound, Outbound, frame, read_frame};
 use super::transport::hello::{self, Introduction};
-use crate::fuzzing::Draw;
+use troupemq_core::draw::Draw;
 const ALL: hello::Versions = hello::Versions { min: hello::VERSION_MIN, max: hello::VERSION_MAX };
 
 pub fn peer_frame(data: &[u8]) {

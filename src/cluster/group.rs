@@ -525,10 +525,10 @@ pub fn group_name(index: u16) -> String {
 
 /// openraft's configuration for all groups of a node.
 pub fn raft_config(settings: &ClusterSettings) -> Result<Arc<Config>, ClusterError> {
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     let (snapshot_entries, kept_entries) =
         if super::simulated::is_on() { super::simulated::LOG_ENTRIES } else { (SNAPSHOT_ENTRIES, KEPT_ENTRIES) };
-    #[cfg(not(any(test, feature = "sim")))]
+    #[cfg(not(feature = "sim"))]
     let (snapshot_entries, kept_entries) = (SNAPSHOT_ENTRIES, KEPT_ENTRIES);
     let config = Config {
         cluster_name: "troupemq".to_owned(),

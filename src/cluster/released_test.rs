@@ -81,7 +81,7 @@ fn released_encodings_are_as_they_were() {
         ("promise request", hex(&Outbound::Control(Control::PromiseRequest { founder: "n".into() }))),
         ("promise reply", hex(&Outbound::Control(Control::PromiseReply { promised_to: "n".into() }))),
     ];
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster-tests/fixtures/format-2/encodings.txt");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-tests/fixtures/format-2/encodings.txt");
     let released = std::fs::read_to_string(file).unwrap();
     let released: Vec<(&str, &str)> = released.lines().filter_map(|line| line.split_once(": ")).collect();
     let found_lines: String = found.iter().map(|(name, hex)| format!("{name}: {hex}\n")).collect();

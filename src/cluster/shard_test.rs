@@ -2,19 +2,19 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use super::*;
-use crate::cluster::PeerMessage;
-use crate::cluster::raft::state_machine::{StateMachine, UNWRITTEN_RECORDS_MAX};
-use crate::cluster::raft::type_config::{LogId, TypeConfig};
+use crate::PeerMessage;
 use crate::mqtt::{Message, Origin, QoS, SubscriptionIds};
+use crate::raft::state_machine::{StateMachine, UNWRITTEN_RECORDS_MAX};
+use crate::raft::type_config::{LogId, TypeConfig};
 use crate::replica::command::{Batch, ConnectCommand, TakeOver};
 use crate::replica::event::Event;
 use crate::replica::{ConnectionRef, Target};
-use crate::signal::{ConnectionFacts, Initiator, TlsNames};
 use crate::storage::{Mode, Storage};
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::LeaderIdOf;
 use openraft::vote::RaftLeaderId;
+use troupemq_core::signal::{ConnectionFacts, Initiator, TlsNames};
 
 #[derive(Default)]
 struct Told(Mutex<Vec<Event>>);

@@ -24,7 +24,7 @@ fn each_configuration_of_the_documentation_starts_a_node_without_a_word() {
     let rbac = conf.join("file-rbac/conf");
     fs::create_dir_all(&rbac).unwrap();
     put(&rbac, "credentials.xml", block("<file-rbac>"));
-    let keys = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/auth/jwt/fixtures");
+    let keys = Path::new(env!("CARGO_MANIFEST_DIR")).join("jwt/fixtures");
     for (name, key) in [("issuer.pem", "rsa.pem"), ("ed25519.pem", "ed25519.pem"), ("jwks.json", "jwks.json")] {
         fs::copy(keys.join(key), conf.join(name)).unwrap();
     }

@@ -1,6 +1,6 @@
 use super::*;
-use crate::config::limits::FILE_SIZE_MAX;
-use crate::config::placeholder::expand;
+use crate::limits::FILE_SIZE_MAX;
+use crate::placeholder::expand;
 
 fn parse_text(text: &str) -> Result<Element, String> {
     let report = Report::new("c.xml");

@@ -1,6 +1,6 @@
 use super::*;
-use crate::config::check::rules::{self, Kind};
-use crate::config::{ConfigErrors, from_bytes, rbac};
+use crate::check::rules::{self, Kind};
+use crate::{ConfigErrors, from_bytes, rbac};
 
 const MARK: &str = "SECRETpw9";
 
@@ -38,7 +38,7 @@ const SPOILT: &[&str] = &[
 ];
 
 /// What a message says, and that it names the line.
-fn told(found: Result<Vec<crate::config::Diagnostic>, ConfigErrors>) -> Vec<String> {
+fn told(found: Result<Vec<crate::Diagnostic>, ConfigErrors>) -> Vec<String> {
     let found = found.unwrap_or_else(|ConfigErrors { errors, warnings }| errors.into_iter().chain(warnings).collect());
     for diagnostic in &found {
         assert!(diagnostic.line > 0 || diagnostic.file != "c.xml", "{diagnostic}");

@@ -7,7 +7,6 @@
 
 mod config;
 mod decode;
-mod draw;
 mod proxy;
 mod session;
 mod topic_match;
@@ -17,10 +16,10 @@ mod replay_test;
 
 pub use config::config;
 pub use decode::{decode_v3_1, decode_v3_1_1, decode_v5};
-pub use draw::Draw;
 pub use proxy::proxy;
 pub use session::session;
 pub use topic_match::topic_match;
+pub use troupemq_core::draw::Draw;
 
 pub use crate::cluster::fuzz::peer_frame;
 pub use crate::listener::websocket::fuzz::websocket;

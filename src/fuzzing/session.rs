@@ -11,7 +11,6 @@ use bytes::Bytes;
 
 use super::Draw;
 use crate::auth::Verdict;
-use crate::broker::settings;
 use crate::config::embedded_default;
 use crate::mqtt::codec::{DecodeError, Frame, connect_version, decode};
 use crate::mqtt::packet::{Packet, PacketId};
@@ -346,7 +345,7 @@ fn is_over(effects: &[Effect]) -> bool {
 /// The defaults, or narrow limits.
 fn settings_of(draw: &mut Draw<'_>) -> SessionSettings {
     static DEFAULTS: LazyLock<SessionSettings> = LazyLock::new(|| {
-        embedded_default().map(|loaded| settings::session(&loaded.settings)).expect("the built-in configuration")
+        embedded_default().map(|loaded| troupemq_server::settings::session(&loaded.settings)).expect("the built-in configuration")
     });
     // The account of memory is this run's.
     let memory = |soft_limit_bytes| AliasMemory::new(soft_limit_bytes, usize::MAX);

@@ -1,12 +1,12 @@
 use std::rc::Rc;
 
 use super::*;
-use crate::load::clock::Clock;
-use crate::load::counters::Counters;
-use crate::load::stamp::read;
-use crate::load::thread::Phase;
+use crate::clock::Clock;
+use crate::counters::Counters;
 use crate::mqtt::ProtocolVersion;
 use crate::mqtt::codec;
+use crate::stamp::read;
+use crate::thread::Phase;
 
 fn thread() -> Rc<Thread> {
     let thread = Thread::new(0, 1, 7, 0, 1000, Arc::new(Clock::new()), Arc::new(Counters::new()));
@@ -58,7 +58,7 @@ fn the_closed_loop_sends_on_as_acknowledgements_come() {
     handle(&mut publisher, &thread, &[0x40, 3, 0, 1, 0x97], &mut out).unwrap();
     assert_eq!(report(&publisher), Sent { count: 3, uncertain: [0, 2].into() });
     assert!(handle(&mut publisher, &thread, &[0x40, 2, 0, 1], &mut out).is_err());
-    let totals = crate::load::counters::Totals::of([&*thread.counters].into_iter());
+    let totals = crate::counters::Totals::of([&*thread.counters].into_iter());
     assert_eq!((totals.sent, totals.acked, totals.refused), (3, 1, 1));
 }
 

@@ -1,8 +1,8 @@
 use super::*;
-use crate::load::clock::Clock;
-use crate::load::counters::{Counters, Totals};
-use crate::load::stamp::{Message, Template};
+use crate::clock::Clock;
+use crate::counters::{Counters, Totals};
 use crate::mqtt::QoS;
+use crate::stamp::{Message, Template};
 
 fn thread() -> Thread {
     Thread::new(0, 1, 7, 0, 1000, Arc::new(Clock::new()), Arc::new(Counters::new()))

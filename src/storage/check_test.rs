@@ -1,7 +1,7 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::storage::{Mode, Storage};
+use crate::{Mode, Storage};
 
 /// Group 1 has 60 entries, group 2's state 60 records; in tables and closed, or in journals as a crash leaves them.
 fn filled(path: &Path, in_tables: bool) {
@@ -98,7 +98,7 @@ fn all_damaged_entries_and_records_of_tables_are_told() {
         let keyspace = db.keyspace(name, Default::default).unwrap();
         keys.iter().for_each(|key| keyspace.insert(*key, b"nonsense").unwrap());
     };
-    let entry = |index: u64| crate::storage::committer::entry_key(1, index);
+    let entry = |index: u64| crate::committer::entry_key(1, index);
     foreign("raft", "log", &[&entry(10), &entry(50)]);
     foreign("state", "shard-1-g0", &[b"key 03", b"key 30"]);
     let report = check(&data);

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::journal_check::{Proof, proof_within};
 use super::record::{seal, unseal};
-use crate::fuzzing::Draw;
-use crate::replica::{ShardId, State};
+use troupemq_core::draw::Draw;
+use troupemq_core::replica::{ShardId, State};
 
 const KEY: &[u8] = b"key";
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::storage::{Mode, Storage};
+use crate::{Mode, Storage};
 
 fn open(path: &Path) -> Result<Storage, StorageError> {
     Storage::open(path, Mode::File, "node-1", 2, 1000)

@@ -23,7 +23,7 @@ pub enum Mode {
 }
 
 /// What a simulated node keeps its data on.
-#[cfg(any(test, feature = "sim"))]
+#[cfg(feature = "sim")]
 pub trait SimulatedDisk: Send + Sync {
     /// What was written last.
     fn identity(&self) -> Option<Vec<u8>>;
@@ -44,7 +44,7 @@ pub struct Storage {
 enum Backend {
     Memory(Memory),
     File(Files),
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     Simulated(Arc<dyn SimulatedDisk>),
 }
 
@@ -108,7 +108,7 @@ impl Storage {
     }
 
     /// Opens what a simulated node left on its disk, or an empty one.
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     pub fn simulated(disk: Arc<dyn SimulatedDisk>, node_name: &str, shards: u16, now_ms: u64) -> Result<Self, StorageError> {
         let stored = disk.identity().and_then(|json| serde_json::from_slice(&json).ok());
         let mut stored = stored.unwrap_or_else(|| new_identity(node_name, shards, 0));
@@ -213,7 +213,7 @@ impl Storage {
     pub fn log(&self, group: u16) -> Result<Arc<dyn LogStore>, StorageError> {
         let log = match &self.backend {
             Backend::Memory(memory) => memory.log(group),
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Backend::Simulated(disk) => disk.log(group),
             Backend::File(files) => files.logs.group(group),
         };
@@ -223,7 +223,7 @@ impl Storage {
     pub fn state(&self, group: u16) -> Result<Arc<dyn StateStore>, StorageError> {
         let state = match &self.backend {
             Backend::Memory(memory) => memory.state(group),
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Backend::Simulated(disk) => disk.state(group),
             Backend::File(files) => files.states.group(group),
         };
@@ -234,7 +234,7 @@ impl Storage {
     pub fn compact_logs(&self) -> Result<(), StorageError> {
         match &self.backend {
             Backend::Memory(_) => Ok(()),
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Backend::Simulated(_) => Ok(()),
             Backend::File(files) => files.logs.compact(),
         }
@@ -244,7 +244,7 @@ impl Storage {
     pub fn rest(&self) -> Result<(), StorageError> {
         match &self.backend {
             Backend::Memory(_) => Ok(()),
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Backend::Simulated(_) => Ok(()),
             Backend::File(files) => files.states.rest().and_then(|()| files.logs.rest()),
         }
@@ -254,7 +254,7 @@ impl Storage {
     pub fn log_table_bytes(&self) -> u64 {
         match &self.backend {
             Backend::Memory(_) => 0,
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Backend::Simulated(_) => 0,
             Backend::File(files) => files.logs.table_bytes(),
         }
@@ -269,7 +269,7 @@ impl Storage {
     pub fn disk_bytes(&self) -> (u64, u64) {
         match &self.backend {
             Backend::Memory(_) => (0, 0),
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Backend::Simulated(_) => (0, 0),
             Backend::File(files) => (files.logs.disk_bytes(), files.states.disk_bytes()),
         }
@@ -296,7 +296,7 @@ impl Storage {
         let mut changed = current.clone();
         let result = match &self.backend {
             Backend::Memory(_) => change(&mut changed, Path::new("in-memory"))?,
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Backend::Simulated(disk) => {
                 let result = change(&mut changed, Path::new("simulated"))?;
                 write_simulated(disk.as_ref(), &changed)?;
@@ -407,7 +407,7 @@ pub(super) fn read_mark(path: &Path) -> Result<Option<u64>, StorageError> {
     FlushedMark::read(path)?.ok_or_else(missing).map(Some)
 }
 
-#[cfg(any(test, feature = "sim"))]
+#[cfg(feature = "sim")]
 fn write_simulated(disk: &dyn SimulatedDisk, stored: &Stored) -> Result<(), StorageError> {
     disk.write_identity(serde_json::to_vec(stored).map_err(|error| StorageError::Engine(error.to_string()))?)
 }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::mqtt::ProtocolVersion;
 use crate::mqtt::packet::{Connect, ConnectProperties};
-use crate::telemetry::{RaftGroupSample, SubmitFailure};
+use crate::{RaftGroupSample, SubmitFailure};
 
 fn connect(protocol: ProtocolVersion) -> Packet {
     Packet::Connect(Box::new(Connect {

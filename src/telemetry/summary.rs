@@ -225,7 +225,7 @@ fn as_float(count: u64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::tally::SECONDS;
+    use crate::tally::SECONDS;
 
     #[test]
     fn a_size_is_told_to_a_sixteenth() {

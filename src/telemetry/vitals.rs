@@ -188,7 +188,7 @@ fn clamp(count: u64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::Metrics;
+    use crate::Metrics;
 
     #[test]
     fn links_are_labelled_count_up_and_leave_with_their_node() {

@@ -1,7 +1,7 @@
 //! Messages under way, both ways.
 
-use troupemq::mqtt::packet::{Publish, PublishProperties};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishProperties};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use super::Passage;
 use super::scenario::{Stage, full_properties, packet, send_ack, settle};

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use troupemq::mqtt::packet::{Publish, PublishProperties};
-use troupemq::mqtt::{Packet, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishProperties};
+use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use super::Passage;
 use super::scenario::{Stage, finish, packet};

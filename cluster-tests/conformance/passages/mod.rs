@@ -14,7 +14,7 @@ mod time;
 use std::net::SocketAddr;
 
 use tokio::sync::{oneshot, watch};
-use troupemq::mqtt::ProtocolVersion;
+use troupemq_mqtt::ProtocolVersion;
 
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;

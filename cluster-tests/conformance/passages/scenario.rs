@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep};
-use troupemq::mqtt::packet::{Publish, PublishAck, PublishProperties, RetainHandling, SubscriptionOptions};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishAck, PublishProperties, RetainHandling, SubscriptionOptions};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use super::Passage;
 use crate::harness::SOON;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{Packet, QoS};
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{Packet, QoS};
 
 use super::Passage;
 use super::scenario::{Stage, finish, packet};

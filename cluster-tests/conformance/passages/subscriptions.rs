@@ -1,7 +1,7 @@
 //! What a session is subscribed to, and what is retained.
 
-use troupemq::mqtt::packet::{Publish, PublishProperties, RetainHandling, SubscriptionOptions};
-use troupemq::mqtt::{ProtocolVersion, QoS};
+use troupemq_mqtt::packet::{Publish, PublishProperties, RetainHandling, SubscriptionOptions};
+use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use super::scenario::{Stage, full_properties, settle, subscription};
 use crate::harness::client::{Session, publish};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
-use troupemq::mqtt::packet::{Publish, PublishProperties};
-use troupemq::mqtt::{QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishProperties};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::scenario::{Stage, seconds_since};
 use crate::harness::client::{Session, publish};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use troupemq::mqtt::Packet;
+use troupemq_mqtt::Packet;
 
 use crate::harness::client::{Seen, Tap};
 use crate::harness::repository;

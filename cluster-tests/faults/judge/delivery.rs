@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::life::{Life, Lives, Published};
 use super::{Fault, Rule};

@@ -4,8 +4,8 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
-use troupemq::mqtt::packet::{PacketId, Publish};
-use troupemq::mqtt::{Packet, QoS};
+use troupemq_mqtt::packet::{PacketId, Publish};
+use troupemq_mqtt::{Packet, QoS};
 
 use super::life::{Connection, Life, Lives, Outcome, Passed};
 use super::{Fault, Rule};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use troupemq::mqtt::packet::{Connack, ConnackProperties, Disconnect, DisconnectProperties, Publish, PublishAck, Suback};
-use troupemq::mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
-use troupemq::mqtt::{Packet, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Connack, ConnackProperties, Disconnect, DisconnectProperties, Publish, PublishAck, Suback};
+use troupemq_mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
+use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use super::{ATTEMPT, Rule, Setting, judge};
 use crate::faults::history::{Record, What};
@@ -117,7 +117,7 @@ impl Story {
     }
 }
 
-fn id(number: u16) -> troupemq::mqtt::packet::PacketId {
+fn id(number: u16) -> troupemq_mqtt::packet::PacketId {
     number.try_into().expect("not 0")
 }
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use troupemq::mqtt::packet::{Connect, PacketId, Publish};
-use troupemq::mqtt::{Packet, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Connect, PacketId, Publish};
+use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use crate::faults::history::{Record, What};
 

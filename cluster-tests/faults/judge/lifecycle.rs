@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use troupemq::mqtt::packet::Publish;
+use troupemq_mqtt::packet::Publish;
 
 use super::life::{Connection, Life, Lives, Outcome};
 use super::{Fault, Rule};

@@ -3,8 +3,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use troupemq::mqtt::packet::PacketId;
-use troupemq::mqtt::{Packet, QoS};
+use troupemq_mqtt::packet::PacketId;
+use troupemq_mqtt::{Packet, QoS};
 
 use super::life::{Connection, Life, Lives, Passed};
 use super::{Fault, Rule};

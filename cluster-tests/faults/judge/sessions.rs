@@ -1,6 +1,6 @@
 //! Session Present is right, and a client id has one connection.
 
-use troupemq::mqtt::Packet;
+use troupemq_mqtt::Packet;
 
 use super::life::{Connection, Life, Lives, Outcome, Passed};
 use super::{Fault, Rule, Setting};

@@ -1,8 +1,8 @@
 //! The Will of a connection that did not end with DISCONNECT is published once, and of one that did, never. Only Wills without delay are judged;
 //! their payload is their own.
 
-use troupemq::mqtt::ReasonCode;
-use troupemq::mqtt::packet::Will;
+use troupemq_mqtt::ReasonCode;
+use troupemq_mqtt::packet::Will;
 
 use super::life::{Connection, Lives, Outcome};
 use super::{Fault, Rule};
@@ -15,8 +15,7 @@ pub fn check(lives: &Lives, watcher: &str, faults: &mut Vec<Fault>) {
     for (id, life) in &lives.clients {
         for connection in &life.connections {
             let Some(will) = connection.connect.will.as_ref().filter(|will| judged(will)) else { continue };
-            let same =
-                |message: &&troupemq::mqtt::packet::Publish| message.topic == will.topic && message.payload == will.payload;
+            let same = |message: &&troupemq_mqtt::packet::Publish| message.topic == will.topic && message.payload == will.payload;
             let came = watching
                 .delivered
                 .iter()

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use troupemq::mqtt::packet::{Connect, ConnectProperties, Will, WillProperties};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS};
+use troupemq_mqtt::packet::{Connect, ConnectProperties, Will, WillProperties};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS};
 
 use super::tap::Tap;
 use crate::harness::SOON;

@@ -2,8 +2,8 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use troupemq::mqtt::packet::{PacketId, Publish, PublishAck};
-use troupemq::mqtt::{Packet, QoS, ReasonCode};
+use troupemq_mqtt::packet::{PacketId, Publish, PublishAck};
+use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 #[derive(Debug, Default)]
 pub struct Session {

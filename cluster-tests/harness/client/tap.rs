@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use troupemq::mqtt::Packet;
+use troupemq_mqtt::Packet;
 
 /// What is seen of a connection.
 #[derive(Debug)]

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use crate::cluster::clock::wall_ms;
-use crate::cluster::{Cluster, ClusterSettings, Hooks, PeerMessage};
+use crate::clock::wall_ms;
 use crate::mqtt::{Message, Origin, QoS};
 use crate::replica::event::Event;
 use crate::replica::{Command, NodeId, ShardId, State};
 use crate::storage::{Mode, Storage, StorageError};
+use crate::{Cluster, ClusterSettings, Hooks, PeerMessage};
 
 pub const SHARDS: u16 = 2;
 
@@ -111,7 +111,7 @@ impl Plan {
             election_min_ms: 600,
             election_max_ms: 1_200,
             close_without_majority_ms: 10_000,
-            protocol: crate::cluster::Protocol::default(),
+            protocol: crate::Protocol::default(),
             must_agree: Vec::new(),
         }
     }
@@ -239,7 +239,7 @@ pub fn connect_command(connection: crate::replica::ConnectionRef) -> Command {
         clean_start: false,
         session_expiry_interval_s: 0,
         will: None,
-        facts: Arc::new(crate::signal::ConnectionFacts {
+        facts: Arc::new(troupemq_core::signal::ConnectionFacts {
             client_id: "client".into(),
             client_id_assigned: false,
             client_ip: None,
@@ -248,7 +248,7 @@ pub fn connect_command(connection: crate::replica::ConnectionRef) -> Command {
             secure: false,
             protocol: crate::mqtt::ProtocolVersion::V5,
             username: None,
-            tls: crate::signal::TlsNames::default(),
+            tls: troupemq_core::signal::TlsNames::default(),
             connected_at_ms: 0,
         }),
         user_properties: Vec::new(),

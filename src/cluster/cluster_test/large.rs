@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::kit::{Plan, SHARDS, TestNode, log, retain_bytes, wait_for, wait_same_state};
-use crate::cluster::PeerMessage;
+use crate::PeerMessage;
 use crate::mqtt::{Message, Origin};
 use crate::replica::event::Outcome;
 use crate::replica::{Command, ShardId};

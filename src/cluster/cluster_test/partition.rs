@@ -1,10 +1,10 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::cluster::{ClusterSettings, SubmitError};
 use crate::config::tls::fixture::{Ca, node_settings};
 use crate::replica::{Outcome, ShardId};
 use crate::storage::Mode;
+use crate::{ClusterSettings, SubmitError};
 
 use super::kit::{Plan, SHARDS, TestNode, log, retain, wait_for, wait_same_state};
 use super::visibility::{has, retain_everywhere};

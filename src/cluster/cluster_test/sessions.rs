@@ -7,8 +7,8 @@ use crate::mqtt::{ProtocolVersion, ReasonCode};
 use crate::replica::command::TakeCommand;
 use crate::replica::event::Event;
 use crate::replica::{Command, ConnectCommand, ConnectionRef, Outcome, Position, ShardId, State};
-use crate::signal::{ConnectionFacts, Initiator, TlsNames};
 use crate::storage::Mode;
+use troupemq_core::signal::{ConnectionFacts, Initiator, TlsNames};
 
 use super::kit::{Plan, SHARDS, TestNode, log, wait_for, wait_same_state};
 

@@ -2,9 +2,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::cluster::{ClusterSettings, PeerMessage, RemoveError, node_id};
 use crate::replica::{NodeId, Outcome, ShardId};
 use crate::storage::Mode;
+use crate::{ClusterSettings, PeerMessage, RemoveError, node_id};
 
 use super::kit::{Plan, SHARDS, TestNode, log, retain, retain_bytes, wait_for, wait_same_state};
 
@@ -193,7 +193,7 @@ async fn a_minority_is_not_ready_and_refuses() {
         || {
             use futures_util::FutureExt;
             let refused = last.cluster.submit(ShardId(0), retain("a")).now_or_never();
-            refused == Some(Err(crate::cluster::SubmitError::Unavailable))
+            refused == Some(Err(crate::SubmitError::Unavailable))
         },
         String::new,
     )

@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::SubmitError;
+use crate::SubmitError;
 use crate::replica::{Outcome, ShardId};
 use crate::storage::Mode;
 

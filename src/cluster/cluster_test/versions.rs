@@ -4,9 +4,9 @@
 //! the black-box tests start from the older program's data, and roll its processes where they are given its binary.
 
 use super::kit::{Plan, TestNode, wait_for, wait_same_state};
-use crate::cluster::transport::hello::{VERSION_MAX, VERSION_MIN};
-use crate::cluster::{ClusterSettings, Protocol};
 use crate::storage::Mode;
+use crate::transport::hello::{VERSION_MAX, VERSION_MIN};
+use crate::{ClusterSettings, Protocol};
 
 fn release(plan: &Plan, node: usize, max: u16) -> ClusterSettings {
     ClusterSettings { protocol: Protocol { max, raise_after_ms: 300 }, ..plan.settings(node) }

@@ -83,7 +83,7 @@ impl EntryCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::raft::type_config::{LogId, TypeConfig};
+    use crate::raft::type_config::{LogId, TypeConfig};
     use openraft::type_config::alias::LeaderIdOf;
     use openraft::vote::RaftLeaderId;
 

@@ -14,7 +14,7 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend};
 use parking_lot::Mutex;
 
-use crate::cluster::blocking::blocking;
+use crate::blocking::blocking;
 use crate::storage::LogStore;
 
 use super::codec::{decode, encode};

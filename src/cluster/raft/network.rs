@@ -17,10 +17,10 @@ use openraft::raft::{
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
-use crate::cluster::chance;
-use crate::cluster::group::group_name;
-use crate::cluster::transport::{CallError, Transport};
+use crate::chance;
+use crate::group::group_name;
 use crate::replica::NodeId;
+use crate::transport::{CallError, Transport};
 
 use super::rpc::{Request, Response};
 use super::snapshot::{ChunkReader, SnapshotData};

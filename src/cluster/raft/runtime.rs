@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend};
 
-use crate::cluster::blocking::blocking;
-#[cfg(any(test, feature = "sim"))]
-use crate::cluster::chance;
-#[cfg(any(test, feature = "sim"))]
+use crate::blocking::blocking;
+#[cfg(feature = "sim")]
+use crate::chance;
+#[cfg(feature = "sim")]
 use futures_util::FutureExt;
-#[cfg(any(test, feature = "sim"))]
+#[cfg(feature = "sim")]
 use openraft::rt::deterministic_rng::DeterministicRng;
 
 #[allow(deprecated, reason = "the crate it moved to is no dependency of ours")]
@@ -33,9 +33,9 @@ impl AsyncRuntime for Runtime {
     type Instant = <Tokio as AsyncRuntime>::Instant;
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     type ThreadLocalRng = <DeterministicRng<Tokio> as AsyncRuntime>::ThreadLocalRng;
-    #[cfg(not(any(test, feature = "sim")))]
+    #[cfg(not(feature = "sim"))]
     type ThreadLocalRng = <Tokio as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
     type Watch = <Tokio as AsyncRuntime>::Watch;
@@ -70,12 +70,12 @@ impl AsyncRuntime for Runtime {
         Tokio::is_panic(join_error)
     }
 
-    #[cfg(not(any(test, feature = "sim")))]
+    #[cfg(not(feature = "sim"))]
     fn thread_rng() -> Self::ThreadLocalRng {
         Tokio::thread_rng()
     }
 
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     #[expect(clippy::expect_used, reason = "a future that awaits nothing is ready at its first poll")]
     fn thread_rng() -> Self::ThreadLocalRng {
         let draw = async { DeterministicRng::<Tokio>::thread_rng() };

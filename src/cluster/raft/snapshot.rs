@@ -12,7 +12,7 @@ use openraft::storage::RaftSnapshotBuilder;
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::mpsc;
 
-use crate::cluster::blocking::blocking;
+use crate::blocking::blocking;
 use crate::plant::{Plant, is_planted};
 use crate::replica::state::Record;
 use crate::storage::state::Incoming;
@@ -71,8 +71,8 @@ impl ChunkReader {
     /// Begins to read; what is written to the store after this returned is not seen.
     pub async fn open(store: Arc<dyn StateStore>) -> Self {
         let (parts, mut rest) = mpsc::channel(CHUNKS_AHEAD);
-        #[cfg(any(test, feature = "sim"))]
-        if crate::cluster::simulated::is_on() {
+        #[cfg(feature = "sim")]
+        if crate::simulated::is_on() {
             return Self::read_at_once(store.as_ref());
         }
         tokio::task::spawn_blocking(move || {
@@ -89,7 +89,7 @@ impl ChunkReader {
     }
 
     /// A simulated node has no thread to read beside.
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     fn read_at_once(store: &dyn StateStore) -> Self {
         let mut chunks = std::collections::VecDeque::new();
         let read = read_chunks(store, |chunk| {

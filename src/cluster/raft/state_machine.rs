@@ -12,7 +12,7 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::blocking::blocking;
+use crate::blocking::blocking;
 use crate::replica::Unwritten;
 use crate::storage::state::{Changes, Incoming};
 use crate::storage::{LogStore, StateStore, StorageError};

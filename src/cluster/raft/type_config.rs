@@ -6,9 +6,9 @@ use std::sync::Arc;
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::submit::estimate::command_bytes;
 use crate::replica::meta::MetaCommand;
 use crate::replica::{NodeId, Proposal};
+use crate::submit::estimate::command_bytes;
 
 use super::runtime::Runtime;
 use super::state_machine::StateMachine;

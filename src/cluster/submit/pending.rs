@@ -15,7 +15,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use tokio::sync::oneshot;
 
-use crate::cluster::SubmitError;
+use crate::SubmitError;
 use crate::replica::body::{Cut, PART_BYTES};
 use crate::replica::command::PartCommand;
 use crate::replica::event::{Answer, Outcome};

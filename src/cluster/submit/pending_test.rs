@@ -181,7 +181,7 @@ fn a_full_queue_refuses_all_but_the_end_of_connections() {
     let disconnect = Command::Disconnect {
         client: "c".into(),
         connection: ConnectionRef { node: 1, incarnation: 100, connection: 1 },
-        initiator: crate::signal::Initiator::Client,
+        initiator: troupemq_core::signal::Initiator::Client,
         reason_code: None,
         will: false,
         session_expiry_interval_s: None,
@@ -203,7 +203,7 @@ fn batches_are_bounded() {
 const LARGE: usize = PART_BYTES * 4 - 1;
 
 fn large(publisher: &str, bytes: usize) -> Cut {
-    let Command::Retain { message } = crate::cluster::cluster_test::kit::retain_bytes("t", bytes) else { panic!("a retain") };
+    let Command::Retain { message } = crate::cluster_test::kit::retain_bytes("t", bytes) else { panic!("a retain") };
     let origin = crate::mqtt::Origin::Client(publisher.into());
     body::cut(Command::Retain { message: Arc::new(crate::mqtt::Message { origin, ..crate::mqtt::Message::clone(&message) }) })
 }
@@ -355,7 +355,7 @@ fn a_lane_breaks_with_the_first_failure_of_any_kind() {
 fn a_registration_is_taken_back_only_before_it_is_sent() {
     let mut pending = pending();
     let connection = ConnectionRef { node: 1, incarnation: 100, connection: 7 };
-    let connect = || Cut::Small(crate::cluster::cluster_test::kit::connect_command(connection));
+    let connect = || Cut::Small(crate::cluster_test::kit::connect_command(connection));
     pending.push(connect(), None, 0).unwrap();
     assert!(pending.withdraw_connect(connection));
     assert!(!pending.withdraw_connect(connection));

@@ -7,9 +7,9 @@ use std::time::Duration;
 use openraft::raft::responder::ProgressResponder;
 use tokio::sync::mpsc;
 
-use crate::cluster::raft::{Payload, Raft, TypeConfig};
-use crate::cluster::shard_clock::ShardClock;
+use crate::raft::{Payload, Raft, TypeConfig};
 use crate::replica::{Batch, Proposal};
+use crate::shard_clock::ShardClock;
 
 use super::estimate::{BYTES_MAX, COMMANDS_MAX, command_bytes};
 

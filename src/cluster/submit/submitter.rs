@@ -7,15 +7,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::cluster::clock::monotonic_ms;
-use crate::cluster::group::LeaderView;
-use crate::cluster::transport::Transport;
-use crate::cluster::{PeerMessage, SubmitError};
+use crate::clock::monotonic_ms;
+use crate::group::LeaderView;
 use crate::mqtt::ReasonCode;
 use crate::replica::body::{self, Cut};
 use crate::replica::event::{Answer, Outcome};
 use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId};
 use crate::telemetry::RateLimited;
+use crate::transport::Transport;
+use crate::{PeerMessage, SubmitError};
 
 use super::bell::Bell;
 use super::estimate::{COMMAND_BYTES_MAX, command_bytes};

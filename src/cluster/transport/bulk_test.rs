@@ -1,14 +1,14 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::cluster::raft::codec::decode;
 use crate::mqtt::{Message, Origin};
+use crate::raft::codec::decode;
 use crate::replica::Command;
 
 const LARGE: usize = PIECE_BYTES * 5 - 1;
 
 fn publish(publisher: &str, bytes: usize) -> PeerMessage {
-    let Command::Retain { message } = crate::cluster::cluster_test::kit::retain_bytes("t", bytes) else { panic!("a retain") };
+    let Command::Retain { message } = crate::cluster_test::kit::retain_bytes("t", bytes) else { panic!("a retain") };
     let origin = Origin::Client(publisher.into());
     PeerMessage::Publish { message: Arc::new(Message { origin, ..Message::clone(&message) }) }
 }

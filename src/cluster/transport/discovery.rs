@@ -14,7 +14,7 @@ use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::settings::Dns;
+use crate::settings::Dns;
 
 use super::{Transport, seed};
 

@@ -19,9 +19,9 @@ use sha2::Sha256;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::rustls;
 
-use crate::cluster::chance;
-use crate::cluster::raft::codec::encode;
+use crate::chance;
 use crate::config::tls::Fault;
+use crate::raft::codec::encode;
 use crate::replica::Incarnation;
 
 use super::frame::{Class, read_hello_frame, write_frame};

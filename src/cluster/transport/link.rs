@@ -11,11 +11,11 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-use crate::cluster::chance;
-use crate::cluster::clock::monotonic_ms;
-use crate::cluster::control::FEATURES;
-use crate::cluster::peer_message::PeerMessage;
-use crate::cluster::raft::rpc::{Request, Response};
+use crate::chance;
+use crate::clock::monotonic_ms;
+use crate::control::FEATURES;
+use crate::peer_message::PeerMessage;
+use crate::raft::rpc::{Request, Response};
 use crate::telemetry::PeerLinkSample;
 
 use super::bulk::Bulk;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::clock::monotonic_ms;
+use crate::clock::monotonic_ms;
 use crate::replica::NodeId;
 
 use super::PeerView;

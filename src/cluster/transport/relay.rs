@@ -14,8 +14,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-use crate::cluster::control::FEATURES;
-use crate::cluster::node_id;
+use crate::control::FEATURES;
+use crate::node_id;
 
 use super::Transport;
 use super::frame::{Class, read_hello_frame, write_frame};

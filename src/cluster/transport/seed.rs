@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::node_id;
+use crate::node_id;
 use crate::replica::NodeId;
 
 use super::Transport;

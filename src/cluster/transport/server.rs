@@ -14,8 +14,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::node_id;
-use crate::cluster::peer_message::PeerMessage;
+use crate::node_id;
+use crate::peer_message::PeerMessage;
 
 use super::bulk::{Assembly, invalid};
 use super::frame::{Class, Inbound, Outbound, frame, read_frame};
@@ -291,11 +291,11 @@ mod tests {
     use tokio::io::DuplexStream;
 
     use super::*;
-    use crate::cluster::control::Control;
-    use crate::cluster::raft::rpc::{Request, Response};
-    use crate::cluster::transport::frame::write_frame;
-    use crate::cluster::visibility::Progress;
+    use crate::control::Control;
+    use crate::raft::rpc::{Request, Response};
     use crate::replica::NodeId;
+    use crate::transport::frame::write_frame;
+    use crate::visibility::Progress;
 
     /// Notes the tickets of what comes.
     #[derive(Default)]

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-#[cfg(any(test, feature = "sim"))]
+#[cfg(feature = "sim")]
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -12,18 +12,18 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, tcp};
-#[cfg(any(test, feature = "sim"))]
+#[cfg(feature = "sim")]
 use tokio::{io::DuplexStream, sync::mpsc};
 use tokio_rustls::TlsStream;
 
-#[cfg(any(test, feature = "sim"))]
-use crate::cluster::simulated;
 use crate::config::tls::names;
+#[cfg(feature = "sim")]
+use crate::simulated;
 
 /// Where peers are accepted.
 pub enum Listener {
     Tcp(TcpListener),
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     Simulated(tokio::sync::Mutex<mpsc::Receiver<(Stream, SocketAddr)>>),
 }
 
@@ -33,7 +33,7 @@ pub enum Stream {
     /// Over TCP, or over the TLS of a connection with a third node that passes the bytes on.
     Tls(Box<TlsStream<Self>>),
     /// With it whether what was not delivered is to be lost once the stream is dropped.
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     Simulated(DuplexStream, Arc<AtomicBool>),
 }
 
@@ -41,7 +41,7 @@ pub enum Stream {
 pub enum Reading {
     Tcp(tcp::OwnedReadHalf),
     Tls(Shared),
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     Simulated(tokio::io::ReadHalf<DuplexStream>),
 }
 
@@ -49,7 +49,7 @@ pub enum Reading {
 pub enum Writing {
     Tcp(tcp::OwnedWriteHalf),
     Tls(Shared),
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     Simulated(tokio::io::WriteHalf<DuplexStream>, Arc<AtomicBool>),
 }
 
@@ -58,7 +58,7 @@ pub struct Shared(Arc<Mutex<TlsStream<Stream>>>);
 
 impl Listener {
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
-        #[cfg(any(test, feature = "sim"))]
+        #[cfg(feature = "sim")]
         if let Some(net) = simulated::net() {
             return net.listen(address);
         }
@@ -68,7 +68,7 @@ impl Listener {
     pub async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         match self {
             Self::Tcp(listener) => listener.accept().await.map(|(stream, address)| (Stream::Tcp(stream), address)),
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Self::Simulated(accepted) => match accepted.lock().await.recv().await {
                 Some(accepted) => Ok(accepted),
                 None => std::future::pending().await,
@@ -79,7 +79,7 @@ impl Listener {
 
 impl Stream {
     pub async fn connect(address: &str) -> io::Result<Self> {
-        #[cfg(any(test, feature = "sim"))]
+        #[cfg(feature = "sim")]
         if simulated::is_on() {
             let connecting = simulated::net().map(|net| net.connect(address));
             return match connecting {
@@ -95,7 +95,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => Some(stream),
             Self::Tls(stream) => stream.get_ref().0.tcp(),
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Self::Simulated(..) => None,
         }
     }
@@ -116,7 +116,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => stream.set_nodelay(true),
             Self::Tls(stream) => stream.get_ref().0.set_nodelay(),
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Self::Simulated(..) => Ok(()),
         }
     }
@@ -131,7 +131,7 @@ impl Stream {
                 let stream = Arc::new(Mutex::new(*stream));
                 (Reading::Tls(Shared(Arc::clone(&stream))), Writing::Tls(Shared(stream)))
             }
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Self::Simulated(stream, discarded) => {
                 let (read, write) = tokio::io::split(stream);
                 (Reading::Simulated(read), Writing::Simulated(write, discarded))
@@ -149,7 +149,7 @@ impl Writing {
                 Some(socket) => socket2::SockRef::from(socket).set_linger(Some(Duration::ZERO)),
                 None => Ok(()),
             },
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Self::Simulated(_, discarded) => {
                 discarded.store(true, Ordering::Relaxed);
                 Ok(())
@@ -164,7 +164,7 @@ macro_rules! on_either {
         match $self.get_mut() {
             Self::Tcp($inner) => $call,
             Self::Tls($inner) => $call,
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Self::Simulated($inner, ..) => $call,
         }
     };

@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{self, AlertDescription};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::clock::wall_ms;
+use crate::clock::wall_ms;
 use crate::config::settings::NodeTlsSettings;
 use crate::config::tls::{self, Fault, Files, NodeConfig, TlsError, names};
 

@@ -2,10 +2,10 @@ use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::cluster::transport::frame::Class;
-use crate::cluster::transport::hello::Introduction;
-use crate::cluster::transport::{Transport, link, server};
 use crate::config::tls::fixture::{Ca, Identity, node_settings, put};
+use crate::transport::frame::Class;
+use crate::transport::hello::Introduction;
+use crate::transport::{Transport, link, server};
 
 type Dialed = Result<(Stream, Introduction), HelloError>;
 type Accepted = Result<(Stream, Introduction, Class), HelloError>;
@@ -87,7 +87,7 @@ async fn nodes_with_certificates_meet_and_everything_passes_both_ways() {
     let sent: Vec<u8> = (0..3_000_000_u32).map(|n| n.to_le_bytes()[n as usize % 3]).collect();
     let ((mut a_read, mut a_write), (mut b_read, mut b_write)) = (dialed.into_split(), accepted.into_split());
     let (mut at_a, mut at_b) = (vec![0; sent.len()], vec![0; sent.len()]);
-    let write = async |to: &mut crate::cluster::transport::socket::Writing| {
+    let write = async |to: &mut crate::transport::socket::Writing| {
         to.write_all(&sent).await.unwrap();
         to.flush().await.unwrap();
     };

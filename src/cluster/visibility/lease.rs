@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn nothing_that_is_silent_for_less_than_a_lease_is_taken_for_dead() {
-        const { assert!(GRANT_MS < crate::cluster::settings::SILENCE_MS_MIN) };
+        const { assert!(GRANT_MS < crate::settings::SILENCE_MS_MIN) };
     }
 
     #[test]

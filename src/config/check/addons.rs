@@ -1,7 +1,7 @@
 //! `<mqtt-addons>` (spec/hivemq.md 1.8, 4.1). Mistakes in a section count even while it is disabled.
 
 use super::view::View;
-use crate::config::settings::{AddonSettings, LifecycleSettings};
+use crate::settings::{AddonSettings, LifecycleSettings};
 
 pub(super) fn read(root: &View<'_>) -> AddonSettings {
     let addons = root.at("mqtt-addons");

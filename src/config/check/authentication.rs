@@ -5,15 +5,15 @@ use std::path::PathBuf;
 
 use super::jwt;
 use super::view::View;
-use crate::config::EMBEDDED_NAME;
-use crate::config::diagnostic::{Diagnostic, Level};
-use crate::config::rbac::{self, FOLDER, FileRbacSettings};
-use crate::config::settings::{AuthenticationSettings, CertificateName, ClientAuthentication, ListenerSettings};
+use crate::EMBEDDED_NAME;
+use crate::diagnostic::{Diagnostic, Level};
+use crate::rbac::{self, FOLDER, FileRbacSettings};
+use crate::settings::{AuthenticationSettings, CertificateName, ClientAuthentication, ListenerSettings};
 
 /// Environment variable of HiveMQ's image: the folder of all extensions.
-pub(in crate::config) const EXTENSIONS_VARIABLE: &str = "HIVEMQ_EXTENSION_FOLDER";
+pub(crate) const EXTENSIONS_VARIABLE: &str = "HIVEMQ_EXTENSION_FOLDER";
 /// Beside the folder of `config.xml`, as in HiveMQ's home.
-pub(in crate::config) const EXTENSIONS: &str = "../extensions";
+pub(crate) const EXTENSIONS: &str = "../extensions";
 /// A file of this name in its folder switches an extension off.
 const DISABLED: &str = "DISABLED";
 

@@ -9,9 +9,9 @@ use super::environment::Environment;
 use super::exposure::Bound;
 use super::tls;
 use super::view::View;
-use crate::config::diagnostic::quote;
-use crate::config::limits::{HEARTBEATS_PER_ELECTION_MIN, NAME_LEN_MAX, SECRET_LEN_MIN};
-use crate::config::settings::{ClusterSettings, DnsSettings, host_port};
+use crate::diagnostic::quote;
+use crate::limits::{HEARTBEATS_PER_ELECTION_MIN, NAME_LEN_MAX, SECRET_LEN_MIN};
+use crate::settings::{ClusterSettings, DnsSettings, host_port};
 
 /// Name of a node alone. The host name is not taken for it: in a container it changes with every start, and data belongs to a name.
 const LONE_NODE_NAME: &str = "node1";

@@ -10,8 +10,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use super::exposure::Bound;
 use super::http::METRIC_PATH;
 use super::view::View;
-use crate::config::diagnostic::{Level, quote};
-use crate::config::settings::{HttpListenerKind, HttpListenerSettings, SecuritySettings};
+use crate::diagnostic::{Level, quote};
+use crate::settings::{HttpListenerKind, HttpListenerSettings, SecuritySettings};
 
 const CLUSTER_PORT: &str = "HIVEMQ_CLUSTER_PORT";
 const BIND_ADDRESS: &str = "HIVEMQ_BIND_ADDRESS";
@@ -41,7 +41,7 @@ const WITHOUT_EFFECT: [(&str, Level, &str); 4] = [
 ];
 
 /// Why a variable has no effect, where it has none.
-pub(in crate::config) fn without_effect(name: &str) -> Option<&'static str> {
+pub(crate) fn without_effect(name: &str) -> Option<&'static str> {
     WITHOUT_EFFECT.iter().find(|(variable, ..)| *variable == name).map(|(.., reason)| *reason)
 }
 

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use crate::config::diagnostic::Level;
-use crate::config::settings::HttpListenerKind;
-use crate::config::{Loaded, from_bytes};
+use crate::diagnostic::Level;
+use crate::settings::HttpListenerKind;
+use crate::{Loaded, from_bytes};
 
 fn file(extra: &str) -> String {
     format!(

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::view::View;
-use crate::config::settings::EventLogSettings;
+use crate::settings::EventLogSettings;
 
 /// Environment variable of HiveMQ's image.
 const FOLDER_VARIABLE: &str = "HIVEMQ_LOG_FOLDER";
@@ -30,7 +30,7 @@ mod tests {
                  <event-log>{element}</event-log></hivemq>"
             );
             let env = |name: &str| variable.filter(|_| name == FOLDER_VARIABLE).map(ToOwned::to_owned);
-            let loaded = crate::config::from_bytes(xml.as_bytes(), "/etc/troupemq/config.xml", &env).unwrap();
+            let loaded = crate::from_bytes(xml.as_bytes(), "/etc/troupemq/config.xml", &env).unwrap();
             loaded.settings.event_log.folder.map(|folder| folder.display().to_string())
         };
         let named = "<folder>/var/log/mqtt</folder>";

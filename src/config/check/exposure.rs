@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use super::view::View;
-use crate::config::settings::SecuritySettings;
+use crate::settings::SecuritySettings;
 
 /// An address something listens on, and the element that says so.
 pub(super) struct Bound<'a> {

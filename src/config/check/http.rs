@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use super::exposure::Bound;
 use super::listeners::Names;
 use super::view::View;
-use crate::config::settings::{HttpListenerKind, HttpListenerSettings};
+use crate::settings::{HttpListenerKind, HttpListenerSettings};
 
 /// Where Prometheus looks if it is not told otherwise.
 pub(super) const METRIC_PATH: &str = "/metrics";

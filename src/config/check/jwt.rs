@@ -2,9 +2,9 @@
 //! before the start.
 
 use super::view::View;
-use crate::config::jwt::{self, Algorithm, Finding, JwtSettings, KeySources, Part, TokenFrom, VerifyClaim, WithoutPermissions};
-use crate::config::rbac::Template;
-use crate::config::settings::Secret;
+use crate::jwt::{self, Algorithm, Finding, JwtSettings, KeySources, Part, TokenFrom, VerifyClaim, WithoutPermissions};
+use crate::rbac::Template;
+use crate::settings::Secret;
 
 const USER_NAME_CLAIM: &str = "sub";
 const PERMISSIONS_CLAIM: &str = "permissions";

@@ -2,7 +2,7 @@
 //! Alive a client asks for.
 
 use super::view::View;
-use crate::config::settings::{KeepAlivePolicy, KeepAliveSettings};
+use crate::settings::{KeepAlivePolicy, KeepAliveSettings};
 
 /// One and a half times the Keep Alive, as the specification has it [MQTT-3.1.2-22].
 const MULTIPLIER_MILLI: u32 = 1500;

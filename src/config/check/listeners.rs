@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::exposure::Bound;
 use super::tls;
 use super::view::View;
-use crate::config::settings::{ClientAuthentication, ConnectOverload, ListenerKind, ListenerSettings};
+use crate::settings::{ClientAuthentication, ConnectOverload, ListenerKind, ListenerSettings};
 
 const DEFAULT_PATH: &str = "/mqtt";
 const DEFAULT_SUBPROTOCOLS: [&str; 2] = ["mqttv3.1", "mqtt"];

@@ -1,17 +1,17 @@
 //! Elements that are accepted without effect, accepted with a remark, or not supported by this version. A feature that lands takes its
 //! entry out of this table, and that is all.
 
-use crate::config::diagnostic::Level;
+use crate::diagnostic::Level;
 
-pub(in crate::config) struct Notice {
+pub(crate) struct Notice {
     /// A path of `rules`; everything below an element is covered by its notice.
-    pub(in crate::config) path: &'static str,
-    pub(in crate::config) level: Level,
-    pub(in crate::config) text: &'static str,
+    pub(crate) path: &'static str,
+    pub(crate) level: Level,
+    pub(crate) text: &'static str,
     /// The flag that switches the section on; nothing is said while it is off.
-    pub(in crate::config) when: Option<&'static str>,
+    pub(crate) when: Option<&'static str>,
     /// The value that asks for what the broker does anyway.
-    pub(in crate::config) unless_value: Option<&'static str>,
+    pub(crate) unless_value: Option<&'static str>,
 }
 
 impl Notice {
@@ -49,7 +49,7 @@ const NO_DISCOVERY: &str = "not supported by this version; list the nodes in <di
 const ALWAYS_PROTECTED: &str = "has no effect unless true: publishers are not read while too much waits for a node's threads, \
                                 since what waits would grow without bound otherwise";
 
-pub(in crate::config) const NOTICES: &[Notice] = &[
+pub(crate) const NOTICES: &[Notice] = &[
     // Listeners.
     no_effect("listeners/websocket-listener/allow-extensions").unless_value("false"),
     no_effect("listeners/tls-websocket-listener/allow-extensions").unless_value("false"),
@@ -94,7 +94,7 @@ pub(in crate::config) const NOTICES: &[Notice] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::check::rules::{Kind, Rule, find};
+    use crate::check::rules::{Kind, Rule, find};
 
     #[test]
     fn notices_speak_of_known_elements_and_flags() {

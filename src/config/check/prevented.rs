@@ -1,9 +1,9 @@
 //! `<restrictions><prevented-messages>`, an own element: what an interceptor of a HiveMQ extension would keep back.
 
 use super::view::View;
-use crate::config::limits::PREVENTED_RULES_MAX;
-use crate::config::settings::{PreventedRule, PreventedSettings};
+use crate::limits::PREVENTED_RULES_MAX;
 use crate::mqtt::topic_filter;
+use crate::settings::{PreventedRule, PreventedSettings};
 
 pub(super) fn read(restrictions: &View<'_>) -> PreventedSettings {
     let prevented = restrictions.at("prevented-messages");

@@ -3,7 +3,7 @@
 use super::rules::MESSAGE_EXPIRY_UNLIMITED;
 use super::view::View;
 use super::{keep_alive, prevented, response, unstable};
-use crate::config::settings::{AuthenticationSettings, MqttSettings, RestrictionSettings, SecuritySettings};
+use crate::settings::{AuthenticationSettings, MqttSettings, RestrictionSettings, SecuritySettings};
 
 pub(super) fn mqtt(root: &View<'_>) -> MqttSettings {
     let mqtt = root.at("mqtt");

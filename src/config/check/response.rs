@@ -1,12 +1,12 @@
 //! Own elements of `<mqtt>`: what CONNACK says of Response Topics, and where clients are sent that cannot stay.
 
 use super::view::View;
-use crate::config::limits::REFERENCE_LEN_MAX;
-use crate::config::settings::{RefuseConnections, ServerReference};
+use crate::limits::REFERENCE_LEN_MAX;
 use crate::mqtt::topic_name;
+use crate::settings::{RefuseConnections, ServerReference};
 
 /// Stands for the client id in the template, as in HiveMQ's permissions.
-pub(in crate::config) const CLIENT_ID: &str = "${{clientid}}";
+pub(crate) const CLIENT_ID: &str = "${{clientid}}";
 
 /// Reads the template of the Response Information; `None`: clients get none.
 pub(super) fn information(section: &View<'_>) -> Option<String> {

@@ -1,10 +1,10 @@
 //! Every element of `config.xml` this version knows, with its type, range and default (spec/hivemq.md 1.3 to 1.8). The shape of a file
 //! is checked against this list alone, and the settings are read through it, so that a range stands in one place.
 
-use crate::config::settings::SHARDS;
+use crate::settings::SHARDS;
 
 /// What an element may hold.
-pub(in crate::config) enum Kind {
+pub(crate) enum Kind {
     /// Elements only.
     Section,
     /// Nothing: the element being there is what it says.
@@ -27,50 +27,50 @@ pub(in crate::config) enum Kind {
 }
 
 /// A whole number.
-pub(in crate::config) struct Number {
-    pub(in crate::config) min: i64,
-    pub(in crate::config) max: i64,
+pub(crate) struct Number {
+    pub(crate) min: i64,
+    pub(crate) max: i64,
     /// `None`: there is no default, the reader of the element says what happens without it.
-    pub(in crate::config) default: Option<i64>,
+    pub(crate) default: Option<i64>,
     /// What takes the place of a number out of range; `None`: it is an error.
-    pub(in crate::config) replace: Option<fn(i64) -> i64>,
+    pub(crate) replace: Option<fn(i64) -> i64>,
 }
 
-pub(in crate::config) struct Rule {
+pub(crate) struct Rule {
     /// Below `<hivemq>`.
-    pub(in crate::config) path: &'static str,
-    pub(in crate::config) kind: Kind,
+    pub(crate) path: &'static str,
+    pub(crate) kind: Kind,
     /// Whether it may stand more than once in its parent.
-    pub(in crate::config) many: bool,
+    pub(crate) many: bool,
 }
 
 /// Finds the rule of an element.
-pub(in crate::config) fn find(path: &str) -> Option<&'static Rule> {
+pub(crate) fn find(path: &str) -> Option<&'static Rule> {
     all().find(|rule| rule.path == path)
 }
 
 /// Every rule.
-pub(in crate::config) fn all() -> impl Iterator<Item = &'static Rule> {
+pub(crate) fn all() -> impl Iterator<Item = &'static Rule> {
     GROUPS.iter().copied().flatten()
 }
 
 /// Names of the elements that may stand in the section `path`; "" is the root.
-pub(in crate::config) fn children_of(path: &str) -> Vec<&'static str> {
+pub(crate) fn children_of(path: &str) -> Vec<&'static str> {
     all().filter(|rule| parent(rule.path) == path).map(|rule| name(rule.path)).collect()
 }
 
 /// The last part of a path.
-pub(in crate::config) fn name(path: &str) -> &str {
+pub(crate) fn name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 
 /// What a path has in front of its last part; "" for the children of the root.
-pub(in crate::config) fn parent(path: &str) -> &str {
+pub(crate) fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
 
 /// Whether an element stands in one section with a secret, which may have got into it by mistake.
-pub(in crate::config) fn is_beside_secret(path: &str) -> bool {
+pub(crate) fn is_beside_secret(path: &str) -> bool {
     all().any(|rule| matches!(rule.kind, Kind::Secret) && parent(rule.path) == parent(path))
 }
 
@@ -133,12 +133,12 @@ const fn fixed_port(path: &'static str, default: Option<i64>) -> Rule {
 const U16_MAX: i64 = 65_535;
 const U32_MAX: i64 = 4_294_967_295;
 /// Stands for "no limit", one above the largest Message Expiry Interval.
-pub(in crate::config) const MESSAGE_EXPIRY_UNLIMITED: i64 = U32_MAX + 1;
+pub(crate) const MESSAGE_EXPIRY_UNLIMITED: i64 = U32_MAX + 1;
 /// Stands for "no limit".
-pub(in crate::config) const CONNECTIONS_UNLIMITED: i64 = -1;
+pub(crate) const CONNECTIONS_UNLIMITED: i64 = -1;
 /// One and a half Keep Alives is when the specification wants a silent client closed [MQTT-3.1.2-22]: never before.
-pub(in crate::config) const MULTIPLIER_MIN: f64 = 1.5;
-pub(in crate::config) const MULTIPLIER_MAX: f64 = 10.0;
+pub(crate) const MULTIPLIER_MIN: f64 = 1.5;
+pub(crate) const MULTIPLIER_MAX: f64 = 10.0;
 const PACKET_SIZE_MIN: i64 = 15;
 const PACKET_SIZE_MAX: i64 = 268_435_460;
 

@@ -8,9 +8,9 @@ use super::notices::NOTICES;
 use super::rules::{self, Kind, Rule};
 use super::value::{self, Reading};
 use super::view::View;
-use crate::config::diagnostic::{Level, Report, quote};
-use crate::config::entity::{self, Element};
-use crate::config::hidden;
+use crate::diagnostic::{Level, Report, quote};
+use crate::entity::{self, Element};
+use crate::hidden;
 
 /// Name of the root element.
 const ROOT: &str = "hivemq";

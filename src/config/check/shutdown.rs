@@ -1,7 +1,7 @@
 //! `<shutdown>`, an own element: how a node that is told to stop, or to drain, parts from its clients.
 
 use super::view::View;
-use crate::config::settings::ShutdownSettings;
+use crate::settings::ShutdownSettings;
 
 pub(super) fn read(root: &View<'_>) -> ShutdownSettings {
     let shutdown = root.at("shutdown");

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use tokio_rustls::rustls::pki_types::UnixTime;
 
 use super::view::View;
-use crate::config::settings::{ClientAuthentication, NodeTlsSettings, Secret, StoreSettings, TlsSettings};
-use crate::config::tls::{self, Fault, Files, Material, Part, Resumption, TlsError, names, suites};
+use crate::settings::{ClientAuthentication, NodeTlsSettings, Secret, StoreSettings, TlsSettings};
+use crate::tls::{self, Fault, Files, Material, Part, Resumption, TlsError, names, suites};
 
 /// Names of protocols as the JVM writes them.
 const TLS_1_2: &str = "TLSv1.2";

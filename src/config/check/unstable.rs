@@ -1,7 +1,7 @@
 //! `<security><unstable-clients>`, an own element: clients that connect too often.
 
 use super::view::View;
-use crate::config::settings::{BanSettings, UnstableClients};
+use crate::settings::{BanSettings, UnstableClients};
 
 pub(super) fn read(root: &View<'_>) -> Option<UnstableClients> {
     let clients = root.at("security/unstable-clients");

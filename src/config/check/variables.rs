@@ -1,18 +1,18 @@
 //! Variables of the environment that have a meaning without a placeholder; the check asks for no other.
 
-pub(in crate::config) struct Variable {
-    pub(in crate::config) name: &'static str,
+pub(crate) struct Variable {
+    pub(crate) name: &'static str,
     /// What stands in `config.xml` for the same, and goes before the variable; "" where there is nothing.
-    pub(in crate::config) element: &'static str,
+    pub(crate) element: &'static str,
     /// Markdown.
-    pub(in crate::config) meaning: &'static str,
+    pub(crate) meaning: &'static str,
 }
 
 const fn variable(name: &'static str, element: &'static str, meaning: &'static str) -> Variable {
     Variable { name, element, meaning }
 }
 
-pub(in crate::config) const VARIABLES: &[Variable] = &[
+pub(crate) const VARIABLES: &[Variable] = &[
     variable("HOSTNAME", "cluster/node-name", "Name of a node of a cluster. A node alone has its name whatever the host's."),
     variable("HIVEMQ_CLUSTER_PORT", "cluster/transport/tcp/bind-port", "Port that nodes reach each other at: 1 to 65,535."),
     variable("HIVEMQ_BIND_ADDRESS", "cluster/transport/tcp/bind-address", "Address for it: an IP address."),
@@ -58,7 +58,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::config::from_bytes;
+    use crate::from_bytes;
 
     #[test]
     fn the_check_asks_for_every_variable_of_the_table_and_for_no_other() {
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn variables_stand_for_elements_and_say_what_they_do() {
         for variable in VARIABLES {
-            let without_effect = crate::config::check::variable_without_effect(variable.name);
+            let without_effect = crate::check::variable_without_effect(variable.name);
             assert!(variable.element.is_empty() || super::super::rules::find(variable.element).is_some(), "{}", variable.name);
             assert!(!variable.meaning.is_empty() || without_effect.is_some(), "{}", variable.name);
         }

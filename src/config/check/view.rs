@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use super::rules::{self, Kind};
 use super::shape::join;
 use super::value;
-use crate::config::diagnostic::{Level, Report, quote};
-use crate::config::entity::Element;
-use crate::config::hidden;
-use crate::config::limits::{FILE_PATH_LEN_MAX, NAME_LEN_MAX};
+use crate::diagnostic::{Level, Report, quote};
+use crate::entity::Element;
+use crate::hidden;
+use crate::limits::{FILE_PATH_LEN_MAX, NAME_LEN_MAX};
 
 /// An element that is there or not, where its rule says.
 pub(super) struct View<'a> {

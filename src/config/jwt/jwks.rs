@@ -6,8 +6,8 @@ use serde_json::{Map, Value};
 
 use super::algorithm::Algorithm;
 use super::key::{Key, Material};
-use crate::config::diagnostic::quote;
-use crate::config::limits::JWT_KEYS_MAX;
+use crate::diagnostic::quote;
+use crate::limits::JWT_KEYS_MAX;
 
 /// Bytes of a point's coordinate.
 const P256_LEN: usize = 32;

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use super::*;
 
 fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("src/auth/jwt/fixtures").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("jwt/fixtures").join(name)
 }
 
 fn none() -> KeySources {

@@ -40,10 +40,10 @@ pub struct JwtSettings {
     pub without_permissions: WithoutPermissions,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl JwtSettings {
     /// What a configuration says that names keys and nothing else.
-    pub(crate) fn of(sources: KeySources) -> Self {
+    pub fn of(sources: KeySources) -> Self {
         Self {
             token_from: TokenFrom::Password,
             method: None,

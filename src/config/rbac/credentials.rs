@@ -16,7 +16,7 @@ use super::elements::CREDENTIALS;
 use super::extension::PasswordType;
 use super::reader::{self, Node};
 use super::template::Template;
-use crate::config::diagnostic::{Report, quote};
+use crate::diagnostic::{Report, quote};
 use crate::mqtt::{QoS, topic_filter};
 
 pub(super) const ROOT: &str = "file-rbac";

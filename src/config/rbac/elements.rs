@@ -2,11 +2,11 @@
 
 use super::credentials::{ACTIVITY, ANY_GROUP, ITERATIONS_MAX, QOS, RETAIN, SHARE};
 use super::extension::{NEXT_INSTEAD_OF_FAIL, PASSWORD_TYPES, RELOAD_INTERVAL_S};
-use crate::config::file_element::Words::{Computed, Say};
-use crate::config::file_element::{FileElement, element, first, list, section};
+use crate::file_element::Words::{Computed, Say};
+use crate::file_element::{FileElement, element, first, list, section};
 
 /// Of its own `config.xml`.
-pub(in crate::config) const EXTENSION: &[FileElement] = &[
+pub(crate) const EXTENSION: &[FileElement] = &[
     element(
         "credentials-reload-interval",
         Say("a number from 1, s"),
@@ -25,7 +25,7 @@ pub(in crate::config) const EXTENSION: &[FileElement] = &[
 ];
 
 /// Of `credentials.xml`.
-pub(in crate::config) const CREDENTIALS: &[FileElement] = &[
+pub(crate) const CREDENTIALS: &[FileElement] = &[
     section("users", ""),
     section("users/user", "A user; at least one.").many(),
     element("users/user/name", Say("text"), Say("required"), "User name. Nobody with `#` or `+` in it is let in."),

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use super::elements::EXTENSION;
 use super::reader::{self, Node};
-use crate::config::diagnostic::{Diagnostic, Level, Report};
-use crate::config::limits::FILE_SIZE_MAX;
-use crate::config::read_bounded;
+use crate::diagnostic::{Diagnostic, Level, Report};
+use crate::limits::FILE_SIZE_MAX;
+use crate::read_bounded;
 
 pub(super) const ROOT: &str = "extension-configuration";
 pub(super) const RELOAD_INTERVAL_S: u32 = 60;

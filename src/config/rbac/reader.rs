@@ -1,11 +1,11 @@
 //! Reads elements of the extension's files by their tables: what is not known is passed over with a warning, as HiveMQ passes over it in
 //! silence.
 
-use crate::config::diagnostic::{Level, Report};
-use crate::config::entity::{self, Element};
-use crate::config::file_element::{FileElement, children_of};
-use crate::config::limits::CREDENTIALS_ELEMENTS_MAX;
-use crate::config::placeholder::Expanded;
+use crate::diagnostic::{Level, Report};
+use crate::entity::{self, Element};
+use crate::file_element::{FileElement, children_of};
+use crate::limits::CREDENTIALS_ELEMENTS_MAX;
+use crate::placeholder::Expanded;
 
 /// Parses a file whose root has that name; `None` after an error, which is in the report.
 pub(super) fn root(raw: &[u8], name: &'static str, report: &Report) -> Option<Element> {

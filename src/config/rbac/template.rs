@@ -35,7 +35,7 @@ pub enum Piece {
 
 impl Template {
     /// Reads a template. A placeholder nobody knows stays as it is; its name is pushed to `unknown`.
-    pub(in crate::config) fn parse(text: &str, unknown: &mut Vec<String>) -> Self {
+    pub(crate) fn parse(text: &str, unknown: &mut Vec<String>) -> Self {
         let mut pieces = Vec::new();
         let mut literal = String::new();
         let mut rest = text;

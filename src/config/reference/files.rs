@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use crate::config::file_element::FileElement;
-use crate::config::{declared, rbac};
+use crate::file_element::FileElement;
+use crate::{declared, rbac};
 
 /// A file in XML with a table of its own.
 pub(super) struct File {

@@ -1,9 +1,9 @@
 //! Chapters of what clients connect to: listeners and their TLS.
 
 use super::row::{Chapter, Holds, hive, own};
-use crate::config::Settings;
-use crate::config::settings::{ConnectOverload, ListenerKind};
-use crate::config::tls::suites;
+use crate::Settings;
+use crate::settings::{ConnectOverload, ListenerKind};
+use crate::tls::suites;
 
 pub(super) const LISTENERS: Chapter = Chapter {
     title: "Listeners",

@@ -1,7 +1,7 @@
 //! Chapters of the protocol: what clients may do, how much, and where it is kept.
 
 use super::row::{Chapter, Holds, hive, own};
-use crate::config::limits::{PREVENTED_RULES_MAX, REFERENCE_LEN_MAX};
+use crate::limits::{PREVENTED_RULES_MAX, REFERENCE_LEN_MAX};
 
 pub(super) const MQTT: Chapter = Chapter {
     title: "MQTT",

@@ -1,7 +1,7 @@
 //! Chapters of the node: its cluster, its HTTP, how it stops, what it writes.
 
 use super::row::{Chapter, Holds, hive, own};
-use crate::config::limits::{HEARTBEATS_PER_ELECTION_MIN, NAME_LEN_MAX, SECRET_LEN_MIN};
+use crate::limits::{HEARTBEATS_PER_ELECTION_MIN, NAME_LEN_MAX, SECRET_LEN_MIN};
 
 pub(super) const CLUSTER: Chapter = Chapter {
     title: "Cluster",

@@ -5,10 +5,10 @@ use std::collections::HashSet;
 use super::row::{Holds, Without};
 use super::rows::{default_in_rule, has_something_to_say, remarked_above, rules_of};
 use super::*;
-use crate::config::check::notices::NOTICES;
-use crate::config::check::rules::{self, Kind};
-use crate::config::file_element::children_of;
-use crate::config::settings::SHARDS;
+use crate::check::notices::NOTICES;
+use crate::check::rules::{self, Kind};
+use crate::file_element::children_of;
+use crate::settings::SHARDS;
 
 #[test]
 fn every_element_has_one_row_and_every_row_an_element() {

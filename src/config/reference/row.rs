@@ -1,6 +1,6 @@
 //! What the reference says of an element beside what its rule says: the rule has type, range and default, a row the meaning.
 
-use crate::config::Settings;
+use crate::Settings;
 
 /// A chapter of the reference: elements that are read together.
 pub(super) struct Chapter {

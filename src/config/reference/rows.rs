@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use super::row::{Chapter, Row, Source, Without, matches};
-use crate::config::check::notices::{NOTICES, Notice};
-use crate::config::check::rules::{self, Kind, Number, Rule};
-use crate::config::check::value;
-use crate::config::{Level, Settings};
+use crate::check::notices::{NOTICES, Notice};
+use crate::check::rules::{self, Kind, Number, Rule};
+use crate::check::value;
+use crate::{Level, Settings};
 
 /// A line of a table.
 #[derive(PartialEq)]

@@ -1,11 +1,11 @@
 //! Chapters of who comes in.
 
 use super::row::{Chapter, Holds, hive, own};
-use crate::config::Settings;
-use crate::config::check::{EXTENSIONS, EXTENSIONS_VARIABLE};
-use crate::config::jwt::{Algorithm, JwtSettings};
-use crate::config::limits::JWT_KEYS_MAX;
-use crate::config::rbac::FOLDER;
+use crate::Settings;
+use crate::check::{EXTENSIONS, EXTENSIONS_VARIABLE};
+use crate::jwt::{Algorithm, JwtSettings};
+use crate::limits::JWT_KEYS_MAX;
+use crate::rbac::FOLDER;
 
 pub(super) const SECURITY: Chapter = Chapter {
     title: "Security",

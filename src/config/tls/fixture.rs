@@ -9,29 +9,29 @@ use rcgen::{
     Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
 };
 
-use crate::config::settings::{ClientAuthentication, NodeTlsSettings, Secret, StoreSettings, TlsSettings};
+use crate::settings::{ClientAuthentication, NodeTlsSettings, Secret, StoreSettings, TlsSettings};
 
-pub(crate) struct Ca {
+pub struct Ca {
     issuer: Issuer<'static, KeyPair>,
-    pub(crate) certificate: Certificate,
+    pub certificate: Certificate,
 }
 
 const NODE: &[ExtendedKeyUsagePurpose] = &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
 
-pub(crate) struct Identity {
-    pub(crate) certificate: Certificate,
-    pub(crate) key: KeyPair,
+pub struct Identity {
+    pub certificate: Certificate,
+    pub key: KeyPair,
 }
 
 impl Ca {
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let key = KeyPair::generate().unwrap();
         let params = ca_params(name);
         let certificate = params.self_signed(&key).unwrap();
         Self { issuer: Issuer::new(params, key), certificate }
     }
 
-    pub(crate) fn intermediate(&self, name: &str) -> Self {
+    pub fn intermediate(&self, name: &str) -> Self {
         let key = KeyPair::generate().unwrap();
         let params = ca_params(name);
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
@@ -39,21 +39,21 @@ impl Ca {
     }
 
     /// For `localhost`.
-    pub(crate) fn server(&self) -> Identity {
+    pub fn server(&self) -> Identity {
         self.issue(Some("server"), &["localhost"], 1, &[ExtendedKeyUsagePurpose::ServerAuth], 4000)
     }
 
-    pub(crate) fn client(&self, common_name: Option<&str>, names: &[&str], serial: u64) -> Identity {
+    pub fn client(&self, common_name: Option<&str>, names: &[&str], serial: u64) -> Identity {
         self.issue(common_name, names, serial, &[ExtendedKeyUsagePurpose::ClientAuth], 4000)
     }
 
     /// Of a node of a cluster, for both ends of a connection.
-    pub(crate) fn node(&self, names: &[&str], serial: u64) -> Identity {
+    pub fn node(&self, names: &[&str], serial: u64) -> Identity {
         self.issue(None, names, serial, NODE, 4000)
     }
 
     /// Of a node, and good no more.
-    pub(crate) fn expired_node(&self, names: &[&str]) -> Identity {
+    pub fn expired_node(&self, names: &[&str]) -> Identity {
         self.issue(None, names, 1, NODE, 2020)
     }
 
@@ -79,7 +79,7 @@ impl Ca {
         Identity { certificate: params.signed_by(&key, &self.issuer).unwrap(), key }
     }
 
-    pub(crate) fn revocation_list(&self, serials: &[u64]) -> String {
+    pub fn revocation_list(&self, serials: &[u64]) -> String {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
             revocation_time: date_time_ymd(2024, 1, 1),
@@ -109,11 +109,11 @@ fn ca_params(name: &str) -> CertificateParams {
 
 impl Identity {
     /// Certificate and key.
-    pub(crate) fn pem(&self) -> String {
+    pub fn pem(&self) -> String {
         format!("{}{}", self.certificate.pem(), self.key.serialize_pem())
     }
 
-    pub(crate) fn pkcs12(&self, password: &str, more: &[&Certificate]) -> Vec<u8> {
+    pub fn pkcs12(&self, password: &str, more: &[&Certificate]) -> Vec<u8> {
         let certificates = [&self.certificate].into_iter().chain(more.iter().copied());
         let certificates: Vec<_> = certificates.map(|c| Pkcs12Certificate::from_der(c.der()).unwrap()).collect();
         let key = PrivateKey::from_der(self.key.serialized_der()).unwrap();
@@ -124,18 +124,18 @@ impl Identity {
 }
 
 /// Writes a file of a test.
-pub(crate) fn put(directory: &Path, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
+pub fn put(directory: &Path, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
     let path = directory.join(name);
     fs::write(&path, content).unwrap();
     path
 }
 
-pub(crate) fn store(path: PathBuf, password: &str) -> StoreSettings {
+pub fn store(path: PathBuf, password: &str) -> StoreSettings {
     StoreSettings { path, password: Secret::new(password) }
 }
 
 /// What a node of this name talks to others with: an identity and the authority that it trusts in.
-pub(crate) fn node_settings(directory: &Path, name: &str, identity: &Identity, ca: &Ca) -> NodeTlsSettings {
+pub fn node_settings(directory: &Path, name: &str, identity: &Identity, ca: &Ca) -> NodeTlsSettings {
     let mut files = settings(store(put(directory, &format!("{name}.pem"), identity.pem()), ""));
     files.truststore = Some(store(put(directory, &format!("{name}-ca.pem"), ca.certificate.pem()), ""));
     files.client_authentication = ClientAuthentication::Required;
@@ -143,7 +143,7 @@ pub(crate) fn node_settings(directory: &Path, name: &str, identity: &Identity, c
 }
 
 /// A key store and nothing else.
-pub(crate) fn settings(keystore: StoreSettings) -> TlsSettings {
+pub fn settings(keystore: StoreSettings) -> TlsSettings {
     TlsSettings {
         keystore,
         private_key_path: None,

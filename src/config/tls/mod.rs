@@ -2,8 +2,9 @@
 //! start of a listener and as each reload, so that `troupemq config check` finds whatever would fail later.
 
 mod ec_key;
-#[cfg(test)]
-pub(crate) mod fixture;
+#[cfg(any(test, feature = "testing"))]
+#[allow(clippy::unwrap_used, reason = "test support")]
+pub mod fixture;
 pub mod names;
 mod node;
 mod server;

@@ -21,7 +21,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::server::{self, Resumption};
 use super::{Material, Part, TlsError, names};
-use crate::config::settings::TlsSettings;
+use crate::settings::TlsSettings;
 
 /// Both ends of connections between nodes.
 #[derive(Debug, Clone)]

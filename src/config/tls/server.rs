@@ -14,7 +14,7 @@ use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion};
 
 use super::{Material, Part, TlsError};
-use crate::config::settings::{ClientAuthentication, TlsSettings};
+use crate::settings::{ClientAuthentication, TlsSettings};
 
 /// Sessions kept for TLS 1.2 clients that take no tickets; about a kilobyte each, more with a client certificate.
 const SESSIONS_MAX: usize = 10_000;

@@ -12,7 +12,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::{Files, Part, TlsError, ec_key};
-use crate::config::settings::{StoreSettings, TlsSettings};
+use crate::settings::{StoreSettings, TlsSettings};
 
 /// Certificates sent to a client at most; a chain is rarely longer than 3.
 const CHAIN_LEN_MAX: usize = 10;

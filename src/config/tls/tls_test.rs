@@ -5,7 +5,7 @@ use tempfile::TempDir;
 
 use super::fixture::{Ca, put, settings, store};
 use super::*;
-use crate::config::settings::{ClientAuthentication, TlsSettings};
+use crate::settings::{ClientAuthentication, TlsSettings};
 
 /// Length of the chain that would be served.
 fn load(settings: &TlsSettings) -> Result<usize, TlsError> {

@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
-use crate::load::judge::{Arrivals, Sent, Track};
-use crate::load::publisher::Publisher;
-use crate::load::report::Outcome;
-use crate::load::subscriber::{Ledger, Subscriber};
-use crate::load::units::show;
+use crate::judge::{Arrivals, Sent, Track};
 use crate::mqtt::QoS;
+use crate::publisher::Publisher;
+use crate::report::Outcome;
+use crate::subscriber::{Ledger, Subscriber};
+use crate::units::show;
 
 /// What one thread's clients have.
 #[derive(Default)]

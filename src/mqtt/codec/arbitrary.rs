@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::v3_return_code;
-use crate::mqtt::packet::*;
-use crate::mqtt::{ReasonCode, UserProperties};
+use crate::packet::*;
+use crate::{ReasonCode, UserProperties};
 
 pub(super) fn packet(version: ProtocolVersion) -> BoxedStrategy<Packet> {
     let v5 = version.is_v5();

@@ -3,8 +3,8 @@
 use super::reader::Reader;
 use super::writer::Sink;
 use super::{DecodeError, v3_1_1, v5};
-use crate::mqtt::packet::Connect;
-use crate::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, topic_name};
+use crate::packet::Connect;
+use crate::{Packet, ProtocolVersion, QoS, ReasonCode, topic_name};
 
 /// Bytes of a foreign protocol name kept for the log.
 const SHOWN_NAME_LEN: usize = 32;

@@ -1,4 +1,4 @@
-use crate::mqtt::ReasonCode;
+use crate::ReasonCode;
 
 /// What is wrong with received bytes; `reason_code` maps each to what the peer is told.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

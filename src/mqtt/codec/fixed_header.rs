@@ -1,8 +1,8 @@
 //! The first byte of a packet: type and flags (MQTT 5 section 2.1).
 
 use super::DecodeError;
-use crate::mqtt::packet::Publish;
-use crate::mqtt::{Packet, ProtocolVersion, QoS};
+use crate::packet::Publish;
+use crate::{Packet, ProtocolVersion, QoS};
 
 pub(super) const CONNECT: u8 = 1;
 pub(super) const CONNACK: u8 = 2;

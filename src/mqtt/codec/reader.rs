@@ -4,7 +4,7 @@ use bytes::{Buf, Bytes};
 use bytestring::ByteString;
 
 use super::DecodeError;
-use crate::mqtt::packet::PacketId;
+use crate::packet::PacketId;
 
 const TRUNCATED: DecodeError = DecodeError::Malformed("a field goes beyond the end of the packet");
 

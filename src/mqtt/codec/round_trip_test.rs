@@ -4,9 +4,9 @@ use proptest::prelude::*;
 
 use super::arbitrary::packet;
 use super::*;
-use crate::mqtt::packet::{Auth, Connack, PacketId, PublishAck, Suback, Unsuback};
-use crate::mqtt::packet::{AuthProperties, ConnackProperties, PublishProperties};
-use crate::mqtt::{QoS, ReasonCode};
+use crate::packet::{Auth, Connack, PacketId, PublishAck, Suback, Unsuback};
+use crate::packet::{AuthProperties, ConnackProperties, PublishProperties};
+use crate::{QoS, ReasonCode};
 
 const VERSIONS: [ProtocolVersion; 3] = [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1, ProtocolVersion::V5];
 

@@ -4,8 +4,8 @@ use DecodeError::{Code, Malformed, Protocol};
 use bytes::Bytes;
 
 use super::*;
-use crate::mqtt::ReasonCode;
-use crate::mqtt::packet::{Connect, Will};
+use crate::ReasonCode;
+use crate::packet::{Connect, Will};
 use ProtocolVersion::{V3_1, V3_1_1};
 
 /// Puts a fixed header before a body.
@@ -55,7 +55,7 @@ fn a_full_connect_of_each_version_is_read() {
             will: Some(Will {
                 topic: "w".into(),
                 payload: Bytes::from_static(b"hi"),
-                qos: crate::mqtt::QoS::AtLeastOnce,
+                qos: crate::QoS::AtLeastOnce,
                 retain: true,
                 properties: Default::default(),
             }),

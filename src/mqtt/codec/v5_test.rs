@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use super::v3_test::{check, class, packet, read};
 use super::*;
-use crate::mqtt::ReasonCode;
-use crate::mqtt::packet::{Disconnect, PublishAck, RetainHandling};
-use crate::mqtt::property::id;
+use crate::ReasonCode;
+use crate::packet::{Disconnect, PublishAck, RetainHandling};
+use crate::property::id;
 use ProtocolVersion::V5;
 
 /// A packet around one property list; the list stands between `before` and `after`.
@@ -293,7 +293,7 @@ fn short_forms_of_acknowledgements_mean_the_same() {
 fn subscription_options_are_read_bit_by_bit() {
     let Ok(Packet::Subscribe(subscribe)) = read(&packet(0x82, b"\0\x01\0\0\x01a\x2D"), Some(V5)) else { panic!("refused") };
     let options = subscribe.filters.first().unwrap().options;
-    assert_eq!(options.qos, crate::mqtt::QoS::AtLeastOnce);
+    assert_eq!(options.qos, crate::QoS::AtLeastOnce);
     assert!(options.no_local && options.retain_as_published);
     assert_eq!(options.retain_handling, RetainHandling::DoNotSend);
 }

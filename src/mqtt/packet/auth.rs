@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use crate::mqtt::{ReasonCode, UserProperties};
+use crate::{ReasonCode, UserProperties};
 
 /// AUTH (MQTT 5 section 3.15).
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 
 use super::QoS;
-use crate::mqtt::{ReasonCode, UserProperties};
+use crate::{ReasonCode, UserProperties};
 
 /// CONNACK: the answer to CONNECT (MQTT 5 section 3.2). The MQTT 3 encoder maps `reason_code` to a return code.
 #[derive(Debug, Clone, PartialEq, Eq)]

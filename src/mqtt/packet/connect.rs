@@ -3,7 +3,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::{ProtocolVersion, QoS};
-use crate::mqtt::UserProperties;
+use crate::UserProperties;
 
 /// CONNECT: a client asks for a connection (MQTT 5 section 3.1).
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 use bytestring::ByteString;
 
-use crate::mqtt::{ReasonCode, UserProperties};
+use crate::{ReasonCode, UserProperties};
 
 /// DISCONNECT (MQTT 5 section 3.14). MQTT 3 has it from client to server only, without content.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,7 +3,7 @@ use bytestring::ByteString;
 use smallvec::SmallVec;
 
 use super::{PacketId, QoS};
-use crate::mqtt::UserProperties;
+use crate::UserProperties;
 
 /// PUBLISH (MQTT 5 section 3.3).
 #[derive(Debug, Clone, PartialEq, Eq)]

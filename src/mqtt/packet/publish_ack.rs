@@ -1,7 +1,7 @@
 use bytestring::ByteString;
 
 use super::PacketId;
-use crate::mqtt::{ReasonCode, UserProperties};
+use crate::{ReasonCode, UserProperties};
 
 /// PUBACK, PUBREC, PUBREL and PUBCOMP, which share one shape (MQTT 5 sections 3.4 to 3.7).
 #[derive(Debug, Clone, PartialEq, Eq)]

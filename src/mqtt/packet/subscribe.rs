@@ -2,7 +2,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::{PacketId, QoS};
-use crate::mqtt::{ReasonCode, UserProperties};
+use crate::{ReasonCode, UserProperties};
 
 /// SUBSCRIBE (MQTT 5 section 3.8).
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 use bytestring::ByteString;
 
 use super::PacketId;
-use crate::mqtt::{ReasonCode, UserProperties};
+use crate::{ReasonCode, UserProperties};
 
 /// UNSUBSCRIBE (MQTT 5 section 3.10).
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,11 +3,11 @@
 use fjall::Readable;
 
 use super::{FileStates, RESERVED, long_key, place, unseal};
-use crate::storage::StorageError;
+use crate::StorageError;
 
 impl FileStates {
     /// Reads all records of a group; tells each that is damaged. Ends early where the engine cannot go on. Returns the number of records.
-    pub(in crate::storage) fn check(&self, group: u16, found: &mut dyn FnMut(StorageError)) -> u64 {
+    pub(crate) fn check(&self, group: u16, found: &mut dyn FnMut(StorageError)) -> u64 {
         let shared = &self.shared;
         let engine = match shared.engine() {
             Ok(engine) => engine,

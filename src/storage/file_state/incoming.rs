@@ -7,10 +7,10 @@ use std::sync::Arc;
 use fjall::PersistMode;
 
 use super::{APPLIED_KEY, Engine, Generation, Shared, check_record, keyspace_name, place, put};
-use crate::storage::StorageError;
-use crate::storage::committer::closed;
-use crate::storage::engine;
-use crate::storage::state::{Incoming, Reads};
+use crate::StorageError;
+use crate::committer::closed;
+use crate::engine;
+use crate::state::{Incoming, Reads};
 
 pub(super) struct FileIncoming {
     shared: Arc<Shared>,

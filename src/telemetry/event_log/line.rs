@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 use crate::mqtt::ReasonCode;
 use crate::signal::{DropReason, Receiver};
-use crate::telemetry::utc::Utc;
+use crate::utc::Utc;
 
 /// Characters of one field.
 const FIELD_CHARS_MAX: usize = 1_024;

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::config::render;
-use crate::config::settings::CertificateName;
+use crate::render;
+use crate::settings::CertificateName;
 
 /// The folder of the extension beside a configuration, with a file of credentials.
 fn extension(home: &Path, credentials: &str) -> PathBuf {
-    let folder = home.join("extensions").join(crate::config::rbac::FOLDER);
+    let folder = home.join("extensions").join(crate::rbac::FOLDER);
     std::fs::create_dir_all(folder.join("conf")).unwrap();
     std::fs::write(folder.join("conf/credentials.xml"), credentials).unwrap();
     folder
@@ -17,11 +17,11 @@ fn extension(home: &Path, credentials: &str) -> PathBuf {
 const CREDENTIALS: &str = "<file-rbac><users><user><name>u</name><password>c2FsdA==:1:aGFzaA==</password><roles><id>r</id></roles>\
     </user></users><roles><role><id>r</id><permissions><permission><topic>#</topic></permission></permissions></role></roles></file-rbac>";
 
-fn load_in(home: &Path, xml: &str, env: &dyn Fn(&str) -> Option<String>) -> Result<crate::config::Loaded, Vec<String>> {
+fn load_in(home: &Path, xml: &str, env: &dyn Fn(&str) -> Option<String>) -> Result<crate::Loaded, Vec<String>> {
     let file = home.join("conf/config.xml");
     std::fs::create_dir_all(home.join("conf")).unwrap();
     std::fs::write(&file, xml).unwrap();
-    crate::config::load(&file, env).map_err(|errors| errors.errors.iter().map(ToString::to_string).collect())
+    crate::load(&file, env).map_err(|errors| errors.errors.iter().map(ToString::to_string).collect())
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn file_rbac_is_on_where_its_folder_lies_or_its_element_stands() {
     assert_eq!(is_on(&file(""), &env), Some(other.clone()));
     assert_eq!(is_on(&element(&format!("<folder>{}</folder>", other.display())), &|_| None), Some(other));
     let folder = extension(home.path(), CREDENTIALS);
-    let default = home.path().join("conf/../extensions").join(crate::config::rbac::FOLDER);
+    let default = home.path().join("conf/../extensions").join(crate::rbac::FOLDER);
     assert_eq!(is_on(&file(""), &|_| None), Some(default.clone()));
     assert_eq!(is_on(&element("<enabled>false</enabled>"), &|_| None), None);
     std::fs::write(folder.join("DISABLED"), "").unwrap();

@@ -2,9 +2,9 @@
 
 use super::super::rules::{Kind, Rule};
 use super::*;
-use crate::config::diagnostic::Level;
-use crate::config::render;
-use crate::config::settings::{KeepAlivePolicy, KeepAliveSettings, ShutdownSettings};
+use crate::diagnostic::Level;
+use crate::render;
+use crate::settings::{KeepAlivePolicy, KeepAliveSettings, ShutdownSettings};
 
 #[test]
 fn every_element_of_a_type_refuses_other_types_and_names_line_and_path() {

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use super::*;
-use crate::config::jwt::{Algorithm, TokenFrom, WithoutPermissions};
-use crate::config::render;
+use crate::jwt::{Algorithm, TokenFrom, WithoutPermissions};
+use crate::render;
 
 /// `<jwt>` with the fixtures of `auth::jwt` as files.
 fn jwt(inside: &str) -> String {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/auth/jwt/fixtures");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("jwt/fixtures");
     file(&nest("security/authentication/jwt", &inside.replace("FIXTURES", &folder.display().to_string())))
 }
 

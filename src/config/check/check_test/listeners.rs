@@ -1,8 +1,8 @@
 //! Listeners of MQTT and of HTTP: names, addresses, ports, who may come in and how fast.
 
 use super::*;
-use crate::config::render;
-use crate::config::settings::{HttpListenerKind, ListenerKind};
+use crate::render;
+use crate::settings::{HttpListenerKind, ListenerKind};
 
 #[test]
 fn listeners_have_names_paths_and_subprotocols() {

@@ -1,9 +1,9 @@
 //! Tables over every element: default, bounds, replacement, wrong type, and what sections demand together.
 
 use super::*;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::placeholder::expand;
-use crate::config::{entity, from_bytes};
+use crate::diagnostic::Diagnostic;
+use crate::placeholder::expand;
+use crate::{entity, from_bytes};
 
 mod addons;
 mod authentication;

@@ -1,7 +1,7 @@
 //! Keep Alive, response information, server reference, and messages that rules prevent.
 
 use super::*;
-use crate::config::settings::{KeepAlivePolicy, KeepAliveSettings, PreventedRule, PreventedSettings, RefuseConnections};
+use crate::settings::{KeepAlivePolicy, KeepAliveSettings, PreventedRule, PreventedSettings, RefuseConnections};
 
 #[test]
 fn keep_alive_policies_take_the_elements_of_their_broker() {

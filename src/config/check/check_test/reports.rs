@@ -1,7 +1,7 @@
 //! How errors, warnings and notices are told.
 
 use super::*;
-use crate::config::diagnostic::Level;
+use crate::diagnostic::Level;
 
 #[test]
 fn errors_name_file_line_element_value_and_what_is_allowed() {

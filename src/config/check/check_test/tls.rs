@@ -1,9 +1,9 @@
 //! The `tls` block of a listener, and that of the cluster's transport.
 
 use super::*;
-use crate::config::render;
-use crate::config::settings::ClientAuthentication;
-use crate::config::tls::fixture::{Ca, Identity, put};
+use crate::render;
+use crate::settings::ClientAuthentication;
+use crate::tls::fixture::{Ca, Identity, put};
 
 /// A file with a TLS listener; its block begins in line 5.
 fn tls_file(block: &str) -> String {
@@ -114,7 +114,7 @@ fn a_tls_block_that_cannot_be_served_is_refused_with_line_and_element() {
     // A relative path starts where the configuration is.
     let config =
         put(directory.path(), "config.xml", tls_file("<keystore><path>s.p12</path><password>right</password></keystore>"));
-    assert!(crate::config::load(&config, |_| None).is_ok());
+    assert!(crate::load(&config, |_| None).is_ok());
 }
 
 /// Files of a node, and what may stand in `<tls>` for them.
@@ -283,7 +283,7 @@ fn the_block_of_the_documentation_is_one() {
     put(home, "node1.key", identity.key.serialize_pem());
     put(home, "ca.pem", files.ca.certificate.pem());
     let config = put(home, "config.xml", cluster_file("").replace("</tcp>", &format!("{block}</tcp>")));
-    let loaded = crate::config::load(&config, |_| None).unwrap_or_else(|errors| panic!("{errors}"));
+    let loaded = crate::load(&config, |_| None).unwrap_or_else(|errors| panic!("{errors}"));
     assert!(loaded.warnings.is_empty() && loaded.settings.cluster.tls.is_some(), "{:?}", loaded.warnings);
     let own = ["enabled", "truststore", "client-authentication-mode", "hostname-verification", "optional", "handshake-timeout"];
     for element in own {

@@ -1,12 +1,12 @@
-use crate::mqtt::ProtocolVersion;
-use crate::mqtt::codec::DecodeError;
-use crate::mqtt::codec::connect::{Flags, check_will_topic, write_start};
-use crate::mqtt::codec::reader::Reader;
-use crate::mqtt::codec::writer::Sink;
-use crate::mqtt::packet::{Connect, ConnectProperties, Will, WillProperties};
+use crate::ProtocolVersion;
+use crate::codec::DecodeError;
+use crate::codec::connect::{Flags, check_will_topic, write_start};
+use crate::codec::reader::Reader;
+use crate::codec::writer::Sink;
+use crate::packet::{Connect, ConnectProperties, Will, WillProperties};
 
 /// Reads what follows Keep Alive.
-pub(in crate::mqtt::codec) fn read_connect(
+pub(in crate::codec) fn read_connect(
     protocol: ProtocolVersion,
     flags: Flags,
     keep_alive: u16,

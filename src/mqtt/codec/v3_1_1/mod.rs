@@ -11,11 +11,11 @@ use super::DecodeError;
 use super::fixed_header as ty;
 use super::reader::Reader;
 use super::writer::Sink;
-use crate::mqtt::packet::{
+use crate::packet::{
     Connack, ConnackProperties, Disconnect, DisconnectProperties, Publish, PublishAck, PublishProperties, RetainHandling, Suback,
     Subscribe, SubscriptionOptions, SubscriptionRequest, Unsuback, Unsubscribe,
 };
-use crate::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, UserProperties, topic_name};
+use crate::{Packet, ProtocolVersion, QoS, ReasonCode, UserProperties, topic_name};
 pub(super) use connect::read_connect;
 
 /// Any failure in a SUBACK (3.1.1 section 3.9.3; 3.1 knows none, and its clients are closed instead by the session).

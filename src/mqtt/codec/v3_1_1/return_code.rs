@@ -1,7 +1,7 @@
 //! Connect Return Codes (3.1.1 section 3.2.2.3) and the Reason Codes they stand for (spec/hivemq.md 9.1).
 
-use crate::mqtt::ReasonCode;
-use crate::mqtt::codec::DecodeError;
+use crate::ReasonCode;
+use crate::codec::DecodeError;
 
 const ACCEPTED: u8 = 0;
 const UNACCEPTABLE_PROTOCOL_VERSION: u8 = 1;

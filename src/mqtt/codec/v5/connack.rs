@@ -1,11 +1,11 @@
 use super::properties::{self, PutProperty, ReadProperties, Values, WriteProperties, not_allowed};
 use super::reason_code;
-use crate::mqtt::QoS;
-use crate::mqtt::codec::DecodeError;
-use crate::mqtt::codec::reader::Reader;
-use crate::mqtt::codec::writer::Sink;
-use crate::mqtt::packet::{Connack, ConnackProperties};
-use crate::mqtt::property::id;
+use crate::QoS;
+use crate::codec::DecodeError;
+use crate::codec::reader::Reader;
+use crate::codec::writer::Sink;
+use crate::packet::{Connack, ConnackProperties};
+use crate::property::id;
 
 pub(super) fn read(reader: &mut Reader) -> Result<Connack, DecodeError> {
     let flags = reader.u8()?;

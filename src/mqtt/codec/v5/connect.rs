@@ -1,14 +1,14 @@
 use super::properties::{self, PutProperty, ReadProperties, Values, WriteProperties, not_allowed};
-use crate::mqtt::ProtocolVersion;
-use crate::mqtt::codec::DecodeError;
-use crate::mqtt::codec::connect::{Flags, check_will_topic, write_start};
-use crate::mqtt::codec::reader::Reader;
-use crate::mqtt::codec::writer::Sink;
-use crate::mqtt::packet::{Connect, ConnectProperties, Will, WillProperties};
-use crate::mqtt::property::id;
+use crate::ProtocolVersion;
+use crate::codec::DecodeError;
+use crate::codec::connect::{Flags, check_will_topic, write_start};
+use crate::codec::reader::Reader;
+use crate::codec::writer::Sink;
+use crate::packet::{Connect, ConnectProperties, Will, WillProperties};
+use crate::property::id;
 
 /// Reads what follows Keep Alive.
-pub(in crate::mqtt::codec) fn read_connect(flags: Flags, keep_alive: u16, reader: &mut Reader) -> Result<Connect, DecodeError> {
+pub(in crate::codec) fn read_connect(flags: Flags, keep_alive: u16, reader: &mut Reader) -> Result<Connect, DecodeError> {
     let properties: ConnectProperties = properties::read(reader)?;
     // MQTT 5 section 3.1.2.11.10.
     if properties.authentication_data.is_some() && properties.authentication_method.is_none() {

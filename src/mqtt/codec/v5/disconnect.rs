@@ -1,11 +1,11 @@
 use super::properties::{self, PutProperty, ReadProperties, Values, WriteProperties, not_allowed};
 use super::reason_code;
-use crate::mqtt::ReasonCode;
-use crate::mqtt::codec::DecodeError;
-use crate::mqtt::codec::reader::Reader;
-use crate::mqtt::codec::writer::Sink;
-use crate::mqtt::packet::{Disconnect, DisconnectProperties};
-use crate::mqtt::property::id;
+use crate::ReasonCode;
+use crate::codec::DecodeError;
+use crate::codec::reader::Reader;
+use crate::codec::writer::Sink;
+use crate::packet::{Disconnect, DisconnectProperties};
+use crate::property::id;
 
 pub(super) fn read(reader: &mut Reader) -> Result<Disconnect, DecodeError> {
     // MQTT 5 section 3.14.2.1: nothing means Normal disconnection; 3.14.2.2.1: a Remaining Length of 1 has no properties.

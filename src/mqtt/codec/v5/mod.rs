@@ -19,7 +19,7 @@ use super::DecodeError;
 use super::fixed_header as ty;
 use super::reader::Reader;
 use super::writer::Sink;
-use crate::mqtt::Packet;
+use crate::Packet;
 
 /// Reads the body of any packet but CONNECT.
 pub(super) fn read(packet_type: u8, flags: u8, reader: &mut Reader) -> Result<Packet, DecodeError> {

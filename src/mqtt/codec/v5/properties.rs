@@ -6,11 +6,11 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use crate::mqtt::codec::DecodeError;
-use crate::mqtt::codec::reader::Reader;
-use crate::mqtt::codec::writer::{Counter, Sink, VAR_INT_MAX};
-use crate::mqtt::property::id;
-use crate::mqtt::{ReasonCode, UserProperties};
+use crate::codec::DecodeError;
+use crate::codec::reader::Reader;
+use crate::codec::writer::{Counter, Sink, VAR_INT_MAX};
+use crate::property::id;
+use crate::{ReasonCode, UserProperties};
 
 /// Bytes of all User Properties of one list, as encoded (spec/hivemq.md 9.1).
 const USER_PROPERTIES_LEN_MAX: usize = 5 * 1024 * 1024;
@@ -111,17 +111,17 @@ impl Values {
     /// A Response Topic, which is a Topic Name [MQTT-3.3.2-14].
     pub(super) fn response_topic(&mut self, slot: &mut Option<ByteString>) -> Result<(), DecodeError> {
         let topic = self.reader.string()?;
-        if !crate::mqtt::topic_name::is_valid(&topic) {
+        if !crate::topic_name::is_valid(&topic) {
             return Err(DecodeError::Code(ReasonCode::TopicNameInvalid, "response topic is not valid"));
         }
         fill(slot, topic)
     }
 
     /// A Maximum QoS, which is 0 or 1.
-    pub(super) fn maximum_qos(&mut self, slot: &mut Option<crate::mqtt::QoS>) -> Result<(), DecodeError> {
+    pub(super) fn maximum_qos(&mut self, slot: &mut Option<crate::QoS>) -> Result<(), DecodeError> {
         let value = match self.reader.u8()? {
-            0 => crate::mqtt::QoS::AtMostOnce,
-            1 => crate::mqtt::QoS::AtLeastOnce,
+            0 => crate::QoS::AtMostOnce,
+            1 => crate::QoS::AtLeastOnce,
             _ => return Err(DecodeError::Protocol("maximum QoS is neither 0 nor 1")),
         };
         fill(slot, value)

@@ -1,11 +1,11 @@
 use super::properties::{self, PutProperty, ReadProperties, Values, WriteProperties, not_allowed};
-use crate::mqtt::codec::DecodeError;
-use crate::mqtt::codec::fixed_header::publish_flags;
-use crate::mqtt::codec::reader::Reader;
-use crate::mqtt::codec::writer::Sink;
-use crate::mqtt::packet::{Publish, PublishProperties};
-use crate::mqtt::property::id;
-use crate::mqtt::{QoS, ReasonCode, topic_name};
+use crate::codec::DecodeError;
+use crate::codec::fixed_header::publish_flags;
+use crate::codec::reader::Reader;
+use crate::codec::writer::Sink;
+use crate::packet::{Publish, PublishProperties};
+use crate::property::id;
+use crate::{QoS, ReasonCode, topic_name};
 
 pub(super) fn read(flags: u8, reader: &mut Reader) -> Result<Publish, DecodeError> {
     let (dup, qos, retain) = publish_flags(flags)?;
@@ -24,7 +24,7 @@ pub(super) fn read(flags: u8, reader: &mut Reader) -> Result<Publish, DecodeErro
 }
 
 /// Writes the Property Length and the properties.
-pub(in crate::mqtt::codec) fn write_properties<S: Sink>(properties: &PublishProperties, out: &mut S) {
+pub(in crate::codec) fn write_properties<S: Sink>(properties: &PublishProperties, out: &mut S) {
     properties::write(properties, out);
 }
 

@@ -1,10 +1,10 @@
 use super::properties::{self, AckProperties, AckPropertiesRef};
 use super::reason_code;
-use crate::mqtt::ReasonCode;
-use crate::mqtt::codec::DecodeError;
-use crate::mqtt::codec::reader::Reader;
-use crate::mqtt::codec::writer::Sink;
-use crate::mqtt::packet::PublishAck;
+use crate::ReasonCode;
+use crate::codec::DecodeError;
+use crate::codec::reader::Reader;
+use crate::codec::writer::Sink;
+use crate::packet::PublishAck;
 
 /// Reads PUBACK, PUBREC, PUBREL or PUBCOMP, each with its own Reason Codes.
 pub(super) fn read(allowed: fn(ReasonCode) -> bool, reader: &mut Reader) -> Result<PublishAck, DecodeError> {

@@ -1,8 +1,8 @@
 //! Which Reason Codes each packet may carry.
 
-use crate::mqtt::ReasonCode::{self, *};
-use crate::mqtt::codec::DecodeError;
-use crate::mqtt::codec::reader::Reader;
+use crate::ReasonCode::{self, *};
+use crate::codec::DecodeError;
+use crate::codec::reader::Reader;
 
 /// Reads a Reason Code: one that MQTT 5 does not know is malformed, one of another packet a protocol error.
 pub(super) fn read(allowed: fn(ReasonCode) -> bool, reader: &mut Reader) -> Result<ReasonCode, DecodeError> {

@@ -2,12 +2,12 @@ use super::properties::{
     self, AckProperties, AckPropertiesRef, PutProperty, ReadProperties, Values, WriteProperties, fill, not_allowed,
 };
 use super::reason_code;
-use crate::mqtt::codec::DecodeError;
-use crate::mqtt::codec::reader::Reader;
-use crate::mqtt::codec::writer::Sink;
-use crate::mqtt::packet::{RetainHandling, Suback, Subscribe, SubscriptionOptions, SubscriptionRequest};
-use crate::mqtt::property::id;
-use crate::mqtt::{QoS, UserProperties};
+use crate::codec::DecodeError;
+use crate::codec::reader::Reader;
+use crate::codec::writer::Sink;
+use crate::packet::{RetainHandling, Suback, Subscribe, SubscriptionOptions, SubscriptionRequest};
+use crate::property::id;
+use crate::{QoS, UserProperties};
 
 pub(super) fn read(reader: &mut Reader) -> Result<Subscribe, DecodeError> {
     let packet_id = reader.packet_id()?;

@@ -1,11 +1,11 @@
 use super::properties::{self, AckProperties, AckPropertiesRef, ReadProperties, Values, not_allowed};
 use super::reason_code;
-use crate::mqtt::UserProperties;
-use crate::mqtt::codec::DecodeError;
-use crate::mqtt::codec::reader::Reader;
-use crate::mqtt::codec::writer::Sink;
-use crate::mqtt::packet::{Unsuback, Unsubscribe};
-use crate::mqtt::property::id;
+use crate::UserProperties;
+use crate::codec::DecodeError;
+use crate::codec::reader::Reader;
+use crate::codec::writer::Sink;
+use crate::packet::{Unsuback, Unsubscribe};
+use crate::property::id;
 
 pub(super) fn read(reader: &mut Reader) -> Result<Unsubscribe, DecodeError> {
     let packet_id = reader.packet_id()?;

@@ -1,0 +1,19 @@
+//! The broker's state and decisions as plain data: signals, queues, the routing table and the replicated state machine.
+//!
+//! This crate is pure: it has no I/O, clock or randomness.
+
+#![cfg_attr(
+    test,
+    allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::type_complexity, clippy::suspicious_map)
+)]
+
+use troupemq_mqtt as mqtt;
+
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod draw;
+pub mod plant;
+pub mod queue;
+pub mod replica;
+pub mod routing;
+pub mod seldom;
+pub mod signal;

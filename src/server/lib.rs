@@ -1,0 +1,19 @@
+//! The MQTT server: listeners, the actors around the pure cores, and the add-on topics.
+
+#![cfg_attr(
+    test,
+    allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::type_complexity, clippy::suspicious_map)
+)]
+
+use troupemq_cluster as cluster;
+use troupemq_config as config;
+use troupemq_core::{plant, queue, replica, routing, signal};
+use troupemq_mqtt as mqtt;
+use troupemq_session::{self as session, auth};
+use troupemq_telemetry::{self as telemetry, warn_limited};
+
+pub mod actor;
+pub mod addon;
+pub mod internal_client;
+pub mod listener;
+pub mod settings;

@@ -1,0 +1,40 @@
+//! Rules for the source tree that the compiler does not check. Cargo enforces the direction between crates.
+
+mod source;
+
+/// Crates without async, I/O, clocks or randomness.
+const PURE: &[&str] = &["mqtt", "core", "session"];
+const IMPURE: &[&str] = &[
+    "tokio",
+    "actix",
+    "openraft",
+    "std::net",
+    "std::fs",
+    "std::io",
+    "Instant::now",
+    "SystemTime",
+    "rand::",
+    "async fn",
+    "std::thread",
+];
+
+#[test]
+fn pure_crates_use_no_async_io_clock_or_randomness() {
+    let found: Vec<String> = PURE.iter().flat_map(|folder| lines_with(folder, IMPURE)).collect();
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+#[test]
+fn no_channel_or_mailbox_is_unbounded() {
+    let found = lines_with("", &["do_send(", "unbounded_channel", "mpsc::channel()"]);
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+fn lines_with(folder: &str, words: &[&str]) -> Vec<String> {
+    let mut found = Vec::new();
+    for file in source::production(folder) {
+        let matching = file.lines.iter().filter(|(_, line)| words.iter().any(|word| line.contains(word)));
+        found.extend(matching.map(|(number, line)| format!("{}:{number}: {}", file.path.display(), line.trim())));
+    }
+    found
+}
