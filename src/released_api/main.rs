@@ -1,0 +1,100 @@
+//! Names every public module, type, function, constant, field, variant and method of commit 5cd2421, as `cargo doc` lists them.
+//!
+//! The lists are frozen. If this test stops compiling, add an alias to the `compat.rs` of the crate that changed.
+
+#![allow(
+    dead_code,
+    unused_imports,
+    unused_qualifications,
+    elided_lifetimes_in_paths,
+    irrefutable_let_patterns,
+    clippy::all,
+    reason = "the items are only named, never run"
+)]
+
+macro_rules! items {
+    ($($module:ident)::+ : $($name:ident)*) => {
+        const _: () = {
+            use $($module)::+ as module;
+            $(use module::$name as _;)*
+        };
+    };
+}
+
+macro_rules! fields {
+    ([$($generics:tt)*] $type:ty : $($name:tt)*) => {
+        const _: () = {
+            fn f<$($generics)*>(value: &$type) {
+                $(let _ = &value.$name;)*
+            }
+        };
+    };
+    ($type:ty : $($name:tt)*) => {
+        fields! { [] $type: $($name)* }
+    };
+}
+
+macro_rules! variants {
+    ([$($generics:tt)*] $type:ty = $path:path : $($name:ident $(($($tuple:tt)*))? $({$($fields:tt)*})?),*) => {
+        const _: () = {
+            fn f<$($generics)*>(value: &$type) {
+                use $path as Enum;
+                $(if let Enum::$name $(($($tuple)*))? $({$($fields)*, ..})? = value {})*
+            }
+        };
+    };
+    ($type:path : $($variants:tt)*) => {
+        variants! { [] $type = $type: $($variants)* }
+    };
+}
+
+macro_rules! associated {
+    ($type:ty : $($name:ident)*) => {
+        const _: () = {
+            fn f() {
+                $(let _ = <$type>::$name;)*
+            }
+        };
+    };
+}
+
+macro_rules! trait_items {
+    ($trait:path : $($name:ident)*) => {
+        const _: () = {
+            fn f<T: $trait>() {
+                $(let _ = <T as $trait>::$name;)*
+            }
+        };
+    };
+}
+
+mod actor;
+mod addon;
+mod admin;
+mod auth;
+mod broker;
+mod cli;
+mod cluster;
+mod config;
+mod edge;
+mod internal_client;
+mod listener;
+mod load;
+mod mqtt;
+#[cfg(all(feature = "sim", feature = "fuzzing"))]
+mod optional;
+mod plant;
+mod queue;
+mod replica;
+mod routing;
+mod session;
+mod signal;
+mod storage;
+mod telemetry;
+
+#[test]
+fn renamed_types_are_aliases_of_the_new_ones() {
+    use std::any::TypeId;
+
+    assert_eq!(TypeId::of::<troupemq::session::Seldom<u8>>(), TypeId::of::<troupemq_core::seldom::Seldom<u8>>());
+}
