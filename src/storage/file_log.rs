@@ -99,7 +99,7 @@ impl FileLogs {
     }
 
     /// Writes out what is in memory after a load, once it ended. To be called at regular times.
-    pub(super) fn rest(&self) -> Result<(), StorageError> {
+    pub(super) fn flush_idle_memtables(&self) -> Result<(), StorageError> {
         let engine = self.shared.engine()?;
         if !self.quiet.lock().look(engine.db.write_buffer_size()) {
             return Ok(());

@@ -154,7 +154,7 @@ impl FileStates {
     }
 
     /// Writes out what is in memory after a load, once it ended. To be called at regular times.
-    pub(super) fn rest(&self) -> Result<(), StorageError> {
+    pub(super) fn flush_idle_memtables(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
         let engine = shared.engine()?;
         if !shared.quiet.lock().look(engine.db.write_buffer_size()) {

@@ -52,6 +52,7 @@ use troupemq_telemetry as telemetry;
 
 pub mod check;
 mod committer;
+mod compat;
 mod directory;
 mod engine;
 pub mod error;

@@ -12,6 +12,9 @@ use super::file_log;
 use super::identity::{FILE_NAME, IdentityFile, Stored};
 use super::{Identity, StorageError, flushed_mark};
 
+#[doc(hidden)]
+pub use crate::compat::Who;
+
 /// What a recovery does, or did.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovery {
@@ -29,7 +32,7 @@ pub struct Recovery {
 
 /// What becomes of who the node is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Who {
+pub enum IdentityPolicy {
     /// It stays in its cluster, whose other nodes fill it again.
     Stays,
     /// It is a new node afterwards.
@@ -45,17 +48,17 @@ impl Recovery {
 }
 
 /// Says what `run` would do, and does nothing. Refuses a directory in use, and one of a newer format.
-pub fn plan(path: &Path, who: Who, now_ms: u64) -> Result<Recovery, StorageError> {
+pub fn plan(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery, StorageError> {
     let _directory = Directory::inspect_node(path)?;
-    Ok(planned(path, who, now_ms)?.0)
+    Ok(planned(path, policy, now_ms)?.0)
 }
 
 /// Sets the data aside and marks the node. Deletes nothing. Interrupted, it is run again.
-pub fn run(path: &Path, who: Who, now_ms: u64) -> Result<Recovery, StorageError> {
+pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery, StorageError> {
     // Not to be created here.
     drop(Directory::inspect_node(path)?);
     let _directory = Directory::claim(path)?;
-    let (recovery, stored) = planned(path, who, now_ms)?;
+    let (recovery, stored) = planned(path, policy, now_ms)?;
     let io = |error| StorageError::io(path, error);
     if !recovery.moved.is_empty() {
         fs::create_dir(&recovery.aside).map_err(io)?;
@@ -65,14 +68,14 @@ pub fn run(path: &Path, who: Who, now_ms: u64) -> Result<Recovery, StorageError>
         fs::rename(path.join(name), recovery.aside.join(name)).map_err(io)?;
     }
     if !recovery.moved.is_empty() {
-        if stored.is_some() && who == Who::Stays {
+        if stored.is_some() && policy == IdentityPolicy::Stays {
             // With it, all that is in there moved back is the directory as it was.
             fs::copy(path.join(FILE_NAME), recovery.aside.join(FILE_NAME)).map_err(io)?;
         }
         File::open(&recovery.aside).and_then(|dir| dir.sync_all()).map_err(io)?;
     }
     File::open(path).and_then(|dir| dir.sync_all()).map_err(io)?;
-    if let (Some(stored), Who::Stays) = (stored, who) {
+    if let (Some(stored), IdentityPolicy::Stays) = (stored, policy) {
         let voteless = stored.identity.cluster_id.is_some();
         // A promise was for the founding of that cluster, and would give it a vote.
         let promised_to = stored.identity.promised_to.filter(|_| !voteless);
@@ -92,7 +95,7 @@ pub fn run(path: &Path, who: Who, now_ms: u64) -> Result<Recovery, StorageError>
     Ok(recovery)
 }
 
-fn planned(path: &Path, who: Who, now_ms: u64) -> Result<(Recovery, Option<Stored>), StorageError> {
+fn planned(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<(Recovery, Option<Stored>), StorageError> {
     let (stored, identity_fault) = match IdentityFile::in_directory(path).read() {
         Ok(Some(stored)) => (Some(stored), None),
         Ok(None) => (None, Some("it is missing".to_owned())),
@@ -100,7 +103,7 @@ fn planned(path: &Path, who: Who, now_ms: u64) -> Result<(Recovery, Option<Store
         Err(other) => return Err(other),
     };
     let mut names = vec![file_log::DIRECTORY, "state", flushed_mark::FILE_NAME];
-    if stored.is_none() || who == Who::IsNew {
+    if stored.is_none() || policy == IdentityPolicy::IsNew {
         names.push(FILE_NAME);
     }
     let moved = names.into_iter().filter(|name| path.join(name).exists()).map(str::to_owned).collect();

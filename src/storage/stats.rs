@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::StorageError;
-use crate::telemetry::tally::{SECONDS, Tally};
+use crate::telemetry::histogram::{Histogram, SECONDS};
 
 /// Plain numbers for metrics, as of one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -44,7 +44,7 @@ const BLOCK_BYTES: u64 = 512;
 /// Shared by the log, the state and their handles.
 #[derive(Debug)]
 pub(super) struct Health {
-    flush_seconds: Mutex<Tally>,
+    flush_seconds: Mutex<Histogram>,
     flushes: AtomicU64,
     flush_us_total: AtomicU64,
     last_flush_us: AtomicU64,
@@ -55,7 +55,7 @@ pub(super) struct Health {
 impl Default for Health {
     fn default() -> Self {
         Self {
-            flush_seconds: Mutex::new(Tally::new(SECONDS)),
+            flush_seconds: Mutex::new(Histogram::new(SECONDS)),
             flushes: AtomicU64::default(),
             flush_us_total: AtomicU64::default(),
             last_flush_us: AtomicU64::default(),
@@ -91,7 +91,7 @@ impl Health {
     }
 
     /// How long flushes took.
-    pub(super) fn flush_seconds(&self) -> Tally {
+    pub(super) fn flush_seconds(&self) -> Histogram {
         self.flush_seconds.lock().clone()
     }
 

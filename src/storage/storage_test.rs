@@ -120,7 +120,7 @@ fn the_incarnation_grows_with_each_start_whatever_the_clock_says() {
 fn cluster_id_and_promise_are_kept_and_the_cluster_id_cannot_change() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
-    storage.set_promise(Some("node-0")).unwrap();
+    storage.set_bootstrap_vote(Some("node-0")).unwrap();
     storage.set_cluster_id("c1", true).unwrap();
     drop(storage);
     let storage = open(dir.path());
@@ -128,7 +128,7 @@ fn cluster_id_and_promise_are_kept_and_the_cluster_id_cannot_change() {
     assert_eq!((identity.cluster_id.as_deref(), identity.promised_to.as_deref()), (Some("c1"), Some("node-0")));
     storage.set_cluster_id("c1", true).unwrap();
     assert!(matches!(storage.set_cluster_id("c2", true), Err(StorageError::WrongOwner { .. })));
-    storage.set_promise(None).unwrap();
+    storage.set_bootstrap_vote(None).unwrap();
     drop(storage);
     assert_eq!(open(dir.path()).identity().promised_to, None);
 }
@@ -138,11 +138,11 @@ fn a_promise_gives_a_vote_only_in_the_cluster_its_founder_founded() {
     for (promised, founded, may_vote) in [(true, true, true), (true, false, false), (false, false, false), (false, true, false)] {
         let dir = tempfile::tempdir().unwrap();
         let storage = open(dir.path());
-        storage.set_promise(promised.then_some("node-0")).unwrap();
+        storage.set_bootstrap_vote(promised.then_some("node-0")).unwrap();
         storage.set_cluster_id("c", founded).unwrap();
         drop(storage);
         let storage = open(dir.path());
-        assert_eq!(storage.is_voteless(), !may_vote, "{promised} {founded}");
+        assert_eq!(storage.is_empty_replica(), !may_vote, "{promised} {founded}");
         assert_eq!(storage.identity().promised_to.is_some(), may_vote, "{promised} {founded}");
     }
 }
@@ -194,7 +194,7 @@ fn a_node_that_was_in_no_cluster_takes_another_number_of_shards() {
         let open = |shards: u16| Storage::open(dir.path(), Mode::File, NODE, shards, 1000);
         let storage = open(SHARDS).unwrap();
         if promised {
-            storage.set_promise(Some("node-0")).unwrap();
+            storage.set_bootstrap_vote(Some("node-0")).unwrap();
         } else {
             storage.set_cluster_id("c", false).unwrap();
         }

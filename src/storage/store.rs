@@ -13,7 +13,7 @@ use super::identity::{ClosedAt, IdentityFile, Stored};
 use super::memory::Memory;
 use super::stats::{Health, StorageStats};
 use super::{Identity, LogStore, StateStore, StorageError};
-use crate::telemetry::Tally;
+use crate::telemetry::Histogram;
 
 /// `persistence/mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,7 +140,7 @@ impl Storage {
     }
 
     /// Whether the node came into its cluster without data, and that is not made good yet.
-    pub fn is_voteless(&self) -> bool {
+    pub fn is_empty_replica(&self) -> bool {
         self.identity.lock().voteless
     }
 
@@ -151,7 +151,7 @@ impl Storage {
     }
 
     /// Durable on return.
-    pub fn set_voteless(&self, voteless: bool) -> Result<(), StorageError> {
+    pub fn set_empty_replica(&self, voteless: bool) -> Result<(), StorageError> {
         self.change_stored(|stored, _| {
             stored.voteless = voteless;
             stored.voting.clear();
@@ -168,12 +168,12 @@ impl Storage {
     }
 
     /// The other members' names, as they were stored last.
-    pub fn others(&self) -> Option<Vec<String>> {
+    pub fn peer_names(&self) -> Option<Vec<String>> {
         self.identity.lock().others.clone()
     }
 
     /// Durable on return.
-    pub fn set_others(&self, names: Vec<String>) -> Result<(), StorageError> {
+    pub fn set_peer_names(&self, names: Vec<String>) -> Result<(), StorageError> {
         self.change_stored(|stored, _| {
             stored.others = Some(names);
             Ok(())
@@ -194,7 +194,7 @@ impl Storage {
     }
 
     /// Durable on return.
-    pub fn set_promise(&self, founder: Option<&str>) -> Result<(), StorageError> {
+    pub fn set_bootstrap_vote(&self, founder: Option<&str>) -> Result<(), StorageError> {
         self.change_identity(|identity, _| {
             identity.promised_to = founder.map(str::to_owned);
             Ok(())
@@ -241,12 +241,12 @@ impl Storage {
     }
 
     /// Writes out what the engine keeps in memory after a load, once it ended. To be called twice a second; may block on the disk.
-    pub fn rest(&self) -> Result<(), StorageError> {
+    pub fn flush_idle_memtables(&self) -> Result<(), StorageError> {
         match &self.backend {
             Backend::Memory(_) => Ok(()),
             #[cfg(feature = "sim")]
             Backend::Simulated(_) => Ok(()),
-            Backend::File(files) => files.states.rest().and_then(|()| files.logs.rest()),
+            Backend::File(files) => files.states.flush_idle_memtables().and_then(|()| files.logs.flush_idle_memtables()),
         }
     }
 
@@ -261,7 +261,7 @@ impl Storage {
     }
 
     /// How long flushes of the log took, seconds.
-    pub fn flush_seconds(&self) -> Tally {
+    pub fn flush_seconds(&self) -> Histogram {
         self.health.flush_seconds()
     }
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prometheus::Registry;
 use prometheus::core::{Collector, Desc};
-use prometheus::proto::{Bucket, Histogram, LabelPair, Metric, MetricFamily, MetricType};
+use prometheus::proto::{self, Bucket, LabelPair, Metric, MetricFamily, MetricType};
 
-use super::tally::Tally;
+use super::histogram::Histogram;
 
 /// Stands where there is no label.
 const NO_LABEL: &str = "";
@@ -23,7 +23,7 @@ struct Inner {
     desc: Desc,
     /// Its values come from a closed set.
     label: Option<&'static str>,
-    shown: Mutex<BTreeMap<&'static str, Tally>>,
+    shown: Mutex<BTreeMap<&'static str, Histogram>>,
 }
 
 impl Distribution {
@@ -37,20 +37,20 @@ impl Distribution {
         let labels = label.iter().map(|(label, _)| (*label).to_owned()).collect();
         let desc = Desc::new(format!("troupemq_{name}"), help.to_owned(), labels, HashMap::new())?;
         let values = label.map_or(NO_LABELS, |(_, values)| values);
-        let shown = values.iter().map(|value| (*value, Tally::new(bounds))).collect();
+        let shown = values.iter().map(|value| (*value, Histogram::new(bounds))).collect();
         let distribution = Self(Arc::new(Inner { desc, label: label.map(|(label, _)| label), shown: Mutex::new(shown) }));
         registry.register(Box::new(distribution.clone()))?;
         Ok(distribution)
     }
 
     /// Shows other numbers from now on.
-    pub fn set(&self, tally: Tally) {
-        self.set_for(NO_LABEL, tally);
+    pub fn set(&self, histogram: Histogram) {
+        self.set_for(NO_LABEL, histogram);
     }
 
     /// The same for one value of the label.
-    pub fn set_for(&self, value: &'static str, tally: Tally) {
-        self.0.shown.lock().insert(value, tally);
+    pub fn set_for(&self, value: &'static str, histogram: Histogram) {
+        self.0.shown.lock().insert(value, histogram);
     }
 }
 
@@ -62,7 +62,7 @@ impl Collector for Distribution {
     fn collect(&self) -> Vec<MetricFamily> {
         let Inner { desc, label, shown } = self.0.as_ref();
         let shown = shown.lock();
-        let metrics = shown.iter().map(|(value, tally)| {
+        let metrics = shown.iter().map(|(value, histogram)| {
             let mut metric = Metric::default();
             let pair = label.map(|label| {
                 let mut pair = LabelPair::default();
@@ -71,7 +71,7 @@ impl Collector for Distribution {
                 pair
             });
             metric.set_label(pair.into_iter().collect());
-            metric.set_histogram(histogram(tally));
+            metric.set_histogram(to_proto(histogram));
             metric
         });
         let mut family = MetricFamily::default();
@@ -83,18 +83,18 @@ impl Collector for Distribution {
     }
 }
 
-fn histogram(tally: &Tally) -> Histogram {
-    let mut histogram = Histogram::default();
-    histogram.set_sample_count(tally.count());
-    histogram.set_sample_sum(tally.sum());
-    let buckets = tally.cumulative().map(|(bound, count)| {
+fn to_proto(histogram: &Histogram) -> proto::Histogram {
+    let mut encoded = proto::Histogram::default();
+    encoded.set_sample_count(histogram.count());
+    encoded.set_sample_sum(histogram.sum());
+    let buckets = histogram.cumulative().map(|(bound, count)| {
         let mut bucket = Bucket::default();
         bucket.set_upper_bound(bound);
         bucket.set_cumulative_count(count);
         bucket
     });
-    histogram.set_bucket(buckets.collect());
-    histogram
+    encoded.set_bucket(buckets.collect());
+    encoded
 }
 
 #[cfg(test)]
@@ -108,11 +108,11 @@ mod tests {
         let registry = Registry::new();
         let label = Some(("queue", &["session", "shared"][..]));
         let queues = Distribution::register(&registry, ("queues", "Queues."), &[0.0, 10.0], label).unwrap();
-        let mut tally = Tally::new(&[0.0, 10.0]);
+        let mut histogram = Histogram::new(&[0.0, 10.0]);
         for length in [0.0, 4.0, 99.0] {
-            tally.observe(length);
+            histogram.observe(length);
         }
-        queues.set_for("session", tally);
+        queues.set_for("session", histogram);
         let text = TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
         let expected = "# HELP troupemq_queues Queues.\n# TYPE troupemq_queues histogram\n\
             troupemq_queues_bucket{queue=\"session\",le=\"0\"} 1\n\

@@ -10,15 +10,18 @@ use troupemq_core::signal;
 use troupemq_mqtt as mqtt;
 
 pub mod addon_counter;
+mod compat;
 mod distribution;
 pub mod event_log;
+pub mod histogram;
 pub mod hivemq;
 pub mod logging;
 pub mod metrics;
 #[cfg(test)]
 mod names_test;
 mod naming;
-pub mod own;
+pub mod native_metrics;
+pub mod node_metrics;
 pub mod packet_type;
 mod per_thread;
 mod process;
@@ -26,16 +29,17 @@ pub mod rate_limited;
 mod recent;
 mod summary;
 mod system;
-pub mod tally;
 pub mod utc;
-pub mod vitals;
 
 pub use addon_counter::AddonCounter;
 pub use event_log::{EventLog, EventLogFiles};
+pub use histogram::Histogram;
 pub use logging::LoggingError;
 pub use metrics::{Metrics, MetricsError, Sampled};
-pub use own::{RaftGroupSample, SubmitFailure};
+pub use native_metrics::{RaftGroupSample, SubmitFailure};
+pub use node_metrics::{DiskSample, PeerLinkSample};
 pub use packet_type::{IncomingPacket, OutgoingPacket};
 pub use rate_limited::RateLimited;
-pub use tally::Tally;
-pub use vitals::{DiskSample, PeerLinkSample};
+
+#[doc(hidden)]
+pub use compat::{Tally, own, tally, vitals};

@@ -4,16 +4,16 @@ use parking_lot::Mutex;
 use prometheus::{IntGauge, Registry, TextEncoder};
 
 use super::addon_counter::AddonCounter;
+use super::histogram::Histogram;
 use super::hivemq::HiveMqMetrics;
 use super::naming::{self, Kind};
-use super::own::OwnMetrics;
+use super::native_metrics::NativeMetrics;
+use super::node_metrics::NodeMetrics;
 use super::packet_type::{IncomingPacket, OutgoingPacket, PacketCounts};
 use super::per_thread::PerThread;
 use super::process::ProcessMetrics;
 use super::recent::RecentMetrics;
 use super::system::SystemMetrics;
-use super::tally::Tally;
-use super::vitals::VitalMetrics;
 use crate::mqtt::{Packet, ReasonCode};
 use crate::signal::{DropReason, Initiator};
 
@@ -24,9 +24,9 @@ pub struct Metrics {
     /// Numbers with HiveMQ's names.
     pub hivemq: HiveMqMetrics,
     /// The project's own.
-    pub own: OwnMetrics,
+    pub own: NativeMetrics,
     /// Of them, those of threads, disk and links.
-    pub vitals: VitalMetrics,
+    pub vitals: NodeMetrics,
     packets: PacketCounts,
     /// Bytes of clients, at `READ` and `WRITTEN`.
     transferred: PerThread<2>,
@@ -59,8 +59,8 @@ impl Metrics {
             .collect::<Result<_, _>>()?;
         let metrics = Self {
             hivemq: HiveMqMetrics::register(&registry)?,
-            own: OwnMetrics::register(&registry)?,
-            vitals: VitalMetrics::register(&registry)?,
+            own: NativeMetrics::register(&registry)?,
+            vitals: NodeMetrics::register(&registry)?,
             packets: PacketCounts::register(&registry)?,
             transferred: PerThread::default(),
             summing: Mutex::default(),
@@ -125,17 +125,17 @@ impl Metrics {
 
     /// Retained messages of the shards that this node leads, at a look.
     #[expect(clippy::cast_precision_loss, reason = "bytes of memory, far below 2^53")]
-    pub fn see_retained(&self, count: usize, bytes: usize) {
+    pub fn observe_retained(&self, count: usize, bytes: usize) {
         self.hivemq.retained_current.set(clamp(count));
         self.hivemq.retained_memory_bytes.set(clamp(bytes));
         self.own.retained_bytes.set(clamp(bytes));
         if count > 0 {
-            self.recent.see_retained(bytes as f64 / count as f64);
+            self.recent.observe_retained(bytes as f64 / count as f64);
         }
     }
 
     /// How long groups had no leader, seconds.
-    pub fn set_failovers(&self, durations: Tally) {
+    pub fn set_failovers(&self, durations: Histogram) {
         self.recent.set_failovers(&durations);
         self.vitals.set_failovers(durations);
     }

@@ -86,7 +86,7 @@ fn summaries_have_hivemqs_quantiles() {
     let metrics = Metrics::new().unwrap();
     metrics.received_bytes(true, 10);
     metrics.received_bytes(false, 2);
-    metrics.see_retained(2, 300);
+    metrics.observe_retained(2, 300);
     metrics.tick(1_000);
     let text = metrics.encode();
     for line in [

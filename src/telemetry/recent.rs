@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use prometheus::{IntGauge, Registry};
 
+use super::histogram::Histogram;
 use super::naming::{self, Kind};
 use super::summary::{Looks, Sizes, Summary, Values};
-use super::tally::Tally;
 
 /// Bytes are told of so long.
 const CURRENT_MS: u64 = 5_000;
@@ -121,12 +121,12 @@ impl RecentMetrics {
     }
 
     /// Bytes of a retained message in the mean, at a look.
-    pub(super) fn see_retained(&self, bytes: f64) {
+    pub(super) fn observe_retained(&self, bytes: f64) {
         self.seen.lock().retained.see(bytes);
     }
 
-    pub(super) fn set_failovers(&self, seconds: &Tally) {
-        self.topology_change.set(Values::of_tally(seconds));
+    pub(super) fn set_failovers(&self, seconds: &Histogram) {
+        self.topology_change.set(Values::of_histogram(seconds));
     }
 
     /// Brings what is shown up to date.

@@ -9,9 +9,9 @@ use prometheus::Registry;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Metric, MetricFamily, MetricType, Quantile, Summary as Shown};
 
+use super::histogram::Histogram;
 use super::naming;
 use super::per_thread::PerThread;
-use super::tally::Tally;
 
 const QUANTILES: [f64; 6] = [0.5, 0.75, 0.95, 0.98, 0.99, 0.999];
 
@@ -89,16 +89,16 @@ impl Values {
     }
 
     /// Of all values since the start, each taken for the bound that it does not pass.
-    pub(super) fn of_tally(tally: &Tally) -> Self {
+    pub(super) fn of_histogram(histogram: &Histogram) -> Self {
         let mut below = 0;
         let mut counted: Vec<(f64, u64)> = Vec::new();
-        for (bound, up_to) in tally.cumulative() {
+        for (bound, up_to) in histogram.cumulative() {
             counted.push((bound, up_to - below));
             below = up_to;
         }
         let largest = counted.last().map_or(0.0, |(bound, _)| *bound);
-        counted.push((largest, tally.count() - below));
-        Self::of(&counted, tally.count(), tally.sum())
+        counted.push((largest, histogram.count() - below));
+        Self::of(&counted, histogram.count(), histogram.sum())
     }
 }
 
@@ -225,7 +225,7 @@ fn as_float(count: u64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tally::SECONDS;
+    use crate::histogram::SECONDS;
 
     #[test]
     fn a_size_is_told_to_a_sixteenth() {
@@ -262,9 +262,9 @@ mod tests {
         (0..130).for_each(|value| looks.see(f64::from(value)));
         let values = looks.values();
         assert_eq!((values.count, values.quantiles.map(|of| (of[0], of[5]))), (130, Some((114.0, 129.0))));
-        let mut tally = Tally::new(SECONDS);
-        [0.2, 0.2, 0.2, 99.0].into_iter().for_each(|seconds| tally.observe(seconds));
-        let values = Values::of_tally(&tally);
+        let mut histogram = Histogram::new(SECONDS);
+        [0.2, 0.2, 0.2, 99.0].into_iter().for_each(|seconds| histogram.observe(seconds));
+        let values = Values::of_histogram(&histogram);
         assert_eq!((values.count, values.quantiles), (4, Some([0.25, 0.25, 30.0, 30.0, 30.0, 30.0])));
     }
 }

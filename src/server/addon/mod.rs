@@ -5,6 +5,7 @@
 //! `Origin::Extension` or `Origin::Broker` is never stored as a retained message; and it has no publisher, so No Local does not
 //! apply to it. Loops are cut here: a namespace stands at most once in a topic (`namespace`).
 
+mod compat;
 mod counters;
 mod dead;
 mod dropped;
@@ -15,10 +16,13 @@ mod settings;
 pub mod supervisor;
 
 pub use counters::on_enqueued;
-pub use render::{Count, Rendered, Skipped, dead, record, record_made, render};
+pub use render::{Count, Rendered, Skipped, dead, record, record_rendered, render};
 pub use settings::AddonSettings;
 
 pub use crate::telemetry::AddonCounter;
+
+#[doc(hidden)]
+pub use compat::record_made;
 
 #[cfg(test)]
 mod fixture;

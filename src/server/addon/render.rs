@@ -71,7 +71,7 @@ fn counts_with_message(signal: &Signal) -> Vec<Count> {
 }
 
 /// `record` for a signal whose message was made before.
-pub fn record_made(metrics: &Metrics, signal: &Signal) {
+pub fn record_rendered(metrics: &Metrics, signal: &Signal) {
     record(metrics, signal, &Rendered { message: None, counts: counts_with_message(signal), skipped: None });
 }
 

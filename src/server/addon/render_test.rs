@@ -444,7 +444,7 @@ fn what_is_counted_without_rendering_is_what_rendering_counts() {
     for signal in signals.chain([lifecycle]).filter(|signal| on(signal).message.is_some()) {
         let (rendered, made) = (Metrics::new().unwrap(), Metrics::new().unwrap());
         record(&rendered, &signal, &on(&signal));
-        record_made(&made, &signal);
+        record_rendered(&made, &signal);
         assert_eq!(counted(&made), counted(&rendered), "{signal:?}");
     }
     for topic in topics.iter().copied().chain([&*longest, &*"t".repeat(65_535)]) {

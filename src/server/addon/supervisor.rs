@@ -10,7 +10,7 @@ use actix::{Actor, Context};
 use bytestring::ByteString;
 
 use super::settings::AddonSettings;
-use super::{AddonCounter, dead::record_unheard, lifecycle, on_enqueued, record, record_made, render};
+use super::{AddonCounter, dead::record_unheard, lifecycle, on_enqueued, record, record_rendered, render};
 use crate::actor::essential::Essential;
 use crate::actor::inbox::{Attends, Crowding, Inbox, Mail, attend};
 use crate::actor::publish::Stored;
@@ -22,6 +22,9 @@ use crate::replica::OutboxEvent;
 use crate::signal::{Lifecycle, Signal};
 use crate::telemetry::event_log::Event;
 use crate::telemetry::{EventLog, Metrics};
+
+#[doc(hidden)]
+pub use super::compat::SupervisorMail;
 
 /// The add-ons as the actors see them.
 pub struct AddonRenderer {
@@ -45,7 +48,7 @@ impl AddonRenderer {
     fn write(&self, signal: &Signal) {
         if let Signal::Dropped(dropped) = signal {
             let (topic, qos) = (&*dropped.message.topic, dropped.qos as u8);
-            self.events.tell(&Event::Dropped { receiver: &dropped.receiver, topic, qos, reason: dropped.reason });
+            self.events.record(&Event::Dropped { receiver: &dropped.receiver, topic, qos, reason: dropped.reason });
         }
     }
 }
@@ -75,7 +78,7 @@ impl Renderer for AddonRenderer {
 
     fn count(&self, signal: &Signal, made: bool, now_ms: u64) {
         if made {
-            record_made(&self.metrics, signal);
+            record_rendered(&self.metrics, signal);
             self.write(signal);
         } else {
             self.render(signal, now_ms, true);
@@ -162,12 +165,12 @@ pub struct Supervisor {
 }
 
 /// The way to the supervisor.
-pub struct SupervisorMail {
+pub struct SupervisorMailbox {
     mail: Mail<BusItem>,
     crowding: Arc<Crowding>,
 }
 
-impl BusListener for SupervisorMail {
+impl BusListener for SupervisorMailbox {
     fn post(&self, item: BusItem) {
         self.crowding.post(&self.mail, item);
     }
@@ -183,7 +186,7 @@ impl BusListener for SupervisorMail {
 
 impl Supervisor {
     /// Starts the supervisor on the arbiter it is called on.
-    pub fn start_for(client: InternalClient, renderer: Arc<dyn Renderer>) -> SupervisorMail {
+    pub fn start_for(client: InternalClient, renderer: Arc<dyn Renderer>) -> SupervisorMailbox {
         let (inbox, crowding) = (Arc::new(Inbox::default()), Arc::new(Crowding::new(PENDING_MAX - 1)));
         let supervisor = Self {
             _essential: Essential("the add-on supervisor"),
@@ -194,7 +197,7 @@ impl Supervisor {
             batch: Vec::new(),
         };
         supervisor.start();
-        SupervisorMail { mail: Mail::new(inbox), crowding }
+        SupervisorMailbox { mail: Mail::new(inbox), crowding }
     }
 
     fn handle_item(&self, item: BusItem) {

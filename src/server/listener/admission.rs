@@ -16,7 +16,7 @@ use crate::mqtt::codec;
 use crate::mqtt::packet::{Connack, ConnackProperties};
 use crate::mqtt::{Packet, ProtocolVersion, ReasonCode};
 use crate::telemetry::RateLimited;
-use crate::telemetry::own::OwnMetrics;
+use crate::telemetry::native_metrics::NativeMetrics;
 
 /// How long a connection waits for its turn at most.
 const HOLD_MAX: Duration = Duration::from_secs(5);
@@ -71,7 +71,7 @@ impl Admission {
     }
 
     /// Decides on a connection that was just accepted.
-    pub(super) fn admit(&self, metrics: &OwnMetrics) -> Admitted {
+    pub(super) fn admit(&self, metrics: &NativeMetrics) -> Admitted {
         let Some(rate) = &self.rate else { return Admitted::Now };
         let place = Place::take(&self.held, HELD_MAX);
         let patience = if place.is_some() { HOLD_MAX } else { Duration::ZERO };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls;
 
-use super::stream::{Replay, Socket, StreamTransport};
+use super::stream::{PrefixedStream, Socket, StreamTransport};
 use super::websocket::{self, transport::WebSocketTransport};
 use super::{proxy, tls};
 use crate::actor::Transport;
@@ -20,7 +20,7 @@ use crate::actor::transport::{Accepted, ListenerName, PeerCertificate};
 pub struct Endpoint {
     pub listener: Arc<ListenerName>,
     pub proxy_protocol: bool,
-    pub tls: Option<Arc<tls::Current>>,
+    pub tls: Option<Arc<tls::Acceptor>>,
     pub web_socket: Option<websocket::Endpoint>,
     /// Where clients connect to, if that is one address: it need not be asked for with each connection.
     pub address: Option<SocketAddr>,
@@ -43,7 +43,7 @@ impl Endpoint {
     /// A plain connection.
     pub fn open_plain(&self, stream: TcpStream, peer: SocketAddr) -> Opened {
         let accepted = self.accepted(&stream, peer);
-        let socket = Socket::Plain(Replay::new(Bytes::new(), stream));
+        let socket = Socket::Plain(PrefixedStream::new(Bytes::new(), stream));
         Opened { transport: Box::new(StreamTransport::new(socket)), accepted }
     }
 
@@ -56,13 +56,13 @@ impl Endpoint {
         let mut ahead = Bytes::new();
         if self.proxy_protocol {
             match within(self.idle_timeout, proxy::read(&mut stream)).await? {
-                proxy::Beginning::Absent(read) => ahead = read,
+                proxy::Preamble::Absent(read) => ahead = read,
                 // A health check: the proxy has seen what it wanted. Nothing is said and nothing logged (cases.md 94).
-                proxy::Beginning::Header(header) if header.local => return Ok(None),
-                proxy::Beginning::Header(header) => believe(&mut accepted, header),
+                proxy::Preamble::Header(header) if header.local => return Ok(None),
+                proxy::Preamble::Header(header) => believe(&mut accepted, header),
             }
         }
-        let stream = Replay::new(ahead, stream);
+        let stream = PrefixedStream::new(ahead, stream);
         let socket = match &self.tls {
             None => Socket::Plain(stream),
             Some(tls) => {

@@ -38,7 +38,7 @@ impl Rig {
         let tls = secure.then(|| {
             let settings = settings(store(put(directory.path(), "s.pem", ca.server().pem()), ""));
             let (_, config) = Reloader::start(Arc::new(settings)).unwrap();
-            Arc::new(tls::Current::new(config, Duration::from_secs(10)))
+            Arc::new(tls::Acceptor::new(config, Duration::from_secs(10)))
         });
         let web_socket = web.then(|| websocket::Endpoint { path: "/mqtt".to_owned(), subprotocols: vec!["mqtt".to_owned()] });
         let endpoint = Endpoint {

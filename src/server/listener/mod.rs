@@ -2,6 +2,7 @@
 //! on every arbiter (SO_REUSEPORT), so that a connect storm is spread by the kernel and no connection changes threads.
 
 mod admission;
+mod compat;
 mod connect_rate;
 pub mod connection;
 pub mod open_files;
@@ -29,7 +30,7 @@ use crate::config::tls::TlsError;
 use crate::telemetry::RateLimited;
 use admission::{Admission, Admitted};
 use connection::{Endpoint, HandshakeFailed, Opened};
-use open_files::Shares;
+use open_files::FileBudget;
 use tls::reload::{self, Reloader};
 
 /// Time of each step before MQTT where the configuration sets no limit.
@@ -86,7 +87,7 @@ pub fn start(
     arbiters: &[ArbiterHandle],
     local: fn() -> Option<Rc<Local>>,
     no_connect_idle_timeout_ms: u64,
-    files: Shares,
+    files: FileBudget,
 ) -> Result<Bound, ListenerError> {
     let stop = CancellationToken::new();
     let tls = start_tls(settings, &stop)?;
@@ -126,12 +127,12 @@ pub fn start(
 }
 
 /// Reads keys and certificates, and has them watched until the listener stops.
-fn start_tls(settings: &ListenerSettings, stop: &CancellationToken) -> Result<Option<Arc<tls::Current>>, ListenerError> {
+fn start_tls(settings: &ListenerSettings, stop: &CancellationToken) -> Result<Option<Arc<tls::Acceptor>>, ListenerError> {
     let Some(tls) = &settings.tls else { return Ok(None) };
     let name = settings.name.clone();
     let (reloader, config) =
         Reloader::start(Arc::clone(tls)).map_err(|source| ListenerError::Tls { name: name.clone(), source })?;
-    let current = Arc::new(tls::Current::new(config, limit(tls.handshake_timeout_ms)));
+    let current = Arc::new(tls::Acceptor::new(config, limit(tls.handshake_timeout_ms)));
     actix_rt::spawn(reload::watch(name, reloader, Arc::clone(&current), reload::PERIOD, stop.clone()));
     Ok(Some(current))
 }
@@ -148,7 +149,7 @@ async fn accept(
     stop: CancellationToken,
     endpoint: Arc<Endpoint>,
     admission: Arc<Admission>,
-    files: Shares,
+    files: FileBudget,
 ) {
     socket::accept_loop(socket, stop.clone(), |stream, peer| {
         if files.is_reserved(&stream) {

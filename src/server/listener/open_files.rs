@@ -6,6 +6,9 @@ use std::os::fd::{AsRawFd, RawFd};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+#[doc(hidden)]
+pub use super::compat::{Shares, make_room};
+
 /// Descriptors that the table has from the start, at 8 bytes of the kernel's memory each. Containers often allow a billion.
 const TABLE_MAX: i32 = 256 * 1024;
 /// What the storage keeps open at the most (576 tables) and some for peers; of a small limit one part in so many.
@@ -35,13 +38,13 @@ pub struct TooFewFiles {
 /// What MQTT clients do not get are the highest descriptors. The system hands out the lowest that is free, so a socket's number tells that all
 /// others are taken, whoever has them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Shares {
+pub struct FileBudget {
     first_reserved: RawFd,
     /// Of each HTTP listener; more wait to be accepted.
     pub http_connections_max: usize,
 }
 
-impl Shares {
+impl FileBudget {
     /// # Errors
     /// The limit of this process is too low for a node.
     pub fn of_this_process(arbiters: usize, http_listeners: usize) -> Result<Self, TooFewFiles> {
@@ -78,7 +81,7 @@ pub(super) fn allowed() -> i32 {
 ///
 /// # Errors
 /// What the system refuses. The process can go on, with the limit and the table that it has.
-pub fn make_room() -> io::Result<()> {
+pub fn raise_limit() -> io::Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     // The table never shrinks.
@@ -94,8 +97,8 @@ mod tests {
     fn clients_get_what_storage_and_http_leave() {
         let table = [(300, 1, 207, 18), (1024, 3, 576, 64), (20_000, 1, 19_218, 78), (1 << 20, 2, (1 << 20) - 8896, 4096)];
         for (allowed, http_listeners, first_reserved, http_connections_max) in table {
-            assert_eq!(Shares::of(allowed, 2, http_listeners), Ok(Shares { first_reserved, http_connections_max }));
+            assert_eq!(FileBudget::of(allowed, 2, http_listeners), Ok(FileBudget { first_reserved, http_connections_max }));
         }
-        assert_eq!(Shares::of(200, 16, 1), Err(TooFewFiles { allowed: 200, needed: 256 }));
+        assert_eq!(FileBudget::of(200, 16, 1), Err(TooFewFiles { allowed: 200, needed: 256 }));
     }
 }

@@ -12,9 +12,12 @@ use tokio_rustls::server::TlsStream;
 
 use crate::actor::Transport;
 
+#[doc(hidden)]
+pub use super::compat::Replay;
+
 /// A TCP connection, some bytes of which have been read already.
 #[derive(Debug)]
-pub struct Replay {
+pub struct PrefixedStream {
     /// `None`, as a rule.
     ahead: Option<Box<Bytes>>,
     stream: TcpStream,
@@ -32,7 +35,7 @@ pub(super) trait Heard {
     }
 }
 
-impl Replay {
+impl PrefixedStream {
     pub fn new(ahead: Bytes, stream: TcpStream) -> Self {
         Self { ahead: (!ahead.is_empty()).then(|| Box::new(ahead)), stream, heard: false }
     }
@@ -43,7 +46,7 @@ impl Replay {
     }
 }
 
-impl AsyncRead for Replay {
+impl AsyncRead for PrefixedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Some(ahead) = &mut self.ahead else {
             let before = buffer.filled().len();
@@ -61,7 +64,7 @@ impl AsyncRead for Replay {
     }
 }
 
-impl AsyncWrite for Replay {
+impl AsyncWrite for PrefixedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
@@ -86,8 +89,8 @@ impl AsyncWrite for Replay {
 /// A connection's bytes as MQTT or WebSocket sees them.
 #[derive(Debug)]
 pub enum Socket {
-    Plain(Replay),
-    Tls(Box<TlsStream<Replay>>),
+    Plain(PrefixedStream),
+    Tls(Box<TlsStream<PrefixedStream>>),
 }
 
 impl AsyncRead for Socket {
@@ -109,7 +112,7 @@ impl Heard for Socket {
     }
 
     fn is_closed_by_peer(&self) -> bool {
-        let Replay { stream, .. } = match self {
+        let PrefixedStream { stream, .. } = match self {
             Self::Plain(stream) => stream,
             Self::Tls(stream) => stream.get_ref().0,
         };

@@ -106,13 +106,13 @@ fn what_a_load_left_in_memory_is_written_out_once_it_ended() {
         state.write(vec![(key(number), Some(noise(number)))], b"written".to_vec()).unwrap();
         // Not so often that the load looks like a rest.
         if number % 3 == 0 {
-            storage.rest().unwrap();
+            storage.flush_idle_memtables().unwrap();
         }
     }
     let (of_log, of_state) = storage.memtable_bytes();
     assert!(of_log.min(of_state) >= LEFT * VALUE_BYTES as u64, "written out while it was written to: {of_log} {of_state}");
     for _ in 0..3 {
-        storage.rest().unwrap();
+        storage.flush_idle_memtables().unwrap();
     }
     let (of_log, of_state) = storage.memtable_bytes();
     assert!(

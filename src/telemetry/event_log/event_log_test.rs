@@ -20,8 +20,8 @@ fn counter() -> IntCounter {
     IntCounter::new("lost", "lost").unwrap()
 }
 
-fn tell(log: &EventLog, client_id: &str) {
-    log.tell(&Event::SessionExpired { client_id, at_ms: 0 });
+fn record(log: &EventLog, client_id: &str) {
+    log.record(&Event::SessionExpired { client_id, at_ms: 0 });
 }
 
 fn read(folder: &Path, name: &str) -> String {
@@ -38,7 +38,7 @@ fn lines_are_written_in_order_and_behind_those_of_an_earlier_start() {
     let log =
         EventLog::start(EventLogFiles { file_bytes_max: 1_000_000, ..settings(&inside) }, counter(), clock, |_| false).unwrap();
     for number in 0..500 {
-        tell(&log, &format!("<{number}>"));
+        record(&log, &format!("<{number}>"));
     }
     log.flush(LONG);
     let text = read(&inside, "event.log");
@@ -52,7 +52,7 @@ fn a_full_file_is_put_aside_and_the_oldest_goes() {
     let folder = tempfile::tempdir().unwrap();
     let log = EventLog::start(settings(folder.path()), counter(), clock, |_| false).unwrap();
     for number in 0..60 {
-        tell(&log, &format!("<{number}>"));
+        record(&log, &format!("<{number}>"));
         log.flush(LONG);
     }
     let mut names: Vec<String> =
@@ -71,14 +71,14 @@ fn a_full_file_is_put_aside_and_the_oldest_goes() {
 fn a_file_that_is_removed_or_moved_is_made_anew() {
     let folder = tempfile::tempdir().unwrap();
     let log = EventLog::start(settings(folder.path()), counter(), clock, |_| false).unwrap();
-    tell(&log, "one");
+    record(&log, "one");
     log.flush(LONG);
     fs::remove_file(folder.path().join("event.log")).unwrap();
-    tell(&log, "two");
+    record(&log, "two");
     log.flush(LONG);
     assert!(read(folder.path(), "event.log").contains("two"));
     fs::rename(folder.path().join("event.log"), folder.path().join("moved")).unwrap();
-    tell(&log, "three");
+    record(&log, "three");
     log.flush(LONG);
     let text = read(folder.path(), "event.log");
     assert!(text.contains("three") && !text.contains("two"), "{text}");
@@ -94,12 +94,12 @@ fn what_cannot_be_written_is_counted_and_told_once_it_can() {
     let log = EventLog::start(EventLogFiles { file_bytes_max: 1_000_000, ..settings(&blocked) }, lost.clone(), clock, |_| false)
         .unwrap();
     for number in 0..7 {
-        tell(&log, &format!("<{number}>"));
+        record(&log, &format!("<{number}>"));
         log.flush(LONG);
     }
     assert_eq!(lost.get(), 7);
     fs::remove_file(&blocked).unwrap();
-    tell(&log, "again");
+    record(&log, "again");
     log.flush(LONG);
     let text = read(&blocked, "event.log");
     let lines: Vec<&str> = text.lines().collect();
@@ -121,7 +121,7 @@ fn a_disk_that_hangs_costs_lines_and_nobody_waits() {
     let began = std::time::Instant::now();
     let long = "x".repeat(1_000);
     for _ in 0..WAITING_BYTES_MAX * 2 / long.len() {
-        tell(&log, &long);
+        record(&log, &long);
     }
     log.flush(Duration::from_millis(1));
     assert!(lost.get() > 0);
@@ -135,6 +135,6 @@ fn a_disk_that_hangs_costs_lines_and_nobody_waits() {
 fn a_log_that_is_off_takes_everything() {
     let log = EventLog::default();
     assert!(!log.is_on());
-    tell(&log, "c");
+    record(&log, "c");
     log.flush(LONG);
 }

@@ -25,7 +25,7 @@ pub type IsSecret = fn(&str) -> bool;
 
 /// A connection's client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Who<'a> {
+pub struct ClientInfo<'a> {
     pub client_id: Option<&'a str>,
     pub ip: Option<&'a str>,
 }
@@ -34,13 +34,13 @@ pub struct Who<'a> {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event<'a> {
     /// `event.client-connected`
-    Connected { who: Who<'a>, clean_start: bool, session_expiry_s: u32 },
+    Connected { who: ClientInfo<'a>, clean_start: bool, session_expiry_s: u32 },
     /// `event.client-disconnected`: the client said DISCONNECT, and perhaps why.
-    Left { who: Who<'a>, reason: Option<&'a str> },
+    Left { who: ClientInfo<'a>, reason: Option<&'a str> },
     /// `event.client-disconnected`: the connection ended without a word.
-    Lost { who: Who<'a>, listener: &'a str, port: u16 },
+    Lost { who: ClientInfo<'a>, listener: &'a str, port: u16 },
     /// `event.client-disconnected`: the broker ended the connection.
-    Closed { who: Who<'a>, reason: &'a str },
+    Closed { who: ClientInfo<'a>, reason: &'a str },
     /// `event.message-dropped`
     Dropped { receiver: &'a Receiver, topic: &'a str, qos: u8, reason: DropReason },
     /// `event.message-dropped`: a packet that is no PUBLISH.
@@ -48,11 +48,11 @@ pub enum Event<'a> {
     /// `event.client-session-expired`
     SessionExpired { client_id: &'a str, at_ms: u64 },
     /// `event.authentication`
-    Auth { who: Who<'a>, received: bool, code: ReasonCode },
+    Auth { who: ClientInfo<'a>, received: bool, code: ReasonCode },
     /// Our own: a client is not let in.
-    LoginFailed { who: Who<'a>, user_name: Option<&'a str>, reason: &'a str },
+    LoginFailed { who: ClientInfo<'a>, user_name: Option<&'a str>, reason: &'a str },
     /// Our own: a session that is resumed has subscriptions its client may not have any more.
-    SubscriptionsWithdrawn { who: Who<'a>, filters: &'a [String], more: usize },
+    SubscriptionsWithdrawn { who: ClientInfo<'a>, filters: &'a [String], more: usize },
     /// Our own: a client connects too often; `takeovers`: because several have one client id.
     Unstable { client_id: &'a str, ips: &'a [&'a str], count: u32, seconds: u64, takeovers: bool, banned_s: Option<u64> },
     /// Our own: the log could not keep up, or not be written.
@@ -170,7 +170,7 @@ impl Line<'_> {
         self.text.push_str(text);
     }
 
-    fn who(&mut self, who: &Who<'_>) {
+    fn who(&mut self, who: &ClientInfo<'_>) {
         self.raw("Client ID: ");
         self.field(who.client_id);
         self.raw(", IP: ");
@@ -270,8 +270,8 @@ mod tests {
 
     #[test]
     fn lines_are_hivemqs() {
-        let who = Who { client_id: Some("c"), ip: Some("192.0.2.1") };
-        let nobody = Who { client_id: None, ip: None };
+        let who = ClientInfo { client_id: Some("c"), ip: Some("192.0.2.1") };
+        let nobody = ClientInfo { client_id: None, ip: None };
         let (client, group) = (Receiver::Client("c".into()), Receiver::SharedSubscription("$share/g/a/#".into()));
         let member = Receiver::SharedSubscriptionMember { shared_subscription: "$share/g/a".into(), client: "c".into() };
         let consumer = Receiver::Consumer("k".into());
@@ -357,7 +357,7 @@ mod tests {
 
     #[test]
     fn what_is_a_secret_is_not_written_whatever_stands_there() {
-        let who = Who { client_id: Some("token1"), ip: Some("192.0.2.1") };
+        let who = ClientInfo { client_id: Some("token1"), ip: Some("192.0.2.1") };
         let receiver = Receiver::Client("token1".into());
         let table = [
             Event::Connected { who, clean_start: true, session_expiry_s: 0 },
@@ -403,7 +403,7 @@ mod tests {
     #[test]
     fn no_client_writes_a_line_of_its_own() {
         let evil = "a\n2026-01-01 00:00:00,000 - Client ID: b\r\u{85}\u{2028}\u{202E}\0\u{1B}[2J\\n";
-        let who = Who { client_id: Some(evil), ip: None };
+        let who = ClientInfo { client_id: Some(evil), ip: None };
         let text = line(&Event::LoginFailed { who, user_name: Some(evil), reason: "no" });
         assert!(!text.contains(|c: char| c.is_control() || c == '\u{2028}' || c == '\u{202E}'), "{text:?}");
         assert!(text.starts_with("Client ID: a\\u{a}2026") && text.contains("\\u{0}\\u{1b}[2J\\\\n"), "{text}");

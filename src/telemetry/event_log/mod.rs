@@ -19,7 +19,10 @@ use prometheus::IntCounter;
 
 use super::RateLimited;
 use files::Files;
-pub use line::{Event, IsSecret, Who};
+pub use line::{ClientInfo, Event, IsSecret};
+
+#[doc(hidden)]
+pub use crate::compat::Who;
 
 /// Bytes of lines that may wait to be written.
 const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -101,7 +104,7 @@ impl EventLog {
     }
 
     /// Has an event written; never waits for the disk.
-    pub fn tell(&self, event: &Event<'_>) {
+    pub fn record(&self, event: &Event<'_>) {
         let Some(way) = &self.0 else { return };
         let mut line = String::with_capacity(192);
         line::write(&mut line, (way.clock)(), way.is_secret, event);

@@ -10,9 +10,12 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 pub use header::{Header, ProxyTls};
 use header::{Step, parse};
 
+#[doc(hidden)]
+pub use super::compat::Beginning;
+
 /// How a connection begins.
 #[derive(Debug)]
-pub enum Beginning {
+pub enum Preamble {
     Header(Header),
     /// No header; what was read to find that out belongs to what follows.
     Absent(Bytes),
@@ -22,12 +25,12 @@ pub enum Beginning {
 ///
 /// # Errors
 /// The socket's, `UnexpectedEof` where the peer closed first, `InvalidData` for a header that is none.
-pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Beginning> {
+pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Preamble> {
     let mut bytes = Vec::new();
     loop {
         match parse(&bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))? {
-            Step::Header(header) => return Ok(Beginning::Header(header)),
-            Step::Absent => return Ok(Beginning::Absent(bytes.into())),
+            Step::Header(header) => return Ok(Preamble::Header(header)),
+            Step::Absent => return Ok(Preamble::Absent(bytes.into())),
             Step::More(more) => {
                 let before = bytes.len();
                 bytes.resize(before + more, 0);

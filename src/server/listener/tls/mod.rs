@@ -15,8 +15,11 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 
 use super::connection::within;
-use super::stream::Replay;
+use super::stream::PrefixedStream;
 use crate::actor::transport::PeerCertificate;
+
+#[doc(hidden)]
+pub use super::compat::Current;
 
 /// Handshakes under way on one arbiter, each with some ten kilobytes of buffers. More wait, within their time limit. A client that has not
 /// sent a byte yet does not count.
@@ -31,12 +34,12 @@ thread_local! {
 
 /// What new handshakes are served with; connections keep what they began with.
 #[derive(Debug)]
-pub struct Current {
+pub struct Acceptor {
     config: RwLock<Arc<ServerConfig>>,
     handshake_timeout: Duration,
 }
 
-impl Current {
+impl Acceptor {
     pub fn new(config: ServerConfig, handshake_timeout: Duration) -> Self {
         Self { config: RwLock::new(Arc::new(config)), handshake_timeout }
     }
@@ -49,14 +52,14 @@ impl Current {
     ///
     /// # Errors
     /// The socket's, `InvalidData` for what TLS refuses, `TimedOut`.
-    pub async fn accept(&self, stream: Replay) -> io::Result<(TlsStream<Replay>, Option<PeerCertificate>)> {
+    pub async fn accept(&self, stream: PrefixedStream) -> io::Result<(TlsStream<PrefixedStream>, Option<PeerCertificate>)> {
         let stream = within(self.handshake_timeout, self.shake_hands(stream)).await?;
         let (_, session) = stream.get_ref();
         let certificate = session.peer_certificates().and_then(|chain| chain.first()).map(|own| certificate::facts(own));
         Ok((stream, certificate))
     }
 
-    async fn shake_hands(&self, stream: Replay) -> io::Result<TlsStream<Replay>> {
+    async fn shake_hands(&self, stream: PrefixedStream) -> io::Result<TlsStream<PrefixedStream>> {
         stream.readable().await?;
         let _permit = HANDSHAKES.with(Arc::clone).acquire_owned().await.map_err(io::Error::other)?;
         let config = Arc::clone(&self.config.read());
@@ -71,7 +74,7 @@ impl Current {
 }
 
 /// The alert is written; closing with unread bytes would make it a reset.
-async fn linger(mut stream: Replay) {
+async fn linger(mut stream: PrefixedStream) {
     let read = async {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(LINGER_BYTES_MAX), &mut tokio::io::sink()).await

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
 
-use super::Current;
+use super::Acceptor;
 use crate::config::settings::{ClientAuthentication, TlsSettings};
 use crate::config::tls::{self, Files, Resumption, TlsError};
 
@@ -58,7 +58,7 @@ impl Reloader {
 }
 
 /// Checks every `period` until the listener stops. A file that cannot be used is logged once; what was served before goes on.
-pub async fn watch(listener: String, mut reloader: Reloader, current: Arc<Current>, period: Duration, stop: CancellationToken) {
+pub async fn watch(listener: String, mut reloader: Reloader, current: Arc<Acceptor>, period: Duration, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = actix_rt::time::sleep(period) => {}

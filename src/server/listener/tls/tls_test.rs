@@ -14,7 +14,7 @@ use crate::config::settings::{ClientAuthentication, TlsSettings};
 use crate::config::tls::fixture::{Ca, Identity, put, settings, store};
 use crate::config::tls::suites;
 
-type Accepted = io::Result<(TlsStream<Replay>, Option<PeerCertificate>)>;
+type Accepted = io::Result<(TlsStream<PrefixedStream>, Option<PeerCertificate>)>;
 type Connected = io::Result<tokio_rustls::client::TlsStream<TcpStream>>;
 
 pub(in crate::listener) fn name() -> ServerName<'static> {
@@ -60,9 +60,9 @@ impl Rig {
         Self { directory, ca, settings }
     }
 
-    fn start(&self) -> (Arc<Current>, Reloader) {
+    fn start(&self) -> (Arc<Acceptor>, Reloader) {
         let (reloader, config) = Reloader::start(Arc::new(self.settings.clone())).unwrap();
-        (Arc::new(Current::new(config, Duration::from_secs(10))), reloader)
+        (Arc::new(Acceptor::new(config, Duration::from_secs(10))), reloader)
     }
 
     /// The broker's side of one connection.
@@ -73,12 +73,12 @@ impl Rig {
 }
 
 /// One connection; the client reads a byte, so that it gets tickets and alerts.
-async fn connect(current: &Current, client: &TlsConnector) -> (Accepted, Connected) {
+async fn connect(current: &Acceptor, client: &TlsConnector) -> (Accepted, Connected) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let serve = async {
         let (stream, _) = listener.accept().await?;
-        let mut accepted = current.accept(Replay::new(bytes::Bytes::new(), stream)).await?;
+        let mut accepted = current.accept(PrefixedStream::new(bytes::Bytes::new(), stream)).await?;
         accepted.0.write_all(b"x").await?;
         accepted.0.flush().await?;
         Ok(accepted)
@@ -269,27 +269,30 @@ async fn the_watch_takes_up_changes_and_ends_with_its_listener() {
 async fn a_handshake_has_its_time_and_not_more() {
     let rig = Rig::new(ClientAuthentication::None);
     let (_, config) = Reloader::start(Arc::new(rig.settings.clone())).unwrap();
-    let current = Current::new(config, Duration::from_millis(100));
+    let current = Acceptor::new(config, Duration::from_millis(100));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     for sent in [&b""[..], b"\x16\x03\x01"] {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(sent).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();
-        let error = current.accept(Replay::new(bytes::Bytes::new(), stream)).await.unwrap_err();
+        let error = current.accept(PrefixedStream::new(bytes::Bytes::new(), stream)).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     client.write_all(b"\x10\x0F\0\x04MQTT\x05\x02\0\0\0\0\x02m5").await.unwrap();
     client.shutdown().await.unwrap();
     let (stream, _) = listener.accept().await.unwrap();
-    assert!(current.accept(Replay::new(bytes::Bytes::new(), stream)).await.is_err(), "MQTT in plain text is no handshake");
+    assert!(
+        current.accept(PrefixedStream::new(bytes::Bytes::new(), stream)).await.is_err(),
+        "MQTT in plain text is no handshake"
+    );
 }
 
 #[actix_rt::test]
 async fn handshakes_above_the_limit_wait_within_their_time() {
     let rig = Rig::new(ClientAuthentication::None);
     let (_, config) = Reloader::start(Arc::new(rig.settings.clone())).unwrap();
-    let current = Current::new(config, Duration::from_millis(200));
+    let current = Acceptor::new(config, Duration::from_millis(200));
     let all = HANDSHAKES.with(Arc::clone).acquire_many_owned(u32::try_from(HANDSHAKES_MAX).unwrap()).await.unwrap();
     let client = connector(&rig.ca, None, &[]);
     assert_eq!(connect(&current, &client).await.0.unwrap_err().kind(), io::ErrorKind::TimedOut);

@@ -112,7 +112,7 @@ pub struct RaftGroupSample {
 
 /// The node's own metrics.
 #[derive(Debug)]
-pub struct OwnMetrics {
+pub struct NativeMetrics {
     storage_flushes_total: IntCounter,
     storage_flush_seconds_total: Counter,
     /// 1 when the data directory cannot be written any more.
@@ -167,7 +167,7 @@ pub struct OwnMetrics {
     raft_groups: Mutex<BTreeSet<String>>,
 }
 
-impl OwnMetrics {
+impl NativeMetrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
         let build = IntGaugeVec::new(Opts::new("troupemq_build_info", "Always 1; the version is the label."), &["version"])?;
         added(registry, build)?.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1);

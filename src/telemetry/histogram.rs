@@ -9,14 +9,14 @@ pub const MESSAGES: &[f64] = &[0.0, 1.0, 10.0, 50.0, 100.0, 250.0, 500.0, 800.0,
 
 /// How often a value was within each bound.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Tally {
+pub struct Histogram {
     bounds: &'static [f64],
     /// One for each bound, and one for what is above all of them; each value is in one.
     counts: Vec<u64>,
     sum: f64,
 }
 
-impl Tally {
+impl Histogram {
     /// `bounds` rise, and each is part of what it bounds.
     pub fn new(bounds: &'static [f64]) -> Self {
         Self { bounds, counts: vec![0; bounds.len() + 1], sum: 0.0 }
@@ -61,15 +61,15 @@ mod tests {
 
     #[test]
     fn a_value_counts_in_the_first_bound_that_it_does_not_pass() {
-        let mut tally = Tally::new(&[0.0, 1.0, 10.0]);
+        let mut histogram = Histogram::new(&[0.0, 1.0, 10.0]);
         for value in [0.0, 0.5, 1.0, 1.5, 10.0, 11.0] {
-            tally.observe(value);
+            histogram.observe(value);
         }
-        assert_eq!(tally.cumulative().collect::<Vec<_>>(), [(0.0, 1), (1.0, 3), (10.0, 5)]);
-        assert_eq!((tally.count(), tally.sum().to_string().as_str()), (6, "24"));
-        let mut other = Tally::new(&[0.0, 1.0, 10.0]);
+        assert_eq!(histogram.cumulative().collect::<Vec<_>>(), [(0.0, 1), (1.0, 3), (10.0, 5)]);
+        assert_eq!((histogram.count(), histogram.sum().to_string().as_str()), (6, "24"));
+        let mut other = Histogram::new(&[0.0, 1.0, 10.0]);
         other.observe(100.0);
-        other.add(&tally);
+        other.add(&histogram);
         assert_eq!((other.count(), other.sum().to_string().as_str()), (7, "124"));
     }
 

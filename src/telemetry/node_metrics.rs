@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 
 use super::distribution::Distribution;
-use super::own::{added, counter};
-use super::tally::{MESSAGES, SECONDS, Tally};
+use super::histogram::{Histogram, MESSAGES, SECONDS};
+use super::native_metrics::{added, counter};
 
 /// One dialed connection to another node, as it is when it is sampled.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct DiskSample {
 
 /// See the head of the file.
 #[derive(Debug)]
-pub struct VitalMetrics {
+pub struct NodeMetrics {
     /// By arbiter: how late a timer fires.
     pub loop_lag: HistogramVec,
     flushes: Distribution,
@@ -57,7 +57,7 @@ pub struct VitalMetrics {
 /// The two kinds of queues that are replicated.
 const QUEUES: [&str; 2] = ["session", "shared"];
 
-impl VitalMetrics {
+impl NodeMetrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
         let lag = "How late timers fire on each of the node's threads: what waits for a thread waits at least so long.";
         let lag = HistogramOpts::new("troupemq_event_loop_lag_seconds", lag).buckets(SECONDS.to_vec());
@@ -133,18 +133,18 @@ impl VitalMetrics {
         })
     }
 
-    pub fn set_flushes(&self, durations: Tally) {
+    pub fn set_flushes(&self, durations: Histogram) {
         self.flushes.set(durations);
     }
 
-    pub fn set_failovers(&self, durations: Tally) {
+    pub fn set_failovers(&self, durations: Histogram) {
         self.failovers.set(durations);
     }
 
     /// Lengths of the queues of sessions and of shared subscriptions.
-    pub fn set_queues(&self, sessions: Tally, shared: Tally) {
-        for (kind, tally) in QUEUES.into_iter().zip([sessions, shared]) {
-            self.queues.set_for(kind, tally);
+    pub fn set_queues(&self, sessions: Histogram, shared: Histogram) {
+        for (kind, histogram) in QUEUES.into_iter().zip([sessions, shared]) {
+            self.queues.set_for(kind, histogram);
         }
     }
 
@@ -220,10 +220,10 @@ mod tests {
     #[test]
     fn sizes_and_durations_are_shown() {
         let metrics = Metrics::new().unwrap();
-        let mut tally = Tally::new(SECONDS);
-        tally.observe(0.75);
-        metrics.vitals.set_failovers(tally.clone());
-        metrics.vitals.set_flushes(tally);
+        let mut histogram = Histogram::new(SECONDS);
+        histogram.observe(0.75);
+        metrics.vitals.set_failovers(histogram.clone());
+        metrics.vitals.set_flushes(histogram);
         metrics.vitals.set_disk(DiskSample { log_bytes: 1, state_bytes: 2, log_bytes_appended: 3 });
         metrics.vitals.set_disk(DiskSample { log_bytes: 4, state_bytes: 5, log_bytes_appended: 6 });
         let text = metrics.encode();

@@ -1,0 +1,43 @@
+//! Aliases that keep released names compiling. New code does not use them.
+
+use crate::{Storage, StorageError};
+
+pub use crate::recover::IdentityPolicy as Who;
+
+impl Storage {
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_voteless(&self) -> bool {
+        self.is_empty_replica()
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn set_voteless(&self, voteless: bool) -> Result<(), StorageError> {
+        self.set_empty_replica(voteless)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn others(&self) -> Option<Vec<String>> {
+        self.peer_names()
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn set_others(&self, names: Vec<String>) -> Result<(), StorageError> {
+        self.set_peer_names(names)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn set_promise(&self, founder: Option<&str>) -> Result<(), StorageError> {
+        self.set_bootstrap_vote(founder)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn rest(&self) -> Result<(), StorageError> {
+        self.flush_idle_memtables()
+    }
+}
