@@ -9,11 +9,15 @@
 
 use troupemq_mqtt as mqtt;
 
+mod compat;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod draw;
-pub mod plant;
+pub mod fault_injection;
+pub mod lazy_box;
 pub mod queue;
 pub mod replica;
 pub mod routing;
-pub mod seldom;
 pub mod signal;
+
+#[doc(hidden)]
+pub use compat::plant;

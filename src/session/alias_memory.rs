@@ -47,7 +47,7 @@ impl AliasMemory {
     }
 
     /// Whether more aliases should be begun: those of new connections, and any towards clients, which can do without.
-    pub(super) fn is_plenty(&self) -> bool {
+    pub(super) fn is_below_soft_limit(&self) -> bool {
         self.used_bytes() < self.0.soft_limit_bytes
     }
 
@@ -77,8 +77,8 @@ impl Held {
         self.release(topic.len() + OVERHEAD_BYTES, 1);
     }
 
-    pub(super) fn is_plenty(&self) -> bool {
-        self.memory.is_plenty()
+    pub(super) fn is_below_soft_limit(&self) -> bool {
+        self.memory.is_below_soft_limit()
     }
 
     fn release(&mut self, bytes: usize, count: usize) {

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::connect::Terms;
+use super::connect::Negotiated;
 use super::connected::Connected;
 use super::effect::{Effect, Registration};
-use super::error::Offence;
+use super::error::Violation;
 use super::lifetime::Lifetime;
 use super::machine::Now;
 use super::peer::Peer;
@@ -20,12 +20,15 @@ use crate::auth::{Principal, Verdict};
 use crate::mqtt::packet::{Auth, AuthProperties};
 use crate::mqtt::{Packet, ReasonCode};
 
+#[doc(hidden)]
+pub use crate::compat::Evidence;
+
 /// A whole authentication takes no longer (spec/hivemq.md 9.1).
 pub(super) const AUTHENTICATION_MS_MAX: u64 = 30_000;
 
 /// What the outside is to judge.
 #[derive(Clone, PartialEq)]
-pub struct Evidence {
+pub struct AuthInput {
     pub stage: Stage,
     pub client_id: ByteString,
     pub user_name: Option<ByteString>,
@@ -47,7 +50,7 @@ pub enum Stage {
     Further,
 }
 
-impl fmt::Debug for Evidence {
+impl fmt::Debug for AuthInput {
     /// Leaves out what the client proves itself by.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Evidence")
@@ -63,7 +66,7 @@ impl fmt::Debug for Evidence {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Turn {
     /// A verdict is awaited.
-    Outside,
+    Server,
     /// AUTH is awaited.
     Client,
 }
@@ -71,7 +74,7 @@ pub(super) enum Turn {
 /// A CONNECT that is not answered yet.
 #[derive(Debug)]
 pub(super) struct Authentication {
-    pub(super) terms: Terms,
+    pub(super) negotiated: Negotiated,
     pub(super) registration: Registration,
     /// Monotonic ms.
     pub(super) deadline_ms: u64,
@@ -81,7 +84,7 @@ pub(super) struct Authentication {
 /// Whether a CONNECT goes on after a packet.
 #[derive(Debug)]
 pub(super) enum Exchanged {
-    GoOn,
+    Continue,
     /// The client said DISCONNECT.
     Left,
 }
@@ -89,51 +92,51 @@ pub(super) enum Exchanged {
 impl Authentication {
     /// Asks about a CONNECT that is fine otherwise.
     pub(super) fn begin(
-        terms: Terms,
+        negotiated: Negotiated,
         registration: Registration,
         password: Option<Bytes>,
         data: Option<Bytes>,
         now: Now,
         out: &mut Vec<Effect>,
     ) -> Self {
-        let evidence = Evidence {
+        let input = AuthInput {
             stage: Stage::Connect,
-            client_id: terms.client_id.clone(),
+            client_id: negotiated.client_id.clone(),
             user_name: registration.username.clone(),
             password,
-            method: terms.method.clone(),
+            method: negotiated.method.clone(),
             data,
         };
-        out.push(Effect::Authenticate(Box::new(evidence)));
+        out.push(Effect::Authenticate(Box::new(input)));
         let deadline_ms = now.mono_ms.saturating_add(AUTHENTICATION_MS_MAX);
-        Self { terms, registration, deadline_ms, turn: Turn::Outside }
+        Self { negotiated, registration, deadline_ms, turn: Turn::Server }
     }
 
     /// Whether the client speaks during the authentication. Without a method it may have sent more behind its CONNECT, which waits for
     /// its turn.
     pub(super) fn is_exchange(&self) -> bool {
-        self.terms.method.is_some()
+        self.negotiated.method.is_some()
     }
 
     /// Whether a verdict is awaited.
-    pub(super) fn is_asking(&self) -> bool {
-        self.turn == Turn::Outside
+    pub(super) fn awaits_verdict(&self) -> bool {
+        self.turn == Turn::Server
     }
 
     /// A packet before CONNACK, where a method is in use.
     ///
     /// # Errors
     /// What CONNACK refuses with.
-    pub(super) fn handle(&mut self, packet: Packet, out: &mut Vec<Effect>) -> Result<Exchanged, Offence> {
+    pub(super) fn handle(&mut self, packet: Packet, out: &mut Vec<Effect>) -> Result<Exchanged, Violation> {
         match packet {
             Packet::Auth(auth) => {
-                let data = continued(*auth, self.terms.method.as_ref())?;
-                self.turn = further(self.turn, &self.terms.client_id, self.terms.method.as_ref(), data, out)?;
-                Ok(Exchanged::GoOn)
+                let data = continued(*auth, self.negotiated.method.as_ref())?;
+                self.turn = further(self.turn, &self.negotiated.client_id, self.negotiated.method.as_ref(), data, out)?;
+                Ok(Exchanged::Continue)
             }
             Packet::Disconnect(_) => Ok(Exchanged::Left),
             // [MQTT-3.1.2-30]
-            _ => Err(Offence::PacketBeforeConnack),
+            _ => Err(Violation::PacketBeforeConnack),
         }
     }
 
@@ -141,22 +144,22 @@ impl Authentication {
     ///
     /// # Errors
     /// A client that cannot be told.
-    pub(super) fn challenge(&mut self, data: Option<Bytes>, out: &mut Vec<Effect>) -> Result<(), Offence> {
+    pub(super) fn challenge(&mut self, data: Option<Bytes>, out: &mut Vec<Effect>) -> Result<(), Violation> {
         self.turn = Turn::Client;
         // [MQTT-4.12.0-2] [MQTT-4.12.0-3]
-        send_auth(&self.terms.peer, ReasonCode::ContinueAuthentication, self.terms.method.as_ref(), data, out)
+        send_auth(&self.negotiated.peer, ReasonCode::ContinueAuthentication, self.negotiated.method.as_ref(), data, out)
     }
 
     /// The client is let in.
     ///
     /// # Errors
     /// A Will that it may not publish (spec/hivemq.md 7.5).
-    pub(super) fn accept(self, principal: Arc<Principal>, data: Option<Bytes>) -> Result<(Terms, Registration), Offence> {
-        let Self { mut terms, mut registration, .. } = self;
-        terms.claimed_name = registration.username.clone().filter(|_| terms.method.is_some());
+    pub(super) fn accept(self, principal: Arc<Principal>, data: Option<Bytes>) -> Result<(Negotiated, Registration), Violation> {
+        let Self { mut negotiated, mut registration, .. } = self;
+        negotiated.claimed_name = registration.username.clone().filter(|_| negotiated.method.is_some());
         let will = registration.will.as_ref().map(|will| &will.message);
         if will.is_some_and(|will| !principal.may_publish(&will.topic, will.qos, will.retain)) {
-            return Err(Offence::WillNotAuthorized);
+            return Err(Violation::WillNotAuthorized);
         }
         if principal.hides_claimed_name() {
             registration.username = None;
@@ -166,10 +169,10 @@ impl Authentication {
             registration.username = Some(user_name.clone());
         }
         // [MQTT-4.12.0-5]
-        terms.connack.authentication_data = data.filter(|_| terms.method.is_some());
-        terms.connack.authentication_method = terms.method.clone();
-        terms.principal = principal;
-        Ok((terms, registration))
+        negotiated.connack.authentication_data = data.filter(|_| negotiated.method.is_some());
+        negotiated.connack.authentication_method = negotiated.method.clone();
+        negotiated.principal = principal;
+        Ok((negotiated, registration))
     }
 }
 
@@ -202,9 +205,9 @@ impl Enhanced {
 
 impl Connected {
     /// AUTH from the client.
-    pub(super) fn auth(&mut self, auth: Auth, now: Now, out: &mut Vec<Effect>) -> Result<(), Offence> {
+    pub(super) fn auth(&mut self, auth: Auth, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
         // [MQTT-4.12.0-7]
-        let Some(enhanced) = &mut self.enhanced else { return Err(Offence::UnexpectedAuth) };
+        let Some(enhanced) = &mut self.enhanced else { return Err(Violation::UnexpectedAuth) };
         if let Some(again) = &mut enhanced.again {
             let data = continued(auth, Some(&enhanced.method))?;
             again.turn = further(again.turn, &self.client_id, Some(&enhanced.method), data, out)?;
@@ -212,12 +215,12 @@ impl Connected {
         }
         // [MQTT-3.15.2-1]: there is nothing to continue, and only the server tells of a success.
         if auth.reason_code != ReasonCode::ReAuthenticate {
-            return Err(Offence::UnexpectedAuth);
+            return Err(Violation::UnexpectedAuth);
         }
         let data = checked(auth, Some(&enhanced.method))?;
         let deadline_ms = now.mono_ms.saturating_add(AUTHENTICATION_MS_MAX);
-        enhanced.again = Some(Reauthentication { turn: Turn::Outside, deadline_ms });
-        let evidence = Evidence {
+        enhanced.again = Some(Reauthentication { turn: Turn::Server, deadline_ms });
+        let input = AuthInput {
             stage: Stage::Again,
             client_id: self.client_id.clone(),
             user_name: enhanced.claimed_name.clone(),
@@ -225,7 +228,7 @@ impl Connected {
             method: Some(enhanced.method.clone()),
             data,
         };
-        out.push(Effect::Authenticate(Box::new(evidence)));
+        out.push(Effect::Authenticate(Box::new(input)));
         Ok(())
     }
 
@@ -233,9 +236,9 @@ impl Connected {
     ///
     /// # Errors
     /// What the connection ends for [MQTT-4.12.1-2].
-    pub(super) fn authenticated(&mut self, verdict: Verdict, now: Now, out: &mut Vec<Effect>) -> Result<(), Offence> {
+    pub(super) fn authenticated(&mut self, verdict: Verdict, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
         let Some(enhanced) = &mut self.enhanced else { return Ok(()) };
-        let Some(again) = enhanced.again.as_mut().filter(|again| again.turn == Turn::Outside) else { return Ok(()) };
+        let Some(again) = enhanced.again.as_mut().filter(|again| again.turn == Turn::Server) else { return Ok(()) };
         match verdict {
             Verdict::Continue { data } => {
                 again.turn = Turn::Client;
@@ -244,14 +247,14 @@ impl Connected {
             Verdict::Accept { principal, data } => {
                 // The session belongs to the user that began it.
                 if principal.user_name() != self.principal.user_name() {
-                    return Err(Offence::AnotherUser);
+                    return Err(Violation::AnotherUser);
                 }
                 self.lifetime = Lifetime::of(&principal, now).map(Box::new);
                 self.principal = principal;
                 enhanced.again = None;
                 send_auth(&self.peer, ReasonCode::Success, Some(&enhanced.method), data, out)
             }
-            Verdict::Refuse(refusal) => Err(Offence::NotAuthenticated(match refusal.code {
+            Verdict::Refuse(refusal) => Err(Violation::NotAuthenticated(match refusal.code {
                 code @ (ReasonCode::ServerBusy | ReasonCode::BadAuthenticationMethod | ReasonCode::ConnectionRateExceeded) => {
                     code
                 }
@@ -263,18 +266,18 @@ impl Connected {
 }
 
 /// The data of an AUTH that continues an exchange.
-fn continued(auth: Auth, method: Option<&ByteString>) -> Result<Option<Bytes>, Offence> {
+fn continued(auth: Auth, method: Option<&ByteString>) -> Result<Option<Bytes>, Violation> {
     // [MQTT-3.15.2-1] [MQTT-4.12.0-3]
     if auth.reason_code != ReasonCode::ContinueAuthentication {
-        return Err(Offence::UnexpectedAuth);
+        return Err(Violation::UnexpectedAuth);
     }
     checked(auth, method)
 }
 
-fn checked(auth: Auth, method: Option<&ByteString>) -> Result<Option<Bytes>, Offence> {
+fn checked(auth: Auth, method: Option<&ByteString>) -> Result<Option<Bytes>, Violation> {
     // [MQTT-4.12.0-5] [MQTT-4.12.1-1]
     if auth.properties.authentication_method.as_ref() != method {
-        return Err(Offence::AuthenticationMethodChanged);
+        return Err(Violation::AuthenticationMethodChanged);
     }
     Ok(auth.properties.authentication_data)
 }
@@ -286,14 +289,14 @@ fn further(
     method: Option<&ByteString>,
     data: Option<Bytes>,
     out: &mut Vec<Effect>,
-) -> Result<Turn, Offence> {
+) -> Result<Turn, Violation> {
     if turn != Turn::Client {
-        return Err(Offence::UnexpectedAuth);
+        return Err(Violation::UnexpectedAuth);
     }
     let client_id = client_id.clone();
-    let evidence = Evidence { stage: Stage::Further, client_id, user_name: None, password: None, method: method.cloned(), data };
-    out.push(Effect::Authenticate(Box::new(evidence)));
-    Ok(Turn::Outside)
+    let input = AuthInput { stage: Stage::Further, client_id, user_name: None, password: None, method: method.cloned(), data };
+    out.push(Effect::Authenticate(Box::new(input)));
+    Ok(Turn::Server)
 }
 
 fn send_auth(
@@ -302,16 +305,16 @@ fn send_auth(
     method: Option<&ByteString>,
     data: Option<Bytes>,
     out: &mut Vec<Effect>,
-) -> Result<(), Offence> {
+) -> Result<(), Violation> {
     // [MQTT-4.12.0-6]
     if method.is_none() {
-        return Err(Offence::UnexpectedAuth);
+        return Err(Violation::UnexpectedAuth);
     }
     let properties =
         AuthProperties { authentication_method: method.cloned(), authentication_data: data, ..AuthProperties::default() };
     // A step that does not fit what the client takes leads nowhere.
     match peer.send(Packet::Auth(Box::new(Auth { reason_code, properties })), out) {
         true => Ok(()),
-        false => Err(Offence::AuthTooLarge),
+        false => Err(Violation::AuthTooLarge),
     }
 }

@@ -55,7 +55,7 @@ fn refuse(code: ReasonCode) -> Verdict {
 fn connected() -> Rig {
     let mut rig = Rig::new(settings());
     rig.ask(enhanced());
-    rig.judge(accept("u", ""));
+    rig.authenticated(accept("u", ""));
     rig.register(Ok(Registered::default()));
     rig
 }
@@ -71,7 +71,7 @@ fn limited(topic: &str, activity: Activity) -> Arc<Principal> {
 fn connected_as(version: ProtocolVersion, principal: Arc<Principal>) -> Rig {
     let mut rig = Rig::new(settings());
     rig.ask(connect(version));
-    rig.judge(Verdict::Accept { principal, data: None });
+    rig.authenticated(Verdict::Accept { principal, data: None });
     rig.register(Ok(Registered::default()));
     rig
 }
@@ -91,9 +91,9 @@ fn a_plain_login_hands_over_what_connect_says_and_hides_the_password() {
         let shown = format!("{evidence:?} {:?} {:?}", rig.machine, Effect::Authenticate(Box::new(evidence.clone())));
         assert!(!shown.contains("hunter2") && !shown.contains("104, 117"), "{shown}");
         assert!(!rig.machine.wants_input());
-        let effects = rig.judge(accept("user", ""));
+        let effects = rig.authenticated(accept("user", ""));
         assert_eq!(briefs(&effects), ["register client"]);
-        assert!(rig.judge(accept("user", "")).is_empty(), "a second verdict is none");
+        assert!(rig.authenticated(accept("user", "")).is_empty(), "a second verdict is none");
     }
 }
 
@@ -102,7 +102,7 @@ fn the_name_that_was_proved_outweighs_the_one_that_was_claimed() {
     for (principal, expected) in [(Principal::unlimited("proved".into()), "proved"), (Principal::anonymous(), "claimed")] {
         let mut rig = Rig::new(settings());
         rig.ask(Connect { username: Some("claimed".into()), ..connect(V3) });
-        match &rig.judge(Verdict::Accept { principal: Arc::new(principal), data: None })[..] {
+        match &rig.authenticated(Verdict::Accept { principal: Arc::new(principal), data: None })[..] {
             [Effect::Register(registration)] => assert_eq!(registration.username.as_deref(), Some(expected)),
             other => panic!("{other:?}"),
         }
@@ -126,9 +126,9 @@ fn a_refusal_is_told_in_the_words_of_the_version_and_what_came_behind_is_forgott
             rig.ask(connect(version));
             assert!(rig.publish(publish("t", Q0, 0)).is_empty());
             let want: Vec<_> = [connack, "close"].into_iter().filter(|s| !s.is_empty()).collect();
-            assert_eq!(briefs(&rig.judge(refuse(code))), want, "{code:?} {version:?}");
+            assert_eq!(briefs(&rig.authenticated(refuse(code))), want, "{code:?} {version:?}");
             assert!(rig.machine.is_closed());
-            assert!(rig.judge(accept("u", "")).is_empty());
+            assert!(rig.authenticated(accept("u", "")).is_empty());
         }
     }
 }
@@ -139,7 +139,7 @@ fn what_a_client_sends_behind_its_connect_waits_until_it_is_let_in() {
     rig.ask(connect(V3));
     assert!(rig.publish(publish("t", Q0, 0)).is_empty());
     assert!(rig.run(super::Machine::handle_closed).is_empty());
-    assert_eq!(briefs(&rig.judge(accept("u", ""))), ["register client"]);
+    assert_eq!(briefs(&rig.authenticated(accept("u", ""))), ["register client"]);
     let want = ["CONNACK 00", "publish t as 1", "end UNSPECIFIED - with will", "close"];
     assert_eq!(briefs(&rig.register(Ok(Registered::default()))), want);
 }
@@ -150,18 +150,18 @@ fn an_exchange_of_several_steps_ends_in_a_connack_that_names_the_method() {
     let evidence = rig.ask(enhanced());
     assert_eq!((evidence.method.as_deref(), evidence.data.as_deref()), (Some("M"), Some(&b"one"[..])));
     assert!(rig.machine.wants_input());
-    assert_eq!(briefs(&rig.judge(go_on("two"))), ["AUTH 18 M two"]);
+    assert_eq!(briefs(&rig.authenticated(go_on("two"))), ["AUTH 18 M two"]);
     assert_eq!(briefs(&rig.packet(further("three"))), ["authenticate Further three"]);
-    assert_eq!(briefs(&rig.judge(go_on("four"))), ["AUTH 18 M four"]);
+    assert_eq!(briefs(&rig.authenticated(go_on("four"))), ["AUTH 18 M four"]);
     assert_eq!(briefs(&rig.packet(further("five"))), ["authenticate Further five"]);
-    assert_eq!(briefs(&rig.judge(accept("u", "six"))), ["register client"]);
+    assert_eq!(briefs(&rig.authenticated(accept("u", "six"))), ["register client"]);
     let connack = rig.connack(Ok(Registered::default()));
     assert_eq!(connack.properties.authentication_method.as_deref(), Some("M"));
     assert_eq!(connack.properties.authentication_data.as_deref(), Some(&b"six"[..]));
     // Without a method none is named, whatever the outside has to say.
     let mut rig = Rig::new(settings());
     rig.ask(connect(V5));
-    rig.judge(accept("u", "six"));
+    rig.authenticated(accept("u", "six"));
     let connack = rig.connack(Ok(Registered::default()));
     assert_eq!((connack.properties.authentication_method, connack.properties.authentication_data), (None, None));
 }
@@ -170,11 +170,11 @@ fn an_exchange_of_several_steps_ends_in_a_connack_that_names_the_method() {
 fn a_verdict_that_nobody_waits_for_changes_nothing() {
     let mut rig = Rig::new(settings());
     rig.ask(enhanced());
-    rig.judge(go_on("one"));
+    rig.authenticated(go_on("one"));
     // The client's turn.
-    assert_eq!(rig.judge(go_on("two")), []);
-    assert_eq!(rig.judge(accept("u", "two")), []);
-    assert_eq!(rig.judge(refuse(ReasonCode::NotAuthorized)), []);
+    assert_eq!(rig.authenticated(go_on("two")), []);
+    assert_eq!(rig.authenticated(accept("u", "two")), []);
+    assert_eq!(rig.authenticated(refuse(ReasonCode::NotAuthorized)), []);
     assert!(!rig.machine.is_closed());
 }
 
@@ -198,7 +198,7 @@ fn before_connack_only_auth_in_its_turn_and_disconnect_may_come() {
         // The client's turn.
         let mut rig = Rig::new(settings());
         rig.ask(enhanced());
-        rig.judge(go_on("two"));
+        rig.authenticated(go_on("two"));
         let closes = in_turn != "close" && in_turn.starts_with("CONNACK");
         let want: Vec<_> = [in_turn].into_iter().chain(closes.then_some("close")).collect();
         assert_eq!(briefs(&rig.packet(packet.clone())), want, "{packet:?}");
@@ -210,12 +210,12 @@ fn before_connack_only_auth_in_its_turn_and_disconnect_may_come() {
         rig.ask(enhanced());
         let effects = briefs(&rig.packet(packet.clone()));
         assert_eq!(effects.first().map(String::as_str), Some(out_of_turn), "{packet:?}");
-        assert!(rig.machine.is_closed() && rig.judge(accept("u", "")).is_empty());
+        assert!(rig.machine.is_closed() && rig.authenticated(accept("u", "")).is_empty());
 
         // Let in, and not told yet: the shard may know it, so it hears of the end.
         let mut rig = Rig::new(settings());
         rig.ask(enhanced());
-        rig.judge(accept("u", ""));
+        rig.authenticated(accept("u", ""));
         let effects = briefs(&rig.packet(packet.clone()));
         if in_turn == "close" {
             assert!(effects.is_empty());
@@ -232,7 +232,7 @@ fn a_client_that_goes_or_sends_garbage_during_an_exchange_leaves_nothing() {
     let rig = || {
         let mut rig = Rig::new(settings());
         rig.ask(enhanced());
-        rig.judge(go_on("two"));
+        rig.authenticated(go_on("two"));
         rig
     };
     assert_eq!(briefs(&rig().run(super::Machine::handle_closed)), ["close"]);
@@ -255,7 +255,7 @@ fn an_authentication_has_its_time_and_no_more() {
         if exchange {
             // Steps do not prolong it.
             rig.advance(20_000);
-            rig.judge(go_on("two"));
+            rig.authenticated(go_on("two"));
             rig.advance(AUTHENTICATION_MS_MAX - 20_001);
         } else {
             rig.advance(AUTHENTICATION_MS_MAX - 1);
@@ -263,7 +263,7 @@ fn an_authentication_has_its_time_and_no_more() {
         assert!(rig.run(super::Machine::handle_timeout).is_empty());
         rig.advance(1);
         assert_eq!(briefs(&rig.run(super::Machine::handle_timeout)), ["CONNACK 87", "close"], "v5: {v5}");
-        assert!(rig.judge(accept("u", "")).is_empty());
+        assert!(rig.authenticated(accept("u", "")).is_empty());
     }
 }
 
@@ -273,7 +273,7 @@ fn a_challenge_that_does_not_fit_what_the_client_takes_ends_it() {
     wanted.properties.maximum_packet_size = Some(20);
     let mut rig = Rig::new(settings());
     rig.ask(wanted);
-    assert_eq!(briefs(&rig.judge(go_on("a rather long challenge"))), ["CONNACK 95", "close"]);
+    assert_eq!(briefs(&rig.authenticated(go_on("a rather long challenge"))), ["CONNACK 95", "close"]);
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn a_will_that_may_not_be_published_is_refused_with_its_connect() {
     ] {
         let mut rig = Rig::new(settings());
         rig.ask(Connect { will: Some(will()), ..connect(version) });
-        let effects = rig.judge(Verdict::Accept { principal: limited(topic, Activity::Publish), data: None });
+        let effects = rig.authenticated(Verdict::Accept { principal: limited(topic, Activity::Publish), data: None });
         assert_eq!(brief(&effects[0]), want);
     }
 }
@@ -296,14 +296,14 @@ fn a_client_authenticates_again_while_its_packets_go_on() {
     let mut rig = connected();
     assert_eq!(briefs(&rig.packet(again("one"))), ["authenticate Again one"]);
     assert_eq!(briefs(&rig.packet(Packet::Pingreq)), ["PINGRESP"]);
-    assert_eq!(briefs(&rig.judge(go_on("two"))), ["AUTH 18 M two"]);
+    assert_eq!(briefs(&rig.authenticated(go_on("two"))), ["AUTH 18 M two"]);
     assert_eq!(briefs(&rig.publish(publish("t", Q0, 0))), ["publish t as 1"]);
     assert_eq!(briefs(&rig.packet(further("three"))), ["authenticate Further three"]);
-    assert_eq!(briefs(&rig.judge(accept("u", "four"))), ["AUTH 00 M four"]);
-    assert!(rig.judge(accept("u", "four")).is_empty());
+    assert_eq!(briefs(&rig.authenticated(accept("u", "four"))), ["AUTH 00 M four"]);
+    assert!(rig.authenticated(accept("u", "four")).is_empty());
     // And once more.
     assert_eq!(briefs(&rig.packet(again("one"))), ["authenticate Again one"]);
-    assert_eq!(briefs(&rig.judge(accept("u", ""))), ["AUTH 00 M -"]);
+    assert_eq!(briefs(&rig.authenticated(accept("u", ""))), ["AUTH 00 M -"]);
 }
 
 #[test]
@@ -330,7 +330,7 @@ fn a_re_authentication_that_fails_ends_the_connection() {
             effects = rig.packet(packet);
         }
         if let Some(verdict) = verdict {
-            effects = rig.judge(verdict);
+            effects = rig.authenticated(verdict);
         }
         assert_eq!(briefs(&effects), ended_by_server(V5, code), "{packets:?}");
     }
@@ -343,13 +343,13 @@ fn a_re_authentication_has_its_time_beside_the_keep_alive() {
     let mut rig = connected();
     rig.packet(again("one"));
     assert_eq!(rig.machine.next_timeout(), Some(5_000 + AUTHENTICATION_MS_MAX));
-    rig.judge(go_on("two"));
+    rig.authenticated(go_on("two"));
     rig.advance(AUTHENTICATION_MS_MAX);
     assert_eq!(briefs(&rig.run(super::Machine::handle_timeout)), ended_by_server(V5, ReasonCode::NotAuthorized));
     // Whichever comes first.
     let mut rig = Rig::new(settings());
     rig.ask(Connect { keep_alive: 2, ..enhanced() });
-    rig.judge(accept("u", ""));
+    rig.authenticated(accept("u", ""));
     rig.register(Ok(Registered::default()));
     rig.packet(again("one"));
     rig.advance(4_000);
@@ -394,10 +394,10 @@ fn what_may_be_subscribed_to_is_what_the_role_allows() {
 fn a_re_authentication_renews_what_is_allowed() {
     let mut rig = Rig::new(settings());
     rig.ask(enhanced());
-    rig.judge(Verdict::Accept { principal: limited("a", Activity::All), data: None });
+    rig.authenticated(Verdict::Accept { principal: limited("a", Activity::All), data: None });
     rig.register(Ok(Registered::default()));
     rig.packet(again("x"));
-    rig.judge(Verdict::Accept { principal: limited("b", Activity::All), data: None });
+    rig.authenticated(Verdict::Accept { principal: limited("b", Activity::All), data: None });
     assert_eq!(briefs(&rig.publish(publish("b", Q0, 0))), ["publish b as 1"]);
     assert_eq!(briefs(&rig.publish(publish("a", Q0, 0))), ended_by_server(V5, ReasonCode::NotAuthorized));
 }
@@ -417,7 +417,7 @@ fn a_client_whose_proof_expires_is_told_and_closed_with_its_will() {
     for version in VERSIONS {
         let mut rig = Rig::new(settings());
         rig.ask(Connect { keep_alive: 0, will: Some(will()), ..connect(version) });
-        rig.judge(staying("u", 9_000, rig.now));
+        rig.authenticated(staying("u", 9_000, rig.now));
         rig.register(Ok(Registered::default()));
         rig.advance(8_999);
         assert!(timeout(&mut rig).is_empty());
@@ -428,7 +428,7 @@ fn a_client_whose_proof_expires_is_told_and_closed_with_its_will() {
     // It may take longer to be registered.
     let mut rig = Rig::new(settings());
     rig.ask(connect(V5));
-    rig.judge(staying("u", 10, rig.now));
+    rig.authenticated(staying("u", 10, rig.now));
     rig.advance(50);
     rig.register(Ok(Registered::default()));
     assert_eq!(briefs(&timeout(&mut rig)), ended_by_server(V5, ReasonCode::MaximumConnectTime));
@@ -439,7 +439,7 @@ fn the_keep_alive_ends_a_connection_before_its_proof_expires_and_after_it_does_n
     let ended = |keep_alive: u16, ms: u64| {
         let mut rig = Rig::new(settings());
         rig.ask(Connect { keep_alive, ..connect(V5) });
-        rig.judge(staying("u", ms, rig.now));
+        rig.authenticated(staying("u", ms, rig.now));
         rig.register(Ok(Registered::default()));
         rig.advance(rig.machine.next_timeout().unwrap() - rig.now.mono_ms);
         briefs(&timeout(&mut rig))
@@ -452,7 +452,7 @@ fn the_keep_alive_ends_a_connection_before_its_proof_expires_and_after_it_does_n
 fn a_clock_that_is_set_ends_nothing_early_and_what_never_expires_overflows_nothing() {
     let mut rig = Rig::new(settings());
     rig.ask(Connect { keep_alive: 0, ..connect(V5) });
-    rig.judge(staying("u", 9_000, rig.now));
+    rig.authenticated(staying("u", 9_000, rig.now));
     rig.register(Ok(Registered::default()));
     rig.now.mono_ms += 9_000;
     rig.now.wall_ms -= 1_000;
@@ -462,7 +462,7 @@ fn a_clock_that_is_set_ends_nothing_early_and_what_never_expires_overflows_nothi
     assert_eq!(briefs(&timeout(&mut rig)), ended_by_server(V5, ReasonCode::MaximumConnectTime));
     let mut rig = Rig::new(settings());
     rig.ask(Connect { keep_alive: 0, ..connect(V5) });
-    rig.judge(staying("u", u64::MAX - rig.now.wall_ms, rig.now));
+    rig.authenticated(staying("u", u64::MAX - rig.now.wall_ms, rig.now));
     rig.register(Ok(Registered::default()));
     for _ in 0..3 {
         rig.advance(600_000);
@@ -474,22 +474,22 @@ fn a_clock_that_is_set_ends_nothing_early_and_what_never_expires_overflows_nothi
 fn a_new_proof_takes_the_place_of_the_one_that_expires() {
     let mut rig = Rig::new(settings());
     rig.ask(Connect { keep_alive: 0, username: Some("claimed".into()), ..enhanced() });
-    rig.judge(staying("u", 5_000, rig.now));
+    rig.authenticated(staying("u", 5_000, rig.now));
     rig.register(Ok(Registered::default()));
     rig.advance(4_000);
     match &rig.packet(again("two"))[..] {
         [Effect::Authenticate(evidence)] => assert_eq!(evidence.user_name.as_deref(), Some("claimed"), "as in CONNECT"),
         other => panic!("{other:?}"),
     }
-    assert_eq!(briefs(&rig.judge(staying("u", 60_000, rig.now))), ["AUTH 00 M -"]);
+    assert_eq!(briefs(&rig.authenticated(staying("u", 60_000, rig.now))), ["AUTH 00 M -"]);
     rig.advance(59_999);
     assert!(timeout(&mut rig).is_empty());
     rig.packet(again("three"));
-    rig.judge(accept("u", ""));
+    rig.authenticated(accept("u", ""));
     assert_eq!(rig.machine.next_timeout(), None, "this one does not expire");
     // Nor does one hold longer than the new one says.
     rig.packet(again("four"));
-    rig.judge(staying("u", 1_000, rig.now));
+    rig.authenticated(staying("u", 1_000, rig.now));
     rig.advance(1_000);
     assert_eq!(briefs(&timeout(&mut rig)), ended_by_server(V5, ReasonCode::MaximumConnectTime));
 }
@@ -500,7 +500,7 @@ fn a_user_name_that_was_the_proof_goes_no_further() {
         let mut rig = Rig::new(settings());
         rig.ask(Connect { username: Some("a token".into()), ..connect(V3) });
         let principal = Principal::new(user.map(Into::into), "client".into(), None).hiding_the_claimed_name();
-        match &rig.judge(Verdict::Accept { principal: Arc::new(principal), data: None })[..] {
+        match &rig.authenticated(Verdict::Accept { principal: Arc::new(principal), data: None })[..] {
             [Effect::Register(registration)] => assert_eq!(registration.username.as_deref(), expected),
             other => panic!("{other:?}"),
         }

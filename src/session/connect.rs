@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::effect::{Effect, Registration};
-use super::error::Offence;
+use super::error::Violation;
 use super::keep_alive;
 use super::peer::{PROTOCOL_MAX_PACKET_SIZE_BYTES, Peer};
 use super::settings::{RefuseConnections, SessionSettings};
@@ -17,7 +17,7 @@ use crate::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 /// What a CONNECT settled; in force once the registration is granted.
 #[derive(Debug)]
-pub(super) struct Terms {
+pub(super) struct Negotiated {
     pub(super) peer: Peer,
     pub(super) client_id: ByteString,
     pub(super) session_expiry_interval_s: u32,
@@ -47,9 +47,9 @@ pub(super) fn negotiate(
     settings: &SessionSettings,
     assigned_id: &dyn Fn() -> String,
     wall_ms: u64,
-) -> Result<(Terms, Registration), Offence> {
+) -> Result<(Negotiated, Registration), Violation> {
     if settings.server_reference.as_ref().is_some_and(|server| server.refuse == RefuseConnections::Always) {
-        return Err(Offence::Moved);
+        return Err(Violation::Moved);
     }
     check_text(&connect, settings)?;
     let (client_id, client_id_assigned) = client_id(&connect, settings, assigned_id)?;
@@ -74,7 +74,7 @@ pub(super) fn negotiate(
     }
 
     let receive_maximum = connect.properties.receive_maximum.unwrap_or(u16::MAX);
-    let terms = Terms {
+    let negotiated = Negotiated {
         peer,
         client_id: client_id.clone(),
         session_expiry_interval_s,
@@ -97,13 +97,13 @@ pub(super) fn negotiate(
         will,
         username: connect.username.as_deref().map(ByteString::from),
         user_properties: connect.properties.user_properties,
-        send_window: terms.send_window,
+        send_window: negotiated.send_window,
     };
-    Ok((terms, registration))
+    Ok((negotiated, registration))
 }
 
 /// Refuses control and non-characters where they are not wanted (spec/hivemq.md 1.6).
-fn check_text(connect: &Connect, settings: &SessionSettings) -> Result<(), Offence> {
+fn check_text(connect: &Connect, settings: &SessionSettings) -> Result<(), Violation> {
     settings.check_text(&connect.client_id, "client identifier")?;
     settings.check_text(connect.username.as_deref().unwrap_or_default(), "user name")?;
     let Some(will) = &connect.will else { return Ok(()) };
@@ -116,9 +116,9 @@ fn client_id(
     connect: &Connect,
     settings: &SessionSettings,
     assigned_id: &dyn Fn() -> String,
-) -> Result<(ByteString, bool), Offence> {
+) -> Result<(ByteString, bool), Violation> {
     if connect.client_id.len() > usize::from(settings.max_client_id_length) {
-        return Err(Offence::ClientIdTooLong);
+        return Err(Violation::ClientIdTooLong);
     }
     if !connect.client_id.is_empty() {
         // A copy: what was decoded holds the whole CONNECT, for as long as the connection lasts.
@@ -134,7 +134,7 @@ fn client_id(
         return Ok((ByteString::from(assigned_id()), true));
     }
     // [MQTT-3.1.3-8]
-    Err(Offence::ClientIdEmpty)
+    Err(Violation::ClientIdEmpty)
 }
 
 /// What the server tells every client of itself; the specification's defaults are left out (spec/hivemq.md 9.2).
@@ -147,7 +147,7 @@ fn capabilities(settings: &SessionSettings) -> ConnackProperties {
         retain_available: unless_available(settings.retained_messages),
         maximum_packet_size: (max_packet_size < PROTOCOL_MAX_PACKET_SIZE_BYTES).then_some(max_packet_size),
         // spec/hivemq.md 9.2
-        topic_alias_maximum: Some(settings.topic_alias_max).filter(|max| *max > 0 && settings.alias_memory.is_plenty()),
+        topic_alias_maximum: Some(settings.topic_alias_max).filter(|max| *max > 0 && settings.alias_memory.is_below_soft_limit()),
         wildcard_subscription_available: unless_available(settings.wildcard_subscriptions),
         subscription_identifiers_available: unless_available(settings.subscription_identifiers),
         shared_subscription_available: unless_available(settings.shared_subscriptions),
@@ -164,11 +164,11 @@ pub(super) fn accept(peer: &Peer, session_present: bool, properties: ConnackProp
 
 /// CONNACK with a failure, where the version has one for it, and the close behind it [MQTT-3.2.2-7].
 pub(super) fn refuse(peer: &Peer, code: ReasonCode, reason: &str, out: &mut Vec<Effect>) {
-    refuse_towards(peer, (code, None), reason, out);
+    refuse_with_reference(peer, (code, None), reason, out);
 }
 
 /// The same with a Server Reference.
-pub(super) fn refuse_towards(
+pub(super) fn refuse_with_reference(
     peer: &Peer,
     (code, server_reference): (ReasonCode, Option<ByteString>),
     reason: &str,

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::authenticate::Enhanced;
-use super::connect::Terms;
+use super::connect::Negotiated;
 use super::effect::{Effect, End, Ticket};
-use super::error::Offence;
+use super::error::Violation;
 use super::inbound::Inbound;
 use super::keep_alive::KeepAlive;
+use super::lazy_box::LazyBox;
 use super::lifetime::Lifetime;
 use super::machine::Now;
 use super::outbound::Outbound;
 use super::peer::Peer;
-use super::seldom::Seldom;
 use super::sent_alias::SentAliases;
 use super::settings::SessionSettings;
 use super::subscribe::Answers;
@@ -26,7 +26,7 @@ use crate::mqtt::packet::PacketId;
 
 /// Questions that may be open at once before reading stops. Enough to fill a replicated batch, small enough to bound what one
 /// client can make the broker hold.
-const OPEN_QUESTIONS_MAX: usize = 256;
+const PENDING_REQUESTS_MAX: usize = 256;
 
 /// A connection whose CONNACK said Success.
 #[derive(Debug)]
@@ -45,13 +45,13 @@ pub(super) struct Connected {
     pub(super) inbound: Inbound,
     pub(super) outbound: Outbound,
     /// Open questions other than publishes, oldest first.
-    pub(super) questions: Seldom<VecDeque<(Ticket, Question)>>,
+    pub(super) pending: LazyBox<VecDeque<(Ticket, PendingRequest)>>,
     last_ticket: u64,
 }
 
 /// What an open ticket was for.
 #[derive(Debug)]
-pub(super) enum Question {
+pub(super) enum PendingRequest {
     Release(PacketId),
     /// With the Reason String for what the client may not subscribe to.
     Subscribe(PacketId, Answers, Option<ByteString>),
@@ -61,45 +61,48 @@ pub(super) enum Question {
 /// Whether the connection goes on after a packet.
 #[derive(Debug)]
 pub(super) enum Next {
-    GoOn,
+    Continue,
     /// The client said DISCONNECT.
     End(End),
 }
 
 impl Connected {
-    pub(super) fn new(settings: Arc<SessionSettings>, terms: Terms, received: Vec<PacketId>, now: Now) -> Self {
+    pub(super) fn new(settings: Arc<SessionSettings>, negotiated: Negotiated, received: Vec<PacketId>, now: Now) -> Self {
         Self {
-            peer: terms.peer,
-            client_id: terms.client_id,
-            lifetime: Lifetime::of(&terms.principal, now).map(Box::new),
-            principal: terms.principal,
-            enhanced: terms.method.map(|method| Box::new(Enhanced::new(method, terms.claimed_name))),
-            session_expiry_interval_s: terms.session_expiry_interval_s,
-            keep_alive: KeepAlive::new(terms.keep_alive_s, settings.keep_alive_multiplier_milli, now.mono_ms),
-            inbound: Inbound::resume(received, TopicAliases::new(terms.topic_alias_max, &settings.alias_memory)),
-            outbound: Outbound::new(terms.send_window, SentAliases::new(terms.sent_topic_alias_max, &settings.alias_memory)),
-            questions: Seldom::default(),
+            peer: negotiated.peer,
+            client_id: negotiated.client_id,
+            lifetime: Lifetime::of(&negotiated.principal, now).map(Box::new),
+            principal: negotiated.principal,
+            enhanced: negotiated.method.map(|method| Box::new(Enhanced::new(method, negotiated.claimed_name))),
+            session_expiry_interval_s: negotiated.session_expiry_interval_s,
+            keep_alive: KeepAlive::new(negotiated.keep_alive_s, settings.keep_alive_multiplier_milli, now.mono_ms),
+            inbound: Inbound::resume(received, TopicAliases::new(negotiated.topic_alias_max, &settings.alias_memory)),
+            outbound: Outbound::new(
+                negotiated.send_window,
+                SentAliases::new(negotiated.sent_topic_alias_max, &settings.alias_memory),
+            ),
+            pending: LazyBox::default(),
             last_ticket: 0,
             settings,
         }
     }
 
     /// Whether few enough questions are open to take more packets.
-    pub(super) fn has_room(&self) -> bool {
-        self.inbound.awaited_len() + self.questions.len() < OPEN_QUESTIONS_MAX
+    pub(super) fn has_capacity(&self) -> bool {
+        self.inbound.awaited_len() + self.pending.len() < PENDING_REQUESTS_MAX
     }
 
     /// Whether a PUBLISH must wait: a client that subscribes and then publishes finds its own message under its subscription, and
     /// none under what it unsubscribed from, also where it did not await the answer.
     pub(super) fn subscriptions_are_changing(&self) -> bool {
-        self.questions.iter().any(|(_, q)| matches!(q, Question::Subscribe(..) | Question::Unsubscribe(..)))
+        self.pending.iter().any(|(_, q)| matches!(q, PendingRequest::Subscribe(..) | PendingRequest::Unsubscribe(..)))
     }
 
     /// Takes one packet.
     ///
     /// # Errors
     /// What the connection ends for.
-    pub(super) fn handle(&mut self, packet: Packet, now: Now, out: &mut Vec<Effect>) -> Result<Next, Offence> {
+    pub(super) fn handle(&mut self, packet: Packet, now: Now, out: &mut Vec<Effect>) -> Result<Next, Violation> {
         match packet {
             Packet::Publish(publish) => self.published(*publish, now, out)?,
             Packet::Pubrel(ack) => self.pubrel(ack.packet_id, out),
@@ -113,10 +116,12 @@ impl Connected {
             Packet::Disconnect(disconnect) => return self.disconnected(&disconnect).map(Next::End),
             Packet::Auth(auth) => self.auth(*auth, now, out)?,
             // [MQTT-3.1.0-2]
-            Packet::Connect(_) => return Err(Offence::SecondConnect),
-            Packet::Connack(_) | Packet::Suback(_) | Packet::Unsuback(_) | Packet::Pingresp => return Err(Offence::ServerPacket),
+            Packet::Connect(_) => return Err(Violation::SecondConnect),
+            Packet::Connack(_) | Packet::Suback(_) | Packet::Unsuback(_) | Packet::Pingresp => {
+                return Err(Violation::ServerPacket);
+            }
         }
-        Ok(Next::GoOn)
+        Ok(Next::Continue)
     }
 
     pub(super) fn next_ticket(&mut self) -> Ticket {
@@ -129,17 +134,17 @@ impl Connected {
         (1..=self.last_ticket).contains(&ticket.0)
     }
 
-    pub(super) fn ask(&mut self, question: Question) -> Ticket {
+    pub(super) fn add_pending(&mut self, request: PendingRequest) -> Ticket {
         let ticket = self.next_ticket();
-        self.questions.push_back((ticket, question));
+        self.pending.push_back((ticket, request));
         ticket
     }
 
     /// Takes the question of an answer out; `None` where none of that kind is open.
-    pub(super) fn answered(&mut self, ticket: Ticket, kind: impl Fn(&Question) -> bool) -> Option<Question> {
-        let questions = self.questions.existing()?;
-        let index = questions.iter().position(|(t, q)| *t == ticket && kind(q))?;
-        questions.remove(index).map(|(_, question)| question)
+    pub(super) fn take_pending(&mut self, ticket: Ticket, kind: impl Fn(&PendingRequest) -> bool) -> Option<PendingRequest> {
+        let pending = self.pending.existing()?;
+        let index = pending.iter().position(|(t, q)| *t == ticket && kind(q))?;
+        pending.remove(index).map(|(_, request)| request)
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use super::authenticate::Evidence;
+use super::authenticate::AuthInput;
 use crate::mqtt::packet::{PacketId, SubscriptionOptions};
 use crate::mqtt::{Delivery, Message, Packet, ProtocolVersion, ReasonCode, Source, SubscriptionFilter, UserProperties};
 use crate::signal::{DropReason, Initiator};
@@ -19,7 +19,7 @@ pub enum Effect {
     /// Encode and write.
     Send(Packet),
     /// Judge who the client is; answer with `Machine::handle_authenticated`. At most one such question is open.
-    Authenticate(Box<Evidence>),
+    Authenticate(Box<AuthInput>),
     /// Register the connection with the client's shard; answer with `Machine::handle_registered`.
     Register(Box<Registration>),
     /// Route a message; answer with `Machine::handle_published` when it is as safe as its QoS asks. For QoS 0 only the answer

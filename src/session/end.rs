@@ -4,7 +4,7 @@ use bytestring::ByteString;
 
 use super::connected::Connected;
 use super::effect::{Effect, End};
-use super::error::Offence;
+use super::error::Violation;
 use super::peer::Peer;
 use crate::mqtt::codec::disconnect_code_from_client;
 use crate::mqtt::packet::{Disconnect, DisconnectProperties};
@@ -16,17 +16,17 @@ impl Connected {
     ///
     /// # Errors
     /// A Session Expiry Interval where CONNECT had 0 (MQTT 5 section 3.14.2.2.2); a code that only a server sends.
-    pub(super) fn disconnected(&self, packet: &Disconnect) -> Result<End, Offence> {
+    pub(super) fn disconnected(&self, packet: &Disconnect) -> Result<End, Violation> {
         if !self.peer.protocol.is_v5() {
             return Ok(End { will: false, ..end(Initiator::Client, Some(ReasonCode::Success)) });
         }
         // [MQTT-3.14.2-1]: some codes are the server's alone.
         if !disconnect_code_from_client(packet.reason_code) {
-            return Err(Offence::DisconnectCode);
+            return Err(Violation::DisconnectCode);
         }
         let expiry = packet.properties.session_expiry_interval.map(|s| s.min(self.settings.session_expiry_max_s));
         if self.session_expiry_interval_s == 0 && expiry.is_some_and(|s| s > 0) {
-            return Err(Offence::SessionExpiryRaised);
+            return Err(Violation::SessionExpiryRaised);
         }
         // [MQTT-3.14.4-3]
         let will = packet.reason_code != ReasonCode::Success;

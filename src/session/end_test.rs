@@ -186,10 +186,10 @@ fn the_server_may_end_a_connection_for_reasons_of_its_own() {
         // spec/hivemq.md 10.1
         (C::ServerShuttingDown, true, Some("end UNSPECIFIED - with will")),
     ];
-    for (code, tell_shard, end) in table {
+    for (code, notify_shard, end) in table {
         for version in VERSIONS {
             let mut rig = Rig::of(version);
-            let effects = rig.run(|m, now, out| m.disconnect(code, "why", tell_shard, now, out));
+            let effects = rig.run(|m, now, out| m.disconnect(code, "why", notify_shard, now, out));
             let packet = version.is_v5().then(|| format!("DISCONNECT {:02x}", code.byte()));
             let want: Vec<_> = packet.into_iter().chain(end.map(str::to_owned)).chain(["close".to_owned()]).collect();
             assert_eq!(briefs(&effects), want);

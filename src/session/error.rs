@@ -4,7 +4,7 @@ use crate::mqtt::ReasonCode;
 
 /// An offence of the peer, or a refusal by the outside, that ends the connection. The text goes to an MQTT 5 client as Reason String.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Offence {
+pub(super) enum Violation {
     #[error("empty client identifier is not allowed here")]
     ClientIdEmpty,
     #[error("client identifier is too long")]
@@ -98,13 +98,13 @@ pub(super) enum Offence {
     #[error("The client was idle for too long without sending an MQTT control packet.")]
     KeepAliveTimeout,
     #[error("what the client proved itself by has expired")]
-    ProofExpired,
+    CredentialsExpired,
     /// A verdict from the outside after which the connection does not go on.
     #[error("{}", .0.name())]
     Refused(ReasonCode),
 }
 
-impl Offence {
+impl Violation {
     /// The code of the DISCONNECT or CONNACK (spec/hivemq.md 9.1, 9.8).
     pub(super) fn reason_code(self) -> ReasonCode {
         match self {
@@ -144,7 +144,7 @@ impl Offence {
             Self::SubscriptionIdentifier => ReasonCode::SubscriptionIdentifiersNotSupported,
             Self::BacklogFull | Self::TopicAliasMemory => ReasonCode::QuotaExceeded,
             Self::KeepAliveTimeout => ReasonCode::KeepAliveTimeout,
-            Self::ProofExpired => ReasonCode::MaximumConnectTime,
+            Self::CredentialsExpired => ReasonCode::MaximumConnectTime,
             Self::Refused(code) => code,
         }
     }

@@ -5,18 +5,18 @@
 
 use std::collections::VecDeque;
 
-use super::seldom::Seldom;
+use super::lazy_box::LazyBox;
 use crate::mqtt::packet::PacketId;
 
 /// Places that a connection with nothing in flight may keep memory for.
 const IDLE_CAPACITY: usize = 16;
 
 #[derive(Debug)]
-pub(super) struct InFlightMap<T>(Seldom<VecDeque<(PacketId, T)>>);
+pub(super) struct InFlightMap<T>(LazyBox<VecDeque<(PacketId, T)>>);
 
 impl<T> InFlightMap<T> {
     pub(super) fn new() -> Self {
-        Self(Seldom::default())
+        Self(LazyBox::default())
     }
 
     pub(super) fn len(&self) -> usize {

@@ -9,26 +9,26 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::connected::{Connected, Question};
+use super::connected::{Connected, PendingRequest};
 use super::effect::{Effect, Ticket};
-use super::error::Offence;
+use super::error::Violation;
+use super::lazy_box::LazyBox;
 use super::machine::Now;
 use super::peer::ack;
-use super::seldom::Seldom;
 use super::settings::SessionSettings;
 use super::topic_alias::TopicAliases;
 use crate::mqtt::packet::{PacketId, Publish};
 use crate::mqtt::{Message, Origin, Packet, QoS, ReasonCode, topic_name};
 
 /// Places that an idle connection's line may keep memory for.
-const IDLE_LINE_CAPACITY: usize = 16;
+const IDLE_ACKS_CAPACITY: usize = 16;
 
 /// The inbound side of a connection.
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
-    line: Seldom<VecDeque<Place>>,
+    acks: LazyBox<VecDeque<PendingAck>>,
     /// QoS 2 identifiers in use.
-    exchanges: Seldom<BTreeMap<PacketId, Exchange>>,
+    exchanges: LazyBox<BTreeMap<PacketId, Exchange>>,
     aliases: TopicAliases,
     /// Messages that count against the server's Receive Maximum.
     unacknowledged: usize,
@@ -36,7 +36,7 @@ pub(super) struct Inbound {
 
 /// One acknowledgement to come.
 #[derive(Debug)]
-struct Place {
+struct PendingAck {
     packet_id: PacketId,
     kind: Kind,
     verdict: Verdict,
@@ -96,11 +96,11 @@ impl Inbound {
 
     /// Acknowledgements that wait.
     pub(super) fn awaited_len(&self) -> usize {
-        self.line.len()
+        self.acks.len()
     }
 
-    fn wait_in_line(&mut self, packet_id: PacketId, kind: Kind, verdict: Verdict) {
-        self.line.push_back(Place { packet_id, kind, verdict });
+    fn queue_ack(&mut self, packet_id: PacketId, kind: Kind, verdict: Verdict) {
+        self.acks.push_back(PendingAck { packet_id, kind, verdict });
     }
 
     /// The verdict of the exchange's first PUBLISH, for a repeated one.
@@ -108,7 +108,7 @@ impl Inbound {
         match step {
             Step::AwaitPubrel | Step::Releasing => Verdict::Known(ReasonCode::Success),
             Step::AwaitVerdict { .. } => {
-                let first = self.line.iter().find(|p| p.packet_id == packet_id && p.kind == Kind::Pubrec);
+                let first = self.acks.iter().find(|p| p.packet_id == packet_id && p.kind == Kind::Pubrec);
                 match first.map(|p| p.verdict) {
                     Some(Verdict::Known(code)) => Verdict::Known(code),
                     Some(Verdict::Awaited(_) | Verdict::AsTheFirst) | None => Verdict::AsTheFirst,
@@ -118,15 +118,15 @@ impl Inbound {
     }
 
     /// Notes a verdict; false where no place waits for the ticket.
-    fn judge(&mut self, ticket: Ticket, code: ReasonCode) -> bool {
-        let Some(index) = self.line.iter().position(|p| p.verdict == Verdict::Awaited(ticket)) else {
+    fn set_verdict(&mut self, ticket: Ticket, code: ReasonCode) -> bool {
+        let Some(index) = self.acks.iter().position(|p| p.verdict == Verdict::Awaited(ticket)) else {
             return false;
         };
-        let mut judged = self.line.get_mut().iter_mut().skip(index);
-        if let Some(place) = judged.next() {
-            place.verdict = Verdict::Known(code);
-            let packet_id = place.packet_id;
-            for again in judged.filter(|p| p.packet_id == packet_id && p.verdict == Verdict::AsTheFirst) {
+        let mut finish_authentication = self.acks.get_mut().iter_mut().skip(index);
+        if let Some(pending) = finish_authentication.next() {
+            pending.verdict = Verdict::Known(code);
+            let packet_id = pending.packet_id;
+            for again in finish_authentication.filter(|p| p.packet_id == packet_id && p.verdict == Verdict::AsTheFirst) {
                 again.verdict = Verdict::Known(code);
             }
         }
@@ -134,31 +134,31 @@ impl Inbound {
     }
 
     fn give_memory_back(&mut self) {
-        if self.line.get().is_some_and(|line| line.is_empty() && line.capacity() > IDLE_LINE_CAPACITY) {
-            self.line.clear();
+        if self.acks.get().is_some_and(|acks| acks.is_empty() && acks.capacity() > IDLE_ACKS_CAPACITY) {
+            self.acks.clear();
         }
     }
 
     /// The head of the line, if its turn has come.
     fn pop(&mut self) -> Option<(PacketId, Kind, ReasonCode)> {
-        let Verdict::Known(code) = self.line.front()?.verdict else { return None };
-        self.line.existing()?.pop_front().map(|p| (p.packet_id, p.kind, code))
+        let Verdict::Known(code) = self.acks.front()?.verdict else { return None };
+        self.acks.existing()?.pop_front().map(|p| (p.packet_id, p.kind, code))
     }
 }
 
 impl Connected {
     /// PUBLISH from the client.
-    pub(super) fn published(&mut self, publish: Publish, now: Now, out: &mut Vec<Effect>) -> Result<(), Offence> {
+    pub(super) fn published(&mut self, publish: Publish, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
         let Publish { qos, packet_id, .. } = publish;
         let message = self.check(publish, now)?;
         match (qos, packet_id) {
             (QoS::AtMostOnce, _) | (_, None) => {
                 if self.breaks_payload_format(&message) {
-                    return Err(Offence::PayloadFormatInvalid);
+                    return Err(Violation::PayloadFormatInvalid);
                 }
                 // QoS 0 has no acknowledgement to carry the refusal (spec/hivemq.md 7.5).
                 if !self.may_publish(&message) {
-                    return Err(Offence::Refused(ReasonCode::NotAuthorized));
+                    return Err(Violation::Refused(ReasonCode::NotAuthorized));
                 }
                 let ticket = self.next_ticket();
                 out.push(Effect::Publish { ticket, message: Arc::new(message), receive: None });
@@ -167,15 +167,15 @@ impl Connected {
             (QoS::AtLeastOnce, Some(packet_id)) => {
                 self.count_one()?;
                 let verdict = self.route(message, None, out);
-                self.inbound.wait_in_line(packet_id, Kind::Puback, verdict);
-                self.advance_line(out)
+                self.inbound.queue_ack(packet_id, Kind::Puback, verdict);
+                self.send_ready_acks(out)
             }
             (QoS::ExactlyOnce, Some(packet_id)) => self.published_once(packet_id, message, out),
         }
     }
 
     /// PUBLISH of QoS 2: routed unless its identifier is in use [MQTT-4.3.3-10].
-    fn published_once(&mut self, packet_id: PacketId, message: Message, out: &mut Vec<Effect>) -> Result<(), Offence> {
+    fn published_once(&mut self, packet_id: PacketId, message: Message, out: &mut Vec<Effect>) -> Result<(), Violation> {
         let known = self.inbound.exchanges.get().and_then(|known| known.get(&packet_id)).map(|e| (e.step, e.counted));
         if let Some((step, counted)) = known {
             if !counted {
@@ -185,16 +185,16 @@ impl Connected {
                 exchange.counted = true;
             }
             let verdict = self.inbound.verdict_of_first(packet_id, step);
-            self.inbound.wait_in_line(packet_id, Kind::PubrecAgain, verdict);
-            return self.advance_line(out);
+            self.inbound.queue_ack(packet_id, Kind::PubrecAgain, verdict);
+            return self.send_ready_acks(out);
         }
         self.count_one()?;
         let stored = self.session_expiry_interval_s > 0;
         let verdict = self.route(message, stored.then_some(packet_id), out);
         let exchange = Exchange { step: Step::AwaitVerdict { released: false }, stored, counted: true };
         self.inbound.exchanges.get_mut().insert(packet_id, exchange);
-        self.inbound.wait_in_line(packet_id, Kind::Pubrec, verdict);
-        self.advance_line(out)
+        self.inbound.queue_ack(packet_id, Kind::Pubrec, verdict);
+        self.send_ready_acks(out)
     }
 
     /// Asks for the message to be routed, unless it is refused here already.
@@ -211,23 +211,23 @@ impl Connected {
     }
 
     /// The outside's answer to a PUBLISH. For QoS 0 only a refusal matters, and no answer need come.
-    pub(super) fn publish_answered(&mut self, ticket: Ticket, code: ReasonCode, out: &mut Vec<Effect>) -> Result<(), Offence> {
-        if self.inbound.judge(ticket, code) {
-            return self.advance_line(out);
+    pub(super) fn publish_answered(&mut self, ticket: Ticket, code: ReasonCode, out: &mut Vec<Effect>) -> Result<(), Violation> {
+        if self.inbound.set_verdict(ticket, code) {
+            return self.send_ready_acks(out);
         }
         // QoS 0 has no acknowledgement to carry the refusal (spec/hivemq.md 7.5).
         if code == ReasonCode::NotAuthorized && self.has_issued(ticket) {
-            return Err(Offence::Refused(code));
+            return Err(Violation::Refused(code));
         }
         Ok(())
     }
 
     /// Sends the acknowledgements whose turn has come [MQTT-4.6.0-2] [MQTT-4.6.0-3].
-    fn advance_line(&mut self, out: &mut Vec<Effect>) -> Result<(), Offence> {
+    fn send_ready_acks(&mut self, out: &mut Vec<Effect>) -> Result<(), Violation> {
         while let Some((packet_id, kind, code)) = self.inbound.pop() {
             if code.is_error() && !self.peer.protocol.is_v5() {
                 // MQTT 3 cannot say no.
-                return Err(Offence::Refused(code));
+                return Err(Violation::Refused(code));
             }
             match kind {
                 Kind::Puback => {
@@ -239,18 +239,18 @@ impl Connected {
                 }
             }
             if kind == Kind::Pubrec {
-                self.pubrec_left(packet_id, code, out);
+                self.pubrec_sent(packet_id, code, out);
             }
             if code == ReasonCode::NotAuthorized {
                 // spec/hivemq.md 7.5, 9.8: the acknowledgement says it, then the connection ends.
-                return Err(Offence::Refused(code));
+                return Err(Violation::Refused(code));
             }
         }
         self.inbound.give_memory_back();
         Ok(())
     }
 
-    fn pubrec_left(&mut self, packet_id: PacketId, code: ReasonCode, out: &mut Vec<Effect>) {
+    fn pubrec_sent(&mut self, packet_id: PacketId, code: ReasonCode, out: &mut Vec<Effect>) {
         if code.is_error() {
             // [MQTT-4.3.3-9]: the identifier is free for a new message.
             self.finish_exchange(packet_id);
@@ -276,7 +276,7 @@ impl Connected {
             Step::AwaitVerdict { .. } => exchange.step = Step::AwaitVerdict { released: true },
             Step::AwaitPubrel if exchange.stored => {
                 exchange.step = Step::Releasing;
-                let ticket = self.ask(Question::Release(packet_id));
+                let ticket = self.add_pending(PendingRequest::Release(packet_id));
                 out.push(Effect::Release { ticket, packet_id });
             }
             Step::AwaitPubrel => self.complete(packet_id, out),
@@ -287,7 +287,7 @@ impl Connected {
 
     /// The shard forgot the identifier.
     pub(super) fn release_answered(&mut self, ticket: Ticket, out: &mut Vec<Effect>) {
-        if let Some(Question::Release(packet_id)) = self.answered(ticket, |q| matches!(q, Question::Release(_))) {
+        if let Some(PendingRequest::Release(packet_id)) = self.take_pending(ticket, |q| matches!(q, PendingRequest::Release(_))) {
             self.complete(packet_id, out);
         }
     }
@@ -304,22 +304,22 @@ impl Connected {
     }
 
     /// Counts a message against the Receive Maximum that CONNACK announced; MQTT 3 was announced none [MQTT-3.3.4-7].
-    fn count_one(&mut self) -> Result<(), Offence> {
+    fn count_one(&mut self) -> Result<(), Violation> {
         let full = self.inbound.unacknowledged >= usize::from(self.settings.server_receive_maximum);
         if full && self.peer.protocol.is_v5() {
-            return Err(Offence::ReceiveMaximumExceeded);
+            return Err(Violation::ReceiveMaximumExceeded);
         }
         self.inbound.unacknowledged += 1;
         Ok(())
     }
 
     /// Checks a PUBLISH (spec/hivemq.md 9.8) and makes a message of it.
-    fn check(&mut self, publish: Publish, now: Now) -> Result<Message, Offence> {
+    fn check(&mut self, publish: Publish, now: Now) -> Result<Message, Violation> {
         let settings = &self.settings;
         let properties = publish.properties;
         // [MQTT-3.3.4-6]
         if !properties.subscription_identifiers.is_empty() {
-            return Err(Offence::SubscriptionIdentifierInPublish);
+            return Err(Violation::SubscriptionIdentifierInPublish);
         }
         let alias = properties.topic_alias;
         // Checked before an alias can stand for it. [MQTT-3.3.2-2]
@@ -330,11 +330,11 @@ impl Connected {
         let topic = self.inbound.aliases.resolve(publish.topic, alias)?;
         // [MQTT-3.2.2-11]
         if publish.qos > settings.max_qos {
-            return Err(Offence::QoSNotSupported);
+            return Err(Violation::QoSNotSupported);
         }
         // [MQTT-3.2.2-14]
         if publish.retain && !settings.retained_messages {
-            return Err(Offence::RetainNotSupported);
+            return Err(Violation::RetainNotSupported);
         }
         Ok(Message {
             topic,
@@ -361,17 +361,17 @@ impl Connected {
     }
 }
 
-fn check_topic(topic: &str, settings: &SessionSettings) -> Result<(), Offence> {
+fn check_topic(topic: &str, settings: &SessionSettings) -> Result<(), Violation> {
     if !topic_name::is_valid(topic) {
-        return Err(Offence::TopicInvalid);
+        return Err(Violation::TopicInvalid);
     }
     if topic.len() > usize::from(settings.max_topic_length) {
-        return Err(Offence::TopicTooLong);
+        return Err(Violation::TopicTooLong);
     }
     settings.check_text(topic, "topic name")?;
     // spec/hivemq.md 4.7
     if topic_name::is_reserved(topic) {
-        return Err(Offence::TopicReserved);
+        return Err(Violation::TopicReserved);
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Keep Alive (MQTT 5 section 3.1.2.10, spec/hivemq.md 9.4).
 
-use super::error::Offence;
+use super::error::Violation;
 use super::settings::KeepAlivePolicy;
 use crate::mqtt::ProtocolVersion;
 
@@ -8,29 +8,29 @@ use crate::mqtt::ProtocolVersion;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct KeepAlive {
     /// One and a half times the interval, or what is configured; 0 = off.
-    patience_ms: u64,
-    last_heard_ms: u64,
+    timeout_ms: u64,
+    last_received_ms: u64,
 }
 
 impl KeepAlive {
     pub(super) fn new(interval_s: u16, multiplier_milli: u32, now_ms: u64) -> Self {
-        Self { patience_ms: u64::from(interval_s) * u64::from(multiplier_milli), last_heard_ms: now_ms }
+        Self { timeout_ms: u64::from(interval_s) * u64::from(multiplier_milli), last_received_ms: now_ms }
     }
 
     /// Bytes came, or reading goes on after it was held back.
     pub(super) fn restart(&mut self, now_ms: u64) {
-        self.last_heard_ms = now_ms;
+        self.last_received_ms = now_ms;
     }
 
     /// Nobody listened for so long.
     pub(super) fn pause(&mut self, paused_ms: u64) {
-        self.last_heard_ms = self.last_heard_ms.saturating_add(paused_ms);
+        self.last_received_ms = self.last_received_ms.saturating_add(paused_ms);
     }
 
     /// Monotonic ms; `None` never.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
         // One more, since both times are cut to whole milliseconds: never before [MQTT-3.1.2-22].
-        (self.patience_ms > 0).then(|| self.last_heard_ms.saturating_add(self.patience_ms).saturating_add(1))
+        (self.timeout_ms > 0).then(|| self.last_received_ms.saturating_add(self.timeout_ms).saturating_add(1))
     }
 }
 
@@ -42,7 +42,7 @@ pub(super) fn negotiate(
     requested_s: u16,
     protocol: ProtocolVersion,
     policy: KeepAlivePolicy,
-) -> Result<(u16, Option<u16>), Offence> {
+) -> Result<(u16, Option<u16>), Violation> {
     let unlimited = requested_s == 0;
     let instead = match policy {
         KeepAlivePolicy::HiveMq { max_s, allow_unlimited } => {
@@ -54,7 +54,7 @@ pub(super) fn negotiate(
     };
     match instead {
         Some(server_s) if protocol.is_v5() => Ok((server_s, Some(server_s))),
-        Some(_) if matches!(policy, KeepAlivePolicy::Mosquitto { .. }) => Err(Offence::KeepAliveRefused),
+        Some(_) if matches!(policy, KeepAlivePolicy::Mosquitto { .. }) => Err(Violation::KeepAliveRefused),
         _ => Ok((requested_s, None)),
     }
 }
@@ -71,16 +71,16 @@ mod tests {
         let hivemq = |max_s, allow_unlimited| KeepAlivePolicy::HiveMq { max_s, allow_unlimited };
         let emqx = |server_s| KeepAlivePolicy::Emqx { server_s };
         let mosquitto = |max_s| KeepAlivePolicy::Mosquitto { max_s };
-        let (own, told, refused) = (|s| Ok((s, None)), |s| Ok((s, Some(s))), Err(Offence::KeepAliveRefused));
+        let (own, overridden, refused) = (|s| Ok((s, None)), |s| Ok((s, Some(s))), Err(Violation::KeepAliveRefused));
         // policy, then asked for 0, 10 and 30: MQTT 3, MQTT 5
         let table = [
             (hivemq(65_535, true), [own(0), own(10), own(30)], [own(0), own(10), own(30)]),
-            (hivemq(10, true), [own(0), own(10), own(30)], [own(0), own(10), told(10)]),
-            (hivemq(10, false), [own(0), own(10), own(30)], [told(10), own(10), told(10)]),
+            (hivemq(10, true), [own(0), own(10), own(30)], [own(0), own(10), overridden(10)]),
+            (hivemq(10, false), [own(0), own(10), own(30)], [overridden(10), own(10), overridden(10)]),
             (emqx(None), [own(0), own(10), own(30)], [own(0), own(10), own(30)]),
-            (emqx(Some(10)), [own(0), own(10), own(30)], [told(10), told(10), told(10)]),
+            (emqx(Some(10)), [own(0), own(10), own(30)], [overridden(10), overridden(10), overridden(10)]),
             (mosquitto(None), [own(0), own(10), own(30)], [own(0), own(10), own(30)]),
-            (mosquitto(Some(10)), [refused, own(10), refused], [told(10), own(10), told(10)]),
+            (mosquitto(Some(10)), [refused, own(10), refused], [overridden(10), own(10), overridden(10)]),
         ];
         for (policy, mqtt_3, mqtt_5) in table {
             for (index, asked_s) in [0, 10, 30].into_iter().enumerate() {

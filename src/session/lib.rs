@@ -18,12 +18,13 @@
 )]
 
 use troupemq_config as config;
-use troupemq_core::{seldom, signal};
+use troupemq_core::{lazy_box, signal};
 use troupemq_mqtt as mqtt;
 
 mod alias_memory;
 pub mod auth;
 pub mod authenticate;
+mod compat;
 mod connect;
 mod connected;
 pub mod effect;
@@ -69,8 +70,11 @@ mod size_test;
 mod subscribe_test;
 
 pub use alias_memory::AliasMemory;
-pub use authenticate::{Evidence, Stage};
+pub use authenticate::{AuthInput, Stage};
 pub use effect::{AckOutcome, Effect, End, Registered, Registration, Subscription, Ticket, TooLarge, WillRegistration};
+pub use lazy_box::LazyBox;
 pub use machine::{Machine, Now};
-pub use seldom::Seldom;
 pub use settings::{KeepAlivePolicy, RefuseConnections, ServerReference, SessionSettings};
+
+#[doc(hidden)]
+pub use compat::{Evidence, Seldom};

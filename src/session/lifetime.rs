@@ -6,7 +6,7 @@
 use super::machine::Now;
 use crate::auth::Principal;
 
-const LOOK_AGAIN_MS: u64 = 600_000;
+const CHECK_INTERVAL_MS: u64 = 600_000;
 
 /// The end of what a principal may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,18 +14,18 @@ pub(super) struct Lifetime {
     /// Wall clock, ms.
     ends_at_ms: u64,
     /// Monotonic ms.
-    look_at_ms: u64,
+    check_at_ms: u64,
 }
 
 impl Lifetime {
     /// `None`: it does not end.
     pub(super) fn of(principal: &Principal, now: Now) -> Option<Self> {
-        principal.expires_at_ms().map(|ends_at_ms| Self { ends_at_ms, look_at_ms: 0 }.looked_at(now))
+        principal.expires_at_ms().map(|ends_at_ms| Self { ends_at_ms, check_at_ms: 0 }.checked_at(now))
     }
 
     /// When to look at it, monotonic ms.
     pub(super) fn deadline_ms(self) -> u64 {
-        self.look_at_ms
+        self.check_at_ms
     }
 
     pub(super) fn is_over(self, now: Now) -> bool {
@@ -33,9 +33,9 @@ impl Lifetime {
     }
 
     /// To be looked at again.
-    pub(super) fn looked_at(self, now: Now) -> Self {
-        let left_ms = self.ends_at_ms.saturating_sub(now.wall_ms).min(LOOK_AGAIN_MS);
-        Self { look_at_ms: now.mono_ms.saturating_add(left_ms), ..self }
+    pub(super) fn checked_at(self, now: Now) -> Self {
+        let left_ms = self.ends_at_ms.saturating_sub(now.wall_ms).min(CHECK_INTERVAL_MS);
+        Self { check_at_ms: now.mono_ms.saturating_add(left_ms), ..self }
     }
 }
 
@@ -58,7 +58,7 @@ mod tests {
         assert_eq!(lifetime.deadline_ms(), 30_007);
         assert!(!lifetime.is_over(at(30_007, 49_999)) && lifetime.is_over(at(30_007, 50_000)));
         // The clock was set back by an hour: there is an hour more to wait, of which ten minutes at first.
-        let back = until(5_000_000, at(0, 4_000_000)).looked_at(at(600_000, 1_000_000));
+        let back = until(5_000_000, at(0, 4_000_000)).checked_at(at(600_000, 1_000_000));
         assert_eq!(back.deadline_ms(), 1_200_000);
         // Set forward: over at the next look.
         assert!(back.is_over(at(1_200_000, 9_000_000)));

@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::authenticate::{Authentication, Exchanged};
-use super::connect::{self, Terms};
+use super::connect::{self, Negotiated};
 use super::connected::{Connected, Next};
 use super::effect::{Effect, End, Registered, Ticket};
 use super::end;
-use super::error::Offence;
+use super::error::Violation;
+use super::lazy_box::LazyBox;
 use super::lifetime::Lifetime;
 use super::peer::Peer;
-use super::seldom::Seldom;
 use super::settings::SessionSettings;
 use crate::auth::{Refusal, Verdict};
 use crate::mqtt::codec::DecodeError;
@@ -43,7 +43,7 @@ pub struct Machine {
     protocol: Option<ProtocolVersion>,
     state: State,
     /// What came before its turn, in order.
-    backlog: Seldom<VecDeque<Input>>,
+    backlog: LazyBox<VecDeque<Input>>,
 }
 
 #[derive(Debug)]
@@ -54,7 +54,7 @@ enum State {
     },
     /// It is not known yet who the client is; its shard knows nothing of it.
     Authenticating(Box<Authentication>),
-    AwaitRegistration(Box<Terms>),
+    AwaitRegistration(Box<Negotiated>),
     Connected(Box<Connected>),
     Closed,
 }
@@ -72,7 +72,7 @@ impl Machine {
     pub fn new(settings: Arc<SessionSettings>, now: Now) -> Self {
         let timeout_ms = settings.no_connect_idle_timeout_ms;
         let deadline_ms = (timeout_ms > 0).then(|| now.mono_ms.saturating_add(timeout_ms));
-        Self { settings, protocol: None, state: State::AwaitConnect { deadline_ms }, backlog: Seldom::default() }
+        Self { settings, protocol: None, state: State::AwaitConnect { deadline_ms }, backlog: LazyBox::default() }
     }
 
     /// The version to encode and decode with, once CONNECT said it; stays after the end.
@@ -99,9 +99,9 @@ impl Machine {
             State::AwaitConnect { .. } => true,
             // A client that may not speak is heard, or it would go unnoticed [MQTT-3.1.2-30].
             State::Authenticating(authentication) => authentication.is_exchange(),
-            State::AwaitRegistration(terms) => terms.method.is_some() && self.backlog.is_empty(),
+            State::AwaitRegistration(negotiated) => negotiated.method.is_some() && self.backlog.is_empty(),
             State::Closed => false,
-            State::Connected(connected) => self.backlog.is_empty() && connected.has_room(),
+            State::Connected(connected) => self.backlog.is_empty() && connected.has_capacity(),
         }
     }
 
@@ -126,7 +126,7 @@ impl Machine {
     }
 
     /// The broker does not read for the moment, for a reason of its own, and the peer may have spoken: restarts the keep-alive clock.
-    pub fn handle_unheard(&mut self, now: Now) {
+    pub fn restart_keep_alive(&mut self, now: Now) {
         self.handle_bytes(now);
     }
 
@@ -172,22 +172,22 @@ impl Machine {
     /// For a takeover and a lost incarnation the shard already knows: then no `Effect::End` is emitted (`tell_shard` false), nor is one of a
     /// client that was not let in yet.
     /// While the registration is awaited, `Effect::End` follows a `Register` that may still be refused.
-    pub fn disconnect(&mut self, code: ReasonCode, reason: &str, tell_shard: bool, _now: Now, out: &mut Vec<Effect>) {
+    pub fn disconnect(&mut self, code: ReasonCode, reason: &str, notify_shard: bool, _now: Now, out: &mut Vec<Effect>) {
         self.backlog.clear();
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Closed => {}
             State::AwaitConnect { .. } => out.push(Effect::Close),
-            State::Authenticating(authentication) => self.refuse(&authentication.terms.peer, code, reason, out),
-            State::AwaitRegistration(terms) => {
-                if tell_shard {
+            State::Authenticating(authentication) => self.refuse(&authentication.negotiated.peer, code, reason, out),
+            State::AwaitRegistration(negotiated) => {
+                if notify_shard {
                     out.push(Effect::End(end::by_server(code)));
                 }
                 // No DISCONNECT before CONNACK [MQTT-3.14.0-1].
-                connect::refuse_towards(&terms.peer, self.settings.redirect_connect(code), reason, out);
+                connect::refuse_with_reference(&negotiated.peer, self.settings.redirect_connect(code), reason, out);
             }
             State::Connected(connected) => {
                 end::send_disconnect(&connected.peer, self.settings.redirect_disconnect(code), reason, out);
-                if tell_shard {
+                if notify_shard {
                     out.push(Effect::End(end::by_server(code)));
                 }
                 out.push(Effect::Close);
@@ -198,8 +198,8 @@ impl Machine {
     /// Answer to `Effect::Authenticate`; one that nobody waits for changes nothing.
     pub fn handle_authenticated(&mut self, verdict: Verdict, now: Now, out: &mut Vec<Effect>) {
         match std::mem::replace(&mut self.state, State::Closed) {
-            State::Authenticating(authentication) if authentication.is_asking() => {
-                self.judged(*authentication, verdict, now, out);
+            State::Authenticating(authentication) if authentication.awaits_verdict() => {
+                self.finish_authentication(*authentication, verdict, now, out);
             }
             other => {
                 self.state = other;
@@ -210,8 +210,8 @@ impl Machine {
 
     /// Answer to `Effect::Register`: the session, or the code CONNACK refuses with.
     pub fn handle_registered(&mut self, verdict: Result<Registered, ReasonCode>, now: Now, out: &mut Vec<Effect>) {
-        let mut terms = match std::mem::replace(&mut self.state, State::Closed) {
-            State::AwaitRegistration(terms) => terms,
+        let mut negotiated = match std::mem::replace(&mut self.state, State::Closed) {
+            State::AwaitRegistration(negotiated) => negotiated,
             other => {
                 self.state = other;
                 return;
@@ -222,17 +222,17 @@ impl Machine {
             Err(code) => {
                 self.backlog.clear();
                 // [MQTT-3.1.4-6]
-                return connect::refuse_towards(&terms.peer, self.settings.redirect_connect(code), code.name(), out);
+                return connect::refuse_with_reference(&negotiated.peer, self.settings.redirect_connect(code), code.name(), out);
             }
         };
-        let connack = std::mem::take(&mut terms.connack);
-        if !connect::accept(&terms.peer, registered.session_present, connack, out) {
+        let connack = std::mem::take(&mut negotiated.connack);
+        if !connect::accept(&negotiated.peer, registered.session_present, connack, out) {
             // Whatever the client was to be told does not fit what it takes: it would never know that it is connected.
             return self.finish(end::by_server(ReasonCode::PacketTooLarge), out);
         }
         // [MQTT-3.2.2-4]: without a session there is nothing to resume.
         let received = if registered.session_present { registered.received_packet_ids } else { Vec::new() };
-        let connected = Connected::new(Arc::clone(&self.settings), *terms, received, now);
+        let connected = Connected::new(Arc::clone(&self.settings), *negotiated, received, now);
         self.state = State::Connected(Box::new(connected));
         self.drain_backlog(now, out);
     }
@@ -324,25 +324,25 @@ impl Machine {
         if self.next_timeout().is_none_or(|due| now.mono_ms < due) {
             return;
         }
-        let hears = self.wants_input();
+        let is_reading = self.wants_input();
         match &mut self.state {
-            State::Authenticating(_) => self.offend(Offence::AuthenticationTimeout, now, out),
+            State::Authenticating(_) => self.fail(Violation::AuthenticationTimeout, now, out),
             State::Connected(connected) => {
                 let authentication = connected.enhanced.as_ref().and_then(|enhanced| enhanced.deadline_ms());
                 let is_due = |due: Option<u64>| due.is_some_and(|due| due <= now.mono_ms);
-                let offence = if is_due(authentication) {
-                    Offence::AuthenticationTimeout
-                } else if hears && is_due(connected.keep_alive.deadline_ms()) {
-                    Offence::KeepAliveTimeout
+                let violation = if is_due(authentication) {
+                    Violation::AuthenticationTimeout
+                } else if is_reading && is_due(connected.keep_alive.deadline_ms()) {
+                    Violation::KeepAliveTimeout
                 } else if connected.lifetime.as_ref().is_some_and(|lifetime| lifetime.is_over(now)) {
-                    Offence::ProofExpired
+                    Violation::CredentialsExpired
                 } else {
                     if let Some(lifetime) = &mut connected.lifetime {
-                        **lifetime = lifetime.looked_at(now);
+                        **lifetime = lifetime.checked_at(now);
                     }
                     return;
                 };
-                self.offend(offence, now, out);
+                self.fail(violation, now, out);
             }
             State::AwaitConnect { .. } | State::AwaitRegistration(_) | State::Closed => self.close(out),
         }
@@ -353,36 +353,36 @@ impl Machine {
         let peer = Peer::new(&connect, &self.settings);
         let (password, data) = (connect.password.take(), connect.properties.authentication_data.take());
         match connect::negotiate(connect, peer, &self.settings, assigned_id, now.wall_ms) {
-            Ok((terms, registration)) => {
-                let authentication = Authentication::begin(terms, registration, password, data, now, out);
+            Ok((negotiated, registration)) => {
+                let authentication = Authentication::begin(negotiated, registration, password, data, now, out);
                 self.state = State::Authenticating(Box::new(authentication));
             }
-            Err(offence) => {
+            Err(violation) => {
                 self.state = State::Closed;
-                let refusal = self.settings.redirect_connect(offence.reason_code());
-                connect::refuse_towards(&peer, refusal, &offence.to_string(), out);
+                let refusal = self.settings.redirect_connect(violation.reason_code());
+                connect::refuse_with_reference(&peer, refusal, &violation.to_string(), out);
             }
         }
     }
 
     /// The outside's answer about a CONNECT.
-    fn judged(&mut self, mut authentication: Authentication, verdict: Verdict, now: Now, out: &mut Vec<Effect>) {
-        let peer = authentication.terms.peer;
+    fn finish_authentication(&mut self, mut authentication: Authentication, verdict: Verdict, now: Now, out: &mut Vec<Effect>) {
+        let peer = authentication.negotiated.peer;
         match verdict {
             Verdict::Accept { principal, data } => match authentication.accept(principal, data) {
-                Ok((terms, registration)) => {
-                    self.state = State::AwaitRegistration(Box::new(terms));
+                Ok((negotiated, registration)) => {
+                    self.state = State::AwaitRegistration(Box::new(negotiated));
                     out.push(Effect::Register(Box::new(registration)));
                 }
-                Err(offence) => self.refuse(&peer, offence.reason_code(), &offence.to_string(), out),
+                Err(violation) => self.refuse(&peer, violation.reason_code(), &violation.to_string(), out),
             },
             // [MQTT-4.12.0-4]
             Verdict::Refuse(Refusal { code, reason }) => self.refuse(&peer, code, reason, out),
             Verdict::Continue { data } => {
                 let challenged = authentication.challenge(data, out);
                 self.state = State::Authenticating(Box::new(authentication));
-                if let Err(offence) = challenged {
-                    self.offend(offence, now, out);
+                if let Err(violation) = challenged {
+                    self.fail(violation, now, out);
                 }
             }
         }
@@ -392,7 +392,7 @@ impl Machine {
     fn refuse(&mut self, peer: &Peer, code: ReasonCode, reason: &str, out: &mut Vec<Effect>) {
         self.backlog.clear();
         self.state = State::Closed;
-        connect::refuse_towards(peer, self.settings.redirect_connect(code), reason, out);
+        connect::refuse_with_reference(peer, self.settings.redirect_connect(code), reason, out);
     }
 
     /// Takes what a client with an Authentication Method did before CONNACK.
@@ -400,9 +400,9 @@ impl Machine {
         let State::Authenticating(authentication) = &mut self.state else { return };
         match input {
             Input::Packet(packet) => match authentication.handle(packet, out) {
-                Ok(Exchanged::GoOn) => {}
+                Ok(Exchanged::Continue) => {}
                 Ok(Exchanged::Left) => self.close(out),
-                Err(offence) => self.offend(offence, now, out),
+                Err(violation) => self.fail(violation, now, out),
             },
             Input::Broken(error) => match error.reason_code() {
                 Some(code) => self.disconnect(code, &error.to_string(), false, now, out),
@@ -420,10 +420,10 @@ impl Machine {
                 return self.handle_exchange(input, now, out);
             }
             State::Authenticating(_) => true,
-            State::AwaitRegistration(terms) if terms.method.is_some() => match &input {
+            State::AwaitRegistration(negotiated) if negotiated.method.is_some() => match &input {
                 Input::Packet(Packet::Disconnect(_)) | Input::Broken(_) | Input::StreamEnded => true,
                 // [MQTT-3.1.2-30]
-                Input::Packet(_) => return self.offend(Offence::PacketBeforeConnack, now, out),
+                Input::Packet(_) => return self.fail(Violation::PacketBeforeConnack, now, out),
             },
             State::AwaitRegistration(_) => true,
             State::Connected(connected) => match &input {
@@ -437,7 +437,7 @@ impl Machine {
             return self.process(input, now, out);
         }
         if self.backlog.len() >= BACKLOG_LEN_MAX && matches!(input, Input::Packet(_)) {
-            return self.offend(Offence::BacklogFull, now, out);
+            return self.fail(Violation::BacklogFull, now, out);
         }
         self.backlog.push_back(input);
     }
@@ -465,13 +465,13 @@ impl Machine {
         let State::Connected(connected) = &mut self.state else { return };
         match input {
             Input::Packet(packet) => match connected.handle(packet, now, out) {
-                Ok(Next::GoOn) => {}
+                Ok(Next::Continue) => {}
                 Ok(Next::End(end)) => self.finish(end, out),
-                Err(offence) => self.offend(offence, now, out),
+                Err(violation) => self.fail(violation, now, out),
             },
             Input::StreamEnded => self.finish(end::lost(), out),
             // A CONNECT too, the second one [MQTT-3.1.0-2]; and DISCONNECT has no code for a version.
-            Input::Broken(DecodeError::UnsupportedProtocolVersion { .. }) => self.offend(Offence::SecondConnect, now, out),
+            Input::Broken(DecodeError::UnsupportedProtocolVersion { .. }) => self.fail(Violation::SecondConnect, now, out),
             Input::Broken(error) => match error.reason_code() {
                 Some(code) => self.disconnect(code, &error.to_string(), true, now, out),
                 // Closed without DISCONNECT (spec/hivemq.md 9.8), recorded all the same.
@@ -485,13 +485,13 @@ impl Machine {
         &mut self,
         now: Now,
         out: &mut Vec<Effect>,
-        take: impl FnOnce(&mut Connected, &mut Vec<Effect>) -> Result<(), Offence>,
+        take: impl FnOnce(&mut Connected, &mut Vec<Effect>) -> Result<(), Violation>,
     ) {
         let wanted_input = self.wants_input();
         let State::Connected(connected) = &mut self.state else { return };
         match take(connected, out) {
             Ok(()) => self.drain_backlog(now, out),
-            Err(offence) => self.offend(offence, now, out),
+            Err(violation) => self.fail(violation, now, out),
         }
         if !wanted_input && self.wants_input() {
             // The client was not heard because nobody listened (spec/hivemq.md 9.10).
@@ -499,8 +499,8 @@ impl Machine {
         }
     }
 
-    fn offend(&mut self, offence: Offence, now: Now, out: &mut Vec<Effect>) {
-        self.disconnect(offence.reason_code(), &offence.to_string(), true, now, out);
+    fn fail(&mut self, violation: Violation, now: Now, out: &mut Vec<Effect>) {
+        self.disconnect(violation.reason_code(), &violation.to_string(), true, now, out);
     }
 
     fn finish(&mut self, end: End, out: &mut Vec<Effect>) {

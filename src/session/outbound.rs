@@ -26,7 +26,7 @@ pub(super) struct Outbound {
     window: u32,
     in_flight: InFlightMap<InFlight>,
     /// The identifier dealt last to a source other than the session's queue.
-    last_dealt: u16,
+    last_assigned: u16,
     aliases: SentAliases,
 }
 
@@ -49,7 +49,7 @@ enum Step {
 impl Outbound {
     pub(super) fn new(window: usize, aliases: SentAliases) -> Self {
         let window = u32::try_from(window).unwrap_or(u32::MAX);
-        Self { window, in_flight: InFlightMap::new(), last_dealt: u16::MAX, aliases }
+        Self { window, in_flight: InFlightMap::new(), last_assigned: u16::MAX, aliases }
     }
 
     /// Messages of QoS above 0 that may be sent now.
@@ -87,7 +87,7 @@ impl Outbound {
         };
         let step = if delivery.qos == QoS::ExactlyOnce { Step::AwaitPubrec } else { Step::AwaitPuback };
         if packet_id.get() > QUEUE_ID_MAX {
-            self.last_dealt = packet_id.get();
+            self.last_assigned = packet_id.get();
         }
         self.in_flight.insert(packet_id, InFlight { source: delivery.source, step });
         true
@@ -190,7 +190,7 @@ impl Outbound {
             Source::Local | Source::Share { .. } | Source::Member { .. } => {
                 // At most `in_flight.len()` steps find a used one, and the window is far smaller than the range.
                 let first = QUEUE_ID_MAX + 1;
-                let from = self.last_dealt.checked_add(1).unwrap_or(first);
+                let from = self.last_assigned.checked_add(1).unwrap_or(first);
                 let ids = (from..=u16::MAX).chain(first..from);
                 ids.filter_map(NonZeroU16::new).find(|id| !self.in_flight.contains(*id))
             }

@@ -35,7 +35,7 @@ enum Op {
     Bytes,
     Broken,
     StreamEnded,
-    ServerEnds { tell_shard: bool },
+    ServerEnds { notify_shard: bool },
 }
 
 fn qos() -> impl Strategy<Value = QoS> {
@@ -112,7 +112,7 @@ fn op() -> impl Strategy<Value = Op> {
         2 => Just(Op::Bytes),
         1 => Just(Op::Broken),
         1 => Just(Op::StreamEnded),
-        1 => any::<bool>().prop_map(|tell_shard| Op::ServerEnds { tell_shard })
+        1 => any::<bool>().prop_map(|notify_shard| Op::ServerEnds { notify_shard })
     ]
 }
 
@@ -265,7 +265,7 @@ fn perform(rig: &mut Rig, observer: &mut Observer, op: Op) -> Vec<Effect> {
             if !std::mem::take(&mut observer.asked) {
                 return vec![];
             }
-            rig.judge(verdict)
+            rig.authenticated(verdict)
         }
         Op::Registered(verdict) => rig.register(verdict),
         Op::Deliver { qos, source, dup } => {
@@ -303,8 +303,8 @@ fn perform(rig: &mut Rig, observer: &mut Observer, op: Op) -> Vec<Effect> {
         }
         Op::Broken => rig.run(|m, now, out| m.handle_decode_error(&DecodeError::Malformed("x"), None, now, out)),
         Op::StreamEnded => rig.run(super::Machine::handle_closed),
-        Op::ServerEnds { tell_shard } => {
-            rig.run(|m, now, out| m.disconnect(ReasonCode::AdministrativeAction, "", tell_shard, now, out))
+        Op::ServerEnds { notify_shard } => {
+            rig.run(|m, now, out| m.disconnect(ReasonCode::AdministrativeAction, "", notify_shard, now, out))
         }
     }
 }
@@ -330,9 +330,9 @@ proptest! {
         }
         rig.ask(wanted);
         observer.asked = true;
-        let judged = Op::Judged(Verdict::Accept { principal: Arc::default(), data: None });
+        let finish_authentication = Op::Judged(Verdict::Accept { principal: Arc::default(), data: None });
         let registered = Op::Registered(Ok(Registered::default()));
-        for op in before.into_iter().chain([judged]).chain(early).chain([registered]).chain(ops) {
+        for op in before.into_iter().chain([finish_authentication]).chain(early).chain([registered]).chain(ops) {
             let effects = perform(&mut rig, &mut observer, op);
             observer.see(version, &effects);
             prop_assert_eq!(rig.machine.is_closed(), observer.closed);

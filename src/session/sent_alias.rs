@@ -87,7 +87,7 @@ impl Table {
         if let Some(index) = self.by_topic.get(topic) {
             return alias_of(*index).map_or(Choice::None, Choice::Use);
         }
-        if !self.was_seen(topic) || !self.held.is_plenty() {
+        if !self.was_seen(topic) || !self.held.is_below_soft_limit() {
             return Choice::None;
         }
         let free = if self.slots.len() < self.max { Some(self.slots.len()) } else { self.turn_hand() };
@@ -263,7 +263,7 @@ mod tests {
             }
         }
         assert_eq!(client.len(), 3);
-        assert!(aliases.table.unwrap().held.is_plenty());
+        assert!(aliases.table.unwrap().held.is_below_soft_limit());
     }
 
     #[test]

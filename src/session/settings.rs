@@ -3,7 +3,7 @@
 use bytestring::ByteString;
 
 use super::alias_memory::AliasMemory;
-use super::error::Offence;
+use super::error::Violation;
 pub use crate::config::settings::{KeepAlivePolicy, RefuseConnections};
 use crate::mqtt::codec::has_discouraged;
 use crate::mqtt::{QoS, ReasonCode, topic_name};
@@ -62,8 +62,8 @@ const CLIENT_ID: &str = "${{clientid}}";
 
 impl SessionSettings {
     /// Refuses a name that holds control or non-characters where they are not wanted; `what` names it.
-    pub(super) fn check_text(&self, text: &str, what: &'static str) -> Result<(), Offence> {
-        if self.utf8_validation && has_discouraged(text) { Err(Offence::Discouraged(what)) } else { Ok(()) }
+    pub(super) fn check_text(&self, text: &str, what: &'static str) -> Result<(), Violation> {
+        if self.utf8_validation && has_discouraged(text) { Err(Violation::Discouraged(what)) } else { Ok(()) }
     }
 
     /// The Response Information of a client. `None` where its id would make something else of it than the start of one topic name.

@@ -165,7 +165,7 @@ fn a_refusing_connack_stays_within_the_limit() {
     wanted.properties.authentication_method = Some("no-such-method".into());
     let mut rig = Rig::new(settings());
     rig.ask(wanted);
-    let effects = rig.judge(Verdict::Refuse(Refusal::METHOD));
+    let effects = rig.authenticated(Verdict::Refuse(Refusal::METHOD));
     assert_eq!(briefs(&effects), ["CONNACK 8c", "close"]);
     assert!(encoded_len(packets(&effects)[0], V5) <= 20);
 }

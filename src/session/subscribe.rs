@@ -5,9 +5,9 @@
 
 use bytestring::ByteString;
 
-use super::connected::{Connected, Question};
+use super::connected::{Connected, PendingRequest};
 use super::effect::{Effect, Subscription, Ticket};
-use super::error::Offence;
+use super::error::Violation;
 use super::peer::failure_text;
 use crate::mqtt::packet::{PacketId, Suback, Subscribe, SubscriptionOptions, SubscriptionRequest, Unsuback, Unsubscribe};
 use crate::mqtt::{Packet, ProtocolVersion, ReasonCode, SubscriptionFilter, UserProperties};
@@ -51,9 +51,9 @@ impl Denied {
 }
 
 impl Connected {
-    pub(super) fn subscribe(&mut self, subscribe: Subscribe, out: &mut Vec<Effect>) -> Result<(), Offence> {
+    pub(super) fn subscribe(&mut self, subscribe: Subscribe, out: &mut Vec<Effect>) -> Result<(), Violation> {
         if subscribe.subscription_identifier.is_some() && !self.settings.subscription_identifiers {
-            return Err(Offence::SubscriptionIdentifier);
+            return Err(Violation::SubscriptionIdentifier);
         }
         let mut subscriptions = Vec::with_capacity(subscribe.filters.len());
         let mut answers = Answers::with_capacity(subscribe.filters.len());
@@ -72,36 +72,36 @@ impl Connected {
         if subscriptions.is_empty() {
             return self.send_suback(subscribe.packet_id, (answers, denied.reason_string()), &[], out);
         }
-        let ticket = self.ask(Question::Subscribe(subscribe.packet_id, answers, denied.reason_string()));
+        let ticket = self.add_pending(PendingRequest::Subscribe(subscribe.packet_id, answers, denied.reason_string()));
         out.push(Effect::Subscribe { ticket, subscriptions });
         Ok(())
     }
 
     /// The filter, and the options with the QoS that is granted [MQTT-3.8.4-7].
-    fn check_request(&self, request: &SubscriptionRequest) -> Result<(SubscriptionFilter, SubscriptionOptions), Offence> {
+    fn check_request(&self, request: &SubscriptionRequest) -> Result<(SubscriptionFilter, SubscriptionOptions), Violation> {
         self.settings.check_text(&request.filter, "topic filter")?;
         let filter = self.parse_filter(&request.filter)?;
         if filter.has_wildcard() && !self.settings.wildcard_subscriptions {
-            return Err(Offence::WildcardSubscription);
+            return Err(Violation::WildcardSubscription);
         }
         let qos = request.options.qos.min(self.settings.max_qos);
         if filter.share.is_some() {
             if !self.settings.shared_subscriptions {
-                return Err(Offence::SharedSubscription);
+                return Err(Violation::SharedSubscription);
             }
             // [MQTT-3.8.3-4]
             if request.options.no_local {
-                return Err(Offence::NoLocalShared);
+                return Err(Violation::NoLocalShared);
             }
         }
         Ok((filter, SubscriptionOptions { qos, ..request.options }))
     }
 
-    fn parse_filter(&self, text: &ByteString) -> Result<SubscriptionFilter, Offence> {
+    fn parse_filter(&self, text: &ByteString) -> Result<SubscriptionFilter, Violation> {
         if text.len() > usize::from(self.settings.max_topic_length) {
-            return Err(Offence::FilterTooLong);
+            return Err(Violation::FilterTooLong);
         }
-        SubscriptionFilter::parse(text).map_err(|_| Offence::FilterInvalid)
+        SubscriptionFilter::parse(text).map_err(|_| Violation::FilterInvalid)
     }
 
     /// The outside's answer to a SUBSCRIBE.
@@ -110,9 +110,11 @@ impl Connected {
         ticket: Ticket,
         codes: &[ReasonCode],
         out: &mut Vec<Effect>,
-    ) -> Result<(), Offence> {
-        match self.answered(ticket, |q| matches!(q, Question::Subscribe(..))) {
-            Some(Question::Subscribe(packet_id, answers, denied)) => self.send_suback(packet_id, (answers, denied), codes, out),
+    ) -> Result<(), Violation> {
+        match self.take_pending(ticket, |q| matches!(q, PendingRequest::Subscribe(..))) {
+            Some(PendingRequest::Subscribe(packet_id, answers, denied)) => {
+                self.send_suback(packet_id, (answers, denied), codes, out)
+            }
             _ => Ok(()),
         }
     }
@@ -123,7 +125,7 @@ impl Connected {
         (answers, denied): (Answers, Option<ByteString>),
         codes: &[ReasonCode],
         out: &mut Vec<Effect>,
-    ) -> Result<(), Offence> {
+    ) -> Result<(), Violation> {
         let mut codes = codes.iter().copied();
         let mut decided = || codes.next().unwrap_or(ReasonCode::UnspecifiedError);
         // [MQTT-3.8.4-6] [MQTT-3.9.3-1]
@@ -131,7 +133,7 @@ impl Connected {
         let failure = reason_codes.iter().copied().find(|c| c.is_error());
         if let (Some(code), ProtocolVersion::V3_1) = (failure, self.peer.protocol) {
             // MQTT 3.1 has no failure in SUBACK (spec/hivemq.md 9.11).
-            return Err(Offence::Refused(code));
+            return Err(Violation::Refused(code));
         }
         let reason_string = denied.or_else(|| failure.and_then(failure_text));
         let suback = Suback { packet_id, reason_codes, reason_string, user_properties: UserProperties::new() };
@@ -140,7 +142,7 @@ impl Connected {
     }
 
     /// What is no Topic Filter cannot have been subscribed to, so it is answered here.
-    pub(super) fn unsubscribe(&mut self, unsubscribe: &Unsubscribe, out: &mut Vec<Effect>) -> Result<(), Offence> {
+    pub(super) fn unsubscribe(&mut self, unsubscribe: &Unsubscribe, out: &mut Vec<Effect>) -> Result<(), Violation> {
         let mut filters = Vec::with_capacity(unsubscribe.filters.len());
         let mut answers = Answers::with_capacity(unsubscribe.filters.len());
         for text in &unsubscribe.filters {
@@ -152,22 +154,22 @@ impl Connected {
                 }
                 Err(_) if self.peer.protocol.is_v5() => answers.push(Some(ReasonCode::TopicFilterInvalid)),
                 // UNSUBACK of MQTT 3 has nothing to say it with (spec/hivemq.md 9.8).
-                Err(offence) => return Err(offence),
+                Err(violation) => return Err(violation),
             }
         }
         if filters.is_empty() {
             self.send_unsuback(unsubscribe.packet_id, answers, &[], out);
             return Ok(());
         }
-        let ticket = self.ask(Question::Unsubscribe(unsubscribe.packet_id, answers));
+        let ticket = self.add_pending(PendingRequest::Unsubscribe(unsubscribe.packet_id, answers));
         out.push(Effect::Unsubscribe { ticket, filters });
         Ok(())
     }
 
     /// The outside's answer to an UNSUBSCRIBE.
     pub(super) fn unsubscribe_answered(&mut self, ticket: Ticket, existed: &[bool], out: &mut Vec<Effect>) {
-        let question = self.answered(ticket, |q| matches!(q, Question::Unsubscribe(..)));
-        if let Some(Question::Unsubscribe(packet_id, answers)) = question {
+        let request = self.take_pending(ticket, |q| matches!(q, PendingRequest::Unsubscribe(..)));
+        if let Some(PendingRequest::Unsubscribe(packet_id, answers)) = request {
             self.send_unsuback(packet_id, answers, existed, out);
         }
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 
 use super::alias_memory::AliasMemory;
-use super::authenticate::Evidence;
+use super::authenticate::AuthInput;
 use super::effect::{Effect, End, Registered, Registration, Ticket};
 use super::machine::{Machine, Now};
 use super::settings::{KeepAlivePolicy, SessionSettings};
@@ -281,7 +281,7 @@ impl Rig {
     /// A CONNECT that is let in.
     pub(super) fn connect(&mut self, connect: Connect) -> Registration {
         self.ask(connect);
-        let effects = self.judge(Verdict::Accept { principal: Arc::default(), data: None });
+        let effects = self.authenticated(Verdict::Accept { principal: Arc::default(), data: None });
         match &effects[..] {
             [Effect::Register(registration)] => (**registration).clone(),
             other => panic!("no registration: {other:?}"),
@@ -289,14 +289,14 @@ impl Rig {
     }
 
     /// A CONNECT that is to be judged.
-    pub(super) fn ask(&mut self, connect: Connect) -> Evidence {
+    pub(super) fn ask(&mut self, connect: Connect) -> AuthInput {
         match &self.packet(Packet::Connect(Box::new(connect)))[..] {
             [Effect::Authenticate(evidence)] => (**evidence).clone(),
             other => panic!("no evidence: {other:?}"),
         }
     }
 
-    pub(super) fn judge(&mut self, verdict: Verdict) -> Vec<Effect> {
+    pub(super) fn authenticated(&mut self, verdict: Verdict) -> Vec<Effect> {
         self.run(|m, now, out| m.handle_authenticated(verdict, now, out))
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytestring::ByteString;
 
 use super::alias_memory::{AliasMemory, Held};
-use super::error::Offence;
+use super::error::Violation;
 
 /// The aliases of one connection; they end with it [MQTT-3.3.2-7].
 #[derive(Debug, Default)]
@@ -33,21 +33,21 @@ impl TopicAliases {
     ///
     /// # Errors
     /// An alias of 0, above the maximum, or never set; no topic at all; no memory for one more.
-    pub(super) fn resolve(&mut self, topic: ByteString, alias: Option<u16>) -> Result<ByteString, Offence> {
+    pub(super) fn resolve(&mut self, topic: ByteString, alias: Option<u16>) -> Result<ByteString, Violation> {
         let Some(alias) = alias else {
-            return if topic.is_empty() { Err(Offence::TopicMissing) } else { Ok(topic) };
+            return if topic.is_empty() { Err(Violation::TopicMissing) } else { Ok(topic) };
         };
         // [MQTT-3.3.2-8]
         if alias == 0 {
-            return Err(Offence::TopicAliasZero);
+            return Err(Violation::TopicAliasZero);
         }
         // [MQTT-3.3.2-9]
         if alias > self.max {
-            return Err(Offence::TopicAliasTooLarge);
+            return Err(Violation::TopicAliasTooLarge);
         }
         if topic.is_empty() {
             let topic = self.set.as_ref().and_then(|set| set.topics.get(&alias).cloned());
-            return topic.ok_or(Offence::TopicAliasUnknown);
+            return topic.ok_or(Violation::TopicAliasUnknown);
         }
         let set = self.set.get_or_insert_with(|| Box::new(Set { topics: BTreeMap::new(), held: self.memory.hold() }));
         // A copy of its own: the topic is a slice of a read buffer that it must not keep alive.
@@ -57,7 +57,7 @@ impl TopicAliases {
         }
         // spec/hivemq.md 9.8
         if !set.held.take(&topic) {
-            return Err(Offence::TopicAliasMemory);
+            return Err(Violation::TopicAliasMemory);
         }
         Ok(topic)
     }
@@ -73,22 +73,22 @@ mod tests {
 
     #[test]
     fn an_alias_stands_for_the_last_topic_it_was_sent_with() {
-        let table: &[(&str, Option<u16>, Result<&str, Offence>)] = &[
+        let table: &[(&str, Option<u16>, Result<&str, Violation>)] = &[
             ("a", None, Ok("a")),
-            ("", None, Err(Offence::TopicMissing)),
-            ("", Some(1), Err(Offence::TopicAliasUnknown)),
+            ("", None, Err(Violation::TopicMissing)),
+            ("", Some(1), Err(Violation::TopicAliasUnknown)),
             ("a", Some(5), Ok("a")),
             ("", Some(5), Ok("a")),
-            ("", Some(1), Err(Offence::TopicAliasUnknown)),
+            ("", Some(1), Err(Violation::TopicAliasUnknown)),
             ("b", Some(5), Ok("b")),
             ("", Some(5), Ok("b")),
             ("c", Some(1), Ok("c")),
             ("", Some(1), Ok("c")),
             ("", Some(5), Ok("b")),
-            ("a", Some(0), Err(Offence::TopicAliasZero)),
-            ("", Some(0), Err(Offence::TopicAliasZero)),
-            ("a", Some(6), Err(Offence::TopicAliasTooLarge)),
-            ("", Some(6), Err(Offence::TopicAliasTooLarge)),
+            ("a", Some(0), Err(Violation::TopicAliasZero)),
+            ("", Some(0), Err(Violation::TopicAliasZero)),
+            ("a", Some(6), Err(Violation::TopicAliasTooLarge)),
+            ("", Some(6), Err(Violation::TopicAliasTooLarge)),
         ];
         let mut aliases = aliases(5);
         for (i, (topic, alias, want)) in table.iter().enumerate() {
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn no_alias_is_taken_where_they_are_off() {
-        assert_eq!(aliases(0).resolve(ByteString::from_static("a"), Some(1)), Err(Offence::TopicAliasTooLarge));
+        assert_eq!(aliases(0).resolve(ByteString::from_static("a"), Some(1)), Err(Violation::TopicAliasTooLarge));
     }
 
     #[test]
@@ -112,7 +112,7 @@ mod tests {
         // Set anew, it takes its own place.
         assert!(one.resolve(topic.clone(), Some(1)).is_ok());
         assert!(other.resolve(topic.clone(), Some(1)).is_ok());
-        assert_eq!(other.resolve(topic.clone(), Some(2)), Err(Offence::TopicAliasMemory));
+        assert_eq!(other.resolve(topic.clone(), Some(2)), Err(Violation::TopicAliasMemory));
         drop(other);
         assert!(one.resolve(topic, Some(2)).is_ok());
         drop(one);

@@ -3,7 +3,7 @@
 use bytestring::ByteString;
 
 use super::effect::WillRegistration;
-use super::error::Offence;
+use super::error::Violation;
 use super::inbound::{breaks_payload_format, capped_expiry};
 use super::settings::SessionSettings;
 use crate::mqtt::packet::Will;
@@ -18,7 +18,7 @@ pub(super) fn registration(
     client_id: &ByteString,
     settings: &SessionSettings,
     wall_ms: u64,
-) -> Result<WillRegistration, Offence> {
+) -> Result<WillRegistration, Violation> {
     check(&will, settings)?;
     let properties = will.properties;
     let message = Message {
@@ -38,26 +38,26 @@ pub(super) fn registration(
     Ok(WillRegistration { message: Box::new(message), delay_interval_s: properties.will_delay_interval.unwrap_or(0) })
 }
 
-fn check(will: &Will, settings: &SessionSettings) -> Result<(), Offence> {
+fn check(will: &Will, settings: &SessionSettings) -> Result<(), Violation> {
     if !topic_name::is_valid(&will.topic) {
-        return Err(Offence::WillTopicInvalid);
+        return Err(Violation::WillTopicInvalid);
     }
     if will.topic.len() > usize::from(settings.max_topic_length) {
-        return Err(Offence::WillTopicTooLong);
+        return Err(Violation::WillTopicTooLong);
     }
     if topic_name::is_reserved(&will.topic) {
-        return Err(Offence::WillTopicReserved);
+        return Err(Violation::WillTopicReserved);
     }
     // [MQTT-3.2.2-12]
     if will.qos > settings.max_qos {
-        return Err(Offence::WillQoSNotSupported);
+        return Err(Violation::WillQoSNotSupported);
     }
     // [MQTT-3.2.2-13]
     if will.retain && !settings.retained_messages {
-        return Err(Offence::WillRetainNotSupported);
+        return Err(Violation::WillRetainNotSupported);
     }
     if breaks_payload_format(will.properties.payload_format_indicator, &will.payload, settings) {
-        return Err(Offence::WillPayloadFormatInvalid);
+        return Err(Violation::WillPayloadFormatInvalid);
     }
     Ok(())
 }

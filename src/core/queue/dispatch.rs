@@ -52,7 +52,7 @@ struct MemberState {
 type Rank = (usize, u64, MemberKey);
 
 /// A member is tried with one entry more after it finished so many times what it takes.
-const TRIED_AFTER: u32 = 16;
+const GROW_AFTER_WINDOWS: u32 = 16;
 
 impl Dispatcher {
     pub fn new() -> Self {
@@ -194,9 +194,9 @@ impl Dispatcher {
     }
 
     /// How many entries members could take more, as far as is known.
-    pub fn room(&self) -> usize {
-        let room = |member: &MemberState| (member.limit.min(member.window) as usize).saturating_sub(member.held.len());
-        self.members.values().map(room).fold(0, usize::saturating_add)
+    pub fn free_capacity(&self) -> usize {
+        let free = |member: &MemberState| (member.limit.min(member.window) as usize).saturating_sub(member.held.len());
+        self.members.values().map(free).fold(0, usize::saturating_add)
     }
 
     /// The number up to which `count` of the entries are that no member has, those still to come included; not less than what members have.
@@ -249,7 +249,7 @@ impl MemberState {
     fn finished(&mut self) {
         self.refused = false;
         self.finished += 1;
-        if self.limit < self.window && self.finished >= self.limit.saturating_mul(TRIED_AFTER) {
+        if self.limit < self.window && self.finished >= self.limit.saturating_mul(GROW_AFTER_WINDOWS) {
             self.limit += 1;
             self.finished = 0;
         }

@@ -42,7 +42,7 @@ fn nothing_behind_the_number_given_is_handed_out() {
     assert_eq!(dispatcher.dispatch(0), []);
     assert_eq!(dispatcher.dispatch(2).len(), 2);
     assert_eq!(dispatcher.dispatch(2), []);
-    assert_eq!((dispatcher.room(), dispatcher.waiting_after(4).collect::<Vec<_>>()), (8, vec![5, 6]));
+    assert_eq!((dispatcher.free_capacity(), dispatcher.waiting_after(4).collect::<Vec<_>>()), (8, vec![5, 6]));
     dispatcher.set_members(&[]);
     assert!(!dispatcher.has_members());
     dispatcher.set_members(&members(&[(2, 1)]));
@@ -139,7 +139,7 @@ fn a_member_gets_as_much_as_it_kept_and_now_and_then_one_more() {
     assert_eq!(dispatch(&mut dispatcher).len(), 8);
     (3..=8).for_each(|seq| dispatcher.refuse(seq));
     let (mut held, mut tried, mut finished) = (BTreeSet::from([1, 2]), 0, 0);
-    while finished < 10 * 2 * u64::from(TRIED_AFTER) {
+    while finished < 10 * 2 * u64::from(GROW_AFTER_WINDOWS) {
         dispatcher.done(held.pop_first().unwrap());
         finished += 1;
         held.extend(dispatch(&mut dispatcher).iter().map(|(seq, _)| *seq));

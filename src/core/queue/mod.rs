@@ -3,8 +3,11 @@
 
 pub mod client_queue;
 pub mod dispatch;
-pub mod lending;
+pub mod prefetch;
 
 pub use client_queue::{ClientQueue, Pop, Push, QueueLimits};
 pub use dispatch::{Dispatched, Dispatcher};
-pub use lending::{Ask, Lender, Lending};
+pub use prefetch::{PrefetchWindow, ReserveRequest, SharedQueueView};
+
+#[doc(hidden)]
+pub use crate::compat::lending::{self, Ask, Lender, Lending};

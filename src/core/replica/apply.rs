@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use bytestring::ByteString;
 
 use super::command::{Batch, Command, Proposal};
-use super::ending::{Ending, WillFate};
+use super::ending::{Ending, WillAction};
 use super::event::{Answer, Applied, Event, Outcome};
 use super::ids::{Incarnation, NodeId};
 use super::record_key::RecordKey;
 use super::state::State;
+use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::{GroupId, ReasonCode};
-use crate::plant::{Plant, is_planted};
 
 /// What one entry is applied with: its time and place in the log, and what it tells.
 #[derive(Debug)]
@@ -24,38 +24,38 @@ pub(super) struct Scope {
     /// Who submitted the command at hand, and its number.
     pub origin: (NodeId, Incarnation, u64),
     /// Nobody hears the lifecycle events of the command at hand.
-    pub unheard: bool,
+    pub bypass_outbox: bool,
     queued: BTreeSet<ByteString>,
     queued_groups: BTreeSet<GroupId>,
 }
 
 impl Scope {
-    pub(super) fn tell(&mut self, event: Event) {
+    pub(super) fn emit(&mut self, event: Event) {
         self.out.events.push(event);
     }
 
     /// Tells that a session's queue grew, once for each entry of the log.
-    pub(super) fn tell_queued(&mut self, client: &ByteString) {
+    pub(super) fn emit_queued(&mut self, client: &ByteString) {
         if self.queued.insert(client.clone()) {
-            self.tell(Event::Queued { client: client.clone() });
+            self.emit(Event::Queued { client: client.clone() });
         }
     }
 
-    pub(super) fn tell_group_queued(&mut self, group: &GroupId) {
+    pub(super) fn emit_group_queued(&mut self, group: &GroupId) {
         if self.queued_groups.insert(group.clone()) {
-            self.tell(Event::GroupQueued { group: group.clone() });
+            self.emit(Event::GroupQueued { group: group.clone() });
         }
     }
 
     /// Whoever has the name from now on is told anew.
-    pub(super) fn tell_session_removed(&mut self, client: ByteString, expired_at_ms: Option<u64>) {
+    pub(super) fn emit_session_removed(&mut self, client: ByteString, expired_at_ms: Option<u64>) {
         self.queued.remove(&client);
-        self.tell(Event::SessionRemoved { client, expired_at_ms });
+        self.emit(Event::SessionRemoved { client, expired_at_ms });
     }
 
-    pub(super) fn tell_group_removed(&mut self, group: GroupId) {
+    pub(super) fn emit_group_removed(&mut self, group: GroupId) {
         self.queued_groups.remove(&group);
-        self.tell(Event::GroupRemoved { group });
+        self.emit(Event::GroupRemoved { group });
     }
 }
 
@@ -80,14 +80,14 @@ impl State {
             ordinal: 0,
             out: Applied::default(),
             origin: (0, 0, 0),
-            unheard: false,
+            bypass_outbox: false,
             queued: BTreeSet::new(),
             queued_groups: BTreeSet::new(),
         };
         for batch in &proposal.batches {
             self.apply_batch(&mut scope, batch);
         }
-        self.ahead.clear();
+        self.read_ahead.clear();
         scope.out
     }
 
@@ -115,11 +115,11 @@ impl State {
         if incarnation > progress.incarnation {
             progress.incarnation = incarnation;
             progress.last_seq = 0;
-            self.discard_under_way(node, incarnation - 1);
+            self.discard_upload(node, incarnation - 1);
         }
         let progress = self.head.nodes.entry(node).or_default();
         if seq <= progress.last_seq {
-            if is_planted(Plant::ResendAppliedAgain) {
+            if is_injected(InjectedFault::ResendAppliedAgain) {
                 return Admission::Apply;
             }
             return Admission::Known;
@@ -139,7 +139,7 @@ impl State {
                 let ending = Ending {
                     initiator: *initiator,
                     reason_code: *reason_code,
-                    will: WillFate::of(*will),
+                    will: WillAction::of(*will),
                     sent_seq: Some(*sent_seq),
                     session_expiry_interval_s: *session_expiry_interval_s,
                     remove: false,
@@ -163,7 +163,7 @@ impl State {
             Command::AcknowledgeShared { group, steps } => self.acknowledge_shared(scope, group, steps),
             Command::AssignShared { group, assignments } => self.assign_shared(scope, group, assignments, false),
             Command::AssignSharedFrom { group, assignments } => self.assign_shared(scope, group, assignments, true),
-            Command::LendShared { group, from, through } => self.lend_shared(group, *from, *through),
+            Command::LendShared { group, from, through } => self.reserve_shared(group, *from, *through),
             Command::RemoveGroup { group, next_seq } => self.remove_group(scope, group, *next_seq),
             Command::Retain { message } => self.retain(scope.now_ms, message),
             Command::Take(take) => return self.take(scope, take),
@@ -174,20 +174,20 @@ impl State {
             Command::Declare(declare) => self.declare(scope, declare),
             Command::Part(part) => self.take_part(scope, part),
             Command::Whole { command, cut } => return self.apply_whole(scope, command, cut),
-            Command::Unheard(command) => return self.apply_unheard(scope, command),
+            Command::Unheard(command) => return self.apply_bypassing_outbox(scope, command),
         }
         Outcome::Done
     }
 }
 
 impl State {
-    fn apply_unheard(&mut self, scope: &mut Scope, command: &Command) -> Outcome {
+    fn apply_bypassing_outbox(&mut self, scope: &mut Scope, command: &Command) -> Outcome {
         if !matches!(command, Command::Connect(_) | Command::ConnectWithin { .. } | Command::Disconnect { .. }) {
             return Outcome::Refused(ReasonCode::UnspecifiedError);
         }
-        scope.unheard = true;
+        scope.bypass_outbox = true;
         let outcome = self.apply_command(scope, command);
-        scope.unheard = false;
+        scope.bypass_outbox = false;
         outcome
     }
 }

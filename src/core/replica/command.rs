@@ -194,12 +194,12 @@ impl Command {
 
     /// The same command for a cluster of this level in which nobody hears of lifecycle events.
     #[must_use]
-    pub fn unheard(self, level: u16) -> Self {
+    pub fn bypassing_outbox(self, level: u16) -> Self {
         if level >= Self::UNHEARD_SINCE { Self::Unheard(Box::new(self)) } else { self }
     }
 
     /// Whether nobody hears of its lifecycle events.
-    pub fn is_unheard(&self) -> bool {
+    pub fn bypasses_outbox(&self) -> bool {
         matches!(self, Self::Unheard(_))
     }
 

@@ -6,15 +6,15 @@ use bytestring::ByteString;
 
 use super::apply::Scope;
 use super::command::{ConnectCommand, TakeOver};
-use super::ending::{Ending, WillFate};
+use super::ending::{Ending, WillAction};
 use super::event::{ConnectOutcome, Event, Outcome};
 use super::expiry::DueKey;
 use super::record_key::RecordKey;
 use super::session::{Queue, QueueHead, Session};
 use super::state::State;
+use crate::lazy_box::LazyBox;
 use crate::mqtt::ReasonCode;
 use crate::mqtt::packet::PacketId;
-use crate::seldom::Seldom;
 use crate::signal::{Initiator, LifecycleEvent};
 
 impl State {
@@ -39,7 +39,7 @@ impl State {
             if session_present { self.resume(scope, client, command, window) } else { self.create(client, command, window) };
 
         *self.connected.entry((node, incarnation)).or_default() += 1;
-        scope.tell(Event::Connected {
+        scope.emit(Event::Connected {
             client: client.clone(),
             connection: command.connection,
             persistent: command.session_expiry_interval_s > 0,
@@ -59,11 +59,11 @@ impl State {
     fn take_over(&mut self, scope: &mut Scope, client: &ByteString, clean_start: bool, lost: bool) {
         let Some(connection) = self.sessions.get(client).and_then(|session| session.connection) else { return };
         let reason_code = ReasonCode::SessionTakenOver;
-        scope.tell(Event::Close { client: client.clone(), connection, reason_code });
+        scope.emit(Event::Close { client: client.clone(), connection, reason_code });
         let ending = Ending {
             initiator: if lost { Initiator::Unspecified } else { Initiator::SessionTakenOver },
             reason_code: (!lost).then(|| reason_code.byte()),
-            will: WillFate::TakenOver,
+            will: WillAction::TakenOver,
             sent_seq: None,
             session_expiry_interval_s: None,
             remove: clean_start,
@@ -92,7 +92,7 @@ impl State {
             will_due_ms: None,
             expires_at_ms: None,
             subscriptions: BTreeMap::new(),
-            received: Seldom::default(),
+            received: LazyBox::default(),
             queue: Queue::default(),
             queue_head: QueueHead::new(command.queue_limit, command.discard_oldest),
             window,

@@ -58,13 +58,13 @@ fn lifecycle_events_are_raised_only_where_wanted() {
 #[test]
 fn lifecycle_events_that_nobody_hears_are_told_and_not_kept() {
     let mut bench = Bench::new();
-    let unheard = |command: Command| command.unheard(Command::UNHEARD_SINCE);
+    let unheard = |command: Command| command.bypassing_outbox(Command::UNHEARD_SINCE);
     let mut end = disconnect("c", FIRST, true);
     for (command, told) in [
         (Command::connect(connect("c", FIRST), 7, 4), vec!["Connected", "Unheard"]),
         (end.clone(), vec!["Unheard", "Disconnected"]),
     ] {
-        assert_eq!(command.clone().unheard(Command::UNHEARD_SINCE - 1), command, "the release before could not read it");
+        assert_eq!(command.clone().bypassing_outbox(Command::UNHEARD_SINCE - 1), command, "the release before could not read it");
         let (_, events) = bench.run(unheard(command));
         assert_eq!((names(&events), outbox_of(&events)), (told, Vec::new()));
     }

@@ -12,8 +12,8 @@ use super::ids::{ConnectionRef, Incarnation, NodeId};
 use super::record_key::{QueueOwner, RecordKey};
 use super::session::Session;
 use super::state::State;
+use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::{Message, ReasonCode};
-use crate::plant::{Plant, is_planted};
 use crate::signal::{Initiator, LifecycleEvent};
 
 /// A Session Expiry Interval of that value never ends [MQTT 5 section 3.1.2.11.2].
@@ -24,7 +24,7 @@ const NEVER_EXPIRES_S: u32 = u32::MAX;
 pub(super) struct Ending {
     pub initiator: Initiator,
     pub reason_code: Option<u8>,
-    pub will: WillFate,
+    pub will: WillAction,
     /// Highest `seq` handed to the client; `None` where nobody knows.
     pub sent_seq: Option<u64>,
     /// Seconds; `None` keeps what CONNECT said.
@@ -35,7 +35,7 @@ pub(super) struct Ending {
 
 /// What becomes of the Will when the connection ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum WillFate {
+pub(super) enum WillAction {
     /// [MQTT-3.14.4-3]
     Discarded,
     /// After its delay or when the session ends, whichever is first [MQTT-3.1.2-8].
@@ -44,7 +44,7 @@ pub(super) enum WillFate {
     TakenOver,
 }
 
-impl WillFate {
+impl WillAction {
     pub(super) fn of(will: bool) -> Self {
         if will { Self::Published } else { Self::Discarded }
     }
@@ -72,15 +72,15 @@ impl State {
             return;
         }
         progress.dead_through = Some(incarnation);
-        self.discard_under_way(node, incarnation);
+        self.discard_upload(node, incarnation);
         let is_of_node = |at: ConnectionRef| at.node == node && at.incarnation <= incarnation;
-        let of_node = self.sessions.in_no_order().filter(|session| session.connection.is_some_and(is_of_node));
+        let of_node = self.sessions.unordered().filter(|session| session.connection.is_some_and(is_of_node));
         let mut clients: Vec<ByteString> = of_node.map(|session| session.client.clone()).collect();
         clients.sort_unstable();
         let ending = Ending {
             initiator: Initiator::Unspecified,
             reason_code: None,
-            will: WillFate::Published,
+            will: WillAction::Published,
             sent_seq: None,
             session_expiry_interval_s: None,
             remove: false,
@@ -95,11 +95,11 @@ impl State {
         let Some(session) = self.sessions.get(client) else { return };
         if let Some(connection) = session.connection {
             let shown = ReasonCode::from_byte(reason_code).unwrap_or(ReasonCode::AdministrativeAction);
-            scope.tell(Event::Close { client: client.clone(), connection, reason_code: shown });
+            scope.emit(Event::Close { client: client.clone(), connection, reason_code: shown });
             let ending = Ending {
                 initiator: Initiator::Server,
                 reason_code: Some(reason_code),
-                will: WillFate::of(will),
+                will: WillAction::of(will),
                 sent_seq: None,
                 session_expiry_interval_s: None,
                 remove,
@@ -128,7 +128,7 @@ impl State {
         let sent_seq =
             ending.sent_seq.map_or_else(|| session.queue.last_possibly_sent(session.window()), |seq| seq.min(highest_seq));
         session.queue_head.sent_seq = session.queue_head.sent_seq.max(sent_seq);
-        let will_now = settle_will(session, ending.will, session_ends, scope.now_ms);
+        let will_now = resolve_will(session, ending.will, session_ends, scope.now_ms);
         self.due.change(None, session.will_due_ms, || DueKey::Will(client.clone()));
         if !session_ends {
             session.expires_at_ms = after(scope.now_ms, session.session_expiry_interval_s);
@@ -138,8 +138,8 @@ impl State {
             self.dirty.mark(RecordKey::Session(client.clone()));
             self.dirty.mark(RecordKey::QueueHead(client.clone()));
         }
-        if self.cold.is_some() && !session.queue.entries.is_empty() {
-            self.left.push(client.clone());
+        if self.disk.is_some() && !session.queue.entries.is_empty() {
+            self.disconnected.push(client.clone());
         }
         let lifecycle = session.lifecycle.then(|| session.facts.clone());
         self.forget_connection(connection);
@@ -152,7 +152,7 @@ impl State {
         if session_ends {
             self.remove_session(scope, client);
         } else {
-            scope.tell(Event::Disconnected { client: client.clone(), connection });
+            scope.emit(Event::Disconnected { client: client.clone(), connection });
         }
         if let Some(will) = will_now {
             self.publish_will(scope, &will);
@@ -170,10 +170,10 @@ impl State {
         self.queued_count -= session.queue.entries.len();
         self.subscription_count -= session.subscriptions.len();
         self.dirty.session_gone(&session);
-        self.ahead.forget(&QueueOwner::Session(client.clone()));
+        self.read_ahead.forget(&QueueOwner::Session(client.clone()));
         self.forget_all_assigned(client);
         let expired_at_ms = session.expires_at_ms.filter(|at_ms| *at_ms <= scope.now_ms);
-        scope.tell_session_removed(client.clone(), expired_at_ms);
+        scope.emit_session_removed(client.clone(), expired_at_ms);
         if let Some(will) = pending_will {
             self.publish_will(scope, will);
         }
@@ -196,7 +196,7 @@ impl State {
         let due_ms = session.will_due_ms.take()?;
         self.due.change(Some(due_ms), None, || DueKey::Will(client.clone()));
         self.dirty.mark(RecordKey::Session(client.clone()));
-        if is_planted(Plant::WillStaysDue) {
+        if is_injected(InjectedFault::WillStaysDue) {
             let again_ms = due_ms + 5_000;
             session.will_due_ms = Some(again_ms);
             self.due.change(None, Some(again_ms), || DueKey::Will(client.clone()));
@@ -223,13 +223,13 @@ impl State {
 }
 
 /// Decides on the Will of a connection that ended: returned if it is to be published now; else `will_due_ms` is set, or it is gone.
-fn settle_will(session: &mut Session, fate: WillFate, session_ends: bool, now_ms: u64) -> Option<WillRecord> {
+fn resolve_will(session: &mut Session, action: WillAction, session_ends: bool, now_ms: u64) -> Option<WillRecord> {
     let will = session.will.take()?;
-    match fate {
-        WillFate::Discarded => None,
-        WillFate::Published | WillFate::TakenOver if will.delay_interval_s == 0 || session_ends => Some(will),
-        WillFate::TakenOver => None,
-        WillFate::Published => {
+    match action {
+        WillAction::Discarded => None,
+        WillAction::Published | WillAction::TakenOver if will.delay_interval_s == 0 || session_ends => Some(will),
+        WillAction::TakenOver => None,
+        WillAction::Published => {
             let delay_s = will.delay_interval_s.min(session.session_expiry_interval_s);
             session.will_due_ms = Some(now_ms.saturating_add(u64::from(delay_s) * 1000));
             session.will = Some(will);

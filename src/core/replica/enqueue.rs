@@ -16,9 +16,9 @@ use super::session::{Queue, QueueEntry};
 use super::slot::Slot;
 use super::state::State;
 use super::stored_queue::Pushed;
+use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::{Message, QoS, UserProperties};
-use crate::plant::{Plant, is_planted};
-use crate::signal::namespace::{Namespace, is_told_already};
+use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::{DropReason, Dropped, Expired, Receiver, RenderedOnce};
 
 impl State {
@@ -66,16 +66,16 @@ impl State {
         if pushed != Pushed::Refused {
             self.due.change(before_ms, session.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Session(client.clone())));
             self.dirty.mark(RecordKey::QueueHead(client.clone()));
-            scope.tell_queued(client);
+            scope.emit_queued(client);
             if session.queue.became_nearly_full(&session.queue_head) {
-                self.filling = Some(QueueOwner::Session(client.clone()));
+                self.nearly_full = Some(QueueOwner::Session(client.clone()));
             }
         }
-        self.settle_push(scope, pushed, (message, qos), || QueueOwner::Session(client.clone()));
+        self.record_push(scope, pushed, (message, qos), || QueueOwner::Session(client.clone()));
     }
 
     /// Marks what a push changed and reports what it cost.
-    pub(super) fn settle_push(
+    pub(super) fn record_push(
         &mut self,
         scope: &mut Scope,
         pushed: Pushed,
@@ -115,17 +115,17 @@ impl State {
             return;
         };
         let owner = QueueOwner::Session(client.clone());
-        let walked = walk(&mut session.queue, &owner, steps, &mut self.due, &mut self.dirty);
-        self.settle_steps(scope, &owner, walked);
+        let results = apply_steps(&mut session.queue, &owner, steps, &mut self.due, &mut self.dirty);
+        self.record_steps(scope, &owner, results);
         for (seq, _) in steps {
             self.forget_assigned(&owner, *seq);
         }
     }
 
     /// Counts and reports what steps of deliveries did.
-    pub(super) fn settle_steps(&mut self, scope: &mut Scope, owner: &QueueOwner, walked: Walked) {
-        self.queued_count -= walked.removed;
-        for (entry, loss) in walked.lost {
+    pub(super) fn record_steps(&mut self, scope: &mut Scope, owner: &QueueOwner, results: StepResults) {
+        self.queued_count -= results.removed;
+        for (entry, loss) in results.lost {
             let (qos, receiver) = (entry.qos(), self.receiver_of(owner, entry.seq()));
             let Some(message) = self.message_of_taken(owner, entry) else { continue };
             match loss {
@@ -141,16 +141,16 @@ impl State {
     }
 
     fn report_dropped(&mut self, scope: &mut Scope, message: Arc<Message>, qos: QoS, receiver: Receiver, reason: DropReason) {
-        let message = if is_told_already(&message.topic, Namespace::Dropped) { only_named(&message) } else { message };
+        let message = if is_in_namespace(&message.topic, Namespace::Dropped) { without_content(&message) } else { message };
         let dropped = Dropped { message, qos, receiver, reason, at_ms: scope.now_ms, rendered: RenderedOnce::default() };
         self.append_outbox(scope, OutboxEvent::Dropped(dropped));
     }
 
     pub(super) fn report_expired(&mut self, scope: &mut Scope, message: Arc<Message>, qos: QoS, receiver: Receiver) {
-        if is_planted(Plant::ExpiryNotTold) {
+        if is_injected(InjectedFault::ExpiryNotTold) {
             return;
         }
-        let message = if is_told_already(&message.topic, Namespace::Expired) { only_named(&message) } else { message };
+        let message = if is_in_namespace(&message.topic, Namespace::Expired) { without_content(&message) } else { message };
         let expired = Expired { message, qos, receiver, at_ms: scope.now_ms, rendered: RenderedOnce::default() };
         self.append_outbox(scope, OutboxEvent::Expired(expired));
     }
@@ -159,7 +159,7 @@ impl State {
 /// A message of which nothing but its topic is wanted any more: what happened to it is counted and not told of. Outboxes are on disk and in
 /// memory, and an analyst who is too slow makes as many of these as there are losses. (A node of the release before keeps the whole message here:
 /// that nobody reads is the only difference.)
-fn only_named(message: &Message) -> Arc<Message> {
+fn without_content(message: &Message) -> Arc<Message> {
     Arc::new(Message {
         payload: Bytes::new(),
         content_type: None,
@@ -182,7 +182,7 @@ impl QueueOwner {
 
 /// What steps of deliveries did to a queue.
 #[derive(Debug, Default)]
-pub(super) struct Walked {
+pub(super) struct StepResults {
     removed: usize,
     lost: Vec<(Slot, Loss)>,
 }
@@ -194,15 +194,15 @@ enum Loss {
 }
 
 /// Applies steps to a queue; a `seq` that is not there is passed over.
-pub(super) fn walk(
+pub(super) fn apply_steps(
     queue: &mut Queue,
     owner: &QueueOwner,
     steps: &[(u64, QueueStep)],
     due: &mut DueTimes,
     dirty: &mut DirtyRecords,
-) -> Walked {
+) -> StepResults {
     let before_ms = queue.next_expiry_ms();
-    let mut walked = Walked::default();
+    let mut results = StepResults::default();
     for (seq, step) in steps {
         let Some(index) = queue.find(*seq) else { continue };
         let key = RecordKey::Entry(owner.clone(), *seq);
@@ -218,11 +218,11 @@ pub(super) fn walk(
         };
         let Some(entry) = queue.take(index) else { continue };
         dirty.gone(key);
-        walked.removed += 1;
+        results.removed += 1;
         if let Some(loss) = loss {
-            walked.lost.push((entry, loss));
+            results.lost.push((entry, loss));
         }
     }
     due.change(before_ms, queue.next_expiry_ms(), || DueKey::Queue(owner.clone()));
-    walked
+    results
 }

@@ -175,6 +175,6 @@ impl OutboxEvent {
 
     /// Bytes of its message; 0 where there is none.
     pub fn size_bytes(&self) -> usize {
-        super::body::message_of_event(self).map_or(0, |message| message.size_bytes())
+        super::large_payload::message_of_event(self).map_or(0, |message| message.size_bytes())
     }
 }

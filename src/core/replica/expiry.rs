@@ -68,7 +68,7 @@ impl State {
     /// How many of the things that are due, `limit` at most, may be done in one go: the queues of sessions that end are taken out as a whole, and
     /// those of one go have about `entries_max` entries, unless the first has more. A queue is due once for each of its messages, so that more may
     /// be done than there are due times now.
-    pub fn due_in_one_go(&self, now_ms: u64, limit: u32, entries_max: usize) -> u32 {
+    pub fn expire_batch_len(&self, now_ms: u64, limit: u32, entries_max: usize) -> u32 {
         let (mut count, mut entries) = (0, 0);
         for (_, key) in self.due.times.iter().take_while(|(at_ms, _)| *at_ms <= now_ms) {
             if let DueKey::Session(client) = key {

@@ -6,12 +6,12 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::body::{Cut, INLINE_BYTES_MAX, PART_BYTES, cut, with_payload};
 use super::command::{
     Assignment, Batch, Command, ConnectCommand, PartCommand, Proposal, QueueStep, TakeCommand, TakeOver, Target,
 };
 use super::event::{Applied, Event, Position};
 use super::ids::{ConnectionRef, NodeId, ShardId};
+use super::large_payload::{Cut, INLINE_BYTES_MAX, PART_BYTES, cut, with_payload};
 use super::state::State;
 use super::testing::{Disk, connect, expiring, filter, group, on, subscription, will};
 use crate::draw::Draw;
@@ -61,14 +61,14 @@ struct World {
     /// Commands within commands, at the moment.
     nested: usize,
     /// Connections as the events tell of them.
-    told: BTreeMap<ByteString, ConnectionRef>,
+    announced: BTreeMap<ByteString, ConnectionRef>,
 }
 
 impl World {
     fn new() -> Self {
         let disk = Disk::default();
         Self {
-            running: State::over(ShardId(0), Arc::new(disk.clone()), RESIDENT_BYTES_MAX),
+            running: State::with_disk(ShardId(0), Arc::new(disk.clone()), RESIDENT_BYTES_MAX),
             other: State::new(ShardId(0)),
             disk,
             whole: true,
@@ -80,7 +80,7 @@ impl World {
             filling: (0, 0, 0),
             large: 0,
             nested: 0,
-            told: BTreeMap::new(),
+            announced: BTreeMap::new(),
         }
     }
 
@@ -199,11 +199,11 @@ impl World {
                     self.last = *position;
                 }
                 Event::Connected { client, connection, .. } => {
-                    let before = self.told.insert(client.clone(), *connection);
+                    let before = self.announced.insert(client.clone(), *connection);
                     assert_eq!(before, None, "{client} is connected already");
                 }
-                Event::Disconnected { client, connection } => assert_eq!(self.told.remove(client), Some(*connection)),
-                Event::SessionRemoved { client, .. } => _ = self.told.remove(client),
+                Event::Disconnected { client, connection } => assert_eq!(self.announced.remove(client), Some(*connection)),
+                Event::SessionRemoved { client, .. } => _ = self.announced.remove(client),
                 Event::Close { .. }
                 | Event::Subscribed { .. }
                 | Event::Unsubscribed { .. }
@@ -227,7 +227,7 @@ impl World {
         self.whole = !self.whole;
         self.other = if self.whole { self.disk.load_whole() } else { self.disk.load(RESIDENT_BYTES_MAX) };
         // A body that nobody refers to is not kept, neither here nor there.
-        assert_eq!(self.running.bodies.len(), self.other.bodies.len());
+        assert_eq!(self.running.payloads.len(), self.other.payloads.len());
         assert_eq!(self.running.digest(), self.other.digest());
         assert_eq!(self.running.next_expiry_ms(), self.other.next_expiry_ms());
         assert_eq!(self.running.queued_count(), self.other.queued_count());
@@ -251,7 +251,7 @@ impl World {
         assert_eq!(state.session_count(), state.sessions().count());
         let connected: BTreeMap<_, _> =
             state.sessions().filter_map(|session| Some((session.client.clone(), session.connection?))).collect();
-        assert_eq!(connected, self.told);
+        assert_eq!(connected, self.announced);
         assert_eq!(state.connected_count(), connected.len());
         for session in state.sessions() {
             assert!(session.queue_head.sent_seq < session.queue_head.next_seq);
@@ -384,7 +384,7 @@ impl World {
             ..connect(&client, on(draw.below(3) as u64, 1 + draw.below(2) as u64, self.connections))
         };
         let command = Command::connect(connect, 1 + flags as usize / 4, 3);
-        if flags & 2 == 2 { command.unheard(Command::UNHEARD_SINCE) } else { command }
+        if flags & 2 == 2 { command.bypassing_outbox(Command::UNHEARD_SINCE) } else { command }
     }
 
     /// The session's current connection; sometimes another.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::apply::Scope;
 use super::command::{Assignment, DeclareCommand, QueueStep};
-use super::enqueue::walk;
+use super::enqueue::apply_steps;
 use super::event::{Event, OutboxEvent};
 use super::expiry::DueKey;
 use super::ids::NodeId;
@@ -49,28 +49,28 @@ impl State {
         self.dirty.mark(RecordKey::Group(id.clone()));
         if pushed != Pushed::Refused {
             self.due.change(before_ms, group.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Group(id.clone())));
-            scope.tell_group_queued(id);
+            scope.emit_group_queued(id);
             if group.queue.became_nearly_full(&group.queue_head) {
-                self.filling = Some(QueueOwner::Group(id.clone()));
+                self.nearly_full = Some(QueueOwner::Group(id.clone()));
             }
         }
-        self.settle_push(scope, pushed, (message, qos), || QueueOwner::Group(id.clone()));
+        self.record_push(scope, pushed, (message, qos), || QueueOwner::Group(id.clone()));
     }
 
     /// Steps of deliveries to members.
     pub(super) fn acknowledge_shared(&mut self, scope: &mut Scope, id: &GroupId, steps: &[(u64, QueueStep)]) {
         let Some(group) = self.groups.get_mut(id) else { return };
         let owner = QueueOwner::Group(id.clone());
-        let walked = walk(&mut group.queue, &owner, steps, &mut self.due, &mut self.dirty);
-        self.settle_steps(scope, &owner, walked);
+        let results = apply_steps(&mut group.queue, &owner, steps, &mut self.due, &mut self.dirty);
+        self.record_steps(scope, &owner, results);
     }
 
     /// Lends the dispatcher the entries up to `through`, and no others, if what it was lent before is what it knows of.
-    pub(super) fn lend_shared(&mut self, id: &GroupId, from: u64, through: u64) {
+    pub(super) fn reserve_shared(&mut self, id: &GroupId, from: u64, through: u64) {
         let Some(group) = self.groups.get_mut(id).filter(|group| group.queue_head.sent_seq == from) else { return };
         let before_ms = group.queue.next_expiry_ms();
         group.queue_head.sent_seq = through;
-        group.queue.lend(through);
+        group.queue.reserve(through);
         self.due.change(before_ms, group.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Group(id.clone())));
         self.dirty.mark(RecordKey::Group(id.clone()));
     }
@@ -121,7 +121,7 @@ impl State {
             self.dirty.mark(RecordKey::Declared(id.clone()));
             if is_last {
                 self.declared.remove(&id);
-                scope.tell(Event::GroupDeclared { group: id, declared: false });
+                scope.emit(Event::GroupDeclared { group: id, declared: false });
             }
         }
         for id in &declare.groups {
@@ -132,7 +132,7 @@ impl State {
             }
             self.dirty.mark(RecordKey::Declared(id.clone()));
             if is_first {
-                scope.tell(Event::GroupDeclared { group: id.clone(), declared: true });
+                scope.emit(Event::GroupDeclared { group: id.clone(), declared: true });
             }
             if !self.groups.contains_key(id) {
                 let queue_head = QueueHead::new(declare.queue_limit, declare.discard_oldest);
@@ -154,7 +154,7 @@ impl State {
         for entry in &group.queue.entries {
             self.dirty.gone(RecordKey::Entry(QueueOwner::Group(id.clone()), entry.seq()));
         }
-        self.ahead.forget(&QueueOwner::Group(id.clone()));
-        scope.tell_group_removed(id.clone());
+        self.read_ahead.forget(&QueueOwner::Group(id.clone()));
+        scope.emit_group_removed(id.clone());
     }
 }

@@ -7,8 +7,6 @@
 
 mod apply;
 mod assigned;
-pub mod body;
-pub mod cold;
 pub mod command;
 mod connect;
 mod digest;
@@ -20,10 +18,12 @@ mod expiry;
 pub mod fuzz;
 mod group;
 pub mod ids;
-pub mod look;
+pub mod large_payload;
 pub mod meta;
+pub mod on_disk;
 mod outbox;
 mod qos2;
+pub mod queue_read;
 mod record;
 mod record_key;
 mod retain;
@@ -40,11 +40,11 @@ mod apply_test;
 #[cfg(test)]
 mod assigned_test;
 #[cfg(test)]
-mod body_test;
-#[cfg(test)]
-mod cold_test;
-#[cfg(test)]
 mod connect_test;
+#[cfg(test)]
+mod large_payload_test;
+#[cfg(test)]
+mod on_disk_test;
 #[cfg(test)]
 mod property_test;
 #[cfg(test)]
@@ -55,12 +55,15 @@ mod record_test;
 #[cfg_attr(not(test), allow(dead_code))]
 mod testing;
 
-pub use cold::{ReadError, StoredRecords};
 pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
 pub use event::{Event, OutboxEvent, Outcome, Position};
 pub use ids::{ConnectionRef, Incarnation, NodeId, ShardId};
-pub use look::{Fetch, Found, Look};
+pub use on_disk::{ReadError, StoredRecords};
+pub use queue_read::{Fetch, Found, QueueRead};
 pub use record::Unwritten;
 pub use record_key::is_queue_entry;
 pub use state::State;
 pub use stored_queue::IN_FLIGHT_MAX;
+
+#[doc(hidden)]
+pub use crate::compat::{body, cold, look, look::Look};

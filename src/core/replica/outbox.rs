@@ -7,8 +7,8 @@ use super::command::TakeCommand;
 use super::event::{Event, OutboxEvent, Outcome, Position};
 use super::record_key::RecordKey;
 use super::state::State;
+use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::Origin;
-use crate::plant::{Plant, is_planted};
 use crate::signal::{ConnectionFacts, Lifecycle, LifecycleEvent, RenderedOnce};
 
 impl State {
@@ -20,7 +20,7 @@ impl State {
         self.head.outbox_last = position;
         self.push_outbox(position, event.clone());
         self.dirty.created(RecordKey::Outbox(position));
-        scope.tell(Event::Outbox { position, event });
+        scope.emit(Event::Outbox { position, event });
     }
 
     /// Puts an event at the end, as it is stored.
@@ -36,9 +36,9 @@ impl State {
 
     pub(super) fn raise_lifecycle(&mut self, scope: &mut Scope, event: LifecycleEvent, facts: Arc<ConnectionFacts>) {
         let lifecycle = Lifecycle { event, at_ms: scope.now_ms, facts, rendered: RenderedOnce::default() };
-        if scope.unheard {
+        if scope.bypass_outbox {
             let (node, incarnation, _) = scope.origin;
-            scope.tell(Event::Unheard { lifecycle, node, incarnation });
+            scope.emit(Event::Unheard { lifecycle, node, incarnation });
         } else {
             self.append_outbox(scope, OutboxEvent::Lifecycle(lifecycle));
         }
@@ -46,7 +46,7 @@ impl State {
 
     /// Queues, retains and re-publishes what matched of a part of an outbox, unless that part, or some of it, was taken before.
     pub(super) fn take(&mut self, scope: &mut Scope, take: &TakeCommand) -> Outcome {
-        if (take.from != self.taken(take.source) && !is_planted(Plant::TakePositionNotChecked)) || take.to < take.from {
+        if (take.from != self.taken(take.source) && !is_injected(InjectedFault::TakePositionNotChecked)) || take.to < take.from {
             return Outcome::Stale;
         }
         for (message, targets) in &take.enqueue {

@@ -12,9 +12,9 @@ use super::event::{Applied, Event, OutboxEvent, Position};
 use super::ids::{ConnectionRef, ShardId};
 use super::state::State;
 use super::testing::{Disk, connect, expiring, filter, group, on, subscription, will};
+use crate::lazy_box::LazyBox;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{QoS, SubscriptionFilter};
-use crate::seldom::Seldom;
 use crate::signal::{DropReason, Initiator, Lifecycle, LifecycleEvent};
 
 const CLIENTS: [&str; 3] = ["a", "b", "c"];
@@ -131,7 +131,7 @@ impl Driver {
                     ..connect(CLIENTS[*client], on(*node, self.nodes[node].0, self.connections))
                 };
                 let command = Command::connect(connect, [1, 2, usize::MAX][self.connections as usize % 3], 4);
-                if self.connections.is_multiple_of(4) { command.unheard(4) } else { command }
+                if self.connections.is_multiple_of(4) { command.bypassing_outbox(4) } else { command }
             }
             Op::Disconnect { client, stale, will, expiry_s, sent_seq } => {
                 let command = Command::Disconnect {
@@ -143,7 +143,7 @@ impl Driver {
                     session_expiry_interval_s: *expiry_s,
                     sent_seq: *sent_seq,
                 };
-                if self.connections.is_multiple_of(3) { command.unheard(4) } else { command }
+                if self.connections.is_multiple_of(3) { command.bypassing_outbox(4) } else { command }
             }
             Op::NodeDown { node } => {
                 let progress = self.nodes.get_mut(node).unwrap();
@@ -294,9 +294,9 @@ fn check(state: &State) {
     let queues: Vec<_> = queues.map(|(queue, head)| (queue, head, true)).collect();
     assert!(queues.iter().all(|(_, head, _)| head.sent_seq < head.next_seq));
     for group in state.groups.values() {
-        assert_eq!(group.queue.lent_seq, group.queue_head.sent_seq);
-        let watched = group.queue.entries.iter().filter(|entry| entry.seq() > group.queue.lent_seq);
-        let watched: Seldom<BTreeSet<_>> = watched.filter_map(|entry| Some((entry.expires_at_ms()?, entry.seq()))).collect();
+        assert_eq!(group.queue.reserved_seq, group.queue_head.sent_seq);
+        let watched = group.queue.entries.iter().filter(|entry| entry.seq() > group.queue.reserved_seq);
+        let watched: LazyBox<BTreeSet<_>> = watched.filter_map(|entry| Some((entry.expires_at_ms()?, entry.seq()))).collect();
         assert_eq!(group.queue.expiring, watched);
     }
     let groups = state.groups.values().map(|g| (&g.queue, &g.queue_head, false));
@@ -429,7 +429,7 @@ proptest! {
     fn a_restarted_machine_is_the_same_machine(script in script(), resident_bytes_max in 0..2000_usize) {
         let mut driver = Driver::new();
         let disk = Disk::default();
-        let mut running = State::over(ShardId(0), Arc::new(disk.clone()), resident_bytes_max);
+        let mut running = State::with_disk(ShardId(0), Arc::new(disk.clone()), resident_bytes_max);
         let mut whole = true;
         let mut other = State::new(ShardId(0));
         let mut watcher = Watcher::default();

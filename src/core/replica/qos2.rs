@@ -9,9 +9,9 @@ use super::event::{OutboxEvent, Outcome};
 use super::ids::ConnectionRef;
 use super::record_key::RecordKey;
 use super::state::State;
+use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::Message;
 use crate::mqtt::packet::PacketId;
-use crate::plant::{Plant, is_planted};
 
 impl State {
     /// Stores the identifier; a message whose identifier is stored already is a resend and not published again [MQTT-4.3.3-10].
@@ -24,7 +24,7 @@ impl State {
         message: &Arc<Message>,
     ) -> Outcome {
         let Some(session) = self.sessions.current_mut(client, connection) else { return superseded() };
-        if !is_planted(Plant::Qos2IdentifierNotStored) && !session.received.insert(packet_id.get()) {
+        if !is_injected(InjectedFault::Qos2IdentifierNotStored) && !session.received.insert(packet_id.get()) {
             return Outcome::Received { duplicate: true };
         }
         self.dirty.created(RecordKey::Received(client.clone(), packet_id.get()));

@@ -14,10 +14,10 @@ use bytestring::ByteString;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::body::{BodyId, message_of_event, message_of_event_mut, with_payload};
 use super::command::SubscriptionRecord;
 use super::event::OutboxEvent;
 use super::expiry::DueKey;
+use super::large_payload::{PayloadId, message_of_event, message_of_event_mut, with_payload};
 use super::record_key::{QueueOwner, RecordKey};
 use super::session::{Group, Queue, QueueEntry, QueueHead, Session};
 use super::slot::{SEQ_MAX, Slot};
@@ -39,7 +39,7 @@ pub enum RecordError {
 /// The format version that is written; the first is 1.
 const FORMAT: u8 = 1;
 /// The same for a record whose message has its payload in a body: the body's id stands before the fields.
-const FORMAT_WITH_BODY: u8 = 2;
+const FORMAT_WITH_PAYLOAD_ID: u8 = 2;
 
 /// Most records are not longer.
 const RECORD_BYTES_USUAL: usize = 128;
@@ -128,13 +128,13 @@ impl State {
     /// To be called now and then also where nothing is stored: the marks of what changed pile up until then. Over a disk `written` is to be
     /// called once that is done.
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-        self.settle_bodies();
+        self.collect_unreferenced_payloads();
         let DirtyRecords { keys, .. } = std::mem::take(&mut self.dirty);
         // As many are likely to come again, and a table that grows hashes all its keys anew.
         self.dirty.keys.reserve(keys.len().min(DIRTY_RESERVED_MAX));
-        if self.cold.is_some() {
+        if self.disk.is_some() {
             let entry = |key: &RecordKey| if let RecordKey::Entry(owner, seq) = key { Some((owner.clone(), *seq)) } else { None };
-            self.fresh.extend(keys.keys().filter_map(entry));
+            self.just_written.extend(keys.keys().filter_map(entry));
         }
         let mut changes: Vec<_> = keys.keys().map(|key| (key.encode(), self.value(key))).collect();
         changes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
@@ -151,9 +151,9 @@ impl State {
         let sorted = self.sessions.in_order();
         let sessions = || sorted.clone().into_iter();
         let head = std::iter::once_with(|| (RecordKey::Head.encode(), encode(&self.head)));
-        let live = self.live_bodies();
-        let bodies = self.bodies.parts(&live).into_iter().filter_map(|(id, ordinal)| {
-            let key = RecordKey::BodyPart(id, ordinal);
+        let live = self.referenced_payloads();
+        let payloads = self.payloads.parts(&live).into_iter().filter_map(|(id, ordinal)| {
+            let key = RecordKey::PayloadPart(id, ordinal);
             Some((key.encode(), self.value(&key)?))
         });
         let of_sessions = sessions().map(|s| (RecordKey::Session(s.client.clone()).encode(), encode(s)));
@@ -182,7 +182,7 @@ impl State {
         });
         let outbox = self.outbox.iter().map(|(position, event)| (RecordKey::Outbox(*position).encode(), self.event_value(event)));
         Box::new(
-            head.chain(bodies)
+            head.chain(payloads)
                 .chain(of_sessions)
                 .chain(queue_heads)
                 .chain(subscriptions)
@@ -203,9 +203,9 @@ impl State {
         let parsed = RecordKey::decode(key).map_err(|what| damaged(key, what))?;
         match parsed {
             RecordKey::Head => self.head = decode::<Head>(key, value)?,
-            RecordKey::BodyPart(id, ordinal) => {
+            RecordKey::PayloadPart(id, ordinal) => {
                 let (bytes_total, part) = decode_part(key, value)?;
-                self.bodies.load((id, ordinal), bytes_total, part, self.cold.is_some()).map_err(|what| damaged(key, what))?;
+                self.payloads.load((id, ordinal), bytes_total, part, self.disk.is_some()).map_err(|what| damaged(key, what))?;
             }
             RecordKey::Session(client) => {
                 let session: Session = decode(key, value)?;
@@ -248,7 +248,7 @@ impl State {
             RecordKey::Group(id) => {
                 let group = decode::<Group>(key, value)?;
                 check_head(key, &group.queue_head)?;
-                let queue = Queue { lent_seq: group.queue_head.sent_seq, ..Queue::default() };
+                let queue = Queue { reserved_seq: group.queue_head.sent_seq, ..Queue::default() };
                 self.groups.insert(id, Group { queue, ..group });
             }
             RecordKey::Entry(QueueOwner::Group(id), seq) => {
@@ -257,7 +257,7 @@ impl State {
                 load_entry(&mut group.queue, key, slot)?;
             }
             RecordKey::Retained(topic) => {
-                let message: Arc<Message> = self.decode_with_body(key, value, |message: &mut Arc<Message>| Some(message))?;
+                let message: Arc<Message> = self.decode_with_payload(key, value, |message: &mut Arc<Message>| Some(message))?;
                 if message.topic != topic {
                     return Err(damaged(key, "it names another topic"));
                 }
@@ -267,7 +267,7 @@ impl State {
                 if self.outbox.back().is_some_and(|(last, _)| *last >= position) {
                     return Err(damaged(key, "it is out of order"));
                 }
-                let event = self.decode_with_body(key, value, message_of_event_mut)?;
+                let event = self.decode_with_payload(key, value, message_of_event_mut)?;
                 self.push_outbox(position, Arc::new(event));
             }
         }
@@ -276,7 +276,7 @@ impl State {
 
     /// Rebuilds what is derived (due times, counts, connections by node).
     pub fn finish_load(&mut self) {
-        if let Err(error) = self.bodies.finish_load(self.cold.as_ref()) {
+        if let Err(error) = self.payloads.finish_load(self.disk.as_ref()) {
             self.fail(error);
         }
         self.connected.clear();
@@ -315,9 +315,9 @@ impl State {
     fn value(&self, key: &RecordKey) -> Option<Vec<u8>> {
         match key {
             RecordKey::Head => Some(encode(&self.head)),
-            RecordKey::BodyPart(id, ordinal) => {
-                let Some((bytes_total, part)) = self.bodies.part(*id, *ordinal) else {
-                    return if self.bodies.is_stored(*id, *ordinal) { self.stored_value(key) } else { None };
+            RecordKey::PayloadPart(id, ordinal) => {
+                let Some((bytes_total, part)) = self.payloads.part(*id, *ordinal) else {
+                    return if self.payloads.is_stored(*id, *ordinal) { self.stored_value(key) } else { None };
                 };
                 Some([&[FORMAT][..], &bytes_total.to_be_bytes(), part].concat())
             }
@@ -361,92 +361,92 @@ impl State {
     }
 
     fn queued_value(&self, entry: &QueueEntry) -> Vec<u8> {
-        let Some((id, message)) = entry.message.as_ref().and_then(|message| self.without_body(message)) else {
+        let Some((id, message)) = entry.message.as_ref().and_then(|message| self.without_large_payload(message)) else {
             return encode(entry);
         };
-        encode_with_body(id, &QueueEntry { message: Some(message), ..entry.clone() })
+        encode_with_payload_id(id, &QueueEntry { message: Some(message), ..entry.clone() })
     }
 
     fn retained_value(&self, message: &Arc<Message>) -> Vec<u8> {
-        match self.without_body(message) {
-            Some((id, message)) => encode_with_body(id, &message),
+        match self.without_large_payload(message) {
+            Some((id, message)) => encode_with_payload_id(id, &message),
             None => encode(message),
         }
     }
 
     fn event_value(&self, event: &OutboxEvent) -> Vec<u8> {
-        let Some((id, message)) = message_of_event(event).and_then(|message| self.without_body(message)) else {
+        let Some((id, message)) = message_of_event(event).and_then(|message| self.without_large_payload(message)) else {
             return encode(event);
         };
         let mut event = event.clone();
         if let Some(kept) = message_of_event_mut(&mut event) {
             *kept = message;
         }
-        encode_with_body(id, &event)
+        encode_with_payload_id(id, &event)
     }
 
     /// The body of a message that has one, and the message without it.
-    fn without_body(&self, message: &Arc<Message>) -> Option<(BodyId, Arc<Message>)> {
-        let id = self.bodies.of(message)?;
+    fn without_large_payload(&self, message: &Arc<Message>) -> Option<(PayloadId, Arc<Message>)> {
+        let id = self.payloads.of(message)?;
         Some((id, with_payload(message, Bytes::new())))
     }
 
     /// An entry of a queue that is on disk.
     fn load_slot(&mut self, key: &[u8], value: &[u8], seq: u64) -> Result<Slot, RecordError> {
-        let slot = if self.cold.is_some() {
-            let (entry, body) = decode_entry(key, value)?;
-            if let Some(id) = body {
-                if !self.bodies.is_complete(id) {
-                    return Err(damaged(key, BODY_MISSING));
+        let slot = if self.disk.is_some() {
+            let (entry, payload_id) = decode_entry(key, value)?;
+            if let Some(id) = payload_id {
+                if !self.payloads.is_complete(id) {
+                    return Err(damaged(key, PAYLOAD_MISSING));
                 }
-                self.bodies.load_reference(RecordKey::decode(key).map_err(|what| damaged(key, what))?, id);
+                self.payloads.load_reference(RecordKey::decode(key).map_err(|what| damaged(key, what))?, id);
             }
             Slot::stub_of(&entry)
         } else {
-            Slot::new(self.decode_with_body(key, value, |entry: &mut QueueEntry| entry.message.as_mut())?)
+            Slot::new(self.decode_with_payload(key, value, |entry: &mut QueueEntry| entry.message.as_mut())?)
         };
         if slot.seq() == seq { Ok(slot) } else { Err(damaged(key, "it has another sequence number")) }
     }
 
     /// Decodes a record whose message may have its payload in a body.
-    fn decode_with_body<T: DeserializeOwned>(
+    fn decode_with_payload<T: DeserializeOwned>(
         &mut self,
         key: &[u8],
         value: &[u8],
         message: impl FnOnce(&mut T) -> Option<&mut Arc<Message>>,
     ) -> Result<T, RecordError> {
-        let (mut decoded, id) = decode_apart::<T>(key, value)?;
+        let (mut decoded, id) = decode_fields_and_payload_id::<T>(key, value)?;
         let Some(id) = id else { return Ok(decoded) };
-        let payload = self.bodies.payload(id, self.cold.as_ref()).map_err(|error| damaged(key, error))?;
-        let payload = payload.ok_or_else(|| damaged(key, BODY_MISSING))?;
+        let payload = self.payloads.payload(id, self.disk.as_ref()).map_err(|error| damaged(key, error))?;
+        let payload = payload.ok_or_else(|| damaged(key, PAYLOAD_MISSING))?;
         let message = message(&mut decoded).ok_or_else(|| damaged(key, NO_MESSAGE))?;
         *message = with_payload(message, payload);
         let parsed = RecordKey::decode(key).map_err(|what| damaged(key, what))?;
-        self.bodies.load_reference(parsed, id);
+        self.payloads.load_reference(parsed, id);
         Ok(decoded)
     }
 }
 
-const BODY_MISSING: &str = "its payload is missing or incomplete";
+const PAYLOAD_MISSING: &str = "its payload is missing or incomplete";
 const NO_MESSAGE: &str = "it has a payload and no message";
 
 /// An entry of a queue, and the body that its payload is in: the message has none then.
-pub(super) fn decode_entry(key: &[u8], value: &[u8]) -> Result<(QueueEntry, Option<BodyId>), RecordError> {
-    let (entry, body) = decode_apart::<QueueEntry>(key, value)?;
-    if body.is_some() && entry.message.is_none() { Err(damaged(key, NO_MESSAGE)) } else { Ok((entry, body)) }
+pub(super) fn decode_entry(key: &[u8], value: &[u8]) -> Result<(QueueEntry, Option<PayloadId>), RecordError> {
+    let (entry, payload_id) = decode_fields_and_payload_id::<QueueEntry>(key, value)?;
+    if payload_id.is_some() && entry.message.is_none() { Err(damaged(key, NO_MESSAGE)) } else { Ok((entry, payload_id)) }
 }
 
 /// The fields of a record, and the body that it refers to.
-fn decode_apart<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<(T, Option<BodyId>), RecordError> {
+fn decode_fields_and_payload_id<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<(T, Option<PayloadId>), RecordError> {
     let rest = match value.split_first() {
-        Some((&FORMAT_WITH_BODY, rest)) => rest,
-        Some((&found, _)) if found > FORMAT_WITH_BODY => {
-            return Err(RecordError::NewerFormat { key: shown(key), found, known: FORMAT_WITH_BODY });
+        Some((&FORMAT_WITH_PAYLOAD_ID, rest)) => rest,
+        Some((&found, _)) if found > FORMAT_WITH_PAYLOAD_ID => {
+            return Err(RecordError::NewerFormat { key: shown(key), found, known: FORMAT_WITH_PAYLOAD_ID });
         }
         _ => return Ok((decode(key, value)?, None)),
     };
-    let (id, fields) = rest.split_at_checked(BodyId::BYTES).ok_or_else(|| damaged(key, "it is too short"))?;
-    let id = BodyId::decode(id).ok_or_else(|| damaged(key, "it is too short"))?;
+    let (id, fields) = rest.split_at_checked(PayloadId::BYTES).ok_or_else(|| damaged(key, "it is too short"))?;
+    let id = PayloadId::decode(id).ok_or_else(|| damaged(key, "it is too short"))?;
     Ok((decode_fields(key, fields)?, Some(id)))
 }
 
@@ -466,7 +466,7 @@ fn load_entry(queue: &mut Queue, key: &[u8], entry: Slot) -> Result<(), RecordEr
     clippy::expect_used,
     reason = "writing to memory cannot fail, and bincode can express all fields of records: tests write each kind"
 )]
-fn encode_behind<T: Serialize>(mut bytes: Vec<u8>, value: &T) -> Vec<u8> {
+fn encode_after<T: Serialize>(mut bytes: Vec<u8>, value: &T) -> Vec<u8> {
     bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard()).expect("record in bincode");
     bytes
 }
@@ -474,11 +474,11 @@ fn encode_behind<T: Serialize>(mut bytes: Vec<u8>, value: &T) -> Vec<u8> {
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(RECORD_BYTES_USUAL);
     bytes.push(FORMAT);
-    encode_behind(bytes, value)
+    encode_after(bytes, value)
 }
 
-fn encode_with_body<T: Serialize>(id: BodyId, value: &T) -> Vec<u8> {
-    encode_behind([&[FORMAT_WITH_BODY][..], &id.encode()].concat(), value)
+fn encode_with_payload_id<T: Serialize>(id: PayloadId, value: &T) -> Vec<u8> {
+    encode_after([&[FORMAT_WITH_PAYLOAD_ID][..], &id.encode()].concat(), value)
 }
 
 /// The length of the whole, and the bytes.

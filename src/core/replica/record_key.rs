@@ -6,8 +6,8 @@
 
 use bytestring::ByteString;
 
-use super::body::BodyId;
 use super::event::Position;
+use super::large_payload::PayloadId;
 use crate::mqtt::{GroupId, SubscriptionFilter};
 
 /// The owner of a queue.
@@ -22,7 +22,7 @@ pub(super) enum QueueOwner {
 pub(super) enum RecordKey {
     Head,
     /// Of a large payload, by number; before everything that refers to it.
-    BodyPart(BodyId, u32),
+    PayloadPart(PayloadId, u32),
     Session(ByteString),
     QueueHead(ByteString),
     Subscription(ByteString, SubscriptionFilter),
@@ -40,7 +40,7 @@ pub(super) enum RecordKey {
 }
 
 const HEAD: u8 = 0x01;
-const BODY_PART: u8 = 0x02;
+const PAYLOAD_PART: u8 = 0x02;
 const SESSION: u8 = 0x10;
 const QUEUE_HEAD: u8 = 0x11;
 const SUBSCRIPTION: u8 = 0x12;
@@ -63,7 +63,7 @@ impl RecordKey {
     pub(super) fn encode(&self) -> Vec<u8> {
         match self {
             Self::Head => vec![HEAD],
-            Self::BodyPart(id, ordinal) => joined(BODY_PART, &[&id.encode(), &ordinal.to_be_bytes()]),
+            Self::PayloadPart(id, ordinal) => joined(PAYLOAD_PART, &[&id.encode(), &ordinal.to_be_bytes()]),
             Self::Session(client) => joined(SESSION, &[client.as_ref()]),
             Self::QueueHead(client) => joined(QUEUE_HEAD, &[client.as_ref()]),
             Self::Subscription(client, SubscriptionFilter { share, filter }) => {
@@ -94,9 +94,9 @@ impl RecordKey {
         Ok(match *kind {
             HEAD if rest.is_empty() => Self::Head,
             HEAD => return Err("the key is too long"),
-            BODY_PART => {
+            PAYLOAD_PART => {
                 let (id, ordinal) = rest.split_last_chunk().ok_or(SHORT)?;
-                Self::BodyPart(BodyId::decode(id).ok_or("the body's id has a wrong size")?, u32::from_be_bytes(*ordinal))
+                Self::PayloadPart(PayloadId::decode(id).ok_or("the body's id has a wrong size")?, u32::from_be_bytes(*ordinal))
             }
             SESSION => Self::Session(name(rest)?),
             QUEUE_HEAD => Self::QueueHead(name(rest)?),

@@ -1,6 +1,6 @@
-use super::body::BodyId;
 use super::command::{Command, ConnectCommand, Target};
 use super::event::Position;
+use super::large_payload::PayloadId;
 use super::record::RecordError;
 use super::record_key::{QueueOwner, RecordKey};
 use super::testing::{Bench, connect, expiring, filter, group, message, on, subscription, to_session, will};
@@ -33,7 +33,7 @@ fn keys_are_read_back_as_they_were_written() {
     let odd_share = SubscriptionFilter { share: Some("".into()), filter: "".into() };
     let keys = [
         RecordKey::Head,
-        RecordKey::BodyPart(BodyId { node: u64::MAX, incarnation: 2, seq: 0x6162 }, 7),
+        RecordKey::PayloadPart(PayloadId { node: u64::MAX, incarnation: 2, seq: 0x6162 }, 7),
         RecordKey::Session("".into()),
         RecordKey::Session("ä\u{1}".into()),
         RecordKey::QueueHead("c".into()),

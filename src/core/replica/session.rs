@@ -11,8 +11,8 @@ use super::command::{SubscriptionRecord, WillRecord};
 use super::ids::ConnectionRef;
 use super::slot::Slot;
 use super::stored_queue::IN_FLIGHT_MAX;
+use crate::lazy_box::LazyBox;
 use crate::mqtt::{Message, QoS, SubscriptionFilter, SubscriptionIds};
-use crate::seldom::Seldom;
 use crate::signal::ConnectionFacts;
 
 /// A client's session.
@@ -36,7 +36,7 @@ pub struct Session {
     pub subscriptions: BTreeMap<SubscriptionFilter, SubscriptionRecord>,
     /// QoS 2 Packet Identifiers received and not released; a record each.
     #[serde(skip)]
-    pub received: Seldom<BTreeSet<u16>>,
+    pub received: LazyBox<BTreeSet<u16>>,
     /// A record for each entry.
     #[serde(skip)]
     pub queue: Queue,
@@ -94,11 +94,11 @@ pub struct Queue {
     /// Entries of retained origin, which have their own limit.
     pub retained_count: u32,
     /// (expiry, `seq`) of the entries the shard may expire: those that have an expiry and are not shielded.
-    pub(super) expiring: Seldom<BTreeSet<(u64, u64)>>,
+    pub(super) expiring: LazyBox<BTreeSet<(u64, u64)>>,
     /// The first so many entries may be in flight: the shard neither expires nor discards them.
     pub(super) shielded: u32,
     /// The same of the entries up to this one: of a shared subscription's queue, what its dispatcher was lent.
-    pub(super) lent_seq: u64,
+    pub(super) reserved_seq: u64,
     /// `QueueHead::sent_seq` as expiry is to see it: a QoS 2 message once sent is sent again, expired or not [MQTT-4.3.3-7].
     pub(super) begun_seq: u64,
     pub(super) id: QueueId,

@@ -20,7 +20,7 @@ pub(super) struct Sessions {
 
 impl PartialEq for Sessions {
     fn eq(&self, other: &Self) -> bool {
-        self.len() == other.len() && self.in_no_order().all(|session| other.get(&session.client) == Some(session))
+        self.len() == other.len() && self.unordered().all(|session| other.get(&session.client) == Some(session))
     }
 }
 
@@ -64,13 +64,13 @@ impl Sessions {
 
     /// All sessions in client id order.
     pub(super) fn in_order(&self) -> Vec<&Session> {
-        let mut sessions: Vec<&Session> = self.in_no_order().collect();
+        let mut sessions: Vec<&Session> = self.unordered().collect();
         sessions.sort_unstable_by(|one, other| one.client.cmp(&other.client));
         sessions
     }
 
     /// All sessions in no order: for what does not depend on it.
-    pub(super) fn in_no_order(&self) -> impl Iterator<Item = &Session> {
+    pub(super) fn unordered(&self) -> impl Iterator<Item = &Session> {
         self.by_client.iter().map(|session| &**session)
     }
 

@@ -132,12 +132,12 @@ impl Slot {
         let bytes = whole.entry.message.as_ref().map_or(0, |message| message.size_bytes());
         match budget.charge(bytes) {
             Some(charge) => whole._charge = Some(charge),
-            None => self.cool(),
+            None => self.evict(),
         }
     }
 
     /// The record is on disk: what is in memory goes.
-    pub(super) fn cool(&mut self) {
+    pub(super) fn evict(&mut self) {
         let Some(rest) = self.rest.as_deref_mut() else { return };
         let Rest::Whole(whole) = rest else { return };
         match expiry_of(&whole.entry) {
@@ -258,7 +258,7 @@ mod tests {
         for message in [entry(3).message, Some(crate::replica::testing::message("t"))] {
             let entry = QueueEntry { message, ..entry(3) };
             let mut slot = Slot::new(entry.clone());
-            slot.cool();
+            slot.evict();
             assert!(slot.is_stub());
             assert_eq!(slot, Slot::stub_of(&entry));
             assert_eq!(slot.rest.is_some(), slot.expires_at_ms().is_some());
@@ -291,7 +291,7 @@ mod tests {
         slots.iter_mut().for_each(|slot| slot.keep_within(&budget));
         assert_eq!(slots.iter().map(Slot::is_stub).collect::<Vec<_>>(), [false, false, true]);
         assert_eq!(budget.used(), bytes * 2);
-        slots[0].cool();
+        slots[0].evict();
         slots[1].forget_message();
         assert_eq!(budget.used(), 0);
     }

@@ -6,11 +6,11 @@ use std::sync::{Arc, OnceLock};
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
-use super::body::Bodies;
-use super::cold::{Ahead, Cold, ReadError};
 use super::event::{OutboxEvent, Position};
 use super::expiry::DueTimes;
 use super::ids::{Incarnation, NodeId, ShardId};
+use super::large_payload::LargePayloads;
+use super::on_disk::{DiskReader, ReadAhead, ReadError};
 use super::record::DirtyRecords;
 use super::record_key::QueueOwner;
 use super::retained::RetainedTree;
@@ -34,7 +34,7 @@ pub struct State {
     pub(super) retained: RetainedTree,
     pub(super) outbox: VecDeque<(Position, Arc<OutboxEvent>)>,
     /// Large payloads of the messages in the above.
-    pub(super) bodies: Bodies,
+    pub(super) payloads: LargePayloads,
 
     // Derived from the above; rebuilt by `finish_load`.
     pub(super) connected: BTreeMap<(NodeId, Incarnation), usize>,
@@ -48,14 +48,14 @@ pub struct State {
     pub(super) dirty: DirtyRecords,
 
     /// The disk; `None`: everything is in memory.
-    pub(super) cold: Option<Cold>,
+    pub(super) disk: Option<DiskReader>,
     /// Entries of queues in the changes that `take_changes` gave last.
-    pub(super) fresh: Vec<(QueueOwner, u64)>,
+    pub(super) just_written: Vec<(QueueOwner, u64)>,
     /// Sessions whose connections ended since the last `written`.
-    pub(super) left: Vec<ByteString>,
-    pub(super) ahead: Ahead,
+    pub(super) disconnected: Vec<ByteString>,
+    pub(super) read_ahead: ReadAhead,
     /// The queue that last became nearly full.
-    pub(super) filling: Option<QueueOwner>,
+    pub(super) nearly_full: Option<QueueOwner>,
     pub(super) failure: OnceLock<ReadError>,
 }
 
@@ -100,18 +100,18 @@ impl State {
             assigned: BTreeMap::new(),
             retained: RetainedTree::default(),
             outbox: VecDeque::new(),
-            bodies: Bodies::default(),
+            payloads: LargePayloads::default(),
             connected: BTreeMap::new(),
             to_retain: VecDeque::new(),
             due: DueTimes::default(),
             queued_count: 0,
             subscription_count: 0,
             dirty: DirtyRecords::default(),
-            cold: None,
-            fresh: Vec::new(),
-            left: Vec::new(),
-            ahead: Ahead::default(),
-            filling: None,
+            disk: None,
+            just_written: Vec::new(),
+            disconnected: Vec::new(),
+            read_ahead: ReadAhead::default(),
+            nearly_full: None,
             failure: OnceLock::new(),
         }
     }
@@ -132,7 +132,7 @@ impl State {
 
     /// All sessions in no order, which nothing may depend on: for counting.
     pub fn sessions_to_count(&self) -> impl Iterator<Item = &Session> {
-        self.sessions.in_no_order()
+        self.sessions.unordered()
     }
 
     pub fn session_count(&self) -> usize {
@@ -162,13 +162,13 @@ impl State {
     }
 
     /// How many more messages a session's queue takes; `None` where there is none, or the oldest makes room.
-    pub fn room(&self, client: &str) -> Option<usize> {
-        self.sessions.get(client).and_then(|session| session.queue.room(&session.queue_head))
+    pub fn free_capacity(&self, client: &str) -> Option<usize> {
+        self.sessions.get(client).and_then(|session| session.queue.free_capacity(&session.queue_head))
     }
 
     /// The same of a shared subscription's.
-    pub fn group_room(&self, group: &GroupId) -> Option<usize> {
-        self.groups.get(group).and_then(|kept| kept.queue.room(&kept.queue_head))
+    pub fn group_free_capacity(&self, group: &GroupId) -> Option<usize> {
+        self.groups.get(group).and_then(|kept| kept.queue.free_capacity(&kept.queue_head))
     }
 
     /// Entries of a session's queue up to `seq`: those a connection that was handed everything up to it has not acknowledged.
@@ -201,8 +201,8 @@ impl State {
     }
 
     /// The owner of a queue that became nearly full since the last call: a client id, or `$share/<name>/<filter>`. The last, if several did.
-    pub fn take_filling(&mut self) -> Option<ByteString> {
-        self.filling.take().map(|owner| match owner {
+    pub fn take_nearly_full(&mut self) -> Option<ByteString> {
+        self.nearly_full.take().map(|owner| match owner {
             QueueOwner::Session(client) => client,
             QueueOwner::Group(group) => group.full(),
         })

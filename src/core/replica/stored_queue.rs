@@ -63,7 +63,7 @@ impl Queue {
     }
 
     /// How many more messages it takes; `None` where the oldest makes room.
-    pub(super) fn room(&self, head: &QueueHead) -> Option<usize> {
+    pub(super) fn free_capacity(&self, head: &QueueHead) -> Option<usize> {
         (!head.discard_oldest).then(|| (head.limit as usize).saturating_sub(self.counted()))
     }
 
@@ -75,7 +75,7 @@ impl Queue {
     /// Appends an entry that has its `seq` already.
     pub(super) fn append(&mut self, entry: Slot) {
         self.retained_count += u32::from(entry.is_retained_origin());
-        if self.entries.len() >= self.shielded() && entry.seq() > self.lent_seq {
+        if self.entries.len() >= self.shielded() && entry.seq() > self.reserved_seq {
             self.watch(&entry);
         }
         self.entries.push_back(entry);
@@ -155,8 +155,8 @@ impl Queue {
     }
 
     /// Shields the entries up to `through`, those still to come included, and no others: for a queue of which none is shielded by its place.
-    pub(super) fn lend(&mut self, through: u64) {
-        let before = std::mem::replace(&mut self.lent_seq, through);
+    pub(super) fn reserve(&mut self, through: u64) {
+        let before = std::mem::replace(&mut self.reserved_seq, through);
         let end = |seq: u64| self.entries.partition_point(|entry| entry.seq() <= seq);
         for entry in self.entries.range(end(before.min(through))..end(before.max(through))) {
             let Some(key) = expiry_key(entry, self.begun_seq) else { continue };

@@ -32,7 +32,7 @@ impl State {
                 } else {
                     self.dirty.created(key)
                 }
-                scope.tell(Event::Subscribed { client: client.clone(), subscription: subscription.clone() });
+                scope.emit(Event::Subscribed { client: client.clone(), subscription: subscription.clone() });
             }
         }
         Outcome::Subscribed(existed)
@@ -54,7 +54,7 @@ impl State {
             if found {
                 self.subscription_count -= 1;
                 self.dirty.gone(RecordKey::Subscription(client.clone(), filter.clone()));
-                scope.tell(Event::Unsubscribed { client: client.clone(), filter: filter.clone() });
+                scope.emit(Event::Unsubscribed { client: client.clone(), filter: filter.clone() });
             }
         }
         Outcome::Unsubscribed(existed)

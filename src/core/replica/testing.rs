@@ -7,10 +7,10 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use parking_lot::Mutex;
 
-use super::cold::{ReadError, StoredRecords};
 use super::command::{Batch, Command, ConnectCommand, Proposal, QueueStep, SubscriptionRecord, Target, WillRecord};
 use super::event::{Applied, Event, OutboxEvent, Outcome};
 use super::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
+use super::on_disk::{ReadError, StoredRecords};
 use super::state::State;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{GroupId, Message, Origin, ProtocolVersion, QoS, SubscriptionFilter};
@@ -57,7 +57,7 @@ impl Disk {
 
     /// A state that has nothing in memory that it need not.
     pub(super) fn load(&self, resident_bytes_max: usize) -> State {
-        let mut state = State::over(ShardId(0), Arc::new(self.clone()), resident_bytes_max);
+        let mut state = State::with_disk(ShardId(0), Arc::new(self.clone()), resident_bytes_max);
         for (key, value) in self.records() {
             state.load(&key, &value).unwrap();
         }

@@ -2,6 +2,9 @@
 
 use bytestring::ByteString;
 
+#[doc(hidden)]
+pub use crate::compat::is_told_already;
+
 /// A namespace that wraps the topic of another message. `$client-events` is none: nothing is wrapped in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Namespace {
@@ -35,7 +38,7 @@ impl Namespace {
 }
 
 /// Whether what happens to a message on this topic is told of no further: the namespace is there already.
-pub fn is_told_already(topic: &str, namespace: Namespace) -> bool {
+pub fn is_in_namespace(topic: &str, namespace: Namespace) -> bool {
     topic.starts_with('$') && chain(topic).any(|outer| outer == namespace)
 }
 
@@ -82,7 +85,7 @@ mod tests {
         for (topic, told) in
             [("a", false), ("$dropped/a", true), ("$dead/$dropped/a", true), ("$expired/a", false), ("a/$dropped/b", false)]
         {
-            assert_eq!(is_told_already(topic, Dropped), told, "{topic}");
+            assert_eq!(is_in_namespace(topic, Dropped), told, "{topic}");
         }
     }
 

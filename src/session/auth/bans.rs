@@ -6,13 +6,16 @@ use bytestring::ByteString;
 
 use super::unstable::Cause;
 
+#[doc(hidden)]
+pub use crate::compat::Whom;
+
 /// Bans at a time, and bytes of their names; of more, those that end first are forgotten.
 pub const BANS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Whom a ban keeps out.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Whom {
+pub enum BanTarget {
     ClientId(ByteString),
     Address(ByteString),
 }
@@ -30,23 +33,23 @@ pub struct Ban {
 pub struct Bans {
     client_ids: HashMap<ByteString, Ban>,
     addresses: HashMap<ByteString, Ban>,
-    by_end: BTreeSet<(u64, Whom)>,
+    by_end: BTreeSet<(u64, BanTarget)>,
     bytes: usize,
 }
 
 impl Bans {
     /// Keeps somebody out; a ban that ends later stays.
-    pub fn add(&mut self, whom: Whom, ban: Ban) {
+    pub fn add(&mut self, target: BanTarget, ban: Ban) {
         self.forget_ended(ban.since_ms);
-        if self.get(&whom).is_some_and(|known| known.until_ms >= ban.until_ms) {
+        if self.get(&target).is_some_and(|known| known.until_ms >= ban.until_ms) {
             return;
         }
-        self.remove(&whom);
-        self.bytes += name(&whom).len();
-        self.by_end.insert((ban.until_ms, whom.clone()));
-        match whom {
-            Whom::ClientId(name) => self.client_ids.insert(name, ban),
-            Whom::Address(name) => self.addresses.insert(name, ban),
+        self.remove(&target);
+        self.bytes += name(&target).len();
+        self.by_end.insert((ban.until_ms, target.clone()));
+        match target {
+            BanTarget::ClientId(name) => self.client_ids.insert(name, ban),
+            BanTarget::Address(name) => self.addresses.insert(name, ban),
         };
         while self.by_end.len() > BANS_MAX || self.bytes > BYTES_MAX {
             let Some((_, first)) = self.by_end.first().cloned() else { break };
@@ -62,21 +65,21 @@ impl Bans {
     }
 
     /// Lets somebody in again; whether anybody kept it out.
-    pub fn remove(&mut self, whom: &Whom) -> bool {
-        let removed = match whom {
-            Whom::ClientId(name) => self.client_ids.remove(name),
-            Whom::Address(name) => self.addresses.remove(name),
+    pub fn remove(&mut self, target: &BanTarget) -> bool {
+        let removed = match target {
+            BanTarget::ClientId(name) => self.client_ids.remove(name),
+            BanTarget::Address(name) => self.addresses.remove(name),
         };
         let Some(removed) = removed else { return false };
-        self.by_end.remove(&(removed.until_ms, whom.clone()));
-        self.bytes -= name(whom).len();
+        self.by_end.remove(&(removed.until_ms, target.clone()));
+        self.bytes -= name(target).len();
         true
     }
 
     /// All that have not ended, those that end first in front.
-    pub fn list(&self, now_ms: u64) -> Vec<(Whom, Ban)> {
+    pub fn list(&self, now_ms: u64) -> Vec<(BanTarget, Ban)> {
         let running = self.by_end.iter().filter(|(until_ms, _)| *until_ms > now_ms);
-        running.filter_map(|(_, whom)| Some((whom.clone(), *self.get(whom)?))).collect()
+        running.filter_map(|(_, target)| Some((target.clone(), *self.get(target)?))).collect()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -88,25 +91,25 @@ impl Bans {
         self.by_end.iter().filter(|(until_ms, _)| *until_ms > now_ms).count()
     }
 
-    fn get(&self, whom: &Whom) -> Option<&Ban> {
-        match whom {
-            Whom::ClientId(name) => self.client_ids.get(name),
-            Whom::Address(name) => self.addresses.get(name),
+    fn get(&self, target: &BanTarget) -> Option<&Ban> {
+        match target {
+            BanTarget::ClientId(name) => self.client_ids.get(name),
+            BanTarget::Address(name) => self.addresses.get(name),
         }
     }
 
     fn forget_ended(&mut self, now_ms: u64) {
-        while let Some((until_ms, whom)) = self.by_end.first().cloned()
+        while let Some((until_ms, target)) = self.by_end.first().cloned()
             && until_ms <= now_ms
         {
-            self.remove(&whom);
+            self.remove(&target);
         }
     }
 }
 
-fn name(whom: &Whom) -> &ByteString {
-    match whom {
-        Whom::ClientId(name) | Whom::Address(name) => name,
+fn name(target: &BanTarget) -> &ByteString {
+    match target {
+        BanTarget::ClientId(name) | BanTarget::Address(name) => name,
     }
 }
 
@@ -114,8 +117,8 @@ fn name(whom: &Whom) -> &ByteString {
 mod tests {
     use super::*;
 
-    fn client(id: &str) -> Whom {
-        Whom::ClientId(id.into())
+    fn client(id: &str) -> BanTarget {
+        BanTarget::ClientId(id.into())
     }
 
     fn ban(since_ms: u64, until_ms: u64) -> Ban {
@@ -126,7 +129,7 @@ mod tests {
     fn a_ban_keeps_out_who_it_names_until_it_ends() {
         let mut bans = Bans::default();
         bans.add(client("c"), ban(0, 1_000));
-        bans.add(Whom::Address("192.0.2.1".into()), ban(0, 2_000));
+        bans.add(BanTarget::Address("192.0.2.1".into()), ban(0, 2_000));
         let table = [
             ("c", None, 999, Some(1_000)),
             ("c", None, 1_000, None),
@@ -143,10 +146,10 @@ mod tests {
                 "{client_id} {address:?} {now_ms}"
             );
         }
-        let names = |bans: &Bans, now_ms| bans.list(now_ms).into_iter().map(|(whom, _)| whom).collect::<Vec<_>>();
-        assert_eq!(names(&bans, 0), [client("c"), Whom::Address("192.0.2.1".into())]);
+        let names = |bans: &Bans, now_ms| bans.list(now_ms).into_iter().map(|(target, _)| target).collect::<Vec<_>>();
+        assert_eq!(names(&bans, 0), [client("c"), BanTarget::Address("192.0.2.1".into())]);
         assert_eq!((names(&bans, 1_500).len(), bans.len(1_500), bans.len(2_000)), (1, 1, 0));
-        assert!(bans.remove(&client("c")) && !bans.remove(&client("c")) && !bans.remove(&Whom::Address("c".into())));
+        assert!(bans.remove(&client("c")) && !bans.remove(&client("c")) && !bans.remove(&BanTarget::Address("c".into())));
         assert_eq!(bans.find("c", None, 0), None);
     }
 
@@ -173,6 +176,6 @@ mod tests {
             bans.add(client(&format!("{n}{}", "x".repeat(60_000))), ban(20_000, 40_000 + n));
         }
         assert!(bans.bytes <= BYTES_MAX && bans.len(20_000) > 100, "{} {}", bans.bytes, bans.len(20_000));
-        assert_eq!(bans.bytes, bans.by_end.iter().map(|(_, whom)| name(whom).len()).sum::<usize>());
+        assert_eq!(bans.bytes, bans.by_end.iter().map(|(_, target)| name(target).len()).sum::<usize>());
     }
 }

@@ -10,8 +10,8 @@ const FORGET_MS: u64 = 1_000;
 /// Failures of one user at one address after which it is not looked at what it says.
 const USER_MAX: u64 = 5;
 /// Failures of an address that are answered at once, and those from which on the wait is longest.
-const ADDRESS_PATIENCE: u64 = 10;
-const ADDRESS_EXHAUSTED: u64 = 100;
+const ADDRESS_UNDELAYED_MAX: u64 = 10;
+const ADDRESS_LONGEST_WAIT_FROM: u64 = 100;
 /// Failures of an address that are remembered: that many seconds after the last one all are forgotten.
 const ADDRESS_MAX: u64 = 200;
 const WAIT_MS: u64 = 1_000;
@@ -43,8 +43,8 @@ impl Failures {
             self.add(user, USER_MAX, now_ms);
         }
         match self.count(address, now_ms) {
-            0..=ADDRESS_PATIENCE => 0,
-            count if count < ADDRESS_EXHAUSTED => WAIT_MS,
+            0..=ADDRESS_UNDELAYED_MAX => 0,
+            count if count < ADDRESS_LONGEST_WAIT_FROM => WAIT_MS,
             _ => WAIT_MAX_MS,
         }
     }

@@ -75,7 +75,7 @@ impl FileRbac {
     }
 
     /// Whether clients of the listener are this one's to judge.
-    pub fn guards(&self, listener: &str) -> bool {
+    pub fn covers_listener(&self, listener: &str) -> bool {
         self.0.settings.listener_names.as_ref().is_none_or(|names| names.iter().any(|name| name == listener))
     }
 
@@ -115,21 +115,21 @@ impl FileRbac {
             Some(Password::Plain(_) | Password::Hashed(_)) | None => {}
             Some(Password::Never) => return self.failed(Refusal::CREDENTIALS),
         }
-        let judge = move || {
-            let fits = match &kept {
+        let authenticate = move || {
+            let matches = match &kept {
                 Some(kept) => password::verify(kept, &given),
                 None => {
                     // It takes as long to be told that there is no such user.
-                    users.iterations.into_iter().for_each(|iterations| password::pretend(iterations, &given));
+                    users.iterations.into_iter().for_each(|iterations| password::dummy_verify(iterations, &given));
                     false
                 }
             };
-            match rbac.admit(&user, &client_id).filter(|_| fits) {
+            match rbac.admit(&user, &client_id).filter(|_| matches) {
                 Some(principal) => Answer::accept(principal, None),
                 None => rbac.failed(Refusal::CREDENTIALS),
             }
         };
-        Answer::Compute(Box::new(judge))
+        Answer::Compute(Box::new(authenticate))
     }
 }
 
@@ -149,7 +149,7 @@ pub(super) fn check_names(client_id: &str, user: &str) -> Option<Refusal> {
 
 impl Authenticator for FileRbac {
     fn begin(&self, request: &Request, nonce: &dyn Fn() -> String) -> Answer {
-        if !self.guards(&request.listener) {
+        if !self.covers_listener(&request.listener) {
             return Answer::Pass;
         }
         let Some(method) = &request.method else { return self.check_password(request) };
@@ -176,7 +176,7 @@ impl Directory for ScramUsers {
             Mechanism::Sha256 => user.scram_sha_256.clone(),
             Mechanism::Sha512 => user.scram_sha_512.clone(),
         });
-        known.unwrap_or_else(|| scram::made_up(mechanism, &self.rbac.0.secret, user, users.like(mechanism)))
+        known.unwrap_or_else(|| scram::decoy_verifier(mechanism, &self.rbac.0.secret, user, users.like(mechanism)))
     }
 
     fn admit(&self, user: &ByteString) -> Result<Principal, Refusal> {

@@ -10,6 +10,9 @@ use ring::{hmac, pbkdf2};
 use super::scram::Mechanism;
 use crate::config::rbac::{Hash, Password, ScramVerifier};
 
+#[doc(hidden)]
+pub use crate::compat::pretend;
+
 /// A longer password is refused before anything is computed from it.
 pub const PASSWORD_LEN_MAX: usize = 4096;
 
@@ -33,7 +36,7 @@ pub fn verify(kept: &Password, password: &[u8]) -> bool {
 }
 
 /// Takes the time of a password that does not fit.
-pub fn pretend(iterations: u32, password: &[u8]) {
+pub fn dummy_verify(iterations: u32, password: &[u8]) {
     let hash = Hash { salt: [0; 32].into(), iterations, hash: [0; SHA512_OUTPUT_LEN].into() };
     std::hint::black_box(verify(&Password::Hashed(hash), password));
 }

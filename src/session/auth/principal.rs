@@ -68,7 +68,7 @@ impl Principal {
     }
 
     /// Whether nothing is forbidden.
-    pub fn may_everything(&self) -> bool {
+    pub fn is_unrestricted(&self) -> bool {
         self.roles.is_none()
     }
 

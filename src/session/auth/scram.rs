@@ -18,6 +18,9 @@ use super::{Answer, Principal, Refusal, Verdict};
 use crate::config::rbac::ScramVerifier;
 use crate::mqtt::ReasonCode;
 
+#[doc(hidden)]
+pub use crate::compat::made_up;
+
 /// A message of an exchange is no longer than this, bytes.
 const MESSAGE_LEN_MAX: usize = 4096;
 
@@ -213,7 +216,7 @@ fn is_nonce(text: &str) -> bool {
 }
 
 /// Keys for a name nobody has: the same at each try, and no proof fits them. `secret` is the process' own.
-pub fn made_up(mechanism: Mechanism, secret: &hmac::Key, user: &str, like: Option<&ScramVerifier>) -> ScramVerifier {
+pub fn decoy_verifier(mechanism: Mechanism, secret: &hmac::Key, user: &str, like: Option<&ScramVerifier>) -> ScramVerifier {
     const ITERATIONS: u32 = 4096;
     const SALT_LEN: usize = 16;
     let part = |label: &str| hmac::sign(secret, format!("{label}\0{}\0{user}", mechanism.key_len()).as_bytes());

@@ -22,7 +22,7 @@ impl Directory for Known {
         let known = scram_verifier(mechanism, b"pencil", &salt, NonZeroU32::new(4096).unwrap());
         match user {
             "user" | "a,b=c" => known,
-            other => made_up(mechanism, &hmac::Key::new(hmac::HMAC_SHA512, b"secret"), other, Some(&known)),
+            other => decoy_verifier(mechanism, &hmac::Key::new(hmac::HMAC_SHA512, b"secret"), other, Some(&known)),
         }
     }
 

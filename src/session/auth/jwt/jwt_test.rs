@@ -87,7 +87,7 @@ fn ask(settings: JwtSettings, keys: Vec<Key>, request: &Request) -> Result<Arc<P
     finish(Jwt::new(settings, keys, None).begin(request, &String::new))
 }
 
-fn judged(settings: JwtSettings, claims: &Value) -> Result<Arc<Principal>, Refusal> {
+fn finish_authentication(settings: JwtSettings, claims: &Value) -> Result<Arc<Principal>, Refusal> {
     ask(settings, secret(), &request(&token(claims)))
 }
 
@@ -214,12 +214,12 @@ fn what_is_no_token_is_somebody_elses_or_refused_as_such() {
     for text in no_tokens {
         let missing_or_malformed = if text.is_empty() { MISSING } else { MALFORMED };
         assert!(matches!(jwt.begin(&request(text), &String::new), Answer::Pass), "{text}");
-        assert_eq!(finish(jwt.last_word().begin(&request(text), &String::new)).map(drop), Err(missing_or_malformed), "{text}");
+        assert_eq!(finish(jwt.fallback().begin(&request(text), &String::new)).map(drop), Err(missing_or_malformed), "{text}");
         let enhanced = Request { method: Some("JWT".into()), data: request(text).password, ..Request::default() };
         assert_eq!(finish(jwt.begin(&enhanced, &String::new)).map(drop), Err(missing_or_malformed), "{text}");
     }
     let nothing = Request { password: None, ..request("") };
-    assert_eq!(finish(jwt.last_word().begin(&nothing, &String::new)).map(drop), Err(MISSING));
+    assert_eq!(finish(jwt.fallback().begin(&nothing, &String::new)).map(drop), Err(MISSING));
     // By the method it is the data that counts.
     assert!(jwt.serves("JWT") && !jwt.serves("SCRAM-SHA-256") && !Jwt::new(settings(), secret(), None).serves("JWT"));
     let enhanced = Request { method: Some("JWT".into()), data: request(&good).password, ..request("toor") };
@@ -261,14 +261,14 @@ fn dates_are_numbers_and_clocks_may_differ_by_the_leeway() {
         (json!({"exp": NOW_S + 99, "nbf": 1e300}), Err(claims::NOT_YET)),
     ];
     for (claims, expected) in table {
-        assert_eq!(judged(settings(), &claims).map(drop), expected, "{claims}");
+        assert_eq!(finish_authentication(settings(), &claims).map(drop), expected, "{claims}");
     }
-    let expiry = |settings, claims: &Value| judged(settings, claims).unwrap().expires_at_ms();
+    let expiry = |settings, claims: &Value| finish_authentication(settings, claims).unwrap().expires_at_ms();
     assert_eq!(expiry(settings(), &json!({"exp": NOW_S + 60})), Some(NOW_MS + 70_000));
     assert_eq!(expiry(settings(), &json!({"exp": 1e300})), Some(u64::MAX));
     let lenient = JwtSettings { expiry_required: false, leeway_s: 0, ..settings() };
     assert_eq!(expiry(lenient.clone(), &json!({})), None);
-    assert_eq!(judged(lenient, &json!({"exp": NOW_S})).map(drop), Err(claims::EXPIRED));
+    assert_eq!(finish_authentication(lenient, &json!({"exp": NOW_S})).map(drop), Err(claims::EXPIRED));
 }
 
 #[test]
@@ -314,8 +314,8 @@ fn issuer_audience_and_other_claims_are_what_is_configured() {
 #[test]
 fn the_user_is_who_the_token_names_and_a_name_nobody_vouches_for_is_none() {
     let user = |settings: JwtSettings, claims: Value| {
-        let judged = ask(settings, secret(), &request(&hour(claims)));
-        judged.map(|principal| principal.user_name().map(ByteString::to_string))
+        let finish_authentication = ask(settings, secret(), &request(&hour(claims)));
+        finish_authentication.map(|principal| principal.user_name().map(ByteString::to_string))
     };
     let verified = || JwtSettings {
         verify: vec![VerifyClaim { claim: "u".to_owned(), value: Template::Pieces(vec![crate::config::rbac::Piece::UserName]) }],

@@ -79,12 +79,12 @@ impl Jwt {
     }
 
     /// Refuses who has brought no token, to stand behind all authenticators where no other one asks for passwords.
-    pub fn last_word(&self) -> impl Authenticator + use<> {
-        LastWord(self.clone())
+    pub fn fallback(&self) -> impl Authenticator + use<> {
+        Fallback(self.clone())
     }
 
     /// What is in the token's place.
-    fn shown(&self, request: &Request) -> Option<Bytes> {
+    fn presented(&self, request: &Request) -> Option<Bytes> {
         match (&request.method, self.0.settings.token_from) {
             (Some(_), _) => request.data.clone(),
             (None, TokenFrom::Password) => request.password.clone(),
@@ -93,7 +93,7 @@ impl Jwt {
     }
 
     /// Takes some 100 microseconds, with a public key.
-    fn judge(&self, keys: &Keys, token: &Token, request: &Request) -> Answer {
+    fn authenticate(&self, keys: &Keys, token: &Token, request: &Request) -> Answer {
         let Some(claims) = token.claims(&keys.keys, &self.0.settings.algorithms) else {
             return Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS));
         };
@@ -157,17 +157,17 @@ impl Authenticator for Jwt {
         if request.method.as_ref().is_some_and(|method| !self.serves(method)) {
             return Answer::Pass;
         }
-        let shown = self.shown(request);
-        let Some(token) = shown.as_ref().and_then(Token::parse) else {
+        let presented = self.presented(request);
+        let Some(token) = presented.as_ref().and_then(Token::parse) else {
             // A password, for somebody else.
-            return if request.method.is_some() { refuse_shown(shown.as_ref()) } else { Answer::Pass };
+            return if request.method.is_some() { refuse_presented(presented.as_ref()) } else { Answer::Pass };
         };
         let keys = Arc::clone(&self.0.keys.read());
         if keys.quick {
-            return self.judge(&keys, &token, request);
+            return self.authenticate(&keys, &token, request);
         }
         let (jwt, request) = (self.clone(), request.clone());
-        Answer::Compute(Box::new(move || jwt.judge(&keys, &token, &request)))
+        Answer::Compute(Box::new(move || jwt.authenticate(&keys, &token, &request)))
     }
 
     fn serves(&self, method: &str) -> bool {
@@ -179,11 +179,11 @@ impl Authenticator for Jwt {
     }
 }
 
-struct LastWord(Jwt);
+struct Fallback(Jwt);
 
-impl Authenticator for LastWord {
+impl Authenticator for Fallback {
     fn begin(&self, request: &Request, _: &dyn Fn() -> String) -> Answer {
-        refuse_shown(self.0.shown(request).as_ref())
+        refuse_presented(self.0.presented(request).as_ref())
     }
 
     fn serves(&self, _: &str) -> bool {
@@ -192,8 +192,8 @@ impl Authenticator for LastWord {
 }
 
 /// Refuses what is no token.
-fn refuse_shown(shown: Option<&Bytes>) -> Answer {
-    let missing = shown.is_none_or(Bytes::is_empty);
+fn refuse_presented(presented: Option<&Bytes>) -> Answer {
+    let missing = presented.is_none_or(Bytes::is_empty);
     Answer::Decided(Verdict::Refuse(if missing { MISSING } else { MALFORMED }))
 }
 

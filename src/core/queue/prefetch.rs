@@ -13,16 +13,16 @@
 use super::dispatch::Dispatcher;
 
 /// Entries asked for beyond those that members have: what they take in the time that a command takes.
-pub const LENT_AHEAD_MAX: usize = 1024;
+pub const PREFETCH_MAX: usize = 1024;
 /// Of these, beyond what members can take.
 const SURPLUS_MAX: usize = 768;
 /// The same of a queue whose oldest is discarded: one in so many of its limit, and nothing of a small one.
-const SURPLUS_PART: usize = 4;
+const SURPLUS_DIVISOR: usize = 4;
 const SMALL_MAX: usize = 64;
 
 /// The group's queue as the shard has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lender {
+pub struct SharedQueueView {
     /// Entries up to this one are lent.
     pub through: u64,
     pub limit: usize,
@@ -31,28 +31,28 @@ pub struct Lender {
 
 /// What is to be asked for: `through` instead of `from`, which is what is lent now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ask {
+pub struct ReserveRequest {
     pub from: u64,
     pub through: u64,
 }
 
 /// What one dispatcher was lent. Nothing at first: what another was lent before, on another node, it asks for anew.
 #[derive(Debug, Default)]
-pub struct Lending {
+pub struct PrefetchWindow {
     through: u64,
-    asked: Option<Ask>,
+    pending: Option<ReserveRequest>,
     /// A message with an expiry was seen.
     expiring: bool,
     /// Members finish entries.
-    moving: bool,
+    progressing: bool,
     /// Of the entries up to this one, which were lent before, members may have some that this dispatcher does not know of.
     inherited: Option<u64>,
 }
 
-impl Lending {
+impl PrefetchWindow {
     /// Notes what was lent when the dispatcher began.
-    pub fn look(&mut self, lender: Lender) {
-        self.inherited.get_or_insert(lender.through);
+    pub fn observe(&mut self, view: SharedQueueView) {
+        self.inherited.get_or_insert(view.through);
     }
 
     /// The dispatcher begins anew: members have entries that it does not know of.
@@ -67,13 +67,13 @@ impl Lending {
     }
 
     /// Entries up to this one may be handed out.
-    pub fn through(&self, lender: Lender) -> u64 {
-        if self.is_needed(lender) { self.through.min(lender.through) } else { u64::MAX }
+    pub fn through(&self, view: SharedQueueView) -> u64 {
+        if self.is_needed(view) { self.through.min(view.through) } else { u64::MAX }
     }
 
     /// Whether entries have to be lent at all.
-    pub fn is_needed(&self, lender: Lender) -> bool {
-        lender.discard_oldest || self.expiring || lender.through > 0
+    pub fn is_needed(&self, view: SharedQueueView) -> bool {
+        view.discard_oldest || self.expiring || view.through > 0
     }
 
     /// The queue has, or had, messages that expire.
@@ -83,81 +83,81 @@ impl Lending {
 
     /// A member is done with an entry.
     pub fn finished(&mut self) {
-        self.moving = true;
+        self.progressing = true;
     }
 
     /// Nobody was done with anything for a while, although more is lent than members take (`is_idle_loan`).
     pub fn stall(&mut self) {
-        self.moving = false;
+        self.progressing = false;
     }
 
     /// Whether entries are lent that wait and that the shard could discard.
-    pub fn is_idle_loan(&self, lender: Lender, dispatcher: &Dispatcher) -> bool {
-        lender.discard_oldest && lender.through.min(dispatcher.offered()) > reach(dispatcher, dispatcher.room())
+    pub fn has_unused_reservation(&self, view: SharedQueueView, dispatcher: &Dispatcher) -> bool {
+        view.discard_oldest && view.through.min(dispatcher.offered()) > reach(dispatcher, dispatcher.free_capacity())
     }
 
     /// What to ask for now; not while an answer is awaited.
-    pub fn ask(&self, lender: Lender, dispatcher: &Dispatcher) -> Option<Ask> {
-        if self.asked.is_some() {
+    pub fn next_request(&self, view: SharedQueueView, dispatcher: &Dispatcher) -> Option<ReserveRequest> {
+        if self.pending.is_some() {
             return None;
         }
-        let ask = |through| Some(Ask { from: lender.through, through });
+        let request = |through| Some(ReserveRequest { from: view.through, through });
         if !dispatcher.has_members() {
             // The shard is to discard and to expire.
-            return if lender.through > 0 { ask(0) } else { None };
+            return if view.through > 0 { request(0) } else { None };
         }
-        if !self.is_needed(lender) {
+        if !self.is_needed(view) {
             return None;
         }
-        let (room, surplus) = (dispatcher.room(), self.surplus(lender));
-        let takeable = reach(dispatcher, room).min(dispatcher.offered());
-        let needed = takeable.max(reach(dispatcher, room / 2 + surplus / 4 * 3));
-        if self.through.min(lender.through) < needed && !dispatcher.is_idle() {
-            return ask(reach(dispatcher, room.saturating_add(surplus)));
+        let (capacity, surplus) = (dispatcher.free_capacity(), self.surplus(view));
+        let takeable = reach(dispatcher, capacity).min(dispatcher.offered());
+        let needed = takeable.max(reach(dispatcher, capacity / 2 + surplus / 4 * 3));
+        if self.through.min(view.through) < needed && !dispatcher.is_idle() {
+            return request(reach(dispatcher, capacity.saturating_add(surplus)));
         }
-        if surplus == 0 && self.is_idle_loan(lender, dispatcher) {
-            return ask(reach(dispatcher, room));
+        if surplus == 0 && self.has_unused_reservation(view, dispatcher) {
+            return request(reach(dispatcher, capacity));
         }
         None
     }
 
     /// It is asked for. What is given back is not handed out from now on.
-    pub fn asked(&mut self, ask: Ask) {
-        self.through = self.through.min(ask.from).min(ask.through);
-        if ask.through == 0 {
+    pub fn request_sent(&mut self, request: ReserveRequest) {
+        self.through = self.through.min(request.from).min(request.through);
+        if request.through == 0 {
             self.inherited = Some(0); // no member is there
         }
-        self.asked = Some(ask);
+        self.pending = Some(request);
     }
 
     /// The command was applied, or not; `lender` is the queue since. Entries behind the number returned were not lent before: those that are gone are
     /// not to be handed out.
-    pub fn answered(&mut self, lender: Option<Lender>) -> Option<u64> {
-        let asked = self.asked.take()?;
+    pub fn request_finished(&mut self, view: Option<SharedQueueView>) -> Option<u64> {
+        let pending = self.pending.take()?;
         let before = self.through;
-        if lender?.through != asked.through || asked.through <= before {
+        if view?.through != pending.through || pending.through <= before {
             return None;
         }
-        self.through = asked.through;
+        self.through = pending.through;
         Some(before)
     }
 
-    fn surplus(&self, lender: Lender) -> usize {
-        if !lender.discard_oldest {
+    fn surplus(&self, view: SharedQueueView) -> usize {
+        if !view.discard_oldest {
             SURPLUS_MAX
-        } else if !self.moving || lender.limit <= SMALL_MAX {
+        } else if !self.progressing || view.limit <= SMALL_MAX {
             0
         } else {
-            (lender.limit / SURPLUS_PART).min(SURPLUS_MAX)
+            (view.limit / SURPLUS_DIVISOR).min(SURPLUS_MAX)
         }
     }
 }
 
 /// The number up to which `count` more entries are, and all that members have.
 fn reach(dispatcher: &Dispatcher, count: usize) -> u64 {
-    dispatcher.reach(count.min(LENT_AHEAD_MAX))
+    dispatcher.reach(count.min(PREFETCH_MAX))
 }
 
 #[cfg(test)]
-#[path = "lending_test.rs"]
+#[path = "prefetch_test.rs"]
 mod tests;

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use super::command::{Assignment, Command, ConnectCommand, QueueStep, Target};
 use super::event::Event;
 use super::ids::ShardId;
-use super::look::Look;
+use super::queue_read::QueueRead;
 use super::state::State;
 use super::testing::{Bench, Disk, connect, disconnect, expiring, group, message, on, outbox_of, subscription, to_session};
 use crate::mqtt::{Message, QoS, SubscriptionIds};
@@ -15,7 +15,7 @@ const ROOM: usize = 1 << 20;
 fn bench(resident_bytes_max: usize, limit: u32, discard_oldest: bool) -> (Bench, Disk) {
     let disk = Disk::default();
     let mut bench = Bench::new();
-    bench.state = State::over(ShardId(0), Arc::new(disk.clone()), resident_bytes_max);
+    bench.state = State::with_disk(ShardId(0), Arc::new(disk.clone()), resident_bytes_max);
     bench.connect(ConnectCommand { queue_limit: limit, discard_oldest, lifecycle: false, ..connect("c", on(1, 1, 1)) });
     let subscriptions = vec![subscription("#", QoS::ExactlyOnce)];
     bench.run(Command::Subscribe { client: "c".into(), connection: on(1, 1, 1), subscriptions });
@@ -31,7 +31,7 @@ fn enqueue(bench: &mut Bench, topics: impl IntoIterator<Item = usize>) -> Vec<Ev
 }
 
 /// Which entries are in memory.
-fn in_memory(look: &Look) -> Vec<u64> {
+fn in_memory(look: &QueueRead) -> Vec<u64> {
     look.found.iter().filter(|found| found.entry.is_some()).map(|found| found.seq).collect()
 }
 
@@ -44,11 +44,11 @@ fn a_message_leaves_memory_only_once_its_record_is_written() {
     let (mut bench, disk) = bench(ROOM, 100, false);
     offline(&mut bench);
     enqueue(&mut bench, 0..3);
-    assert_eq!(in_memory(&bench.state.look("c", 0, 10)), [1, 2, 3]);
+    assert_eq!(in_memory(&bench.state.read_queue("c", 0, 10)), [1, 2, 3]);
     bench.state.take_changes();
-    assert_eq!(in_memory(&bench.state.look("c", 0, 10)), [1, 2, 3], "they are on their way to the disk");
+    assert_eq!(in_memory(&bench.state.read_queue("c", 0, 10)), [1, 2, 3], "they are on their way to the disk");
     bench.state.written();
-    let look = bench.state.look("c", 0, 10);
+    let look = bench.state.read_queue("c", 0, 10);
     assert_eq!((in_memory(&look), look.found.len(), bench.state.resident_bytes()), (vec![], 3, 0));
     assert_eq!(disk.reads(), (0, 0));
 }
@@ -58,20 +58,20 @@ fn the_first_of_a_connected_sessions_queue_stay_while_there_is_room() {
     let (mut bench, disk) = bench(ROOM, 1000, false);
     enqueue(&mut bench, 100..300);
     disk.write(&mut bench.state);
-    let first = super::cold::RESIDENT_FIRST;
-    assert_eq!(in_memory(&bench.state.look("c", 0, 1000)), (1..=first as u64).collect::<Vec<_>>());
+    let first = super::on_disk::RESIDENT_FIRST;
+    assert_eq!(in_memory(&bench.state.read_queue("c", 0, 1000)), (1..=first as u64).collect::<Vec<_>>());
     assert_eq!(bench.state.resident_bytes(), message("t100").size_bytes() * first);
     offline(&mut bench);
     disk.write(&mut bench.state);
-    assert_eq!((in_memory(&bench.state.look("c", 0, 1000)), bench.state.resident_bytes()), (vec![], 0));
+    assert_eq!((in_memory(&bench.state.read_queue("c", 0, 1000)), bench.state.resident_bytes()), (vec![], 0));
 
     let size = message("t0").size_bytes();
     let (mut bench, disk) = self::bench(size * 2, 1000, false);
     enqueue(&mut bench, 0..5);
     disk.write(&mut bench.state);
-    assert_eq!(in_memory(&bench.state.look("c", 0, 1000)).len(), 2);
+    assert_eq!(in_memory(&bench.state.read_queue("c", 0, 1000)).len(), 2);
     // What is delivered makes room.
-    bench.acknowledge("c", on(1, 1, 1), in_memory(&bench.state.look("c", 0, 1000))[0], QueueStep::Completed);
+    bench.acknowledge("c", on(1, 1, 1), in_memory(&bench.state.read_queue("c", 0, 1000))[0], QueueStep::Completed);
     assert_eq!(bench.state.resident_bytes(), size);
 }
 
@@ -82,7 +82,7 @@ fn a_session_that_is_taken_over_keeps_what_is_in_memory() {
     disk.write(&mut bench.state);
     bench.connect(ConnectCommand { queue_limit: 100, ..connect("c", on(1, 1, 2)) });
     disk.write(&mut bench.state);
-    assert_eq!(in_memory(&bench.state.look("c", 0, 10)), [1, 2, 3]);
+    assert_eq!(in_memory(&bench.state.read_queue("c", 0, 10)), [1, 2, 3]);
 }
 
 #[test]
@@ -91,13 +91,13 @@ fn a_fetch_reads_a_run_at_once_and_leaves_out_what_is_gone() {
     offline(&mut bench);
     enqueue(&mut bench, 0..200);
     disk.write(&mut bench.state);
-    let look = bench.state.look("c", 10, 50);
+    let look = bench.state.read_queue("c", 10, 50);
     let fetch = look.fetch.unwrap();
     let read = fetch.run().unwrap();
     assert_eq!(disk.reads(), (0, 1));
     assert_eq!(read.iter().map(|entry| entry.seq).collect::<Vec<_>>(), (11..=60).collect::<Vec<_>>());
     assert_eq!(read[0].subscription_ids, SubscriptionIds::from_iter([7]));
-    assert_eq!(fetch.clone().of(100, 199).run().unwrap().len(), super::cold::READ_ENTRIES_MAX);
+    assert_eq!(fetch.clone().of(100, 199).run().unwrap().len(), super::on_disk::READ_ENTRIES_MAX);
     bench.connect(connect("c", on(1, 1, 2)));
     bench.acknowledge("c", on(1, 1, 2), 12, QueueStep::Completed);
     disk.write(&mut bench.state);
@@ -119,7 +119,7 @@ fn a_fetch_reads_no_entries_of_others() {
         others.iter().for_each(|other| drop(bench.enqueue(other, &message("of another"))));
     }
     disk.write(&mut bench.state);
-    let read = bench.state.look("c", 0, 10).fetch.unwrap().run().unwrap();
+    let read = bench.state.read_queue("c", 0, 10).fetch.unwrap().run().unwrap();
     assert_eq!(topics(read), ["t0", "t1", "t2"]);
 }
 
@@ -129,10 +129,10 @@ fn an_answered_entry_is_stored_the_same_wherever_its_message_was() {
         let (mut bench, disk) = bench(resident, 10, false);
         enqueue(&mut bench, 0..2);
         disk.write(&mut bench.state);
-        assert_eq!(bench.state.look("c", 0, 1).found[0].entry.is_some(), resident > 0);
+        assert_eq!(bench.state.read_queue("c", 0, 1).found[0].entry.is_some(), resident > 0);
         bench.acknowledge("c", on(1, 1, 1), 1, QueueStep::Received);
         disk.write(&mut bench.state);
-        let first = bench.state.look("c", 0, 1).found.remove(0).entry.unwrap();
+        let first = bench.state.read_queue("c", 0, 1).found.remove(0).entry.unwrap();
         assert_eq!((first.seq, first.message), (1, None));
         assert_eq!(disk.reads(), (0, 0));
         (bench.state.digest(), disk.records())
@@ -145,7 +145,7 @@ fn reports_carry_the_whole_message_of_entries_that_are_on_disk() {
     let whole = |events: &[Event]| {
         let messages = events.iter().filter_map(|event| {
             let Event::Outbox { event, .. } = event else { return None };
-            super::body::message_of_event(event)
+            super::large_payload::message_of_event(event)
         });
         assert!(messages.into_iter().all(|message| &message.payload[..] == b"payload"));
         outbox_of(events)
@@ -164,14 +164,14 @@ fn reports_carry_the_whole_message_of_entries_that_are_on_disk() {
     bench.run(disconnect("c", on(1, 1, 3), false));
     bench.enqueue("c", &expiring("late", Some(1), bench.now_ms));
     disk.write(&mut bench.state);
-    assert!(bench.state.look("c", 0, 1).found[0].entry.is_none());
+    assert!(bench.state.read_queue("c", 0, 1).found[0].entry.is_none());
     assert_eq!(whole(&bench.pass(1000)), ["expire late"]);
 
     let id = group("g", "#");
     let target = Target::Group { group: id.clone(), queue_limit: 10, discard_oldest: false };
     bench.run(Command::Enqueue { message: message("shared"), targets: vec![target] });
     disk.write(&mut bench.state);
-    assert!(bench.state.look_at_group(&id, 0, 1).found[0].entry.is_none());
+    assert!(bench.state.read_group_queue(&id, 0, 1).found[0].entry.is_none());
     let assignments = vec![Assignment { seq: 1, client: "m".into(), retain: false, subscription_ids: SubscriptionIds::new() }];
     assert_eq!(whole(&bench.run(Command::AssignShared { group: id, assignments }).1), ["assign shared to m"]);
     assert_eq!(bench.state.failure(), None);
@@ -228,9 +228,9 @@ fn a_queue_made_anew_under_the_same_name_is_another() {
     let (mut bench, disk) = bench(0, 2, true);
     enqueue(&mut bench, 0..2);
     disk.write(&mut bench.state);
-    let before = bench.state.look("c", 0, 1).queue;
+    let before = bench.state.read_queue("c", 0, 1).queue;
     bench.connect(ConnectCommand { clean_start: true, ..connect("c", on(1, 1, 5)) });
-    assert_ne!(bench.state.look("c", 0, 1).queue, before);
+    assert_ne!(bench.state.read_queue("c", 0, 1).queue, before);
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn a_read_that_fails_is_noted_and_a_missing_record_too() {
     offline(&mut bench);
     enqueue(&mut bench, 0..2);
     disk.write(&mut bench.state);
-    let look = bench.state.look("c", 0, 10);
+    let look = bench.state.read_queue("c", 0, 10);
     disk.set_broken(true);
     assert!(look.fetch.unwrap().run().is_err());
     assert_eq!(bench.state.failure(), None, "others may try again");
@@ -267,7 +267,7 @@ fn a_state_is_loaded_without_its_messages() {
     disk.write(&mut bench.state);
     let loaded = disk.load(ROOM);
     assert_eq!(disk.reads(), (0, 0));
-    assert_eq!((in_memory(&loaded.look("c", 0, 10)), loaded.queued_count(), loaded.resident_bytes()), (vec![], 4, 0));
+    assert_eq!((in_memory(&loaded.read_queue("c", 0, 10)), loaded.queued_count(), loaded.resident_bytes()), (vec![], 4, 0));
     assert_eq!(loaded.digest(), bench.state.digest());
     let after: Vec<_> = loaded.queue_after("c", 0, 10).into_iter().filter_map(|entry| entry.message).collect();
     assert_eq!((after.len(), after[3].topic.to_string()), (4, "late".to_owned()));
@@ -276,8 +276,8 @@ fn a_state_is_loaded_without_its_messages() {
 /// One of 3 MiB, in parts, for `c` and a shared subscription.
 #[test]
 fn the_bytes_of_a_large_message_leave_memory_with_the_last_message_and_are_shared_while_somebody_has_them() {
-    use super::body::{Cut, PART_BYTES, cut};
     use super::command::PartCommand;
+    use super::large_payload::{Cut, PART_BYTES, cut};
     use bytes::Bytes;
     let (mut bench, disk) = bench(0, 10, false);
     offline(&mut bench);
@@ -297,17 +297,17 @@ fn the_bytes_of_a_large_message_leave_memory_with_the_last_message_and_are_share
         disk.write(&mut bench.state);
     }
     bench.run(command);
-    let waiting = bench.state.look("c", 0, 1).found.remove(0).entry.unwrap().message.unwrap();
+    let waiting = bench.state.read_queue("c", 0, 1).found.remove(0).entry.unwrap().message.unwrap();
     disk.write(&mut bench.state);
     disk.reads();
 
-    let read = |look: Look| look.fetch.unwrap().run().unwrap().remove(0).message.unwrap();
-    let held = read(bench.state.look("c", 0, 1));
+    let read = |look: QueueRead| look.fetch.unwrap().run().unwrap().remove(0).message.unwrap();
+    let held = read(bench.state.read_queue("c", 0, 1));
     assert_eq!((held.payload.as_ptr(), disk.reads()), (waiting.payload.as_ptr(), (1, 0)), "somebody has it");
     drop((held, waiting));
-    let one = read(bench.state.look("c", 0, 1));
+    let one = read(bench.state.read_queue("c", 0, 1));
     assert_eq!((&one.payload, disk.reads()), (&payload, (1, 1)), "it is read again");
-    let other = read(bench.state.look_at_group(&id, 0, 1));
+    let other = read(bench.state.read_group_queue(&id, 0, 1));
     assert_eq!((one.payload.as_ptr(), disk.reads()), (other.payload.as_ptr(), (1, 0)));
 
     // The report takes the body over from the entry: it is stored once, and goes with the report.
@@ -337,7 +337,7 @@ fn sessions_that_end_are_taken_out_in_parts() {
         bench.run(disconnect(client, on(1, 1, 1), false));
     }
     let due_ms = bench.now_ms + 100_000;
-    let of = |limit, entries| bench.state.due_in_one_go(due_ms, limit, entries);
+    let of = |limit, entries| bench.state.expire_batch_len(due_ms, limit, entries);
     assert_eq!([of(100, 1000), of(2, 1000), of(100, 15), of(100, 1)], [100, 2, 2, 1]);
 }
 
@@ -350,7 +350,7 @@ fn all_messages_of_a_queue_expire_in_one_go() {
     (0..50).for_each(|_| drop(bench.enqueue("c", &expiring("t", Some(1), now_ms))));
     bench.run(disconnect("c", on(1, 1, 1), false));
     bench.now_ms += 2_000;
-    let limit = bench.state.due_in_one_go(bench.now_ms, 1_000, 10_000);
+    let limit = bench.state.expire_batch_len(bench.now_ms, 1_000, 10_000);
     let (_, events) = bench.run(Command::Expire { limit });
     assert_eq!(outbox_of(&events), ["expire t"; 50]);
 }

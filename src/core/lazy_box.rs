@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 /// A value that is its default, and takes no memory, until it is needed.
 #[derive(Debug, Clone)]
-pub struct Seldom<T>(Option<Box<T>>);
+pub struct LazyBox<T>(Option<Box<T>>);
 
 /// None and a default are the same: a value that was needed once keeps its memory.
-impl<T: Default + PartialEq> PartialEq for Seldom<T> {
+impl<T: Default + PartialEq> PartialEq for LazyBox<T> {
     fn eq(&self, other: &Self) -> bool {
         match (self.get(), other.get()) {
             (None, None) => true,
@@ -17,13 +17,13 @@ impl<T: Default + PartialEq> PartialEq for Seldom<T> {
     }
 }
 
-impl<T> Default for Seldom<T> {
+impl<T> Default for LazyBox<T> {
     fn default() -> Self {
         Self(None)
     }
 }
 
-impl<T: Default> Seldom<T> {
+impl<T: Default> LazyBox<T> {
     pub fn get(&self) -> Option<&T> {
         self.0.as_deref()
     }
@@ -47,7 +47,7 @@ impl<T: Default> Seldom<T> {
     }
 }
 
-impl<T> Seldom<VecDeque<T>> {
+impl<T> LazyBox<VecDeque<T>> {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -69,7 +69,7 @@ impl<T> Seldom<VecDeque<T>> {
     }
 }
 
-impl<T: Ord> Seldom<BTreeSet<T>> {
+impl<T: Ord> LazyBox<BTreeSet<T>> {
     pub fn is_empty(&self) -> bool {
         self.0.as_ref().is_none_or(|set| set.is_empty())
     }
@@ -99,7 +99,7 @@ impl<T: Ord> Seldom<BTreeSet<T>> {
     }
 }
 
-impl<T: Ord> FromIterator<T> for Seldom<BTreeSet<T>> {
+impl<T: Ord> FromIterator<T> for LazyBox<BTreeSet<T>> {
     fn from_iter<I: IntoIterator<Item = T>>(values: I) -> Self {
         Self(Some(Box::new(values.into_iter().collect())))
     }
@@ -111,12 +111,12 @@ mod tests {
 
     #[test]
     fn an_emptied_set_is_as_one_that_never_held_anything() {
-        let mut set = Seldom::<BTreeSet<u16>>::default();
+        let mut set = LazyBox::<BTreeSet<u16>>::default();
         assert!(!set.remove(&1) && set.pop_first().is_none() && set.get().is_none());
-        assert!(set.insert(1) && set != Seldom::default());
+        assert!(set.insert(1) && set != LazyBox::default());
         assert!(set.remove(&1) && set.is_empty());
-        assert_eq!((&set, Seldom::default()), (&Seldom::default(), set.clone()));
-        assert_eq!(Seldom::from_iter([1]), {
+        assert_eq!((&set, LazyBox::default()), (&LazyBox::default(), set.clone()));
+        assert_eq!(LazyBox::from_iter([1]), {
             set.insert(1);
             set
         });

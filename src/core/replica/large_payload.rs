@@ -17,10 +17,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::apply::Scope;
-use super::cold::{Cold, ReadError};
 use super::command::{Command, PartCommand, Target};
 use super::event::{OutboxEvent, Outcome};
 use super::ids::{Incarnation, NodeId};
+use super::on_disk::{DiskReader, ReadError};
 use super::record::DirtyRecords;
 use super::record_key::RecordKey;
 use super::session::Queue;
@@ -33,17 +33,17 @@ pub const INLINE_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes of a part, but for the last of a body.
 pub const PART_BYTES: usize = 512 * 1024;
 /// No MQTT packet is longer, so no payload is.
-pub const BODY_BYTES_MAX: usize = 268_435_460;
+pub const PAYLOAD_BYTES_MAX: usize = 268_435_460;
 
 /// A body, by its first part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct BodyId {
+pub(super) struct PayloadId {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub seq: u64,
 }
 
-impl BodyId {
+impl PayloadId {
     pub(super) const BYTES: usize = 24;
 
     /// Big-endian, in the order of the fields.
@@ -63,7 +63,7 @@ impl BodyId {
 }
 
 #[derive(Debug)]
-struct Body {
+struct LargePayload {
     bytes_total: usize,
     /// Length of all parts but the last.
     part_bytes: usize,
@@ -103,33 +103,33 @@ impl Content {
 
 /// Bodies on disk whose bytes are in memory for as long as a message has them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Living(Arc<Mutex<Held>>);
+pub(super) struct LoadedPayloads(Arc<Mutex<Held>>);
 
-type Held = HashMap<BodyId, Weak<Vec<u8>>, RandomState>;
+type Held = HashMap<PayloadId, Weak<Vec<u8>>, RandomState>;
 
-impl Living {
-    pub(super) fn get(&self, id: BodyId) -> Option<Bytes> {
+impl LoadedPayloads {
+    pub(super) fn get(&self, id: PayloadId) -> Option<Bytes> {
         self.0.lock().get(&id)?.upgrade().map(shared)
     }
 
     /// Shares bytes that were read, or those that somebody else read meanwhile.
-    pub(super) fn share(&self, id: BodyId, bytes: Vec<u8>) -> Bytes {
-        let mut living = self.0.lock();
-        if let Some(bytes) = living.get(&id).and_then(Weak::upgrade) {
+    pub(super) fn share(&self, id: PayloadId, bytes: Vec<u8>) -> Bytes {
+        let mut loaded = self.0.lock();
+        if let Some(bytes) = loaded.get(&id).and_then(Weak::upgrade) {
             return shared(bytes);
         }
         let bytes = Arc::new(bytes);
         // What is read of a body that is gone meanwhile leaves its name.
-        living.retain(|_, bytes| bytes.strong_count() > 0);
-        living.insert(id, Arc::downgrade(&bytes));
+        loaded.retain(|_, bytes| bytes.strong_count() > 0);
+        loaded.insert(id, Arc::downgrade(&bytes));
         shared(bytes)
     }
 
-    fn insert(&self, id: BodyId, bytes: &Arc<Vec<u8>>) {
+    fn insert(&self, id: PayloadId, bytes: &Arc<Vec<u8>>) {
         self.0.lock().insert(id, Arc::downgrade(bytes));
     }
 
-    fn remove(&self, id: BodyId) {
+    fn remove(&self, id: PayloadId) {
         self.0.lock().remove(&id);
     }
 }
@@ -144,7 +144,7 @@ fn shared(bytes: Arc<Vec<u8>>) -> Bytes {
     Bytes::from_owner(Shared(bytes))
 }
 
-impl Body {
+impl LargePayload {
     /// A part as stored, by its number.
     fn part(&self, ordinal: u32) -> Option<&[u8]> {
         let bytes = self.content.bytes()?;
@@ -178,28 +178,28 @@ impl Body {
 
 /// All bodies of a shard.
 #[derive(Debug, Default)]
-pub(super) struct Bodies {
-    by_id: BTreeMap<BodyId, Body>,
+pub(super) struct LargePayloads {
+    by_id: BTreeMap<PayloadId, LargePayload>,
     /// The complete ones by where their bytes are: a message of the state whose payload lies there has that body. A body's bytes stay
     /// where they are for as long as it is here, so nothing else can lie there.
-    by_place: BTreeMap<(usize, usize), BodyId>,
+    by_place: BTreeMap<(usize, usize), PayloadId>,
     /// Those under way, or complete and not used yet: one for each node.
-    under_way: BTreeMap<NodeId, BodyId>,
+    uploading: BTreeMap<NodeId, PayloadId>,
     /// What each record referred to when it was last written.
-    referring: HashMap<RecordKey, BodyId, RandomState>,
+    referring: HashMap<RecordKey, PayloadId, RandomState>,
     /// Bodies that were used, or lost a reference, since the last `take_changes`.
-    touched: BTreeSet<BodyId>,
+    touched: BTreeSet<PayloadId>,
     /// Bodies whose bytes are held here.
-    whole: BTreeSet<BodyId>,
-    living: Living,
+    whole: BTreeSet<PayloadId>,
+    loaded: LoadedPayloads,
 }
 
-impl Bodies {
+impl LargePayloads {
     /// Bytes of bodies under way.
     #[cfg(test)]
-    pub(super) fn under_way_bytes(&self) -> usize {
-        let of = |id| self.by_id.get(id).map_or(0, |body: &Body| body.content.len());
-        self.under_way.values().map(of).sum()
+    pub(super) fn uploading_bytes(&self) -> usize {
+        let of = |id| self.by_id.get(id).map_or(0, |large: &LargePayload| large.content.len());
+        self.uploading.values().map(of).sum()
     }
 
     #[cfg(any(test, feature = "fuzzing"))]
@@ -208,7 +208,7 @@ impl Bodies {
     }
 
     /// The body that is a message's payload.
-    pub(super) fn of(&self, message: &Message) -> Option<BodyId> {
+    pub(super) fn of(&self, message: &Message) -> Option<PayloadId> {
         if message.payload.len() <= INLINE_BYTES_MAX {
             return None;
         }
@@ -218,24 +218,24 @@ impl Bodies {
             Content::Filling(_) => return None,
             Content::Whole(bytes) => (bytes.as_ptr().addr(), bytes.len()),
             // Where the bytes of a body were that nobody has now, others may be.
-            Content::Stored(_) => self::place(&self.living.get(id)?),
+            Content::Stored(_) => self::place(&self.loaded.get(id)?),
         };
         (now == place).then_some(id)
     }
 
-    pub(super) fn living(&self) -> Living {
-        self.living.clone()
+    pub(super) fn loaded(&self) -> LoadedPayloads {
+        self.loaded.clone()
     }
 
     /// The bytes of a complete body.
-    pub(super) fn payload(&mut self, id: BodyId, cold: Option<&Cold>) -> Result<Option<Bytes>, ReadError> {
+    pub(super) fn payload(&mut self, id: PayloadId, disk: Option<&DiskReader>) -> Result<Option<Bytes>, ReadError> {
         if !self.is_complete(id) {
             return Ok(None);
         }
-        match (self.by_id.get(&id).map(|body| &body.content), cold) {
+        match (self.by_id.get(&id).map(|large| &large.content), disk) {
             (Some(Content::Whole(bytes)), _) => Ok(Some(shared(Arc::clone(bytes)))),
-            (Some(Content::Stored(_)), Some(cold)) => {
-                let bytes = cold.payload(id)?;
+            (Some(Content::Stored(_)), Some(disk)) => {
+                let bytes = disk.payload(id)?;
                 self.adopt(id, &bytes);
                 Ok(Some(bytes))
             }
@@ -244,26 +244,27 @@ impl Bodies {
     }
 
     /// All parts of a body are there.
-    pub(super) fn is_complete(&self, id: BodyId) -> bool {
-        let complete = |body: &Body| body.content.len() == body.bytes_total && !matches!(body.content, Content::Filling(_));
+    pub(super) fn is_complete(&self, id: PayloadId) -> bool {
+        let complete =
+            |large: &LargePayload| large.content.len() == large.bytes_total && !matches!(large.content, Content::Filling(_));
         self.by_id.get(&id).is_some_and(complete)
     }
 
     /// A part is on disk and not held here.
-    pub(super) fn is_stored(&self, id: BodyId, ordinal: u32) -> bool {
-        self.by_id.get(&id).is_some_and(|body| matches!(body.content, Content::Stored(_)) && ordinal < body.parts())
+    pub(super) fn is_stored(&self, id: PayloadId, ordinal: u32) -> bool {
+        self.by_id.get(&id).is_some_and(|large| matches!(large.content, Content::Stored(_)) && ordinal < large.parts())
     }
 
     /// The state has a message with these bytes of a stored body.
-    pub(super) fn adopt(&mut self, id: BodyId, bytes: &Bytes) {
-        if self.by_id.get(&id).is_some_and(|body| matches!(body.content, Content::Stored(_))) {
+    pub(super) fn adopt(&mut self, id: PayloadId, bytes: &Bytes) {
+        if self.by_id.get(&id).is_some_and(|large| matches!(large.content, Content::Stored(_))) {
             self.set_place(id, place(bytes));
         }
     }
 
-    fn set_place(&mut self, id: BodyId, place: (usize, usize)) {
-        let Some(body) = self.by_id.get_mut(&id) else { return };
-        let before = body.place.replace(place);
+    fn set_place(&mut self, id: PayloadId, place: (usize, usize)) {
+        let Some(large) = self.by_id.get_mut(&id) else { return };
+        let before = large.place.replace(place);
         if let Some(before) = before.filter(|before| *before != place && self.by_place.get(before) == Some(&id)) {
             self.by_place.remove(&before);
         }
@@ -271,61 +272,61 @@ impl Bodies {
     }
 
     /// What was used is on disk with all its parts: from now on its bytes belong to the messages that have it.
-    pub(super) fn cool(&mut self) {
+    pub(super) fn evict(&mut self) {
         if self.whole.is_empty() {
             return;
         }
         let by_id = &mut self.by_id;
-        let living = &self.living;
+        let loaded = &self.loaded;
         self.whole.retain(|id| {
-            let Some(body) = by_id.get_mut(id) else { return false };
-            if !body.used {
+            let Some(large) = by_id.get_mut(id) else { return false };
+            if !large.used {
                 return true;
             }
-            if let Content::Whole(bytes) = &body.content {
-                living.insert(*id, bytes);
-                body.content = Content::Stored(bytes.len());
+            if let Content::Whole(bytes) = &large.content {
+                loaded.insert(*id, bytes);
+                large.content = Content::Stored(bytes.len());
             }
             false
         });
     }
 
     /// A part as it is stored: the length of the whole body, and the bytes.
-    pub(super) fn part(&self, id: BodyId, ordinal: u32) -> Option<(u64, &[u8])> {
-        let body = self.by_id.get(&id)?;
-        Some((body.bytes_total as u64, body.part(ordinal)?))
+    pub(super) fn part(&self, id: PayloadId, ordinal: u32) -> Option<(u64, &[u8])> {
+        let large = self.by_id.get(&id)?;
+        Some((large.bytes_total as u64, large.part(ordinal)?))
     }
 
     /// All parts of the bodies that are under way or among `live`.
-    pub(super) fn parts(&self, live: &BTreeSet<BodyId>) -> Vec<(BodyId, u32)> {
-        let kept = self.by_id.iter().filter(|(id, _)| live.contains(id) || self.under_way.get(&id.node) == Some(id));
-        kept.flat_map(|(id, body)| (0..body.parts()).map(|ordinal| (*id, ordinal))).collect()
+    pub(super) fn parts(&self, live: &BTreeSet<PayloadId>) -> Vec<(PayloadId, u32)> {
+        let kept = self.by_id.iter().filter(|(id, _)| live.contains(id) || self.uploading.get(&id.node) == Some(id));
+        kept.flat_map(|(id, large)| (0..large.parts()).map(|ordinal| (*id, ordinal))).collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.by_id.is_empty() && self.referring.is_empty()
     }
 
-    fn begin(&mut self, id: BodyId, bytes_total: usize, part_bytes: usize) {
+    fn begin(&mut self, id: PayloadId, bytes_total: usize, part_bytes: usize) {
         self.begin_with(id, bytes_total, part_bytes, Content::Filling(Vec::with_capacity(bytes_total)));
     }
 
-    fn begin_with(&mut self, id: BodyId, bytes_total: usize, part_bytes: usize, content: Content) {
-        self.by_id.insert(id, Body { bytes_total, part_bytes, content, place: None, used: false, references: 0 });
+    fn begin_with(&mut self, id: PayloadId, bytes_total: usize, part_bytes: usize, content: Content) {
+        self.by_id.insert(id, LargePayload { bytes_total, part_bytes, content, place: None, used: false, references: 0 });
     }
 
     /// Appends a part; a body that has all of them is whole. `None` where the part is not the next.
-    fn append(&mut self, id: BodyId, offset: usize, part: &[u8]) -> Option<()> {
-        let body = self.by_id.get_mut(&id)?;
-        if !body.append(offset, part) {
+    fn append(&mut self, id: PayloadId, offset: usize, part: &[u8]) -> Option<()> {
+        let large = self.by_id.get_mut(&id)?;
+        if !large.append(offset, part) {
             return None;
         }
-        if let Content::Filling(bytes) = &mut body.content
-            && bytes.len() == body.bytes_total
+        if let Content::Filling(bytes) = &mut large.content
+            && bytes.len() == large.bytes_total
         {
             let whole = Arc::new(std::mem::take(bytes));
             let place = (whole.as_ptr().addr(), whole.len());
-            body.content = Content::Whole(whole);
+            large.content = Content::Whole(whole);
             self.whole.insert(id);
             self.set_place(id, place);
         }
@@ -335,43 +336,44 @@ impl Bodies {
     /// Takes a stored part back; over a disk only its length.
     pub(super) fn load(
         &mut self,
-        (id, ordinal): (BodyId, u32),
+        (id, ordinal): (PayloadId, u32),
         bytes_total: u64,
         part: &[u8],
         over_disk: bool,
     ) -> Result<(), &'static str> {
-        let bytes_total = usize::try_from(bytes_total).ok().filter(|total| *total <= BODY_BYTES_MAX).ok_or("it is too long")?;
+        let bytes_total =
+            usize::try_from(bytes_total).ok().filter(|total| *total <= PAYLOAD_BYTES_MAX).ok_or("it is too long")?;
         if ordinal == 0 && over_disk {
             self.begin_with(id, bytes_total, part.len(), Content::Stored(0));
         } else if ordinal == 0 {
             self.begin(id, bytes_total, part.len());
         }
-        let body = self.by_id.get(&id).ok_or("the parts before it are missing")?;
-        if body.bytes_total != bytes_total {
+        let large = self.by_id.get(&id).ok_or("the parts before it are missing")?;
+        if large.bytes_total != bytes_total {
             return Err("it belongs to a body of another length");
         }
-        let offset = usize::try_from(ordinal).unwrap_or(usize::MAX).saturating_mul(body.part_bytes);
+        let offset = usize::try_from(ordinal).unwrap_or(usize::MAX).saturating_mul(large.part_bytes);
         self.append(id, offset, part).ok_or("it is not the next part")
     }
 
     /// A stored record refers to a body.
-    pub(super) fn load_reference(&mut self, key: RecordKey, id: BodyId) {
-        if let Some(body) = self.by_id.get_mut(&id) {
-            body.used = true;
-            body.references += 1;
+    pub(super) fn load_reference(&mut self, key: RecordKey, id: PayloadId) {
+        if let Some(large) = self.by_id.get_mut(&id) {
+            large.used = true;
+            large.references += 1;
             self.referring.insert(key, id);
         }
     }
 
     /// What nothing refers to is under way: its bytes are needed.
-    pub(super) fn finish_load(&mut self, cold: Option<&Cold>) -> Result<(), ReadError> {
-        let unused = self.by_id.iter().filter(|(_, body)| !body.used);
-        self.under_way = unused.map(|(id, _)| (id.node, *id)).collect();
-        let Some(cold) = cold else { return Ok(()) };
-        for id in self.under_way.clone().into_values() {
-            let Some(body) = self.by_id.get(&id) else { continue };
-            let (bytes_total, part_bytes, length) = (body.bytes_total, body.part_bytes, body.content.len());
-            let (bytes, _) = cold.parts(id)?;
+    pub(super) fn finish_load(&mut self, disk: Option<&DiskReader>) -> Result<(), ReadError> {
+        let unused = self.by_id.iter().filter(|(_, large)| !large.used);
+        self.uploading = unused.map(|(id, _)| (id.node, *id)).collect();
+        let Some(disk) = disk else { return Ok(()) };
+        for id in self.uploading.clone().into_values() {
+            let Some(large) = self.by_id.get(&id) else { continue };
+            let (bytes_total, part_bytes, length) = (large.bytes_total, large.part_bytes, large.content.len());
+            let (bytes, _) = disk.parts(id)?;
             if bytes.len() != length {
                 return Err(ReadError(format!("parts of a payload under way changed: {length} bytes were {}", bytes.len())));
             }
@@ -384,7 +386,7 @@ impl Bodies {
     }
 
     /// A record is written that refers to `now`, or to none.
-    fn refer(&mut self, key: &RecordKey, now: Option<BodyId>) {
+    fn refer(&mut self, key: &RecordKey, now: Option<PayloadId>) {
         let before = match now {
             Some(id) => self.referring.insert(key.clone(), id),
             None => self.referring.remove(key),
@@ -392,26 +394,26 @@ impl Bodies {
         if before == now {
             return;
         }
-        if let Some(body) = now.and_then(|id| self.by_id.get_mut(&id)) {
-            body.references += 1;
+        if let Some(large) = now.and_then(|id| self.by_id.get_mut(&id)) {
+            large.references += 1;
         }
         if let Some(before) = before {
-            if let Some(body) = self.by_id.get_mut(&before) {
-                body.references = body.references.saturating_sub(1);
+            if let Some(large) = self.by_id.get_mut(&before) {
+                large.references = large.references.saturating_sub(1);
             }
             self.touched.insert(before);
         }
     }
 
     /// Forgets a body; its records are to be deleted.
-    fn remove(&mut self, id: BodyId, dirty: &mut DirtyRecords) {
-        let Some(body) = self.by_id.remove(&id) else { return };
+    fn remove(&mut self, id: PayloadId, dirty: &mut DirtyRecords) {
+        let Some(large) = self.by_id.remove(&id) else { return };
         self.whole.remove(&id);
-        self.living.remove(id);
-        if let Some(place) = body.place.filter(|place| self.by_place.get(place) == Some(&id)) {
+        self.loaded.remove(id);
+        if let Some(place) = large.place.filter(|place| self.by_place.get(place) == Some(&id)) {
             self.by_place.remove(&place);
         }
-        (0..body.parts()).for_each(|ordinal| dirty.gone(RecordKey::BodyPart(id, ordinal)));
+        (0..large.parts()).for_each(|ordinal| dirty.gone(RecordKey::PayloadPart(id, ordinal)));
     }
 }
 
@@ -422,18 +424,18 @@ impl State {
         let sizes = (usize::try_from(part.bytes_total).ok(), usize::try_from(part.offset).ok());
         let (Some(bytes_total), Some(offset)) = sizes else { return };
         if offset == 0 {
-            self.discard_under_way(node, Incarnation::MAX);
-            if part.bytes.is_empty() || part.bytes.len() > bytes_total || bytes_total > BODY_BYTES_MAX {
+            self.discard_upload(node, Incarnation::MAX);
+            if part.bytes.is_empty() || part.bytes.len() > bytes_total || bytes_total > PAYLOAD_BYTES_MAX {
                 return;
             }
-            let id = BodyId { node, incarnation, seq };
-            self.bodies.begin(id, bytes_total, part.bytes.len());
-            self.bodies.under_way.insert(node, id);
+            let id = PayloadId { node, incarnation, seq };
+            self.payloads.begin(id, bytes_total, part.bytes.len());
+            self.payloads.uploading.insert(node, id);
         }
-        let Some(&id) = self.bodies.under_way.get(&node) else { return };
-        let ordinal = self.bodies.by_id.get(&id).map_or(0, Body::parts);
-        if id.incarnation == incarnation && self.bodies.append(id, offset, &part.bytes).is_some() {
-            self.dirty.created(RecordKey::BodyPart(id, ordinal));
+        let Some(&id) = self.payloads.uploading.get(&node) else { return };
+        let ordinal = self.payloads.by_id.get(&id).map_or(0, LargePayload::parts);
+        if id.incarnation == incarnation && self.payloads.append(id, offset, &part.bytes).is_some() {
+            self.dirty.created(RecordKey::PayloadPart(id, ordinal));
         }
     }
 
@@ -441,17 +443,17 @@ impl State {
     /// something else than it announced.
     pub(super) fn apply_whole(&mut self, scope: &mut Scope, command: &Command, cut: &[u32]) -> Outcome {
         let (node, incarnation, _) = scope.origin;
-        let ready = self.bodies.under_way.get(&node).copied().filter(|id| id.incarnation == incarnation);
+        let ready = self.payloads.uploading.get(&node).copied().filter(|id| id.incarnation == incarnation);
         // What is under way is in memory.
-        let payload = ready.and_then(|id| self.bodies.payload(id, None).ok().flatten().map(|payload| (id, payload)));
+        let payload = ready.and_then(|id| self.payloads.payload(id, None).ok().flatten().map(|payload| (id, payload)));
         let Some((id, payload)) = payload else {
             return Outcome::Refused(ReasonCode::UnspecifiedError);
         };
-        self.bodies.under_way.remove(&node);
-        if let Some(body) = self.bodies.by_id.get_mut(&id) {
-            body.used = true;
+        self.payloads.uploading.remove(&node);
+        if let Some(large) = self.payloads.by_id.get_mut(&id) {
+            large.used = true;
         }
-        self.bodies.touched.insert(id);
+        self.payloads.touched.insert(id);
         let mut command = command.clone();
         for (at, message) in messages_mut(&mut command).into_iter().enumerate() {
             if cut.iter().any(|cut| usize::try_from(*cut) == Ok(at)) {
@@ -460,7 +462,7 @@ impl State {
         }
         if let Command::Enqueue { message, targets } = &mut command {
             // A while passed since the message was matched.
-            targets.retain(|target| self.still_wants(target, message));
+            targets.retain(|target| self.still_subscribed(target, message));
         }
         if matches!(command, Command::Part(_) | Command::Whole { .. }) {
             return Outcome::Refused(ReasonCode::UnspecifiedError);
@@ -469,55 +471,55 @@ impl State {
     }
 
     /// Whether a session has a subscription that matches, of whatever options.
-    fn still_wants(&self, target: &Target, message: &Message) -> bool {
+    fn still_subscribed(&self, target: &Target, message: &Message) -> bool {
         let Target::Session { client, .. } = target else { return true };
         let Some(session) = self.sessions.get(client) else { return false };
         session.subscriptions.keys().any(|filter| topic_filter::matches(&filter.filter, &message.topic))
     }
 
     /// Ends what a node has under way, if it is of that incarnation or an older one.
-    pub(super) fn discard_under_way(&mut self, node: NodeId, through: Incarnation) {
-        let Some(id) = self.bodies.under_way.get(&node).copied().filter(|id| id.incarnation <= through) else { return };
-        self.bodies.under_way.remove(&node);
-        self.bodies.remove(id, &mut self.dirty);
+    pub(super) fn discard_upload(&mut self, node: NodeId, through: Incarnation) {
+        let Some(id) = self.payloads.uploading.get(&node).copied().filter(|id| id.incarnation <= through) else { return };
+        self.payloads.uploading.remove(&node);
+        self.payloads.remove(id, &mut self.dirty);
     }
 
     /// Counts who refers to bodies by the records that are to be written, and removes the bodies that nobody refers to any more.
-    pub(super) fn settle_bodies(&mut self) {
-        if self.bodies.is_empty() {
+    pub(super) fn collect_unreferenced_payloads(&mut self) {
+        if self.payloads.is_empty() {
             return;
         }
-        let mut bodies = std::mem::take(&mut self.bodies);
+        let mut payloads = std::mem::take(&mut self.payloads);
         for key in self.dirty.keys() {
             if self.is_stub(key) {
                 // As it was written.
                 continue;
             }
             let message = self.message_of(key);
-            bodies.refer(key, message.and_then(|message| bodies.of(message)));
+            payloads.refer(key, message.and_then(|message| payloads.of(message)));
         }
-        for id in std::mem::take(&mut bodies.touched) {
-            if bodies.by_id.get(&id).is_some_and(|body| body.used && body.references == 0) {
-                bodies.remove(id, &mut self.dirty);
+        for id in std::mem::take(&mut payloads.touched) {
+            if payloads.by_id.get(&id).is_some_and(|large| large.used && large.references == 0) {
+                payloads.remove(id, &mut self.dirty);
             }
         }
-        self.bodies = bodies;
+        self.payloads = payloads;
     }
 
     /// The bodies that records would refer to if all were written now.
-    pub(super) fn live_bodies(&self) -> BTreeSet<BodyId> {
-        if self.bodies.by_id.is_empty() {
+    pub(super) fn referenced_payloads(&self) -> BTreeSet<PayloadId> {
+        if self.payloads.by_id.is_empty() {
             return BTreeSet::new();
         }
         let of_queue = |queue: &Queue| {
             let messages = queue.entries.iter().filter_map(Slot::message);
-            messages.filter_map(|message| self.bodies.of(message)).collect::<Vec<_>>()
+            messages.filter_map(|message| self.payloads.of(message)).collect::<Vec<_>>()
         };
         let sessions = self.sessions.in_order().into_iter().flat_map(|session| of_queue(&session.queue));
         let groups = self.groups.values().flat_map(|group| of_queue(&group.queue));
-        let retained = self.retained.iter().filter_map(|message| self.bodies.of(message));
-        let events = self.outbox.iter().filter_map(|(_, event)| self.bodies.of(message_of_event(event)?));
-        let stubs = self.bodies.referring.iter().filter(|(key, _)| self.is_stub(key)).map(|(_, id)| *id);
+        let retained = self.retained.iter().filter_map(|message| self.payloads.of(message));
+        let events = self.outbox.iter().filter_map(|(_, event)| self.payloads.of(message_of_event(event)?));
+        let stubs = self.payloads.referring.iter().filter(|(key, _)| self.is_stub(key)).map(|(_, id)| *id);
         sessions.chain(groups).chain(retained).chain(events).chain(stubs).collect()
     }
 
@@ -538,7 +540,7 @@ impl State {
                 return message_of_event(&self.outbox.get(index)?.1).map(|message| &**message);
             }
             RecordKey::Head
-            | RecordKey::BodyPart(..)
+            | RecordKey::PayloadPart(..)
             | RecordKey::Session(_)
             | RecordKey::QueueHead(_)
             | RecordKey::Subscription(..)

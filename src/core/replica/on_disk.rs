@@ -16,7 +16,7 @@ use std::sync::Arc;
 use ahash::RandomState;
 use bytes::Bytes;
 
-use super::body::{BodyId, Living, with_payload};
+use super::large_payload::{LoadedPayloads, PayloadId, with_payload};
 use super::record::{decode_entry, decode_part};
 use super::record_key::{QueueOwner, RecordKey};
 use super::session::{Queue, QueueEntry};
@@ -32,7 +32,7 @@ pub const READ_ENTRIES_MAX: usize = 64;
 const READ_BYTES_MAX: usize = 256 * 1024;
 
 /// Entries read ahead while one entry of the log is applied.
-const AHEAD_MAX: usize = 1024;
+const READ_AHEAD_MAX: usize = 1024;
 
 /// The records of the state on disk.
 pub trait StoredRecords: Send + Sync {
@@ -50,24 +50,24 @@ pub struct ReadError(pub String);
 
 /// The disk, and what is shared by all that is read from it.
 #[derive(Clone)]
-pub(super) struct Cold {
+pub(super) struct DiskReader {
     records: Arc<dyn StoredRecords>,
-    living: Living,
+    loaded: LoadedPayloads,
     pub(super) budget: Arc<Budget>,
 }
 
-impl fmt::Debug for Cold {
+impl fmt::Debug for DiskReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cold").field("budget", &self.budget).finish_non_exhaustive()
+        f.debug_struct("DiskReader").field("budget", &self.budget).finish_non_exhaustive()
     }
 }
 
 /// An entry as it was read, and the body that is its payload.
-type Read = (QueueEntry, Option<BodyId>);
+type Read = (QueueEntry, Option<PayloadId>);
 
-impl Cold {
-    pub(super) fn new(records: Arc<dyn StoredRecords>, living: Living, resident_bytes_max: usize) -> Self {
-        Self { records, living, budget: Budget::new(resident_bytes_max) }
+impl DiskReader {
+    pub(super) fn new(records: Arc<dyn StoredRecords>, loaded: LoadedPayloads, resident_bytes_max: usize) -> Self {
+        Self { records, loaded, budget: Budget::new(resident_bytes_max) }
     }
 
     pub(super) fn get(&self, key: &RecordKey) -> Result<Vec<u8>, ReadError> {
@@ -112,8 +112,8 @@ impl Cold {
         if let Some(failed) = failed {
             return Err(failed);
         }
-        for (entry, body) in &mut read {
-            if let (Some(message), Some(id)) = (&mut entry.message, *body) {
+        for (entry, payload_id) in &mut read {
+            if let (Some(message), Some(id)) = (&mut entry.message, *payload_id) {
                 *message = with_payload(message, self.payload(id)?);
             }
         }
@@ -121,27 +121,27 @@ impl Cold {
     }
 
     /// The payload in a body: the one somebody holds, or read.
-    pub(super) fn payload(&self, id: BodyId) -> Result<Bytes, ReadError> {
-        if let Some(bytes) = self.living.get(id) {
+    pub(super) fn payload(&self, id: PayloadId) -> Result<Bytes, ReadError> {
+        if let Some(bytes) = self.loaded.get(id) {
             return Ok(bytes);
         }
         let (bytes, bytes_total) = self.parts(id)?;
         if bytes.len() != bytes_total {
-            return Err(missing(&RecordKey::BodyPart(id, u32::MAX).encode()));
+            return Err(missing(&RecordKey::PayloadPart(id, u32::MAX).encode()));
         }
-        Ok(self.living.share(id, bytes))
+        Ok(self.loaded.share(id, bytes))
     }
 
     /// What is stored of a body, and how long the whole is.
-    pub(super) fn parts(&self, id: BodyId) -> Result<(Vec<u8>, usize), ReadError> {
-        let key = |ordinal| RecordKey::BodyPart(id, ordinal).encode();
+    pub(super) fn parts(&self, id: PayloadId) -> Result<(Vec<u8>, usize), ReadError> {
+        let key = |ordinal| RecordKey::PayloadPart(id, ordinal).encode();
         let (mut bytes, mut total) = (Vec::new(), 0);
         let mut failed = None;
         self.records.range(&key(0), &key(u32::MAX), &mut |key, value| match decode_part(key, value) {
             Ok((bytes_total, part)) => {
                 if bytes.is_empty() {
                     total = usize::try_from(bytes_total).unwrap_or(usize::MAX);
-                    bytes.reserve_exact(total.min(super::body::BODY_BYTES_MAX));
+                    bytes.reserve_exact(total.min(super::large_payload::PAYLOAD_BYTES_MAX));
                 }
                 bytes.extend_from_slice(part);
                 true
@@ -161,12 +161,12 @@ fn missing(key: &[u8]) -> ReadError {
 
 /// Entries read ahead for the rest of one entry of the log: many of a queue may be discarded, or expire, in a row.
 #[derive(Debug, Default)]
-pub(super) struct Ahead {
+pub(super) struct ReadAhead {
     queues: HashMap<QueueOwner, BTreeMap<u64, Read>, RandomState>,
     entries: usize,
 }
 
-impl Ahead {
+impl ReadAhead {
     pub(super) fn clear(&mut self) {
         self.queues.clear();
         self.entries = 0;
@@ -179,17 +179,17 @@ impl Ahead {
         }
     }
 
-    fn read(&mut self, cold: &Cold, owner: &QueueOwner, seq: u64) -> Result<Read, ReadError> {
+    fn read(&mut self, disk: &DiskReader, owner: &QueueOwner, seq: u64) -> Result<Read, ReadError> {
         let run = self.queues.get_mut(owner);
         // The first of a queue is read alone: there may be no second.
         let last = if run.is_some() { seq.saturating_add(READ_ENTRIES_MAX as u64 - 1) } else { seq };
         if let Some(found) = run.and_then(|run| run.remove(&seq)) {
             return Ok(found);
         }
-        let mut read = cold.entries(owner, seq, last)?.into_iter();
+        let mut read = disk.entries(owner, seq, last)?.into_iter();
         let found = read.next().filter(|(entry, _)| entry.seq == seq && entry.message.is_some());
         let found = found.ok_or_else(|| missing(&RecordKey::Entry(owner.clone(), seq).encode()))?;
-        if self.entries + read.len() >= AHEAD_MAX {
+        if self.entries + read.len() >= READ_AHEAD_MAX {
             self.clear();
         }
         self.entries += read.len() + 1;
@@ -200,9 +200,9 @@ impl Ahead {
 
 impl State {
     /// The same state over a disk: what is written leaves memory, but for `resident_bytes_max` bytes of messages.
-    pub fn over(shard: super::ids::ShardId, records: Arc<dyn StoredRecords>, resident_bytes_max: usize) -> Self {
+    pub fn with_disk(shard: super::ids::ShardId, records: Arc<dyn StoredRecords>, resident_bytes_max: usize) -> Self {
         let mut state = Self::new(shard);
-        state.cold = Some(Cold::new(records, state.bodies.living(), resident_bytes_max));
+        state.disk = Some(DiskReader::new(records, state.payloads.loaded(), resident_bytes_max));
         state
     }
 
@@ -213,13 +213,13 @@ impl State {
 
     /// Bytes of queued messages that are in memory although they are on disk.
     pub fn resident_bytes(&self) -> usize {
-        self.cold.as_ref().map_or(0, |cold| cold.budget.used())
+        self.disk.as_ref().map_or(0, |disk| disk.budget.used())
     }
 
     /// What the last `take_changes` named is written, and nothing was applied since: messages that are not wanted soon leave memory.
     pub fn written(&mut self) {
-        let Some(cold) = &self.cold else { return };
-        for (owner, seq) in std::mem::take(&mut self.fresh) {
+        let Some(disk) = &self.disk else { return };
+        for (owner, seq) in std::mem::take(&mut self.just_written) {
             let (queue, is_served) = match &owner {
                 QueueOwner::Session(client) => {
                     let Some(session) = self.sessions.get_mut(client) else { continue };
@@ -233,17 +233,17 @@ impl State {
             let Some(index) = queue.find(seq) else { continue };
             let Some(slot) = queue.entries.get_mut(index) else { continue };
             if is_served && index < RESIDENT_FIRST {
-                slot.keep_within(&cold.budget);
+                slot.keep_within(&disk.budget);
             } else {
-                slot.cool();
+                slot.evict();
             }
         }
-        for client in std::mem::take(&mut self.left) {
+        for client in std::mem::take(&mut self.disconnected) {
             if let Some(session) = self.sessions.get_mut(&client).filter(|session| session.connection.is_none()) {
-                session.queue.entries.iter_mut().take(RESIDENT_FIRST).for_each(Slot::cool);
+                session.queue.entries.iter_mut().take(RESIDENT_FIRST).for_each(Slot::evict);
             }
         }
-        self.bodies.cool();
+        self.payloads.evict();
     }
 
     /// The message of an entry that was taken out of its queue.
@@ -259,11 +259,11 @@ impl State {
     }
 
     fn read_message(&mut self, owner: &QueueOwner, seq: u64) -> Option<Arc<Message>> {
-        let cold = self.cold.as_ref()?;
-        match self.ahead.read(cold, owner, seq) {
-            Ok((entry, body)) => {
-                if let (Some(id), Some(message)) = (body, &entry.message) {
-                    self.bodies.adopt(id, &message.payload);
+        let disk = self.disk.as_ref()?;
+        match self.read_ahead.read(disk, owner, seq) {
+            Ok((entry, payload_id)) => {
+                if let (Some(id), Some(message)) = (payload_id, &entry.message) {
+                    self.payloads.adopt(id, &message.payload);
                 }
                 entry.message
             }
@@ -281,7 +281,7 @@ impl State {
 
     /// The stored value of a record whose content is not in memory.
     pub(super) fn stored_value(&self, key: &RecordKey) -> Option<Vec<u8>> {
-        self.cold.as_ref()?.get(key).map_err(|error| self.fail(error)).ok()
+        self.disk.as_ref()?.get(key).map_err(|error| self.fail(error)).ok()
     }
 
     pub(super) fn queue_of(&self, owner: &QueueOwner) -> Option<&Queue> {

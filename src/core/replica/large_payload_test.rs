@@ -4,10 +4,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::body::{BODY_BYTES_MAX, Cut, INLINE_BYTES_MAX, PART_BYTES, cut};
 use super::command::{Batch, Command, ConnectCommand, PartCommand, Proposal, QueueStep, TakeCommand, Target};
 use super::event::{Applied, Outcome, Position};
 use super::ids::{Incarnation, NodeId, ShardId};
+use super::large_payload::{Cut, INLINE_BYTES_MAX, PART_BYTES, PAYLOAD_BYTES_MAX, cut};
 use super::state::State;
 use super::testing::{Bench, Disk, LEADER, connect, disconnect, group, message, on, subscription, to_session};
 use crate::mqtt::packet::PacketId;
@@ -135,11 +135,11 @@ fn a_body_is_stored_once_for_all_queues_and_goes_with_the_last() {
     steps(&mut restarted, 100, 1, remove("a"));
     steps(&mut restarted, 101, 2, remove("b"));
     write(&mut restarted, &mut stored);
-    assert_eq!(restarted.bodies.len(), 1, "the shared subscription holds it");
+    assert_eq!(restarted.payloads.len(), 1, "the shared subscription holds it");
     let done = vec![(1, QueueStep::Completed)];
     steps(&mut restarted, 102, 3, Command::AcknowledgeShared { group: group("g", "#"), steps: done });
     write(&mut restarted, &mut stored);
-    assert_eq!(restarted.bodies.len(), 0);
+    assert_eq!(restarted.payloads.len(), 0);
     assert!(bytes(&stored) < 4096, "the parts are deleted");
 }
 
@@ -150,7 +150,7 @@ fn a_message_that_nobody_keeps_leaves_nothing() {
         bench.run(command);
     }
     write(&mut bench.state, &mut stored);
-    assert_eq!(bench.state.bodies.len(), 0);
+    assert_eq!(bench.state.payloads.len(), 0);
     assert!(stored.values().all(|value| value.len() < 4096));
 }
 
@@ -179,10 +179,10 @@ fn what_a_dead_or_restarted_node_had_under_way_goes() {
         bench.run_from(1, 5, first.clone());
         bench.run_from(2, 5, first);
         write(&mut bench.state, &mut stored);
-        assert_eq!(bench.state.bodies.under_way_bytes(), PART_BYTES * 2);
+        assert_eq!(bench.state.payloads.uploading_bytes(), PART_BYTES * 2);
         end(&mut bench);
         write(&mut bench.state, &mut stored);
-        assert_eq!((bench.state.bodies.under_way_bytes(), bench.state.bodies.len()), (PART_BYTES, 1));
+        assert_eq!((bench.state.payloads.uploading_bytes(), bench.state.payloads.len()), (PART_BYTES, 1));
         assert_eq!(stored, bench.state.records().collect());
     }
 }
@@ -202,7 +202,7 @@ fn parts_that_do_not_fit_bring_no_message() {
         ("one is too long", vec![part(25, 0, 10), part(25, 10, 15)]),
         ("one is too short", vec![part(30, 0, 10), part(30, 10, 5), part(30, 15, 10)]),
         ("longer than all", vec![part(5, 0, 10)]),
-        ("longer than any packet", vec![part(BODY_BYTES_MAX + 1, 0, 10)]),
+        ("longer than any packet", vec![part(PAYLOAD_BYTES_MAX + 1, 0, 10)]),
     ];
     for (what, commands) in cases {
         let mut bench = bench();
@@ -285,7 +285,7 @@ fn op() -> impl Strategy<Value = Op> {
 
 /// Makes commands of operations.
 struct Driver {
-    under_way: BTreeMap<NodeId, Vec<Command>>,
+    uploading: BTreeMap<NodeId, Vec<Command>>,
     incarnations: BTreeMap<NodeId, Incarnation>,
     seqs: BTreeMap<(NodeId, Incarnation), u64>,
     begun: u32,
@@ -341,30 +341,30 @@ impl Driver {
                         dead: false,
                     }),
                 };
-                self.under_way.entry(*node).or_insert(commands);
+                self.uploading.entry(*node).or_insert(commands);
                 self.proposal(LEADER, Vec::new())
             }
             Op::Go { node, steps } => {
-                let mut commands = self.under_way.remove(node).unwrap_or_default();
+                let mut commands = self.uploading.remove(node).unwrap_or_default();
                 let rest = commands.split_off((*steps).min(commands.len()));
                 if !rest.is_empty() {
-                    self.under_way.insert(*node, rest);
+                    self.uploading.insert(*node, rest);
                 }
                 self.proposal(*node, commands)
             }
             Op::GiveUp { node } => {
-                self.under_way.remove(node);
+                self.uploading.remove(node);
                 let end = PartCommand { bytes_total: 0, offset: 0, bytes: Bytes::new() };
                 self.proposal(*node, vec![Command::Part(end)])
             }
             Op::Restart { node } => {
-                self.under_way.remove(node);
+                self.uploading.remove(node);
                 self.incarnations.insert(*node, self.incarnation(*node) + 1);
                 self.proposal(LEADER, Vec::new())
             }
             Op::NodeDown { node } => {
                 let incarnation = self.incarnation(*node);
-                self.under_way.remove(node);
+                self.uploading.remove(node);
                 self.incarnations.insert(*node, incarnation + 1);
                 self.proposal(LEADER, vec![Command::NodeDown { node: *node, incarnation }])
             }
@@ -432,7 +432,7 @@ proptest! {
         let mut other = bench().state;
         let mut whole = true;
         let mut driver = Driver {
-            under_way: BTreeMap::new(),
+            uploading: BTreeMap::new(),
             incarnations: BTreeMap::new(),
             seqs: [((LEADER, 1), running.applied_seq(LEADER, 1))].into(),
             begun: 0,
@@ -474,7 +474,7 @@ proptest! {
         let proposal = driver.proposal(LEADER, ends);
         other.apply(driver.index, &proposal);
         other.take_changes();
-        prop_assert_eq!(other.bodies.len(), 0);
-        prop_assert!(other.bodies.is_empty());
+        prop_assert_eq!(other.payloads.len(), 0);
+        prop_assert!(other.payloads.is_empty());
     }
 }

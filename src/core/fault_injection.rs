@@ -2,7 +2,7 @@
 
 /// One fault of the broker that the simulator must find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Plant {
+pub enum InjectedFault {
     /// The log says that it is flushed before it is.
     AcknowledgeBeforeFlush,
     /// A vote is forgotten by a crash.
@@ -27,7 +27,7 @@ pub enum Plant {
     ExpiryNotTold,
 }
 
-impl Plant {
+impl InjectedFault {
     pub const ALL: [Self; 11] = [
         Self::AcknowledgeBeforeFlush,
         Self::VoteNotPersisted,
@@ -44,30 +44,30 @@ impl Plant {
 }
 
 #[cfg(feature = "sim")]
-mod planted {
+mod enabled {
     use std::cell::Cell;
 
-    use super::Plant;
+    use super::InjectedFault;
 
     thread_local! {
-        static PLANTED: Cell<Option<Plant>> = const { Cell::new(None) };
+        static INJECTED: Cell<Option<InjectedFault>> = const { Cell::new(None) };
     }
 
     /// Plants a fault in everything this thread does from now on, or none.
-    pub fn plant(fault: Option<Plant>) {
-        PLANTED.set(fault);
+    pub fn inject(fault: Option<InjectedFault>) {
+        INJECTED.set(fault);
     }
 
-    pub fn is_planted(fault: Plant) -> bool {
-        PLANTED.get() == Some(fault)
+    pub fn is_injected(fault: InjectedFault) -> bool {
+        INJECTED.get() == Some(fault)
     }
 }
 
 #[cfg(feature = "sim")]
-pub use planted::{is_planted, plant};
+pub use enabled::{inject, is_injected};
 
 /// Never, in a program built without the simulator.
 #[cfg(not(feature = "sim"))]
-pub const fn is_planted(_: Plant) -> bool {
+pub const fn is_injected(_: InjectedFault) -> bool {
     false
 }

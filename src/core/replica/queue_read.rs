@@ -2,7 +2,7 @@
 
 use bytestring::ByteString;
 
-use super::cold::{Cold, ReadError};
+use super::on_disk::{DiskReader, ReadError};
 use super::record_key::QueueOwner;
 use super::session::{Queue, QueueEntry};
 use super::slot::Slot;
@@ -11,7 +11,7 @@ use crate::mqtt::GroupId;
 
 /// A part of a queue, as of one moment.
 #[derive(Debug, Default)]
-pub struct Look {
+pub struct QueueRead {
     /// Which queue it is: one that is made anew under the same name is another.
     pub queue: u64,
     pub found: Vec<Found>,
@@ -32,7 +32,7 @@ pub struct Found {
 /// Entries that follow each other and are on disk.
 #[derive(Debug, Clone)]
 pub struct Fetch {
-    cold: Cold,
+    disk: DiskReader,
     owner: QueueOwner,
     first: u64,
     last: u64,
@@ -48,39 +48,39 @@ impl Fetch {
     /// Reads as many of them as are read at a time, in order; blocks on the disk. The queue goes on meanwhile: an entry that is gone is left out,
     /// and what comes is to be looked for again before it is handed out.
     pub fn run(&self) -> Result<Vec<QueueEntry>, ReadError> {
-        let read = self.cold.entries(&self.owner, self.first, self.last)?;
+        let read = self.disk.entries(&self.owner, self.first, self.last)?;
         Ok(read.into_iter().map(|(entry, _)| entry).collect())
     }
 }
 
 impl State {
     /// Up to `max` entries of a session's queue with `seq > after`, in order.
-    pub fn look(&self, client: &str, after: u64, max: usize) -> Look {
-        let Some(session) = self.sessions.get(client) else { return Look::default() };
-        self.look_at(&session.queue, after, max, || QueueOwner::Session(session.client.clone()))
+    pub fn read_queue(&self, client: &str, after: u64, max: usize) -> QueueRead {
+        let Some(session) = self.sessions.get(client) else { return QueueRead::default() };
+        self.read_range(&session.queue, after, max, || QueueOwner::Session(session.client.clone()))
     }
 
     /// The same of a shared subscription's queue.
-    pub fn look_at_group(&self, group: &GroupId, after: u64, max: usize) -> Look {
-        let Some(kept) = self.groups.get(group) else { return Look::default() };
-        self.look_at(&kept.queue, after, max, || QueueOwner::Group(group.clone()))
+    pub fn read_group_queue(&self, group: &GroupId, after: u64, max: usize) -> QueueRead {
+        let Some(kept) = self.groups.get(group) else { return QueueRead::default() };
+        self.read_range(&kept.queue, after, max, || QueueOwner::Group(group.clone()))
     }
 
-    fn look_at(&self, queue: &Queue, after: u64, max: usize, owner: impl FnOnce() -> QueueOwner) -> Look {
+    fn read_range(&self, queue: &Queue, after: u64, max: usize, owner: impl FnOnce() -> QueueOwner) -> QueueRead {
         let found: Vec<Found> = queue.after(after, max).map(Found::of).collect();
         let mut stubs = found.iter().skip_while(|found| found.entry.is_some()).take_while(|found| found.entry.is_none());
         let fetch = stubs.next().and_then(|first| {
             let last = stubs.last().map_or(first.seq, |last| last.seq);
-            Some(Fetch { cold: self.cold.clone()?, owner: owner(), first: first.seq, last })
+            Some(Fetch { disk: self.disk.clone()?, owner: owner(), first: first.seq, last })
         });
-        Look { queue: queue.id.number(), found, fetch }
+        QueueRead { queue: queue.id.number(), found, fetch }
     }
 
     /// Number and expiry (wall clock ms) of the entries that a shared subscription's dispatcher was lent and that expire, among the first `max`.
-    pub fn lent_expiring(&self, group: &GroupId, max: usize) -> Vec<(u64, u64)> {
+    pub fn reserved_expiring(&self, group: &GroupId, max: usize) -> Vec<(u64, u64)> {
         let Some(kept) = self.groups.get(group) else { return Vec::new() };
-        let lent = kept.queue.after(0, max).take_while(|slot| slot.seq() <= kept.queue_head.sent_seq);
-        lent.filter_map(|slot| Some((slot.seq(), slot.expires_at_ms()?))).collect()
+        let reserved = kept.queue.after(0, max).take_while(|slot| slot.seq() <= kept.queue_head.sent_seq);
+        reserved.filter_map(|slot| Some((slot.seq(), slot.expires_at_ms()?))).collect()
     }
 
     /// Which of these entries a shared subscription's queue has no more.
@@ -101,7 +101,7 @@ impl State {
 
     fn read_after(&self, owner: &QueueOwner, after: u64, max: usize) -> Vec<QueueEntry> {
         let Some(queue) = self.queue_of(owner) else { return Vec::new() };
-        let read = |seq| self.cold.as_ref()?.entries(owner, seq, seq).map_err(|error| self.fail(error)).ok()?.pop();
+        let read = |seq| self.disk.as_ref()?.entries(owner, seq, seq).map_err(|error| self.fail(error)).ok()?.pop();
         let whole = |slot: &Slot| slot.entry().or_else(|| read(slot.seq()).map(|(entry, _)| entry));
         queue.after(after, max).filter_map(whole).collect()
     }

@@ -9,12 +9,12 @@ use crate::queue::dispatch::MemberKey;
 /// A group's queue, its shard and its dispatcher.
 #[derive(Debug)]
 struct World {
-    lender: Lender,
+    view: SharedQueueView,
     queue: BTreeSet<u64>,
     next_seq: u64,
     dispatcher: Dispatcher,
-    lending: Lending,
-    asked: Option<Ask>,
+    window: PrefetchWindow,
+    asked: Option<ReserveRequest>,
     asks: usize,
     held: BTreeSet<u64>,
     discarded: BTreeSet<u64>,
@@ -27,11 +27,11 @@ fn member(n: u64) -> MemberKey {
 impl World {
     fn new(limit: usize, discard_oldest: bool, windows: &[u32]) -> Self {
         let mut world = Self {
-            lender: Lender { through: 0, limit, discard_oldest },
+            view: SharedQueueView { through: 0, limit, discard_oldest },
             queue: BTreeSet::new(),
             next_seq: 1,
             dispatcher: Dispatcher::new(),
-            lending: Lending::default(),
+            window: PrefetchWindow::default(),
             asked: None,
             asks: 0,
             held: BTreeSet::new(),
@@ -42,7 +42,7 @@ impl World {
     }
 
     fn expiring(mut self) -> Self {
-        self.lending.saw_expiry();
+        self.window.saw_expiry();
         self
     }
 
@@ -56,8 +56,8 @@ impl World {
 
     fn arrive(&mut self, count: u64) {
         for _ in 0..count {
-            if self.queue.len() >= self.lender.limit {
-                let oldest = self.queue.range(self.lender.through + 1..).next().copied().filter(|_| self.lender.discard_oldest);
+            if self.queue.len() >= self.view.limit {
+                let oldest = self.queue.range(self.view.through + 1..).next().copied().filter(|_| self.view.discard_oldest);
                 let Some(oldest) = oldest else { continue };
                 assert!(!self.held.contains(&oldest), "{oldest} is discarded and a member has it");
                 self.queue.remove(&oldest);
@@ -75,27 +75,27 @@ impl World {
             self.held.remove(seq);
             self.queue.remove(seq);
             self.dispatcher.done(*seq);
-            self.lending.finished();
+            self.window.finished();
         }
         self.pass();
     }
 
     /// What the actor does in a look.
     fn pass(&mut self) {
-        self.lending.look(self.lender);
+        self.window.observe(self.view);
         self.offer();
-        if self.lending.ask(self.lender, &self.dispatcher).is_some() {
-            self.forget_missing(self.lending.through(self.lender));
+        if self.window.next_request(self.view, &self.dispatcher).is_some() {
+            self.forget_missing(self.window.through(self.view));
             self.offer();
         }
-        if let Some(ask) = self.lending.ask(self.lender, &self.dispatcher) {
-            self.lending.asked(ask);
+        if let Some(ask) = self.window.next_request(self.view, &self.dispatcher) {
+            self.window.request_sent(ask);
             self.asked = Some(ask);
             self.asks += 1;
         }
-        for Dispatched { seq, .. } in self.dispatcher.dispatch(self.lending.through(self.lender)) {
+        for Dispatched { seq, .. } in self.dispatcher.dispatch(self.window.through(self.view)) {
             assert!(self.queue.contains(&seq), "{seq} was discarded and is handed out");
-            assert!(!self.lending.is_needed(self.lender) || seq <= self.lender.through);
+            assert!(!self.window.is_needed(self.view) || seq <= self.view.through);
             self.held.insert(seq);
         }
     }
@@ -114,10 +114,10 @@ impl World {
     /// The command is applied, or lost.
     fn answer(&mut self, applied: bool) {
         let Some(ask) = self.asked.take() else { return };
-        if applied && ask.from == self.lender.through {
-            self.lender.through = ask.through;
+        if applied && ask.from == self.view.through {
+            self.view.through = ask.through;
         }
-        if let Some(before) = self.lending.answered(applied.then_some(self.lender)) {
+        if let Some(before) = self.window.request_finished(applied.then_some(self.view)) {
             self.forget_missing(before);
         }
         self.pass();
@@ -138,9 +138,13 @@ fn where_nothing_is_discarded_or_expires_nothing_is_lent() {
     let mut world = World::new(10, false, &[4]);
     world.arrive(6);
     assert_eq!((world.held.len(), world.asks), (4, 0));
-    world.lending.saw_expiry();
+    world.window.saw_expiry();
     world.pass();
-    assert_eq!(world.asked, Some(Ask { from: 0, through: 6 + SURPLUS_MAX as u64 - 2 }), "what members have already included");
+    assert_eq!(
+        world.asked,
+        Some(ReserveRequest { from: 0, through: 6 + SURPLUS_MAX as u64 - 2 }),
+        "what members have already included"
+    );
     world.finish(2);
     assert_eq!(world.held.len(), 2, "nothing more before it is lent");
     world.answer(true);
@@ -181,7 +185,7 @@ fn the_oldest_that_no_member_has_is_discarded() {
     let mut world = World::new(5, true, &[1]);
     world.arrive(1);
     world.settle();
-    assert_eq!((&world.held, world.lender.through), (&BTreeSet::from([1]), 1));
+    assert_eq!((&world.held, world.view.through), (&BTreeSet::from([1]), 1));
     world.arrive(5);
     world.settle();
     assert_eq!(world.discarded, BTreeSet::from([2]));
@@ -192,20 +196,20 @@ fn the_oldest_that_no_member_has_is_discarded() {
 
 #[test]
 fn what_members_do_not_take_is_given_back_where_the_oldest_is_discarded() {
-    for (discard_oldest, limit, moving, stalled) in
+    for (discard_oldest, limit, progressing, stalled) in
         [(true, 400, 100, 0), (true, 60, 0, 0), (false, 400, SURPLUS_MAX, SURPLUS_MAX)]
     {
         let mut world = World::new(limit, discard_oldest, &[4]).expiring();
         world.arrive(20);
         world.settle();
-        let lent = |world: &World| world.lender.through as usize - world.held.last().map_or(0, |last| *last as usize);
+        let lent = |world: &World| world.view.through as usize - world.held.last().map_or(0, |last| *last as usize);
         assert_eq!((world.held.len(), lent(&world)), (4, stalled), "nobody is known to be done with anything");
         world.finish(4);
         world.settle();
         // More is asked for when a part of it is used up.
-        assert!(world.held.len() == 4 && (moving.saturating_sub(4)..=moving).contains(&lent(&world)));
-        assert_eq!(world.lending.is_idle_loan(world.lender, &world.dispatcher), discard_oldest && moving > 0);
-        world.lending.stall();
+        assert!(world.held.len() == 4 && (progressing.saturating_sub(4)..=progressing).contains(&lent(&world)));
+        assert_eq!(world.window.has_unused_reservation(world.view, &world.dispatcher), discard_oldest && progressing > 0);
+        world.window.stall();
         world.pass();
         world.settle();
         assert!((stalled.saturating_sub(4)..=stalled).contains(&lent(&world)));
@@ -222,7 +226,7 @@ fn while_no_member_is_there_nothing_is_lent() {
     world.answer(false);
     assert!(world.asked.is_some(), "it is asked again");
     world.settle();
-    assert_eq!(world.lender.through, 0);
+    assert_eq!(world.view.through, 0);
     // What expired or was discarded meanwhile is not handed out.
     world.queue.remove(&2);
     world.members(&[4]);
@@ -234,27 +238,27 @@ fn while_no_member_is_there_nothing_is_lent() {
 #[test]
 fn what_another_dispatcher_was_lent_is_asked_for_anew() {
     let mut world = World::new(100, false, &[4]);
-    world.lending = Lending::default();
+    world.window = PrefetchWindow::default();
     world = world.expiring();
-    world.lender.through = 50;
+    world.view.through = 50;
     world.arrive(2);
     assert_eq!(world.held.len(), 0);
     assert_eq!(world.asked.map(|ask| ask.from), Some(50));
     assert_eq!(
-        [1, 50, 51].map(|seq| world.lending.is_known(seq)),
+        [1, 50, 51].map(|seq| world.window.is_known(seq)),
         [false, false, true],
         "members may have what the other one gave them"
     );
     // The other one's last word comes after all.
-    world.lender.through = 0;
+    world.view.through = 0;
     world.answer(true);
     assert_eq!((world.held.len(), world.asked.map(|ask| ask.from)), (0, Some(0)));
     world.answer(true);
     assert_eq!(world.held.len(), 2);
     world.members(&[]);
-    assert!(world.lending.is_known(1), "no member is there");
-    world.lending.forget_holders();
-    assert!(!world.lending.is_known(u64::MAX), "nothing is known before the queue is looked at");
+    assert!(world.window.is_known(1), "no member is there");
+    world.window.forget_holders();
+    assert!(!world.window.is_known(u64::MAX), "nothing is known before the queue is looked at");
 }
 
 #[derive(Debug, Clone)]
@@ -290,7 +294,7 @@ proptest! {
     ) {
         let mut world = World::new(limit, discard_oldest, &[20]);
         if expiring {
-            world.lending.saw_expiry();
+            world.window.saw_expiry();
         }
         for op in ops {
             match op {
@@ -306,19 +310,19 @@ proptest! {
                 }
                 Op::Answer(applied) => world.answer(applied),
                 Op::Stall => {
-                    world.lending.stall();
+                    world.window.stall();
                     world.pass();
                 }
                 // A new leader knows nothing of what members have.
                 Op::AnotherLeader(through) => {
                     world.dispatcher = Dispatcher::new();
-                    world.lending = Lending::default();
+                    world.window = PrefetchWindow::default();
                     if expiring {
-                        world.lending.saw_expiry();
+                        world.window.saw_expiry();
                     }
                     world.held.clear();
                     world.asked = None;
-                    world.lender.through = through;
+                    world.view.through = through;
                     world.members(&[10, 3]);
                 }
             }
@@ -332,6 +336,6 @@ proptest! {
         prop_assert!(world.queue.is_empty(), "{} stay", world.queue.len());
         world.members(&[]);
         world.settle();
-        prop_assert_eq!(world.lender.through, 0);
+        prop_assert_eq!(world.view.through, 0);
     }
 }

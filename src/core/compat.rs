@@ -1,0 +1,142 @@
+//! Aliases that keep the public paths of commit 5cd2421 compiling. New code must not use them.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use crate::mqtt::GroupId;
+use crate::queue::{Dispatcher, PrefetchWindow, ReserveRequest, SharedQueueView};
+use crate::replica::{Command, QueueRead, ShardId, State, StoredRecords};
+
+pub use crate::signal::namespace::is_in_namespace as is_told_already;
+
+pub mod plant {
+    #[cfg(feature = "sim")]
+    pub use crate::fault_injection::inject as plant;
+    pub use crate::fault_injection::{InjectedFault as Plant, is_injected as is_planted};
+}
+
+pub mod lending {
+    pub use crate::queue::prefetch::{
+        PREFETCH_MAX as LENT_AHEAD_MAX, PrefetchWindow as Lending, ReserveRequest as Ask, SharedQueueView as Lender,
+    };
+}
+
+pub mod body {
+    pub use crate::replica::large_payload::{
+        Cut, INLINE_BYTES_MAX, PART_BYTES, PAYLOAD_BYTES_MAX as BODY_BYTES_MAX, cut, with_payload,
+    };
+}
+
+pub mod cold {
+    pub use crate::replica::on_disk::{READ_ENTRIES_MAX, ReadError, StoredRecords};
+}
+
+pub mod look {
+    pub use crate::replica::queue_read::{Fetch, Found, QueueRead as Look};
+}
+
+impl Dispatcher {
+    #[doc(hidden)]
+    #[inline]
+    pub fn room(&self) -> usize {
+        self.free_capacity()
+    }
+}
+
+impl PrefetchWindow {
+    #[doc(hidden)]
+    #[inline]
+    pub fn look(&mut self, view: SharedQueueView) {
+        self.observe(view);
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_idle_loan(&self, view: SharedQueueView, dispatcher: &Dispatcher) -> bool {
+        self.has_unused_reservation(view, dispatcher)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn ask(&self, view: SharedQueueView, dispatcher: &Dispatcher) -> Option<ReserveRequest> {
+        self.next_request(view, dispatcher)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn asked(&mut self, request: ReserveRequest) {
+        self.request_sent(request);
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn answered(&mut self, view: Option<SharedQueueView>) -> Option<u64> {
+        self.request_finished(view)
+    }
+}
+
+impl Command {
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn unheard(self, version: u16) -> Self {
+        self.bypassing_outbox(version)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_unheard(&self) -> bool {
+        self.bypasses_outbox()
+    }
+}
+
+impl State {
+    #[doc(hidden)]
+    #[inline]
+    pub fn over(shard: ShardId, records: Arc<dyn StoredRecords>, resident_bytes_max: usize) -> Self {
+        Self::with_disk(shard, records, resident_bytes_max)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn look(&self, client: &str, after: u64, max: usize) -> QueueRead {
+        self.read_queue(client, after, max)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn look_at_group(&self, group: &GroupId, after: u64, max: usize) -> QueueRead {
+        self.read_group_queue(group, after, max)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn lent_expiring(&self, group: &GroupId, max: usize) -> Vec<(u64, u64)> {
+        self.reserved_expiring(group, max)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn room(&self, client: &str) -> Option<usize> {
+        self.free_capacity(client)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn group_room(&self, group: &GroupId) -> Option<usize> {
+        self.group_free_capacity(group)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn due_in_one_go(&self, now_ms: u64, limit: u32, entries_max: usize) -> u32 {
+        self.expire_batch_len(now_ms, limit, entries_max)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_filling(&mut self) -> Option<ByteString> {
+        self.take_nearly_full()
+    }
+}
