@@ -10,10 +10,10 @@
 // What is measured lasts a stated time, and a foreign process is ready when it answers: it gives no condition to wait on.
 #![allow(clippy::disallowed_methods)]
 
-mod calm;
 mod client;
 #[path = "../common/mod.rs"]
 mod common;
+mod elections;
 mod failover;
 mod replicated;
 mod restart;
@@ -42,7 +42,7 @@ fn run(settings: &Settings) -> Result<bool, Failure> {
         ("silence", failover::silence),
         ("restart", restart::run),
         ("replicated", replicated::run),
-        ("calm", calm::run),
+        ("calm", elections::run),
     ];
     for (name, scene) in scenes.into_iter().filter(|(name, _)| settings.scenes.wants(name)) {
         eprintln!("{name} ({} s)", began.elapsed().as_secs());

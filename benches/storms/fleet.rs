@@ -11,7 +11,7 @@ use crate::common::nodes::Trio;
 
 const CONNECTED_WITHIN: Duration = Duration::from_secs(120);
 /// A look is a scrape, which costs the nodes too.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL: Duration = Duration::from_millis(500);
 
 /// Its clients stay connected until it is dropped.
 pub struct Fleet(Vec<Child>);
@@ -33,7 +33,7 @@ impl Fleet {
         }
         let began = Instant::now();
         loop {
-            thread::sleep(LOOK);
+            thread::sleep(POLL);
             let connected = trio.sum("com_hivemq_networking_connections_current");
             if connected >= clients as f64 {
                 return Ok(fleet);

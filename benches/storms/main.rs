@@ -12,11 +12,11 @@ mod churn;
 #[path = "../common/mod.rs"]
 mod common;
 mod device;
-mod ebb;
+mod fast_publishers;
 mod fleet;
 mod growth;
 mod load;
-mod outrun;
+mod mass_disconnect;
 mod overload;
 mod settings;
 mod tls;
@@ -40,8 +40,8 @@ fn run(settings: &Settings) -> Result<bool, Failure> {
     let mut report = Report::new(&settings.command(), settings.quick);
     let scenes: [(&str, Scene); 6] = [
         ("overload", overload::run),
-        ("ebb", ebb::run),
-        ("outrun", outrun::run),
+        ("ebb", mass_disconnect::run),
+        ("outrun", fast_publishers::run),
         ("tls", tls::run),
         ("growth", growth::run),
         ("churn", churn::run),

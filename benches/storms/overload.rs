@@ -107,8 +107,8 @@ async fn storm_beside(
 ) -> Result<(Outcome, Outcome, u64), Failure> {
     let begun = Arc::new(AtomicBool::new(false));
     let flow = pairs(settings.pairs, Some(RATE), CALM, expected + CALM / 2);
-    let mut gate = Gate(Arc::clone(&begun));
-    let flowing = thread::spawn(move || play(target(server), Scene::Flow(flow), &mut gate));
+    let mut start_signal = StartSignal(Arc::clone(&begun));
+    let flowing = thread::spawn(move || play(target(server), Scene::Flow(flow), &mut start_signal));
     while !begun.load(Ordering::Acquire) && !flowing.is_finished() {
         tokio::time::sleep(POLL).await;
     }
@@ -133,9 +133,9 @@ async fn storm_beside(
 }
 
 /// Says when what is there before is there.
-struct Gate(Arc<AtomicBool>);
+struct StartSignal(Arc<AtomicBool>);
 
-impl Observer for Gate {
+impl Observer for StartSignal {
     fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
         if mark == Mark::Begin {
             self.0.store(true, Ordering::Release);

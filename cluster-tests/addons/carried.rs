@@ -3,13 +3,13 @@
 use troupemq_mqtt::packet::{Publish, RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{ProtocolVersion, QoS};
 
-use super::keeper;
+use super::offline_subscriber;
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-const ROOM: usize = 5;
+const QUEUE_SIZE: usize = 5;
 const SUBSCRIPTION: u32 = 77;
 
 /// A message with every field, which is deleted where nothing retains it.
@@ -59,12 +59,12 @@ const ADDED: [(&str, &str, QoS, Properties); 3] = [
 #[tokio::test]
 async fn what_the_original_carries_is_kept_for_subscribers_of_every_kind() {
     let _permit = acquire(Weight::Node);
-    let mqtt = format!("<queued-messages><max-queue-size>{ROOM}</max-queue-size></queued-messages>");
+    let mqtt = format!("<queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>");
     let node = Node::ready(Config { mqtt, ..Config::default() });
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    keeper(&node, "full", "full").await;
-    keeper(&node, "brief", "brief").await;
-    for _ in 0..ROOM {
+    offline_subscriber(&node, "full", "full").await;
+    offline_subscriber(&node, "brief", "brief").await;
+    for _ in 0..QUEUE_SIZE {
         publisher.publish("full", b"", QoS::AtLeastOnce).await;
     }
     let filters = ["$dead/nobody", "$dropped/+", "$expired/#"];
@@ -138,7 +138,7 @@ async fn of_a_shared_subscription_its_full_name_is_told() {
     let _permit = acquire(Weight::Node);
     let mqtt = "<queued-messages><max-queue-size>1</max-queue-size></queued-messages>".to_owned();
     let node = Node::ready(Config { mqtt, ..Config::default() });
-    keeper(&node, "member", "$share/group 1/t/+").await;
+    offline_subscriber(&node, "member", "$share/group 1/t/+").await;
     let mut watcher = subscribe(&node, &Options::v5("watcher"), &["$dropped/#", "$expired/#"], false).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     for topic in ["t/1", "t/2"] {

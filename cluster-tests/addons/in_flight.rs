@@ -5,7 +5,7 @@ use std::time::Duration;
 use troupemq_mqtt::QoS;
 use troupemq_mqtt::packet::Publish;
 
-use super::ear;
+use super::live_subscriber;
 use crate::harness::client::{Client, Options, Session, publish, user_property};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -20,7 +20,7 @@ const EXPIRED: &str = "com_hivemq_messages_expired_messages";
 async fn a_message_in_flight_expires_where_it_is_not_acknowledged_before_its_client_goes() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
-    let mut told = ear(&node, "told", &["$expired/t"]).await;
+    let mut told = live_subscriber(&node, "told", &["$expired/t"]).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     let kept = |id: &str| Options::v5(id).persistent();
     let mut clients = Vec::new();
@@ -61,7 +61,7 @@ async fn a_message_in_flight_expires_where_it_is_not_acknowledged_before_its_cli
 async fn a_message_of_a_shared_subscription_that_expires_behind_the_windows_of_its_members_is_told_once() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
-    let mut told = ear(&node, "told", &["$expired/#"]).await;
+    let mut told = live_subscriber(&node, "told", &["$expired/#"]).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     let mut members = Vec::new();
     for id in ["m-1", "m-2"] {
@@ -109,7 +109,7 @@ async fn a_message_of_a_shared_subscription_that_expires_behind_the_windows_of_i
 async fn a_message_of_a_shared_subscription_that_a_member_has_in_flight_does_not_expire() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
-    let mut told = ear(&node, "told", &["$expired/#"]).await;
+    let mut told = live_subscriber(&node, "told", &["$expired/#"]).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     let mut members = Vec::new();
     for (id, filter) in [("acknowledges", "t"), ("dies", "t"), ("busy", "t/#"), ("away", "t")] {

@@ -3,7 +3,7 @@
 use serde_json::json;
 use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
-use super::ear;
+use super::live_subscriber;
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::events::{self, Event};
@@ -79,7 +79,10 @@ async fn an_event_has_every_field_that_is_known_and_no_other() {
     }
     // There is no history.
     watcher.disconnect().await;
-    ear(&node, "late", &["$client-events/all/client-id/plain", "$client-events/all/client-id/watcher"]).await.nothing().await;
+    live_subscriber(&node, "late", &["$client-events/all/client-id/plain", "$client-events/all/client-id/watcher"])
+        .await
+        .nothing()
+        .await;
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use troupemq_mqtt::QoS;
 
 use super::counters::{Counters, Moves, NAMES, moves};
-use super::{ear, keeper};
+use super::{live_subscriber, offline_subscriber};
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::events;
@@ -12,11 +12,11 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::{QUIET, http};
 
 /// Room in every queue.
-const ROOM: usize = 2;
+const QUEUE_SIZE: usize = 2;
 
 fn node(more: &str, retained: usize) -> Node {
     let mqtt = format!(
-        "<queued-messages><max-queue-size>{ROOM}</max-queue-size></queued-messages>\
+        "<queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>\
          <retained-messages><max-messages>{retained}</max-messages></retained-messages>{more}"
     );
     Node::ready(Config { mqtt, ..Config::default() })
@@ -27,13 +27,13 @@ async fn counters_of_dead_dropped_and_lifecycle_topics_move_by_what_happens() {
     const CREATED_CLIENT: &str = "dropped.topic.message-created.client.count";
     let _permit = acquire(Weight::Node);
     let node = node("", 1);
-    let _events = ear(&node, "events", &[events::FILTER]).await;
+    let _events = live_subscriber(&node, "events", &[events::FILTER]).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    keeper(&node, "keeper of dead", "$dead/heard").await;
-    keeper(&node, "keeper of dropped", "$dropped/full").await;
-    keeper(&node, "sleeper", "full").await;
-    keeper(&node, "member", "$share/g/shared").await;
-    let _ear = ear(&node, "ear", &["$dead/heard", "$dropped/full"]).await;
+    offline_subscriber(&node, "keeper of dead", "$dead/heard").await;
+    offline_subscriber(&node, "keeper of dropped", "$dropped/full").await;
+    offline_subscriber(&node, "sleeper", "full").await;
+    offline_subscriber(&node, "member", "$share/g/shared").await;
+    let _subscriber = live_subscriber(&node, "ear", &["$dead/heard", "$dropped/full"]).await;
     let mut counters = Counters::of(&[&node]);
 
     let client = Client::connect(node.mqtt(), &Options::v5("comes and goes")).await;
@@ -48,7 +48,7 @@ async fn counters_of_dead_dropped_and_lifecycle_topics_move_by_what_happens() {
     publisher.publish("nobody", b"", QoS::AtLeastOnce).await;
     counters
         .moved("a message that is dead, and so is what tells of it", &moves(&[("dead.count", 2), ("dead.topic.dead.count", 1)]));
-    for _ in 0..ROOM {
+    for _ in 0..QUEUE_SIZE {
         publisher.publish("heard", b"", QoS::AtLeastOnce).await;
         counters.moved("a dead message that two hear of", &moves(&[("dead.count", 1), ("dead.topic.enqueued.count", 2)]));
     }
@@ -66,11 +66,11 @@ async fn counters_of_dead_dropped_and_lifecycle_topics_move_by_what_happens() {
         ]),
     );
 
-    for _ in 0..ROOM {
+    for _ in 0..QUEUE_SIZE {
         publisher.publish("full", b"", QoS::AtLeastOnce).await;
     }
     counters.moved("messages that are queued", &Moves::new());
-    for _ in 0..ROOM {
+    for _ in 0..QUEUE_SIZE {
         publisher.publish("full", b"", QoS::AtLeastOnce).await;
         counters.moved(
             "a message for a full queue that two hear of",
@@ -88,7 +88,7 @@ async fn counters_of_dead_dropped_and_lifecycle_topics_move_by_what_happens() {
         ]),
     );
 
-    for _ in 0..=ROOM {
+    for _ in 0..=QUEUE_SIZE {
         publisher.publish("shared", b"", QoS::AtLeastOnce).await;
     }
     let unheard = [("dropped.count", 1), ("dead.count", 2), ("dropped.topic.dead.count", 1), ("dead.topic.dead.count", 1)];
@@ -112,18 +112,18 @@ async fn counters_of_expired_messages_move_by_what_happens() {
     let _permit = acquire(Weight::Node);
     // Also the messages of the add-ons expire, within two seconds.
     let node = node("<message-expiry><max-interval>2</max-interval></message-expiry>", 100);
-    let _events = ear(&node, "events", &[events::FILTER]).await;
+    let _events = live_subscriber(&node, "events", &[events::FILTER]).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     for topic in ["told", "untold"] {
-        keeper(&node, topic, topic).await;
+        offline_subscriber(&node, topic, topic).await;
     }
-    for n in 0..=ROOM {
-        keeper(&node, &format!("many-{n}"), "many").await;
+    for n in 0..=QUEUE_SIZE {
+        offline_subscriber(&node, &format!("many-{n}"), "many").await;
     }
-    keeper(&node, "keeper of dead", "$dead/gone").await;
-    keeper(&node, "keeper of told", "$expired/told").await;
-    keeper(&node, "keeper of many", "$expired/many").await;
-    let _ear = ear(&node, "ear", &["$expired/told"]).await;
+    offline_subscriber(&node, "keeper of dead", "$dead/gone").await;
+    offline_subscriber(&node, "keeper of told", "$expired/told").await;
+    offline_subscriber(&node, "keeper of many", "$expired/many").await;
+    let _subscriber = live_subscriber(&node, "ear", &["$expired/told"]).await;
     let mut counters = Counters::of(&[&node]);
 
     let told = [
@@ -144,7 +144,7 @@ async fn counters_of_expired_messages_move_by_what_happens() {
         ("expired.topic.dead.count", 1),
         ("dead.topic.dead.count", 1),
     ];
-    let all = i64::try_from(ROOM + 1).expect("a small number");
+    let all = i64::try_from(QUEUE_SIZE + 1).expect("a small number");
     let many = [
         ("expired-messages", all),
         ("expired.topic.enqueued.count", all),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use troupemq_mqtt::QoS;
 
-use super::{ear, keeper};
+use super::{live_subscriber, offline_subscriber};
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -12,7 +12,7 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::{QUIET, SOON};
 
 /// Room in the queues of those who keep messages of add-on topics, all of which expire within four seconds: long enough for what comes before that.
-const ROOM: usize = 2;
+const QUEUE_SIZE: usize = 2;
 const VISITOR: &str = "$client-events/all/client-id/visitor";
 
 #[tokio::test]
@@ -20,37 +20,37 @@ async fn each_namespace_is_told_of_in_the_others_and_never_in_itself() {
     let _permit = acquire(Weight::Node);
     let mqtt = format!(
         "<message-expiry><max-interval>4</max-interval></message-expiry>\
-         <queued-messages><max-queue-size>{ROOM}</max-queue-size></queued-messages>"
+         <queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>"
     );
     let node = Node::ready(Config { mqtt, ..Config::default() });
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    for n in 0..=ROOM {
-        keeper(&node, &format!("brief-{n}"), "brief").await;
+    for n in 0..=QUEUE_SIZE {
+        offline_subscriber(&node, &format!("brief-{n}"), "brief").await;
     }
     for topic in ["full", "unheard"] {
-        keeper(&node, topic, topic).await;
+        offline_subscriber(&node, topic, topic).await;
     }
     for filter in ["$expired/brief", "$dropped/full", "$dead/nobody", VISITOR] {
-        keeper(&node, &format!("keeper of {filter}"), filter).await;
+        offline_subscriber(&node, &format!("keeper of {filter}"), filter).await;
     }
     let pairs = ["$dropped/$expired/#", "$expired/$dropped/#", "$dropped/$dead/#", "$expired/$dead/#"];
     let of_clients = ["$dropped/$client-events/#", "$expired/$client-events/#"];
     let never =
         ["$expired/$expired/#", "$dropped/$dropped/#", "$dead/$dead/#", "$dead/$expired/$dead/#", "$dead/$dropped/$dead/#"];
     let of_dead = ["$dead/$expired/unheard", "$dead/$dropped/unheard", "$dead/$client-events/all/client-id/other"];
-    let mut told = ear(&node, "told", &[&pairs[..], &of_clients, &never, &of_dead].concat()).await;
+    let mut told = live_subscriber(&node, "told", &[&pairs[..], &of_clients, &never, &of_dead].concat()).await;
     // Neither a wildcard at the first level, nor the name without its namespace.
     let mut outside =
-        ear(&node, "outside", &["+/brief", "+/full", "+/nobody", "+/$client-events/#", "$client-events/brief"]).await;
+        live_subscriber(&node, "outside", &["+/brief", "+/full", "+/nobody", "+/$client-events/#", "$client-events/brief"]).await;
 
     // Three expire at once, of which the third has no room on $expired/brief; the two expire there.
     let mut packet = publish("brief", b"", QoS::AtLeastOnce);
     packet.properties.message_expiry_interval = Some(1);
     publisher.try_publish(packet).await.expect("acknowledged");
     // The first two fill the queues of `full` and `unheard`, in which they expire; of the others $dropped/full keeps two, until they expire.
-    for n in 0..2 * ROOM {
+    for n in 0..2 * QUEUE_SIZE {
         publisher.publish("full", b"", QoS::AtLeastOnce).await;
-        if n <= ROOM {
+        if n <= QUEUE_SIZE {
             publisher.publish("unheard", b"", QoS::AtLeastOnce).await;
             publisher.publish("nobody", b"", QoS::AtLeastOnce).await;
         }

@@ -3,7 +3,7 @@
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use super::ear;
+use super::live_subscriber;
 use crate::harness::client::{Client, Options, user_property};
 use crate::harness::config::Config;
 use crate::harness::events;
@@ -34,9 +34,9 @@ fn node() -> Node {
 async fn what_is_prevented_inbound_is_acknowledged_and_goes_to_nobody() {
     let _permit = acquire(Weight::Node);
     let node = node();
-    let mut told = ear(&node, "told", &["$dropped/#", "$dead/in/#", "$dead/other"]).await;
-    let mut heard = ear(&node, "heard", &["in/#"]).await;
-    let mut events = ear(&node, "events", &[events::FILTER]).await;
+    let mut told = live_subscriber(&node, "told", &["$dropped/#", "$dead/in/#", "$dead/other"]).await;
+    let mut heard = live_subscriber(&node, "heard", &["in/#"]).await;
+    let mut events = live_subscriber(&node, "events", &[events::FILTER]).await;
     for (id, topic) in [("publisher", "in/t"), ("mute", "other")] {
         for options in [Options::v5(id), Options::v5(id).persistent(), Options::v3(id)] {
             let mut publisher = Client::connect(node.mqtt(), &options).await;
@@ -62,7 +62,7 @@ async fn what_is_prevented_inbound_is_acknowledged_and_goes_to_nobody() {
 async fn what_is_prevented_outbound_goes_to_all_others_and_holds_up_nothing() {
     let _permit = acquire(Weight::Node);
     let node = node();
-    let mut told = ear(&node, "told", &["$dropped/#"]).await;
+    let mut told = live_subscriber(&node, "told", &["$dropped/#"]).await;
     let mut other = Client::connect(node.mqtt(), &Options::v5("other")).await;
     other.subscribe("out/#", QoS::ExactlyOnce).await;
     let mut member = Client::connect(node.mqtt(), &Options::v5("member")).await;

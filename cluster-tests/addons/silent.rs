@@ -3,7 +3,7 @@
 use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use super::ear;
+use super::live_subscriber;
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -20,7 +20,7 @@ async fn leaves(node: &Node, options: &Options, filter: &str) {
 async fn messages_of_a_session_that_ends_are_not_told_though_they_would_expire_then() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
-    let mut told = ear(&node, "told", &["$expired/#", "$dropped/#", "$dead/t"]).await;
+    let mut told = live_subscriber(&node, "told", &["$expired/#", "$dropped/#", "$dead/t"]).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     // One ends by its interval, one by a clean start; the last one stays, and says when it is time.
     leaves(&node, &Options::v5("ends").expiry(1), "t").await;
@@ -45,7 +45,7 @@ async fn messages_of_a_session_that_ends_are_not_told_though_they_would_expire_t
 async fn what_no_receiver_is_to_have_is_neither_dead_nor_dropped() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
-    let mut told = ear(&node, "told", &["$dropped/#", "$dead/away", "$dead/own", "$dead/end"]).await;
+    let mut told = live_subscriber(&node, "told", &["$dropped/#", "$dead/away", "$dead/own", "$dead/end"]).await;
     leaves(&node, &Options::v5("away").persistent(), "away").await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     // QoS 0 is not kept for those who are away.
@@ -70,7 +70,7 @@ async fn what_no_receiver_is_to_have_is_neither_dead_nor_dropped() {
 async fn a_will_is_dead_or_expires_as_any_message_of_its_client() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
-    let mut told = ear(&node, "told", &["$dead/will/#", "$expired/will/#"]).await;
+    let mut told = live_subscriber(&node, "told", &["$dead/will/#", "$expired/will/#"]).await;
     leaves(&node, &Options::v5("sleeper").persistent(), "will/kept").await;
     let options = |id: &str, topic: &str, delay_s: u32| {
         let options = Options::v5(id).expiry(60).will(topic, id, delay_s);

@@ -50,7 +50,7 @@ enum Where {
 use Where::{None as NotHere, Tests};
 
 const ROWS: &[(u16, Where)] = &[
-    (2, Tests(&["faults::rows::a_queue_is_had_from_the_others_while_the_node_that_served_it_is_down"])),
+    (2, Tests(&["faults::cases::a_queue_is_had_from_the_others_while_the_node_that_served_it_is_down"])),
     (
         7,
         Tests(&[
@@ -59,12 +59,12 @@ const ROWS: &[(u16, Where)] = &[
         ]),
     ),
     (8, Tests(&["cluster::damage::a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_peers"])),
-    (9, Tests(&["faults::rows::two_or_three_nodes_that_restart_together_come_back_with_what_they_had"])),
+    (9, Tests(&["faults::cases::two_or_three_nodes_that_restart_together_come_back_with_what_they_had"])),
     (11, Tests(&["cluster::numbered::qos_1_publishes_acknowledged_while_nodes_are_killed_all_arrive"])),
     (
         12,
         Tests(&[
-            "cluster::founding::nodes_that_do_not_list_themselves_found_one_cluster",
+            "cluster::bootstrap::nodes_that_do_not_list_themselves_found_one_cluster",
             "faults::partitions::nodes_that_cannot_reach_each_other_found_no_cluster_each",
         ]),
     ),
@@ -80,7 +80,7 @@ const ROWS: &[(u16, Where)] = &[
     // has it from a variable, and without it the library's cluster tests of mixed versions stand for it.
     (26, Tests(&["cluster::upgrade::directories_of_the_release_before_are_served"])),
     (36, Tests(&["faults::exactly_once::qos_2_is_exactly_once_in_every_phase_whatever_happens"])),
-    (45, Tests(&["faults::rows::a_queue_keeps_its_order_for_a_client_that_goes_from_node_to_node"])),
+    (45, Tests(&["faults::cases::a_queue_keeps_its_order_for_a_client_that_goes_from_node_to_node"])),
     (
         53,
         Tests(&[
@@ -95,7 +95,7 @@ const ROWS: &[(u16, Where)] = &[
     (72, Tests(&["cluster::shared::no_member_comes_back_from_the_dead_when_nodes_restart"])),
     (74, Tests(&["cluster::shared::members_share_what_the_broker_publishes_on_all_nodes"])),
     (75, Tests(&["cluster::visible::what_is_published_anywhere_after_a_suback_matches_and_after_an_unsuback_does_not"])),
-    (100, Tests(&["faults::rows::a_storm_of_clients_that_give_up_and_retry_converges"])),
+    (100, Tests(&["faults::cases::a_storm_of_clients_that_give_up_and_retry_converges"])),
     (3, Tests(&["cases::durability::an_offline_session_takes_messages_after_a_restart"])),
     (6, Tests(&["cases::durability::the_disk_does_not_grow_with_what_was_consumed"])),
     (

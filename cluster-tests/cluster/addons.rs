@@ -16,7 +16,7 @@ use crate::harness::{QUIET, SOON, events, wait};
 /// Enough for every shard to have some.
 const SLEEPERS: usize = 18;
 /// Room in every queue.
-const ROOM: usize = 40;
+const QUEUE_SIZE: usize = 40;
 
 /// (add-on topic, client the property names) and how often it came.
 type Told = BTreeMap<(String, String), usize>;
@@ -57,7 +57,7 @@ async fn sleepers(trio: &Trio, filter: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_of_all_nodes_are_told_once_to_watchers_at_all_nodes_and_counted_once() {
     let mut trio = Trio::ready_with(Weight::Cluster, |config| {
-        config.mqtt = format!("<queued-messages><max-queue-size>{ROOM}</max-queue-size></queued-messages>");
+        config.mqtt = format!("<queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>");
     });
     let ids = sleepers(&trio, "brief/+").await;
     let mut heard = Client::connect(trio.mqtt(0), &Options::v5("hears of clients")).await;
@@ -102,11 +102,11 @@ async fn events_of_all_nodes_are_told_once_to_watchers_at_all_nodes_and_counted_
         watcher.unsubscribe("$expired/brief/#").await;
         watcher.subscribe("$dropped/brief/#", QoS::AtLeastOnce).await;
     }
-    for n in 0..=ROOM {
+    for n in 0..=QUEUE_SIZE {
         publishers[n % 3].publish(&format!("brief/{n}"), b"x", QoS::AtLeastOnce).await;
     }
     for watcher in &mut watchers {
-        assert_eq!(told(watcher, "hmq-drop-client", SLEEPERS).await, once_each(&format!("$dropped/brief/{ROOM}")));
+        assert_eq!(told(watcher, "hmq-drop-client", SLEEPERS).await, once_each(&format!("$dropped/brief/{QUEUE_SIZE}")));
     }
     let expected = moves(&[
         ("dropped.count", each),

@@ -1,13 +1,12 @@
 //! Three nodes.
 
 mod addons;
+mod bootstrap;
 mod carried;
 mod damage;
 mod declared;
 pub mod disks;
 mod drain;
-mod founding;
-mod give_back;
 mod growth;
 mod large;
 mod membership;
@@ -18,6 +17,7 @@ mod partition;
 mod pause;
 mod power;
 mod prometheus;
+mod reclaim;
 mod redelivery;
 mod restart;
 mod retained;

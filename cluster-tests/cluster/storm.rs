@@ -96,7 +96,7 @@ async fn every_connection_has_one_connected_and_one_disconnected_while_nodes_are
     println!("all events there {:?} after the last client had gone", settled.elapsed());
     stop_watching.send(true).expect("the watcher is there");
     let watcher = watcher.await.expect("the watcher ends well");
-    judge(&histories, &told.lock().expect("not poisoned"));
+    verify(&histories, &told.lock().expect("not poisoned"));
     assert_eq!(watcher.wrongly_redelivered, Vec::<String>::new());
 }
 
@@ -109,7 +109,7 @@ fn complete(histories: &BTreeMap<String, Vec<Attempt>>, told: &Told) -> bool {
     })
 }
 
-fn judge(histories: &BTreeMap<String, Vec<Attempt>>, told: &Told) {
+fn verify(histories: &BTreeMap<String, Vec<Attempt>>, told: &Told) {
     let mut faults = Vec::new();
     let (mut accepted, mut unknown, mut unknown_told) = (0, 0, 0);
     for (id, attempts) in histories {

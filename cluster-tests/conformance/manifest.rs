@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use super::checks;
-use super::passages::scenarios;
+use super::transitions::scenarios;
 use crate::harness::repository;
 
 /// A version of the standard with as many statements as its Appendix B numbers.
@@ -41,7 +41,7 @@ pub struct Statement {
     text: String,
     /// Checks by their whole name, such as `5/MQTT-3.1.2-24/message-too-large-not-sent`.
     pub normative: Vec<String>,
-    passages: Vec<String>,
+    transitions: Vec<String>,
     /// `path::function` in `cluster-tests` or `src`.
     tests: Vec<String>,
     unprovable: Option<String>,
@@ -59,7 +59,7 @@ pub struct Counts {
 
 impl Statement {
     fn is_proved(&self) -> bool {
-        !(self.normative.is_empty() && self.passages.is_empty() && self.tests.is_empty())
+        !(self.normative.is_empty() && self.transitions.is_empty() && self.tests.is_empty())
     }
 }
 
@@ -105,7 +105,7 @@ fn parse(text: &str, prefix: &str) -> Result<Vec<Statement>, String> {
                 side,
                 text: String::new(),
                 normative: Vec::new(),
-                passages: Vec::new(),
+                transitions: Vec::new(),
                 tests: Vec::new(),
                 unprovable: None,
             });
@@ -119,7 +119,7 @@ fn parse(text: &str, prefix: &str) -> Result<Vec<Statement>, String> {
         match detail.split_once(": ") {
             _ if statement.text.is_empty() => detail.clone_into(&mut statement.text),
             Some(("normative", names)) => statement.normative.extend(names.split(' ').map(of_check)),
-            Some(("passage", names)) => statement.passages.extend(names.split(' ').map(str::to_owned)),
+            Some(("transition", names)) => statement.transitions.extend(names.split(' ').map(str::to_owned)),
             Some(("test" | "unit", name)) => statement.tests.push(name.to_owned()),
             Some(("unprovable", reason)) => statement.unprovable = Some(reason.to_owned()),
             None if detail == "observed" => statement.normative.push(of_check("observed")),
@@ -180,7 +180,7 @@ fn every_proof_exists() {
                 };
                 assert!(known, "{id}: there is no check {check}");
             }
-            for scenario in &statement.passages {
+            for scenario in &statement.transitions {
                 assert!(scenarios::ALL.iter().any(|known| known.name == *scenario), "{id}: there is no scenario {scenario}");
             }
             for test in &statement.tests {

@@ -6,9 +6,9 @@ mod connect;
 mod flow;
 mod limited;
 pub mod manifest;
-mod passages;
 mod subscribe;
 mod three_nodes;
+mod transitions;
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

@@ -51,7 +51,7 @@ impl Load {
 
     /// Ends the load; what it found. Nothing that was acknowledged may be lost, no session, nothing out of order.
     #[track_caller]
-    pub fn judge(mut self) -> Value {
+    pub fn verify(mut self) -> Value {
         kill_process(Pid::from_child(&self.child), Signal::INT).expect("it can be signalled");
         let status = wait::until("the load ends", END, || self.child.try_wait().expect("it can be asked"));
         let text = std::fs::read_to_string(self.verdict.path()).expect("its verdict");
@@ -138,7 +138,7 @@ async fn watch(watcher: &mut Roamer, prefix: &str, enough: &AtomicBool, connecte
 /// Connects and disconnects of each client come in turn, each once, and none connected more than `moves` times after the first; the most that
 /// one did.
 #[track_caller]
-pub fn judge_events(events: &[Event], clients: usize, moves: usize) -> usize {
+pub fn verify_events(events: &[Event], clients: usize, moves: usize) -> usize {
     let mut histories: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
     for event in events {
         histories.entry(&event.client_id).or_default().push(event);

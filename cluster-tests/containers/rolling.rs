@@ -2,7 +2,7 @@
 //! same image and once with another.
 
 use super::engine::IMAGE;
-use super::load::{Load, Watcher, judge_events};
+use super::load::{Load, Watcher, verify_events};
 use super::pods::Pods;
 use super::service::Service;
 use crate::harness::permit::Weight;
@@ -52,8 +52,8 @@ fn roll(test: &str, pairs: usize, rate: usize) {
         wait::until("the service sends clients to it", SOON, || service.sends_to(pods.address(index)).then_some(()));
         (0..3).for_each(|member| pods.wait_members(member, 3));
     }
-    let verdict = load.judge();
-    let most = judge_events(&watcher.end(), 2 * pairs, MOVES);
+    let verdict = load.verify();
+    let most = verify_events(&watcher.end(), 2 * pairs, MOVES);
     println!(
         "rolled with {} clients: ready again after {stops:?}, moved at most {most} times; {} connections lost, {}",
         2 * pairs,

@@ -56,7 +56,7 @@ impl Service {
         std::thread::spawn(move || {
             // An error: there is no sender any more.
             while probing.has_changed().is_ok() {
-                look(&places, &probed);
+                probe_all(&places, &probed);
                 std::thread::sleep(PERIOD);
             }
         });
@@ -83,7 +83,7 @@ impl Service {
 }
 
 /// One round of probes.
-fn look(places: &Places, endpoints: &Mutex<Endpoints>) {
+fn probe_all(places: &Places, endpoints: &Mutex<Endpoints>) {
     let pods: Vec<Ipv4Addr> = places.lock().expect("no panic").values().copied().collect();
     for address in &pods {
         let ready = probe(*address, "readiness").is_some_and(|(status, _)| status == 200);

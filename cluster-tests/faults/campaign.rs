@@ -13,13 +13,13 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use troupemq_mqtt::{ProtocolVersion, QoS};
 
+use super::clients::RecordedClient;
 use super::history::Recorder;
 use super::islands::Islands;
-use super::judge::{Fault, Rule, Setting, judge};
 use super::net::{ENDS, NODES, Quality};
-use super::players::Player;
 use super::random::{Random, from_environment};
 use super::schedule::{self, Role, Step};
+use super::verifier::{Fault, Rule, Setting, verify};
 use crate::harness::client::Options;
 use crate::harness::config::Config;
 use crate::harness::events;
@@ -111,7 +111,7 @@ impl Stage {
         let addresses = islands.trio.all_mqtt();
         let (stop, stopped) = watch::channel(false);
         let (stop_receiving, receive_until) = watch::channel(false);
-        let player = |options: Options| Player::new(options, addresses.clone(), &recorder, seed);
+        let player = |options: Options| RecordedClient::new(options, addresses.clone(), &recorder, seed);
         let mut receiving = Vec::new();
         let mut subscriber_at = Arc::default();
         for (name, filters, qos, roam_ms, version) in [
@@ -255,9 +255,9 @@ impl Stage {
             }
         }
         let settled = Instant::now();
-        let judged = loop {
+        let violations = loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            let found = judge(&self.recorder.records(), &SETTING);
+            let found = verify(&self.recorder.records(), &SETTING);
             if settled.elapsed() > SETTLE || !found.iter().any(|fault| fault.rule.is_missing()) {
                 break found;
             }
@@ -269,7 +269,7 @@ impl Stage {
         for client in self.receiving {
             client.await.expect("the client ends well");
         }
-        faults.extend(if judged.is_empty() { judge(&self.recorder.records(), &SETTING) } else { judged });
+        faults.extend(if violations.is_empty() { verify(&self.recorder.records(), &SETTING) } else { violations });
         for node in &self.islands.trio.nodes {
             if node.stderr().contains("panicked") {
                 faults.push(Fault { rule: Rule::Lost, what: format!("{} panicked: {}", node.name, last_panic(&node.stderr())) });

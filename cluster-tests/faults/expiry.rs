@@ -127,7 +127,7 @@ const SLEEPERS: usize = 18;
 const GROUPS: usize = 6;
 const MESSAGES: usize = 30;
 /// Room in the queues of these, not in the analysts'.
-const ROOM: usize = 20;
+const QUEUE_SIZE: usize = 20;
 const QUIET_END: Duration = Duration::from_secs(1);
 
 /// The topic of a message, and the client or shared subscription that missed it.
@@ -160,7 +160,7 @@ async fn analyse(client: &mut Client, wanted: usize) -> Vec<(bool, Missed)> {
 async fn what_expires_or_is_dropped_while_leaders_are_killed_is_told_once() {
     let mut trio = Trio::ready_with(Weight::Whole, |config| {
         let is_small = config.cluster.as_ref().is_some_and(|cluster| cluster.node_name != "node3");
-        let room = if is_small { ROOM } else { 100_000 };
+        let room = if is_small { QUEUE_SIZE } else { 100_000 };
         config.mqtt = format!("<queued-messages><max-queue-size>{room}</max-queue-size></queued-messages>");
     });
     let mut receivers = BTreeSet::new();

@@ -5,17 +5,17 @@
 //! from a seed. What namespaces are needed for is skipped, with the reason, where they are not permitted.
 
 mod campaign;
+mod cases;
+mod clients;
 mod clocks;
 mod exactly_once;
 mod expiry;
 mod history;
 mod islands;
-mod judge;
 mod kit;
 mod net;
 mod partitions;
-mod players;
 mod random;
-mod rows;
 mod schedule;
+mod verifier;
 mod wills;

@@ -47,7 +47,7 @@ struct Inner {
 
 /// One connection's pen.
 #[derive(Clone)]
-pub struct Pen {
+pub struct ConnectionLog {
     recorder: Recorder,
     client: Arc<str>,
     connection: u32,
@@ -59,9 +59,9 @@ impl Recorder {
     }
 
     /// For the next connection of a client.
-    pub fn pen(&self, client: &str) -> Pen {
+    pub fn connection_log(&self, client: &str) -> ConnectionLog {
         let connection = self.0.connections.fetch_add(1, Ordering::Relaxed) + 1;
-        Pen { recorder: self.clone(), client: client.into(), connection }
+        ConnectionLog { recorder: self.clone(), client: client.into(), connection }
     }
 
     pub fn fault(&self, what: impl Into<String>) {
@@ -96,12 +96,12 @@ impl Recorder {
     }
 }
 
-impl Pen {
+impl ConnectionLog {
     /// Sees what the connection's client sends and receives.
     pub fn tap(&self) -> Tap {
-        let pen = self.clone();
+        let connection_log = self.clone();
         Tap::new(move |seen| {
-            pen.write(match seen {
+            connection_log.write(match seen {
                 Seen::Sent(packet) => What::Sent(packet.clone()),
                 Seen::Received(packet) => What::Received(packet.clone()),
                 Seen::Closed(how) => What::Closed(how.to_owned()),

@@ -22,7 +22,7 @@ const WAITING_MAX: usize = 20_000;
 /// Packets of one device in a row, before others have their turn.
 const BURST: usize = 64;
 /// The switch looks so often whether it is to stop.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(50);
 
 pub struct Switch {
     shared: Arc<Shared>,
@@ -100,9 +100,9 @@ impl Ports {
 
     /// Until a device has something, or the next packet is due.
     fn wait(&self) {
-        let due = self.late.peek().map_or(LOOK, |Reverse((at, ..))| at.saturating_duration_since(Instant::now()));
+        let due = self.late.peek().map_or(POLL, |Reverse((at, ..))| at.saturating_duration_since(Instant::now()));
         let mut ready: Vec<PollFd<'_>> = self.devices.iter().map(|device| PollFd::new(device, PollFlags::IN)).collect();
-        let timeout = Timespec { tv_sec: 0, tv_nsec: i64::from(due.min(LOOK).subsec_nanos()) };
+        let timeout = Timespec { tv_sec: 0, tv_nsec: i64::from(due.min(POLL).subsec_nanos()) };
         if poll(&mut ready, Some(&timeout)).is_err() {
             std::thread::sleep(Duration::from_millis(1));
         }

@@ -3,7 +3,7 @@
 use troupemq_mqtt::packet::{Publish, PublishProperties};
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
-use super::Passage;
+use super::Transition;
 use super::scenario::{Stage, full_properties, packet, send_ack, settle};
 use crate::harness::QUIET;
 use crate::harness::client::{Gone, Session, publish};
@@ -54,7 +54,7 @@ pub async fn what_was_not_acknowledged_comes_again(mut stage: Stage) {
         sent.push(*message);
     }
     let mut client = stage.pass(client, &options).await;
-    if stage.passage != Passage::SameConnection {
+    if stage.transition != Transition::SameConnection {
         for before in &sent {
             let Packet::Publish(again) = packet(&mut client).await else { panic!("no PUBLISH") };
             let wanted = Publish { dup: true, ..before.clone() };
@@ -96,7 +96,7 @@ pub async fn a_release_comes_again_and_its_message_does_not(mut stage: Stage) {
         ids.push(id);
     }
     let mut client = stage.pass(client, &options).await;
-    if stage.passage != Passage::SameConnection {
+    if stage.transition != Transition::SameConnection {
         for id in &ids {
             let again = packet(&mut client).await;
             assert!(matches!(&again, Packet::Pubrel(ack) if ack.packet_id.get() == *id), "PUBREL {id}, not {again:?}");

@@ -9,9 +9,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use troupemq_mqtt::{Packet, QoS};
 
-use super::history::{Pen, Recorder};
-use super::judge::ATTEMPT;
+use super::history::{ConnectionLog, Recorder};
 use super::random::Random;
+use super::verifier::ATTEMPT;
 use crate::harness::client::{Client, Gone, Options, Session, publish};
 
 /// A client goes elsewhere when it is not answered for so long.
@@ -26,13 +26,13 @@ const ASKS: Duration = Duration::from_millis(250);
 const ASKED_FOR: Duration = Duration::from_secs(5);
 
 /// One client id and its side of the session.
-pub struct Player {
+pub struct RecordedClient {
     pub id: String,
     options: Options,
     addresses: Vec<SocketAddr>,
     recorder: Recorder,
     pub random: Random,
-    client: Option<(Client, Pen)>,
+    client: Option<(Client, ConnectionLog)>,
     session: Session,
     /// Number attempts, so that their events can be told apart.
     numbered: bool,
@@ -43,7 +43,7 @@ pub struct Player {
     pub place: Arc<AtomicUsize>,
 }
 
-impl Player {
+impl RecordedClient {
     pub fn new(options: Options, addresses: Vec<SocketAddr>, recorder: &Recorder, seed: u64) -> Self {
         let id = options.client_id().to_owned();
         let salt = id.bytes().fold(seed, |salt, byte| salt.wrapping_mul(31).wrapping_add(u64::from(byte)));
@@ -85,8 +85,8 @@ impl Player {
     /// Tries to connect, once.
     async fn attempt(&mut self) {
         let node = self.random.index(self.addresses.len());
-        let pen = self.recorder.pen(&self.id);
-        let mut options = self.options.clone().tapped(pen.tap()).connack_within(PATIENCE);
+        let connection_log = self.recorder.connection_log(&self.id);
+        let mut options = self.options.clone().tapped(connection_log.tap()).connack_within(PATIENCE);
         if self.numbered {
             options = options.user_property(ATTEMPT, &self.attempts.to_string());
         }
@@ -98,10 +98,10 @@ impl Player {
             Ok(mut client) => {
                 client.patience = PATIENCE;
                 self.place.store(node, Ordering::Relaxed);
-                self.client = Some((client, pen));
+                self.client = Some((client, connection_log));
             }
             Err((_, session)) => {
-                pen.dropped();
+                connection_log.dropped();
                 self.session = session;
                 let pause = Duration::from_millis(50 + self.random.below(150));
                 tokio::time::sleep(pause).await;
@@ -111,8 +111,8 @@ impl Player {
 
     /// Closes the socket without a word.
     pub fn drop_connection(&mut self) {
-        if let Some((client, pen)) = self.client.take() {
-            pen.dropped();
+        if let Some((client, connection_log)) = self.client.take() {
+            connection_log.dropped();
             self.session = client.into_session();
         }
     }
@@ -125,7 +125,7 @@ impl Player {
 
     /// Leaves the connection open and connects anew; then looks whether the old one is still served.
     async fn take_over(&mut self) {
-        let Some((mut old, pen)) = self.client.take() else { return };
+        let Some((mut old, connection_log)) = self.client.take() else { return };
         self.session = std::mem::take(&mut old.session);
         self.client().await;
         // Whatever comes is in the history; nothing of it is answered.
@@ -141,7 +141,7 @@ impl Player {
                 break;
             }
         }
-        pen.dropped();
+        connection_log.dropped();
     }
 
     fn unacknowledged(&self) -> usize {

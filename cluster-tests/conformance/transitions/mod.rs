@@ -22,7 +22,7 @@ use scenario::{After, Stage};
 
 /// What lies between the halves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Passage {
+pub enum Transition {
     /// Nothing: the connection stays.
     SameConnection,
     /// The connection is cut, the next one goes to the same node.
@@ -35,15 +35,15 @@ pub enum Passage {
     AllKilled,
 }
 
-const PASSAGES: [Passage; 5] =
-    [Passage::SameConnection, Passage::Reconnect, Passage::OtherNode, Passage::NodeKilled, Passage::AllKilled];
+const TRANSITIONS: [Transition; 5] =
+    [Transition::SameConnection, Transition::Reconnect, Transition::OtherNode, Transition::NodeKilled, Transition::AllKilled];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_keep_every_promise_on_every_passage() {
     let mut trio = Trio::ready(Weight::Cluster);
     let mut failures = Vec::new();
-    for passage in PASSAGES {
-        failures.extend(run_all(&mut trio, passage).await);
+    for transition in TRANSITIONS {
+        failures.extend(run_all(&mut trio, transition).await);
     }
     for node in &trio.nodes {
         assert!(!node.stderr().contains("panicked"), "{}", node.stderr());
@@ -52,18 +52,18 @@ async fn sessions_keep_every_promise_on_every_passage() {
 }
 
 /// Runs all scenarios over one passage; the names of those that failed.
-async fn run_all(trio: &mut Trio, passage: Passage) -> Vec<String> {
+async fn run_all(trio: &mut Trio, transition: Transition) -> Vec<String> {
     let addresses = trio.all_mqtt();
     let (go, gone) = watch::channel(None);
     let (mut running, mut arrivals) = (Vec::new(), Vec::new());
-    for scenario in scenarios::ALL.iter().filter(|scenario| scenario.runs_over(passage)) {
+    for scenario in scenarios::ALL.iter().filter(|scenario| scenario.runs_over(transition)) {
         for version in [ProtocolVersion::V3_1_1, ProtocolVersion::V5] {
             if version != ProtocolVersion::V5 && scenario.only_v5 {
                 continue;
             }
             let (arrived, arrival) = oneshot::channel();
-            let stage = Stage::new(scenario.name, passage, version, addresses[0], arrived, gone.clone());
-            let name = format!("{passage:?}, {version:?}: {}", scenario.name);
+            let stage = Stage::new(scenario.name, transition, version, addresses[0], arrived, gone.clone());
+            let name = format!("{transition:?}, {version:?}: {}", scenario.name);
             running.push((name, tokio::spawn((scenario.run)(stage))));
             arrivals.push(arrival);
         }
@@ -72,7 +72,7 @@ async fn run_all(trio: &mut Trio, passage: Passage) -> Vec<String> {
         // An error: the scenario ended before its passage, which is told below.
         _ = arrival.await;
     }
-    let after = tokio::task::block_in_place(|| act(trio, passage));
+    let after = tokio::task::block_in_place(|| act(trio, transition));
     _ = go.send(Some(After { address: after }));
     let mut failed = Vec::new();
     for (name, task) in running {
@@ -81,7 +81,7 @@ async fn run_all(trio: &mut Trio, passage: Passage) -> Vec<String> {
             failed.push(name);
         }
     }
-    if passage == Passage::NodeKilled {
+    if transition == Transition::NodeKilled {
         tokio::task::block_in_place(|| {
             trio.nodes[0].launch();
             trio.wait_ready();
@@ -91,15 +91,15 @@ async fn run_all(trio: &mut Trio, passage: Passage) -> Vec<String> {
 }
 
 /// Does what the passage does to the nodes; where clients go afterwards.
-fn act(trio: &mut Trio, passage: Passage) -> SocketAddr {
-    match passage {
-        Passage::SameConnection | Passage::Reconnect => trio.mqtt(0),
-        Passage::OtherNode => trio.mqtt(1),
-        Passage::NodeKilled => {
+fn act(trio: &mut Trio, transition: Transition) -> SocketAddr {
+    match transition {
+        Transition::SameConnection | Transition::Reconnect => trio.mqtt(0),
+        Transition::OtherNode => trio.mqtt(1),
+        Transition::NodeKilled => {
             trio.nodes[0].kill();
             trio.mqtt(1)
         }
-        Passage::AllKilled => {
+        Transition::AllKilled => {
             trio.nodes.iter_mut().for_each(crate::harness::node::Node::kill);
             trio.start_all();
             trio.mqtt(0)

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use troupemq_mqtt::packet::{Publish, PublishProperties};
 use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
-use super::Passage;
+use super::Transition;
 use super::scenario::{Stage, finish, packet};
 use crate::harness::QUIET;
 use crate::harness::client::{Gone, Session, publish};
@@ -81,7 +81,7 @@ pub async fn aliases_do_not_last(mut stage: Stage) {
     publisher.try_publish(aliased(&stage.topic("t"))).await.expect("acknowledged");
     assert_eq!(subscriber.text().await, "x");
     let mut publisher = stage.pass(publisher, &options).await;
-    if stage.passage == Passage::SameConnection {
+    if stage.transition == Transition::SameConnection {
         publisher.try_publish(aliased("")).await.expect("acknowledged");
         assert_eq!(subscriber.text().await, "x");
         return;

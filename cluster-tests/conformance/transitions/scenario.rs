@@ -10,12 +10,12 @@ use tokio::time::{Instant, sleep};
 use troupemq_mqtt::packet::{Publish, PublishAck, PublishProperties, RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
-use super::Passage;
+use super::Transition;
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options, Session};
 
 /// A second half is given this long to begin.
-const PASSAGE_WITHIN: Duration = Duration::from_secs(90);
+const TRANSITION_WITHIN: Duration = Duration::from_secs(90);
 const RETRY: Duration = Duration::from_millis(50);
 
 pub type Run = fn(Stage) -> Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -31,8 +31,8 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    pub fn runs_over(&self, passage: Passage) -> bool {
-        !self.absent || passage != Passage::SameConnection
+    pub fn runs_over(&self, transition: Transition) -> bool {
+        !self.absent || transition != Transition::SameConnection
     }
 }
 
@@ -43,7 +43,7 @@ pub struct After {
 }
 
 pub struct Stage {
-    pub passage: Passage,
+    pub transition: Transition,
     pub version: ProtocolVersion,
     /// Begins the names of topics and clients, so that no scenario sees another.
     prefix: String,
@@ -56,14 +56,14 @@ pub struct Stage {
 impl Stage {
     pub fn new(
         scenario: &str,
-        passage: Passage,
+        transition: Transition,
         version: ProtocolVersion,
         address: SocketAddr,
         arrived: oneshot::Sender<()>,
         go: watch::Receiver<Option<After>>,
     ) -> Self {
-        let prefix = format!("{passage:?}/{version:?}/{scenario}");
-        Self { passage, version, prefix, address, arrived: Some(arrived), go }
+        let prefix = format!("{transition:?}/{version:?}/{scenario}");
+        Self { transition, version, prefix, address, arrived: Some(arrived), go }
     }
 
     pub fn topic(&self, name: &str) -> String {
@@ -97,13 +97,13 @@ impl Stage {
 
     /// The passage of a client that stays connected where it can: the same client, or the next connection of its session.
     pub async fn pass(&mut self, client: Client, options: &Options) -> Client {
-        if self.passage == Passage::SameConnection {
+        if self.transition == Transition::SameConnection {
             self.turn().await;
             return client;
         }
         // Cut before, but where the takeover and the death of a node are to cut it.
-        let (client, session) = match self.passage {
-            Passage::Reconnect => (None, Some(client.into_session())),
+        let (client, session) = match self.transition {
+            Transition::Reconnect => (None, Some(client.into_session())),
             _ => (Some(client), None),
         };
         self.turn().await;
@@ -119,14 +119,14 @@ impl Stage {
         if let Some(arrived) = self.arrived.take() {
             _ = arrived.send(());
         }
-        let waiting = tokio::time::timeout(PASSAGE_WITHIN, self.go.wait_for(Option::is_some)).await;
-        let after = waiting.expect("the passage takes place").expect("the conductor lives");
+        let waiting = tokio::time::timeout(TRANSITION_WITHIN, self.go.wait_for(Option::is_some)).await;
+        let after = waiting.expect("the transition takes place").expect("the conductor lives");
         self.address = after.expect("waited for").address;
     }
 
     /// Whether the node, and with it what was only on its way, was killed.
     pub fn is_killed(&self) -> bool {
-        matches!(self.passage, Passage::NodeKilled | Passage::AllKilled)
+        matches!(self.transition, Transition::NodeKilled | Transition::AllKilled)
     }
 }
 

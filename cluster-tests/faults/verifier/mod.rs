@@ -5,12 +5,12 @@
 
 mod delivery;
 mod identifiers;
-#[cfg(test)]
-mod judge_test;
 mod life;
 mod lifecycle;
 mod order;
 mod sessions;
+#[cfg(test)]
+mod verifier_test;
 mod wills;
 
 use std::fmt;
@@ -67,7 +67,7 @@ pub struct Setting {
 }
 
 /// All that is wrong.
-pub fn judge(records: &[Record], setting: &Setting) -> Vec<Fault> {
+pub fn verify(records: &[Record], setting: &Setting) -> Vec<Fault> {
     let lives = Lives::of(records);
     let mut faults = Vec::new();
     delivery::check(&lives, &mut faults);

@@ -14,7 +14,7 @@ pub fn check(lives: &Lives, watcher: &str, faults: &mut Vec<Fault>) {
     let Some(watching) = lives.clients.get(watcher) else { return };
     for (id, life) in &lives.clients {
         for connection in &life.connections {
-            let Some(will) = connection.connect.will.as_ref().filter(|will| judged(will)) else { continue };
+            let Some(will) = connection.connect.will.as_ref().filter(|will| is_verified(will)) else { continue };
             let same = |message: &&troupemq_mqtt::packet::Publish| message.topic == will.topic && message.payload == will.payload;
             let came = watching
                 .delivered
@@ -37,7 +37,7 @@ pub fn check(lives: &Lives, watcher: &str, faults: &mut Vec<Fault>) {
     }
 }
 
-fn judged(will: &Will) -> bool {
+fn is_verified(will: &Will) -> bool {
     will.properties.will_delay_interval.unwrap_or(0) == 0
 }
 

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{Packet, QoS};
 
-use super::Passage;
+use super::Transition;
 use super::scenario::{Stage, finish, packet};
 use crate::harness::client::{Client, Gone, Options, Session};
 use crate::harness::{QUIET, SOON};
@@ -16,13 +16,13 @@ pub async fn a_shared_message_is_completed_with_its_member(mut stage: Stage) {
     let (options, mut members, holder, begun) = begun_with_a_member(&stage).await;
     let member = members.swap_remove(holder);
     let mut holding = stage.pass(member, &options[holder]).await;
-    if stage.passage != Passage::SameConnection {
+    if stage.transition != Transition::SameConnection {
         let Packet::Publish(again) = packet(&mut holding).await else { panic!("no PUBLISH") };
         assert_eq!((again.packet_id, again.dup, &*again.payload), (begun.packet_id, true, b"begun".as_slice()));
     }
     finish(&mut holding, &begun).await;
-    let mut other = match stage.passage {
-        Passage::SameConnection | Passage::Reconnect => members.remove(0),
+    let mut other = match stage.transition {
+        Transition::SameConnection | Transition::Reconnect => members.remove(0),
         _ => stage.connect(&options[1 - holder], Session::default()).await,
     };
     assert_eq!(other.next_packet(QUIET).await, Err(Gone::Timeout), "the message is not the other member's");
@@ -36,8 +36,8 @@ pub async fn a_shared_message_ends_with_its_members_session(mut stage: Stage) {
     stage.turn().await;
     let fresh = stage.connect(&options[holder].clone().clean_start(true), Session::default()).await;
     assert!(!fresh.session_present());
-    let mut other = match stage.passage {
-        Passage::Reconnect => other,
+    let mut other = match stage.transition {
+        Transition::Reconnect => other,
         _ => stage.connect(&options[1 - holder], Session::default()).await,
     };
     assert_eq!(other.next_packet(2 * QUIET).await, Err(Gone::Timeout), "the message is gone with the session");

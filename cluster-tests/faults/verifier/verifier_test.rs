@@ -7,7 +7,7 @@ use troupemq_mqtt::packet::{Connack, ConnackProperties, Disconnect, DisconnectPr
 use troupemq_mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
 use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
-use super::{ATTEMPT, Rule, Setting, judge};
+use super::{ATTEMPT, Rule, Setting, verify};
 use crate::faults::history::{Record, What};
 use crate::harness::client::{Options, publish};
 
@@ -103,12 +103,12 @@ impl Story {
     }
 
     fn rules(&self) -> Vec<Rule> {
-        judge(&self.records, &SETTING).into_iter().map(|fault| fault.rule).collect()
+        verify(&self.records, &SETTING).into_iter().map(|fault| fault.rule).collect()
     }
 
     #[track_caller]
     fn is_right(&self) {
-        assert_eq!(judge(&self.records, &SETTING), []);
+        assert_eq!(verify(&self.records, &SETTING), []);
     }
 
     #[track_caller]
