@@ -1,4 +1,4 @@
-//! What of an expired, dropped or dead message is on its add-on topic, and for whom.
+//! Tests of the content of `$expired`, `$dropped` and `$dead` messages.
 
 use troupemq_mqtt::packet::{Publish, RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{ProtocolVersion, QoS};
@@ -12,7 +12,7 @@ use crate::harness::permit::{Weight, acquire};
 const QUEUE_SIZE: usize = 5;
 const SUBSCRIPTION: u32 = 77;
 
-/// A message with every field, which is deleted where nothing retains it.
+/// A message with every field set.
 fn original(topic: &str) -> Publish {
     let mut packet = publish(topic, &[0, b'x', 0xFF], QoS::ExactlyOnce);
     packet.retain = true;
@@ -44,7 +44,8 @@ async fn subscribe(node: &Node, options: &Options, filters: &[&str], retain_as_p
 /// User properties.
 type Properties = &'static [(&'static str, &'static str)];
 
-/// Each namespace with the topic of its original, the QoS of the copy it tells of, and the properties added, but for the time.
+/// For each namespace: the original topic, the QoS of the reported copy, and the added properties
+/// except the timestamp.
 const ADDED: [(&str, &str, QoS, Properties); 3] = [
     ("$dead", "nobody", QoS::ExactlyOnce, &[("hmq-dead-origin", "client"), ("hmq-dead-client", "publisher")]),
     (
@@ -94,9 +95,9 @@ async fn what_the_original_carries_is_kept_for_subscribers_of_every_kind() {
             assert_eq!(properties.content_type, kept.content_type, "{told}");
             assert_eq!(properties.response_topic, kept.response_topic, "{told}");
             assert_eq!(properties.correlation_data, kept.correlation_data, "{told}");
-            // Of the subscription, not of the original.
+            // The identifier comes from the add-on subscription, not from the original message.
             assert_eq!(properties.subscription_identifiers.to_vec(), [SUBSCRIPTION], "{told}");
-            // The time of the original is over; the broker has no maximum.
+            // The original's expiry interval is not carried over, and the broker has no maximum.
             assert_eq!(properties.message_expiry_interval, None, "{told}");
             let all: Vec<(&str, &str)> = properties.user_properties.iter().map(|(name, value)| (&**name, &**value)).collect();
             let (first, more) = all.split_at(3);
@@ -109,12 +110,13 @@ async fn what_the_original_carries_is_kept_for_subscribers_of_every_kind() {
             assert_eq!(more, added, "{told}");
         }
     }
-    // None of them is stored as retained, though their originals were to be.
+    // Add-on messages are not retained, even if the originals had RETAIN set.
     let mut late = subscribe(&node, &Options::v5("late"), &filters, true).await;
     late.nothing().await;
 }
 
-/// QoS 0 waits in the queue of the member that was chosen, and is the shared subscription's all the same.
+/// A QoS 0 message waits in the chosen member's queue, but its loss is reported for the shared
+/// subscription.
 #[tokio::test]
 async fn what_a_member_loses_of_qos_0_is_told_of_the_shared_subscription() {
     let _permit = acquire(Weight::Node);
@@ -132,7 +134,8 @@ async fn what_a_member_loses_of_qos_0_is_told_of_the_shared_subscription() {
     assert_eq!(node.metric("com_hivemq_messages_dropped_topic_message_created_shared_count"), 1.0);
 }
 
-/// The whole shared subscription is named, not the member; QoS 1 messages of it are dropped and expire in its own queue.
+/// Reports name the shared subscription, not the member. Its QoS 1 messages are dropped from, and
+/// expire in, its own queue.
 #[tokio::test]
 async fn of_a_shared_subscription_its_full_name_is_told() {
     let _permit = acquire(Weight::Node);

@@ -1,4 +1,4 @@
-//! The counters of the add-ons, read from `/metrics`, and by how much they move.
+//! Reads the add-on counters from `/metrics` and asserts how they change.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::harness::node::Node;
 use crate::harness::{QUIET, SOON};
 
-/// Every name of the seed's tables 3, 5, 7 and 11, behind `com.hivemq.messages.`.
+/// All add-on counters in HiveMQ's documentation, without the prefix `com.hivemq.messages.`.
 pub const NAMES: [&str; 19] = [
     "expired-messages",
     "expired.topic.dropped.count",
@@ -29,10 +29,10 @@ pub const NAMES: [&str; 19] = [
     "client-lifecycle-topic.skipped.count",
 ];
 
-/// How far counters moved, by name.
+/// Counter changes by name.
 pub type Moves = BTreeMap<&'static str, i64>;
 
-/// Counters that move, each by so much.
+/// Builds the expected changes.
 pub fn moves(all: &[(&'static str, i64)]) -> Moves {
     let mut moves = Moves::new();
     for (name, by) in all {
@@ -42,21 +42,22 @@ pub fn moves(all: &[(&'static str, i64)]) -> Moves {
     moves
 }
 
-/// The counters of one node, or of a cluster added up.
+/// The counters of one node, or their sums over a cluster.
 pub struct Counters<'a> {
     nodes: Vec<&'a Node>,
     before: Moves,
 }
 
 impl<'a> Counters<'a> {
-    /// Once they have come to rest.
+    /// Takes a baseline once the counters are stable.
     pub fn of(nodes: &[&'a Node]) -> Self {
         let mut counters = Self { nodes: nodes.to_vec(), before: Moves::new() };
         counters.before = counters.at_rest();
         counters
     }
 
-    /// Waits until these counters, and no others, have moved by exactly so much since they were looked at last, and stay there.
+    /// Waits until exactly these counters have changed by exactly these amounts since the last
+    /// call, and stay there.
     pub fn moved(&mut self, what: &str, expected: &Moves) {
         let deadline = Instant::now() + SOON;
         let mut moved = self.since();

@@ -1,4 +1,4 @@
-//! Messages that were sent and are not acknowledged when they expire.
+//! Tests of messages that expire while they are in flight.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::harness::{SOON, wait};
 const EXPIRY_S: u32 = 3;
 const EXPIRED: &str = "com_hivemq_messages_expired_messages";
 
-/// QoS 1 is told once its client is away; a QoS 2 message once sent goes to its end [MQTT-4.3.3-7].
+/// A QoS 1 message is reported once its client disconnects. A QoS 2 exchange that has begun is
+/// completed [MQTT-4.3.3-7].
 #[tokio::test]
 async fn a_message_in_flight_expires_where_it_is_not_acknowledged_before_its_client_goes() {
     let _permit = acquire(Weight::Node);
@@ -41,7 +42,7 @@ async fn a_message_in_flight_expires_where_it_is_not_acknowledged_before_its_cli
     clients.pop().expect("two of them").reset();
     let message = told.message().await;
     assert_eq!((&*message.payload, user_property(&message, "hmq-exp-client")), (&b"one"[..], Some("goes")));
-    // The other one may still acknowledge it.
+    // The other client may still acknowledge it.
     assert!(told.try_message(Duration::from_millis(1_500)).await.is_err());
     stays.reset();
     let message = told.message().await;
@@ -56,7 +57,7 @@ async fn a_message_in_flight_expires_where_it_is_not_acknowledged_before_its_cli
     }
 }
 
-/// Whoever finds it: the shard, the dispatcher, or the member it was handed to.
+/// The expiry may be detected by the shard, the dispatcher or the assigned member.
 #[tokio::test]
 async fn a_message_of_a_shared_subscription_that_expires_behind_the_windows_of_its_members_is_told_once() {
     let _permit = acquire(Weight::Node);
@@ -103,8 +104,9 @@ async fn a_message_of_a_shared_subscription_that_expires_behind_the_windows_of_i
     assert_eq!(message.payload, "stays");
 }
 
-/// What a member acknowledges, however late, did not expire. What no member has expires in its time, whether the shard finds it or the dispatcher,
-/// and what a member parts with unacknowledged expires then.
+/// A message that a member acknowledges, however late, does not expire. An unassigned message
+/// expires on time, in the shard or in the dispatcher. A message that a member leaves
+/// unacknowledged expires when that member disconnects.
 #[tokio::test]
 async fn a_message_of_a_shared_subscription_that_a_member_has_in_flight_does_not_expire() {
     let _permit = acquire(Weight::Node);
@@ -119,7 +121,7 @@ async fn a_message_of_a_shared_subscription_that_a_member_has_in_flight_does_not
         members.push(member);
     }
     let expired = node.metric(EXPIRED);
-    // What is published next waits behind it, lent to the dispatcher.
+    // The next messages wait behind this one, in the dispatcher's prefetch window.
     publisher.publish("t/busy", b"first", QoS::AtLeastOnce).await;
     assert_eq!(members[2].text().await, "first");
     members.pop().expect("four of them").disconnect().await;
@@ -140,7 +142,7 @@ async fn a_message_of_a_shared_subscription_that_a_member_has_in_flight_does_not
     assert_eq!(of_group(&told.message().await), "$share/dies/t");
     told.nothing().await;
     wait::until("they are counted", SOON, || (node.metric(EXPIRED) >= expired + 3.0).then_some(()));
-    // Nothing is left for anybody.
+    // No message is left for any member.
     for id in ["dies", "away"] {
         let mut member = Client::connect(node.mqtt(), &Options::v5(id).persistent()).await;
         member.nothing().await;

@@ -1,4 +1,4 @@
-//! `$client-events` with its options, and what its messages hold.
+//! Tests of `$client-events`: its options and the content of its messages.
 
 use serde_json::json;
 use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
@@ -16,7 +16,7 @@ async fn watcher(node: &Node) -> Client {
     watcher
 }
 
-/// Every field of the seed's table 10 that a plain connection has, and no other.
+/// An event has every field that HiveMQ documents for a plain connection, and no other.
 #[tokio::test]
 async fn an_event_has_every_field_that_is_known_and_no_other() {
     let _permit = acquire(Weight::Node);
@@ -77,7 +77,7 @@ async fn an_event_has_every_field_that_is_known_and_no_other() {
             }
         }
     }
-    // There is no history.
+    // Past events are not replayed.
     watcher.disconnect().await;
     live_subscriber(&node, "late", &["$client-events/all/client-id/plain", "$client-events/all/client-id/watcher"])
         .await
@@ -102,7 +102,7 @@ async fn user_names_identify_clients_where_so_configured_and_chosen_triggers_alo
                 Some(username) => Options::v5("x").username(username),
                 None => Options::v5("x"),
             };
-            // Ends that are not chosen, and those that are.
+            // Disconnects that the configuration excludes, and those that it selects.
             Client::connect(node.mqtt(), &options).await.disconnect().await;
             Client::connect(node.mqtt(), &options).await.reset();
             let mut first = Client::connect(node.mqtt(), &options).await;
@@ -114,7 +114,7 @@ async fn user_names_identify_clients_where_so_configured_and_chosen_triggers_alo
                 let message = watcher.message().await;
                 assert_eq!(Event::of(&message).short(), expected);
                 assert_eq!(&*message.topic, format!("$client-events/all/{topic}"));
-                // No interval of its own: the broker's.
+                // The event has no expiry interval of its own, so the broker's maximum applies.
                 let left = message.properties.message_expiry_interval.expect("the maximum");
                 assert!((290..=300).contains(&left), "{left}");
             }

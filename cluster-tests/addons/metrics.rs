@@ -1,4 +1,4 @@
-//! Every counter of the add-ons moves with what it counts, by exactly the number, and no other does.
+//! Tests that each add-on counter changes by exactly the expected amount, and no other does.
 
 use troupemq_mqtt::QoS;
 
@@ -11,7 +11,7 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{QUIET, http};
 
-/// Room in every queue.
+/// The size limit of every queue.
 const QUEUE_SIZE: usize = 2;
 
 fn node(more: &str, retained: usize) -> Node {
@@ -40,7 +40,7 @@ async fn counters_of_dead_dropped_and_lifecycle_topics_move_by_what_happens() {
     counters.moved("a client comes", &moves(&[("client-lifecycle-topic.published.count", 1)]));
     client.disconnect().await;
     counters.moved("a client goes", &moves(&[("client-lifecycle-topic.published.count", 1)]));
-    // Three bytes for each of its characters: the topic would have more than 65,535.
+    // Each character is encoded as three bytes, so the topic would exceed 65,535 bytes.
     let client = Client::connect(node.mqtt(), &Options::v5(&"/".repeat(21_836))).await;
     client.disconnect().await;
     counters.moved("a client whose topic is too long", &moves(&[("client-lifecycle-topic.skipped.count", 2)]));
@@ -106,11 +106,11 @@ async fn counters_of_dead_dropped_and_lifecycle_topics_move_by_what_happens() {
     counters.moved("a message for which there is no room among the retained", &moves(&[&unheard[..], &[created]].concat()));
 }
 
-/// With three more sessions than the analyst's queue has room for.
+/// Includes three expiry reports for an analyst whose queue holds two.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn counters_of_expired_messages_move_by_what_happens() {
     let _permit = acquire(Weight::Node);
-    // Also the messages of the add-ons expire, within two seconds.
+    // Add-on messages expire too, within two seconds.
     let node = node("<message-expiry><max-interval>2</max-interval></message-expiry>", 100);
     let _events = live_subscriber(&node, "events", &[events::FILTER]).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
@@ -129,7 +129,7 @@ async fn counters_of_expired_messages_move_by_what_happens() {
     let told = [
         ("expired-messages", 1),
         ("expired.topic.enqueued.count", 2),
-        // In the queue of the one that is away.
+        // In the queue of the offline subscriber.
         ("expired-messages", 1),
         ("expired.topic.expired.count", 1),
     ];
@@ -139,7 +139,7 @@ async fn counters_of_expired_messages_move_by_what_happens() {
         ("dead.topic.enqueued.count", 1),
         ("expired-messages", 1),
         ("dead.topic.expired.count", 1),
-        // Nobody hears that it expired; that it is dead was told before.
+        // The expiry has no subscriber. The dead message was reported earlier.
         ("dead.count", 1),
         ("expired.topic.dead.count", 1),
         ("dead.topic.dead.count", 1),
@@ -165,7 +165,8 @@ async fn counters_of_expired_messages_move_by_what_happens() {
     counters.moved("all that expires", &moves(&[&told[..], &untold, &gone, &many].concat()));
 }
 
-/// The names are HiveMQ's; dots and dashes are underscores for Prometheus, and HELP has the name as it is.
+/// The names are HiveMQ's. Prometheus names replace dots and dashes with underscores, and HELP has
+/// the original name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_counter_of_the_add_ons_is_exposed_under_its_name() {
     let _permit = acquire(Weight::Node);
@@ -177,7 +178,7 @@ async fn every_counter_of_the_add_ons_is_exposed_under_its_name() {
         let help = format!("(metric=com.hivemq.messages.{name}, type=com.codahale.metrics.Counter)");
         assert!(page.lines().any(|line| line.starts_with(&format!("# HELP {exposed} ")) && line.ends_with(&help)), "{help}");
     }
-    // An add-on that is off counts nothing in its topic.
+    // A disabled add-on does not count messages on its topic.
     let mut counters = Counters::of(&[&node]);
     let mut client = Client::connect(node.mqtt(), &Options::v5("client")).await;
     client.publish("nobody", b"", QoS::AtLeastOnce).await;

@@ -1,4 +1,5 @@
-//! The MQTT Add-ons as `docs/addons.md` states them, on one node; `cluster::addons` and `faults::expiry` have what takes three.
+//! Tests of the add-on topics (`docs/addons.md`) on one node. `cluster::addons` and
+//! `faults::expiry` test them on three.
 
 mod carried;
 pub mod counters;
@@ -16,14 +17,14 @@ use troupemq_mqtt::QoS;
 use crate::harness::client::{Client, Options};
 use crate::harness::node::Node;
 
-/// A session that is away, and keeps what comes.
+/// Creates an offline persistent session that queues matching messages.
 async fn offline_subscriber(node: &Node, id: &str, filter: &str) {
     let mut client = Client::connect(node.mqtt(), &Options::v5(id).persistent()).await;
     client.subscribe(filter, QoS::AtLeastOnce).await;
     client.disconnect().await;
 }
 
-/// A client that is there and takes all of these, with QoS 0, which no queue limits.
+/// Connects a client that subscribes with QoS 0, so that the queue size limit does not apply.
 async fn live_subscriber(node: &Node, id: &str, filters: &[&str]) -> Client {
     let mut client = Client::connect(node.mqtt(), &Options::v5(id)).await;
     for filter in filters {

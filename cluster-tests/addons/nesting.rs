@@ -1,4 +1,5 @@
-//! Add-on topics of add-on topics (spec/hivemq.md 4.8): each pair there is, and none that must not be.
+//! Tests of nested add-on topics, such as `$dropped/$expired/..`: every allowed pair occurs, and no
+//! other.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{QUIET, SOON};
 
-/// Room in the queues of those who keep messages of add-on topics, all of which expire within four seconds: long enough for what comes before that.
+/// The queue size of the add-on subscribers. Their messages expire after four seconds, which leaves
+/// time for the earlier steps.
 const QUEUE_SIZE: usize = 2;
 const VISITOR: &str = "$client-events/all/client-id/visitor";
 
@@ -39,15 +41,17 @@ async fn each_namespace_is_told_of_in_the_others_and_never_in_itself() {
         ["$expired/$expired/#", "$dropped/$dropped/#", "$dead/$dead/#", "$dead/$expired/$dead/#", "$dead/$dropped/$dead/#"];
     let of_dead = ["$dead/$expired/unheard", "$dead/$dropped/unheard", "$dead/$client-events/all/client-id/other"];
     let mut told = live_subscriber(&node, "told", &[&pairs[..], &of_clients, &never, &of_dead].concat()).await;
-    // Neither a wildcard at the first level, nor the name without its namespace.
+    // Neither a first-level wildcard nor the topic without its namespace matches.
     let mut outside =
         live_subscriber(&node, "outside", &["+/brief", "+/full", "+/nobody", "+/$client-events/#", "$client-events/brief"]).await;
 
-    // Three expire at once, of which the third has no room on $expired/brief; the two expire there.
+    // Three messages expire at once. The third report is dropped from $expired/brief, and the other
+    // two expire there.
     let mut packet = publish("brief", b"", QoS::AtLeastOnce);
     packet.properties.message_expiry_interval = Some(1);
     publisher.try_publish(packet).await.expect("acknowledged");
-    // The first two fill the queues of `full` and `unheard`, in which they expire; of the others $dropped/full keeps two, until they expire.
+    // The first two messages fill the queues of `full` and `unheard`, and expire there. Of the
+    // reports for the others, $dropped/full keeps two until they expire.
     for n in 0..2 * QUEUE_SIZE {
         publisher.publish("full", b"", QoS::AtLeastOnce).await;
         if n <= QUEUE_SIZE {
@@ -55,7 +59,7 @@ async fn each_namespace_is_told_of_in_the_others_and_never_in_itself() {
             publisher.publish("nobody", b"", QoS::AtLeastOnce).await;
         }
     }
-    // Three events, the third of which finds no room.
+    // Three events, of which the third is dropped.
     let visitor = Options::v5("visitor");
     Client::connect(node.mqtt(), &visitor).await.disconnect().await;
     let _visitor = Client::connect(node.mqtt(), &visitor).await;

@@ -1,4 +1,5 @@
-//! `restrictions/prevented-messages`, TroupeMQ's own: messages that the operator keeps back are told as what an extension prevented.
+//! Tests of `restrictions/prevented-messages`, which HiveMQ does not have. Blocked messages are
+//! reported as HiveMQ reports those that an extension prevented.
 
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{QoS, ReasonCode};
@@ -40,7 +41,7 @@ async fn what_is_prevented_inbound_is_acknowledged_and_goes_to_nobody() {
     for (id, topic) in [("publisher", "in/t"), ("mute", "other")] {
         for options in [Options::v5(id), Options::v5(id).persistent(), Options::v3(id)] {
             let mut publisher = Client::connect(node.mqtt(), &options).await;
-            // Nothing inbound is done with events, though `#` is prevented for this client.
+            // Inbound rules do not apply to events, although `#` is prevented for this client.
             assert_eq!(&*events.message().await.topic, format!("$client-events/all/client-id/{id}"));
             for qos in ALL_QOS {
                 assert_eq!(publisher.publish(topic, b"kept back", qos).await, ReasonCode::Success);
@@ -69,7 +70,7 @@ async fn what_is_prevented_outbound_goes_to_all_others_and_holds_up_nothing() {
     member.subscribe("$share/g/out/shared", QoS::AtLeastOnce).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     for options in [Options::v5("barred"), Options::v5("barred").persistent(), Options::v3("barred")] {
-        // A window of one: were it used up, nothing would follow.
+        // With a window of one, nothing would follow if a prevented message used it up.
         let options = options.with(|connect| connect.properties.receive_maximum = Some(1));
         let mut barred = Client::connect(node.mqtt(), &options).await;
         for filter in ["out/t", "free"] {

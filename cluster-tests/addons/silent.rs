@@ -1,4 +1,4 @@
-//! What add-on topics do not tell.
+//! Tests of cases that must produce no add-on message.
 
 use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{QoS, ReasonCode};
@@ -9,7 +9,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Subscribes as a client that goes away.
+/// Subscribes and then disconnects.
 async fn leaves(node: &Node, options: &Options, filter: &str) {
     let mut client = Client::connect(node.mqtt(), options).await;
     client.subscribe(filter, QoS::ExactlyOnce).await;
@@ -22,7 +22,8 @@ async fn messages_of_a_session_that_ends_are_not_told_though_they_would_expire_t
     let node = Node::ready(Config::default());
     let mut told = live_subscriber(&node, "told", &["$expired/#", "$dropped/#", "$dead/t"]).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    // One ends by its interval, one by a clean start; the last one stays, and says when it is time.
+    // One session expires and one ends by a clean start. The last one remains and serves as a
+    // timer.
     leaves(&node, &Options::v5("ends").expiry(1), "t").await;
     leaves(&node, &Options::v5("begins anew").persistent(), "t").await;
     leaves(&node, &Options::v5("stays").persistent(), "t").await;
@@ -40,7 +41,8 @@ async fn messages_of_a_session_that_ends_are_not_told_though_they_would_expire_t
     told.nothing().await;
 }
 
-/// A message that somebody subscribes to is not dead, though nobody gets it, nor is it dropped.
+/// A message with a matching subscription is neither dead nor dropped, even if no client receives
+/// it.
 #[tokio::test]
 async fn what_no_receiver_is_to_have_is_neither_dead_nor_dropped() {
     let _permit = acquire(Weight::Node);
@@ -48,7 +50,7 @@ async fn what_no_receiver_is_to_have_is_neither_dead_nor_dropped() {
     let mut told = live_subscriber(&node, "told", &["$dropped/#", "$dead/away", "$dead/own", "$dead/end"]).await;
     leaves(&node, &Options::v5("away").persistent(), "away").await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    // QoS 0 is not kept for those who are away.
+    // QoS 0 messages are not queued for offline clients.
     publisher.publish("away", b"", QoS::AtMostOnce).await;
     // No Local.
     let options = SubscriptionOptions {
@@ -59,13 +61,13 @@ async fn what_no_receiver_is_to_have_is_neither_dead_nor_dropped() {
     };
     publisher.subscribe_as("own", options, None).await;
     publisher.publish("own", b"", QoS::AtLeastOnce).await;
-    // That $dead has a subscriber does not give the message one.
+    // A subscriber of $dead does not count as a subscriber of the original message.
     assert_eq!(publisher.publish("end", b"", QoS::AtLeastOnce).await, ReasonCode::NoMatchingSubscribers);
     assert_eq!(&*told.message().await.topic, "$dead/end");
     told.nothing().await;
 }
 
-/// Wills are messages of their clients.
+/// A will is treated like any other message of its client.
 #[tokio::test]
 async fn a_will_is_dead_or_expires_as_any_message_of_its_client() {
     let _permit = acquire(Weight::Node);

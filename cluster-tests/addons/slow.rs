@@ -1,4 +1,5 @@
-//! An analyst that does not keep up: its queue's limit applies, and what it misses is counted, not told again.
+//! Tests of a slow add-on subscriber. Its queue limit applies, and dropped reports are counted but
+//! not reported again.
 
 use troupemq_mqtt::QoS;
 

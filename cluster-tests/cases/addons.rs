@@ -1,4 +1,4 @@
-//! Add-on topics (`$expired`, `$dropped`, `$dead`).
+//! Cases for the add-on topics `$expired`, `$dropped` and `$dead`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use super::kit::{self, BrokerClock, expiring, node_with, publisher, queue_of, su
 use crate::harness::client::{Client, Gone, Options};
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 121: each namespace at most once in a topic, and an end to it when nobody listens.
+/// Case 121: each namespace appears at most once in a topic, and the chain ends without
+/// subscribers.
 #[tokio::test]
 async fn messages_on_add_on_topics_do_not_go_round_in_circles() {
     const QUEUE: usize = 10;
@@ -23,7 +24,7 @@ async fn messages_on_add_on_topics_do_not_go_round_in_circles() {
     }
     let (stop, stopped) = watch::channel(false);
     let everything = tokio::spawn(read_along(everything, stopped));
-    // A slow subscriber of $dropped: its own queue is full soon.
+    // A slow subscriber of $dropped, whose own queue soon fills up.
     let slow = Options::v5("slow").persistent();
     let mut client = Client::connect(node.mqtt(), &slow).await;
     for filter in ["$dropped/#", "$dead/$expired/t", "$dropped/$expired/t"] {
@@ -41,7 +42,7 @@ async fn messages_on_add_on_topics_do_not_go_round_in_circles() {
     }
     let mut clock = BrokerClock::new(node.mqtt()).await;
     clock.pass(1).await;
-    // All counters come to rest.
+    // All counters stop changing.
     let still = settled(&node);
     assert!(still["com_hivemq_messages_dropped_count"] >= 2.0 * QUEUE as f64);
     for (name, value) in &still {
@@ -63,7 +64,7 @@ async fn messages_on_add_on_topics_do_not_go_round_in_circles() {
     for topic in ["$dead/nobody", "$dropped/full", "$expired/t"] {
         assert!(topics.contains_key(topic), "no {topic} in {topics:?}");
     }
-    // Nobody listens any more: no growth.
+    // Without subscribers, nothing grows.
     client.disconnect().await;
     everything.disconnect().await;
     Client::connect(node.mqtt(), &Options::v5("slow")).await.disconnect().await;
@@ -88,7 +89,7 @@ async fn read_along(mut client: Client, stopped: watch::Receiver<bool>) -> (Clie
     }
 }
 
-/// The add-on counters when they move no more.
+/// The add-on counters, once they have stopped changing.
 fn settled(node: &crate::harness::node::Node) -> BTreeMap<String, f64> {
     let read = || -> BTreeMap<String, f64> {
         let is_one = |name: &String| name.starts_with("com_hivemq_messages_d") || name.starts_with("com_hivemq_messages_expired");

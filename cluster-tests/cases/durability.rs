@@ -1,4 +1,4 @@
-//! Durability: restart, crash, disk.
+//! Cases for durability: restarts, crashes and disk use.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 3: the session came back from disk and took nothing until its client did.
+/// Case 3: a session restored from disk queues messages before its client returns.
 #[tokio::test]
 async fn an_offline_session_takes_messages_after_a_restart() {
     let _permit = acquire(Weight::Node);
@@ -40,13 +40,14 @@ async fn an_offline_session_takes_messages_after_a_restart() {
     }
 }
 
-/// Row 6, with the time left out: what was consumed, overwritten and expired leaves the disk again.
+/// Case 6, time-compressed: consumed, overwritten and expired data is removed from the disk.
 #[tokio::test]
 async fn the_disk_does_not_grow_with_what_was_consumed() {
     const ROUNDS: usize = 6;
     const MESSAGES: usize = 120;
-    /// About 800 MiB go through the log and the state. The log of a shard is cut at twice 32 MiB, and here are two shards with load;
-    /// the engine's journals are cut at 128 MiB for each of its two databases, and compaction needs some room.
+    /// About 800 MiB go through the log and the state. A shard's log is purged at twice 32 MiB, and
+    /// two shards have load. Each of the engine's two databases has up to 128 MiB of journals, and
+    /// compaction needs some space.
     const LIMIT_MIB: u64 = 550;
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
@@ -66,7 +67,7 @@ async fn the_disk_does_not_grow_with_what_was_consumed() {
         let size = disk_mib(&node.data());
         assert!(size < LIMIT_MIB, "{size} MiB on disk after {} messages of {} KiB", (round + 1) * MESSAGES, payload.len() / 1024);
     }
-    // What is left is found again: one session with an empty queue, one retained message.
+    // The remaining state is intact: one session with an empty queue, and one retained message.
     consumer.disconnect().await;
     publisher.disconnect().await;
     assert!(node.stop().success());

@@ -1,4 +1,4 @@
-//! Message expiry.
+//! Cases for message expiry.
 
 use troupemq_mqtt::QoS;
 
@@ -8,7 +8,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 47: [MQTT-3.3.2-6] for retained messages, and for those that waited in a queue, also over a restart.
+/// Case 47: [MQTT-3.3.2-6] for retained and queued messages, also across a restart.
 #[tokio::test]
 async fn the_expiry_interval_counts_down_while_a_message_is_stored() {
     let _permit = acquire(Weight::Node);
@@ -35,7 +35,7 @@ async fn the_expiry_interval_counts_down_while_a_message_is_stored() {
     assert!((1..=118).contains(&left), "queued: {left} s left of 120");
 }
 
-/// Row 48.
+/// Case 48.
 #[tokio::test]
 async fn a_retained_message_that_has_expired_is_gone() {
     let _permit = acquire(Weight::Node);
@@ -53,13 +53,14 @@ async fn a_retained_message_that_has_expired_is_gone() {
         assert_eq!(before_marker(&mut publisher, &mut client, "kept/marker").await, [""; 0]);
     }
     wait_metric(&node, kit::RETAINED, |count| count == 0.0);
-    // A stored retained message that expires is no delivery that failed: only the clock's own message is told.
+    // An expired retained message is not a failed delivery, so only the clock's message is
+    // reported.
     assert_eq!(&*watcher.message().await.topic, "$expired/clock");
     clock.pass(1).await;
     assert_eq!(&*watcher.message().await.topic, "$expired/clock");
 }
 
-/// Row 50: in replicated queues and in those in memory.
+/// Case 50, for replicated and in-memory queues.
 #[tokio::test]
 async fn a_message_that_expires_behind_a_full_window_is_never_delivered() {
     let _permit = acquire(Weight::Node);

@@ -1,4 +1,4 @@
-//! Flow control and back-pressure.
+//! Cases for flow control and backpressure.
 
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{Packet, QoS};
@@ -14,7 +14,7 @@ fn receive_maximum(options: Options, maximum: u16) -> Options {
     options.with(|connect| connect.properties.receive_maximum = Some(maximum))
 }
 
-/// Row 41: [MQTT-4.9.0-1], the quota begins anew with each connection.
+/// Case 41: the send quota is reset for each connection [MQTT-4.9.0-1].
 #[tokio::test]
 async fn the_send_quota_is_that_of_this_connection() {
     let _permit = acquire(Weight::Node);
@@ -48,7 +48,7 @@ async fn the_send_quota_is_that_of_this_connection() {
     }
 }
 
-/// PUBACK, or PUBREC and what follows.
+/// Sends PUBACK, or completes the QoS 2 exchange.
 async fn acknowledge(client: &mut Client, message: &Publish) {
     if message.qos == QoS::AtLeastOnce {
         return client.puback(message).await;
@@ -58,7 +58,7 @@ async fn acknowledge(client: &mut Client, message: &Publish) {
     client.step(SOON).await.expect("PUBREL");
 }
 
-/// Row 42, with a smaller backlog.
+/// Case 42, with a smaller backlog.
 #[tokio::test]
 async fn a_slow_backlog_keeps_its_window_and_does_not_hold_up_others() {
     const BACKLOG: usize = 1000;
@@ -75,7 +75,7 @@ async fn a_slow_backlog_keeps_its_window_and_does_not_hold_up_others() {
         assert_eq!(fast.text().await, number.to_string());
     }
 
-    // Each live message reaches the fast one before the slow one has acknowledged anything more.
+    // Each live message reaches the fast subscriber without waiting for the slow one.
     let mut slow = Client::connect(node.mqtt(), &slow_options).await;
     let mut open = Vec::new();
     let mut next = 0;
@@ -90,7 +90,7 @@ async fn a_slow_backlog_keeps_its_window_and_does_not_hold_up_others() {
         assert_eq!(fast.text().await, number.to_string());
         slow.ping().await;
         assert!(slow.session.inbox.is_empty(), "more than {WINDOW} unacknowledged messages");
-        // Every tenth message it gets round to one acknowledgement.
+        // The slow subscriber sends one acknowledgement per ten messages.
         if number % 10 == 0 {
             slow.puback(&open.remove(0)).await;
         }
@@ -104,13 +104,13 @@ async fn a_slow_backlog_keeps_its_window_and_does_not_hold_up_others() {
     }
 }
 
-/// Row 43, with fewer messages: replicated queues and those in memory.
+/// Case 43, with fewer messages, for replicated and in-memory queues.
 #[tokio::test]
 async fn a_client_that_never_acknowledges_has_a_bounded_queue_and_its_drops_are_told() {
     const QUEUE: usize = 100;
     const MESSAGES: usize = 250;
     const WINDOW: usize = 20;
-    /// MQTT 3 has no Receive Maximum: the broker's own window (spec/hivemq.md 2.5).
+    /// MQTT 3 has no Receive Maximum, so the broker's own window applies, as in HiveMQ.
     const OWN_WINDOW: usize = 50;
     let _permit = acquire(Weight::Node);
     let node = node_with(&queue_of(QUEUE));

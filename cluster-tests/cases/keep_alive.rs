@@ -1,4 +1,4 @@
-//! Keep Alive and half-open connections.
+//! Cases for Keep Alive and half-open connections.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,11 @@ use crate::harness::permit::{Weight, acquire};
 
 const KEEP_ALIVE_S: u16 = 2;
 const DUE: Duration = Duration::from_millis(3000);
-/// A busy machine: the accuracy itself is a matter of the session's unit tests.
+/// Allows for a busy machine. The session's unit tests check the exact timing.
 const SLACK: Duration = Duration::from_secs(5);
 
-/// Row 90: the socket, the will and the event end together, at one and a half times the Keep Alive [MQTT-3.1.2-22].
+/// Case 90: the socket closes, and the will and the event are published, after 1.5 times the Keep
+/// Alive [MQTT-3.1.2-22].
 #[tokio::test]
 async fn a_silent_client_loses_its_socket_too_and_its_will_and_event_come_then() {
     let _permit = acquire(Weight::Node);
@@ -48,7 +49,7 @@ async fn a_silent_client_loses_its_socket_too_and_its_will_and_event_come_then()
         for (what, after) in [("closed", closed), ("will", will), ("event", event)] {
             assert!((DUE..DUE + SLACK).contains(&after), "{version:?}: {what} after {after:?}");
         }
-        // The broker holds no half of the socket: what is sent into it is answered by a reset.
+        // The socket is fully closed: a write is answered with a reset.
         assert!(!still_open(&mut silent).await, "{version:?}");
         wills.disconnect().await;
         watcher.disconnect().await;

@@ -1,4 +1,4 @@
-//! What the cases share.
+//! Helpers shared by the cases.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::{SOON, wait};
 
-/// The versions that most cases are tried with.
+/// The protocol versions that most cases run with.
 pub const BOTH: [ProtocolVersion; 2] = [ProtocolVersion::V5, ProtocolVersion::V3_1_1];
 
 /// A node with these elements inside `<mqtt>`.
@@ -19,12 +19,12 @@ pub fn node_with(mqtt: &str) -> Node {
     Node::ready(Config { mqtt: mqtt.to_owned(), ..Config::default() })
 }
 
-/// `<queued-messages>` with room for so many.
+/// `<queued-messages>` with the given queue size.
 pub fn queue_of(size: usize) -> String {
     format!("<queued-messages><max-queue-size>{size}</max-queue-size></queued-messages>")
 }
 
-/// A client id for a version.
+/// A client id that includes the protocol version.
 pub fn id(prefix: &str, version: ProtocolVersion) -> String {
     format!("{prefix}-{version:?}")
 }
@@ -52,7 +52,7 @@ pub fn expiring(topic: &str, payload: &[u8], qos: QoS, seconds: u32) -> Publish 
     packet
 }
 
-/// Subscribes with a Subscription Identifier, or none; gives the Reason Code.
+/// Subscribes with an optional Subscription Identifier, and returns the Reason Code.
 pub async fn subscribe_as(client: &mut Client, filter: &str, qos: QoS, identifier: Option<u32>) -> ReasonCode {
     let options = SubscriptionOptions { qos, no_local: false, retain_as_published: false, retain_handling: RetainHandling::Send };
     let packet_id = client.session.next_id();
@@ -74,7 +74,8 @@ pub async fn texts(client: &mut Client, count: usize) -> Vec<String> {
     texts
 }
 
-/// Publishes a marker and tells what the subscriber received before it; all of it was there before, as messages of one topic keep their order.
+/// Publishes a marker and returns the messages received before it. Messages on one topic keep their
+/// order, so no earlier one can follow.
 pub async fn before_marker(publisher: &mut Client, subscriber: &mut Client, topic: &str) -> Vec<String> {
     const MARKER: &str = "marker";
     publisher.publish(topic, MARKER.as_bytes(), QoS::ExactlyOnce).await;
@@ -87,13 +88,13 @@ pub async fn before_marker(publisher: &mut Client, subscriber: &mut Client, topi
     }
 }
 
-/// PUBREC, PUBREL or PUBCOMP as an answer of the test's own.
+/// Sends a PUBREC, PUBREL or PUBCOMP.
 pub async fn send_ack(client: &mut Client, packet: fn(PublishAck) -> Packet, id: u16) {
     let id = std::num::NonZeroU16::new(id).expect("a Packet Identifier");
     client.send(&packet(PublishAck::new(id, ReasonCode::Success))).await.expect("sent");
 }
 
-/// Tells by a message's expiry when the broker's clock has passed a time.
+/// Uses message expiry to detect when the broker's clock has passed a given time.
 pub struct BrokerClock {
     publisher: Client,
     watcher: Client,
@@ -109,7 +110,7 @@ impl BrokerClock {
         Self { publisher: Client::connect(address, &Options::v5("clock publisher")).await, watcher }
     }
 
-    /// Returns when a message published now with that Message Expiry Interval has expired; so have all that were published before.
+    /// Returns once a message published now with this Message Expiry Interval has expired.
     pub async fn pass(&mut self, seconds: u32) {
         let packet = expiring("clock", b"", QoS::AtLeastOnce, seconds);
         self.publisher.try_publish(packet).await.expect("acknowledged");
@@ -117,7 +118,7 @@ impl BrokerClock {
     }
 }
 
-/// Waits for a number of `/metrics`.
+/// Waits until a metric satisfies a condition.
 #[track_caller]
 pub fn wait_metric(node: &Node, name: &str, what: impl Fn(f64) -> bool) {
     let mut last = 0.0;

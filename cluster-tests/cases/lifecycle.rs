@@ -1,4 +1,4 @@
-//! Lifecycle events.
+//! Cases for lifecycle events.
 
 use troupemq_mqtt::{QoS, ReasonCode};
 
@@ -9,7 +9,8 @@ use crate::harness::events;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 114: the ends that one node without administration knows; the node's own end is in `cluster::node_loss`.
+/// Case 114: every kind of disconnect on a single node, except admin commands. `cluster::node_loss`
+/// covers the loss of a node.
 #[tokio::test]
 async fn each_end_has_one_event_with_a_reason_of_its_own() {
     let _permit = acquire(Weight::Node);
@@ -57,7 +58,7 @@ async fn each_end_has_one_event_with_a_reason_of_its_own() {
                 expected.extend(["x-will:+", "x-will:-CLIENT/4"]);
             }
             let mut seen = events::expect(&mut watcher, "x-", expected.len()).await;
-            // Events of different clients may pass each other.
+            // Events of different clients may be reordered.
             seen.sort();
             expected.sort_unstable();
             assert_eq!(seen, expected, "{version:?}, kept: {kept}");
@@ -66,8 +67,8 @@ async fn each_end_has_one_event_with_a_reason_of_its_own() {
     watcher.nothing().await;
 }
 
-/// Row 115: a disconnect is one event, and no other follows for the session or its subscriptions, however they end; subscriptions go with
-/// their session.
+/// Case 115: a disconnect produces one event. The end of the session produces none, however it
+/// ends, and removes the subscriptions.
 #[tokio::test]
 async fn the_end_of_a_session_adds_no_event_and_takes_its_subscriptions() {
     const FILTERS: [&str; 5] = ["a", "b/+", "c/#", "$share/g/d", "e"];
@@ -83,16 +84,16 @@ async fn the_end_of_a_session_adds_no_event_and_takes_its_subscriptions() {
     };
     let own = 1.0;
     let with_session = own + FILTERS.len() as f64;
-    // With the connection.
+    // The session ends with the connection.
     let ends_at_once = Options::v5("x").expiry(0);
     subscribe(&ends_at_once).await.disconnect().await;
     wait_metric(&node, kit::SUBSCRIPTIONS, |count| count == own);
     wait_metric(&node, kit::SESSIONS, |count| count == own);
-    // A second later.
+    // The session ends a second later.
     subscribe(&Options::v5("x").expiry(1)).await.disconnect().await;
     wait_metric(&node, kit::SUBSCRIPTIONS, |count| count == own);
     wait_metric(&node, kit::SESSIONS, |count| count == own);
-    // By a clean start over an old session, whether connected or not.
+    // A clean start ends the old session, whether it is connected or not.
     subscribe(&Options::v5("x").persistent()).await.disconnect().await;
     wait_metric(&node, kit::SUBSCRIPTIONS, |count| count == with_session);
     let third = Client::connect(node.mqtt(), &Options::v5("x").expiry(0)).await;

@@ -1,4 +1,4 @@
-//! Malformed and forbidden packets.
+//! Cases for malformed and forbidden packets.
 
 use bytes::{BufMut, BytesMut};
 use troupemq_mqtt::packet::PublishProperties;
@@ -51,7 +51,7 @@ fn connect(version: ProtocolVersion, flags: u8, properties: &[u8], will_properti
     packet
 }
 
-/// What the broker makes of a CONNECT: the Reason Code of its CONNACK, or nothing but the end.
+/// Sends a CONNECT. Returns the CONNACK's Reason Code, or `None` if the broker just closes.
 async fn answer(node: &Node, version: ProtocolVersion, bytes: &[u8]) -> Option<ReasonCode> {
     let mut client = Client::raw(node.mqtt(), version).await.expect("connected");
     client.send_bytes(bytes).await.expect("sent");
@@ -67,7 +67,7 @@ async fn answer(node: &Node, version: ProtocolVersion, bytes: &[u8]) -> Option<R
     }
 }
 
-/// Row 88: [MQTT-3.1.2-11] to [MQTT-3.1.2-13], section 2.2.2.2.
+/// Case 88: [MQTT-3.1.2-11] to [MQTT-3.1.2-13], section 2.2.2.2.
 #[tokio::test]
 async fn contradictory_will_flags_and_repeated_properties_are_refused() {
     let _permit = acquire(Weight::Node);
@@ -82,7 +82,7 @@ async fn contradictory_will_flags_and_repeated_properties_are_refused() {
         assert_eq!(outcome, Some(ReasonCode::Success), "{version:?}: a will in order");
     }
     let v5 = ProtocolVersion::V5;
-    // Authentication Data goes with a method only, and methods are refused on their own account.
+    // Authentication Data needs a method, and a method would be refused for a different reason.
     for property in CONNECT_PROPERTIES {
         let method: &[u8] = if property[0] == 0x16 { CONNECT_PROPERTIES[6] } else { &[] };
         let outcome = answer(&node, v5, &connect(v5, 0x02, &[method, property, property].concat(), &[])).await;
@@ -103,7 +103,7 @@ async fn contradictory_will_flags_and_repeated_properties_are_refused() {
     assert_eq!(outcome, Some(ReasonCode::Success), "a User Property twice");
 }
 
-/// Row 89.
+/// Case 89.
 #[tokio::test]
 async fn strange_retained_messages_break_no_subscriber() {
     let _permit = acquire(Weight::Node);
@@ -130,12 +130,12 @@ async fn strange_retained_messages_break_no_subscriber() {
         let code = publisher.try_publish(packet).await.expect("acknowledged");
         assert!(!code.is_error(), "{}: {code:?}", topic.chars().take(20).collect::<String>());
     }
-    // An empty payload deletes, whatever properties come with it.
+    // An empty payload deletes the retained message, whatever its properties.
     let mut packet = publish("properties-only", b"", QoS::AtLeastOnce);
     packet.retain = true;
     packet.properties.content_type = Some("text/plain".into());
     assert!(!publisher.try_publish(packet).await.expect("acknowledged").is_error());
-    // Text that is no text.
+    // A payload that is declared as text but is not UTF-8.
     let mut packet = publish("text", b"\xFF\xFE", QoS::AtLeastOnce);
     packet.retain = true;
     packet.properties.payload_format_indicator = Some(true);
@@ -148,7 +148,7 @@ async fn strange_retained_messages_break_no_subscriber() {
         Err(Gone::Timeout) => panic!("no answer"),
     }
     let expected = |limit: usize| {
-        // Without what is certainly too large; no other packet is near the limits.
+        // Skip the messages that are clearly too large. No other packet is near the limits.
         let size = |(topic, _, properties): &(&str, &[u8], PublishProperties)| {
             topic.len()
                 + 1024 * properties.user_properties.len()

@@ -1,4 +1,4 @@
-//! Memory. The limits are those of small numbers: that of a process is the matter of a machine with a container.
+//! Cases for memory use, at a small scale. A limit on the whole process would need a container.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::harness::permit::{Weight, acquire};
 const QOS0_DROPPED: &str = "com_hivemq_messages_dropped_qos_0_memory_exceeded_count";
 const NOT_WRITABLE_DROPPED: &str = "com_hivemq_messages_dropped_not_writable_count";
 
-/// Row 106, the cost of a retained topic.
+/// Case 106, the cost of a retained topic.
 #[tokio::test]
 async fn a_retained_topic_costs_little_more_than_its_bytes() {
     const TOPICS: usize = 6_000;
-    /// Payload of 100 bytes, topic, and what a record, its place in the tree and its log entry take.
+    /// Covers the 100-byte payload, the topic, the record, its tree node and its log entry.
     const BYTES_EACH: u64 = 5 * 1024;
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
@@ -39,7 +39,7 @@ async fn a_retained_topic_costs_little_more_than_its_bytes() {
     assert!(grown < allowed, "{TOPICS} retained topics took {grown} MiB, {allowed} are allowed");
 }
 
-/// Row 107: what subscribers of everything wait for is shared, not copied for each.
+/// Case 107: subscribers to `#` share the retained messages instead of copying them.
 #[tokio::test]
 async fn slow_subscribers_of_all_retained_messages_do_not_copy_them() {
     const TOPICS: usize = 1500;
@@ -53,8 +53,8 @@ async fn slow_subscribers_of_all_retained_messages_do_not_copy_them() {
         publisher.publish_retained(&format!("many/{number}"), &[b'x'; PAYLOAD], QoS::AtLeastOnce).await;
     }
     wait_metric(&node, kit::RETAINED, |count| count == TOPICS as f64);
-    // Queues in memory point to the retained messages. Those that are replicated are copies on disk, and may fill the caches of the
-    // storage engine.
+    // In-memory queues refer to the retained messages. Replicated queues hold copies on disk, which
+    // may fill the storage engine's caches.
     let volatile = Options::v5("volatile").manual_ack();
     for (options, limit_mib) in
         [(volatile.clone(), 2 * ALL_MIB), (volatile.named("kept").persistent(), SUBSCRIBERS as u64 * ALL_MIB)]
@@ -84,7 +84,8 @@ async fn slow_subscribers_of_all_retained_messages_do_not_copy_them() {
     }
 }
 
-/// Row 108: a QoS 0 subscriber that does not keep up costs its own memory limit (5 MiB) and no more, and its losses are told.
+/// Case 108: a slow QoS 0 subscriber uses at most its memory limit (5 MiB), and its drops are
+/// reported.
 #[tokio::test]
 async fn a_slow_qos_0_subscriber_is_bounded_and_its_drops_are_told() {
     const MESSAGES: usize = 6000;
@@ -116,14 +117,14 @@ async fn a_slow_qos_0_subscriber_is_bounded_and_its_drops_are_told() {
     let reason = user_property(&told, "hmq-drop-reason").expect("a reason");
     assert!(["QoS 0 Memory Exceeded", "QoS 0 Channel Not Writable"].contains(&reason), "{reason}");
     let used = node.metric("com_hivemq_qos_0_memory_used") / 1024.0 / 1024.0;
-    // The watcher reads nothing meanwhile: it has what it is told of waiting, within the same limit.
+    // The watcher does not read either, so its reports wait too, under the same limit.
     assert!(used < 2.0 * 5.0 + 1.0, "{used} MiB wait for two clients");
     let grown = memory_mib(&node).saturating_sub(before);
     assert!(grown < 64, "{grown} MiB");
     slow.message().await;
 }
 
-/// Row 109, with a queue of thousands: the limit holds, and the backlog survives a crash and drains.
+/// Case 109, with a queue of thousands: the limit holds, and the backlog survives a crash and drains.
 #[tokio::test]
 async fn the_queue_of_a_long_outage_keeps_its_limit_and_drains_after_a_crash() {
     const LIMIT: usize = 1500;
@@ -154,7 +155,7 @@ async fn the_queue_of_a_long_outage_keeps_its_limit_and_drains_after_a_crash() {
     for number in 0..LIMIT {
         assert_eq!(client.text().await, format!("{number:01024}"));
     }
-    // The last exchanges are completed meanwhile.
+    // This completes the last exchanges.
     client.nothing().await;
     wait_metric(&node, kit::QUEUED, |queued| queued == 0.0);
 }

@@ -1,6 +1,7 @@
-//! Inputs that showed faults on other brokers (`../shared/cases.md`): each row that one node or three can show is a test under the
-//! name of the behaviour, with the row's number in a comment. Rows for a load machine are in a small form that takes seconds. [`ROWS`] says
-//! where each is.
+//! Regression cases for faults that other MQTT brokers have had.
+//!
+//! [`CASES`] lists the cases, and [`TESTS`] maps each to its tests, here or in other folders. A
+//! test's doc comment names its case. Load cases are scaled down to run in seconds.
 
 mod addons;
 mod durability;
@@ -33,23 +34,98 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// The numbers of all rows.
-const NUMBERS: &[u16] = &[
-    2, 7, 8, 9, 11, 12, 14, 16, 17, 36, 45, 53, 55, 57, 63, 69, 72, 74, 75, 100, // C, CL
-    18, 19, 20, 21, 25, 26, // K
-    3, 6, 28, 29, 32, 33, 38, 39, 40, 41, 42, 43, 47, 48, 50, 52, 56, 59, 60, 62, 64, 66, 70, 71, 76, 77, 80, 81, 83, 84, 86, 88,
-    89, 90, 93, 94, 96, 99, 101, 103, 104, 106, 107, 108, 109, 111, 112, 114, 115, 116, 117, 119, 121,
+/// Every case with its expected behaviour. The numbers are stable identifiers and have gaps.
+const CASES: &[(u16, &str)] = &[
+    (2, "A session's queue is available from other nodes while its node is down."),
+    (3, "An offline session queues new messages after a restart."),
+    (6, "Disk use stays flat while queues are consumed."),
+    (7, "Acknowledged messages survive a power failure."),
+    (8, "Damaged files on one node do not corrupt the others."),
+    (9, "Nodes that restart together elect a leader again."),
+    (11, "Delivery resumes after nodes restart in turn."),
+    (12, "New nodes that cannot find each other do not form separate clusters."),
+    (14, "A node rejoins after a partition heals."),
+    (16, "The loss of one node does not make the others refuse clients."),
+    (17, "Brief outages of all links leave no lasting partition."),
+    (18, "A node that returns with its old volume exchanges messages again."),
+    (19, "A pod restart keeps the membership and the sessions."),
+    (20, "A node that cannot join does not report ready."),
+    (21, "A client id has one session while nodes restart."),
+    (25, "A drain disconnects clients gradually and can be cancelled."),
+    (26, "A cluster can be upgraded node by node."),
+    (28, "An expired session is not resumed."),
+    (29, "A resumed session has the messages acknowledged while it was offline."),
+    (32, "Unknown Packet Identifiers after a crash do not close the connection."),
+    (33, "Expiry does not abort a QoS 2 exchange in flight."),
+    (36, "An interrupted QoS 2 exchange delivers exactly once."),
+    (38, "Exceeding the Receive Maximum causes DISCONNECT 0x93, not a PUBREC error."),
+    (39, "A Packet Identifier is reusable as soon as its exchange completes."),
+    (40, "Overlapping QoS 2 exchanges lose no message."),
+    (41, "The send quota is not carried over to the next connection."),
+    (42, "A backlog respects the window and does not slow other subscribers."),
+    (43, "The queue of a client that never acknowledges is bounded."),
+    (45, "Queued messages keep their order across reconnects."),
+    (47, "The Message Expiry Interval counts down while a message is stored."),
+    (48, "An expired retained message is not delivered."),
+    (50, "A message that expires behind a full window is not delivered."),
+    (52, "Takeover and resume do not resend retained messages."),
+    (53, "Every node serves the newest retained message."),
+    (55, "Retained messages survive a rolling restart."),
+    (56, "Retained messages pass between protocol versions."),
+    (57, "Retained QoS 0 messages survive a restart."),
+    (59, "A takeover publishes the old connection's will."),
+    (60, "A takeover with session expiry 0 publishes a delayed will at once."),
+    (62, "Only DISCONNECT 0x00 removes a will, and the Will Delay is respected."),
+    (63, "The wills of a lost node's clients are published."),
+    (64, "Quick reconnects with a delayed will keep the subscription working."),
+    (66, "Members of a shared subscription keep receiving under load."),
+    (69, "No message is routed to a member that has left."),
+    (70, "A shared and a normal subscription each deliver one copy."),
+    (71, "A shared subscription delivers a QoS 0 message at most once."),
+    (72, "Former members do not reappear after nodes restart."),
+    (74, "Shared subscriptions also distribute the broker's own messages."),
+    (75, "A subscription is effective on every node after SUBACK."),
+    (76, "A new SUBSCRIBE replaces the Subscription Identifier."),
+    (77, "Every copy has its Subscription Identifier, including shared ones."),
+    (80, "Overlapping filters deliver one copy in every protocol version."),
+    (81, "A publisher's Topic Alias does not reach subscribers."),
+    (83, "A queued message too large for its client does not block the queue."),
+    (84, "The Maximum Packet Size includes the fixed header."),
+    (86, "An oversized packet is refused before it is buffered."),
+    (88, "Contradictory will flags and repeated properties are refused."),
+    (89, "Unusual retained messages do not break subscribers."),
+    (90, "A Keep Alive timeout closes the socket."),
+    (93, "A WebSocket is closed when its session ends."),
+    (94, "The PROXY protocol works on every listener type."),
+    (96, "Renewed certificates are used without a restart."),
+    (99, "Repeated failed logins do not delay other clients."),
+    (100, "A connect storm with timeouts and retries converges."),
+    (101, "A will needs permission for its topic."),
+    (103, "A permission for a literal topic covers no other topic."),
+    (104, "A resumed session loses revoked permissions."),
+    (106, "A retained topic costs little more memory than its payload."),
+    (107, "Subscribers to `#` do not copy the retained messages."),
+    (108, "A slow QoS 0 subscriber uses bounded memory."),
+    (109, "A long backlog respects its limit and drains after a crash."),
+    (111, "The process stays within a configured memory limit."),
+    (112, "Fan-out does not mix up the bytes of different subscribers."),
+    (114, "Every kind of disconnect produces one event with its reason."),
+    (115, "The end of a session produces no further event."),
+    (116, "Connections without CONNECT do not affect the client counts."),
+    (117, "Gauges return to their true values after churn."),
+    (119, "A filling queue is visible before messages are dropped."),
+    (121, "Messages on add-on topics do not loop."),
 ];
 
 enum Where {
-    /// Functions, as `folder::file::name`.
+    /// Test functions, as `folder::file::name`.
     Tests(&'static [&'static str]),
-    /// Why there is none.
+    /// The reason why the case has no test.
     None(&'static str),
 }
 use Where::{None as NotHere, Tests};
 
-const ROWS: &[(u16, Where)] = &[
+const TESTS: &[(u16, Where)] = &[
     (2, Tests(&["faults::cases::a_queue_is_had_from_the_others_while_the_node_that_served_it_is_down"])),
     (
         7,
@@ -76,8 +152,8 @@ const ROWS: &[(u16, Where)] = &[
     (20, Tests(&["cases::pods::a_node_that_cannot_join_is_never_ready_and_becomes_so_by_itself_once_it_can"])),
     (21, Tests(&["cases::pods::a_client_that_changes_nodes_while_they_restart_has_one_session_without_a_gap"])),
     (25, Tests(&["cases::pods::a_drain_parts_with_clients_at_its_rate_and_can_be_ended_half_way"])),
-    // Two programs under load need the one of the release before: `cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load`
-    // has it from a variable, and without it the library's cluster tests of mixed versions stand for it.
+    // `cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load` also covers this,
+    // but needs the previous release's binary. The cluster crate tests mixed versions without it.
     (26, Tests(&["cluster::upgrade::directories_of_the_release_before_are_served"])),
     (36, Tests(&["faults::exactly_once::qos_2_is_exactly_once_in_every_phase_whatever_happens"])),
     (45, Tests(&["faults::cases::a_queue_keeps_its_order_for_a_client_that_goes_from_node_to_node"])),
@@ -166,7 +242,7 @@ const ROWS: &[(u16, Where)] = &[
     (107, Tests(&["cases::memory::slow_subscribers_of_all_retained_messages_do_not_copy_them"])),
     (108, Tests(&["cases::memory::a_slow_qos_0_subscriber_is_bounded_and_its_drops_are_told"])),
     (109, Tests(&["cases::memory::the_queue_of_a_long_outage_keeps_its_limit_and_drains_after_a_crash"])),
-    (111, NotHere("needs a memory limit of the process, which there is none of yet, and a container around it")),
+    (111, NotHere("the broker has no process-wide memory limit")),
     (112, Tests(&["cases::payload::fan_out_to_different_subscribers_mixes_up_no_bytes"])),
     (
         114,
@@ -185,25 +261,25 @@ const ROWS: &[(u16, Where)] = &[
 
 #[test]
 fn every_row_for_one_node_or_a_cluster_is_a_test_or_says_why_not() {
-    let rows: BTreeMap<u16, &Where> = ROWS.iter().map(|(number, place)| (*number, place)).collect();
-    assert_eq!(rows.len(), ROWS.len(), "a row stands twice");
-    let numbers: BTreeSet<u16> = NUMBERS.iter().copied().collect();
-    assert_eq!(rows.keys().copied().collect::<BTreeSet<u16>>(), numbers);
+    let cases: BTreeMap<u16, &Where> = TESTS.iter().map(|(number, place)| (*number, place)).collect();
+    assert_eq!(cases.len(), TESTS.len(), "a case is listed twice");
+    let numbers: BTreeSet<u16> = CASES.iter().map(|(number, _)| *number).collect();
+    assert_eq!(cases.keys().copied().collect::<BTreeSet<u16>>(), numbers);
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for (number, place) in rows {
+    for (number, place) in cases {
         match place {
             Tests(tests) => {
-                assert!(!tests.is_empty(), "row {number}");
+                assert!(!tests.is_empty(), "case {number}");
                 for test in *tests {
-                    assert!(is_test(root, number, test), "row {number}: there is no test {test} that names the row");
+                    assert!(is_test(root, number, test), "case {number}: there is no test {test} that names the case");
                 }
             }
-            NotHere(reason) => assert!(!reason.is_empty(), "row {number}"),
+            NotHere(reason) => assert!(!reason.is_empty(), "case {number}"),
         }
     }
 }
 
-/// Whether `folder::file::name` is a test that runs and whose comment has the row's number.
+/// Whether `folder::file::name` is a test that runs and whose doc comment names the case.
 fn is_test(root: &Path, number: u16, test: &str) -> bool {
     let mut parts = test.split("::");
     let (Some(folder), Some(file), Some(name)) = (parts.next(), parts.next(), parts.next()) else { return false };
@@ -213,9 +289,9 @@ fn is_test(root: &Path, number: u16, test: &str) -> bool {
     let head: Vec<&str> =
         lines[..at].iter().rev().take_while(|line| line.starts_with("#[") || line.starts_with("///")).copied().collect();
     let runs = |line: &&str| line.starts_with("#[test") || line.starts_with("#[tokio::test");
-    let names_row = |line: &&str| {
-        let (_, behind) = line.split_once("ow ").unwrap_or_default();
+    let names_case = |line: &&str| {
+        let (_, behind) = line.split_once("Case ").or_else(|| line.split_once("row ")).unwrap_or_default();
         line.starts_with("///") && behind.chars().take_while(char::is_ascii_digit).collect::<String>() == number.to_string()
     };
-    head.iter().any(runs) && head.iter().any(names_row) && !head.iter().any(|line| line.starts_with("#[ignore"))
+    head.iter().any(runs) && head.iter().any(names_case) && !head.iter().any(|line| line.starts_with("#[ignore"))
 }

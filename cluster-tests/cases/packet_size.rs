@@ -1,4 +1,4 @@
-//! Packet size limits.
+//! Cases for packet size limits.
 
 use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
@@ -9,7 +9,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 83: [MQTT-3.1.2-24], [MQTT-3.1.2-25].
+/// Case 83: [MQTT-3.1.2-24], [MQTT-3.1.2-25].
 #[tokio::test]
 async fn a_queued_message_too_large_for_its_client_blocks_none_behind_it() {
     let _permit = acquire(Weight::Node);
@@ -31,7 +31,7 @@ async fn a_queued_message_too_large_for_its_client_blocks_none_behind_it() {
         assert_eq!(user_property(&dropped, "hmq-drop-reason"), Some("Maximum Packet Size Exceeded"));
         client.ping().await;
         client.disconnect().await;
-        // It is completed: it does not wait for a connection with more room.
+        // The message counts as delivered. It does not wait for a connection with a higher limit.
         let mut client = Client::connect(node.mqtt(), &options.maximum_packet_size(10_000)).await;
         assert_eq!(before_marker(&mut publisher, &mut client, "t").await, [""; 0], "{qos:?}");
         client.disconnect().await;
@@ -40,13 +40,13 @@ async fn a_queued_message_too_large_for_its_client_blocks_none_behind_it() {
     watcher.nothing().await;
 }
 
-/// Row 84.
+/// Case 84.
 #[tokio::test]
 async fn the_fixed_header_counts_for_the_maximum_packet_size() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
-    // Payload whose PUBLISH to `a` is exactly as large as allowed: behind a fixed header of 2 or 3 bytes stand the topic, a Packet
-    // Identifier and an empty property list.
+    // Payload sizes at which a PUBLISH to `a` exactly reaches the limit. The packet also has a
+    // fixed header of 2 or 3 bytes, the topic, a Packet Identifier and an empty property list.
     for (limit, fits) in [(99, 91), (200, 191)] {
         for options in [Options::v5("volatile"), Options::v5("kept").persistent()] {
             let options = options.maximum_packet_size(limit);
@@ -64,7 +64,8 @@ async fn the_fixed_header_counts_for_the_maximum_packet_size() {
     }
 }
 
-/// Row 86: a length alone costs nothing, and one over the limit is refused before the body comes.
+/// Case 86: a declared length allocates nothing, and one over the limit is refused before the body
+/// arrives.
 #[tokio::test]
 async fn a_packet_over_the_limit_is_refused_from_its_length_and_one_that_is_claimed_takes_no_memory() {
     const CONNECTIONS: usize = 50;
@@ -93,7 +94,7 @@ async fn a_packet_over_the_limit_is_refused_from_its_length_and_one_that_is_clai
         client.send_bytes(CLAIM).await.expect("sent");
         clients.push(client);
     }
-    // What trickles in takes its own size and not much more.
+    // A slowly arriving packet uses little more memory than the bytes received.
     for _ in 0..20 {
         for client in &mut clients {
             client.send_bytes(&[b'x'; 1024]).await.expect("sent");
@@ -101,7 +102,7 @@ async fn a_packet_over_the_limit_is_refused_from_its_length_and_one_that_is_clai
         let after = resident_mib();
         assert!(after < before + 64, "{CONNECTIONS} claims of 200 MB: {before} MiB before, {after} MiB after");
     }
-    // The broker has read them all: what was sent is in no socket.
+    // Wait until the broker has read all bytes from the sockets.
     wait_metric(&node, kit::BYTES_READ, |bytes| bytes >= (CONNECTIONS * 20 * 1024) as f64);
     let mut other = Client::connect(node.mqtt(), &Options::v5("other")).await;
     other.ping().await;

@@ -1,4 +1,4 @@
-//! Payload corruption.
+//! Cases for payload corruption.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -12,7 +12,8 @@ use crate::harness::SOON;
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 112, shortened: what each of many different subscribers receives is what was published to that topic.
+/// Case 112, shortened: many different subscribers each receive exactly the bytes that were
+/// published.
 #[tokio::test]
 async fn fan_out_to_different_subscribers_mixes_up_no_bytes() {
     const SUBSCRIBERS: usize = 36;
@@ -34,7 +35,7 @@ async fn fan_out_to_different_subscribers_mixes_up_no_bytes() {
         }
         let mut client = Client::connect(node.mqtt(), &options).await;
         client.subscribe("fan/+/out", qos).await;
-        // Those whose queues are kept are away meanwhile, and the broker stores what they get.
+        // Persistent subscribers stay offline, so the broker stores their messages.
         let away = kept && qos != QoS::AtMostOnce;
         if away {
             client.disconnect().await;
@@ -61,7 +62,7 @@ async fn fan_out_to_different_subscribers_mixes_up_no_bytes() {
                 publisher.step(SOON).await.expect("an acknowledgement");
             }
             publisher.start_publish(packet).await.expect("sent");
-            // Let nobody's QoS 0 go over a limit: those who are there keep up.
+            // Let the online subscribers catch up, so that no QoS 0 limit is exceeded.
             if number % 40 < 2 {
                 for (_, client) in &mut subscribers {
                     if let Some(client) = client {
@@ -81,7 +82,7 @@ async fn fan_out_to_different_subscribers_mixes_up_no_bytes() {
             Some(client) => client,
             None => Client::connect(node.mqtt(), &options).await,
         };
-        // Those who were away missed what was published with QoS 0.
+        // Offline subscribers miss the QoS 0 messages.
         let expected: Vec<usize> = [0, 1]
             .into_iter()
             .flat_map(|index| (index..MESSAGES).step_by(2))
@@ -103,7 +104,7 @@ async fn fan_out_to_different_subscribers_mixes_up_no_bytes() {
     }
 }
 
-/// `hash|number|topic|filling`
+/// Builds the payload `hash|number|topic|padding`.
 fn checked(topic: &str, number: usize, len: usize) -> Vec<u8> {
     let mut body = format!("{number}|{topic}|").into_bytes();
     body.extend((0..len).map(|n| (n % 251) as u8));
@@ -112,7 +113,7 @@ fn checked(topic: &str, number: usize, len: usize) -> Vec<u8> {
     payload
 }
 
-/// Puts the topic in that an alias stands for. Only those who announced some (ten) get any.
+/// Resolves a Topic Alias. Only clients that announced a Topic Alias Maximum (10) may get one.
 fn resolve(message: &mut Publish, aliases: &mut HashMap<u16, ByteString>, who: &str) {
     let Some(alias) = message.properties.topic_alias else { return };
     let announced = who.strip_prefix('s').and_then(|number| number.parse::<usize>().ok()).is_some_and(|number| number % 2 == 0);
@@ -124,7 +125,7 @@ fn resolve(message: &mut Publish, aliases: &mut HashMap<u16, ByteString>, who: &
     }
 }
 
-/// The number of a message that is whole.
+/// Checks that a message is intact, and returns its number.
 fn check(message: &Publish, who: &str) -> usize {
     let (sum, body) = message.payload.split_at(17);
     assert_eq!(String::from_utf8_lossy(sum), format!("{:016x}|", hash(body)), "{who}: {message:?}");

@@ -1,4 +1,4 @@
-//! Permissions.
+//! Cases for permissions.
 
 use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
@@ -29,7 +29,7 @@ fn user(version: ProtocolVersion, name: &str) -> Options {
     Options::of(version, name).username(name).password("secret")
 }
 
-/// Row 101. MQTT 5 section 3.1.3.3.
+/// Case 101. MQTT 5 section 3.1.3.3.
 #[tokio::test]
 async fn a_will_that_its_client_may_not_publish_is_refused_with_its_connect() {
     let _permit = acquire(Weight::Node);
@@ -47,14 +47,14 @@ async fn a_will_that_its_client_may_not_publish_is_refused_with_its_connect() {
                 Ok(_) => panic!("{version:?}: a client with a will on {topic} is let in"),
             }
         }
-        // One that it may publish is published.
+        // An authorized will is published.
         Client::connect(node.mqtt(), &user(version, "u").will("t/x", "gone", 0)).await.reset();
         assert_eq!(&*watcher.message().await.topic, "t/x");
     }
     watcher.nothing().await;
 }
 
-/// Row 103. MQTT 5 section 4.7: a name without wildcards is one name.
+/// Case 103. MQTT 5 section 4.7: a name without wildcards is one name.
 #[tokio::test]
 async fn a_permission_for_a_literal_topic_is_for_no_other() {
     let _permit = acquire(Weight::Node);
@@ -77,8 +77,9 @@ async fn a_permission_for_a_literal_topic_is_for_no_other() {
     watcher.nothing().await;
 }
 
-/// Row 104. The rule: a connected client keeps the rights it came in with; when a session is resumed, subscriptions that its client may
-/// not have any more are gone, and what only they brought is dropped and told.
+/// Case 104: a connected client keeps the permissions it logged in with. When its session is
+/// resumed, subscriptions that are no longer allowed are removed. Messages that matched only those
+/// are dropped and reported.
 #[tokio::test]
 async fn a_resumed_session_loses_what_its_client_may_not_have_any_more() {
     let _permit = acquire(Weight::Node);
@@ -107,7 +108,7 @@ async fn a_resumed_session_loses_what_its_client_may_not_have_any_more() {
     }
     assert_eq!(stays.text().await, "t");
 
-    // Another password and fewer rights.
+    // Change the password and reduce the permissions.
     files.write(&users("changed"), &[("some", &["keep", "both/x", "other"]), ALL]);
     let changed = |options: Options| options.password("changed");
     wait::until_async("the change is known", SOON, async || {
@@ -138,12 +139,12 @@ async fn a_resumed_session_loses_what_its_client_may_not_have_any_more() {
         assert_eq!(dropped, ["$dropped/t", "$dropped/both/y", "$dropped/t"], "{version:?}");
         client.ping().await;
         client.nothing().await;
-        // What is published from now on finds no such subscription.
+        // New messages no longer match the removed subscription.
         publisher.publish("keep", b"still", QoS::AtMostOnce).await;
         assert_eq!(client.text().await, "still");
         client.disconnect().await;
         if version == ProtocolVersion::V3_1_1 {
-            // The group's message is there for another member.
+            // The group's message is still available to another member.
             let mut member = Client::connect(address, &user(ProtocolVersion::V5, "w").named("member")).await;
             member.subscribe("$share/g/group", QoS::AtLeastOnce).await;
             assert_eq!(member.text().await, "group");

@@ -1,5 +1,5 @@
-//! Pods that restart, come and go. Processes stand in for them: the same directory is the same volume. What takes containers is in
-//! `containers/`.
+//! Cases for pod restarts and scaling, with processes as pods and directories as volumes. Tests
+//! that need real containers are in `containers/`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ fn assert_all_are_members(node: &Node) {
     wait::until("the node lists its members", SOON, || (members(node)? == expected).then_some(()));
 }
 
-/// What is published on each of these nodes arrives at each of them, once.
+/// Asserts that a message published on any of these nodes arrives once on each of them.
 async fn assert_all_hear_all(trio: &Trio, nodes: &[usize]) {
     let mut subscribers = Vec::new();
     for index in nodes {
@@ -54,8 +54,9 @@ async fn assert_all_hear_all(trio: &Trio, nodes: &[usize]) {
     }
 }
 
-/// Row 18: a pod that was scaled away came back with its old volume and heard the others no more. One that was told to leave is another case,
-/// `cluster::membership::a_node_leaves_and_a_dead_one_is_forgotten`: it says that its volume is of no use any more.
+/// Case 18: a pod that was scaled away returns with its old volume and exchanges messages again. A
+/// node that left the cluster refuses its old volume instead; see
+/// `cluster::membership::a_node_leaves_and_a_dead_one_is_forgotten`.
 #[tokio::test]
 async fn a_node_that_was_scaled_away_comes_back_with_its_old_volume_and_all_hear_all() {
     let mut trio = Trio::ready(Weight::Cluster);
@@ -71,7 +72,7 @@ async fn a_node_that_was_scaled_away_comes_back_with_its_old_volume_and_all_hear
     assert_all_hear_all(&trio, &[0, 1, 2]).await;
 }
 
-/// Row 19: SIGTERM was taken for leaving, and the session was dropped.
+/// Case 19: SIGTERM does not remove the node from the cluster or drop its sessions.
 #[tokio::test]
 async fn a_sigterm_takes_neither_a_membership_nor_what_is_queued() {
     const QUEUED: usize = 100;
@@ -115,7 +116,7 @@ async fn a_sigterm_takes_neither_a_membership_nor_what_is_queued() {
     assert_queued(trio.mqtt(2)).await;
 }
 
-/// Passes connections on, from a port that nobody listened on before.
+/// Starts forwarding connections from a port that was closed until now.
 async fn open(port: u16, to: u16) {
     let listener = TcpListener::bind(("127.0.0.1", port)).await.expect("the port is free");
     tokio::spawn(async move {
@@ -129,13 +130,14 @@ async fn open(port: u16, to: u16) {
     });
 }
 
-/// Row 20: a pod that could not join was ready all the same and took clients for ever.
+/// Case 20: a pod that cannot join must not report ready.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_cannot_join_is_never_ready_and_becomes_so_by_itself_once_it_can() {
-    /// In the place of ten minutes: many times what joining takes.
+    /// Many times as long as a join takes.
     const BLOCKED: Duration = Duration::from_secs(4);
     let ways = [ports::reserve(), ports::reserve()];
-    // The first two do not know of the third, and it knows ports where nobody listens yet.
+    // The first two nodes do not know the third, and the third knows only ports that are still
+    // closed.
     let mut trio = Trio::new(Weight::Cluster, |config| {
         let cluster = config.cluster.as_mut().expect("a cluster");
         if cluster.node_name == NAMES[2] {
@@ -167,12 +169,12 @@ async fn a_node_that_cannot_join_is_never_ready_and_becomes_so_by_itself_once_it
     assert_all_hear_all(&trio, &[0, 1, 2]).await;
 }
 
-/// Sessions in the cluster, as each node tells those that it answers for.
+/// The number of sessions in the cluster. Each node reports those in the shards it leads.
 fn sessions(trio: &Trio) -> f64 {
     trio.nodes.iter().map(|node| node.metric("com_hivemq_sessions_overall_current")).sum()
 }
 
-/// Row 21: after nodes had left and joined, one client had two sessions.
+/// Case 21: a client keeps exactly one session while nodes restart.
 #[tokio::test]
 async fn a_client_that_changes_nodes_while_they_restart_has_one_session_without_a_gap() {
     const EACH: usize = 10;
@@ -193,7 +195,8 @@ async fn a_client_that_changes_nodes_while_they_restart_has_one_session_without_
             }
             publisher.disconnect().await;
         };
-        // Some to the client where it is and does not read, some while it is away.
+        // Publish some messages while the client is connected but not reading, and some while it is
+        // offline.
         publish(trio.mqtt(last)).await;
         assert!(trio.nodes[restarted].stop().success());
         drop(client);
@@ -218,7 +221,7 @@ async fn a_client_that_changes_nodes_while_they_restart_has_one_session_without_
     assert_eq!(published, 6 * EACH);
 }
 
-/// Row 25: a restart dropped all clients at once, and new ones kept coming.
+/// Case 25: a drain disconnects clients at the configured rate and refuses new ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_parts_with_clients_at_its_rate_and_can_be_ended_half_way() {
     const CLIENTS: usize = 60;
@@ -262,7 +265,7 @@ async fn a_drain_parts_with_clients_at_its_rate_and_can_be_ended_half_way() {
         assert!(reason.is_some_and(|reason| why.contains(&reason)), "{reason:?}");
         told.push(number);
     }
-    // In the first second as many may go at once.
+    // The rate allows an initial burst of one second's worth.
     let most = RATE as f64 * (took.as_secs_f64() + 1.0);
     println!("told {} of {CLIENTS} within {took:?}", told.len());
     assert!(told.len() >= RATE && told.len() as f64 <= most && !stay.is_empty(), "{} of at most {most}", told.len());

@@ -1,4 +1,4 @@
-//! PROXY protocol and client address.
+//! Cases for the PROXY protocol.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use crate::harness::{SOON, ports};
 const V1: &[u8] = b"PROXY TCP4 192.0.2.7 10.0.0.1 49152 1883\r\n";
 const V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0C\xC0\x00\x02\x07\x0A\x00\x00\x01\xC0\x00\x07\x5B";
 
-/// Row 94, the part that `transports` leaves out: a header in two segments at every place, one that comes late, and CONNECT in the same
-/// segment as the header.
+/// Case 94, the parts that `transports` does not cover: a header split at every offset, a late
+/// header, and a CONNECT in the same segment as the header.
 #[tokio::test]
 async fn a_proxy_header_may_come_in_two_segments_late_and_with_the_first_packet() {
     let _permit = acquire(Weight::Node);
@@ -51,12 +51,12 @@ async fn a_proxy_header_may_come_in_two_segments_late_and_with_the_first_packet(
             events::expect(&mut watcher, "proxied", 1).await;
         }
     }
-    // Without a header in time, the connection ends within the limit for CONNECT.
+    // Without a header, the connection is closed within the CONNECT timeout.
     let mut silent = TcpStream::connect(("127.0.0.1", port)).await.expect("connected");
     let mut rest = Vec::new();
     tokio::time::timeout(SOON, silent.read_to_end(&mut rest)).await.expect("the end").ok();
     assert_eq!(rest, b"");
-    // Nothing but half a header.
+    // Send only half a header.
     let mut half = Client::raw(([127, 0, 0, 1], port).into(), ProtocolVersion::V5).await.expect("connected");
     half.send_bytes(&V2[..13]).await.expect("sent");
     let end = half.next_packet(SOON).await;

@@ -1,4 +1,4 @@
-//! QoS 2 exchanges.
+//! Cases for QoS 2 exchanges.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU16;
@@ -13,7 +13,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 33: [MQTT-4.3.3-7] holds for replicated queues and for those in memory.
+/// Case 33: [MQTT-4.3.3-7] holds for replicated and in-memory queues.
 #[tokio::test]
 async fn expiry_does_not_touch_an_exchange_that_has_begun() {
     let _permit = acquire(Weight::Node);
@@ -41,7 +41,7 @@ async fn expiry_does_not_touch_an_exchange_that_has_begun() {
     }
 }
 
-/// Row 38.
+/// Case 38.
 #[tokio::test]
 async fn above_the_receive_maximum_a_publisher_is_disconnected_and_within_it_served() {
     let _permit = acquire(Weight::Node);
@@ -71,7 +71,7 @@ async fn above_the_receive_maximum_a_publisher_is_disconnected_and_within_it_ser
     }
 }
 
-/// Row 39, shortened; the identifiers pass 65,535.
+/// Case 39, shortened. The Packet Identifiers wrap around at 65,535.
 #[tokio::test]
 async fn an_identifier_is_free_as_soon_as_its_exchange_is_complete() {
     const OVERLAPPING: usize = 4;
@@ -87,7 +87,7 @@ async fn an_identifier_is_free_as_soon_as_its_exchange_is_complete() {
         while completed < exchanges {
             while open.len() < OVERLAPPING && started < exchanges {
                 let mut packet = publish("t", b"", QoS::ExactlyOnce);
-                // A small set of identifiers is used again and again, every other round.
+                // Every other round reuses a small set of identifiers.
                 packet.packet_id = NonZeroU16::new(next);
                 client.send(&Packet::Publish(Box::new(packet))).await.expect("sent");
                 open.push_back(next);
@@ -110,7 +110,7 @@ async fn an_identifier_is_free_as_soon_as_its_exchange_is_complete() {
     }
 }
 
-/// Row 40.
+/// Case 40.
 #[tokio::test]
 async fn no_message_of_overlapping_exchanges_is_lost_and_each_topic_keeps_its_order() {
     const ROUNDS: usize = 150;

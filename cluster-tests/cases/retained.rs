@@ -1,4 +1,4 @@
-//! Retained messages.
+//! Cases for retained messages.
 
 use troupemq_mqtt::packet::PublishProperties;
 use troupemq_mqtt::{ProtocolVersion, QoS};
@@ -9,7 +9,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 52.
+/// Case 52.
 #[tokio::test]
 async fn neither_takeover_nor_resume_sends_retained_messages_again() {
     let _permit = acquire(Weight::Node);
@@ -34,7 +34,7 @@ async fn neither_takeover_nor_resume_sends_retained_messages_again() {
     }
 }
 
-/// Row 56.
+/// Case 56.
 #[tokio::test]
 async fn retained_messages_of_any_version_reach_subscribers_of_any_version() {
     let _permit = acquire(Weight::Node);

@@ -1,4 +1,4 @@
-//! Session state.
+//! Cases for session state.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 28.
+/// Case 28.
 #[tokio::test]
 async fn a_session_is_gone_when_its_expiry_interval_has_passed() {
     let _permit = acquire(Weight::Node);
@@ -22,7 +22,8 @@ async fn a_session_is_gone_when_its_expiry_interval_has_passed() {
         publisher.publish("t", b"waits in vain", QoS::AtLeastOnce).await;
         if restart {
             node.kill();
-            // The time passes while the node is down: nobody removes the session before its client comes.
+            // The interval passes while the node is down, so the session is still stored when its
+            // client returns.
             tokio::time::sleep(Duration::from_secs(1)).await;
             node.start();
         } else {
@@ -43,7 +44,7 @@ async fn a_session_is_gone_when_its_expiry_interval_has_passed() {
     }
 }
 
-/// Row 28 for 3.1.1, whose sessions have the longest expiry that is allowed.
+/// Case 28 for MQTT 3.1.1, whose sessions get the maximum expiry interval.
 #[tokio::test]
 async fn a_session_of_3_1_1_is_gone_when_the_longest_expiry_interval_has_passed() {
     let _permit = acquire(Weight::Node);
@@ -61,7 +62,7 @@ async fn a_session_of_3_1_1_is_gone_when_the_longest_expiry_interval_has_passed(
     assert_eq!(before_marker(&mut publisher, &mut client, "marker").await, [""; 0]);
 }
 
-/// Row 29.
+/// Case 29.
 #[tokio::test]
 async fn a_session_that_is_present_has_the_message_that_was_acknowledged_meanwhile() {
     let _permit = acquire(Weight::Node);

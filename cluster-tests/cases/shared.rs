@@ -1,4 +1,4 @@
-//! Shared subscriptions.
+//! Cases for shared subscriptions.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{QUIET, SOON};
 
-/// Row 70.
+/// Case 70.
 #[tokio::test]
 async fn a_group_gets_each_message_once_besides_a_members_own_subscription() {
     const MESSAGES: usize = 100;
@@ -60,7 +60,7 @@ async fn a_group_gets_each_message_once_besides_a_members_own_subscription() {
     }
 }
 
-/// Row 71.
+/// Case 71.
 #[tokio::test]
 async fn qos_0_in_a_group_is_handed_out_at_most_once_however_often_members_return() {
     let _permit = acquire(Weight::Node);
@@ -83,7 +83,7 @@ async fn qos_0_in_a_group_is_handed_out_at_most_once_however_often_members_retur
             assert!(client.session_present());
             clients.push(client);
         }
-        // Resume works without SUBSCRIBE, and at once.
+        // A resumed member receives at once, without a new SUBSCRIBE.
         for number in 0..4 {
             publisher.publish("t", format!("live {number}").as_bytes(), QoS::AtLeastOnce).await;
         }
@@ -105,7 +105,7 @@ async fn qos_0_in_a_group_is_handed_out_at_most_once_however_often_members_retur
     }
 }
 
-/// The next message of any of the clients, and whose it is.
+/// The next message for any of the clients, with that client's index.
 async fn next(clients: &mut [&mut Client]) -> (usize, Publish) {
     let deadline = Instant::now() + SOON;
     loop {
@@ -119,7 +119,7 @@ async fn next(clients: &mut [&mut Client]) -> (usize, Publish) {
     }
 }
 
-/// Row 66, shortened: members come and go under load, nothing is lost and nobody is forgotten.
+/// Case 66, shortened: members reconnect under load without losing messages or their membership.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_reconnect_under_load_stay_in_the_group() {
     const PUBLISHERS: usize = 5;
@@ -158,7 +158,7 @@ async fn members_that_reconnect_under_load_stay_in_the_group() {
         publisher.await.expect("a publisher");
     }
     wait_metric(&node, kit::QUEUED, |queued| queued == 0.0);
-    // Everybody is online now: each gets something of what comes.
+    // All members are online now, so each must get a share.
     over.send(true).expect("members");
     let mut received = BTreeSet::new();
     let mut clients = Vec::new();
@@ -177,7 +177,7 @@ async fn members_that_reconnect_under_load_stay_in_the_group() {
     }
 }
 
-/// Receives, and reconnects after a number of messages of its own; subscribes right after CONNECT.
+/// A member that reconnects after a given number of messages, and subscribes right after CONNECT.
 async fn member(
     mut client: Client,
     address: std::net::SocketAddr,
@@ -204,8 +204,9 @@ async fn member(
     }
 }
 
-/// An exchange begun with a member is ended with that one [MQTT-4.8.2-4], so entries move into its own queue: as many as it takes at a time, and the
-/// next when it has room, not when somebody looks again.
+/// A QoS 2 exchange completes with the member that began it [MQTT-4.8.2-4], so messages move into
+/// that member's own queue. They move up to its window, and the next one follows as soon as there
+/// is capacity, not at the next poll.
 #[tokio::test]
 async fn a_backlog_of_qos_2_goes_to_members_in_order_as_they_take_it_and_a_slow_one_holds_up_no_more_than_its_window() {
     const WINDOW: u16 = 3;
@@ -225,7 +226,7 @@ async fn a_backlog_of_qos_2_goes_to_members_in_order_as_they_take_it_and_a_slow_
         assert_eq!(member.text().await, number.to_string());
     }
     assert!(began.elapsed() < SOON, "it was looked at again and again, by a timer");
-    // Beside one that never answers.
+    // Repeat with a member that never acknowledges.
     let mut slow = Client::connect(node.mqtt(), &narrow("slow").manual_ack()).await;
     slow.subscribe("$share/g/t", QoS::ExactlyOnce).await;
     for number in 0..40 {

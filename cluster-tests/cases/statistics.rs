@@ -1,4 +1,4 @@
-//! Statistics and metrics.
+//! Cases for statistics and metrics.
 
 use std::process::Command;
 
@@ -14,7 +14,7 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::run;
 use crate::harness::{SOON, program, wait};
 
-/// Row 116.
+/// Case 116.
 #[tokio::test]
 async fn connections_that_never_become_clients_are_not_counted_as_clients_and_end_in_time() {
     let _permit = acquire(Weight::Node);
@@ -43,7 +43,7 @@ async fn connections_that_never_become_clients_are_not_counted_as_clients_and_en
         assert!(end.is_ok(), "an idle connection stays open");
         assert_eq!(rest, b"");
     }
-    // Neither the end of those that were no clients moves the counts.
+    // Closing connections that never sent CONNECT does not change the counts either.
     assert_eq!(node.metric(kit::CONNECTIONS), 10.0);
     for client in &mut clients {
         client.ping().await;
@@ -58,7 +58,7 @@ async fn connections_that_never_become_clients_are_not_counted_as_clients_and_en
     }
 }
 
-/// Row 117, shortened.
+/// Case 117, shortened.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gauges_come_back_after_churn() {
     const WORKERS: usize = 8;
@@ -71,11 +71,12 @@ async fn gauges_come_back_after_churn() {
             tokio::spawn(async move {
                 for number in 0..EACH {
                     let version = if number % 4 < 2 { ProtocolVersion::V5 } else { ProtocolVersion::V3_1_1 };
-                    // Some ids return, some sessions live for a second.
+                    // Some client ids are reused, and some sessions last one second.
                     let options = Options::of(version, &format!("churn-{worker}-{}", number % 50));
                     let options = if version == ProtocolVersion::V5 { options.expiry((number % 3 == 0).into()) } else { options };
                     if number % 2 == 0 {
-                        // Cut between CONNECT and SUBACK: at once, or with all of it on its way.
+                        // Close between CONNECT and SUBACK, either at once or after sending all
+                        // packets.
                         let mut client = Client::raw(address, version).await.expect("connected");
                         client.send(&options.packet()).await.expect("sent");
                         if number % 4 == 0 {
@@ -107,14 +108,14 @@ async fn gauges_come_back_after_churn() {
     for gauge in [kit::CONNECTIONS, kit::SESSIONS, kit::SUBSCRIPTIONS] {
         wait_metric(&node, gauge, |count| count == 0.0);
     }
-    // The lists agree with the gauges: nobody is subscribed.
+    // The routing table agrees with the gauges: no subscription is left.
     let code = publisher(address).await.publish("t", b"", QoS::AtLeastOnce).await;
     assert_eq!(code, troupemq_mqtt::ReasonCode::NoMatchingSubscribers);
     wait_metric(&node, kit::SESSIONS, |count| count == 0.0);
     assert!(!node.stderr().contains("panicked"), "{}", node.stderr());
 }
 
-/// Row 119: the gauge says how full a queue is before anything is dropped.
+/// Case 119: the gauge shows how full a queue is before anything is dropped.
 #[tokio::test]
 async fn the_gauge_of_queued_messages_rises_before_the_first_drop() {
     const LIMIT: usize = 100;
@@ -131,7 +132,7 @@ async fn the_gauge_of_queued_messages_rises_before_the_first_drop() {
         }
         wait_metric(&node, kit::QUEUED, |queued| queued == published as f64);
         assert_eq!(node.metric(kit::DROPPED), 0.0, "at {percent} %");
-        // The fullest can be listed, and from four fifths on somebody is warned.
+        // The fullest queues can be listed, and a warning is logged at 80 %.
         let listed = run(Command::new(program()).args(["queues", "--data"]).arg(node.data()), SOON).stdout;
         assert!(listed.contains(&format!("{percent:>4} %  {published} of {LIMIT}  away")), "{listed}");
         assert_eq!(node.metric("troupemq_queues_nearly_full"), f64::from(percent >= 80));

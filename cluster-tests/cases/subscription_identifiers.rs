@@ -1,4 +1,4 @@
-//! Subscription Identifiers.
+//! Cases for Subscription Identifiers.
 
 use troupemq_mqtt::QoS;
 
@@ -8,7 +8,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 76: [MQTT-3.8.4-3].
+/// Case 76: [MQTT-3.8.4-3].
 #[tokio::test]
 async fn a_subscription_made_again_has_the_identifier_of_the_last_subscribe() {
     let _permit = acquire(Weight::Node);
@@ -33,7 +33,7 @@ async fn a_subscription_made_again_has_the_identifier_of_the_last_subscribe() {
     }
 }
 
-/// Row 77: live, queued, resumed and retained copies.
+/// Case 77: live, queued, resumed and retained copies.
 #[tokio::test]
 async fn each_copy_has_the_identifier_of_its_subscription_and_none_where_there_is_none() {
     let _permit = acquire(Weight::Node);
@@ -50,7 +50,7 @@ async fn each_copy_has_the_identifier_of_its_subscription_and_none_where_there_i
         let message = client.message().await;
         assert_eq!(message.properties.subscription_identifiers[..], *identifiers, "live {topic}");
     }
-    // Not acknowledged: they come again, and what is published meanwhile behind them, also over a restart.
+    // The unacknowledged messages are redelivered after a restart, followed by the newer ones.
     drop(client);
     for (topic, _) in topics {
         publisher.publish(topic, b"queued", QoS::AtLeastOnce).await;
@@ -68,7 +68,7 @@ async fn each_copy_has_the_identifier_of_its_subscription_and_none_where_there_i
             assert_eq!(message.properties.subscription_identifiers[..], **identifiers, "{case}");
         }
     }
-    // Retained ones at subscribe time.
+    // Retained messages at subscribe time.
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     publisher.publish_retained("r", b"retained", QoS::AtLeastOnce).await;
     for options in [Options::v5("new"), Options::v5("new-kept").persistent()] {

@@ -1,4 +1,4 @@
-//! Takeover of a client id, and the state of a resumed one.
+//! Cases for takeover and for the state of resumed sessions.
 
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
@@ -9,7 +9,8 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 32: the two sides disagree on identifiers after a crash; that costs an answer, never the connection.
+/// Case 32: after a crash, client and broker disagree on Packet Identifiers. The broker answers the
+/// unknown ones and keeps the connection.
 #[tokio::test]
 async fn unknown_packet_identifiers_after_a_crash_do_not_close_the_connection() {
     let _permit = acquire(Weight::Node);
@@ -33,7 +34,7 @@ async fn unknown_packet_identifiers_after_a_crash_do_not_close_the_connection() 
         node.start();
         let mut client = Client::connect(node.mqtt(), &options).await;
         assert!(client.session_present());
-        // The first exchange goes on with PUBREL, the second with the message.
+        // The first exchange resumes with PUBREL, and the second with PUBLISH.
         match client.next_packet(SOON).await.expect("a packet") {
             Packet::Pubrel(ack) => assert_eq!(ack.packet_id.get(), ids[0]),
             other => panic!("{version:?}: {other:?}"),
@@ -54,12 +55,12 @@ async fn unknown_packet_identifiers_after_a_crash_do_not_close_the_connection() 
                 Packet::Pubrel(ack) => assert_eq!((ack.packet_id.get(), ack.reason_code), (unknown, known), "{version:?}"),
                 other => panic!("{version:?}: {other:?}"),
             }
-            // No answer is due to these.
+            // These packets need no response.
             send_ack(&mut client, Packet::Pubcomp, unknown).await;
             send_ack(&mut client, Packet::Puback, unknown).await;
         }
         client.ping().await;
-        // And the exchanges come to their ends.
+        // The exchanges still complete.
         send_ack(&mut client, Packet::Pubcomp, ids[0]).await;
         send_ack(&mut client, Packet::Pubrec, ids[1]).await;
         assert!(matches!(client.next_packet(SOON).await, Ok(Packet::Pubrel(ack)) if ack.packet_id.get() == ids[1]));

@@ -1,4 +1,4 @@
-//! TLS rotation.
+//! Cases for TLS certificate rotation.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -18,10 +18,11 @@ use crate::transports::pki::Pki;
 use crate::transports::relay::Way;
 
 const CLIENTS: usize = 40;
-/// The broker looks for changed files every 10 s.
+/// The broker checks for changed files every 10 s.
 const RELOAD: Duration = Duration::from_secs(40);
 
-/// Row 96, with fewer clients: files that are links into a directory that is swapped, as Kubernetes mounts a secret.
+/// Case 96, with fewer clients. The files are symlinks into a directory that is swapped, as in a
+/// Kubernetes secret mount.
 #[tokio::test]
 async fn certificates_and_authorities_are_swapped_under_connected_clients() {
     let _permit = acquire(Weight::Node);
@@ -71,18 +72,18 @@ async fn certificates_and_authorities_are_swapped_under_connected_clients() {
         client.ping().await;
     }
 
-    // Another authority, for the broker and for its clients.
+    // A new certificate authority, for both the broker and its clients.
     provide(mount, "..4", &fs::read(new.path().join("server.pem")).expect("a file"), &ca(&new));
     swap(mount, "..4");
     let new_identity = new.client(Some(("new", &[])));
     wait::until_async("the new authority is served", RELOAD, async || served(broker, &new_identity).await.map(|_| ())).await;
     let new_way = Way { tls: Some(new_identity), ..Way::default() }.relay(broker).await;
     Client::connect(new_way, &Options::v5("new")).await.ping().await;
-    // It trusts the broker and shows a certificate of the authority that is gone.
+    // This client trusts the broker, but its certificate is from the old authority.
     let stranger = new.client_of(&old, "old");
     let stranger = Way { tls: Some(stranger), ..Way::default() }.relay(broker).await;
     assert!(Client::try_connect(stranger, &Options::v5("old")).await.is_err(), "a client of the removed authority came in");
-    // None of all this ended a connection.
+    // No existing connection was closed.
     for client in &mut clients {
         client.ping().await;
     }
@@ -98,14 +99,14 @@ fn provide(mount: &Path, version: &str, server: &[u8], ca: &[u8]) {
     fs::write(mount.join(version).join("ca.pem"), ca).expect("a file");
 }
 
-/// Points `..data` to a version in one step.
+/// Atomically points `..data` to a version.
 fn swap(mount: &Path, version: &str) {
     let new = mount.join("..data_tmp");
     symlink(version, &new).expect("a link");
     fs::rename(new, mount.join("..data")).expect("a link");
 }
 
-/// The certificate that the broker shows to this client; `None` where there is no connection.
+/// The certificate that the broker presents to this client, or `None` if the connection fails.
 async fn served(broker: std::net::SocketAddr, client: &TlsConnector) -> Option<CertificateDer<'static>> {
     let stream = TcpStream::connect(broker).await.ok()?;
     let tls = client.connect("localhost".try_into().ok()?, stream).await.ok()?;

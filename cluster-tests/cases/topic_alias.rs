@@ -1,4 +1,4 @@
-//! Topic Aliases.
+//! Cases for Topic Aliases.
 
 use troupemq_mqtt::QoS;
 
@@ -8,7 +8,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Row 81: [MQTT-3.1.2-27].
+/// Case 81: [MQTT-3.1.2-27].
 #[tokio::test]
 async fn a_publishers_topic_alias_stays_with_its_connection() {
     let _permit = acquire(Weight::Node);
@@ -46,7 +46,7 @@ async fn a_publishers_topic_alias_stays_with_its_connection() {
     let message = new.message().await;
     assert_eq!((&*message.topic, message.properties.topic_alias, message.retain), ("topic", None, true), "retained");
 
-    // A Will has a topic of its own, and the alias of the next connection is free.
+    // A will has its own topic, and the next connection starts without aliases.
     let mut watcher = subscriber(node.mqtt(), &Options::v5("watcher"), "w").await;
     let mut mortal = Client::connect(node.mqtt(), &Options::v5("mortal").will("w", "gone", 0)).await;
     let mut packet = publish("topic", b"", QoS::AtMostOnce);

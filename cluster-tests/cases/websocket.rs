@@ -1,4 +1,4 @@
-//! WebSocket transport.
+//! Cases for the WebSocket transport.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use troupemq_mqtt::QoS;
@@ -15,8 +15,8 @@ use crate::transports::relay::{Way, client_frame};
 const CONNECT: &[u8] = &[0x10, 0x0F, 0, 4, b'M', b'Q', b'T', b'T', 5, 2, 0, 0, 0, 0, 2, b'w', b's'];
 const SUBSCRIBE: &[u8] = &[0x82, 7, 0, 1, 0, 0, 1, b't', 1];
 
-/// Row 93: a full queue drops and does not end a session here; what ends it (a takeover) has to end a WebSocket whose client reads
-/// nothing and whose buffers are full.
+/// Case 93. A full queue drops messages and does not end the session, so the test uses a takeover.
+/// That must close the WebSocket even though the client does not read and the buffers are full.
 #[tokio::test]
 async fn a_flooded_web_socket_is_closed_together_with_its_session() {
     const FLOOD: usize = 400;
@@ -38,10 +38,10 @@ async fn a_flooded_web_socket_is_closed_together_with_its_session() {
 
     let mut new = Client::connect(node.mqtt(), &Options::v5("ws")).await;
     new.ping().await;
-    // The old connection is counted out although its client still reads nothing.
+    // The old connection is no longer counted, although its client still does not read.
     wait_metric(&node, CONNECTIONS, |count| count == 2.0);
     wait_metric(&node, "com_hivemq_mqtt_connection_not_writable_current", |count| count == 0.0);
-    // What was under way and the end are there for a client that looks at last.
+    // When the client finally reads, it gets the buffered data and then the end of the stream.
     let mut rest = vec![0; 1024 * 1024];
     let drained = async { while let Ok(1..) = slow.read(&mut rest).await {} };
     tokio::time::timeout(SOON, drained).await.expect("the socket is closed");

@@ -1,4 +1,4 @@
-//! Will messages.
+//! Cases for will messages.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
 
-/// Row 59.
+/// Case 59.
 #[tokio::test]
 async fn a_takeover_publishes_the_will_of_the_old_connection_once() {
     let _permit = acquire(Weight::Node);
@@ -34,7 +34,8 @@ async fn a_takeover_publishes_the_will_of_the_old_connection_once() {
     }
 }
 
-/// Row 60: the session ends with its connection, so the takeover finds none, and the Will Delay does not hold.
+/// Case 60: the session ends with its connection, so the takeover finds none and the Will Delay
+/// does not apply.
 #[tokio::test]
 async fn a_takeover_of_a_session_without_expiry_inherits_nothing_and_its_will_comes_at_once() {
     let _permit = acquire(Weight::Node);
@@ -55,7 +56,7 @@ async fn a_takeover_of_a_session_without_expiry_inherits_nothing_and_its_will_co
     }
 }
 
-/// Row 62.
+/// Case 62.
 #[tokio::test]
 async fn a_will_comes_after_anything_but_disconnect_0_and_not_before_its_delay() {
     const DELAY: Duration = Duration::from_secs(2);
@@ -70,7 +71,7 @@ async fn a_will_comes_after_anything_but_disconnect_0_and_not_before_its_delay()
         let client = Client::connect(node.mqtt(), &Options::of(version, "b").will("w", "reset", 0)).await;
         client.reset();
         assert_eq!(watcher.text().await, "reset", "{version:?}");
-        // The same for a session that stays.
+        // The same for a persistent session.
         let client = Client::connect(node.mqtt(), &persistent("b", version).will("w", "reset", 0)).await;
         client.reset();
         assert_eq!(watcher.text().await, "reset", "{version:?}");
@@ -85,17 +86,17 @@ async fn a_will_comes_after_anything_but_disconnect_0_and_not_before_its_delay()
     assert_eq!(watcher.text().await, "delayed");
     let after = reset.elapsed();
     assert!((DELAY..DELAY + SOON / 2).contains(&after), "after {after:?}");
-    // DISCONNECT 0 removes a delayed one too.
+    // DISCONNECT with Reason Code 0 also removes a delayed will.
     Client::connect(node.mqtt(), &delayed).await.disconnect().await;
     let mut clock = super::kit::BrokerClock::new(node.mqtt()).await;
     clock.pass(3).await;
     assert_eq!(before_marker(&mut publisher, &mut watcher, "w").await, [""; 0]);
-    // Each that came was counted, and nothing else that was published.
+    // The counter includes each published will, and no other message.
     let counted = || (node.metric("com_hivemq_messages_will_published_count_total") == 6.0).then_some(());
     wait::until("the wills are counted", SOON, counted);
 }
 
-/// Row 64.
+/// Case 64.
 #[tokio::test]
 async fn quick_reconnects_with_a_delayed_will_leave_a_working_subscription() {
     const LOOPS: usize = 50;

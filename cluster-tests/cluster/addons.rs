@@ -1,5 +1,5 @@
-//! Add-on topics of a cluster: each event once for each subscriber, wherever it is, and counted once. (With nodes that are killed meanwhile:
-//! `faults::expiry`.)
+//! Tests of add-on topics in a cluster: each event reaches each subscriber once, on any node, and
+//! is counted once. `faults::expiry` adds node failures.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 use crate::harness::{QUIET, SOON, events, wait};
 
-/// Enough for every shard to have some.
+/// Enough sessions for every shard to have some.
 const SLEEPERS: usize = 18;
-/// Room in every queue.
+/// The size limit of every queue.
 const QUEUE_SIZE: usize = 40;
 
-/// (add-on topic, client the property names) and how often it came.
+/// The number of reports per add-on topic and reported client.
 type Told = BTreeMap<(String, String), usize>;
 
 async fn told(watcher: &mut Client, property: &str, wanted: usize) -> Told {
@@ -43,7 +43,7 @@ async fn watch(trio: &Trio, filter: &str) -> [Client; 2] {
     [persistent, clean]
 }
 
-/// Offline sessions that subscribe to the filter, made at all three nodes.
+/// Creates offline sessions that subscribe to the filter, on all three nodes.
 async fn sleepers(trio: &Trio, filter: &str) -> Vec<String> {
     let ids: Vec<String> = (0..SLEEPERS).map(|n| format!("sleeper-{n}")).collect();
     for (index, id) in ids.iter().enumerate() {
@@ -122,7 +122,7 @@ async fn events_of_all_nodes_are_told_once_to_watchers_at_all_nodes_and_counted_
     what_goes_to_a_node_that_has_just_died_is_told(&mut trio).await;
 }
 
-/// Visitors come and go, and their events are counted, while the leadership of every shard goes round.
+/// Clients connect and disconnect while the leadership of every shard rotates.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_are_told_and_counted_once_while_leadership_is_handed_over() {
     let trio = Trio::ready(Weight::Cluster);
@@ -150,7 +150,7 @@ async fn events_are_told_and_counted_once_while_leadership_is_handed_over() {
     wait_counted("events that go through the outboxes are counted", 2 * (unheard + heard) + 1);
 }
 
-/// How many visitors there were; their events fit into a queue of the default size.
+/// Returns the number of clients. Their events fit into a queue of the default size.
 async fn visit_while_leadership_goes_round(trio: &Trio, name: &'static str) -> usize {
     const VISITS_MAX: usize = 480;
     let (addresses, (going_round, over)) = (trio.all_mqtt(), tokio::sync::oneshot::channel::<()>());
@@ -164,7 +164,7 @@ async fn visit_while_leadership_goes_round(trio: &Trio, name: &'static str) -> u
     });
     for to in ["node2", "node3", "node1"] {
         for group in ["0", "1", "2", "3", "4", "5"] {
-            // A node that joined after the founding has no vote at first.
+            // A node that joined after bootstrap is not a voter at first.
             let moved = || trio.nodes[0].admin(&["transfer-leadership", "--to", to, "--group", group]).code == Some(0);
             wait::until(&format!("{to} leads group {group}"), SOON, || moved().then_some(()));
         }
@@ -173,8 +173,8 @@ async fn visit_while_leadership_goes_round(trio: &Trio, name: &'static str) -> u
     visits.await.expect("the visits")
 }
 
-/// Live messages for clients of a node that was killed, until the others know: each is told as an internal error, of QoS 0 for a shared
-/// subscription with the member that was chosen.
+/// Live messages for clients of a killed node are reported as internal errors until the cluster
+/// detects the death. For QoS 0 on a shared subscription, the report names the chosen member.
 async fn what_goes_to_a_node_that_has_just_died_is_told(trio: &mut Trio) {
     let mut clean = Client::connect(trio.mqtt(1), &Options::v5("watcher of losses")).await;
     clean.subscribe("$dropped/live/#", QoS::AtMostOnce).await;
@@ -185,7 +185,8 @@ async fn what_goes_to_a_node_that_has_just_died_is_told(trio: &mut Trio) {
         lost.push(client);
     }
     let mut publisher = Client::connect(trio.mqtt(1), &Options::v5("live")).await;
-    // Two nodes would agree on the death within 50 ms; one alone goes on for as long as its lease runs.
+    // Two nodes would agree on the death within 50 ms. A single one keeps serving until its lease
+    // ends.
     trio.nodes[2].signal(Signal::STOP);
     trio.nodes[0].kill();
     let mut told = BTreeMap::new();

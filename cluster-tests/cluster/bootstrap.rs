@@ -1,4 +1,4 @@
-//! How three nodes become a cluster, and what a minority does.
+//! Tests of cluster bootstrap, and of nodes without a majority.
 
 use troupemq_mqtt::{QoS, ReasonCode};
 
@@ -47,7 +47,8 @@ async fn three_nodes_started_one_by_one_found_one_cluster() {
     assert!(client.session_present(), "the last node knows what the first two agreed on");
 }
 
-/// A client's shard is a function of their number: two nodes that count differently would each give a client a session.
+/// A client's shard depends on the number of shards. Nodes that disagree on it would give one
+/// client two sessions.
 #[test]
 fn a_node_with_another_number_of_shards_is_refused() {
     let mut trio = Trio::new(Weight::Cluster, |_| {});
@@ -65,7 +66,7 @@ fn a_node_with_another_number_of_shards_is_refused() {
     wait::until("the log of the others says why", SOON, || told(&trio.nodes[0]));
     assert!(!stranger.is_up());
 
-    // It does as it was told, with the directory that it made.
+    // Follow the advice in the error, and keep the directory that the node created.
     trio.nodes[2].kill();
     if let Some(cluster) = &mut trio.nodes[2].config.cluster {
         cluster.shards = SHARDS;
@@ -75,7 +76,7 @@ fn a_node_with_another_number_of_shards_is_refused() {
     assert_one_cluster(&trio);
 }
 
-/// `../shared/cases.md`, row 12: two nodes that each list the other only must not found two clusters.
+/// Case 12: two nodes that each list only the other must not bootstrap two clusters.
 #[test]
 fn nodes_that_do_not_list_themselves_found_one_cluster() {
     let mut trio = Trio::new(Weight::Cluster, |config| {
@@ -114,7 +115,7 @@ async fn a_minority_refuses_clients_and_serves_again_when_it_is_none() {
     assert_eq!(old.text().await, "again");
 }
 
-/// Until the node has noticed that it is alone, an attempt may also end without an answer.
+/// Until the node notices that it is alone, an attempt may also get no response.
 async fn assert_refused_as_unavailable(node: &Node) {
     wait::until_async("CONNECT is refused with 0x88", SOON, async || {
         match Client::try_connect(node.mqtt(), &Options::v5("refused")).await {
@@ -169,12 +170,12 @@ fn a_node_with_another_secret_stays_outside() {
 #[test]
 fn data_of_another_cluster_is_refused() {
     let mut trio = Trio::ready(Weight::Cluster);
-    // A node3 that has founded a cluster of its own.
+    // Let node3 bootstrap a cluster of its own.
     trio.nodes[2].kill();
     let home = tempfile::tempdir().expect("a temporary directory");
     let mut alone = trio.nodes[2].config.clone();
     if let Some(cluster) = &mut alone.cluster {
-        // Where the other two do not look for node3: they would take it in.
+        // Use a port that the other two do not know, or they would add node3 to their cluster.
         cluster.port = ports::reserve();
         cluster.all_ports = vec![cluster.port];
     }

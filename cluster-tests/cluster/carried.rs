@@ -1,4 +1,5 @@
-//! What a message carries, over three nodes: to subscribers of other nodes, from queues that were handed over, after the loss of a node.
+//! Tests that messages keep their properties in a cluster: across nodes, in resumed sessions, and
+//! after a node is lost.
 
 use troupemq_mqtt::QoS;
 

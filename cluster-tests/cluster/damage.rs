@@ -1,5 +1,5 @@
-//! Storage that fails: damage of every kind to one node of three, and disks that fill up, refuse or lie. What each comes to is in
-//! `docs/reliability.md`.
+//! Tests of every kind of data corruption on one node. `docs/reliability.md` lists the expected
+//! outcomes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,14 +22,14 @@ use crate::harness::{QUIET, SOON, wait};
 const VICTIM: usize = 2;
 /// Messages of 200 kB.
 const BULK: usize = 100;
-/// Times the bulk is published again to make a table.
+/// How often the bulk data is republished, at most, to create a table.
 const GROWS_MAX: usize = 5;
 
 fn holder() -> Options {
     Options::v5("holder").persistent()
 }
 
-/// Queues `count` messages more for the holder.
+/// Queues the numbered messages for the holder session.
 async fn queue(trio: &Trio, node: usize, numbers: std::ops::Range<usize>) {
     let mut publisher = Client::connect(trio.mqtt(node), &Options::v5("publisher")).await;
     for number in numbers {
@@ -39,7 +39,7 @@ async fn queue(trio: &Trio, node: usize, numbers: std::ops::Range<usize>) {
     publisher.disconnect().await;
 }
 
-/// Retains the bulk, the same each time.
+/// Publishes the same bulk data as retained messages.
 async fn retain(trio: &Trio, topics: &[String]) {
     let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
     for (number, topic) in topics.iter().enumerate() {
@@ -48,7 +48,8 @@ async fn retain(trio: &Trio, topics: &[String]) {
     publisher.disconnect().await;
 }
 
-/// The holder finds all there must be, once and in order, and the retained messages.
+/// Asserts that the holder receives every queued message once and in order, and all retained
+/// messages.
 async fn finds_all(trio: &Trio, node: usize, count: usize) {
     let mut late = Client::connect(trio.mqtt(node), &Options::v5("late")).await;
     late.subscribe("retained/#", QoS::AtLeastOnce).await;
@@ -83,12 +84,12 @@ fn files(data: &Path, belongs: &dyn Fn(&str) -> bool) -> Vec<PathBuf> {
     let mut found = Vec::new();
     collect(data, &mut found);
     found.retain(|path| belongs(&path.strip_prefix(data).unwrap().to_string_lossy()));
-    // The engine of a running node may remove one meanwhile.
+    // The storage engine of a running node may remove a file meanwhile.
     found.sort_by_key(|path| fs::metadata(path).map_or(0, |file| file.len()));
     found
 }
 
-/// Flips one bit in the middle of what a file holds.
+/// Flips one bit in the middle of a file's content.
 fn flip(path: &Path) {
     let mut bytes = fs::read(path).unwrap();
     let len = bytes.iter().rposition(|byte| *byte != 0).expect("something in it") + 1;
@@ -96,7 +97,7 @@ fn flip(path: &Path) {
     fs::write(path, bytes).unwrap();
 }
 
-/// Cuts one KiB off the end of what a file holds (or half of it).
+/// Truncates a file's content by 1 KiB, or by half if that is less.
 fn cut(path: &Path) {
     let bytes = fs::read(path).unwrap();
     let len = bytes.iter().rposition(|byte| *byte != 0).expect("something in it") + 1;
@@ -112,7 +113,7 @@ struct Fault {
     what: &'static str,
     belongs: fn(&str) -> bool,
     damage: fn(&Path),
-    /// The node was killed before, else it was stopped.
+    /// Whether the node was killed instead of stopped.
     killed: bool,
 }
 
@@ -170,7 +171,7 @@ fn is_state_current(file: &str) -> bool {
     file.starts_with("state/keyspaces/") && file.ends_with("/current") && !file.starts_with("state/keyspaces/0/")
 }
 
-/// `../shared/cases.md`, row 8.
+/// Case 8.
 #[tokio::test]
 async fn a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_peers() {
     let mut trio = Trio::ready(Weight::Whole);
@@ -179,18 +180,18 @@ async fn a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_p
     client.disconnect().await;
     let mut count = 100;
     queue(&trio, 0, 0..count).await;
-    // More than the engine keeps in memory, in the log and in one state: so there are tables.
+    // More data than the engine keeps in memory, so that the log and one state have tables.
     let bulk: Vec<String> =
         (0..).map(|n| format!("bulk/{n}")).filter(|topic| ShardId::of(topic, SHARDS) == ShardId(0)).take(BULK).collect();
     retain(&trio, &bulk).await;
     for fault in &FAULTS {
-        // A start moves what the journals hold to tables.
+        // A start flushes the journals to tables.
         assert!(trio.nodes[VICTIM].stop().success());
         trio.nodes[VICTIM].launch();
         trio.wait_ready_one(VICTIM);
         queue(&trio, VICTIM, count..count + 10).await;
         count += 10;
-        // A log that was filled from a snapshot is short: it has no table before it has grown.
+        // After a snapshot is installed the log is short, and has no table until it grows.
         for _ in 0..GROWS_MAX {
             if !files(&trio.nodes[VICTIM].data(), &fault.belongs).is_empty() {
                 break;
@@ -209,7 +210,7 @@ async fn a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_p
 
         let checked = storage(&["check"], node);
         assert!(checked.code == Some(1) && checked.stdout.contains("damaged: "), "{}: {checked:?}", fault.what);
-        // What a start does not read is found by the check only.
+        // Only the check finds damage in files that a start does not read.
         if !fault.what.contains("table of the log") {
             let refusal = node.refused();
             assert!(!refusal.status.success(), "{}", fault.what);
@@ -226,12 +227,12 @@ async fn a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_p
         assert_eq!(recovered.code, Some(0), "{recovered:?}");
         assert!(!target.exists() || fault.what.contains("identity"), "it is set aside");
         node.launch();
-        // While it is away the cluster goes on.
+        // The cluster keeps working while the node is down.
         queue(&trio, 0, count..count + 10).await;
         count += 10;
         trio.wait_ready_one(VICTIM);
     }
-    // Those who were never damaged are not needed any more.
+    // The repaired node must be able to stand in for an undamaged one.
     wait::until("the node votes again", SOON, || trio.nodes[VICTIM].stderr().contains("has its votes").then_some(()));
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     let copies = same_states(&mut trio);
@@ -248,10 +249,10 @@ async fn a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_p
     }
 }
 
-/// Kills all nodes at once and compares what they have stored of the shards. Returns the number of records.
+/// Kills all nodes at once and compares their stored shard states. Returns the number of records.
 fn same_states(trio: &mut Trio) -> usize {
-    // What was applied a moment ago is in the log, and may not be in the state yet when the node is killed: then it is after another start. What
-    // differs for another reason differs then, too.
+    // Recently applied entries may be only in the log when a node is killed, and reach the state
+    // after another start. Real differences remain after that start.
     let mut differs = String::new();
     for _ in 0..3 {
         trio.nodes.iter_mut().for_each(Node::kill);
@@ -283,7 +284,7 @@ fn records(data: &Path, name: &str) -> Vec<(u16, Vec<u8>, Vec<u8>)> {
     records
 }
 
-/// Nobody could fill it again.
+/// A single node has no peer to restore its data from.
 #[tokio::test]
 async fn a_cluster_of_one_gives_up_its_data_only_when_told_so_and_begins_anew_then() {
     let _permit = acquire(Weight::Node);

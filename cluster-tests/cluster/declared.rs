@@ -1,4 +1,4 @@
-//! Declared shared subscriptions (spec/hivemq.md 1.9).
+//! Tests of declared shared subscriptions, which queue messages even without members.
 
 use troupemq_mqtt::{QoS, ReasonCode};
 
@@ -28,7 +28,7 @@ async fn texts(client: &mut Client, count: usize) -> Vec<String> {
     texts
 }
 
-/// The nodes' files differ: what one declares holds for all.
+/// The nodes' files differ. A declaration on one node applies to the whole cluster.
 #[tokio::test]
 async fn a_declared_group_queues_without_members_on_every_node_and_over_restarts() {
     let mut trio = Trio::new(Weight::Cluster, |config| {
@@ -54,7 +54,7 @@ async fn a_declared_group_queues_without_members_on_every_node_and_over_restarts
     trio.start_all();
     wait::until("the queues are back", SOON, || (queued(&trio) == 6.0).then_some(()));
 
-    // The limit holds, and drops are told under the group's name.
+    // The limit applies, and drops are reported under the group's name.
     let mut dropped = Client::connect(trio.mqtt(1), &Options::v5("dropped")).await;
     dropped.subscribe("$dropped/#", QoS::AtLeastOnce).await;
     let mut publisher = Client::connect(trio.mqtt(2), &Options::v5("publisher")).await;
@@ -65,7 +65,7 @@ async fn a_declared_group_queues_without_members_on_every_node_and_over_restarts
     assert_eq!((&*drop.topic, &*drop.payload), ("$dropped/shop/b", &b"20"[..]));
     assert_eq!(user_property(&drop, "hmq-drop-shared-subscription"), Some("$share/orders/shop/+"));
 
-    // A member takes all of it in order, and the group stays when it goes.
+    // A member receives all messages in order, and the group remains after it leaves.
     let mut member = Client::connect(trio.mqtt(1), &Options::v5("member")).await;
     member.subscribe("$share/orders/shop/+", QoS::AtLeastOnce).await;
     assert_eq!(texts(&mut member, 20).await, (0..20).map(|n| n.to_string()).collect::<Vec<_>>());

@@ -1,6 +1,6 @@
-//! Disks that fill up, fail, refuse or are not ours, and snapshots that are interrupted.
+//! Tests of full, failing and unusable disks, and of interrupted snapshots.
 //!
-//! Those that need file systems of their own run as root only, and say so where they are left out.
+//! Tests that mount a file system need root. Otherwise they are skipped, and say so.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,13 +20,13 @@ use crate::harness::{SOON, program, repository, script, wait};
 
 pub(super) const MIB: usize = 1024 * 1024;
 pub(super) const TOOL: Duration = Duration::from_secs(60);
-/// A disk fills up, and the node ends, within this.
+/// Timeout for the disk to fill up and the node to exit.
 const FILLS: Duration = Duration::from_secs(120);
 
 /// A mounted file system; unmounted when dropped.
 pub(super) struct Mount(PathBuf);
 
-/// Leaves a line for the summary of `make test`, as the fault tests do: what a passing test prints nobody sees.
+/// Records the skip for the summary of `make test`, since the output of a passing test is hidden.
 pub(crate) fn leave_out(reason: &str) {
     let test = std::thread::current().name().map_or_else(|| "cluster.disks".to_owned(), |name| name.replace("::", "."));
     let folder = repository().join("target/faults");
@@ -36,7 +36,7 @@ pub(crate) fn leave_out(reason: &str) {
 }
 
 impl Mount {
-    /// `None`, with the reason printed, where mounting is not permitted.
+    /// Prints the reason and returns `None` if mounting is not permitted.
     pub(super) fn new(arguments: &[&str], at: &Path) -> Option<Self> {
         fs::create_dir_all(at).unwrap();
         if !rustix::process::geteuid().is_root() {
@@ -68,7 +68,7 @@ fn holder() -> Options {
     Options::v5("holder").persistent()
 }
 
-/// Text that does not compress, and tells its number.
+/// An incompressible payload that contains its number.
 pub(super) fn payload(number: usize) -> Vec<u8> {
     let mut state = number as u64 + 1;
     let mut bytes = format!("{number:08} ").into_bytes();
@@ -85,7 +85,7 @@ async fn hold(address: std::net::SocketAddr) {
     client.disconnect().await;
 }
 
-/// Publishes until the node's process has ended; returns how many were acknowledged.
+/// Publishes until the node exits. Returns the number of acknowledged messages.
 async fn fill(node: &mut Node) -> usize {
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     let began = Instant::now();
@@ -109,7 +109,7 @@ async fn holds(address: std::net::SocketAddr, count: usize) {
     }
 }
 
-/// Which write finds out first is a matter of chance; one of the engine's in the background says less.
+/// Any write may fail first, and the engine's background writes give a less specific error.
 fn tells_of_a_full_disk(said: &str) -> bool {
     said.contains("No space left on device") || (said.contains("is there room on the disk?") && said.contains("KiB are free"))
 }
@@ -126,7 +126,8 @@ async fn a_full_disk_ends_the_node_with_the_reason_and_with_room_it_has_all_it_a
     assert_eq!(status.code(), Some(1), "{}", node.stderr());
     assert!(tells_of_a_full_disk(&node.stderr()), "{}", node.stderr());
     assert!(acknowledged > 10, "{acknowledged}");
-    // Full as it is, a start says so. The last blocks may still be enough for one: then it is ready, and ends at the next write.
+    // A start on the full disk reports it. If the last blocks are enough to start, the node becomes
+    // ready and exits at the next write.
     fs::write(node.data().join("filler"), vec![1; 24 * MIB]).unwrap_err();
     let refusal = node.refused();
     assert!(!refusal.status.success() && tells_of_a_full_disk(&refusal.stderr), "{}", refusal.stderr);
@@ -165,7 +166,7 @@ async fn a_full_disk_of_one_node_of_three_costs_nothing_acknowledged_and_the_oth
     trio.nodes[2].kill();
 }
 
-/// A file system on a disk that has less room than it says: writes are taken, and the flush fails.
+/// The device is smaller than its file system, so writes succeed and the flush fails.
 #[tokio::test]
 async fn a_failed_flush_ends_the_node_and_nothing_acknowledged_is_lost() {
     let _permit = acquire(Weight::Whole);
@@ -186,7 +187,7 @@ async fn a_failed_flush_ends_the_node_and_nothing_acknowledged_is_lost() {
     let acknowledged = fill(&mut node).await;
     let status = node.wait_ended();
     assert_eq!(status.code(), Some(1), "{}", node.stderr());
-    // What the flush says of a device that cannot keep what was written differs between kernels.
+    // The flush error depends on the kernel version.
     let said = ["Input/output error", "Read-only file system", "No space left on device"];
     assert!(said.iter().any(|said| node.stderr().contains(said)), "{}", node.stderr());
     assert!(acknowledged > 10, "{acknowledged}");
@@ -206,7 +207,7 @@ async fn a_failed_flush_ends_the_node_and_nothing_acknowledged_is_lost() {
 async fn a_directory_that_may_not_be_used_is_named_with_the_reason_and_left_as_it_is() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
-    // In use.
+    // The directory is in use.
     let home = node.data().parent().unwrap().to_owned();
     let mut second = Node::within(&home, "second", Config::default());
     let refusal = second.refused();
@@ -216,7 +217,7 @@ async fn a_directory_that_may_not_be_used_is_named_with_the_reason_and_left_as_i
         assert!(finished.code == Some(2) && finished.stderr.contains("is used by process"), "{finished:?}");
     }
     assert!(node.stop().success());
-    // Of another node.
+    // The directory belongs to another node.
     let identity = node.data().join("identity");
     let own = fs::read(&identity).unwrap();
     let mut other = Node::within(
@@ -226,7 +227,7 @@ async fn a_directory_that_may_not_be_used_is_named_with_the_reason_and_left_as_i
     );
     let refusal = other.refused();
     assert!(refusal.stderr.contains("belongs to node") && refusal.stderr.contains("not to node other"), "{}", refusal.stderr);
-    // Of a newer version.
+    // The directory was written by a newer version.
     fs::write(&identity, "troupemq-data 99 00000000\n{}").unwrap();
     let refusal = node.refused();
     assert!(
@@ -237,7 +238,7 @@ async fn a_directory_that_may_not_be_used_is_named_with_the_reason_and_left_as_i
     let finished = storage(&["recover", "--yes"], &node);
     assert!(finished.code == Some(2) && finished.stderr.contains("format version 99"), "{finished:?}");
     fs::write(&identity, own).unwrap();
-    // Of another user.
+    // The directory belongs to another user.
     if rustix::process::geteuid().is_root() {
         let mut command = Command::new("setpriv");
         command.args(["--reuid=65534", "--regid=65534", "--clear-groups"]).arg(program());
@@ -248,7 +249,7 @@ async fn a_directory_that_may_not_be_used_is_named_with_the_reason_and_left_as_i
     } else {
         leave_out("the directory of another user needs root");
     }
-    // Read-only.
+    // The directory is read-only.
     let data = node.data().to_string_lossy().into_owned();
     if let Some(_mounted) = Mount::new(&["-o", "bind,ro", &data], &node.data()) {
         let refusal = node.refused();
@@ -259,14 +260,14 @@ async fn a_directory_that_may_not_be_used_is_named_with_the_reason_and_left_as_i
     node.start();
 }
 
-/// Generations of states: folders of the database.
+/// The number of keyspace folders in the database, which reflects the state generations.
 fn keyspaces(node: &Node) -> usize {
     fs::read_dir(node.data().join("state/keyspaces")).map_or(0, Iterator::count)
 }
 
 #[tokio::test]
 async fn a_snapshot_interrupted_at_either_end_begins_anew_and_leaves_nothing() {
-    // In one shard, so that its log is cut by its size and a log alone does not fill the node.
+    // All go to one shard, so that its log is purged by size and the node needs a snapshot.
     const MESSAGES: usize = 100;
     const ROUNDS: usize = 4;
     let topics: Vec<String> =
@@ -282,7 +283,7 @@ async fn a_snapshot_interrupted_at_either_end_begins_anew_and_leaves_nothing() {
     }
     let recovered = storage(&["recover", "--yes"], &trio.nodes[2]);
     assert_eq!(recovered.code, Some(0), "{recovered:?}");
-    // The receiver is killed while chunks come, a little later each time.
+    // Kill the receiver during the transfer, a little later each time.
     let mut interrupted = 0;
     for round in 0..4 {
         let node = &mut trio.nodes[2];
@@ -297,7 +298,7 @@ async fn a_snapshot_interrupted_at_either_end_begins_anew_and_leaves_nothing() {
     }
     println!("killed {interrupted} times with a snapshot half received");
     assert!(interrupted > 0);
-    // Then a sender: whoever leads most.
+    // Then kill a sender: the node that leads the most groups.
     trio.nodes[2].launch();
     let deadline = Instant::now() + SOON;
     while keyspaces(&trio.nodes[2]) <= clean && Instant::now() < deadline {
@@ -307,7 +308,7 @@ async fn a_snapshot_interrupted_at_either_end_begins_anew_and_leaves_nothing() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     trio.nodes[0].launch();
     wait::until("all serve", FILLS, || trio.nodes.iter().all(Node::is_up).then_some(()));
-    // What the killed sender began is given up when nobody continued it for a minute.
+    // The incomplete transfer is discarded after a minute without progress.
     wait::until("what was interrupted is deleted", FILLS, || (keyspaces(&trio.nodes[2]) == clean).then_some(()));
     trio.nodes.iter().for_each(|asked| votes_again(asked, &trio.nodes[2].name));
     trio.nodes[1].kill();

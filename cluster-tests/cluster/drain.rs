@@ -1,4 +1,5 @@
-//! Nodes that stop or drain in good order: clients are told, find their sessions elsewhere at once, and nothing acknowledged is lost.
+//! Tests of graceful shutdown and drain: clients are notified, can resume elsewhere at once, and
+//! lose no acknowledged message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,10 +20,10 @@ use crate::harness::trio::{Trio, alive};
 use crate::harness::{QUIET, SOON, http, program, wait};
 
 const PUBLISHERS: usize = 6;
-/// Publishes of one publisher that are under way.
+/// Unacknowledged messages per publisher.
 const WINDOW: usize = 8;
 
-/// How far each group is applied on the node.
+/// The applied index of each group on the node.
 fn applied(node: &Node) -> BTreeMap<String, f64> {
     node.metrics().into_iter().filter(|(name, _)| name.starts_with("troupemq_raft_applied_index")).collect()
 }
@@ -31,7 +32,7 @@ fn admin(node: &Node, command: &str) -> Output {
     let mut asked = Command::new(program());
     asked.args(["cluster", command, "--data"]).arg(node.data()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut asking = asked.spawn().expect("the program runs");
-    // It waits for as long as it takes; the test does not.
+    // The command has no timeout, so the test needs one.
     let until = Instant::now() + SOON * 2;
     while asking.try_wait().expect("a child").is_none() && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(20));
@@ -55,13 +56,14 @@ fn is_draining(node: &Node) -> bool {
     page.is_some_and(|(status, body)| status == 503 && body.contains("\"draining\":true"))
 }
 
-/// Groups that a node leads by its own metrics.
+/// The number of groups that a node leads, according to its own metrics.
 fn leads(node: &Node) -> usize {
     let is = |(name, value): (&String, &f64)| name.starts_with("troupemq_raft_is_leader") && *value == 1.0;
     node.metrics().iter().filter(|sample| is(*sample)).count()
 }
 
-/// Publishes from connections that end with their sessions, so that nothing is sent again: what has no acknowledgement may be there or not.
+/// Publishes from non-persistent sessions, so nothing is resent. An unacknowledged message may or
+/// may not be delivered.
 async fn publish_until(stop: Arc<AtomicBool>, addresses: Vec<SocketAddr>, number: usize) -> Vec<String> {
     let options = Options::v5(&format!("publisher-{number}"));
     let (mut acknowledged, mut sent, mut turn) = (Vec::new(), 0, number);
@@ -158,7 +160,7 @@ async fn clients_of_a_node_that_stops_are_told_and_resume_elsewhere_at_once() {
         clients.push((client, options, trio.mqtt(1 + number % 2)));
     }
     events::expect(&mut watcher, "t-", CLIENTS).await;
-    // Only now, since they do not wait for their end for ever.
+    // Connect these only now, because they time out while waiting for the disconnect.
     let mut told = Vec::new();
     for (mut client, options, address) in clients {
         told.push(tokio::spawn(async move {
@@ -182,7 +184,7 @@ async fn clients_of_a_node_that_stops_are_told_and_resume_elsewhere_at_once() {
     println!("resumed within {:?} (median), {:?} (longest)", gaps[CLIENTS / 2], gaps[CLIENTS - 1]);
     assert!(trio.nodes[0].wait_ended().success());
     println!("stopped within {:?}", begun.elapsed());
-    // Its end was told, and need not be noticed.
+    // The node announced its shutdown, so no failure detection is needed.
     wait::until("the others know", SOON, || (alive(&trio.nodes[1]) == 2 && alive(&trio.nodes[2]) == 2).then_some(()));
     let mut seen = events::expect(&mut watcher, "t-", 2 * CLIENTS).await;
     seen.sort();
@@ -197,7 +199,8 @@ fn terms(node: &Node) -> BTreeMap<String, f64> {
     node.metrics().into_iter().filter(|(name, _)| name.starts_with("troupemq_raft_term")).collect()
 }
 
-/// Publishes one message after the other on one connection. Returns how many, and the longest wait for an acknowledgement.
+/// Publishes sequentially on one connection. Returns the count and the longest wait for an
+/// acknowledgement.
 async fn publish_through(address: SocketAddr, number: usize, stop: Arc<AtomicBool>) -> (u32, Duration) {
     let mut client = Client::connect(address, &Options::v5(&format!("load-{number}"))).await;
     let (mut count, mut longest) = (0, Duration::ZERO);
@@ -231,7 +234,7 @@ async fn a_stop_under_load_refuses_nobody_elsewhere_and_costs_each_group_one_ele
     let stop = Arc::new(AtomicBool::new(false));
     let load: Vec<_> =
         (0..LOAD).map(|number| tokio::spawn(publish_through(trio.mqtt(1 + number % 2), number, Arc::clone(&stop)))).collect();
-    // Leadership is spread once the cluster is calm.
+    // Leadership is balanced once the cluster is stable.
     for node in &trio.nodes {
         wait::until("it leads what it should", SOON * 2, || (leads(node) >= 2).then_some(()));
     }
@@ -330,7 +333,8 @@ async fn a_drained_node_has_no_clients_and_leads_nothing_until_it_is_undrained()
     assert!(status.lines().any(|line| line.starts_with("node1") && line.contains("draining")), "{status}");
     let refused = Client::try_connect(trio.mqtt(0), &Options::v5("new")).await.map(|_| ()).expect_err("refused");
     assert!(format!("{refused:?}").contains("UseAnotherServer"), "{refused:?}");
-    // It goes on replicating, and the others do not hand leadership back: their balancer would after some seconds.
+    // The node keeps replicating. The balancer, which runs every few seconds, must not hand
+    // leadership back to it.
     let until = Instant::now() + Duration::from_secs(9);
     while Instant::now() < until {
         stays.publish("t", b"replicated", QoS::AtLeastOnce).await;
@@ -357,7 +361,7 @@ async fn on_request_nodes_part_with_what_they_have_beyond_their_share() {
         clients.push(Client::connect(trio.mqtt(0), &Options::v5(&format!("c-{number}"))).await);
     }
     let stays = Client::connect(trio.mqtt(1), &Options::v5("stays")).await;
-    // The node that is asked counts in its own replicas, which may be behind those that have answered.
+    // The queried node counts from its own replicas, which may lag behind those that acknowledged.
     let known: Vec<_> = [0, 1].map(|node| applied(&trio.nodes[node])).into_iter().flatten().collect();
     wait::until("the node that is asked knows them all", SOON, || {
         let knows = applied(&trio.nodes[2]);
@@ -366,7 +370,7 @@ async fn on_request_nodes_part_with_what_they_have_beyond_their_share() {
     let begun = Instant::now();
     let said = done(&trio.nodes[2], "rebalance");
     assert!(["node1 30", "node2 1", "node3 0"].iter().all(|of| said.contains(of)), "{said}");
-    // 31 on three nodes: 11 each at most.
+    // 31 clients on three nodes: at most 11 each.
     let connections = || trio.nodes[0].metric("com_hivemq_networking_connections_current");
     wait::until("the excess is gone", SOON, || (connections() <= 11.0).then_some(()));
     println!("19 of 30 parted with within {:?}", begun.elapsed());

@@ -1,5 +1,6 @@
-//! A cluster grows from one node to three and to five, and shrinks to three and to one that was not the first, while clients publish and
-//! one with a persistent session receives, and goes from node to node: every acknowledged message arrives.
+//! Grows a cluster from one node to three and five, then shrinks it to three and to one that is not
+//! the first. Meanwhile clients publish, and a persistent subscriber moves between nodes. Every
+//! acknowledged message must arrive.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,7 +20,7 @@ use crate::harness::{ports, wait};
 
 const NODES: usize = 5;
 const PUBLISHERS: usize = 4;
-/// A change of membership is through within this, five debug builds on two busy cores.
+/// Timeout for a membership change, with five debug builds on two busy cores.
 const CHANGE: Duration = Duration::from_secs(90);
 
 type Acknowledged = Arc<Mutex<BTreeSet<String>>>;
@@ -29,14 +30,15 @@ async fn one_to_three_to_five_and_back_under_load_without_a_lost_message() {
     grow_and_shrink(50, true).await;
 }
 
-/// The same at leisure: nodes come one by one, each when the one before is ready, and there is more to lose.
+/// The longer variant: nodes start one at a time, and there are more messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: cargo test -p cluster-tests -- --ignored growth"]
 async fn one_to_three_to_five_to_three_to_one_under_load_without_a_lost_message() {
     grow_and_shrink(300, false).await;
 }
 
-/// `each`: messages acknowledged in each size of the cluster. `together`: nodes start at the same time.
+/// `each` is the number of messages acknowledged at each cluster size. With `together`, nodes start
+/// simultaneously.
 async fn grow_and_shrink(each: usize, together: bool) {
     let _permit = acquire(Weight::Whole);
     let begun = Instant::now();
@@ -120,7 +122,7 @@ async fn grow_and_shrink(each: usize, together: bool) {
     assert!(subscriber.connects > 1, "it went from node to node");
 }
 
-/// The first knows itself only; each of the others knows the one before and itself.
+/// The first node knows only itself. Each of the others knows itself and the previous one.
 fn nodes(home: &std::path::Path) -> Vec<Node> {
     let cluster_ports: Vec<u16> = (0..NODES).map(|_| ports::reserve()).collect();
     (0..NODES)
@@ -149,7 +151,7 @@ fn nodes(home: &std::path::Path) -> Vec<Node> {
         .collect()
 }
 
-/// Until every group has so many voters and nobody else.
+/// Waits until every group has `count` voters and no other members.
 async fn wait_voters(node: &Node, count: usize) {
     let all_vote = async || {
         let status = node.status()?;
@@ -164,7 +166,7 @@ async fn wait_voters(node: &Node, count: usize) {
     wait::until_async(&format!("{count} voters in every group"), CHANGE, all_vote).await;
 }
 
-/// Publishes until told to stop; a message that is not acknowledged is published again elsewhere.
+/// Publishes until stopped. An unacknowledged message is republished on another node.
 async fn publish_on(
     number: usize,
     addresses: Vec<SocketAddr>,
@@ -188,10 +190,11 @@ async fn publish_on(
                     acknowledged.lock().expect("not poisoned").insert(text);
                     count.fetch_add(1, Ordering::Relaxed);
                     message += 1;
-                    // The nodes are debug builds: the load is to be steady, not the most they can do.
+                    // The nodes are debug builds, so keep the load steady instead of saturating
+                    // them.
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
-                // Refused, or the connection is gone: again, elsewhere.
+                // After a refusal or a lost connection, try another node.
                 Ok(ReasonCode::NoMatchingSubscribers) => panic!("a node does not know of the subscriber"),
                 Ok(_) | Err(_) => break,
             }

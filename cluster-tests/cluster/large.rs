@@ -1,4 +1,4 @@
-//! Large payloads between nodes, and to nodes that were away.
+//! Tests of large payloads between nodes, including nodes that were down.
 
 use bytes::Bytes;
 use troupemq_mqtt::{QoS, ReasonCode};
@@ -30,7 +30,7 @@ async fn large_messages_reach_the_clients_of_all_nodes() {
         publisher.reaches(receiver, "large").await;
         receiver.ping().await;
     }
-    // What reached the others while one of them was waited for.
+    // Consume the probes that reached the other receivers meanwhile.
     for receiver in receivers.iter_mut().chain([&mut member]) {
         receiver.subscribe("again", QoS::AtLeastOnce).await;
         receiver.ping().await;
@@ -44,7 +44,8 @@ async fn large_messages_reach_the_clients_of_all_nodes() {
         for receiver in receivers.iter_mut().chain([&mut member]) {
             expect(receiver, "large", &payload).await;
         }
-        // Behind what is larger than may wait for a socket a message of QoS 0 can be dropped, but not without being counted.
+        // A QoS 0 message behind one that exceeds the socket's buffer limit may be dropped, but
+        // must be counted.
         if qos == QoS::AtMostOnce {
             publisher.publish("large", b"end", qos).await;
         }
@@ -65,7 +66,7 @@ async fn large_messages_reach_the_clients_of_all_nodes() {
     bystander.was_served().await;
 }
 
-/// The largest packet of all, live to another node.
+/// The largest legal packet, delivered live to another node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_largest_packet_reaches_a_client_of_another_node() {
     let mut trio = Trio::ready(Weight::Whole);
@@ -83,7 +84,8 @@ async fn the_largest_packet_reaches_a_client_of_another_node() {
     trio.nodes.iter_mut().for_each(|node| assert_bounded(node, &payload));
 }
 
-/// A node that was killed while parts of a message were on their way, and one that missed all of it, have it whole.
+/// Both a node killed during the transfer and a node that missed all of it end up with the whole
+/// message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_away_has_the_large_message_when_it_is_back() {
     let mut trio = Trio::ready(Weight::Whole);
@@ -106,7 +108,7 @@ async fn a_node_that_was_away_has_the_large_message_when_it_is_back() {
     publish_large(&mut publisher, "again", &payload, QoS::AtLeastOnce, false).await;
     trio.nodes[2].launch();
     trio.wait_ready();
-    // It takes clients when it has caught up.
+    // The node accepts clients once it has caught up.
     let resumed = async || Client::try_connect(trio.mqtt(2), &sleeper).await.ok();
     let mut subscriber = wait::until_async("the node that was away takes clients", LONG, resumed).await;
     subscriber.patience = LONG;

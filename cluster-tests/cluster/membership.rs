@@ -1,5 +1,5 @@
-//! What operators tell a cluster, and nodes that come back otherwise than they went: with an empty disk, elsewhere, under a name that is taken,
-//! with other settings.
+//! Tests of membership commands, and of nodes that return with an empty disk, a new address, a
+//! duplicate name or different settings.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -16,10 +16,10 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::{Trio, alive};
 use crate::harness::{SOON, ports, wait};
 
-/// A replica is filled and votes again within this, on a busy machine.
+/// Timeout for an empty replica to be refilled and vote again, on a busy machine.
 const FILLED: Duration = Duration::from_secs(60);
 
-/// Until every group has three voters and no learner.
+/// Waits until every group has three voters and no learner.
 fn wait_three_vote(node: &Node) {
     wait::until("three voters in every group", FILLED, || {
         let status = node.status()?;
@@ -100,7 +100,7 @@ async fn a_node_leaves_and_a_dead_one_is_forgotten() {
     assert!(client.session_present());
     assert_eq!(client.text().await, "while away");
 
-    // With an empty directory it joins anew.
+    // With an empty directory it joins as a new member.
     fs::remove_dir_all(trio.nodes[2].data()).expect("the directory of the node that left");
     trio.nodes[2].launch();
     trio.wait_ready();
@@ -165,7 +165,7 @@ async fn a_node_that_lost_its_disk_joins_again_under_its_name_and_counts_again()
     trio.wait_ready();
     let filled = |node: &Node| node.stderr().contains("this node has its votes").then_some(());
     wait::until("the empty node has its votes", FILLED, || filled(&trio.nodes[2]));
-    // On each: a change that only the leader knows to be through would be lost with it.
+    // Check every node: a change that only the leader knows to be committed would be lost with it.
     trio.nodes.iter().for_each(wait_three_vote);
     let demoted = trio.nodes.iter().any(|node| node.stderr().contains("a voter came back without data"));
     assert!(demoted, "its vote was taken away first");
@@ -222,7 +222,8 @@ fn settings_that_differ_are_told_in_both_logs_and_by_status() {
     assert!(!trio.nodes[0].stderr().contains("peer=\"node2\" a setting"), "node2 has the same");
 }
 
-/// The names are in a file that takes the place of `/etc/hosts`, since the C library's resolver takes no other server without one.
+/// A replacement for `/etc/hosts`. The C library's resolver offers no simpler way to override
+/// names.
 struct Names {
     file: std::path::PathBuf,
 }
@@ -230,7 +231,7 @@ struct Names {
 impl Names {
     fn write(&self, names: &[(&str, &str)]) {
         let lines: Vec<String> = names.iter().map(|(address, name)| format!("{address} {name}\n")).collect();
-        // In place: the processes have this very file.
+        // Write in place, because the processes have this inode mounted.
         fs::write(&self.file, format!("127.0.0.1 localhost\n{}", lines.concat())).expect("the names");
     }
 }
@@ -257,7 +258,7 @@ fn nodes_find_each_other_by_a_name_with_several_addresses_and_follow_it() {
     let port = ports::reserve();
     names.write(&[("127.0.0.9", "nodes.test"), ("127.0.0.2", "two.test")]);
     let inside = "<address>nodes.test</address><reload-interval>1</reload-interval>";
-    // The second is told to the others by a name of its own; the third has the address of the name from the environment.
+    // The second node advertises a host name. The third gets its address from the environment.
     let external = "<external-address>two.test</external-address>";
     let configs = [
         found_by_dns("node1", "127.0.0.1", port, inside, ""),
@@ -288,7 +289,8 @@ fn nodes_find_each_other_by_a_name_with_several_addresses_and_follow_it() {
     wait_three_vote(&nodes[0]);
     assert_eq!(address_of(&nodes[0], "node2"), Some(format!("two.test:{port}")));
 
-    // Two nodes come back at other addresses: one behind the same name, one with another address that it tells.
+    // Two nodes return at new addresses: one under the same name, and one advertising its new
+    // address.
     for (index, from, to) in [(1, "127.0.0.2", "127.0.0.5"), (2, "127.0.0.3", "127.0.0.6")] {
         assert!(nodes[index].stop().success());
         let xml = nodes[index].config.cluster_xml.take().expect("a cluster");
@@ -312,18 +314,18 @@ fn nodes_find_each_other_by_a_name_with_several_addresses_and_follow_it() {
     wait_three_vote(&nodes[0]);
 }
 
-/// A node that may found alone looks around for others for so long.
+/// How long a node that may bootstrap alone searches for peers first.
 const ALONE_WAIT: Duration = Duration::from_secs(5);
-/// Less than that.
+/// Less than `ALONE_WAIT`.
 const AT_ONCE_S: f64 = 4.0;
 
-/// Of a line of the log, that begins with its time.
+/// Parses the timestamp at the start of a log line.
 fn seconds_of_day(line: &str) -> f64 {
     let time = line.split_once('T').and_then(|(_, rest)| rest.split_once('Z')).map(|(time, _)| time).expect("a time");
     time.split(':').fold(0.0, |sum, part| sum * 60.0 + part.parse::<f64>().expect("a number"))
 }
 
-/// A node that may found alone, and what its name service tells; not started.
+/// Creates a node that may bootstrap alone, with its own host names, without starting it.
 fn may_found_alone(home: &Path, name: &str, address: &str, port: u16, known: &[(&str, &str)]) -> (Node, Names) {
     let names = Names { file: home.join(format!("{name}-hosts")) };
     names.write(known);
@@ -334,7 +336,8 @@ fn may_found_alone(home: &Path, name: &str, address: &str, port: u16, known: &[(
     (node, names)
 }
 
-/// `expected-nodes` 1: who found itself behind each address of the name founds at once; an address that does not answer may be somebody.
+/// With `expected-nodes` 1, a node bootstraps at once if every address of the name is its own. An
+/// unresponsive address may be a peer, so it waits.
 #[test]
 fn a_node_whose_name_has_nobody_else_founds_at_once_and_else_looks_around_first() {
     if !private_hosts() {
@@ -349,7 +352,7 @@ fn a_node_whose_name_has_nobody_else_founds_at_once_and_else_looks_around_first(
         node.launch();
         (node, names)
     };
-    // By its log, from when it had an address to when it had a cluster: how long the process took to start is another matter.
+    // Measure from the log, between binding and bootstrap, to exclude the process's startup time.
     let founded_after = |node: &Node| {
         let log = node.stderr();
         let at = |what: &str| {
@@ -361,7 +364,7 @@ fn a_node_whose_name_has_nobody_else_founds_at_once_and_else_looks_around_first(
     let (mut alone, _) = launched("node1", "127.0.0.1", &[("127.0.0.1", "nodes.test")]);
     let begun = Instant::now();
     let (mut deserted, _) = launched("node2", "127.0.0.2", &[("127.0.0.2", "nodes.test"), ("127.0.0.9", "nodes.test")]);
-    // Its own name comes up late.
+    // The node's own name resolves late.
     let (mut unnamed, names) = launched("node3", "127.0.0.3", &[]);
     alone.wait_ready();
     assert!(founded_after(&alone) < AT_ONCE_S, "{}", alone.stderr());
@@ -395,7 +398,8 @@ fn the_only_node_a_name_has_founds_without_waiting_for_others_and_one_that_is_na
     println!("alone: ready {took:?} after its start");
     assert!(took < ALONE_WAIT, "{took:?}: {}", first.stderr());
 
-    // It may found alone as well, has no data, and finds the first one's cluster by its name.
+    // This node has no data and may bootstrap alone too, but finds the first node's cluster by
+    // name.
     let both = [("127.0.0.2", "nodes.test"), ("127.0.0.1", "nodes.test")];
     names.write(&both);
     let (mut second, _) = may_found_alone(home.path(), "node2", "127.0.0.2", port, &both);

@@ -1,4 +1,4 @@
-//! Three nodes.
+//! Black-box tests of a cluster, usually of three nodes.
 
 mod addons;
 mod bootstrap;

@@ -1,4 +1,4 @@
-//! A node is killed.
+//! Tests in which one node is killed.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,10 +13,10 @@ use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
 
 const CLIENTS: usize = 30;
-/// Clients that connect to another node before anybody knows that theirs is dead.
+/// Clients that move to another node before the cluster detects that theirs is dead.
 const HASTY: usize = 6;
 
-/// Connects, in spite of nodes that have just lost their leaders.
+/// Connects, retrying while groups have no leader.
 pub async fn connect_soon(trio: &Trio, node: usize, options: &Options) -> Client {
     wait::until_async(&format!("{} connects to node {node}", options.client_id()), SOON, async || {
         Client::try_connect(trio.mqtt(node), options).await.ok()
@@ -24,7 +24,7 @@ pub async fn connect_soon(trio: &Trio, node: usize, options: &Options) -> Client
     .await
 }
 
-/// `../shared/cases.md`, row 114.
+/// Case 114.
 #[tokio::test]
 async fn clients_of_a_killed_node_are_told_once_and_resume_elsewhere() {
     let mut trio = Trio::ready(Weight::Cluster);
@@ -58,7 +58,7 @@ async fn clients_of_a_killed_node_are_told_once_and_resume_elsewhere() {
 
     let killed_at = Instant::now();
     trio.nodes[0].kill();
-    // For the persistent ones, also while nobody has noticed yet.
+    // Publish to the persistent sessions, also before the death is detected.
     let publishes = async {
         for number in (0..CLIENTS).step_by(3) {
             publisher.publish(&format!("to/lost-{number}"), format!("queued {number}").as_bytes(), QoS::ExactlyOnce).await;
@@ -85,7 +85,8 @@ async fn clients_of_a_killed_node_are_told_once_and_resume_elsewhere() {
         println!("all events there {:?} after the kill", killed_at.elapsed());
         assert_eq!(seen.len(), CLIENTS + HASTY);
         for (id, events) in seen {
-            // A connection whose node is gone was not taken over: nobody could tell its client so.
+            // A connection on a dead node is reported as lost, not as taken over: its client got no
+            // DISCONNECT.
             let expected = ["+", "-UNSPECIFIED", "+"];
             let count = if id.starts_with("lost-hasty-") { 3 } else { 2 };
             assert_eq!(events, expected[..count], "{id}");
@@ -96,7 +97,7 @@ async fn clients_of_a_killed_node_are_told_once_and_resume_elsewhere() {
         assert_eq!(client.session_present(), number % 3 == 0, "{}", options.client_id());
         if client.session_present() {
             let mut message = client.message().await;
-            // A probe whose acknowledgement the killed node had not passed on.
+            // Skip probes whose acknowledgements were lost with the killed node.
             while message.dup && message.payload.ends_with(b"probes") {
                 message = client.message().await;
             }
@@ -123,7 +124,8 @@ async fn a_subscriber_of_events_on_the_killed_node_misses_nothing_and_reads_noth
     for number in 0..CLIENTS {
         held.push(Client::connect(trio.mqtt(number % 3), &Options::v5(&format!("c-{number}"))).await);
     }
-    // Of what it has been sent by then, some is still in its hands, and some not acknowledged.
+    // By then the client has messages that it has not processed, and some that it has not
+    // acknowledged.
     let mut seen = Vec::new();
     events_of(&mut watcher, &mut seen, CLIENTS / 2).await;
     trio.nodes[0].kill();

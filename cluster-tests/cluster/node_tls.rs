@@ -1,4 +1,4 @@
-//! TLS between nodes.
+//! Tests of TLS between nodes.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -16,11 +16,11 @@ use crate::harness::trio::{Trio, alive};
 use crate::harness::{SOON, wait};
 use crate::transports::pki::Pki;
 
-/// Files are looked at every 10 s.
+/// The broker checks for changed files every 10 s.
 const TAKEN_UP: Duration = Duration::from_secs(40);
 const OPTIONAL: &str = "<optional>true</optional>";
 
-/// What stands in `<tcp>` for the files of a node.
+/// The TLS elements inside `<tcp>` for a node's files.
 fn block(files: &Path, node: &str, more: &str) -> String {
     let files = files.display();
     format!(
@@ -29,7 +29,7 @@ fn block(files: &Path, node: &str, more: &str) -> String {
     )
 }
 
-/// The certificate of a node and its key, each in one step as a renewal brings them.
+/// Replaces a node's certificate and key, each atomically, as a renewal does.
 fn put(files: &Path, node: &str, (certificate, key): (String, String)) {
     for (end, content) in [("crt", certificate), ("key", key)] {
         let new = files.join("new");
@@ -60,13 +60,13 @@ fn wait_log(node: &Node, words: &[&str]) {
     wait::until(&format!("{} logs {words:?}", node.name), TAKEN_UP, || is_there().then_some(()));
 }
 
-/// Which links came up, in the order of the log: whether each is encrypted.
+/// Whether each established link was encrypted, in log order.
 fn links(node: &Node) -> Vec<bool> {
     let log = node.stderr();
     log.lines().filter(|line| line.contains("peer link is up")).map(|line| line.contains("encrypted=true")).collect()
 }
 
-/// The certificate that a node shows at its cluster port; `None` where it is not of this authority.
+/// The certificate presented on a node's cluster port, or `None` if this authority did not sign it.
 async fn shown(pki: &Pki, node: &Node) -> Option<Vec<u8>> {
     let port = node.config.cluster.as_ref()?.port;
     let stream = TcpStream::connect(SocketAddr::from((node.config.address(), port))).await.ok()?;
@@ -90,11 +90,12 @@ async fn nodes_with_tls_serve_fail_over_and_come_back() {
     let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
     publisher.reaches(&mut client, "to/kept").await;
     client.ping().await;
-    // In pieces, and more than any buffer on the way holds.
+    // Large enough to be split into parts and to exceed every buffer on the way.
     let large = vec![b'x'; 3 * 1024 * 1024];
     publisher.publish("to/kept", &large, QoS::AtLeastOnce).await;
     assert_eq!(client.message().await.payload.len(), large.len());
-    // Stored behind its PUBACK, which a PINGRESP would not wait for: the message does not come again after the kill.
+    // A SUBACK proves that the earlier PUBACK is stored, which a PINGRESP would not. So the message
+    // is not redelivered after the kill.
     client.subscribe("to/kept", QoS::ExactlyOnce).await;
     drop(client);
 
@@ -137,20 +138,20 @@ async fn renewed_certificates_are_taken_up_without_a_restart() {
     })
     .await;
     assert!(before.is_some_and(|before| before != renewed));
-    // Connections that were there went on, and new ones come about with what is new.
+    // Existing links stayed up, and new ones use the new certificates.
     assert_eq!(links(&trio.nodes[0]), links_before, "no link was lost");
     client.publish("through", b"still", QoS::AtLeastOnce).await;
     assert_eq!(client.text().await, "still");
     trio.nodes[2].kill();
     trio.nodes[2].launch();
     trio.wait_ready_one(2);
-    // Half a change: told, and nothing else happens.
+    // An incomplete change is logged and has no effect.
     fs::write(pki.path().join("node1.key"), "no key").expect("a file");
     wait_log(&trio.nodes[0], &["ERROR", "changed TLS files of the cluster cannot be used", "node1.key"]);
     assert!(alive(&trio.nodes[0]) == 3 && trio.nodes[0].is_up());
 }
 
-/// A third node that is wrong in one way after the other, and then right.
+/// The third node is misconfigured in one way after another, and finally configured correctly.
 #[tokio::test]
 async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {
     let pki = Pki::new();
@@ -172,7 +173,7 @@ async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {
         assert_eq!(alive(&trio.nodes[0]), 2);
         trio.nodes[2].kill();
     };
-    // It dials, and is dialed.
+    // The node both opens and accepts connections.
     let none = "the dialer talks TLS, and the acceptor is configured without";
     let others = [&["WARN", "refused: ", plain][..], &["WARN", "refused by the peer", none]];
     wrong(
@@ -228,7 +229,7 @@ async fn a_cluster_goes_from_plain_to_tls_one_node_at_a_time() {
             assert!(trio.nodes[node].stop().success());
             with_tls(&mut trio.nodes[node].config, pki.path(), more);
             trio.nodes[node].launch();
-            // The service goes on meanwhile.
+            // The cluster keeps serving meanwhile.
             client.publish("through", b"x", QoS::AtLeastOnce).await;
             assert_eq!(client.text().await, "x");
             trio.wait_ready_one(node);
@@ -240,7 +241,7 @@ async fn a_cluster_goes_from_plain_to_tls_one_node_at_a_time() {
         }
     }
     for node in &trio.nodes {
-        // The last one to come found all with TLS, and those before it dialed it with TLS.
+        // The last node found all peers using TLS, and the earlier nodes connected to it with TLS.
         assert!(links(node).iter().rev().take(2).all(|encrypted| *encrypted), "{}", node.name);
         let status = node.status().expect("an answer");
         assert!(!status["warnings"].to_string().contains("is not encrypted"), "{status}");

@@ -1,4 +1,5 @@
-//! Numbered messages while nodes are killed: none acknowledged is lost, none with QoS 2 comes twice.
+//! Sends numbered messages while nodes are killed. No acknowledged message may be lost, and no
+//! QoS 2 message may arrive twice.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,12 +13,12 @@ use crate::harness::roamer::Roamer;
 use crate::harness::trio::{Trio, alive};
 use crate::harness::{SOON, wait};
 
-/// Publishes at least; they go on while nodes are killed.
+/// The minimum number of messages. Publishing continues for as long as nodes are killed.
 const MESSAGES_MIN: usize = 500;
-/// Unacknowledged at a time; the broker's Receive Maximum is 10.
+/// Unacknowledged messages at a time. The broker's Receive Maximum is 10.
 const WINDOW: usize = 8;
 
-/// `../shared/cases.md`, row 11: machines that restart in turn, under load.
+/// Case 11: nodes restart in turn under load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn qos_1_publishes_acknowledged_while_nodes_are_killed_all_arrive() {
     let (published, mut received) = numbers_through_kills(QoS::AtLeastOnce).await;
@@ -40,8 +41,8 @@ async fn qos_2_publishes_while_nodes_are_killed_arrive_exactly_once() {
     assert!(received.is_sorted(), "in the order of publishing: {received:?}");
 }
 
-/// Publishes numbers from one persistent session to another, both connected to nodes that are killed; tells how many were
-/// acknowledged (all that were published) and what was received, in order.
+/// Publishes numbers from one persistent session to another while their nodes are killed. Returns
+/// the number of messages, all acknowledged, and the numbers received, in order.
 async fn numbers_through_kills(qos: QoS) -> (usize, Vec<usize>) {
     let mut trio = Trio::ready_with(Weight::Whole, |config| {
         config.mqtt = "<queued-messages><max-queue-size>100000</max-queue-size></queued-messages>".to_owned();
@@ -83,7 +84,8 @@ async fn publish_numbers(mut roamer: Roamer, qos: QoS, stop: Arc<AtomicBool>) ->
             waiting if waiting < WINDOW && !enough => {
                 let packet = publish("numbers", next.to_string().as_bytes(), qos);
                 next += 1;
-                // Sent or not, it is in the session, and is sent again on the next connection.
+                // Even if the write fails, the message is in the session and is resent on the next
+                // connection.
                 client.start_publish(packet).await.map(|_| ())
             }
             _ => client.step(SOON).await,
@@ -113,7 +115,7 @@ async fn receive_numbers(mut roamer: Roamer) -> Vec<usize> {
         }
         received.push(text.parse().expect("a number"));
     }
-    // What comes after the end is more than was published.
+    // Any message after the last one is a duplicate.
     while let Some(message) = roamer.message(Duration::from_secs(1)).await {
         received.push(String::from_utf8_lossy(&message.payload).parse().expect("a number"));
     }

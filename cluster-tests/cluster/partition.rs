@@ -1,4 +1,4 @@
-//! Nodes that cannot reach each other (wires in between are cut, the processes run on).
+//! Tests of network partitions, using proxies between the nodes that can be cut.
 
 use std::time::{Duration, Instant};
 
@@ -10,10 +10,10 @@ use crate::harness::trio::alive;
 use crate::harness::wire::WiredTrio;
 use crate::harness::{SOON, wait};
 
-/// A lease of 2.5 s has run out.
+/// Long enough for a lease of 2.5 s to expire.
 const LEASE_OVER: Duration = Duration::from_millis(3_000);
 
-/// `../shared/cases.md`, row 16 for a node that is cut off, not dead.
+/// Case 16, for a node that is partitioned instead of dead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_majority_acknowledges_nothing_refuses_clients_and_closes_those_it_has() {
     let wired = WiredTrio::ready(Weight::Cluster, |config| {
@@ -31,7 +31,8 @@ async fn a_node_without_a_majority_acknowledges_nothing_refuses_clients_and_clos
     wired.set_alone(0, true);
     let cut = Instant::now();
     tokio::time::sleep(LEASE_OVER).await;
-    // Its only receiver is on the same node and keeps no session: nothing but the lease forbids to answer.
+    // The only subscriber is local and non-persistent, so only the expired lease prevents the
+    // PUBACK.
     publisher.start_publish(publish("t", b"alone", QoS::AtLeastOnce)).await.expect("sent");
     let refusal = |options: Options| async move {
         let begun = Instant::now();
@@ -45,7 +46,7 @@ async fn a_node_without_a_majority_acknowledges_nothing_refuses_clients_and_clos
         println!("refused within {took:?}");
         assert!(took < Duration::from_secs(5), "{took:?}");
     }
-    // The others go on, and what they acknowledge is true on all that serve.
+    // The other nodes keep serving, and their acknowledgements hold on every serving node.
     let mut far =
         wait::until_async("a client comes in", SOON, async || Client::try_connect(trio.mqtt(1), &Options::v5("far")).await.ok())
             .await;
@@ -72,7 +73,7 @@ async fn a_node_without_a_majority_acknowledges_nothing_refuses_clients_and_clos
     assert_eq!(far.text().await, "back");
 }
 
-/// `../shared/cases.md`, row 14 for one pair.
+/// Case 14, for one pair of nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_cannot_reach_each_other_serve_on_through_the_third() {
     let wired = WiredTrio::ready(Weight::Cluster, |_| {}).await;
@@ -87,7 +88,7 @@ async fn nodes_that_cannot_reach_each_other_serve_on_through_the_third() {
     while Instant::now() < until {
         let (from, to) = [(0, 1), (1, 0), (0, 2), (2, 1), (1, 2)][round % 5];
         let topic = format!("t/{round}");
-        // Acknowledged is effective, on the node that cannot hear of it directly too.
+        // An acknowledged subscription also takes effect on the node without a direct link.
         assert_eq!(clients[to].subscribe(&topic, QoS::AtLeastOnce).await, ReasonCode::GrantedQoS1);
         clients[from].publish(&topic, topic.as_bytes(), QoS::AtLeastOnce).await;
         assert_eq!(clients[to].text().await, topic);

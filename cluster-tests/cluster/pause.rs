@@ -1,4 +1,5 @@
-//! A node that stops answering and comes back (SIGSTOP, SIGCONT): to the others it is as dead as one that was killed.
+//! Tests of a node that is paused with SIGSTOP and resumed with SIGCONT. Its peers treat it as
+//! dead.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +64,7 @@ async fn a_client_that_goes_while_its_connect_is_agreed_on_leaves_nothing_behind
     let connects = |trio: &Trio| trio.nodes[0].metric("com_hivemq_messages_incoming_connect_count");
     let before = connects(&trio);
 
-    // Nothing can be agreed on, and nobody knows it yet.
+    // Remove the majority, before any node can notice.
     trio.nodes[1].signal(Signal::STOP);
     trio.nodes[2].signal(Signal::STOP);
     let mut clients = Vec::new();
@@ -78,7 +79,7 @@ async fn a_client_that_goes_while_its_connect_is_agreed_on_leaves_nothing_behind
     trio.nodes[2].signal(Signal::CONT);
     trio.wait_ready();
 
-    // What was agreed on after all has an end as well.
+    // A connect that was committed after all also gets its disconnect event.
     let mut watcher = match watcher.try_ping().await {
         Ok(()) => watcher,
         Err(_) => connect_soon(&trio, 0, &options).await,
@@ -86,7 +87,7 @@ async fn a_client_that_goes_while_its_connect_is_agreed_on_leaves_nothing_behind
     let until = Instant::now() + SOON;
     let mut told: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for number in 0..CLIENTS {
-        // Behind them, in every shard.
+        // Send a marker through every shard, after those events.
         connect_soon(&trio, 0, &Options::v5(&format!("behind-{number}"))).await.disconnect().await;
     }
     loop {

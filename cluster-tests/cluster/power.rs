@@ -1,7 +1,7 @@
-//! Power that fails: what was written and not flushed is gone, as after a cut of the machine's power, and not after a mere end of the process.
+//! Tests of power failure, which unlike a process crash loses all writes that were not flushed.
 //!
-//! Each node's data is on a file system of its own, which is shut down without a flush of its journal (what file system tests call
-//! "going down"). Root only; what is left out says so.
+//! Each node has its own file system, which is shut down without flushing its journal. The tests
+//! need root. Otherwise they are skipped, and say so.
 
 use std::fs;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, script, wait};
 
-/// Acknowledged before the power fails.
+/// Messages acknowledged before the power fails.
 const ACKNOWLEDGED_MIN: usize = 200;
 /// `FS_IOC_SHUTDOWN` with "no flush of the log".
 const GO_DOWN: &str = "import fcntl,os,struct,sys;fcntl.ioctl(os.open(sys.argv[1],os.O_RDONLY),0x8004587d,struct.pack('I',2))";
@@ -49,12 +49,12 @@ impl Disk {
         self.mounted = Mount::new(&["-o", "loop", &self.image.to_string_lossy()], &self.at);
     }
 
-    /// A file that is written and not flushed: the proof that such writes go.
+    /// A file that is written but not flushed, to prove that such writes are lost.
     fn unflushed(&self) -> PathBuf {
         self.at.join("written-and-not-flushed")
     }
 
-    /// From here on nothing reaches the disk. False, with the reason printed, where that cannot be had.
+    /// Discards all further writes. Prints the reason and returns false if that is not supported.
     fn power_fails(&self) -> bool {
         fs::write(self.unflushed(), b"here").unwrap();
         let finished = script::run(Command::new("python3").args(["-c", GO_DOWN]).arg(&self.at), TOOL);
@@ -64,7 +64,7 @@ impl Disk {
         finished.code == Some(0)
     }
 
-    /// For a node whose process has ended.
+    /// Remounts the disk. The node's process must have exited.
     fn power_is_back(&mut self) {
         drop(self.mounted.take());
         self.mount();
@@ -116,7 +116,8 @@ async fn enough(told: &mut [tokio::sync::watch::Receiver<usize>]) {
     }
 }
 
-/// All that was acknowledged is there, in order; of each topic perhaps one message more, that was not acknowledged any more.
+/// Asserts that all acknowledged messages arrive in order. Each topic may have one more,
+/// unacknowledged message.
 async fn holds(address: std::net::SocketAddr, acknowledged: [(QoS, usize); 2]) {
     let mut client = Client::connect(address, &holder()).await;
     assert!(client.session_present());
@@ -133,7 +134,8 @@ async fn holds(address: std::net::SocketAddr, acknowledged: [(QoS, usize); 2]) {
     }
 }
 
-/// The nodes have the same retained messages, none older than the last that was acknowledged.
+/// Asserts that the nodes have the same retained messages, none older than the last acknowledged
+/// one.
 async fn agree(addresses: &[std::net::SocketAddr], acknowledged: [(QoS, usize); 2]) {
     for (qos, acknowledged) in acknowledged {
         let topic = format!("held/{}", qos as u8);
@@ -148,7 +150,7 @@ async fn agree(addresses: &[std::net::SocketAddr], acknowledged: [(QoS, usize); 
     }
 }
 
-/// `../shared/cases.md`, row 7, a: everywhere at once.
+/// Case 7: the power fails on all nodes at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn when_the_power_of_all_nodes_fails_at_once_all_that_was_acknowledged_is_there() {
     let mut trio = Trio::new(Weight::Whole, |_| {});
@@ -170,8 +172,8 @@ async fn when_the_power_of_all_nodes_fails_at_once_all_that_was_acknowledged_is_
     trio.nodes.iter_mut().for_each(Node::kill);
 }
 
-/// `../shared/cases.md`, row 7, b: the two that acknowledged, without the one that was paused, are one whose power failed and one that is away
-/// then. What was acknowledged is on the disk whose power failed.
+/// Case 7: two nodes acknowledge while the third is paused. One of the two loses power and the
+/// other stays down, so the messages must come from the disk that lost power.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_two_nodes_acknowledged_is_on_the_disk_of_the_one_whose_power_fails() {
     let mut trio = Trio::new(Weight::Whole, |_| {});

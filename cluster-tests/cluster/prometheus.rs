@@ -1,4 +1,4 @@
-//! A real Prometheus watches three nodes.
+//! Tests with a real Prometheus server that scrapes three nodes.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -17,13 +17,13 @@ use crate::harness::trio::{Trio, leaders};
 use crate::harness::{SOON, http, ports, repository, wait};
 use crate::node::monitoring::{FILES, read, series, unknown};
 
-/// Prometheus looks for its targets when it has run for 5 s.
+/// Prometheus starts to discover its targets after 5 s.
 const SCRAPED: Duration = Duration::from_secs(30);
 const MESSAGES: u32 = 7;
 
 struct Prometheus {
     address: SocketAddr,
-    /// Ends with this.
+    /// Kills the process on drop.
     _running: Running,
 }
 
@@ -54,7 +54,7 @@ impl Prometheus {
         (status == 200).then(|| serde_json::from_str(&body).expect("JSON"))
     }
 
-    /// Value and labels of each result; none where Prometheus does not answer yet.
+    /// The value and labels of each result. Empty if Prometheus does not respond yet.
     fn query(&self, query: &str) -> Vec<(f64, Value)> {
         let encoded: String = query
             .bytes()
@@ -68,7 +68,7 @@ impl Prometheus {
         results.into_iter().flatten().map(value).collect()
     }
 
-    /// Waits until a query has one result, and that is this.
+    /// Waits until a query has exactly one result, with the expected value.
     fn wait_for(&self, query: &str, expected: f64) {
         wait::until(&format!("{query} is {expected}"), SCRAPED, || {
             matches!(self.query(query)[..], [(value, _)] if value == expected).then_some(())
@@ -76,7 +76,7 @@ impl Prometheus {
     }
 }
 
-/// What promtool says, given this on its standard input; nothing where it finds no fault.
+/// Runs promtool with `input` on stdin. Returns its complaints, or an empty string.
 fn promtool(arguments: &[&str], input: &str) -> String {
     let mut child = Command::new("promtool")
         .args(arguments)
@@ -85,7 +85,7 @@ fn promtool(arguments: &[&str], input: &str) -> String {
         .stderr(Stdio::piped())
         .spawn()
         .expect("promtool starts: run `make test-needs` (or set TROUPEMQ_SKIP_INTEROP=1)");
-    // It reads all before it says a word.
+    // promtool reads all input before it prints anything, so this cannot deadlock.
     child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("promtool reads");
     let output = child.wait_with_output().expect("promtool ends");
     let said = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
@@ -93,7 +93,7 @@ fn promtool(arguments: &[&str], input: &str) -> String {
     said
 }
 
-/// Issue 7: three nodes are watched, one is killed, and that is seen.
+/// Prometheus scrapes three nodes and detects that one is killed.
 #[tokio::test]
 async fn prometheus_watches_three_nodes_and_sees_one_fail() {
     if interop_skipped("prometheus") {
@@ -109,7 +109,7 @@ async fn prometheus_watches_three_nodes_and_sees_one_fail() {
     let folder = tempfile::tempdir().expect("a folder");
     let prometheus = Prometheus::start(folder.path(), &metrics);
 
-    // While it starts: persistent sessions, messages for one that is away.
+    // While Prometheus starts, create persistent sessions and queue messages for an offline one.
     for number in 0..3 {
         let options = Options::v5(&format!("sleeper-{number}")).persistent();
         let mut sleeper = Client::connect(trio.mqtt(number), &options).await;
@@ -134,7 +134,7 @@ async fn prometheus_watches_three_nodes_and_sees_one_fail() {
 
     prometheus.wait_for("sum(up)", 3.0);
     prometheus.wait_for("sum(troupemq_ready)", 3.0);
-    // What is replicated is told by the leader: nodes added up give the cluster's number.
+    // Only a shard's leader reports replicated state, so the sum over nodes is the cluster total.
     prometheus.wait_for("sum(com_hivemq_sessions_persistent_active)", 3.0);
     prometheus.wait_for("sum(com_hivemq_messages_queued_count)", f64::from(3 * MESSAGES));
     prometheus.wait_for("sum(com_hivemq_messages_incoming_publish_count)", f64::from(MESSAGES));
@@ -145,7 +145,7 @@ async fn prometheus_watches_three_nodes_and_sees_one_fail() {
     let shorter = "sum(troupemq_queue_messages_bucket{queue=\"session\",le=\"1\"})";
     prometheus.wait_for(shorter, 0.0);
     prometheus.wait_for("sum(troupemq_queue_messages_bucket{queue=\"session\",le=\"10\"})", 3.0);
-    // Two classes of links to two others each.
+    // Each node has two classes of links to each of two peers.
     prometheus.wait_for("sum(troupemq_peer_link_up)", 12.0);
     prometheus.wait_for("sum(troupemq_peer_link_encrypted)", 0.0);
     for moves in [
@@ -164,7 +164,7 @@ async fn prometheus_watches_three_nodes_and_sees_one_fail() {
         assert!(missing.is_empty(), "{file} names what Prometheus does not know: {missing:?}");
     }
 
-    // One that leads something.
+    // Kill a node that leads a group.
     let leads_meta = |(group, leader): (String, usize)| (group == "meta").then_some(leader);
     let dead = leaders(&trio.nodes[0]).and_then(|all| all.into_iter().find_map(leads_meta)).expect("meta has a leader");
     let of_others = |series: &str| format!("sum({series}{{instance!=\"{}\"}})", metrics[dead]);
@@ -181,7 +181,7 @@ async fn prometheus_watches_three_nodes_and_sees_one_fail() {
         alerts.iter().find(of_node).map(|_| ())
     };
     wait::until("the alert is on its way", SCRAPED, || prometheus.get("/api/v1/alerts").and_then(alert));
-    // Each group has a leader again, and that this took some time was counted where the dead node led.
+    // Every group has a leader again, and the failover time of the dead node's groups was recorded.
     prometheus.wait_for("min(com_hivemq_cluster_topology_change_time_count) > bool 0", 1.0);
     prometheus.wait_for("min(max by (group) (troupemq_raft_has_leader))", 1.0);
     assert_eq!(before.len(), counted.len(), "{before:?}");

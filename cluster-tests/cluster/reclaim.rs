@@ -1,4 +1,5 @@
-//! What queues and logs took, they give back: memory and disk do not grow from one rush to the next.
+//! Tests that queues and logs release memory and disk space, so that usage does not grow from one
+//! burst to the next.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
@@ -19,17 +20,19 @@ const ROUNDS: usize = 3;
 const RECEIVERS: usize = 6;
 const MESSAGES: usize = 100;
 const PAYLOAD_BYTES: usize = 64 * 1024;
-/// Of one round, on each node: once in the log and once in the queues.
+/// The data of one round. Each node stores it once in the log and once in the queues.
 const ROUND_BYTES: usize = RECEIVERS * MESSAGES * PAYLOAD_BYTES;
-/// Logs are cut and tables compacted some intervals after the last message.
+/// Logs are purged and tables compacted a few intervals after the last message.
 const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(120);
-/// Of logs and queues that are empty: what is too little to be cut (1 MiB of each log) or compacted (4 MiB of logs, 1 MiB of each shard). It is
-/// less than two thirds of what one round brings.
+/// Table size allowed with empty logs and queues: the remainder that is too small to purge (1 MiB
+/// per log) or compact (4 MiB of logs, 1 MiB per shard). It is less than two thirds of one round.
 const TABLES_MAX: usize = 24 * MIB;
-/// Of each of the two databases the engine keeps the journal it writes to (64 MiB), and as much in closed ones.
+/// For each of the two databases, the engine keeps the active journal (64 MiB) and as much in
+/// closed ones.
 const JOURNALS_MAX: usize = 2 * (64 + 64 + 16) * MIB;
-/// What memory may differ by after the last round from what it was after the first, allocator and the engine's caches: about half of what the rounds
-/// between bring, so what kept its messages would be found.
+/// Allowed memory growth from the first round to the last, for the allocator and the engine's
+/// caches. It is about half the data of the rounds in between, so a leak of messages would exceed
+/// it.
 const MEMORY_SLACK: usize = 40 * MIB;
 
 #[tokio::test]
@@ -80,7 +83,7 @@ async fn fill(address: SocketAddr, number: usize) {
     let mut payload = vec![0; PAYLOAD_BYTES];
     let mut state = number as u64 + 1;
     for message in 0..MESSAGES {
-        // Nothing that compression would make small.
+        // Make the payload incompressible.
         for word in payload.chunks_exact_mut(8) {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             word.copy_from_slice(&state.to_le_bytes());
@@ -108,7 +111,7 @@ fn topic(number: usize) -> String {
     format!("rush/{number}")
 }
 
-/// Bytes on the disk, journals and tables together, once there are as many as the round must have brought.
+/// Waits until journals and tables together reach `bytes`, and returns their size.
 async fn wait_tables_above(node: &Node, bytes: usize) -> usize {
     wait::until_async(&format!("{} holds what is queued", node.name), GIVEN_BACK_WITHIN, async || {
         let Disk { tables, journals } = disk(&node.data());
@@ -122,10 +125,10 @@ struct Disk {
     journals: usize,
 }
 
-/// What files take; journals are made larger than what is in them, and take only that.
+/// The allocated size of the files. Journals are sparse, so their length would overstate it.
 fn disk(path: &Path) -> Disk {
     let mut disk = Disk { tables: 0, journals: 0 };
-    // A file that goes meanwhile takes nothing.
+    // A file that is removed meanwhile counts as empty.
     for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
         let Ok(metadata) = entry.metadata() else { continue };
         if metadata.is_dir() {

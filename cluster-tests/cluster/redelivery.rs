@@ -1,4 +1,5 @@
-//! What may have been sent comes again with DUP, however little the survivors know of it.
+//! Tests that a message that may have been sent is redelivered with DUP, even if the surviving
+//! nodes have no record of the send.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::harness::{QUIET, SOON};
 
 const MESSAGES: usize = 300;
 
-/// [MQTT-3.3.1-1]: the acknowledgements made room for more messages on the node that then died, and died with it.
+/// [MQTT-3.3.1-1]: acknowledgements opened the window for more messages, and were then lost with
+/// the node.
 #[tokio::test]
 async fn messages_sent_after_acknowledgements_that_were_lost_come_again_with_dup() {
     let mut trio = Trio::ready(Weight::Cluster);
@@ -31,7 +33,7 @@ async fn messages_sent_after_acknowledgements_that_were_lost_come_again_with_dup
         seen.insert(message.payload.clone());
         window.push(message);
     }
-    // Nothing can be agreed on from here.
+    // Remove the majority, so that nothing is committed from here on.
     trio.nodes[1].signal(Signal::STOP);
     trio.nodes[2].signal(Signal::STOP);
     for message in &window {
@@ -48,7 +50,8 @@ async fn messages_sent_after_acknowledgements_that_were_lost_come_again_with_dup
     assert!(subscriber.session_present());
     let mut without_dup = Vec::new();
     let mut unseen = MESSAGES - seen.len();
-    // The acknowledgements may have been on their way to the survivors: of the messages seen, any number comes again.
+    // Some acknowledgements may have reached the survivors, so any number of the messages seen can
+    // be redelivered.
     while unseen > 0 {
         let message = subscriber.try_message(SOON).await;
         let message = message.unwrap_or_else(|gone| panic!("{unseen} of {MESSAGES} messages do not come: {gone:?}"));

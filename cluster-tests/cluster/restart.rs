@@ -1,4 +1,4 @@
-//! All nodes end and come back.
+//! Tests in which all nodes restart.
 
 use troupemq_mqtt::QoS;
 

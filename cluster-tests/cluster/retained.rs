@@ -1,4 +1,4 @@
-//! Retained messages on three nodes: the same on all, kept over restarts.
+//! Tests that retained messages are the same on all nodes and survive restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn retained_count(trio: &Trio) -> f64 {
     trio.nodes.iter().map(|node| node.metric(RETAINED)).sum()
 }
 
-/// What a new subscriber of everything gets, until all topics are there.
+/// Subscribes to everything and collects retained messages until all topics have arrived.
 async fn everything(trio: &Trio, node: usize, topics: usize) -> BTreeMap<String, String> {
     let mut client = Client::connect(trio.mqtt(node), &Options::v5("everything")).await;
     client.subscribe("#", QoS::AtLeastOnce).await;
@@ -37,7 +37,7 @@ async fn everything(trio: &Trio, node: usize, topics: usize) -> BTreeMap<String,
     found
 }
 
-/// Row 53: acknowledged is visible on every node.
+/// Case 53: an acknowledged retained message is visible on every node.
 #[tokio::test]
 async fn the_last_acknowledged_retained_message_is_served_by_every_node_at_once() {
     let mut trio = Trio::ready(Weight::Cluster);
@@ -54,7 +54,7 @@ async fn the_last_acknowledged_retained_message_is_served_by_every_node_at_once(
             subscriber.subscribe("t", QoS::AtLeastOnce).await;
             assert_eq!(subscriber.text().await, format!("{round}/100"));
         }
-        // The same with a node that came back a moment ago.
+        // Repeat with a node that has just restarted.
         if round == 0 {
             trio.nodes[2].kill();
             trio.nodes[2].launch();
@@ -63,7 +63,7 @@ async fn the_last_acknowledged_retained_message_is_served_by_every_node_at_once(
     }
 }
 
-/// Row 55.
+/// Case 55.
 #[tokio::test]
 async fn retained_messages_stay_when_all_nodes_restart_in_turn() {
     const TOPICS: usize = 300;
@@ -85,7 +85,7 @@ async fn retained_messages_stay_when_all_nodes_restart_in_turn() {
     }
 }
 
-/// Row 57: QoS 0 is not acknowledged, and yet kept like the others once the log has it.
+/// Case 57: a retained QoS 0 message is not acknowledged, but is durable once it is in the log.
 #[tokio::test]
 async fn retained_qos_0_messages_stay_over_a_stop_and_over_a_kill_after_a_moment() {
     const TOPICS: usize = 200;
@@ -99,7 +99,7 @@ async fn retained_qos_0_messages_stay_over_a_stop_and_over_a_kill_after_a_moment
         }
         publisher.ping().await;
         if kill {
-            // The row waits 5 s; what is on all nodes is in the logs of a majority.
+            // Once all nodes have applied the messages, they are in the logs of a majority.
             wait::until("all are retained", SOON, || (retained_count(&trio) >= TOPICS as f64).then_some(()));
             tokio::time::sleep(Duration::from_secs(5)).await;
             trio.nodes.iter_mut().for_each(Node::kill);
@@ -161,7 +161,8 @@ async fn nodes_agree_on_what_publishers_on_all_of_them_retained_last() {
     assert!(last.values().all(of_last_round), "each publisher's own order holds: {last:?}");
 }
 
-/// A SUBACK promises the retained messages to a persistent session: where they cannot be queued there is none.
+/// A SUBACK guarantees a persistent session its retained messages, so it is withheld if they cannot
+/// be queued.
 #[tokio::test]
 async fn a_suback_is_withheld_where_retained_messages_cannot_be_queued() {
     const TOPICS: usize = 50;
@@ -193,7 +194,7 @@ async fn a_suback_is_withheld_where_retained_messages_cannot_be_queued() {
             }
             None => subscriber.answer(packet_id).await.is_ok(),
         };
-        // Nothing can be agreed on from here.
+        // Remove the majority, so that nothing is committed from here on.
         trio.nodes[1].signal(Signal::STOP);
         trio.nodes[2].signal(Signal::STOP);
         let answered = at_once || subscriber.answer(packet_id).await.is_ok();
@@ -221,7 +222,8 @@ async fn a_suback_is_withheld_where_retained_messages_cannot_be_queued() {
     assert!(given > 0, "where nothing is in the way there is one");
 }
 
-/// What a publisher sends behind a QoS 2 message is retained behind it, though that takes another way.
+/// A message sent after a QoS 2 message is retained after it, although the QoS 2 message takes a
+/// longer route.
 #[tokio::test]
 async fn the_last_of_messages_with_different_qos_sent_without_waiting_is_retained() {
     const ROUNDS: usize = 60;
@@ -240,7 +242,7 @@ async fn the_last_of_messages_with_different_qos_sent_without_waiting_is_retaine
             publisher.step(SOON).await.expect("an acknowledgement");
         }
         publisher.session.acknowledged.clear();
-        // All three are retained now, or were.
+        // After this acknowledgement, all three earlier messages have been applied.
         publisher.publish_retained(&format!("{topic}/end"), b"end", QoS::AtLeastOnce).await;
         if last == QoS::AtMostOnce {
             wait::until_async("the QoS 0 message is retained", SOON, async || {
@@ -257,7 +259,7 @@ async fn the_last_of_messages_with_different_qos_sent_without_waiting_is_retaine
         }
     }
     assert!(wrong.is_empty(), "{wrong:?}");
-    // And stays the last.
+    // No earlier message replaces the last one later.
     for (topic, text) in everything(&trio, 2, 2 * ROUNDS).await {
         assert!(text == "last" || text == "end", "{topic}: {text}");
     }

@@ -1,4 +1,4 @@
-//! Messages between nodes.
+//! Tests of message routing between nodes.
 
 use std::time::{Duration, Instant};
 
@@ -59,7 +59,8 @@ async fn retained_messages_and_shared_subscriptions_span_the_nodes() {
     let mut members = Vec::new();
     for node in 0..3 {
         let mut late = Client::connect(trio.mqtt(node), &Options::v5(&format!("late-{node}"))).await;
-        // The local replica may know of the message a moment after the publisher does; subscribing again sends it again.
+        // The local replica may apply the message after the publisher's node. Each new SUBSCRIBE
+        // looks it up again.
         let message = wait::until_async("the retained message is there", SOON, async || {
             late.subscribe("retained", QoS::AtLeastOnce).await;
             late.try_message(QUIET).await.ok()
@@ -88,7 +89,8 @@ async fn retained_messages_and_shared_subscriptions_span_the_nodes() {
     assert!(shares.iter().all(|share| *share > 0), "every member works: {shares:?}");
 }
 
-/// The issue asks for 50 ms at p99 on one machine; other tests share it, so that the limit here is generous, and the number printed.
+/// The goal is 50 ms at p99 on an idle machine. Other tests share this one, so the limit is
+/// generous and the figure is printed.
 #[tokio::test]
 async fn an_acknowledged_subscription_is_soon_effective_on_the_other_nodes() {
     const ROUNDS: usize = 100;
@@ -105,7 +107,8 @@ async fn an_acknowledged_subscription_is_soon_effective_on_the_other_nodes() {
         subscriber.subscribe(&topic, QoS::AtMostOnce).await;
         let acknowledged = Instant::now();
         let publisher = &mut publishers[round % 2];
-        // The number of the first of the messages, a millisecond apart, that arrives tells when the subscription was effective.
+        // Messages are sent 1 ms apart. The first one that arrives shows when the subscription took
+        // effect.
         let mut sent_at = Vec::new();
         let first = loop {
             sent_at.push(acknowledged.elapsed());

@@ -1,4 +1,5 @@
-//! Shared subscriptions belong to the group: members come and go on three nodes and no message is lost, doubled or held up.
+//! Tests of shared subscriptions on three nodes. Members come and go, and no message is lost,
+//! duplicated or delayed.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ const GROUP: &str = "$share/g/t/+";
 const QUEUED: &str = "com_hivemq_messages_queued_count";
 const SUBSCRIPTIONS: &str = "com_hivemq_subscriptions_overall_current";
 
-/// The sum of a gauge that each node tells of the shards it leads.
+/// The sum of a gauge that each node reports for the shards it leads.
 fn sum(trio: &Trio, name: &str) -> f64 {
     trio.nodes.iter().map(|node| node.metric(name)).sum()
 }
@@ -27,7 +28,8 @@ fn wait_sum(trio: &Trio, name: &str, expected: f64) {
     wait::until(&format!("{name} is {expected}"), SOON, || (sum(trio, name) == expected).then_some(()));
 }
 
-/// Waits until leadership is spread and stays: a new leader of a group's shard gives what is in flight to another member as well.
+/// Waits until leadership is balanced and stable. A new shard leader would redeliver in-flight
+/// messages to another member.
 fn settled(trio: &Trio) {
     let led = |node: &Node| {
         let metrics = node.metrics();
@@ -61,7 +63,7 @@ fn number(message: &Publish) -> usize {
     String::from_utf8_lossy(&message.payload).parse().expect("a number")
 }
 
-/// Messages until there are so many, or none comes any more.
+/// Receives up to `wanted` messages, stopping early on a timeout.
 async fn numbers(client: &mut Client, wanted: usize) -> Vec<Publish> {
     let mut messages = Vec::new();
     while messages.len() < wanted
@@ -110,7 +112,7 @@ async fn what_a_member_that_leaves_had_not_acknowledged_goes_to_others_at_once_i
                 Leave::Disconnect => drop(leaver.disconnect().await),
                 Leave::Reset => drop(leaver.reset()),
                 Leave::Unsubscribe => leaver.unsubscribe(GROUP).await,
-                // The session that takes over is another one, and no member.
+                // The takeover starts a new session, which is not a member.
                 Leave::Taken => drop(Client::connect(trio.mqtt(0), &Options::v5("leaver")).await),
                 Leave::Killed => trio.nodes[1].kill(),
             }
@@ -126,7 +128,7 @@ async fn what_a_member_that_leaves_had_not_acknowledged_goes_to_others_at_once_i
                 trio.nodes[1].launch();
                 trio.wait_ready();
             }
-            // The end of the session, in whatever state it is.
+            // End the session, whatever its state.
             connect_soon(&trio, 0, &Options::v5("leaver")).await.disconnect().await;
             wait_sum(&trio, QUEUED, 0.0);
         }
@@ -141,7 +143,7 @@ async fn a_qos_2_message_that_was_begun_is_its_members_and_one_that_was_not_is_t
     settled(&trio);
     for (kept, session_ends) in [(true, false), (true, true), (false, true)] {
         let case = format!("kept: {kept}, session ends: {session_ends}");
-        // One message at a time; the others that were chosen for it wait in its queue.
+        // The member takes one message at a time. Others assigned to it wait in its queue.
         let options = Options::v5("leaver").manual_ack().receive_maximum(1);
         let options = if kept { options.persistent() } else { options };
         let mut leaver = member(&trio, 1, &options, QoS::ExactlyOnce).await;
@@ -179,12 +181,12 @@ async fn a_group_queues_while_one_persistent_member_exists_and_goes_with_the_las
     for (node, options) in options.iter().enumerate() {
         member(&trio, node, options, QoS::AtLeastOnce).await.disconnect().await;
     }
-    // A member that ends with its connection holds nothing.
+    // A non-persistent member does not keep the group alive.
     member(&trio, 2, &Options::v5("passing"), QoS::AtLeastOnce).await.disconnect().await;
     let mut publisher = publisher(&trio, 2).await;
     publish_numbers(&mut publisher, 0..10, QoS::AtLeastOnce).await;
     wait_sum(&trio, QUEUED, 10.0);
-    // The first's session ends: the second alone keeps the group.
+    // End the first session, so that only the second keeps the group alive.
     connect_soon(&trio, 2, &Options::v5("first")).await.disconnect().await;
     publish_numbers(&mut publisher, 10..20, QoS::AtLeastOnce).await;
     wait_sum(&trio, QUEUED, 20.0);
@@ -196,7 +198,7 @@ async fn a_group_queues_while_one_persistent_member_exists_and_goes_with_the_las
     second.disconnect().await;
     publish_numbers(&mut publisher, 0..5, QoS::AtLeastOnce).await;
     wait_sum(&trio, QUEUED, 5.0);
-    // And its session expires.
+    // Then let the second session expire.
     connect_soon(&trio, 1, &options[1].clone().receive_maximum(1).manual_ack().expiry(1)).await.reset();
     wait_sum(&trio, QUEUED, 0.0);
     wait_sum(&trio, SUBSCRIPTIONS, 0.0);
@@ -206,7 +208,7 @@ async fn a_group_queues_while_one_persistent_member_exists_and_goes_with_the_las
     late.nothing().await;
 }
 
-/// Publishes without waiting for each, as fast as they are taken.
+/// Publishes with pipelining, as fast as the broker accepts messages.
 async fn publish_fast(publisher: &mut Client, numbers: std::ops::Range<usize>, qos: QoS) {
     for number in numbers {
         while publisher.session.unacknowledged() > 8 {
@@ -261,7 +263,7 @@ async fn members_on_all_nodes_get_their_share() {
         let came = all.len();
         all.sort_unstable();
         all.dedup();
-        // A new leader of the group's shard offers again what it does not know to be acknowledged, with QoS 1.
+        // A new shard leader redelivers QoS 1 messages whose acknowledgements it has not seen.
         assert!(came == all.len() || qos == QoS::AtLeastOnce, "{came} of {}", all.len());
         println!("{qos:?}: {of_node:?} of {came}");
         assert_eq!(all, (0..PUBLISHERS * MESSAGES).collect::<Vec<_>>(), "{qos:?}");
@@ -295,7 +297,7 @@ async fn a_slow_member_gets_no_more_than_its_window_and_holds_up_nobody() {
     }
 }
 
-/// Row 69, with three nodes.
+/// Case 69, with three nodes.
 #[tokio::test]
 async fn after_most_members_were_cut_off_all_messages_reach_those_that_are_left() {
     const MEMBERS: usize = 15;
@@ -327,7 +329,7 @@ async fn after_most_members_were_cut_off_all_messages_reach_those_that_are_left(
     }
 }
 
-/// Row 72.
+/// Case 72.
 #[tokio::test]
 async fn no_member_comes_back_from_the_dead_when_nodes_restart() {
     const MEMBERS: usize = 6;
@@ -380,7 +382,7 @@ async fn no_member_comes_back_from_the_dead_when_nodes_restart() {
     wait_sum(&trio, QUEUED, 0.0);
 }
 
-/// Row 74.
+/// Case 74.
 #[tokio::test]
 async fn members_share_what_the_broker_publishes_on_all_nodes() {
     const EACH: usize = 30;
@@ -416,7 +418,7 @@ async fn members_share_what_the_broker_publishes_on_all_nodes() {
     assert!(shares.iter().all(|share| *share >= EACH / 2), "{shares:?}");
 }
 
-/// The group's queue is on all nodes: its leader's death loses nothing and nobody is forgotten.
+/// The group's queue is replicated, so the leader's death loses no message and no member.
 #[tokio::test]
 async fn a_group_goes_on_when_the_leader_of_its_shard_is_killed() {
     const MESSAGES: usize = 60;
@@ -465,7 +467,8 @@ async fn a_member_on_another_node_gets_its_own_qos_and_retain() {
     wait_sum(&trio, QUEUED, 0.0);
 }
 
-/// A new dispatcher does not know what a member has, and does not tell of it as expired.
+/// A new dispatcher does not know which messages are in flight, and must not report them as
+/// expired.
 #[tokio::test]
 async fn what_a_member_has_does_not_expire_when_the_leader_of_its_shard_is_killed() {
     const GROUPS: usize = 12;
@@ -487,7 +490,7 @@ async fn what_a_member_has_does_not_expire_when_the_leader_of_its_shard_is_kille
     for _ in 0..GROUPS {
         held.push(holder.message().await);
     }
-    // It has expired, for who has it not.
+    // The message has expired for the subscriber that never received it.
     assert_eq!(user_property(&told.message().await, "hmq-exp-client"), Some("away"));
     trio.nodes[0].kill();
     publisher.publish("t/after", b"", QoS::AtLeastOnce).await;
@@ -500,7 +503,7 @@ async fn what_a_member_has_does_not_expire_when_the_leader_of_its_shard_is_kille
         holder.puback(message).await;
     }
     told.nothing().await;
-    // Nothing is left of it anywhere: not with the client away either.
+    // No copy remains, even after the member disconnects.
     holder.reset();
     told.nothing().await;
     trio.nodes[1..].iter_mut().for_each(Node::terminate);

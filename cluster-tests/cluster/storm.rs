@@ -1,5 +1,6 @@
-//! Hundreds of clients that come and go, and take their own connections over, while nodes are killed, stopped and restarted: every connection
-//! has one CONNECTED and one DISCONNECTED.
+//! Hundreds of clients connect, disconnect and take over their own connections while nodes are
+//! killed, stopped and restarted. Every connection must produce one CONNECTED and one DISCONNECTED
+//! event.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,24 +23,25 @@ const CLIENTS: usize = 600;
 const ACCEPTED_BETWEEN_KILLS: usize = 300;
 const HOLD_MIN_MS: u64 = 500;
 const HOLD_MAX_MS: u64 = 5_000;
-/// All events are there within this after the last client has gone.
+/// Timeout for all events to arrive after the last client has disconnected.
 const SETTLE: Duration = Duration::from_secs(40);
 
 const ALL_OPTIONS: &str = "<identifier><username/></identifier><triggers><client-connected/><client-disconnected><client/><server/>\
     <session-taken-over/><unspecified/></client-disconnected></triggers>";
 
-/// What a client knows of one attempt to connect; the attempt's number is a user property of its CONNECT, and so of its event.
+/// The outcome of a connection attempt, as the client saw it. The attempt's number is a user
+/// property of the CONNECT, which the event repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Attempt {
     /// CONNACK with success.
     Accepted,
-    /// CONNACK with a Reason Code, or no connection at all.
+    /// CONNACK with an error, or no TCP connection.
     Refused,
-    /// The socket closed before a CONNACK came: accepted or not.
+    /// The socket closed before a CONNACK arrived, so the broker may have accepted the attempt.
     Unknown,
 }
 
-/// An event of a client: the attempt that was connected, or `None` for a disconnect.
+/// The events of each client: the attempt number for a connect, or `None` for a disconnect.
 type Told = BTreeMap<String, Vec<Option<usize>>>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,7 +71,7 @@ async fn every_connection_has_one_connected_and_one_disconnected_while_nodes_are
     };
     more("all clients have connected", CLIENTS).await;
     for node in 0..3 {
-        // The last one in good order.
+        // The last node is stopped gracefully.
         match node {
             2 => assert!(trio.nodes[node].stop().success()),
             _ => trio.nodes[node].kill(),
@@ -100,7 +102,7 @@ async fn every_connection_has_one_connected_and_one_disconnected_while_nodes_are
     assert_eq!(watcher.wrongly_redelivered, Vec::<String>::new());
 }
 
-/// Whether nothing is awaited any more: each accepted connection was told, and each connection's end.
+/// Whether every accepted connection has both its events.
 fn complete(histories: &BTreeMap<String, Vec<Attempt>>, told: &Told) -> bool {
     histories.iter().all(|(id, attempts)| {
         let told = told.get(id).map_or(&[][..], Vec::as_slice);
@@ -140,7 +142,7 @@ fn verify(histories: &BTreeMap<String, Vec<Attempt>>, told: &Told) {
     );
 }
 
-/// What is wrong with what was told of one client.
+/// Describes the first error in one client's events, if any.
 fn fault_of(attempts: &[Attempt], told: &[Option<usize>]) -> Option<String> {
     for (index, event) in told.iter().enumerate() {
         if event.is_some() != (index % 2 == 0) {
@@ -164,7 +166,7 @@ fn fault_of(attempts: &[Attempt], told: &[Option<usize>]) -> Option<String> {
     None
 }
 
-/// Writes down all events, until told to stop and nothing more comes.
+/// Records all events until it is stopped and no more arrive.
 async fn watch_events(mut watcher: Roamer, told: Arc<Mutex<Told>>, stop: watch::Receiver<bool>) -> Roamer {
     const SILENCE: Duration = Duration::from_millis(1_500);
     loop {
@@ -192,13 +194,13 @@ async fn watch_events(mut watcher: Roamer, told: Arc<Mutex<Told>>, stop: watch::
     }
 }
 
-/// The user name of every other client.
+/// Every second client has a user name.
 fn user_of(client_id: &str) -> Option<String> {
     let number: usize = client_id.rsplit('-').next()?.parse().ok()?;
     number.is_multiple_of(2).then(|| format!("fleet/{number}"))
 }
 
-/// A client that connects, stays a while and goes in one way or another.
+/// A client that repeatedly connects, waits, and disconnects in a random way.
 struct Restless {
     id: String,
     persistent: bool,
@@ -273,7 +275,7 @@ impl Restless {
     }
 }
 
-/// Whether the connection still stood when the time was over.
+/// Returns whether the connection was still open after `time`.
 async fn hold_open(client: &mut Client, time: Duration) -> bool {
     client.try_message(time).await == Err(Gone::Timeout) && client.disconnect.is_none()
 }

@@ -1,4 +1,4 @@
-//! The same client id on another node.
+//! Tests of session takeover from another node.
 
 use troupemq_mqtt::{QoS, ReasonCode};
 
@@ -32,7 +32,7 @@ async fn a_connection_on_another_node_takes_over() {
         let text = round.to_string();
         now.publish("t", text.as_bytes(), QoS::AtLeastOnce).await;
         let mut message = now.message().await;
-        // The acknowledgement on the old connection may have come after the new connection's session.
+        // The old connection's acknowledgement may have been applied after the takeover.
         while message.dup {
             message = now.message().await;
         }

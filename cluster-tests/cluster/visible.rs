@@ -1,5 +1,8 @@
-//! Acknowledged means effective on every node: from its SUBACK on a subscription gets what is published anywhere, from its PUBACK on a retained
-//! message is found anywhere, and what a client said last on one connection counts before its next one.
+//! Tests that an acknowledged change is visible on every node:
+//!
+//! - after SUBACK, a subscription matches messages published on any node;
+//! - after PUBACK, a retained message is found on any node;
+//! - a client's last packets on one connection take effect before its next connection.
 
 use std::time::{Duration, Instant};
 
@@ -13,10 +16,10 @@ use crate::harness::permit::Weight;
 use crate::harness::trio::{Trio, alive};
 use crate::harness::{QUIET, SOON, wait};
 
-/// An acknowledgement waits at most this long for a node that says nothing: two seconds, and as long again for new leaders.
+/// The longest wait for an unresponsive node: two seconds, and as long again for elections.
 const BOUNDED: Duration = Duration::from_secs(8);
 
-/// Rounds of the tests that go for a race; `TROUPEMQ_VISIBLE_ROUNDS` asks for more.
+/// The number of rounds for tests that provoke a race. `TROUPEMQ_VISIBLE_ROUNDS` overrides it.
 fn rounds(usual: usize) -> usize {
     std::env::var("TROUPEMQ_VISIBLE_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(usual)
 }
@@ -33,7 +36,7 @@ async fn one_on_each(trio: &Trio, name: &str) -> Vec<Client> {
     clients
 }
 
-/// SUBACK, then PUBLISH elsewhere: it matches. UNSUBACK, then PUBLISH elsewhere: it does not. `../shared/cases.md`, row 75.
+/// Case 75: a PUBLISH on another node matches after SUBACK, and does not match after UNSUBACK.
 #[tokio::test]
 async fn what_is_published_anywhere_after_a_suback_matches_and_after_an_unsuback_does_not() {
     let trio = quiet_trio(Weight::Whole);
@@ -74,7 +77,7 @@ async fn what_is_published_anywhere_after_a_suback_matches_and_after_an_unsuback
     assert!(late.is_empty(), "effective after UNSUBACK: {}", shown(&late));
 }
 
-/// Subscribes and tells the retained message that comes with it.
+/// Subscribes and returns the retained message, if any.
 async fn retained(subscriber: &mut Client, topic: &str) -> Option<String> {
     subscriber.subscribe(topic, QoS::AtLeastOnce).await;
     let message = subscriber.try_message(QUIET).await.ok()?;
@@ -82,7 +85,7 @@ async fn retained(subscriber: &mut Client, topic: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&message.payload).into_owned())
 }
 
-/// `../shared/cases.md`, row 53.
+/// Case 53.
 #[tokio::test]
 async fn a_retained_message_is_found_on_every_node_from_its_puback_on() {
     let trio = quiet_trio(Weight::Whole);
@@ -112,7 +115,7 @@ async fn a_retained_message_is_found_on_every_node_from_its_puback_on() {
     }
 }
 
-/// `../shared/cases.md`, row 53.
+/// Case 53.
 #[tokio::test]
 async fn a_node_that_just_came_back_knows_the_newest_retained_message() {
     let mut trio = quiet_trio(Weight::Cluster);
@@ -127,14 +130,14 @@ async fn a_node_that_just_came_back_knows_the_newest_retained_message() {
         for number in 51..=100 {
             publisher.publish_retained(&topic, number.to_string().as_bytes(), QoS::AtLeastOnce).await;
         }
-        // As soon as it takes a client at all.
+        // Subscribe as soon as the node accepts clients.
         let mut subscriber = connect_soon(&trio, 2, &Options::v5("subscriber")).await;
         assert_eq!(retained(&mut subscriber, &topic).await.as_deref(), Some("100"), "round {round}");
         trio.wait_ready();
     }
 }
 
-/// What reaches subscribers as it is published is found by those who subscribe then, on the same node at the same moment.
+/// Once a retained will has been delivered, a new subscriber on the same node finds it.
 #[tokio::test]
 async fn a_retained_will_is_found_as_soon_as_it_was_delivered() {
     let trio = quiet_trio(Weight::Cluster);
@@ -151,7 +154,8 @@ async fn a_retained_will_is_found_as_soon_as_it_was_delivered() {
     }
 }
 
-/// The message of a persistent QoS 2 publisher goes by its session's outbox: from PUBREC on it is found everywhere.
+/// A persistent publisher's QoS 2 message goes through the outbox, and must still be found
+/// everywhere after PUBREC.
 #[tokio::test]
 async fn a_retained_qos_2_message_of_a_persistent_session_is_found_on_every_node_from_its_pubrec_on() {
     let trio = quiet_trio(Weight::Cluster);
@@ -182,7 +186,8 @@ async fn a_suback_comes_while_a_node_is_killed_or_stopped() {
         for number in 0..30 {
             let topic = format!("{what}/{number}");
             let begun = Instant::now();
-            // Answered with "busy" where its shard had no leader for too long: then there is no SUBACK to wait for.
+            // If the shard has no leader for too long, the broker answers "busy" and sends no
+            // SUBACK.
             subscriber.subscribe(&topic, QoS::AtLeastOnce).await;
             let took = begun.elapsed();
             assert!(took < BOUNDED, "{topic}: {took:?}");
@@ -203,8 +208,8 @@ async fn a_suback_comes_while_a_node_is_killed_or_stopped() {
     check("returned").await;
 }
 
-/// A stopped node may be left out of an acknowledgement. When it goes on, it must not acknowledge what its clients published meanwhile as if the
-/// subscription did not exist: it learns of it first, or its clients have to go.
+/// A SUBACK may be sent without waiting for a paused node. When that node resumes, it must learn of
+/// the subscription before it acknowledges its clients' messages, or else disconnect those clients.
 #[tokio::test]
 async fn a_node_that_was_stopped_knows_what_was_subscribed_before_it_reads_its_clients() {
     let mut trio = quiet_trio(Weight::Cluster);
@@ -230,7 +235,8 @@ async fn a_node_that_was_stopped_knows_what_was_subscribed_before_it_reads_its_c
     }
 }
 
-/// PUBACK, the end of the socket, and a new connection at once: the message is not sent again.
+/// The client sends PUBACK, closes the socket and reconnects at once. The message is not
+/// redelivered.
 #[tokio::test]
 async fn what_a_client_acknowledged_before_it_connected_anew_is_not_sent_again() {
     let trio = quiet_trio(Weight::Cluster);
@@ -257,11 +263,13 @@ async fn what_a_client_acknowledged_before_it_connected_anew_is_not_sent_again()
         assert!(client.session_present());
     }
     println!("{again} of {rounds} messages came again though they were acknowledged");
-    // On a machine that is busy for a second a connection is taken over without waiting longer; without waiting at all it is half of them.
+    // The takeover flush gives up after one second, which a busy machine can exceed. Without the
+    // flush, half the rounds would fail.
     assert!(again <= rounds / 20, "{again} of {rounds}");
 }
 
-/// DISCONNECT on one node and CONNECT on another right behind it: no takeover, no Will.
+/// A DISCONNECT on one node, directly followed by a CONNECT on another, causes no takeover and no
+/// will.
 #[tokio::test]
 async fn a_disconnect_counts_before_the_connect_that_follows_it_elsewhere() {
     let trio = quiet_trio(Weight::Cluster);
@@ -278,7 +286,7 @@ async fn a_disconnect_counts_before_the_connect_that_follows_it_elsewhere() {
     watcher.nothing().await;
 }
 
-/// Clean Start ends the subscriptions of the session before it on every node.
+/// Clean Start removes the previous session's subscriptions on every node.
 #[tokio::test]
 async fn what_is_published_anywhere_after_a_clean_start_does_not_match_the_session_before() {
     let trio = quiet_trio(Weight::Cluster);
@@ -298,7 +306,7 @@ async fn what_is_published_anywhere_after_a_clean_start_does_not_match_the_sessi
     assert_eq!(matched, 0, "of {rounds}");
 }
 
-/// [MQTT-4.6.0-5]: the retained message of before is not the last word, wherever both are.
+/// [MQTT-4.6.0-5]: an older retained message never arrives after a newer live one, on any node.
 #[tokio::test]
 async fn what_is_published_anywhere_after_a_suback_comes_behind_the_retained_message_of_before() {
     let trio = quiet_trio(Weight::Cluster);

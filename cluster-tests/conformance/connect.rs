@@ -1,4 +1,4 @@
-//! CONNECT packets that are refused.
+//! Tests of CONNECT packets that the broker must refuse.
 
 use troupemq_mqtt::{Packet, ProtocolVersion, ReasonCode};
 
@@ -11,7 +11,7 @@ use crate::harness::permit::{Weight, acquire};
 const VERSIONS: [ProtocolVersion; 2] = [ProtocolVersion::V3_1_1, ProtocolVersion::V5];
 const CLIENT_ID_MAX: usize = 23;
 
-/// A CONNECT with the flags and the payload given.
+/// A CONNECT with the given flags and payload.
 pub fn connect(version: ProtocolVersion, flags: u8, payload: &[u8]) -> Vec<u8> {
     let (level, properties): (u8, &[u8]) = if version == ProtocolVersion::V5 { (5, &[0]) } else { (4, &[]) };
     let mut body = vec![0, 4, b'M', b'Q', b'T', b'T', level, flags, 0, 60];
@@ -21,12 +21,12 @@ pub fn connect(version: ProtocolVersion, flags: u8, payload: &[u8]) -> Vec<u8> {
     [&[0x10, length][..], &body].concat()
 }
 
-/// A text with its length.
+/// A length-prefixed MQTT string.
 pub fn text(value: &str) -> Vec<u8> {
     [&u16::try_from(value.len()).expect("short").to_be_bytes()[..], value.as_bytes()].concat()
 }
 
-/// What the broker says to a CONNECT that it refuses, until it closes.
+/// Sends a CONNECT that must be refused, and returns the Reason Code sent before the close, if any.
 pub async fn refusal(node: &Node, version: ProtocolVersion, packet: &[u8]) -> Option<ReasonCode> {
     let mut client = Client::raw(node.mqtt(), version).await.expect("a socket");
     client.send_bytes(packet).await.expect("sent");
@@ -53,7 +53,7 @@ async fn a_will_without_its_flag_is_refused() {
         let properties: &[u8] = if version == ProtocolVersion::V5 { &[0] } else { &[] };
         let will = [properties, &text("w"), &text("gone")].concat();
         let payload = [text("c"), will].concat();
-        // Clean, and with the Will Flag it is a CONNECT like any other.
+        // With Clean Start and the Will Flag set, the same CONNECT is valid.
         let mut client = Client::raw(node.mqtt(), version).await.expect("a socket");
         client.send_bytes(&connect(version, 0b0000_0110, &payload)).await.expect("sent");
         assert!(

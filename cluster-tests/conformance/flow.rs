@@ -1,4 +1,4 @@
-//! The order of acknowledgements, and the first sending of a message.
+//! Tests of acknowledgement order, and of the first transmission of a message.
 
 use bytes::BytesMut;
 use troupemq_mqtt::codec;
@@ -15,7 +15,7 @@ const MESSAGES: u16 = 200;
 /// Within the broker's default Receive Maximum of 10 unfinished messages.
 const AT_A_TIME: u16 = 9;
 
-/// Messages for receivers of every kind, some slower to take over than others, are acknowledged in their order all the same
+/// Acknowledgements keep the order of the messages, even if some routes take longer than others
 /// [MQTT-4.6.0-2], [MQTT-4.6.0-3].
 #[tokio::test]
 async fn acknowledgements_come_in_the_order_of_the_messages() {
@@ -68,7 +68,7 @@ async fn acknowledgements_come_in_the_order_of_the_messages() {
     }
 }
 
-/// Each with another mix of topic, QoS and RETAIN, so of the ways into the broker.
+/// Varies topic, QoS and RETAIN, so that the messages take different routes through the broker.
 fn message(id: u16) -> Publish {
     let topic = ["clean/t", "kept/t", "nobody/t", "kept/retained"][usize::from(id / 2 % 4)];
     let qos = if id.is_multiple_of(2) { QoS::AtLeastOnce } else { QoS::ExactlyOnce };

@@ -1,4 +1,4 @@
-//! A node that serves as little as its configuration can make it.
+//! Tests of a node that has every optional MQTT feature turned off.
 
 use troupemq_mqtt::packet::{Publish, PublishProperties};
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
@@ -21,7 +21,7 @@ pub fn config() -> Config {
     Config { mqtt, ..Config::default() }
 }
 
-/// [MQTT-3.2.2-9] and the other properties of CONNACK that restrict.
+/// [MQTT-3.2.2-9] and the other CONNACK properties that announce restrictions.
 #[tokio::test]
 async fn connack_tells_what_is_not_served() {
     let _permit = acquire(Weight::Node);
@@ -60,7 +60,8 @@ async fn every_requested_qos_is_taken_where_the_maximum_is_lower() {
     }
 }
 
-/// [MQTT-3.8.3-2] of MQTT 3.1.1: no such subscription is made. The connection ends too, as with HiveMQ.
+/// [MQTT-3.8.3-2] of MQTT 3.1.1: the subscription is refused. The connection is closed too, as in
+/// HiveMQ.
 #[tokio::test]
 async fn wildcard_filters_are_refused_where_there_are_none() {
     let _permit = acquire(Weight::Node);

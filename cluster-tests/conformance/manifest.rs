@@ -1,6 +1,8 @@
-//! The list of all normative statements with their proofs: its reader, and the tests that hold it to the truth.
+//! Parses the lists of normative statements, and checks that they are complete and that every proof
+//! they name exists.
 //!
-//! That a named check of `normative.py` passed, and was not skipped, is asserted by the run itself (`super::normative_statements_hold`).
+//! `super::normative_statements_hold` checks that the named checks of `normative.py` passed and
+//! were not skipped.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs;
@@ -10,7 +12,7 @@ use super::checks;
 use super::transitions::scenarios;
 use crate::harness::repository;
 
-/// A version of the standard with as many statements as its Appendix B numbers.
+/// A version of the standard, with the number of statements in its Appendix B.
 pub struct Version {
     pub name: &'static str,
     /// How `normative.py` names it.
@@ -26,7 +28,7 @@ pub const VERSIONS: [Version; 2] = [
     Version { name: "MQTT 5.0", prefix: "5", file: "statements_5_0.txt", statements: 251, late: &[("MQTT-2.2.1", 2)] },
 ];
 
-/// Whom a statement binds.
+/// The side that a statement applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     Server,
@@ -39,7 +41,7 @@ pub struct Statement {
     pub id: String,
     pub side: Side,
     text: String,
-    /// Checks by their whole name, such as `5/MQTT-3.1.2-24/message-too-large-not-sent`.
+    /// Full check names, such as `5/MQTT-3.1.2-24/message-too-large-not-sent`.
     pub normative: Vec<String>,
     transitions: Vec<String>,
     /// `path::function` in `cluster-tests` or `src`.
@@ -47,13 +49,13 @@ pub struct Statement {
     unprovable: Option<String>,
 }
 
-/// How many statements of a version are what.
+/// The number of statements in each category.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Counts {
     pub total: usize,
     pub proved: usize,
     pub unprovable: usize,
-    /// Those that bind clients only.
+    /// Statements that apply to clients only.
     pub clients: usize,
 }
 
@@ -87,7 +89,7 @@ fn directory() -> std::path::PathBuf {
     repository().join("cluster-tests/conformance")
 }
 
-/// Reads a list; an error names its line.
+/// Parses a list. Errors include the line number.
 fn parse(text: &str, prefix: &str) -> Result<Vec<Statement>, String> {
     let mut statements: Vec<Statement> = Vec::new();
     for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#')) {
@@ -193,10 +195,10 @@ fn every_proof_exists() {
     }
 }
 
-/// A check that was filed under a statement, and names in the sources' comments, belong to statements that are listed.
+/// Every statement that a check or a source comment cites must be listed.
 #[test]
 fn every_statement_named_elsewhere_is_listed() {
-    // As comments name them: with the version where both have the number and mean different things.
+    // Comments add the version if both standards use the number for different statements.
     let mut all = HashSet::new();
     for version in &VERSIONS {
         let listed: HashSet<String> = version.statements().into_iter().map(|statement| statement.id).collect();
@@ -204,7 +206,7 @@ fn every_statement_named_elsewhere_is_listed() {
             let mut parts = check.split('/');
             if parts.next() == Some(version.prefix) {
                 let id = parts.next().expect("a statement");
-                // Checks of sections that number nothing are filed under the section.
+                // A check for a section without numbered statements is filed under the section.
                 let is_section = id.matches('-').count() == 1;
                 assert!(listed.contains(id) || is_section, "{check}");
             }
@@ -242,7 +244,7 @@ fn cited(directory: &Path, found: &mut impl FnMut(&Path, &str)) {
     }
 }
 
-/// Whether a source has that function as a test that runs.
+/// Whether the source declares the function as a test that is not ignored.
 pub fn is_test(source: &str, function: &str) -> bool {
     let lines: Vec<&str> = source.lines().map(str::trim_start).collect();
     let declared = format!("fn {function}(");
@@ -254,7 +256,7 @@ pub fn is_test(source: &str, function: &str) -> bool {
     })
 }
 
-/// The tests above can fail.
+/// Checks the parsers, so that the tests above cannot pass vacuously.
 #[test]
 fn a_list_with_a_gap_is_found_out() {
     let good = "# c\nMQTT-1.2.3-1 both\n    It is so.\n    normative: a MQTT-1.2.3-2/b\n    observed\nMQTT-1.2.3-2 client\n    Theirs.\n";

@@ -1,5 +1,7 @@
-//! The specification's normative statements: the list of them all with what proves each (`manifest`), the checks of `normative.py` against one
-//! node, a node that serves little, and three nodes, and checks of our own for what those leave out.
+//! Conformance with the normative statements of MQTT 3.1.1 and 5.0.
+//!
+//! `manifest` maps each statement to its proofs. The checks of `normative.py` run against one node,
+//! a restricted node and three nodes. The other modules cover what those checks leave out.
 
 mod checks;
 mod connect;
@@ -21,15 +23,16 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::rbac::{PASS_ON, Rbac, User};
 
-/// Checks that need a broker that does not serve everything.
+/// Checks that need a broker with optional features turned off.
 const LIMITED: &str = "*/will-qos-above-maximum,*/will-retain-not-available,*/features-not-available,*/client-packet-too-large,\
                        */maximum-qos-sent,*/all-requested-qos-accepted";
 
-/// Checks of enhanced authentication, which need a method that the broker serves, and others with such a broker.
+/// Checks that run against a broker with an enhanced authentication method.
 const ENHANCED: &str = "*MQTT-4.12.*,*MQTT-3.15.*,*MQTT-3.1.2-30*,*MQTT-3.1.4-*,*/connect-*";
 const METHOD: &[&str] = &["--auth-method", "SCRAM-SHA-256", "--auth-data", "n,,n=user,r=rOprNGfwEbeRWgbNEkqO"];
 
-/// Checks named in `known_failures.txt` may fail; it ought to be empty. Afterwards every check that the manifest calls a proof has passed.
+/// Every check that the manifest names as a proof must pass. Only checks listed in
+/// `known_failures.txt` may fail, and that list should be empty.
 #[test]
 fn normative_statements_hold() {
     let _permit = acquire(Weight::Node);
@@ -38,7 +41,7 @@ fn normative_statements_hold() {
     let limited = Node::ready(limited::config());
     passed.extend(checks::run_checks(target(&limited), Which::Only(LIMITED)).passed);
     let files = Rbac::new(&[User::scram("user", "pencil", "all")], &[("all", &["#"])], PASS_ON);
-    // The checks without a method are clients without credentials.
+    // Checks without an authentication method connect anonymously.
     let anonymous = "<allow-anonymous><enabled>true</enabled></allow-anonymous>";
     let more = format!("<security>{}{anonymous}</security>", files.element());
     let enhanced = Node::ready(Config { more, ..Config::default() });
@@ -63,7 +66,8 @@ fn normative_statements_hold() {
     checks::report("1-statements.txt", &summary(&passed));
 }
 
-/// How many statements are proved: what the manifest says, which all the other tests have held to the truth when they pass.
+/// Summarises how many statements the manifest lists as proved. The other tests verify the
+/// manifest.
 fn summary(passed: &BTreeSet<String>) -> String {
     let mut text = String::new();
     for version in &VERSIONS {

@@ -1,4 +1,4 @@
-//! Subscriptions that are replaced while messages flow.
+//! Tests that replacing a subscription loses no messages.
 
 use troupemq_mqtt::QoS;
 

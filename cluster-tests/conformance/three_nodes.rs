@@ -1,4 +1,4 @@
-//! The checks of `normative.py` over three nodes: each connection that a check makes goes to the next node.
+//! Runs the checks of `normative.py` against three nodes, with connections distributed round-robin.
 
 use std::fs;
 
@@ -23,7 +23,7 @@ fn normative_statements_hold_over_three_nodes() {
     for node in &trio.nodes {
         assert!(node.is_up(), "{} has lived through it", node.name);
         assert!(!node.stderr().contains("panicked"), "{}", node.stderr());
-        // Neither node was spared.
+        // Every node received connections.
         assert!(node.metric("com_hivemq_messages_incoming_connect_count") > 100.0, "{}", node.name);
     }
     checks::report(
@@ -36,7 +36,7 @@ fn normative_statements_hold_over_three_nodes() {
     );
 }
 
-/// Checks that three nodes cannot pass or that say nothing more there, with the reason.
+/// The checks that are skipped on three nodes, each with its reason.
 fn left_out() -> Vec<(String, String)> {
     let text = fs::read_to_string(repository().join(LEFT_OUT)).expect("the list is in the repository");
     let entries = text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#'));

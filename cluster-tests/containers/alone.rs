@@ -1,4 +1,4 @@
-//! A pod that starts long before the others, where names are resolved slowly, and one that has no others.
+//! Tests of a pod that starts long before its peers, with slow DNS, and of a pod without peers.
 
 use std::time::{Duration, Instant};
 
@@ -7,18 +7,18 @@ use super::pods::Pods;
 use crate::harness::permit::Weight;
 use crate::harness::{SOON, wait};
 
-/// How long the pod is alone: many times what a cluster takes to be founded. `TROUPEMQ_ALONE_SECONDS=600` for the ten minutes that an operator may
-/// take.
+/// How long the pod is alone: many times as long as a bootstrap takes. `TROUPEMQ_ALONE_SECONDS=600`
+/// simulates a slow operator.
 fn alone() -> Duration {
     let seconds = std::env::var("TROUPEMQ_ALONE_SECONDS")
         .map_or(8, |text| text.parse().expect("TROUPEMQ_ALONE_SECONDS: a number of seconds"));
     Duration::from_secs(seconds)
 }
 
-/// The engine gives up a question after 4 s.
+/// The engine's DNS timeout is 4 s.
 const LATE: Duration = Duration::from_millis(2_500);
 const NAME: &str = "nodes.slow.example";
-/// Well under a second with a release build; whoever may not be the only one waits 5 s.
+/// A release build takes well under a second. A node that may have peers would wait 5 s.
 const FOUNDED: Duration = Duration::from_secs(4);
 
 #[test]
@@ -66,7 +66,7 @@ fn a_pod_that_is_to_be_the_only_one_is_ready_at_once() {
     let cluster = pods.cluster_id(0);
     assert!(cluster.is_some());
 
-    // Grown by a pod that is told of one as well, it stays the same cluster.
+    // A second pod that also expects one node joins the same cluster.
     pods.start(1, 1);
     pods.wait_ready([1]);
     assert_eq!(pods.cluster_id(1), cluster);

@@ -1,4 +1,5 @@
-//! `compose.yaml` as it is, but for the ports it opens on the machine, and a watcher made from this machine's `mosquitto_sub`.
+//! Runs `compose.yaml` unchanged, except for its host ports and a watcher image built from the
+//! local `mosquitto_sub`.
 
 use std::process::Command;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use crate::harness::{SOON, http, repository, wait};
 
 const TEST: &str = "the_composition_starts_loses_nothing_when_a_node_is_killed_and_watches_it";
 const UP: Duration = Duration::from_secs(120);
-/// Those of the load in `compose.yaml`.
+/// The number of load clients in `compose.yaml`.
 const CLIENTS: usize = 40;
 const WATCHER: &str = "watcher:test";
 
@@ -51,7 +52,7 @@ impl Drop for Composition<'_> {
     }
 }
 
-/// The second generation, or the first.
+/// Finds Compose v2, or else v1.
 fn compose_command(engine: &Engine) -> Option<Vec<String>> {
     if engine.try_docker(&["compose", "version"]).code == Some(0) {
         return Some(vec!["docker".to_owned(), "compose".to_owned()]);
@@ -83,7 +84,7 @@ fn the_composition_starts_loses_nothing_when_a_node_is_killed_and_watches_it() {
     wait::until("messages flow", 2 * SOON, || {
         engine.logs(&load).contains(&format!("measuring: {CLIENTS} connected")).then_some(())
     });
-    // On a busy machine a client may have gone on to another node before: one that has many is killed.
+    // On a busy machine clients may already have moved, so kill a node that has many.
     let nodes = ["node1", "node2", "node3"].map(|node| (node, composition.container(node)));
     let (name, node) = wait::until("the clients are on the nodes", SOON, || {
         let counted = nodes.iter().map(|(name, node)| Some((clients(engine, node)?, name, node)));
@@ -103,7 +104,7 @@ fn the_composition_starts_loses_nothing_when_a_node_is_killed_and_watches_it() {
     assert_eq!(lost.split_whitespace().last(), Some("0"), "{log}");
 }
 
-/// How many are connected to a node.
+/// The number of clients connected to a node.
 fn clients(engine: &Engine, node: &str) -> Option<usize> {
     let address = engine.address(node, "tmq_default");
     let (_, metrics) = http::get((address, 8080).into(), "/metrics")?;
@@ -116,7 +117,7 @@ fn told(engine: &Engine, watcher: &str, initiator: &str) -> bool {
     engine.logs(watcher).lines().any(|line| line.starts_with("$client-events/all/client-id/bench-") && line.contains(&wanted))
 }
 
-/// This machine's `mosquitto_sub` and its libraries.
+/// Builds an image from the local `mosquitto_sub` and its libraries.
 fn watcher_image(engine: &Engine) {
     let folder = tempfile::tempdir().expect("a directory");
     let root = folder.path().join("rootfs");

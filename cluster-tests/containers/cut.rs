@@ -1,4 +1,5 @@
-//! A pod that is cut off from the others while clients reach it: each has a second network, of its own, that clients come by.
+//! Tests a pod that is cut off from its peers while clients still reach it through a second
+//! network.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ const CLOSED: Duration = Duration::from_secs(30);
 async fn a_pod_without_the_others_is_not_ready_lets_go_of_its_clients_and_heals_by_itself() {
     let test = "a_pod_without_the_others_is_not_ready_lets_go_of_its_clients_and_heals_by_itself";
     let Some(pods) = Pods::ready(test, "cut", Weight::Cluster, 3) else { return };
-    // The second network comes after the name is resolved by the first, and no two pods share one.
+    // Join the second network only after discovery has used the first. No two pods share it.
     let own = OwnNetwork::join(&pods, 0);
     let front: SocketAddr = (own.address, MQTT_PORT).into();
     let mut inside = Client::connect(front, &Options::v5("inside").persistent()).await;
@@ -39,7 +40,7 @@ async fn a_pod_without_the_others_is_not_ready_lets_go_of_its_clients_and_heals_
         }
     });
     assert_eq!(refusal.await, ReasonCode::ServerUnavailable);
-    // The others go on, and take in what they can reach.
+    // The other pods keep serving.
     wait::until_async("a message is acknowledged by the others", CLOSED, async || {
         let mut client = Client::try_connect(pods.mqtt(1), &Options::v5("others")).await.ok()?;
         let message = crate::harness::client::publish("cut/2", b"meanwhile", QoS::AtLeastOnce);
@@ -52,7 +53,7 @@ async fn a_pod_without_the_others_is_not_ready_lets_go_of_its_clients_and_heals_
     );
     println!("clients closed {:?} after the cut", cut.elapsed());
 
-    // Back, at another address: what a pod has after its network was gone.
+    // The pod returns at a new address, as it would after losing its network.
     let healed = Instant::now();
     let address = pods.unused_address();
     let (text, pod) = (address.to_string(), pods.pod(0));
@@ -68,7 +69,7 @@ async fn a_pod_without_the_others_is_not_ready_lets_go_of_its_clients_and_heals_
     drop(own);
 }
 
-/// A network that one pod alone is in.
+/// A network that contains only one pod.
 struct OwnNetwork<'a> {
     pods: &'a Pods,
     name: String,

@@ -1,8 +1,8 @@
-//! A Docker engine of the tests' own: another socket, data and runtime directory, no `docker0`, no rule of iptables, no forwarding, so that it
-//! neither needs nor disturbs what else uses the machine's network.
+//! A private Docker engine for the tests. It has its own socket and directories, and uses no
+//! `docker0`, iptables rules or forwarding, so it does not interfere with the host's network.
 //!
-//! A keeper, a shell that waits for the end of its input, starts it and undoes it: also where the tests are killed, their end of the
-//! pipe closes, and containers, networks, engine and directory go.
+//! A supervisor shell (`KEEPER`) starts the engine and cleans up when its stdin closes. Containers,
+//! networks, the engine and its directory are therefore removed even if the tests are killed.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 use crate::harness::script::{Finished, run};
 use crate::harness::{program, repository};
 
-/// What the program under test is built into.
+/// The image that contains the program under test.
 pub const IMAGE: &str = "troupemq:test";
-/// An engine answers within this after its start.
+/// Timeout for the engine to start.
 const START: Duration = Duration::from_secs(20);
-/// A command of the engine is done within this; stopping a container takes its grace period.
+/// Timeout for a Docker command, including a container's grace period.
 const COMMAND: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -44,7 +44,8 @@ pub struct Engine {
     keeper: Child,
 }
 
-/// The engine of this test run, with the image. `None`, with the reason printed and written down for the summary, where there can be none.
+/// The shared engine of this test run, with the image built. If none can be started, records the
+/// skip and returns `None`.
 pub fn engine(test: &str) -> Option<&'static Engine> {
     static ENGINE: OnceLock<Result<Engine, String>> = OnceLock::new();
     let engine = ENGINE.get_or_init(|| {
@@ -65,7 +66,7 @@ pub fn engine(test: &str) -> Option<&'static Engine> {
     }
 }
 
-/// Says that a test is left out, and why, here and in the summary.
+/// Prints why a test is skipped, and records it for the summary.
 pub fn skip(test: &str, reason: &str) {
     eprintln!("SKIPPED {test}: {reason}");
     note(test, "skipped", &format!("{test}: {reason}\n"));
@@ -80,7 +81,7 @@ fn note(test: &str, kind: &str, text: &str) {
     fs::write(folder.join(format!("{test}.{kind}")), text).expect("a line for the summary");
 }
 
-/// Why no engine can be started here, as far as that can be told without trying.
+/// Checks the preconditions for starting an engine.
 fn permitted() -> Result<(), String> {
     if std::env::var_os("TROUPEMQ_CONTAINERS").is_none() {
         return Err("they have a run of their own: make test-containers".to_owned());
@@ -93,7 +94,7 @@ fn permitted() -> Result<(), String> {
             return Err(format!("there is no {command}; install Debian's docker.io and iproute2, or run `make container-needs`"));
         }
     }
-    // Another engine has closed the machine to bridged packets, and has rules for its own bridges only.
+    // Another engine may block bridged packets, except on its own bridges.
     let bridged = fs::read_to_string("/proc/sys/net/bridge/bridge-nf-call-iptables").is_ok_and(|on| on.trim() == "1");
     let policy = Command::new("iptables").args(["-S", "FORWARD"]).env("PATH", path()).output();
     if bridged && policy.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains("-P FORWARD DROP")) {
@@ -104,7 +105,7 @@ fn permitted() -> Result<(), String> {
     Ok(())
 }
 
-/// Where users do not look for programs, but root does.
+/// `PATH`, extended by the system administration directories.
 fn path() -> String {
     format!("{}:/usr/local/sbin:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default())
 }
@@ -115,7 +116,7 @@ pub fn find(command: &str) -> Option<PathBuf> {
 }
 
 impl Engine {
-    /// Starts one, with the storage driver that works here.
+    /// Starts an engine with a storage driver that works on this host.
     pub fn start() -> Result<Self, String> {
         let mut reasons = Vec::new();
         for driver in ["overlay2", "vfs"] {
@@ -128,7 +129,7 @@ impl Engine {
     }
 
     fn start_with(driver: &str) -> Result<Self, String> {
-        // Short, for the paths of sockets in it.
+        // Keep the name short, because socket paths have a length limit.
         let home = tempfile::Builder::new().prefix("tmq-dk-").tempdir().expect("a temporary directory").keep();
         let keeper = Command::new("sh")
             .args(["-c", KEEPER, "keeper"])
@@ -138,7 +139,7 @@ impl Engine {
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
-            // Ctrl-C is for the tests; the keeper sees that they are gone.
+            // Keep Ctrl-C from the supervisor, which cleans up after the tests have exited.
             .process_group(0)
             .spawn()
             .expect("a shell");
@@ -158,24 +159,24 @@ impl Engine {
         }
     }
 
-    /// Whether the engine's process is there still.
+    /// Whether the engine is still running.
     fn runs(&mut self) -> bool {
         let Ok(pid) = fs::read_to_string(self.home.join("dockerd.pid")) else {
-            // It has not got so far, or has ended before.
+            // The engine has not got that far yet, or has already exited.
             let log = fs::read_to_string(self.home.join("log")).unwrap_or_default();
             return !log.contains("failed to start daemon");
         };
         Path::new("/proc").join(pid.trim()).exists()
     }
 
-    /// Ends the engine and waits until nothing of it is left.
+    /// Stops the engine and waits for the cleanup.
     pub fn end(mut self) -> PathBuf {
         drop(self.keeper.stdin.take());
         self.keeper.wait().expect("the keeper ends");
         self.home.clone()
     }
 
-    /// The program under test, in the image's last stage.
+    /// Builds the last stage of the image with the program under test.
     fn build(&self, tag: &str) {
         let script = repository().join("config/container/image.sh");
         let built =
@@ -183,7 +184,7 @@ impl Engine {
         assert_eq!(built.code, Some(0), "the image is not built: {}{}", built.stdout, built.stderr);
     }
 
-    /// An image from a folder with a Dockerfile that needs nothing from elsewhere.
+    /// Builds an image from a folder with a self-contained Dockerfile.
     pub fn build_plain(&self, folder: &str, tag: &str) {
         let mut command = Command::new("docker");
         command.args(["build", "--quiet", "--tag", tag, folder]).env("DOCKER_BUILDKIT", "0");
@@ -199,7 +200,7 @@ impl Engine {
         run(Command::new("docker").args(arguments).env("DOCKER_HOST", self.host()).env("PATH", path()), COMMAND)
     }
 
-    /// Runs a command that must succeed; what it printed, without the line end.
+    /// Runs a Docker command that must succeed. Returns its output without the trailing newline.
     #[track_caller]
     pub fn docker(&self, arguments: &[&str]) -> String {
         let finished = self.try_docker(arguments);
@@ -207,11 +208,11 @@ impl Engine {
         finished.stdout.trim_end().to_owned()
     }
 
-    /// Makes a network of 254 addresses; what they begin with, such as `10.176.3.`.
+    /// Creates a /24 network and returns its prefix, such as `10.176.3.`.
     pub fn network(&self, name: &str) -> String {
         static NEXT: AtomicU8 = AtomicU8::new(0);
         for _ in 0..u8::MAX {
-            // Networks of other test runs, and of whoever else, are passed by.
+            // Skip subnets that are already in use.
             let prefix = format!("10.176.{}.", NEXT.fetch_add(1, Ordering::Relaxed));
             if routed(&prefix) {
                 continue;
@@ -225,7 +226,7 @@ impl Engine {
         panic!("no free network in 10.176.0.0/16");
     }
 
-    /// What the engine has a container's programs say.
+    /// The output of a container.
     pub fn logs(&self, container: &str) -> String {
         let finished = self.try_docker(&["logs", container]);
         finished.stdout + &finished.stderr
@@ -244,14 +245,14 @@ fn routed(prefix: &str) -> bool {
     String::from_utf8_lossy(&routes.stdout).contains(&format!("{prefix}0/24"))
 }
 
-/// The machine's rules and links, as far as an engine could touch them.
+/// The host's firewall rules and links that an engine could change.
 fn surroundings() -> [String; 3] {
     let print = |command: &str, arguments: &[&str]| {
         let output = Command::new(command).args(arguments).env("PATH", path()).output();
         output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
     };
     let rules = print("iptables-save", &[]);
-    // Lines with counters and times change by themselves.
+    // Ignore counters and timestamps, which change on their own.
     let rules = rules.lines().filter(|line| line.starts_with(['-', ':'])).map(|line| line.split(" [").next().unwrap_or(line));
     let forwarding = fs::read_to_string("/proc/sys/net/ipv4/ip_forward").unwrap_or_default();
     [rules.collect::<Vec<_>>().join("\n"), forwarding, print("ip", &["-br", "link", "show", "type", "bridge"])]
@@ -261,7 +262,7 @@ fn surroundings() -> [String; 3] {
 fn an_engine_leaves_nothing_behind() {
     use crate::harness::permit::{Weight, acquire};
 
-    // Alone: other tests' engine has bridges of its own.
+    // Run alone, because the shared engine creates bridges for other tests.
     let _permit = acquire(Weight::Whole);
     if engine("an_engine_leaves_nothing_behind").is_none() {
         return;

@@ -1,4 +1,4 @@
-//! What the image is, and one container of it.
+//! Tests of the image and of a single container.
 
 use std::time::{Duration, Instant};
 
@@ -11,12 +11,12 @@ use crate::harness::client::{Client, Options};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
 
-/// What the issue asks for.
+/// The size target for the image.
 const IMAGE_BYTES_MAX: u64 = 60_000_000;
-/// Of no user that the image knows, as OpenShift runs it.
+/// A user id that the image does not know, as OpenShift assigns.
 const ANY_USER: &str = "12345:0";
 
-/// A container and a volume that are gone with it.
+/// A container and a volume, both removed on drop.
 struct Lone<'a> {
     engine: &'a Engine,
     name: &'static str,

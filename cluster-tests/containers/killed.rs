@@ -1,4 +1,4 @@
-//! All pods killed at once, and then one that comes back without its volume.
+//! Kills all pods at once, and then restarts one without its volume.
 
 use std::net::SocketAddr;
 
@@ -30,14 +30,14 @@ async fn all_killed_at_once_come_back_by_themselves_and_an_empty_volume_is_fille
     println!("without its volume: ready after {:?}", pods.wait_ready([1]));
     assert_eq!(pods.cluster_id(1).as_deref(), Some(&*cluster));
     wait_votes(&pods, 1);
-    // It holds everything: with either of the others gone, the rest have a majority of what was acknowledged.
+    // The refilled pod has all data, so the cluster survives the loss of another pod.
     pods.kill([0]);
     [1, 2].into_iter().for_each(|index| pods.wait_members(index, 2));
     pods.wait_ready([1, 2]);
     sleepers.wake_up(&[pods.mqtt(1), pods.mqtt(2)]).await;
 }
 
-/// A replica that came back without data votes again when it holds all.
+/// Waits until an empty replica has caught up and votes again.
 fn wait_votes(pods: &Pods, index: usize) {
     crate::harness::wait::until("the node votes again in all groups", super::pods::READY, || {
         let status: serde_json::Value = serde_json::from_str(&pods.exec(index, &["cluster", "status", "--json"]).stdout).ok()?;

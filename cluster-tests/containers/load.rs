@@ -1,4 +1,5 @@
-//! Clients by the hundred at a service, played by `troupemq bench`, and a watcher that reads every lifecycle event meanwhile.
+//! Load for the container tests: hundreds of `troupemq bench` clients behind a service, and a
+//! watcher that reads every lifecycle event.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,21 +18,21 @@ use crate::harness::events::{Event, FILTER};
 use crate::harness::roamer::Roamer;
 use crate::harness::{SOON, program, wait};
 
-/// The load ends, and is judged, within this after it was told to.
+/// Timeout for the load to stop and report.
 const END: Duration = Duration::from_secs(90);
-/// After so much silence no event comes any more.
+/// No more events are expected after this long without one.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// Pairs of a publisher and a subscriber, both with sessions that persist, which connect anew through the service whenever they must.
+/// Publisher and subscriber pairs with persistent sessions, which reconnect through the service.
 pub struct Load {
     child: Child,
-    /// Where it writes what it found.
+    /// The file for the load tool's results.
     verdict: tempfile::NamedTempFile,
 }
 
 impl Load {
-    /// Waits until all are connected; the client ids begin with `prefix`. They are patient: who gives an attempt up and tries again moves twice, and
-    /// here nobody is silent.
+    /// Starts the clients, whose ids begin with `prefix`, and waits until all are connected. They
+    /// use a long timeout, because an abandoned attempt would count as an extra move.
     pub fn start(service: SocketAddr, prefix: &str, pairs: usize, rate: usize, events: &Watcher) -> Self {
         let arguments = format!(
             "bench failover {service} --pairs {pairs} --rate {rate} --qos 1 --session-expiry 600 --client-id {prefix} --keep-alive 60 \
@@ -49,7 +50,8 @@ impl Load {
         load
     }
 
-    /// Ends the load; what it found. Nothing that was acknowledged may be lost, no session, nothing out of order.
+    /// Stops the load and returns its results. Asserts that no acknowledged message or session was
+    /// lost, and that nothing was reordered.
     #[track_caller]
     pub fn verify(mut self) -> Value {
         kill_process(Pid::from_child(&self.child), Signal::INT).expect("it can be signalled");
@@ -71,7 +73,7 @@ impl Drop for Load {
     }
 }
 
-/// Reads all lifecycle events with a session that persists, QoS 2, through the service.
+/// Reads all lifecycle events through the service, with QoS 2 and a persistent session.
 pub struct Watcher {
     enough: Arc<AtomicBool>,
     connected: Arc<AtomicUsize>,
@@ -87,7 +89,7 @@ impl Watcher {
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
             runtime.block_on(async {
-                // A ping finds a pod that went without a word.
+                // Pings detect a pod that disappeared without closing its connections.
                 let mut options = Options::v5("watcher").persistent().keep_alive(8);
                 options = options.connack_within(Duration::from_secs(5));
                 let mut watcher = Roamer::connect(vec![service], 0, options).await;
@@ -105,7 +107,7 @@ impl Watcher {
         self.connected.load(Ordering::Relaxed)
     }
 
-    /// All events, once no more come.
+    /// Returns all events once no more arrive.
     pub fn end(self) -> Vec<Event> {
         self.enough.store(true, Ordering::Relaxed);
         self.thread.join().expect("the watcher reads to its end")
@@ -117,7 +119,7 @@ async fn watch(watcher: &mut Roamer, prefix: &str, enough: &AtomicBool, connecte
     loop {
         let told = enough.load(Ordering::Relaxed);
         let Some(message) = watcher.message(SILENCE).await else {
-            // Asks whether the connection is there; no answer is its end.
+            // Ping, and treat a missing response as a lost connection.
             if watcher.client().await.try_ping().await.is_err() {
                 watcher.lost();
             } else if told {
@@ -135,8 +137,8 @@ async fn watch(watcher: &mut Roamer, prefix: &str, enough: &AtomicBool, connecte
     }
 }
 
-/// Connects and disconnects of each client come in turn, each once, and none connected more than `moves` times after the first; the most that
-/// one did.
+/// Asserts that each client's connects and disconnects alternate, and that none reconnected more
+/// than `moves` times. Returns the highest number of reconnects.
 #[track_caller]
 pub fn verify_events(events: &[Event], clients: usize, moves: usize) -> usize {
     let mut histories: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
@@ -156,14 +158,15 @@ pub fn verify_events(events: &[Event], clients: usize, moves: usize) -> usize {
     most
 }
 
-/// Sessions that are away while messages are queued for them, and that must get all of them.
+/// Offline sessions that must receive every message queued for them.
 pub struct Sleepers {
     ids: Vec<String>,
     queued: usize,
 }
 
 impl Sleepers {
-    /// Subscribes at each of these servers in turn, leaves, and queues messages, acknowledged.
+    /// Creates the sessions on these servers in turn, disconnects them, and queues messages for
+    /// them.
     pub async fn fall_asleep(servers: &[SocketAddr], name: &str, sessions: usize, messages: usize) -> Self {
         let ids: Vec<String> = (0..sessions).map(|index| format!("{name}-sleeper-{index}")).collect();
         for (index, id) in ids.iter().enumerate() {
@@ -176,7 +179,7 @@ impl Sleepers {
         sleepers
     }
 
-    /// So many messages more for each.
+    /// Queues `messages` more for each session.
     pub async fn queue(&mut self, servers: &[SocketAddr], name: &str, messages: usize) {
         let mut publisher = Client::connect(servers[0], &Options::v5(&format!("{name}-publisher"))).await;
         for number in self.queued..self.queued + messages {
@@ -188,7 +191,7 @@ impl Sleepers {
         self.queued += messages;
     }
 
-    /// Each wakes up at one of these servers and has all its messages, in order, once.
+    /// Resumes each session and asserts that it receives all its messages once, in order.
     pub async fn wake_up(self, servers: &[SocketAddr]) {
         for (index, id) in self.ids.iter().enumerate() {
             let mut client = Client::connect(servers[index % servers.len()], &Options::v5(id).persistent()).await;

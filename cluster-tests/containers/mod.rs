@@ -1,9 +1,9 @@
-//! The image, `compose.yaml`, and three and more containers that stand in for the pods of a StatefulSet: stable host names by the engine's DNS,
-//! one volume each, a new address after every start, SIGTERM with a grace period, probes called as the kubelet calls them and clients sent to
-//! those only that are ready.
+//! Tests of the image, of `compose.yaml`, and of containers that imitate the pods of a StatefulSet.
+//! Each pod has a stable host name, its own volume, a new address after every start, SIGTERM with a
+//! grace period, and kubelet-style probes. Clients go only to ready pods.
 //!
-//! `engine` starts a Docker engine that touches nothing of the machine's network but bridges of its own, and ends it with the test run.
-//! Where that cannot be, the tests are skipped, with the reason.
+//! `engine` runs a private Docker engine for the duration of the tests. If it cannot start, the
+//! tests are skipped, with the reason.
 
 mod alone;
 mod compose;

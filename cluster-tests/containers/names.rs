@@ -1,24 +1,24 @@
-//! A name server for one name, as slow as a test wants it. Containers ask the engine, which asks it for what it does not know itself.
+//! A DNS server for one name, with a configurable delay. The engine forwards unknown names to it.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Of a DNS message: that of a header, and codes (RFC 1035 section 4.1).
+/// The DNS header size and codes (RFC 1035 section 4.1).
 const HEADER: usize = 12;
 const TYPE_A: u16 = 1;
 const NAME_ERROR: u8 = 3;
 
 pub struct NameServer {
     pub addresses: Arc<Mutex<Vec<Ipv4Addr>>>,
-    /// Questions for the name so far.
+    /// The number of queries for the name so far.
     pub asked: Arc<AtomicUsize>,
     ended: Arc<AtomicBool>,
 }
 
 impl NameServer {
-    /// Listens on port 53 of an address of this machine. Each answer comes that late.
+    /// Listens on port 53 of a local address, and delays each answer by `late`.
     pub fn start(at: Ipv4Addr, name: &str, late: Duration) -> Self {
         let socket = UdpSocket::bind((at, 53)).unwrap_or_else(|error| panic!("no name server on {at}:53: {error}"));
         socket.set_read_timeout(Some(Duration::from_millis(200))).expect("a timeout");

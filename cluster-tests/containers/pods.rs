@@ -13,33 +13,32 @@ use crate::harness::{http, wait};
 
 /// As in the chart: longer than `shutdown/timeout`.
 const GRACE_S: &str = "30";
-/// What the issue asks of a new cluster, and of one that was killed, is 10 s; the debug build, and a machine that is busy with other tests,
-/// take longer.
+/// The target for a new or restarted cluster is 10 s. A debug build on a busy machine takes longer.
 pub const READY: Duration = Duration::from_secs(45);
 const HTTP_PORT: u16 = 8080;
 pub const MQTT_PORT: u16 = 1883;
 
-/// Where the pods are that run, by number; shared with whoever sends clients to them.
+/// The addresses of the running pods by index, shared with the service.
 pub type Places = Arc<Mutex<BTreeMap<usize, Ipv4Addr>>>;
 
 pub struct Pods {
     pub engine: &'static Engine,
-    /// What all their names begin with, and the name that stands for all their addresses, as that of a headless service.
+    /// The prefix of the pod names. It also resolves to all pods, like a headless service.
     pub name: String,
     prefix: String,
     next_address: AtomicU8,
     pub places: Places,
-    /// What `start` starts.
+    /// The image that `start` uses.
     pub image: String,
-    /// The name whose addresses the pods take for the nodes.
+    /// The DNS name that the pods use for discovery.
     pub discovery: String,
-    /// A name server for what the engine does not know.
+    /// The DNS server for names that the engine does not know.
     pub name_server: Option<Ipv4Addr>,
     _permit: Permit,
 }
 
 impl Pods {
-    /// None yet. `None`: skipped.
+    /// Creates the network, without pods. Returns `None` if the test is skipped.
     pub fn new(test: &str, name: &str, weight: Weight) -> Option<Self> {
         let permit = acquire(weight);
         let engine = super::engine::engine(test)?;
@@ -57,7 +56,7 @@ impl Pods {
         })
     }
 
-    /// As many, started at the same moment with empty volumes, all ready.
+    /// Starts `count` pods at once with empty volumes, and waits until all are ready.
     pub fn ready(test: &str, name: &str, weight: Weight, count: usize) -> Option<Self> {
         let pods = Self::new(test, name, weight)?;
         pods.start_all(0..count, count);
@@ -73,12 +72,12 @@ impl Pods {
         format!("{}-data-{index}", self.name)
     }
 
-    /// What the addresses of the network begin with, such as `10.176.3.`.
+    /// The network's address prefix, such as `10.176.3.`.
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// Starts a pod at an address that no pod has had. `expected`: how many nodes it is told to found a cluster with.
+    /// Starts a pod at a new address. `expected` is its `expected-nodes` setting.
     pub fn start(&self, index: usize, expected: usize) {
         self.start_image(index, expected, &self.image);
     }
@@ -115,7 +114,7 @@ impl Pods {
         format!("{}{last}", self.prefix).parse().expect("an address")
     }
 
-    /// SIGTERM, the grace period, and the pod is gone; its exit status.
+    /// Sends SIGTERM, waits out the grace period and removes the pod. Returns its exit status.
     pub fn terminate(&self, index: usize) -> i32 {
         let pod = self.pod(index);
         self.engine.docker(&["stop", "--time", GRACE_S, &pod]);
@@ -124,7 +123,7 @@ impl Pods {
         status.parse().expect("a number")
     }
 
-    /// SIGKILL to all of these at once, and the pods are gone.
+    /// Sends SIGKILL to these pods at once and removes them.
     pub fn kill(&self, indices: impl IntoIterator<Item = usize>) {
         let indices: Vec<usize> = indices.into_iter().collect();
         let names: Vec<String> = indices.iter().map(|index| self.pod(*index)).collect();
@@ -139,7 +138,7 @@ impl Pods {
         self.places.lock().expect("no panic").remove(&index);
     }
 
-    /// Of a pod that is gone.
+    /// Deletes the volume of a removed pod.
     pub fn lose_volume(&self, index: usize) {
         self.engine.docker(&["volume", "rm", &self.volume(index)]);
     }
@@ -167,7 +166,7 @@ impl Pods {
         probe(self.address(index), "liveness").is_some_and(|(status, _)| status == 200)
     }
 
-    /// Waits until these are ready; how long that took.
+    /// Waits until these pods are ready, and returns how long that took.
     #[track_caller]
     pub fn wait_ready(&self, indices: impl IntoIterator<Item = usize>) -> Duration {
         let began = Instant::now();
@@ -187,7 +186,7 @@ impl Pods {
         began.elapsed()
     }
 
-    /// Waits until a pod counts so many members alive.
+    /// Waits until a pod sees `count` live members.
     #[track_caller]
     pub fn wait_members(&self, index: usize, count: u64) {
         wait::until(&format!("{} sees {count} nodes alive", self.pod(index)), READY, || {
@@ -204,7 +203,7 @@ impl Pods {
         body["details"]["cluster-id"].as_str().map(str::to_owned)
     }
 
-    /// What a pod that is not ready waits for.
+    /// The reason why a pod is not ready.
     pub fn waits_for(&self, index: usize) -> Option<String> {
         let (_, body) = probe(self.address(index), "cluster")?;
         let body: serde_json::Value = serde_json::from_str(&body).ok()?;
@@ -233,7 +232,7 @@ impl Drop for Pods {
     }
 }
 
-/// What the kubelet asks; status code and body.
+/// Calls a probe as the kubelet does. Returns the status code and body.
 pub fn probe(address: Ipv4Addr, path: &str) -> Option<(u16, String)> {
     http::get((address, HTTP_PORT).into(), &format!("/api/v1/health/{path}"))
 }

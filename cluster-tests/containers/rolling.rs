@@ -1,5 +1,5 @@
-//! A rolling restart under load, as a StatefulSet does it: from the highest number down, the next one when the last is ready; once with the
-//! same image and once with another.
+//! Tests a rolling restart under load, in StatefulSet order: highest index first, and each pod only
+//! once the previous one is ready. It runs with the same image and with a new one.
 
 use super::engine::IMAGE;
 use super::load::{Load, Watcher, verify_events};
@@ -10,10 +10,10 @@ use crate::harness::{SOON, repository, wait};
 
 const PAIRS: usize = 100;
 const RATE: usize = 200;
-/// What the figure of the issue asks for: 2,500 pairs make 5,000 clients.
+/// 2,500 pairs make 5,000 clients.
 const MANY_PAIRS: usize = 2_500;
 const MANY_RATE: usize = 1_000;
-/// How often a client may have to connect anew.
+/// How often a client may have to reconnect.
 const MOVES: usize = 2;
 
 #[test]
@@ -30,7 +30,8 @@ fn a_rolling_restart_with_5000_clients() {
 
 fn roll(test: &str, pairs: usize, rate: usize) {
     let Some(mut pods) = Pods::new(test, "roll", Weight::Whole) else { return };
-    // Every client is told of when it comes and when it goes, each time, and a watcher that moves itself meanwhile has all of that before it.
+    // The watcher's queue must hold every connect and disconnect of every client, since the watcher
+    // moves too.
     let queue = 2 * (MOVES + 1) * 2 * pairs;
     pods.image = image(&pods, "first", queue);
     let next = image(&pods, "next", queue);
@@ -48,7 +49,7 @@ fn roll(test: &str, pairs: usize, rate: usize) {
         assert_ne!(pods.address(index), before, "it comes back at another address");
         stops.push(pods.wait_ready([index]));
         assert_eq!(pods.cluster_id(index), cluster, "it is in its cluster, as a member that was never gone");
-        // Its probe must have been answered before the next one goes.
+        // The pod must pass its probe before the next one stops.
         wait::until("the service sends clients to it", SOON, || service.sends_to(pods.address(index)).then_some(()));
         (0..3).for_each(|member| pods.wait_members(member, 3));
     }
@@ -62,7 +63,7 @@ fn roll(test: &str, pairs: usize, rate: usize) {
     );
 }
 
-/// The program under test in an image of its own, with queues that hold so many messages.
+/// Builds a separate image of the program under test, with the given queue size.
 fn image(pods: &Pods, version: &str, queue: usize) -> String {
     let tag = format!("troupemq:{version}");
     let folder = tempfile::tempdir().expect("a directory");

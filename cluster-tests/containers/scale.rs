@@ -1,4 +1,4 @@
-//! Replicas from 1 to 3 to 5 and back to 3, and a pod that is away for a while.
+//! Scales from 1 pod to 3, to 5 and back to 3, and takes one pod down for a while.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use super::pods::Pods;
 use crate::harness::client::{Client, Options};
 use crate::harness::permit::Weight;
 
-/// A pod that is added to a cluster founds none.
+/// A pod that is added to a cluster must not bootstrap one.
 const NONE: usize = 0;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -42,7 +42,8 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_by_command() {
     (0..3).for_each(|index| pods.wait_members(index, 3));
     everybody_hears_everybody(&pods, 3).await;
 
-    // Fewer replicas without the command are a restart that lasts: the pod stays a member, two of three go on, and it finds its place again.
+    // Scaling down without the command is just a long restart. The pod stays a member, the other
+    // two keep serving, and it rejoins later.
     assert_eq!(pods.terminate(2), 0);
     [0, 1].into_iter().for_each(|index| pods.wait_members(index, 2));
     pods.wait_ready([0, 1]);
@@ -55,7 +56,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_by_command() {
     sleepers.wake_up(&servers).await;
 }
 
-/// What is published at each pod reaches a subscriber at each.
+/// Asserts that a message published on each pod reaches a subscriber on each pod.
 async fn everybody_hears_everybody(pods: &Pods, count: usize) {
     let mut subscribers = Vec::new();
     for index in 0..count {

@@ -1,5 +1,5 @@
-//! What stands in for a Service: one address in front of the pods. New connections go to the pod with the fewest among those whose readiness
-//! probe succeeds; connections that are there stay where they are.
+//! A stand-in for a Kubernetes Service. New connections go to the ready pod with the fewest
+//! connections. Existing connections are not moved.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,20 +13,21 @@ use tokio::sync::watch;
 
 use super::pods::{MQTT_PORT, Places, probe};
 
-/// The kubelet's numbers, made smaller to fit a test: period and failures in a row.
+/// The probe period and failure threshold, shortened for tests.
 const PERIOD: Duration = Duration::from_millis(500);
 const FAILURES: u32 = 2;
 const CONNECT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 struct Endpoints {
-    /// Failures in a row of the pods that were ready once, by address.
+    /// Consecutive probe failures of each pod that has been ready.
     known: BTreeMap<Ipv4Addr, u32>,
     open: BTreeMap<Ipv4Addr, usize>,
 }
 
 impl Endpoints {
-    /// The ready pod with the fewest connections, the one that was started last where there are several; counts one more.
+    /// Picks the ready pod with the fewest connections, preferring the newest, and counts the new
+    /// connection.
     fn choose(&mut self) -> Option<Ipv4Addr> {
         let ready = self.known.iter().filter(|(_, failures)| **failures < FAILURES).map(|(address, _)| *address);
         let chosen = ready.min_by_key(|address| (self.open.get(address).copied().unwrap_or(0), Reverse(*address)))?;
@@ -44,7 +45,7 @@ impl Endpoints {
 pub struct Service {
     pub address: SocketAddr,
     endpoints: Arc<Mutex<Endpoints>>,
-    /// Its end ends the threads.
+    /// Dropping this stops the threads.
     _alive: watch::Sender<()>,
 }
 
@@ -54,7 +55,7 @@ impl Service {
         let (alive, mut told) = watch::channel(());
         let (places, probed, probing) = (Arc::clone(places), Arc::clone(&endpoints), told.clone());
         std::thread::spawn(move || {
-            // An error: there is no sender any more.
+            // An error means that the service was dropped.
             while probing.has_changed().is_ok() {
                 probe_all(&places, &probed);
                 std::thread::sleep(PERIOD);
@@ -102,7 +103,7 @@ async fn serve(listener: TcpListener, endpoints: Arc<Mutex<Endpoints>>) {
     while let Ok((mut client, _)) = listener.accept().await {
         let endpoints = Arc::clone(&endpoints);
         tokio::spawn(async move {
-            // Without one the client finds its connection closed, as behind a Service without endpoints.
+            // With no ready pod, the connection is closed, as by a Service without endpoints.
             let Some(address) = endpoints.lock().expect("no panic").choose() else { return };
             let connecting = tokio::time::timeout(CONNECT, TcpStream::connect((address, MQTT_PORT)));
             if let Ok(Ok(mut pod)) = connecting.await {

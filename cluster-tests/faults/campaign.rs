@@ -1,7 +1,8 @@
-//! Clients publish, subscribe, come and go while a seed's faults happen; then the judge reads what they saw.
+//! Clients publish, subscribe and reconnect during a seeded sequence of faults. The verifier then
+//! checks the recorded history.
 //!
-//! `TROUPEMQ_FAULTS_SEED` runs one seed, `TROUPEMQ_FAULTS_STEPS` sets the number of its faults, and `TROUPEMQ_FAULTS_MINUTES` goes on with
-//! new seeds for so long.
+//! `TROUPEMQ_FAULTS_SEED` runs one seed, `TROUPEMQ_FAULTS_STEPS` sets the number of faults, and
+//! `TROUPEMQ_FAULTS_MINUTES` keeps running new seeds for that long.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,14 +27,14 @@ use crate::harness::events;
 use crate::harness::trio::{leader_of, leaders};
 
 const STEPS: usize = 7;
-/// A power cut, pauses, kills of each kind, a link of one direction, and all at once.
+/// This seed has a power cut, pauses, each kind of kill, a one-way link and an outage of all links.
 const SEEDS: [u64; 1] = [102];
-/// All that was acknowledged has come, and all that ended was told, within this after the last fault.
+/// Timeout after the last fault for all acknowledged messages and all events to arrive.
 const SETTLE: Duration = Duration::from_secs(60);
 const PACE: Duration = Duration::from_millis(20);
-/// A node serves for its lease of 2.5 s at most without the others, and they count nobody out before it is over.
+/// An isolated node serves for at most its lease of 2.5 s, and is not declared dead before that.
 const SETTING: Setting = Setting { watcher: Some("watcher"), stale_connection_ms: 3_000 };
-/// A subscriber whose shard's leader is a target.
+/// The subscriber whose shard leader some faults target.
 const ROAMING: &str = "roaming";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,7 +62,7 @@ async fn nothing_acknowledged_is_lost_and_nothing_comes_twice_whatever_fails() {
     );
 }
 
-/// One seed on a new cluster; what the judge found. `None`: skipped.
+/// Runs one seed on a new cluster. Returns the violations, or `None` if the test is skipped.
 async fn run(seed: u64, steps: usize) -> Option<Vec<Fault>> {
     let began = Instant::now();
     let islands = tokio::task::block_in_place(|| Islands::ready("campaign", seed, shape))?;
@@ -154,7 +155,7 @@ impl Stage {
         Self { islands, recorder, publisher_at, subscriber_at, stop, working, stop_receiving, receiving }
     }
 
-    /// Does it, undoes it, and waits until the cluster is whole.
+    /// Injects one fault, undoes it, and waits until the cluster has recovered.
     fn step(&mut self, step: Step) -> Option<Fault> {
         tokio::task::block_in_place(|| {
             self.recorder.fault(format!("{step}"));
@@ -244,7 +245,7 @@ impl Stage {
         }
     }
 
-    /// Lets publishers finish and the rest arrive; what is wrong then.
+    /// Lets the publishers finish and the remaining messages arrive. Returns the violations.
     async fn end(self) -> Vec<Fault> {
         let mut faults = Vec::new();
         self.stop.send(true).expect("clients are there");
@@ -263,7 +264,7 @@ impl Stage {
             }
         };
         println!("all there {:?} after the last client had gone", settled.elapsed());
-        // What comes now comes once too often.
+        // Anything that arrives now is a duplicate.
         tokio::time::sleep(Duration::from_secs(1)).await;
         self.stop_receiving.send(true).expect("clients are there");
         for client in self.receiving {

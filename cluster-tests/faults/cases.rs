@@ -1,4 +1,4 @@
-//! Inputs that showed faults on other clusters (`../shared/cases.md`), where no other test of three nodes has them.
+//! The regression cases of `crate::cases` that need three nodes and are not covered elsewhere.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 
-/// Row 2.
+/// Case 2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_queue_is_had_from_the_others_while_the_node_that_served_it_is_down() {
     let mut trio = Trio::ready(Weight::Cluster);
@@ -45,7 +45,7 @@ async fn a_queue_is_had_from_the_others_while_the_node_that_served_it_is_down() 
     subscriber.nothing().await;
 }
 
-/// Row 9.
+/// Case 9.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_or_three_nodes_that_restart_together_come_back_with_what_they_had() {
     let mut trio = Trio::ready(Weight::Cluster);
@@ -67,7 +67,7 @@ async fn two_or_three_nodes_that_restart_together_come_back_with_what_they_had()
         });
         keeps(&trio, &options, round).await;
     }
-    // All stopped; one alone waits, for as long as it takes, and neither serves nor ends.
+    // Stop all nodes and start one. It must keep waiting, without serving or exiting.
     tokio::task::block_in_place(|| {
         trio.nodes.iter_mut().for_each(Node::terminate);
         trio.nodes.iter_mut().for_each(|node| assert!(node.wait_ended().success()));
@@ -100,7 +100,7 @@ async fn keeps(trio: &Trio, options: &Options, round: usize) {
     client.disconnect().await;
 }
 
-/// Row 45, with a fifth of the messages.
+/// Case 45, with a fifth of the messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_queue_keeps_its_order_for_a_client_that_goes_from_node_to_node() {
     const MESSAGES: usize = 400;
@@ -133,7 +133,7 @@ async fn a_queue_keeps_its_order_for_a_client_that_goes_from_node_to_node() {
                 again_without_dup.push(number);
             }
         }
-        // Without a word: what is on its way comes again elsewhere.
+        // Close without DISCONNECT. Messages in flight are redelivered on the next node.
         session = client.into_session();
     }
     publishing.await.expect("all acknowledged");
@@ -141,7 +141,8 @@ async fn a_queue_keeps_its_order_for_a_client_that_goes_from_node_to_node() {
     assert_eq!(again_without_dup, Vec::<usize>::new());
 }
 
-/// Row 100, small: each client has a session and three subscriptions, gives up after 5 s and tries again at once.
+/// Case 100, scaled down. Each client has a session and three subscriptions, times out after 5 s
+/// and retries at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_storm_of_clients_that_give_up_and_retry_converges() {
     const CLIENTS: usize = 1_200;
@@ -180,7 +181,7 @@ async fn a_storm_of_clients_that_give_up_and_retry_converges() {
         connected.extend(client.await.expect("the client ends well"));
     }
     println!("{CLIENTS} clients connected in {:?}, {} attempts given up", began.elapsed(), gave_up.load(Ordering::Relaxed));
-    // All of them are served, by the subscriptions they were granted.
+    // Every granted subscription delivers.
     let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
     publisher.patience = 2 * SOON;
     for (number, client) in connected.iter_mut().step_by(20) {

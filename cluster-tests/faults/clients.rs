@@ -1,4 +1,4 @@
-//! Clients whose every packet is written down, and who go to any node that takes them.
+//! Clients that record every packet and connect to any node that accepts them.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use super::random::Random;
 use super::verifier::ATTEMPT;
 use crate::harness::client::{Client, Gone, Options, Session, publish};
 
-/// A client goes elsewhere when it is not answered for so long.
+/// A client moves to another node after this long without a response.
 const PATIENCE: Duration = Duration::from_secs(4);
-/// A client that hears nothing asks after so long.
+/// An idle client pings after this long.
 const SILENCE: Duration = Duration::from_secs(1);
-/// Unacknowledged at a time; the broker's Receive Maximum is 10.
+/// Unacknowledged messages at a time. The broker's Receive Maximum is 10.
 const WINDOW: usize = 8;
 
-/// A connection that was taken over is asked so often, and for so long, whether it is served.
+/// How often, and for how long, a connection that was taken over is probed.
 const ASKS: Duration = Duration::from_millis(250);
 const ASKED_FOR: Duration = Duration::from_secs(5);
 
@@ -34,12 +34,12 @@ pub struct RecordedClient {
     pub random: Random,
     client: Option<(Client, ConnectionLog)>,
     session: Session,
-    /// Number attempts, so that their events can be told apart.
+    /// Number the connection attempts, so that their events can be told apart.
     numbered: bool,
-    /// Has a Will of its own for each attempt.
+    /// Give each attempt a unique will.
     with_will: bool,
     attempts: usize,
-    /// The node that the client is connected to, or was last.
+    /// The node that the client is, or was last, connected to.
     pub place: Arc<AtomicUsize>,
 }
 
@@ -62,19 +62,19 @@ impl RecordedClient {
         }
     }
 
-    /// Its events are to be judged.
+    /// Has the client's lifecycle events verified.
     pub fn numbered(mut self) -> Self {
         self.numbered = true;
         self
     }
 
-    /// It has a Will, without delay.
+    /// Gives the client a will without delay.
     pub fn with_will(mut self) -> Self {
         self.with_will = true;
         self
     }
 
-    /// The connected client; connects where there is none, to any node, for as long as it takes.
+    /// Returns the client, reconnecting to any node for as long as it takes.
     pub async fn client(&mut self) -> &mut Client {
         while self.client.is_none() {
             self.attempt().await;
@@ -109,7 +109,7 @@ impl RecordedClient {
         }
     }
 
-    /// Closes the socket without a word.
+    /// Closes the socket without DISCONNECT.
     pub fn drop_connection(&mut self) {
         if let Some((client, connection_log)) = self.client.take() {
             connection_log.dropped();
@@ -123,12 +123,13 @@ impl RecordedClient {
         }
     }
 
-    /// Leaves the connection open and connects anew; then looks whether the old one is still served.
+    /// Reconnects with the old connection still open, then probes whether the old one is still
+    /// served.
     async fn take_over(&mut self) {
         let Some((mut old, connection_log)) = self.client.take() else { return };
         self.session = std::mem::take(&mut old.session);
         self.client().await;
-        // Whatever comes is in the history; nothing of it is answered.
+        // Record whatever arrives, without responding.
         let enough = Instant::now() + ASKED_FOR;
         while Instant::now() < enough && old.send(&Packet::Pingreq).await.is_ok() {
             let next = Instant::now() + ASKS;
@@ -152,7 +153,7 @@ impl RecordedClient {
         self.client().await.subscribe(filter, qos).await;
     }
 
-    /// Publishes numbers until told to stop, and then until all are acknowledged; how many.
+    /// Publishes numbers until stopped, and waits for all acknowledgements. Returns the count.
     pub async fn publish_numbers(mut self, topic: String, qos: QoS, pace: Duration, stop: watch::Receiver<bool>) -> usize {
         let mut next = 0;
         let mut heard = Instant::now();
@@ -173,7 +174,8 @@ impl RecordedClient {
                 if client.session.unacknowledged() == 0 {
                     heard = Instant::now();
                 }
-                // Sent or not, it is in the session, and is sent again on the next connection.
+                // Even if the write fails, the message is in the session and is resent on the next
+                // connection.
                 lost = client.start_publish(publish(&topic, format!("{id}/{next}").as_bytes(), qos)).await.is_err();
                 next += 1;
             }
@@ -194,7 +196,7 @@ impl RecordedClient {
         next
     }
 
-    /// Takes messages until told to stop; moves about every `roam`, where there is one.
+    /// Receives messages until stopped. If `roam` is set, reconnects at about that interval.
     pub async fn receive(mut self, roam: Option<Duration>, stop: watch::Receiver<bool>) {
         let mut heard = Instant::now();
         let mut asked = false;
@@ -239,7 +241,7 @@ impl RecordedClient {
         Some(Instant::now() + Duration::from_millis(roam_ms / 2 + self.random.below(roam_ms)))
     }
 
-    /// Connects, stays a while and goes in one way or another, until told to stop.
+    /// Repeatedly connects, waits, and disconnects in a random way, until stopped.
     pub async fn come_and_go(mut self, mut stop: watch::Receiver<bool>) {
         while !*stop.borrow() {
             self.attempt().await;

@@ -1,5 +1,5 @@
-//! Clocks that do not agree. A time namespace gives a process another monotonic clock; the wall clock cannot be moved for one process, so its
-//! steps are left to the simulator.
+//! Tests with clock skew between nodes. A time namespace shifts a process's monotonic clock. The
+//! wall clock cannot be shifted per process, so the simulator covers wall-clock steps.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::harness::{SOON, wait};
 
 const DELAY_S: u32 = 2;
 
-/// From the next start on, the node's monotonic clock is so many seconds ahead.
+/// Shifts the node's monotonic clock forward, from its next start on.
 fn set_ahead(trio: &mut Trio, node: usize, seconds: u32) {
     let within = &mut trio.nodes[node].within;
     within.truncate(2);
@@ -51,7 +51,7 @@ async fn due_times_hold_though_the_monotonic_clocks_of_nodes_are_days_apart() {
     message.properties.message_expiry_interval = Some(3_600);
     publisher.try_publish(message).await.expect("acknowledged");
     publisher.disconnect().await;
-    // Two of them come back with other clocks, one of them with an earlier one.
+    // Two nodes restart with different clocks, one of them earlier than before.
     tokio::task::block_in_place(|| {
         for (node, seconds) in [(1, 3_000_000), (2, 50_000)] {
             kill(&mut islands.trio.nodes[node]);
@@ -71,14 +71,14 @@ async fn due_times_hold_though_the_monotonic_clocks_of_nodes_are_days_apart() {
     everybody_hears_everybody(trio, "clocks").await;
 }
 
-/// Kills `unshare`, and with it its child, the node, which takes a moment more to end.
+/// Kills `unshare` and so its child, the node, which takes a moment longer to exit.
 fn kill(node: &mut Node) {
     let lock = std::fs::read_to_string(node.data().join("lock")).expect("a node that runs has written its process id");
     node.kill();
     wait::until("the child of unshare has ended", SOON, || (!Path::new("/proc").join(lock.trim()).exists()).then_some(()));
 }
 
-/// Clients of all nodes, of all shards.
+/// Checks the will delay for clients of all nodes and shards.
 async fn wills_are_on_time(trio: &Trio, watcher: &mut Client, round: usize) {
     const CLIENTS: usize = 18;
     for number in 0..CLIENTS {

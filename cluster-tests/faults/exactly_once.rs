@@ -1,4 +1,5 @@
-//! QoS 2 exactly once: in each phase of the handshake, on both sides, over everything that may end a connection or a leader.
+//! Tests that QoS 2 delivers exactly once when a connection or leader is lost, in every phase of
+//! the exchange, for both publisher and subscriber.
 
 use std::time::Duration;
 
@@ -14,13 +15,13 @@ use crate::harness::trio::Trio;
 const MESSAGES: usize = 3;
 const PUBLISHERS: usize = 0;
 const SUBSCRIBERS: usize = 1;
-/// Leads the shards of all clients of the test.
+/// The node that leads the shards of all clients in the test.
 const LEADER: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Happens {
     Reconnect,
-    /// The old connection stands.
+    /// The old connection is still open.
     TakeoverElsewhere,
     PublishersNodeKilled,
     SubscribersNodeKilled,
@@ -39,12 +40,12 @@ const ALL: [Happens; 7] = [
     Happens::AllStopped,
 ];
 
-/// How far an exchange has come when it happens, on the side that is tested.
+/// How far the exchange has progressed on the side under test when the fault occurs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     /// PUBLISH sent, nothing read.
     PublisherBeforePubrec,
-    /// PUBREC was read, and the client does not know it: it publishes again.
+    /// The client read PUBREC but lost that state, so it publishes again.
     PublisherForgotPubrec,
     /// PUBREC was read; PUBREL comes afterwards.
     PublisherBeforePubrel,
@@ -83,7 +84,7 @@ impl Phase {
     }
 }
 
-/// `../shared/cases.md`, row 36.
+/// Case 36.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn qos_2_is_exactly_once_in_every_phase_whatever_happens() {
     let mut trio = Trio::ready(Weight::Whole);
@@ -115,7 +116,7 @@ async fn qos_2_is_exactly_once_in_every_phase_whatever_happens() {
     assert!(failures.is_empty(), "{} cases of {}: {failures:#?}", failures.len(), ALL.len() * PHASES.len() * 2);
 }
 
-/// The nodes whose clients have lost their connections.
+/// Injects the fault. Returns the nodes whose clients lost their connections.
 fn act(trio: &mut Trio, happens: Happens) -> Vec<usize> {
     match happens {
         Happens::Reconnect | Happens::TakeoverElsewhere => Vec::new(),
@@ -224,7 +225,7 @@ impl Case {
         }
     }
 
-    /// Goes on as clients do; what the subscriber's application received.
+    /// Resumes and completes the exchange. Returns the messages delivered to the application.
     async fn complete(self, trio: &Trio, happens: Happens, killed: &[usize]) -> Vec<String> {
         let Self { name, topic, phase, publisher, subscriber, publishes_as, subscribes_as } = self;
         let way = |home, tested, forgot| Way { trio, happens, killed, home, anew: tested && (is_cut(happens) || forgot) };
@@ -232,7 +233,7 @@ impl Case {
         let (mut publisher, publisher_stayed) = way(PUBLISHERS, phase.of_publisher(), forgot).go(publisher, &publishes_as).await;
         let (mut subscriber, subscriber_stayed) =
             way(SUBSCRIBERS, !phase.of_publisher(), false).go(subscriber, &subscribes_as).await;
-        // On a connection that stayed, the client says now what it had not said.
+        // If the connection survived, the client now sends the packets it withheld.
         subscriber.auto_ack = true;
         if phase == Phase::PublisherBeforePubrel && publisher_stayed {
             for packet in publisher.session.to_resend() {
@@ -258,7 +259,7 @@ impl Case {
         publisher.publish(&topic, b"last", QoS::ExactlyOnce).await;
         let received = until_text(&mut subscriber, "last", Duration::from_millis(100)).await;
         let received = received.unwrap_or_else(|gone| panic!("{name}: messages do not come: {gone:?}"));
-        // All exchanges are complete: nothing comes again.
+        // All exchanges are complete, so nothing may be redelivered.
         let again = resume(trio, &[survivor(killed, SUBSCRIBERS)], &subscribes_as, subscriber.into_session()).await;
         let mut again = again;
         again.ping().await;
@@ -273,23 +274,23 @@ fn is_cut(happens: Happens) -> bool {
     matches!(happens, Happens::Reconnect | Happens::TakeoverElsewhere)
 }
 
-/// Where clients of a node go.
+/// The node that the clients of `node` use after the fault.
 fn survivor(killed: &[usize], node: usize) -> usize {
     if killed == [node] { (node + 1) % 3 } else { node }
 }
 
-/// How a client goes on.
+/// How a client continues after the fault.
 struct Way<'a> {
     trio: &'a Trio,
     happens: Happens,
     killed: &'a [usize],
     home: usize,
-    /// On another connection, though the old one stands.
+    /// Use a new connection although the old one is still open.
     anew: bool,
 }
 
 impl Way<'_> {
-    /// The same connection, or the next of its session; whether it is the same.
+    /// Returns the client to continue with, and whether it is on the same connection.
     async fn go(self, mut client: Client, options: &Options) -> (Client, bool) {
         let Self { trio, happens, killed, home, anew } = self;
         if !anew && !killed.contains(&home) {

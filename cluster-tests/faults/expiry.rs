@@ -1,4 +1,5 @@
-//! Sessions and messages expire on time and once, also when the leader that watches over them dies, and are told once.
+//! Tests that sessions and messages expire on time and are reported once, even if their shard's
+//! leader dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -122,18 +123,19 @@ async fn an_expiry_interval_counts_on_under_another_leader() {
     }
 }
 
-/// Sessions that are away, and shared subscriptions all of whose members are: each is to get every message, and gets none.
+/// Offline sessions, and shared subscriptions with only offline members. Each matches every message
+/// and receives none.
 const SLEEPERS: usize = 18;
 const GROUPS: usize = 6;
 const MESSAGES: usize = 30;
-/// Room in the queues of these, not in the analysts'.
+/// The queue size of these sessions. The analysts have larger queues.
 const QUEUE_SIZE: usize = 20;
 const QUIET_END: Duration = Duration::from_secs(1);
 
 /// The topic of a message, and the client or shared subscription that missed it.
 type Missed = (String, String);
 
-/// What a message of an add-on topic tells: whether of an expiry, and of what.
+/// Parses an add-on message: whether it reports an expiry, and which delivery was missed.
 fn told(message: &Publish) -> (bool, Missed) {
     let value = |name: &str| user_property(message, name).map(str::to_owned);
     let (expired, topic, receiver) = if let Some(topic) = message.topic.strip_prefix("$expired/") {
@@ -145,7 +147,7 @@ fn told(message: &Publish) -> (bool, Missed) {
     (expired, (topic.to_owned(), receiver.expect("a receiver")))
 }
 
-/// Reads until as much has come as is wanted, and a while longer.
+/// Reads `wanted` reports, and then a little longer to detect duplicates.
 async fn analyse(client: &mut Client, wanted: usize) -> Vec<(bool, Missed)> {
     let mut all = Vec::new();
     while let Ok(message) = client.try_message(if all.len() < wanted { 2 * SOON } else { QUIET_END }).await {
@@ -154,8 +156,9 @@ async fn analyse(client: &mut Client, wanted: usize) -> Vec<(bool, Missed)> {
     all
 }
 
-/// Messages of mixed expiry in replicated queues, some of which are full, while two of three nodes are killed in turn: each is told as expired or
-/// as dropped, once, for each that missed it, to an analyst that is there and to one that comes later.
+/// Messages with mixed expiry go to replicated queues, some of them full, while two of three nodes
+/// are killed in turn. Each missed delivery is reported once, as expired or dropped, both to an
+/// online analyst and to one that connects later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn what_expires_or_is_dropped_while_leaders_are_killed_is_told_once() {
     let mut trio = Trio::ready_with(Weight::Whole, |config| {
@@ -167,7 +170,7 @@ async fn what_expires_or_is_dropped_while_leaders_are_killed_is_told_once() {
     for number in 0..SLEEPERS + GROUPS {
         let id = format!("sleeper-{number}");
         let filter = if number < SLEEPERS { "brief/+".to_owned() } else { format!("$share/group-{number}/brief/+") };
-        // A session's limit is that of the node where it began.
+        // A session gets the queue limit of the node where it was created.
         let mut client = Client::connect(trio.mqtt(number % 2), &Options::v5(&id).persistent()).await;
         client.subscribe(&filter, QoS::ExactlyOnce).await;
         client.disconnect().await;

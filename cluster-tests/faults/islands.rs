@@ -1,4 +1,4 @@
-//! Three nodes in namespaces of their own, and the network between them.
+//! A cluster of three nodes in separate network namespaces, with the network between them.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -9,24 +9,26 @@ use crate::harness::permit::Weight;
 use crate::harness::repository;
 use crate::harness::trio::{Trio, alive};
 
-/// What was broken and is whole again serves within this; the stated times are seconds, the machine may be busy.
+/// Timeout for recovery after a fault. The documented times are a few seconds, but the machine may
+/// be busy.
 pub const WHOLE: Duration = Duration::from_secs(60);
 
 pub struct Islands {
-    /// Before the network, so that processes end before their namespaces.
+    /// Declared before the network, so that the processes exit before their namespaces are removed.
     pub trio: Trio,
     pub net: Net,
 }
 
 impl Islands {
-    /// All three ready. `None`, with the reason printed and written down for the summary, where namespaces are not permitted.
+    /// Starts three nodes and waits until they are ready. If namespaces are not permitted, records
+    /// the skip and returns `None`.
     pub fn ready(test: &str, seed: u64, shape: impl Fn(&mut Config)) -> Option<Self> {
         let mut islands = Self::new(test, seed, shape)?;
         islands.trio.start_all();
         Some(islands)
     }
 
-    /// The same, not started.
+    /// Like `ready`, without starting the nodes.
     pub fn new(test: &str, seed: u64, shape: impl Fn(&mut Config)) -> Option<Self> {
         let permitted = permitted();
         let folder = repository().join("target/faults");
@@ -45,7 +47,7 @@ impl Islands {
             return None;
         }
         let mut trio = Trio::new(Weight::Whole, |config| {
-            // Other machines could reach these addresses, if there were any.
+            // The addresses are not loopback, so anonymous access must be allowed explicitly.
             config.more = "<security><allow-anonymous><enabled>true</enabled></allow-anonymous></security>".to_owned();
             shape(config);
         });
@@ -57,7 +59,7 @@ impl Islands {
         Some(Self { trio, net })
     }
 
-    /// Waits until all three serve and see each other; tells what is missing where that does not happen in time.
+    /// Waits until all three nodes serve and see each other. On timeout, describes what is missing.
     pub fn whole_again(&self) -> Result<Duration, String> {
         let began = Instant::now();
         loop {

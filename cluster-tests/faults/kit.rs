@@ -1,4 +1,4 @@
-//! What the tests of this folder share.
+//! Helpers shared by the fault tests.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ use crate::harness::{SOON, wait};
 pub struct Leaders(BTreeMap<String, usize>);
 
 impl Leaders {
-    /// As they are once every group has one.
+    /// Waits until every group has a leader.
     pub fn of(trio: &Trio, ask: usize) -> Self {
         wait::until("every shard has a leader", SOON, || {
             let groups: BTreeMap<String, usize> = leaders(&trio.nodes[ask])?.into_iter().collect();
@@ -29,14 +29,15 @@ impl Leaders {
         self.0[&shard.to_string()]
     }
 
-    /// A client id that begins with the prefix and whose shard that node leads; the first such one where the node leads none.
+    /// A client id with this prefix whose shard `node` leads. If the node leads none, the first id
+    /// with the prefix.
     pub fn client_of(&self, node: usize, prefix: &str) -> String {
         let name = |salt| format!("{prefix}-{salt}");
         (0..200).map(name).find(|id| self.of_key(id) == node).unwrap_or_else(|| name(0))
     }
 }
 
-/// Connects with the client's side of a session, to one of the nodes in that order, in spite of nodes that have just lost their leaders.
+/// Resumes a session on the first of `nodes` that accepts it, retrying while groups have no leader.
 pub async fn resume(trio: &Trio, nodes: &[usize], options: &Options, mut session: Session) -> Client {
     let began = Instant::now();
     let options = options.clone().connack_within(Duration::from_secs(12));
@@ -53,7 +54,7 @@ pub async fn resume(trio: &Trio, nodes: &[usize], options: &Options, mut session
     unreachable!("attempts do not end")
 }
 
-/// Messages until one with this payload, and those that follow within `then`.
+/// Collects messages up to the one with payload `last`, and any that follow within `then`.
 pub async fn until_text(client: &mut Client, last: &str, then: Duration) -> Result<Vec<String>, Gone> {
     let mut texts = Vec::new();
     while texts.last().is_none_or(|text| text != last) {
@@ -64,7 +65,7 @@ pub async fn until_text(client: &mut Client, last: &str, then: Duration) -> Resu
     Ok(texts)
 }
 
-/// The messages that come before a silence of that length.
+/// Collects messages until none arrives for `silence`.
 pub async fn texts_within(client: &mut Client, silence: Duration) -> Vec<String> {
     messages_within(client, silence).await.iter().map(|message| String::from_utf8_lossy(&message.payload).into_owned()).collect()
 }
@@ -77,7 +78,7 @@ pub async fn messages_within(client: &mut Client, silence: Duration) -> Vec<Publ
     messages
 }
 
-/// A message of each node reaches a subscriber on each.
+/// Asserts that a message published on each node reaches a subscriber on each node.
 pub async fn everybody_hears_everybody(trio: &Trio, round: &str) {
     let mut subscribers = Vec::new();
     for node in 0..3 {
@@ -104,7 +105,7 @@ pub async fn everybody_hears_everybody(trio: &Trio, round: &str) {
     }
 }
 
-/// How a CONNECT went, within a time.
+/// Tries to connect once, with a timeout.
 pub async fn connect_within(trio: &Trio, node: usize, options: &Options, within: Duration) -> Result<Client, ConnectError> {
     Client::try_connect(trio.mqtt(node), &options.clone().connack_within(within)).await
 }

@@ -1,8 +1,9 @@
-//! What goes wrong with machines and networks, done to real processes: three nodes in network namespaces with own addresses, nodes killed
-//! and stopped, links cut and slowed, while clients write down every packet and a judge reads what they wrote.
+//! Fault injection with real processes. Three nodes run in network namespaces, and are killed,
+//! paused, partitioned and slowed while clients record every packet.
 //!
-//! `net` joins the nodes by a switch that can cut, delay, lose and double; `history` and `judge` are the checker; `campaign` draws faults
-//! from a seed. What namespaces are needed for is skipped, with the reason, where they are not permitted.
+//! `net` is a switch that can cut, delay, drop and duplicate packets. `history` records what the
+//! clients saw, and `verifier` checks it. `campaign` draws faults from a seed. Tests that need
+//! namespaces are skipped, with the reason, if those are not permitted.
 
 mod campaign;
 mod cases;

@@ -1,4 +1,4 @@
-//! Networks that are cut: what goes on meanwhile, and that everything heals without help.
+//! Tests of behaviour during network partitions, and of automatic recovery afterwards.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,8 @@ use crate::harness::client::{Client, ConnectError, Options, Session};
 use crate::harness::trio::{Trio, cluster_id};
 use crate::harness::{SOON, wait};
 
-/// After silence of a peer the others serve within this; stated: 5 s, the machine may be busy.
+/// Timeout for failover after a peer goes silent. The documented time is 5 s, but the machine may
+/// be busy.
 const SILENCE: Duration = Duration::from_secs(20);
 
 fn whole(islands: &Islands, what: &str) {
@@ -22,7 +23,8 @@ fn whole(islands: &Islands, what: &str) {
     println!("{what}: whole again after {took:?}");
 }
 
-/// Tries until the node refuses with 0x88. Until it has noticed that it is alone, an attempt may also end without an answer.
+/// Retries until the node refuses with 0x88. Until it notices that it is alone, an attempt may get
+/// no response.
 async fn refuses(trio: &Trio, node: usize, what: &str) {
     let refused = async || match connect_within(trio, node, &Options::v5("refused"), Duration::from_secs(12)).await {
         Err(ConnectError::Refused(connack)) => {
@@ -34,7 +36,7 @@ async fn refuses(trio: &Trio, node: usize, what: &str) {
     wait::until_async(&format!("{what}: CONNECT is refused with 0x88"), 2 * SOON, refused).await;
 }
 
-/// `../shared/cases.md`, row 14. `TROUPEMQ_CUT_ROUNDS` asks for more rounds.
+/// Case 14. `TROUPEMQ_CUT_ROUNDS` sets the number of rounds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_cut_off_is_one_of_three_again() {
     let Some(islands) = tokio::task::block_in_place(|| Islands::ready("cut-node", 1, shape)) else { return };
@@ -42,7 +44,8 @@ async fn a_node_that_was_cut_off_is_one_of_three_again() {
     let options = Options::v5("roams").persistent();
     for round in 0..from_environment("TROUPEMQ_CUT_ROUNDS").unwrap_or(1) {
         let name = format!("cut {round}");
-        // Connected to the node that will be alone, with a session that goes on elsewhere.
+        // This client is on the node that will be cut off, and later resumes its session on
+        // another.
         let mut alone = resume(trio, &[2], &options, Session::default()).await;
         alone.subscribe("t", QoS::ExactlyOnce).await;
         islands.net.cut_node(2);
@@ -56,7 +59,7 @@ async fn a_node_that_was_cut_off_is_one_of_three_again() {
         println!("{name}: the majority served the session {:?} after the cut", cut_at.elapsed());
         wait::until("the node that is alone is not ready", SILENCE, || (!trio.nodes[2].is_up()).then_some(()));
         refuses(trio, 2, &name).await;
-        // Stated: about 13 s.
+        // The documented time is about 13 s.
         alone.patience = 2 * SOON;
         let ended = alone.closed().await;
         println!("{name}: the minority closed its clients with {ended:?} {:?} after the cut", cut_at.elapsed());
@@ -79,7 +82,8 @@ async fn connect_soon_elsewhere(trio: &Trio, options: &Options) -> Client {
     client
 }
 
-/// One pair, and each direction of it: whoever can be reached by a majority is served, and everything heals.
+/// Cuts one pair of nodes, in one or both directions. Nodes that reach a majority serve, and the
+/// cluster recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn links_cut_between_one_pair_or_in_one_direction_heal() {
     let Some(islands) = tokio::task::block_in_place(|| Islands::ready("cut-links", 2, shape)) else { return };
@@ -95,7 +99,8 @@ async fn links_cut_between_one_pair_or_in_one_direction_heal() {
             islands.net.set(b, a, Quality::CUT);
         }
         sleep(Duration::from_secs(5)).await;
-        // Somebody serves: with the third node both have a majority, of which one has to give way.
+        // At least one node serves. Both could form a majority with the third node, so one may have
+        // to yield.
         let mut publisher = resume(trio, &[0, 1, 2], &Options::v5(&format!("p-{number}")).persistent(), Session::default()).await;
         publisher.patience = 2 * SOON;
         publisher.publish(&format!("t/{number}"), b"during", QoS::ExactlyOnce).await;
@@ -109,7 +114,7 @@ async fn links_cut_between_one_pair_or_in_one_direction_heal() {
     }
 }
 
-/// `../shared/cases.md`, row 17. `TROUPEMQ_BLIP_ROUNDS` asks for more blips.
+/// Case 17. `TROUPEMQ_BLIP_ROUNDS` sets the number of outages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blips_of_all_links_leave_the_same_views_on_all_nodes() {
     let seed = from_environment("TROUPEMQ_FAULTS_SEED").unwrap_or(3);
@@ -120,7 +125,7 @@ async fn blips_of_all_links_leave_the_same_views_on_all_nodes() {
     for round in 0..from_environment("TROUPEMQ_BLIP_ROUNDS").unwrap_or(6) {
         let blip = Duration::from_millis(random.one_of(&[5, 50, 500, 1_500]));
         let before = Duration::from_millis(random.below(150));
-        // Subscribes, retains and takes over while it happens.
+        // Subscribe, retain and take over during the outage.
         let load = async {
             let options = Options::v5(&format!("c-{round}")).persistent();
             let mut first = resume(trio, &[round as usize % 3], &options, Session::default()).await;
@@ -173,7 +178,7 @@ async fn same_views(trio: &Trio, round: u64, sessions: &[Options], what: &str) {
     subscriber.disconnect().await;
 }
 
-/// A slow link costs time and nothing else: leaders stay, and nobody is declared dead.
+/// A slow link only adds latency: no leader changes, and no node is declared dead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_link_that_loses_packets_changes_nothing_but_time() {
     let Some(islands) = tokio::task::block_in_place(|| Islands::ready("slow-link", 4, shape)) else { return };
@@ -207,7 +212,8 @@ async fn a_slow_link_that_loses_packets_changes_nothing_but_time() {
     whole(&islands, "slow link");
 }
 
-/// `../shared/cases.md`, row 12: nodes that cannot find each other found nothing, and an empty one joins those that have data.
+/// Case 12: nodes that cannot find each other do not bootstrap, and an empty node joins those that
+/// have data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_cannot_reach_each_other_found_no_cluster_each() {
     let Some(mut islands) = tokio::task::block_in_place(|| Islands::new("founding", 5, shape)) else { return };
@@ -244,7 +250,7 @@ async fn nodes_that_cannot_reach_each_other_found_no_cluster_each() {
     assert_eq!(client.text().await, "queued");
 }
 
-/// `../shared/cases.md`, row 16.
+/// Case 16.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_loss_of_a_node_makes_no_other_refuse_and_the_loss_of_two_makes_the_third() {
     let Some(mut islands) = tokio::task::block_in_place(|| Islands::ready("loss", 6, shape)) else { return };

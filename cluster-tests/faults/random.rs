@@ -1,11 +1,11 @@
-//! Pseudo-random numbers that a seed repeats.
+//! Seeded pseudo-random numbers.
 
 /// xorshift64; good enough to choose faults and their moments.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// Seeds next to each other give sequences that have nothing in common.
+    /// Adjacent seeds give unrelated sequences.
     pub fn new(seed: u64) -> Self {
         let mixed = (seed ^ 0x5DEE_CE66_D1CE_4E5B).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         Self((mixed ^ mixed >> 29) | 1)

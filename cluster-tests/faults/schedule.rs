@@ -1,4 +1,4 @@
-//! What is done to nodes and links, one after the other, as a seed says.
+//! A seeded sequence of node and link faults.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::net::NODES;
 use super::random::Random;
 
-/// A node by what it does at the moment.
+/// Selects a node by its current role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// Where a publisher is connected.
@@ -21,27 +21,27 @@ pub enum Role {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Step {
-    /// SIGKILL, and a start after that long.
+    /// SIGKILL, and a restart after the duration.
     Kill(Role, Duration),
-    /// Two at once; one goes on alone for that long.
+    /// Kills two nodes, leaving one alone for the duration.
     KillTwo(Role, Duration),
     KillAll(Duration),
-    /// SIGKILL of a node whose last packets nobody hears: as a power cut.
+    /// SIGKILL with the node's last packets lost, as in a power cut.
     PowerCut(Role, Duration),
     /// SIGSTOP, SIGCONT.
     Pause(Role, Duration),
-    /// From the other nodes, not from clients.
+    /// Cuts the node off from its peers, but not from clients.
     Cut(Role, Duration),
-    /// From everybody.
+    /// Cuts the node off from peers and clients.
     Isolate(Role, Duration),
     CutPair(usize, usize, Duration),
-    /// Nothing comes from the first to the second.
+    /// Drops all packets from the first node to the second.
     OneWay(usize, usize, Duration),
-    /// All links between nodes at once.
+    /// Cuts all links between nodes at once.
     Blip(Duration),
-    /// A pair's link is slow, loses and doubles.
+    /// One link delays, drops and duplicates packets.
     Slow(usize, usize, Duration, Duration),
-    /// All links are, those of clients too.
+    /// Like `Slow`, for all links including those of clients.
     SlowAll(Duration, Duration),
 }
 
@@ -52,10 +52,10 @@ impl fmt::Display for Step {
 }
 
 const ROLES: [Role; 5] = [Role::OfPublisher, Role::OfSubscriber, Role::ShardLeader, Role::MetaLeader, Role::Number(0)];
-/// Blips and pauses of less than any timeout, and of about every one there is.
+/// Durations for outages and pauses: some below every timeout, and one near each timeout.
 const MOMENTS_MS: [u64; 8] = [5, 50, 200, 500, 1_000, 1_500, 2_500, 4_000];
 
-/// So many steps, with the pauses before each.
+/// Draws `steps` faults, each with the pause before it.
 pub fn draw(random: &mut Random, steps: usize) -> Vec<(Duration, Step)> {
     (0..steps).map(|_| (Duration::from_millis(random.below(2_000)), step(random))).collect()
 }
@@ -68,7 +68,8 @@ fn step(random: &mut Random) -> Step {
     let a = random.index(NODES);
     let b = (a + 1 + random.index(NODES - 1)) % NODES;
     let moment = Duration::from_millis(random.one_of(&MOMENTS_MS));
-    // Long enough to be declared dead (3 s), and sometimes to be without a majority for too long (10 s).
+    // Mostly long enough to be declared dead (3 s), and sometimes to exceed the time allowed
+    // without a majority (10 s).
     let long = Duration::from_millis(random.one_of(&[2_000, 4_000, 6_000, 14_000]));
     let down = Duration::from_millis(random.one_of(&[0, 500, 3_000, 6_000]));
     let delay = Duration::from_millis(random.one_of(&[5, 50, 150, 400]));

@@ -1,5 +1,5 @@
-//! Wills come exactly once: when the leader dies at about the moment they are due, when all nodes are down at that moment, and for all clients
-//! of a node that is lost or stopped.
+//! Tests that wills are published exactly once: when the leader dies as they become due, when all
+//! nodes are down at that time, and when a node is killed or stopped.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::harness::trio::Trio;
 
 const CLIENTS: usize = 24;
 const DELAY_S: u32 = 2;
-/// After the last Will: what comes now comes twice.
+/// How long to wait for duplicates after the last will.
 const REST: Duration = Duration::from_secs(2);
 
 async fn watcher(trio: &Trio) -> Client {
@@ -25,7 +25,7 @@ async fn watcher(trio: &Trio) -> Client {
     watcher
 }
 
-/// How often each Will came: waits for so many, and then for more.
+/// Counts each will. Waits for `count` of them, and then for duplicates.
 async fn wills(watcher: &mut Client, count: usize) -> BTreeMap<String, usize> {
     let mut wills = BTreeMap::new();
     let mut total = 0;
@@ -47,7 +47,7 @@ fn assert_once(came: &BTreeMap<String, usize>, expected: &[String], what: &str) 
     assert!(missing.is_empty() && twice.is_empty(), "{what}: missing {missing:?}, too often {twice:?}");
 }
 
-/// `TROUPEMQ_WILL_ROUNDS` asks for more rounds, `TROUPEMQ_FAULTS_SEED` for other moments.
+/// `TROUPEMQ_WILL_ROUNDS` sets the number of rounds, and `TROUPEMQ_FAULTS_SEED` the timing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wills_come_once_when_their_leader_dies_at_about_the_moment_they_are_due() {
     let seed = from_environment("TROUPEMQ_FAULTS_SEED").unwrap_or(1);
@@ -63,14 +63,15 @@ async fn wills_come_once_when_their_leader_dies_at_about_the_moment_they_are_due
         for number in 0..CLIENTS {
             let id = leaders.client_of(victim, &format!("mourned-{round}-{number}"));
             expected.push(id.clone());
-            // Some are due because their session ends, before their delay.
+            // Some wills become due early, because their session expires before the delay.
             let (delay_s, expiry_s) = if number % 3 == 0 { (60, DELAY_S) } else { (DELAY_S, 3600) };
             let options = Options::v5(&id).expiry(expiry_s).will(&format!("wills/{id}"), &id, delay_s);
             clients.push(Client::connect(trio.mqtt(elsewhere), &options).await);
         }
         let due = Instant::now() + Duration::from_secs(DELAY_S.into());
         drop(clients);
-        // From well before to well after: a due Will is proposed within a few hundred milliseconds.
+        // Kill from well before to well after the due time. A due will is proposed within a few
+        // hundred milliseconds.
         let offset_ms = random.below(1_200);
         sleep_until(due + Duration::from_millis(offset_ms) - Duration::from_millis(500)).await;
         trio.nodes[victim].kill();
@@ -92,7 +93,8 @@ async fn wills_due_while_all_nodes_are_down_come_once_when_they_are_back() {
         let id = format!("mourned-{number}");
         let options = Options::v5(&id).persistent().will(&format!("wills/{id}"), &id, DELAY_S);
         let client = Client::connect(trio.mqtt(number % 3), &options).await;
-        // Half of them are gone before the nodes are, half lose their connection with them.
+        // Half the clients disconnect before the nodes die, and half lose their connection with
+        // them.
         if number % 2 == 0 {
             drop(client);
         } else {
@@ -100,7 +102,7 @@ async fn wills_due_while_all_nodes_are_down_come_once_when_they_are_back() {
         }
         expected.push(id);
     }
-    // One that comes back before its Will is due.
+    // This client returns before its will is due.
     let returning = Options::v5("returning").persistent().will("wills/returning", "returning", 120);
     drop(Client::connect(trio.mqtt(0), &returning).await);
     trio.nodes.iter_mut().for_each(crate::harness::node::Node::kill);
@@ -116,7 +118,7 @@ async fn wills_due_while_all_nodes_are_down_come_once_when_they_are_back() {
     assert_once(&came, &expected, "after all were down");
 }
 
-/// `../shared/cases.md`, row 63.
+/// Case 63.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_wills_of_a_node_that_is_killed_or_stopped_come_once() {
     const OF_NODE: usize = 100;
@@ -125,7 +127,7 @@ async fn all_wills_of_a_node_that_is_killed_or_stopped_come_once() {
     for kill in [true, false] {
         let options = |number: usize| {
             let id = format!("mourned-{kill}-{number}");
-            // Those of whom the number is divisible by 10 come back in time.
+            // Clients whose number is divisible by 10 return in time.
             let delay_s = if number.is_multiple_of(10) { 60 } else { u32::from(number.is_multiple_of(2)) };
             Options::v5(&id).persistent().will(&format!("wills/{id}"), &id, delay_s)
         };

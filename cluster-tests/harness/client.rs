@@ -1,4 +1,4 @@
-//! An MQTT client under full control: it does nothing by itself between two calls, and says exactly what it received.
+//! An MQTT client for tests. It does nothing between calls, and reports exactly what it received.
 
 mod options;
 mod session;
@@ -30,12 +30,12 @@ pub enum Gone {
     Closed(String),
 }
 
-/// Why there is no connection.
+/// Why a connection attempt failed.
 #[derive(Debug, Clone)]
 pub enum ConnectError {
-    /// Nobody listens, or the socket was closed before a CONNACK came.
+    /// The port is closed, or the socket was closed before a CONNACK arrived.
     Socket(String),
-    /// The broker refused.
+    /// The broker refused the CONNECT.
     Refused(Box<Connack>),
 }
 
@@ -45,20 +45,20 @@ pub struct Client {
     pub version: ProtocolVersion,
     pub connack: Option<Connack>,
     pub session: Session,
-    /// Acknowledge what is received as it is received.
+    /// Acknowledge messages as they arrive.
     pub auto_ack: bool,
-    /// How long to wait for a packet to be taken, an acknowledgement or a message.
+    /// Timeout for a write, an acknowledgement or a message.
     pub patience: Duration,
     byte_by_byte: bool,
     tap: Option<Tap>,
-    /// SUBACKs, UNSUBACKs and what nobody waited for.
+    /// SUBACKs, UNSUBACKs and unexpected packets.
     answers: Vec<Packet>,
     /// The DISCONNECT that the broker sent.
     pub disconnect: Option<Disconnect>,
 }
 
 impl Client {
-    /// A socket without CONNECT.
+    /// Opens a socket without sending CONNECT.
     pub async fn raw(address: SocketAddr, version: ProtocolVersion) -> Result<Self, Gone> {
         let connecting = TcpStream::connect(address);
         let stream = match tokio::time::timeout(SOON, connecting).await {
@@ -98,8 +98,8 @@ impl Client {
         Self::try_resume(address, options, Session::default()).await.map_err(|(error, _)| error)
     }
 
-    /// Connects with the client's side of a session: what is unacknowledged is sent again where the broker has the session still,
-    /// forgotten where it does not. A failure gives the session back.
+    /// Connects with existing client-side session state. Unacknowledged packets are resent if the
+    /// broker still has the session, and discarded otherwise. A failure returns the session.
     pub async fn try_resume(address: SocketAddr, options: &Options, session: Session) -> Result<Self, (ConnectError, Session)> {
         let socket = |gone: Gone| ConnectError::Socket(format!("{gone:?}"));
         let mut client = match tokio::time::timeout(options.connack_within, Self::raw(address, options.version())).await {
@@ -167,7 +167,7 @@ impl Client {
         Ok(())
     }
 
-    /// The next packet as it comes, without any reaction to it.
+    /// Reads the next packet without responding to it.
     pub async fn next_packet(&mut self, within: Duration) -> Result<Packet, Gone> {
         let deadline = Instant::now() + within;
         loop {
@@ -197,12 +197,12 @@ impl Client {
         Gone::Closed(how.to_owned())
     }
 
-    /// Some bytes as they come.
+    /// Reads the next raw bytes.
     pub async fn read_bytes(&mut self, within: Duration) -> Result<Vec<u8>, Gone> {
         self.read_some(4096, within).await
     }
 
-    /// Some bytes as they come, at most so many.
+    /// Reads at most `at_most` raw bytes.
     pub async fn read_some(&mut self, at_most: usize, within: Duration) -> Result<Vec<u8>, Gone> {
         let mut bytes = vec![0; at_most];
         match tokio::time::timeout(within, self.stream.read(&mut bytes)).await {
@@ -216,7 +216,7 @@ impl Client {
         }
     }
 
-    /// Receives one packet and reacts to it as a client does.
+    /// Receives one packet and responds as a normal client would.
     pub async fn step(&mut self, within: Duration) -> Result<(), Gone> {
         let packet = self.next_packet(within).await?;
         if let Packet::Disconnect(disconnect) = packet {
@@ -264,7 +264,7 @@ impl Client {
         async move { String::from_utf8_lossy(&message.await.payload).into_owned() }
     }
 
-    /// Waits a moment in which no message may come.
+    /// Asserts that no message arrives for a short time.
     #[track_caller]
     pub fn nothing(&mut self) -> impl Future<Output = ()> {
         let caller = std::panic::Location::caller();
@@ -274,7 +274,7 @@ impl Client {
         }
     }
 
-    /// Waits until the broker closes; tells the Reason Code it sent before, if any.
+    /// Waits until the broker closes the connection. Returns the Reason Code it sent first, if any.
     pub async fn closed(&mut self) -> Option<ReasonCode> {
         let deadline = Instant::now() + SOON;
         loop {
@@ -297,7 +297,8 @@ impl Client {
         self.try_subscribe_as(filter, options, None).await
     }
 
-    /// Subscribes with options and a Subscription Identifier; the Reason Code of the SUBACK.
+    /// Subscribes with options and a Subscription Identifier. Returns the Reason Code of the
+    /// SUBACK.
     pub async fn subscribe_as(&mut self, filter: &str, options: SubscriptionOptions, identifier: Option<u32>) -> ReasonCode {
         let outcome = self.try_subscribe_as(filter, options, identifier).await;
         outcome.unwrap_or_else(|gone| panic!("no SUBACK for {filter}: {gone:?}"))
@@ -342,7 +343,7 @@ impl Client {
         }
     }
 
-    /// Publishes, and waits for the acknowledgement where there is one.
+    /// Publishes and, above QoS 0, waits for the acknowledgement.
     pub async fn publish(&mut self, topic: &str, payload: &[u8], qos: QoS) -> ReasonCode {
         self.try_publish(publish(topic, payload, qos))
             .await
@@ -367,8 +368,7 @@ impl Client {
         }
     }
 
-    /// Waits until what this client publishes to the topic reaches the subscriber: a subscription is effective on its own node when it
-    /// is acknowledged, on the others a moment later.
+    /// Publishes probes to the topic until one reaches the subscriber.
     pub async fn reaches(&mut self, subscriber: &mut Self, topic: &str) {
         wait::until_async("the subscription is effective on another node", SOON, async || {
             self.publish(topic, b"probe", QoS::AtLeastOnce).await;
@@ -379,7 +379,8 @@ impl Client {
         while &*subscriber.message().await.payload != b"end of probes" {}
     }
 
-    /// Sends a PUBLISH without waiting for its acknowledgement; its Packet Identifier where it has one.
+    /// Sends a PUBLISH without waiting for the acknowledgement. Returns its Packet Identifier, if
+    /// any.
     pub async fn start_publish(&mut self, packet: Publish) -> Result<Option<PacketId>, Gone> {
         let packet = self.session.start(packet);
         let id = packet.packet_id;
@@ -394,7 +395,7 @@ impl Client {
         self.send(&packet).await.expect("the connection is open");
     }
 
-    /// A round trip, so that everything sent before has been handled by the connection.
+    /// A ping round trip, after which the broker has read all earlier packets of this connection.
     pub async fn ping(&mut self) {
         self.try_ping().await.expect("PINGRESP");
     }
@@ -409,7 +410,7 @@ impl Client {
         Ok(())
     }
 
-    /// DISCONNECT with a Reason Code, and waits for the broker to close.
+    /// Sends DISCONNECT with a Reason Code, and waits for the broker to close the connection.
     pub async fn disconnect_with(mut self, reason_code: ReasonCode) -> Session {
         let packet = Disconnect { reason_code, properties: DisconnectProperties::default() };
         _ = self.send(&Packet::Disconnect(Box::new(packet))).await;

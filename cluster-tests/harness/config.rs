@@ -3,41 +3,43 @@
 use std::fmt::Write;
 use std::net::Ipv4Addr;
 
-/// What differs between tests; the rest is the same everywhere: loopback, WebSocket, HTTP, all add-on topics.
+/// The settings that vary between tests. The defaults are loopback, WebSocket, HTTP and all add-on
+/// topics.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// 0: any free port, told by the node when it is ready.
+    /// 0 picks a free port, which the node prints when it is ready.
     pub mqtt_port: u16,
     pub websocket_port: u16,
     pub http_port: u16,
     pub cluster: Option<ClusterConfig>,
-    /// Takes the place of the `<cluster>` that `cluster` gives.
+    /// Replaces the `<cluster>` element generated from `cluster`.
     pub cluster_xml: Option<String>,
-    /// Where the node has an address of its own, and not the loopback one.
+    /// Set if the node has its own address instead of loopback.
     pub hosts: Option<Hosts>,
-    /// More elements inside `<listeners>`, behind the plain ones.
+    /// Extra elements inside `<listeners>`, after the default ones.
     pub listeners: String,
     /// Elements inside `<mqtt>`.
     pub mqtt: String,
-    /// More sections.
+    /// Extra top-level sections.
     pub more: String,
     pub addons: bool,
     /// Elements inside `<client-lifecycle-topic>`.
     pub lifecycle: String,
-    /// Share names and filters of `declared-shared-subscriptions.xml`; no file where there are none.
+    /// Share names and filters for `declared-shared-subscriptions.xml`. If empty, the file is not
+    /// written.
     pub declared: Vec<(&'static str, &'static str)>,
-    /// Files that take the place of all of the above.
+    /// Complete files that replace all of the above.
     pub files: Option<Files>,
 }
 
-/// Texts of `config.xml` and, where there is one, of `declared-shared-subscriptions.xml`.
+/// The contents of `config.xml` and, optionally, `declared-shared-subscriptions.xml`.
 #[derive(Debug, Clone)]
 pub struct Files {
     pub config: String,
     pub declared: Option<String>,
 }
 
-/// Addresses of nodes that do not share one.
+/// Addresses for a cluster in which each node has its own.
 #[derive(Debug, Clone)]
 pub struct Hosts {
     pub own: Ipv4Addr,
@@ -52,7 +54,7 @@ pub struct ClusterConfig {
     pub port: u16,
     /// Cluster ports of all nodes.
     pub all_ports: Vec<u16>,
-    /// Where others are told to reach it, if not at `port`.
+    /// The port advertised to peers, if different from `port`.
     pub external_port: Option<u16>,
     pub secret: String,
     pub shards: u16,
@@ -62,10 +64,11 @@ pub struct ClusterConfig {
     pub more: String,
 }
 
-/// Tests storm; those of the connect rate have listeners of their own.
+/// Turns off the connect rate limit, since tests connect in bursts. Tests of that limit add their
+/// own listeners.
 const ANY_RATE: &str = "<connect-overload-protection><enabled>false</enabled></connect-overload-protection>";
 
-/// Shards of clusters under test: twice the default, so that nodes lead several.
+/// Twice the default number of shards, so that each node leads several.
 pub const SHARDS: u16 = 6;
 
 /// The secret of clusters under test.
@@ -125,7 +128,7 @@ impl Config {
 }
 
 impl Config {
-    /// The file beside `config.xml`.
+    /// The contents of `declared-shared-subscriptions.xml`, if there is one.
     pub fn declared_xml(&self) -> Option<String> {
         if let Some(files) = &self.files {
             return files.declared.clone();

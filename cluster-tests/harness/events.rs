@@ -1,4 +1,4 @@
-//! Lifecycle events as a subscriber of `$client-events/#` reads them.
+//! Parses and collects lifecycle events from `$client-events/#`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -36,7 +36,7 @@ impl Event {
         }
     }
 
-    /// `+` or `-INITIATOR` or `-INITIATOR/CODE`.
+    /// The short form: `+`, `-INITIATOR` or `-INITIATOR/CODE`.
     pub fn short(&self) -> String {
         match (&self.initiator, self.reason_code) {
             _ if self.connected => "+".to_owned(),
@@ -46,8 +46,8 @@ impl Event {
     }
 }
 
-/// Waits until events of clients of all these nodes reach the subscriber: a subscription is effective on its own node when it is
-/// acknowledged, on the others a moment later. Events of clients `probe-..` may follow.
+/// Connects probe clients to each node until their events reach the subscriber. More events of the
+/// clients `probe-..` may follow.
 pub async fn effective(subscriber: &mut Client, nodes: &[SocketAddr]) {
     for (index, address) in nodes.iter().enumerate() {
         let id = format!("probe-{index}");
@@ -64,7 +64,7 @@ pub async fn effective(subscriber: &mut Client, nodes: &[SocketAddr]) {
     }
 }
 
-/// The next `count` events of clients whose id starts with `prefix`, in short, as `id:event`.
+/// The next `count` events of clients whose id starts with `prefix`, as `id:event` in short form.
 pub async fn expect(subscriber: &mut Client, prefix: &str, count: usize) -> Vec<String> {
     let mut events = Vec::new();
     while events.len() < count {
@@ -76,7 +76,7 @@ pub async fn expect(subscriber: &mut Client, prefix: &str, count: usize) -> Vec<
     events
 }
 
-/// Events of clients whose id starts with `prefix` that come before a silence of that length.
+/// Collects events of clients whose id starts with `prefix`, until none arrives for `silence`.
 pub async fn rest(subscriber: &mut Client, prefix: &str, silence: Duration) -> Vec<String> {
     let mut events = Vec::new();
     loop {

@@ -1,4 +1,4 @@
-//! HTTP requests, as small as they come.
+//! A minimal HTTP client.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -7,12 +7,12 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Status code and body of a GET; `None` where nobody answers.
+/// The status code and body of a GET, or `None` if the server does not respond.
 pub fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
     get_as(address, path, "*/*")
 }
 
-/// The same with an Accept header.
+/// Like `get`, with an Accept header.
 pub fn get_as(address: SocketAddr, path: &str, accept: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT).ok()?;
     stream.set_read_timeout(Some(TIMEOUT)).ok()?;
@@ -40,7 +40,7 @@ fn unchunk(mut body: &str) -> String {
     whole
 }
 
-/// The samples of a metrics page by name with labels; comments left out.
+/// Parses a metrics page into samples, keyed by name with labels.
 pub fn samples(page: &str) -> HashMap<String, f64> {
     page.lines()
         .filter(|line| !line.starts_with('#'))

@@ -1,4 +1,4 @@
-//! An issuer of tokens.
+//! Issues JWTs for tests.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,19 +9,19 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
 
-/// Seconds since the epoch, so many from now.
+/// The Unix time `seconds` from now.
 pub fn in_s(seconds: i64) -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     i64::try_from(now.as_secs()).expect("a year of this era") + seconds
 }
 
-/// Signed with a shared secret, by HS256.
+/// A token signed with HS256.
 pub fn hs256(secret: &str, claims: &Value) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     compact(&json!({"alg": "HS256", "typ": "JWT"}), claims, |text| hmac::sign(&key, text).as_ref().to_vec())
 }
 
-/// Signs by ES256 with a key of its own.
+/// Signs tokens with its own ES256 key.
 pub struct Issuer {
     pair: EcdsaKeyPair,
     kid: &'static str,
@@ -35,7 +35,7 @@ impl Issuer {
         Self { pair, kid }
     }
 
-    /// The key as a set has it.
+    /// The public key as a JWK.
     pub fn jwk(&self) -> Value {
         let (x, y) = self.pair.public_key().as_ref()[1..].split_at(32);
         let [x, y] = [x, y].map(|part| URL_SAFE_NO_PAD.encode(part));

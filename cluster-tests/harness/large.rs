@@ -1,4 +1,4 @@
-//! Large payloads, and somebody who must not notice them.
+//! Helpers for large payloads, and a bystander client that they must not stall.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -15,24 +15,25 @@ use super::config::SHARDS;
 use super::node::Node;
 
 pub const MIB: usize = 1024 * 1024;
-/// A message of hundreds of megabytes is through within this, in a dev build on a busy machine.
+/// Timeout for a message of hundreds of megabytes, with a dev build on a busy machine.
 pub const LONG: Duration = Duration::from_secs(120);
-/// A small client's round trip beside it takes no longer: a hundred times what it does on a quiet machine.
+/// The longest round trip allowed for the bystander: 100 times its usual time on an idle machine.
 pub const STALL_MAX: Duration = Duration::from_secs(10);
 
-/// A node holds so many copies of a message at most, for a moment: the publisher's packet, the body in the state, one packet being sent.
+/// The most copies of a message that a node may hold at once, such as the incoming packet, the
+/// stored payload and an outgoing packet.
 const COPIES_MAX: usize = 4;
-/// And so much besides, mostly what the storage engine has not written out.
+/// Additional memory allowed, mostly for the storage engine's write buffers.
 const BESIDES_BYTES: usize = 256 * MIB;
 
-/// The node never held more memory than a few times the payload.
+/// Asserts that the node's peak memory stayed within a few times the payload size.
 pub fn assert_bounded(node: &mut Node, payload: &Bytes) {
     let (peak, now) = node.memory_bytes();
     eprintln!("memory: {} MiB at most, {} MiB now, for a payload of {} MiB", peak / MIB, now / MIB, payload.len() / MIB);
     assert!(peak < payload.len() * COPIES_MAX + BESIDES_BYTES, "{peak} bytes for a payload of {}", payload.len());
 }
 
-/// A payload in which no eight bytes are like others.
+/// A payload in which every 8-byte word is different.
 pub fn payload(bytes: usize) -> Bytes {
     let words = bytes.div_ceil(8) as u64;
     let mut payload: Vec<u8> = (0..words).flat_map(u64::to_le_bytes).collect();
@@ -40,21 +41,21 @@ pub fn payload(bytes: usize) -> Bytes {
     payload.into()
 }
 
-/// The payload of the largest packet there may be: 268,435,455 bytes of Remaining Length, of which a topic, a Packet Identifier where there
-/// is one, and the length of no properties are not payload.
+/// The payload of the largest legal packet: a Remaining Length of 268,435,455 bytes, minus the
+/// topic, the Packet Identifier (if any) and the property length.
 pub fn largest(topic: &str, qos: QoS) -> Bytes {
     let packet_id = if qos == QoS::AtMostOnce { 0 } else { 2 };
     payload(268_435_455 - 2 - topic.len() - packet_id - 1)
 }
 
-/// A client with the patience that large messages take.
+/// Connects a client with timeouts long enough for large messages.
 pub async fn connect(address: SocketAddr, options: &Options) -> Client {
     let mut client = Client::connect(address, options).await;
     client.patience = LONG;
     client
 }
 
-/// Publishes without a copy of the payload, and pings while it is not acknowledged.
+/// Publishes without copying the payload, and pings until it is acknowledged.
 pub async fn publish_large(client: &mut Client, topic: &str, payload: &Bytes, qos: QoS, retain: bool) -> ReasonCode {
     let packet = Publish { payload: payload.clone(), retain, ..publish(topic, b"", qos) };
     let deadline = Instant::now() + LONG;
@@ -80,14 +81,15 @@ pub fn expect(client: &mut Client, topic: &str, payload: &Bytes) -> impl Future<
     }
 }
 
-/// A client with a short Keep Alive that publishes to itself, over a replicated queue and live, again and again.
+/// A client with a short Keep Alive that keeps publishing to itself, both live and through a
+/// replicated queue.
 pub struct Bystander {
     stop: oneshot::Sender<()>,
     task: JoinHandle<(Client, Duration, u32)>,
 }
 
 impl Bystander {
-    /// With a session in the same shard as another's.
+    /// Starts a bystander whose session is in the same shard as that of `other`.
     pub async fn beside(address: SocketAddr, other: &str) -> Self {
         let shard = |name: &str| ShardId::of(name, SHARDS);
         let mut names = (0..).map(|number| format!("bystander-{number}"));
@@ -117,7 +119,7 @@ impl Bystander {
         Self { stop, task }
     }
 
-    /// Stops it; fails where it had to wait.
+    /// Stops the bystander and asserts that it was never stalled.
     pub async fn was_served(self) {
         _ = self.stop.send(());
         let (mut client, longest, trips) = self.task.await.expect("a bystander that is served");

@@ -1,4 +1,5 @@
-//! What every test stands on: processes, their configuration, a client under full control, and waiting for conditions.
+//! The test harness: broker processes, their configuration, an MQTT client, and waiting for
+//! conditions.
 
 pub mod client;
 pub mod config;
@@ -20,12 +21,12 @@ pub mod wire;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What must happen, happens within this; long, because two cores may be busy with other tests.
+/// The default timeout for expected events. It is long because other tests share the CPU.
 pub const SOON: Duration = Duration::from_secs(20);
-/// Silence of this length counts as "nothing comes".
+/// How long a test waits to conclude that nothing arrives.
 pub const QUIET: Duration = Duration::from_millis(400);
 
-/// The top of the repository.
+/// The repository root.
 pub fn repository() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).parent().expect("the package lies in the repository").to_owned()
 }

@@ -1,4 +1,4 @@
-//! One node: a process of the program under test, its configuration, data and logs.
+//! One broker process under test, with its configuration, data directory and logs.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -13,17 +13,17 @@ use super::config::Config;
 use super::script::{Finished, run};
 use super::{http, program, wait};
 
-/// A node is ready within this after its start, also where the machine is busy.
+/// Timeout for a node to become ready on a busy machine.
 const START: Duration = Duration::from_secs(60);
-/// A node ends within this after SIGTERM.
+/// Timeout for a node to exit after SIGTERM.
 const STOP: Duration = Duration::from_secs(20);
-/// A command of an operator comes to its end within this.
+/// Timeout for an admin command.
 const ADMIN: Duration = Duration::from_secs(90);
-/// Starts after which a port that is in use is no accident.
+/// How many starts are tried while a port is in use.
 const BIND_TRIES: usize = 5;
 const LOG_LINES_SHOWN: usize = 150;
 
-/// Where a node that is ready listens.
+/// The listen addresses of a ready node.
 #[derive(Debug, Clone, Copy)]
 pub struct Addresses {
     pub mqtt: SocketAddr,
@@ -31,7 +31,7 @@ pub struct Addresses {
     pub http: SocketAddr,
 }
 
-/// How a process that was to refuse its start ended.
+/// The result of a start that was expected to fail.
 #[derive(Debug)]
 pub struct Refusal {
     pub status: ExitStatus,
@@ -41,18 +41,19 @@ pub struct Refusal {
 pub struct Node {
     pub name: String,
     pub config: Config,
-    /// Another program than the one under test.
+    /// Overrides the program under test.
     pub program: Option<PathBuf>,
-    /// More variables of the environment.
+    /// Extra environment variables.
     pub env: Vec<(String, String)>,
-    /// What to log, where that is not `TROUPEMQ_TEST_LOG`'s to say.
+    /// Overrides the log filter `TROUPEMQ_TEST_LOG`.
     pub log: Option<&'static str>,
-    /// Takes the place of `/etc/hosts` for the process; see `private_hosts`.
+    /// Replaces `/etc/hosts` for the process; see `private_hosts`.
     pub hosts: Option<PathBuf>,
-    /// A command and its arguments that start the program in a world of its own, such as a network namespace, and become it.
+    /// A wrapper command that sets up an environment, such as a network namespace, and then execs
+    /// the program.
     pub within: Vec<String>,
     home: PathBuf,
-    /// The directory, removed with the node, where it owns it.
+    /// The node's directory, if the node owns it. It is removed on drop.
     owned: Option<TempDir>,
     process: Option<Child>,
     addresses: Option<Addresses>,
@@ -60,7 +61,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node with a directory of its own; not started.
+    /// Creates a node with its own directory, without starting it.
     pub fn new(config: Config) -> Self {
         let directory = tempfile::Builder::new().prefix("troupemq-").tempdir().expect("a temporary directory");
         let home = directory.path().to_owned();
@@ -69,7 +70,7 @@ impl Node {
         node
     }
 
-    /// A node in a directory that somebody else keeps.
+    /// Creates a node in a directory that the caller owns.
     pub fn within(home: &Path, name: &str, config: Config) -> Self {
         fs::create_dir_all(home).expect("a directory for the node");
         Self {
@@ -95,7 +96,8 @@ impl Node {
         node
     }
 
-    /// Starts the process and waits until the node is ready. Another process may have taken a port meanwhile: tries again.
+    /// Starts the process and waits until the node is ready. Tries again if another process has
+    /// taken a port.
     pub fn start(&mut self) {
         for _ in 0..BIND_TRIES {
             self.launch();
@@ -131,7 +133,7 @@ impl Node {
         self.process = Some(child);
     }
 
-    /// Starts a process that must refuse to go on, and tells how it ended.
+    /// Starts a process that is expected to fail at startup, and returns the result.
     pub fn refused(&mut self) -> Refusal {
         self.launch();
         let what = format!("{} refuses its start", self.name);
@@ -140,13 +142,13 @@ impl Node {
         Refusal { status, stderr: self.stderr() }
     }
 
-    /// Waits until a node that was only launched is ready.
+    /// Waits until the node is ready after `launch`.
     pub fn wait_ready(&mut self) {
         let addresses = wait::until(&format!("{} is ready", self.name), START, || self.announced_or_ended());
         self.addresses = Some(addresses.unwrap_or_else(|| panic!("{} ended: {}", self.name, self.stderr())));
     }
 
-    /// `Some(None)` where the process has ended.
+    /// Returns `Some(None)` if the process has exited.
     fn announced_or_ended(&mut self) -> Option<Option<Addresses>> {
         if let Some(addresses) = announced(&self.stdout()) {
             return Some(Some(addresses));
@@ -186,7 +188,7 @@ impl Node {
         run(Command::new(program()).arg("cluster").args(arguments).arg("--data").arg(self.data()), ADMIN)
     }
 
-    /// What `troupemq cluster status --json` prints; `None` where the node does not answer.
+    /// The output of `troupemq cluster status --json`, or `None` if the node does not respond.
     pub fn status(&self) -> Option<serde_json::Value> {
         serde_json::from_str(&self.admin(&["status", "--json"]).stdout).ok()
     }
@@ -214,7 +216,7 @@ impl Node {
         }
     }
 
-    /// Whether the health API says that clients may come.
+    /// Whether the health API reports the node as ready.
     pub fn is_up(&self) -> bool {
         http::get(self.http(), "/api/v1/health/readiness").is_some_and(|(status, _)| status == 200)
     }
@@ -225,25 +227,25 @@ impl Node {
         http::samples(&page)
     }
 
-    /// One number of `/metrics`; 0 where it is not there.
+    /// One sample of `/metrics`, or 0 if it is missing.
     pub fn metric(&self, name: &str) -> f64 {
         self.metrics().get(name).copied().unwrap_or(0.0)
     }
 
-    /// SIGKILL, at once.
+    /// Sends SIGKILL.
     pub fn kill(&mut self) {
         let mut child = self.process.take().unwrap_or_else(|| panic!("{} does not run", self.name));
         child.kill().expect("the process can be killed");
         child.wait().expect("the process ends");
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn stop(&mut self) -> ExitStatus {
         self.terminate();
         self.wait_ended()
     }
 
-    /// SIGTERM.
+    /// Sends SIGTERM without waiting.
     pub fn terminate(&mut self) {
         self.signal(Signal::TERM);
     }
@@ -255,7 +257,7 @@ impl Node {
         status
     }
 
-    /// Whether the process has ended by itself.
+    /// Whether the process has exited.
     pub fn has_ended(&mut self) -> bool {
         self.child().try_wait().expect("the process can be asked").is_some()
     }
@@ -271,7 +273,7 @@ impl Node {
         fs::read_to_string(format!("/proc/{pid}/{name}")).expect("the process runs")
     }
 
-    /// The most memory the process ever held, and what it holds now, in bytes.
+    /// Peak and current resident memory, in bytes.
     pub fn memory_bytes(&self) -> (usize, usize) {
         let status = self.proc_file("status");
         let of = |name: &str| {
@@ -308,14 +310,14 @@ impl Node {
     }
 }
 
-/// Whether processes may have an `/etc/hosts` of their own: in a mount namespace, so for root only.
+/// Whether processes can have their own `/etc/hosts`. That needs a mount namespace, and so root.
 pub fn private_hosts() -> bool {
     let mut command = Command::new("unshare");
     command.args(["-m", "mount", "--bind", "/etc/hosts", "/etc/hosts"]).stderr(Stdio::null()).stdout(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }
 
-/// The program, behind a shell that gives it another `/etc/hosts` and becomes it.
+/// A shell command that replaces `/etc/hosts` and then execs the program.
 fn with_hosts(hosts: &Path) -> Command {
     let mut command = Command::new("unshare");
     let script = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
@@ -327,7 +329,8 @@ fn read(path: &Path) -> String {
     fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
 }
 
-/// The addresses that a node prints when it is ready; the last line means that all are printed. A kind of listener that it has not has port 0.
+/// Parses the addresses that a node prints when it is ready. Returns `None` until the last line is
+/// printed. A missing listener gets port 0.
 fn announced(stdout: &str) -> Option<Addresses> {
     let (list, _) = stdout.split_once("\nTry: ")?;
     let after = |kind: &str| {

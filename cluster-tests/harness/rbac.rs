@@ -1,4 +1,4 @@
-//! Files of credentials, and the client's side of SCRAM.
+//! File RBAC credentials for tests, and a SCRAM client.
 
 use std::fmt::Write;
 use std::fs;
@@ -12,11 +12,11 @@ use tempfile::TempDir;
 use troupemq_session::auth::password;
 use troupemq_session::auth::scram::Mechanism;
 
-/// Whom the files do not let in may come in otherwise.
+/// Passes clients that File RBAC does not accept on to the next authenticator.
 pub const PASS_ON: &str = "<next-extension-instead-of-fail>true</next-extension-instead-of-fail>";
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(100).expect("not 0");
 
-/// A user of the files.
+/// A user in the credentials file.
 #[derive(Debug, Clone)]
 pub struct User(String);
 
@@ -29,12 +29,12 @@ impl User {
         Self::hashed(name, &password::hash(password.as_bytes(), "saltsaltsaltsalt", ITERATIONS), role)
     }
 
-    /// With what stands in the file.
+    /// A user with a precomputed password hash.
     pub fn hashed(name: &str, hash: &str, role: &str) -> Self {
         Self::new(name, &format!("<password>{hash}</password>"), role)
     }
 
-    /// Logs in by SCRAM-SHA-256 and SCRAM-SHA-512.
+    /// A user with SCRAM-SHA-256 and SCRAM-SHA-512 credentials.
     pub fn scram(name: &str, password: &str, role: &str) -> Self {
         let keys = |mechanism| {
             password::scram_text(&password::scram_verifier(mechanism, password.as_bytes(), b"salt of 16 bytes", ITERATIONS))
@@ -44,13 +44,14 @@ impl User {
     }
 }
 
-/// The folder of the extension.
+/// The File RBAC extension folder.
 pub struct Rbac {
     directory: TempDir,
 }
 
 impl Rbac {
-    /// Roles are names with what they allow; `extension` is what stands in the extension's own configuration.
+    /// `roles` are names with their permissions. `extension` goes into the extension's own
+    /// configuration.
     pub fn new(users: &[User], roles: &[(&str, &[&str])], extension: &str) -> Self {
         let rbac = Self { directory: TempDir::new().expect("a directory") };
         fs::create_dir(rbac.path().join("conf")).expect("a directory");
@@ -67,12 +68,12 @@ impl Rbac {
         self.directory.path()
     }
 
-    /// The element that switches it on.
+    /// The `config.xml` element that enables File RBAC.
     pub fn element(&self) -> String {
         format!("<authentication><file-rbac><folder>{}</folder></file-rbac></authentication>", self.path().display())
     }
 
-    /// Puts other credentials in the place of those there are.
+    /// Replaces the credentials file.
     pub fn write(&self, users: &[User], roles: &[(&str, &[&str])]) {
         let mut xml = String::from("<file-rbac><users>");
         users.iter().for_each(|user| xml.push_str(&user.0));
@@ -91,7 +92,7 @@ impl Rbac {
         fs::rename(&new, self.path().join("conf/credentials.xml")).expect("a file");
     }
 
-    /// Replaced files.
+    /// The archived copies of replaced files.
     pub fn archived(&self) -> Vec<PathBuf> {
         let Ok(entries) = fs::read_dir(self.path().join("credentials-archive")) else { return Vec::new() };
         entries.filter_map(|entry| Some(entry.ok()?.path())).collect()
@@ -114,7 +115,8 @@ impl Scram {
         format!("n,,{}", self.bare)
     }
 
-    /// The last message for the server's first, and the signature that the server must answer with.
+    /// Returns the client-final message for a server-first message, and the expected server
+    /// signature.
     pub fn last(&self, challenge: &[u8]) -> (String, String) {
         let challenge = String::from_utf8(challenge.to_vec()).expect("text");
         let attribute = |name: &str| {

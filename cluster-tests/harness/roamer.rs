@@ -1,4 +1,4 @@
-//! A client with a persistent session that goes to another node whenever its connection is lost.
+//! A client with a persistent session that moves to another node whenever it loses its connection.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use troupemq_mqtt::packet::{PacketId, Publish};
 
 use super::client::{Client, Gone, Options, Session};
 
-/// A cluster that lost a node serves every session again within this, on a busy machine.
+/// Timeout for resuming a session after a node is lost, on a busy machine.
 const CONNECT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -21,12 +21,13 @@ pub struct Roamer {
     next: usize,
     client: Option<Client>,
     session: Session,
-    /// QoS 1 messages received, and the connection they came on last: what may come again with DUP.
+    /// The QoS 1 messages received, each with the connection it last arrived on. They may be
+    /// redelivered with DUP.
     received: HashMap<(PacketId, Bytes), u64>,
     pub connects: u64,
-    /// QoS 1 messages that came again, as the protocol allows after a lost connection.
+    /// The number of legal QoS 1 redeliveries after a lost connection.
     pub redelivered: u64,
-    /// What came again as it must not: on the same connection, or without DUP [MQTT-3.3.1-1].
+    /// Illegal redeliveries: on the same connection, or without DUP [MQTT-3.3.1-1].
     pub wrongly_redelivered: Vec<String>,
 }
 
@@ -48,7 +49,7 @@ impl Roamer {
         roamer
     }
 
-    /// The connected client; connects where there is none. The broker must still have the session.
+    /// Returns the client, reconnecting if necessary. The broker must still have the session.
     pub async fn client(&mut self) -> &mut Client {
         let deadline = Instant::now() + CONNECT;
         while self.client.is_none() {
@@ -75,7 +76,7 @@ impl Roamer {
         self.client.as_mut().expect("connected just now")
     }
 
-    /// The connection is gone; the next call goes to the next node.
+    /// Marks the connection as lost, so that the next call connects to the next node.
     pub fn lost(&mut self) {
         if let Some(client) = self.client.take() {
             self.session = client.into_session();
@@ -83,8 +84,8 @@ impl Roamer {
         self.next += 1;
     }
 
-    /// The next Application Message, each once; `None` when none came. What a QoS 1 subscriber is sent again after a lost connection
-    /// is recognised by its Packet Identifier and content.
+    /// The next Application Message, or `None` on timeout. QoS 1 redeliveries are recognised by
+    /// Packet Identifier and content, and skipped.
     pub async fn message(&mut self, within: Duration) -> Option<Publish> {
         let deadline = Instant::now() + within;
         loop {

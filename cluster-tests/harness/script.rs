@@ -1,4 +1,4 @@
-//! Programs that others wrote, run with a deadline.
+//! Runs external programs with a deadline.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::repository;
 
-/// What a program printed and how it ended.
+/// The output and exit status of a program.
 #[derive(Debug)]
 pub struct Finished {
     pub code: Option<i32>,
@@ -15,7 +15,7 @@ pub struct Finished {
     pub stderr: String,
 }
 
-/// Whether the tests with other people's clients are to be left out.
+/// Whether the tests with third-party clients are skipped.
 pub fn interop_skipped(test: &str) -> bool {
     let skipped = std::env::var("TROUPEMQ_SKIP_INTEROP").is_ok_and(|value| value == "1");
     if skipped {
@@ -24,7 +24,7 @@ pub fn interop_skipped(test: &str) -> bool {
     skipped
 }
 
-/// The interpreter with the clients' packages: `TROUPEMQ_PYTHON`, or that of `.venv`.
+/// The Python interpreter that has the client packages: `TROUPEMQ_PYTHON`, or the one in `.venv`.
 pub fn python() -> PathBuf {
     let path = std::env::var_os("TROUPEMQ_PYTHON").map_or_else(|| repository().join(".venv/bin/python"), PathBuf::from);
     assert!(
@@ -35,7 +35,7 @@ pub fn python() -> PathBuf {
     path
 }
 
-/// Starts a program; it ends with the guard.
+/// Starts a program, which is killed when the guard is dropped.
 pub fn start(command: &mut Command) -> Running {
     let program = command.get_program().to_string_lossy().into_owned();
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -45,7 +45,7 @@ pub fn start(command: &mut Command) -> Running {
     Running { child: Some(child), program }
 }
 
-/// Runs a program to its end.
+/// Runs a program to completion.
 pub fn run(command: &mut Command, within: Duration) -> Finished {
     start(command).finish(within)
 }
@@ -61,7 +61,8 @@ impl Running {
         self.end();
     }
 
-    /// Waits for the end and takes what was printed. Neither output may fill its pipe before: small outputs only, or read elsewhere.
+    /// Waits for the program to exit and collects its output. The output must fit into the pipes,
+    /// unless it is read elsewhere.
     pub fn finish(mut self, within: Duration) -> Finished {
         let mut child = self.child.take().expect("a running program");
         let (mut out, mut err) = (child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));

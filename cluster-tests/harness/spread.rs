@@ -1,4 +1,4 @@
-//! One address in front of several: connections go to them in turn, byte for byte.
+//! A round-robin TCP proxy in front of several nodes.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,7 +8,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 
-/// A load balancer without a mind. It ends, and its connections with it, when dropped.
+/// The proxy. Dropping it closes its connections.
 pub struct Spread {
     pub address: SocketAddr,
     _runtime: Runtime,
@@ -30,7 +30,7 @@ impl Spread {
     }
 }
 
-/// A refusal, and a reset, show as a closed socket.
+/// The client sees a refused or reset connection as a closed socket.
 async fn carry(client: TcpStream, target: SocketAddr) {
     let Ok(node) = TcpStream::connect(target).await else { return };
     for stream in [&client, &node] {

@@ -1,4 +1,4 @@
-//! Three nodes that make one cluster.
+//! A cluster of three nodes.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,7 @@ use super::{SOON, http, ports, wait};
 pub struct Trio {
     pub nodes: Vec<Node>,
     _home: TempDir,
-    /// Last, so that the machine is free when the nodes are gone.
+    /// Declared last, so that it is released after the nodes have exited.
     _permit: Permit,
 }
 
@@ -66,7 +66,7 @@ impl Trio {
         self.wait_ready();
     }
 
-    /// Waits until all nodes have announced themselves, say that they are up, and see three nodes alive.
+    /// Waits until all nodes have printed their addresses, report ready, and see three live nodes.
     pub fn wait_ready(&mut self) {
         self.nodes.iter_mut().for_each(Node::wait_ready);
         for node in &self.nodes {
@@ -76,7 +76,7 @@ impl Trio {
         }
     }
 
-    /// Waits until one node that was launched is ready, and all see three nodes alive.
+    /// Waits until one launched node is ready, and all nodes see three live nodes.
     pub fn wait_ready_one(&mut self, index: usize) {
         self.nodes[index].wait_ready();
         for node in &self.nodes {
@@ -95,7 +95,7 @@ impl Trio {
     }
 }
 
-/// The nodes alive, as one of them sees it.
+/// The number of live nodes, as `node` sees it.
 pub fn alive(node: &Node) -> u64 {
     cluster_details(node).and_then(|details| details["cluster-size"].as_u64()).unwrap_or(0)
 }
@@ -111,13 +111,13 @@ fn cluster_details(node: &Node) -> Option<serde_json::Value> {
     Some(component["details"].take())
 }
 
-/// The number of the node (from 0) that leads the shard of a key, as one of them sees it.
+/// The index of the node that leads the key's shard, as `node` sees it.
 pub fn leader_of(node: &Node, key: &str) -> Option<usize> {
     let ShardId(shard) = ShardId::of(key, SHARDS);
     leaders(node)?.into_iter().find_map(|(group, leader)| (group == shard.to_string()).then_some(leader))
 }
 
-/// Groups (`meta`, or the number of a shard) with the number of the node that leads each, as the status page has them.
+/// Each group (`meta` or a shard number) with the index of its leader, from the status page.
 pub fn leaders(node: &Node) -> Option<Vec<(String, usize)>> {
     let (_, page) = http::get_as(node.http(), "/", "text/html")?;
     let (_, groups) = page.split_once("Raft groups")?;

@@ -1,10 +1,10 @@
-//! Waiting for conditions.
+//! Polling for conditions.
 
 use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(20);
 
-/// Asks until the answer is there; panics with `what` when `within` has passed.
+/// Polls until `ask` returns a value. Panics with `what` after `within`.
 #[track_caller]
 pub fn until<T>(what: &str, within: Duration, mut ask: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + within;
@@ -17,7 +17,7 @@ pub fn until<T>(what: &str, within: Duration, mut ask: impl FnMut() -> Option<T>
     }
 }
 
-/// The same where asking waits.
+/// Like `until`, for an async condition.
 pub async fn until_async<T>(what: &str, within: Duration, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + within;
     loop {

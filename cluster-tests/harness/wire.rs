@@ -1,4 +1,5 @@
-//! Wires between the nodes of a cluster that can be cut: connections stay open and nothing passes, as with a pulled cable.
+//! TCP proxies between nodes that can be cut like a cable: connections stay open, but no data
+//! passes.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
@@ -10,7 +11,7 @@ use super::config::Config;
 use super::permit::Weight;
 use super::trio::Trio;
 
-/// Forwards to one node what another sends it, unless it is cut.
+/// Forwards traffic from one node to another, unless it is cut.
 pub struct Wire {
     port: u16,
     cut: watch::Sender<bool>,
@@ -56,10 +57,10 @@ async fn pump(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, is_cut:
     }
 }
 
-/// Three nodes; each reaches another by a wire of its own only.
+/// Three nodes that reach each other only through wires.
 pub struct WiredTrio {
     pub trio: Trio,
-    /// `wires[a][b]` carries what `a` dials to `b`.
+    /// `wires[a][b]` carries the connections that `a` opens to `b`.
     wires: Vec<Vec<Wire>>,
 }
 
@@ -76,7 +77,7 @@ impl WiredTrio {
             }
             let cluster = node.config.cluster.as_mut().expect("a cluster");
             cluster.all_ports = row.iter().map(|wire| wire.port).collect();
-            // What it says of itself leads nowhere: port 1 answers nobody.
+            // Advertise a closed port, so that peers cannot bypass the wires.
             cluster.external_port = Some(1);
             wires.push(row);
         }
@@ -84,13 +85,13 @@ impl WiredTrio {
         Self { trio, wires }
     }
 
-    /// Cuts a pair of nodes, or mends it.
+    /// Cuts or restores the link between two nodes.
     pub fn set_cut(&self, a: usize, b: usize, cut: bool) {
         self.wires[a][b].cut.send_replace(cut);
         self.wires[b][a].cut.send_replace(cut);
     }
 
-    /// Cuts a node from both others, or mends that.
+    /// Cuts or restores both links of a node.
     pub fn set_alone(&self, node: usize, cut: bool) {
         (0..3).filter(|other| *other != node).for_each(|other| self.set_cut(node, other, cut));
     }

@@ -1,4 +1,5 @@
-//! MQTT.js in Node.js and in a real browser. The scripts check by themselves and end with a reason when something is wrong.
+//! Tests with MQTT.js, in Node.js and in a real browser. The scripts make the assertions and exit
+//! with a reason on failure.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -27,7 +28,8 @@ fn passes(script: &str, arguments: &[String]) {
     assert!(finished.stdout.lines().filter(|line| line.starts_with("ok ")).count() >= 5, "{}", finished.stdout);
 }
 
-/// Where MQTT.js and the browser's driver are: `TROUPEMQ_NODE_MODULES`, or those that `make test-needs` installed.
+/// The directory with MQTT.js and the browser driver: `TROUPEMQ_NODE_MODULES`, or the one that
+/// `make test-needs` installs.
 fn modules() -> PathBuf {
     let path = std::env::var_os("TROUPEMQ_NODE_MODULES").map_or_else(|| repository().join(".node/node_modules"), PathBuf::from);
     assert!(

@@ -1,4 +1,4 @@
-//! Clients that others wrote.
+//! Interoperability tests with third-party MQTT clients.
 
 mod javascript;
 mod mosquitto;

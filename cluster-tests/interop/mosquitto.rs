@@ -1,4 +1,4 @@
-//! `mosquitto_pub` and `mosquitto_sub`.
+//! Tests with `mosquitto_pub` and `mosquitto_sub`.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -14,7 +14,7 @@ use crate::harness::script::{Finished, Running, interop_skipped, run, start};
 use crate::harness::{SOON, wait};
 
 const VERSIONS: [&str; 3] = ["mqttv31", "mqttv311", "5"];
-/// A client of mosquitto ends by itself within this; longer than its own `-W`.
+/// Timeout for a mosquitto client to exit. It is longer than the client's own `-W`.
 const WITHIN: Duration = Duration::from_secs(30);
 
 fn command(program: &str, address: SocketAddr, version: &str, arguments: &[&str]) -> Command {
@@ -28,7 +28,8 @@ fn publish(address: SocketAddr, version: &str, arguments: &[&str]) {
     assert_eq!(finished.code, Some(0), "{arguments:?}: {finished:?}");
 }
 
-/// A subscriber that prints `%t %q %r %p` of `count` messages, started; waits until its subscription is there.
+/// Starts a subscriber that prints `%t %q %r %p` for `count` messages, and waits until it has
+/// subscribed.
 fn subscribe(node: &Node, version: &str, count: usize, arguments: &[&str]) -> Running {
     let subacks = "com_hivemq_messages_outgoing_suback_count";
     let before = node.metric(subacks);
@@ -150,7 +151,7 @@ async fn members_of_a_shared_subscription_get_each_message_once() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     const MESSAGES: usize = 40;
-    // A member ends with the last message, which goes to everybody.
+    // The last message goes to every member and makes it exit.
     let member = || subscribe(&node, "5", MESSAGES + 1, &["-t", "$share/g/jobs/#", "-t", "end", "-q", "1", "-F", "%p"]);
     let members = [member(), member()];
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;

@@ -1,4 +1,5 @@
-//! Python's paho-mqtt, gmqtt and aiomqtt. The scripts check by themselves and end with a reason when something is wrong.
+//! Tests with Python's paho-mqtt, gmqtt and aiomqtt. The scripts make the assertions and exit with
+//! a reason on failure.
 
 use std::process::Command;
 use std::time::Duration;

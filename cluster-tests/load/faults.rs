@@ -1,4 +1,4 @@
-//! What the load tool says when something is wrong: with the server, with the machine, with the command line.
+//! Tests of how the load tool reports problems with the server, the machine and the command line.
 
 use std::process::Command;
 
@@ -23,7 +23,7 @@ fn a_server_that_loses_what_it_acknowledged_gives_1() {
             play(node.mqtt(), &format!("offline --sessions 3 --messages 25 --publishers 1 --drain 1 --mqtt {version}"));
         assert_eq!((code, figure(&json, "lost")), (Some(1), 45.0), "{}", json["figures"]);
         assert_eq!((&json["ok"], json["faults"][0].as_str()), (&false.into(), Some("45 acknowledged messages lost")));
-        // What the server keeps it may have.
+        // A load within the server's limit succeeds.
         let (code, json) = play(node.mqtt(), &format!("offline --sessions 3 --messages 10 --publishers 1 --mqtt {version}"));
         assert_eq!((code, figure(&json, "lost")), (Some(0), 0.0), "{}", json["faults"]);
     }
@@ -48,7 +48,7 @@ fn a_server_that_ends_gives_1_and_says_so() {
     assert!(told.contains("10 clients: lost: the server closed the connection"), "{told}");
 }
 
-/// As a fleet does.
+/// Refused clients retry, as real devices do.
 #[test]
 fn clients_that_are_turned_away_come_back_until_they_are_in() {
     let _permit = acquire(Weight::Node);
@@ -59,7 +59,8 @@ fn clients_that_are_turned_away_come_back_until_they_are_in() {
     );
     let node = Node::ready(Config { listeners, ..Config::default() });
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], port));
-    // Connections wait five seconds at most: some twenty get in, MQTT 3 is closed on and MQTT 5 told.
+    // Connections wait at most five seconds, so about twenty are accepted. Of the rest, MQTT 3
+    // clients are closed and MQTT 5 clients get a Reason Code.
     for version in ["3.1.1", "5"] {
         let before = node.metric(REFUSED);
         let json = fine(address, &format!("connect --clients 60 --burst --hold 0 --retry 100ms --mqtt {version}"));
@@ -68,7 +69,7 @@ fn clients_that_are_turned_away_come_back_until_they_are_in() {
         assert!(turned_away > 0.0, "{version}: nobody was turned away, which shows nothing");
         assert_eq!(node.metric(REFUSED) - before, turned_away, "{version}");
     }
-    // Without it whoever is turned away has failed.
+    // Without retries, a refused client counts as failed.
     let (code, json) = play(address, "connect --clients 60 --burst --hold 0");
     assert!(code == Some(1) && figure(&json, "not_connected") > 0.0, "{json}");
 }

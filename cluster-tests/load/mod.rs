@@ -1,5 +1,5 @@
-//! `troupemq bench`: every scene against one node and against mosquitto, in both versions, over TLS and WebSocket; and that it tells the truth when
-//! a server loses something.
+//! Tests of `troupemq bench`: every scene against one node and against mosquitto, with both
+//! protocol versions, over TLS and WebSocket. They also check that it reports lost messages.
 
 mod faults;
 mod transports;
@@ -19,26 +19,26 @@ use crate::harness::script::{Running, interop_skipped, run, start};
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, ports, program, repository, wait};
 
-/// A short scene ends within this, also where the machine is busy.
+/// Timeout for a short scene on a busy machine.
 const WITHIN: Duration = Duration::from_secs(60);
-/// Options of scenes that flow, for a test.
+/// Options that keep message scenes short.
 const SHORT: &str = "--warm-up 50ms --duration 200ms";
 
-/// The arguments in one line.
+/// Builds the command from space-separated arguments.
 fn bench(server: SocketAddr, arguments: &str) -> Command {
     let mut command = Command::new(program());
     command.arg("bench").args(arguments.split_whitespace()).arg(server.to_string()).args(["--quiet", "--json", "-"]);
     command
 }
 
-/// Plays a scene; exit status and JSON.
+/// Runs a scene. Returns the exit status and the JSON output.
 fn play(server: SocketAddr, arguments: &str) -> (Option<i32>, Value) {
     let finished = run(&mut bench(server, arguments), WITHIN);
     let json = serde_json::from_str(&finished.stdout);
     (finished.code, json.unwrap_or_else(|error| panic!("{arguments}: {error} in {finished:?}")))
 }
 
-/// Plays a scene that must be fine.
+/// Runs a scene that must succeed.
 #[track_caller]
 fn fine(server: SocketAddr, arguments: &str) -> Value {
     let (code, json) = play(server, arguments);
@@ -65,8 +65,8 @@ fn mosquitto(home: &TempDir, more: &str) -> (Running, SocketAddr) {
     (running, address)
 }
 
-/// Scenes whose messages are counted, with how many get each. Where no rate is given, messages are in flight until they are received: a queue that
-/// overflows would be the truth, and not what is tested here.
+/// The message scenes, each with its number of receivers per message. Without a rate, a message
+/// counts as in flight until it is received, so that no queue overflows.
 fn flows() -> [(String, f64); 6] {
     [
         (format!("pubsub --pairs 4 --qos 0 {SHORT}"), 1.0),
@@ -78,7 +78,7 @@ fn flows() -> [(String, f64); 6] {
     ]
 }
 
-/// Every scene, with the sums its JSON must have.
+/// Runs every scene and checks the totals in its JSON.
 fn every_scene(server: SocketAddr, version: &str) {
     for (scene, copies) in flows() {
         let json = fine(server, &format!("{scene} --mqtt {version}"));
@@ -125,7 +125,8 @@ fn every_scene_is_fine_with_a_node_and_leaves_nothing_behind() {
     assert_eq!(node.metric("com_hivemq_messages_retained_current"), 7.0);
 }
 
-/// More than sockets and the limits of waiting QoS 0 messages take: they come all at once, and a subscriber can read no faster.
+/// The retained messages exceed the socket buffers and the QoS 0 limits, because they are all due
+/// at once.
 #[test]
 fn retained_messages_of_qos_0_all_come_however_many_there_are() {
     let _permit = acquire(Weight::Node);
@@ -178,7 +179,7 @@ fn clients_go_on_at_the_next_node_and_nothing_acknowledged_is_lost() {
     trio.nodes[2].kill();
     let connections = |node: usize| trio.nodes[node].metric("com_hivemq_networking_connections_current");
     wait::until("all are at the others", WITHIN, || (connections(0) + connections(1) == 12.0).then_some(()));
-    // Another second of each publisher: what flows anew is part of what is counted.
+    // The measurement must include traffic after the reconnect.
     let after = [0, 1].map(|node| trio.nodes[node].metric("com_hivemq_messages_incoming_publish_count"));
     let flows = || [0, 1].map(|node| trio.nodes[node].metric("com_hivemq_messages_incoming_publish_count"));
     wait::until("messages flow again", WITHIN, || {
@@ -194,7 +195,7 @@ fn clients_go_on_at_the_next_node_and_nothing_acknowledged_is_lost() {
     assert!(json["times_ms"]["publisher_gap"]["max"].as_f64().unwrap() > 50.0, "{}", json["times_ms"]);
 }
 
-/// The table is for people.
+/// The default output is a human-readable table.
 #[test]
 fn without_json_it_prints_a_table() {
     let _permit = acquire(Weight::Node);

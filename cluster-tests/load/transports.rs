@@ -1,4 +1,4 @@
-//! The load tool over TLS, WebSocket, and both.
+//! Tests of the load tool over TLS, WebSocket, and both.
 
 use super::{SHORT, figure, fine, play};
 use crate::harness::SOON;
@@ -21,7 +21,7 @@ fn every_transport_carries_the_load() {
         let identity = format!("--cert {} --key {}", certificate.display(), key.display());
         let trusted = format!("--tls --server-name localhost --ca-file {} {identity}", ca.display());
         let tls = if is_tls { trusted.as_str() } else { "" };
-        // Large ones in frames and records of their own.
+        // Large payloads get their own frames and TLS records.
         for (version, payload) in [("3.1.1", "24"), ("5", "100000")] {
             let scene = format!(
                 "pubsub --pairs 2 --qos 2 --in-flight 2 --until-received --payload {payload} {SHORT} --mqtt {version} {websocket} {tls}"
@@ -37,13 +37,14 @@ fn every_transport_carries_the_load() {
         if !is_tls {
             continue;
         }
-        // All at once, more than rustls keeps tickets for: what is called resumed is.
+        // Connect more clients at once than rustls keeps tickets for. Those reported as resumed
+        // must really be.
         for (resume, resumed) in [("--tls-resume", 40.0), ("", 0.0)] {
             let json = fine(server, &format!("connect --clients 40 --burst --hold 0 {websocket} {tls} {resume}"));
             assert_eq!((figure(&json, "connected"), figure(&json, "resumed")), (40.0, resumed), "{kind} {resume}");
         }
         fine(server, &format!("connect --clients 2 --hold 0 {websocket} --tls --insecure {identity}"));
-        // Nobody is believed who should not be, and nobody comes in without a certificate.
+        // An untrusted server is rejected, and so is a client without a certificate.
         for (options, says) in
             [(format!("--tls {identity} --ca-file {}", ca.display()), "certificate"), ("--tls --insecure".to_owned(), "")]
         {

@@ -1,4 +1,4 @@
-//! What those who came in may not do, and how each version is told (spec/hivemq.md 4.7, 7.5).
+//! Tests of authorization, and of how each protocol version reports a denial.
 
 use troupemq_mqtt::packet::{PacketId, Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
@@ -12,7 +12,8 @@ use crate::harness::rbac::{Rbac, User};
 const VERSIONS: [ProtocolVersion; 3] = [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1, ProtocolVersion::V5];
 const LEVELS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
 
-/// `some` may share one filter within one group, and one with whatever group; may publish so and so; and may read add-on topics.
+/// Permissions of `some`: one filter shared in one group, one filter shared in any group,
+/// restricted publishing, and reading add-on topics.
 const SOME: &str = "\
 <permission><topic>own/#</topic></permission>\
 <permission><topic>work/+</topic><activity>SUBSCRIBE</activity><shared-subscription>SHARED</shared-subscription>\
@@ -44,7 +45,8 @@ fn user(version: ProtocolVersion, name: &str) -> Options {
     Options::of(version, name).username(name).password("secret")
 }
 
-/// One SUBSCRIBE of several filters; the codes and the Reason String of its SUBACK.
+/// Subscribes to several filters in one packet. Returns the codes and the Reason String of the
+/// SUBACK.
 async fn subscribe(client: &mut Client, filters: &[(&str, QoS)]) -> Result<(Vec<u8>, Option<String>), Gone> {
     let request = |(filter, qos): &(&str, QoS)| SubscriptionRequest {
         filter: (*filter).into(),
@@ -122,7 +124,7 @@ async fn each_filter_that_is_denied_is_told_and_mqtt_3_1_is_closed() {
     }
 }
 
-/// How a PUBLISH ends that is not taken: the code of its acknowledgement, and of the DISCONNECT.
+/// Sends a PUBLISH that is refused. Returns the codes of its acknowledgement and of the DISCONNECT.
 async fn ending(client: &mut Client, packet: Publish) -> (Option<ReasonCode>, Option<ReasonCode>) {
     let id = client.start_publish(packet).await.expect("sent");
     let code = client.closed().await;
@@ -170,7 +172,7 @@ async fn no_client_publishes_to_a_dollar_topic_whatever_it_may_do() {
     }
     let protocol_error = |version: ProtocolVersion| (None, version.is_v5().then_some(ReasonCode::ProtocolError));
     for version in VERSIONS {
-        // `$expired/#` is allowed to the one by a permission, `$dropped/#` to the other; it is not looked at.
+        // A permission for `$expired/#` or `$dropped/#` does not allow publishing there.
         for (name, topic) in
             [("some", "$expired/x"), ("some", "$dropped/x"), ("all2", "$dropped/x"), ("some", "$SYS/x"), ("some", "$")]
         {
@@ -195,7 +197,7 @@ async fn no_client_publishes_to_a_dollar_topic_whatever_it_may_do() {
                     }
                     other => panic!("{version:?} {topic}: {:?}", other.err()),
                 }
-                // Before it is asked who that is.
+                // The check comes before authentication.
                 let stranger = options.password("wrong");
                 match Client::try_connect(node.mqtt(), &stranger).await {
                     Err(ConnectError::Refused(connack)) if version.is_v5() => {
@@ -207,12 +209,12 @@ async fn no_client_publishes_to_a_dollar_topic_whatever_it_may_do() {
             }
         }
     }
-    // A Topic Alias does not help, neither where it is set nor later.
+    // A Topic Alias does not bypass the check, neither when it is set nor when it is used.
     let mut client = Client::connect(node.mqtt(), &user(ProtocolVersion::V5, "some")).await;
     let mut packet = publish("$expired/x", b"x", QoS::AtLeastOnce);
     packet.properties.topic_alias = Some(1);
     assert_eq!(ending(&mut client, packet).await, protocol_error(ProtocolVersion::V5));
-    // Not at the beginning of the name it is a character like any other.
+    // `$` is an ordinary character except at the start of a topic.
     let mut client = Client::connect(node.mqtt(), &user(ProtocolVersion::V5, "some")).await;
     client.publish("own/$x", b"fine", QoS::AtLeastOnce).await;
     assert_eq!(watcher.text().await, "fine");

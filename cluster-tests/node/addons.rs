@@ -1,4 +1,4 @@
-//! `$expired` and `$dead`, and the rule of nesting.
+//! Tests of `$expired` and `$dead`, and of their nesting.
 
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{QoS, ReasonCode};
@@ -100,7 +100,7 @@ async fn a_message_that_expires_in_a_queue_is_told() {
     assert_recent_ms(&message, "hmq-exp-timestamp");
     assert_eq!(message.properties.message_expiry_interval, None);
 
-    // Nobody subscribes to $expired any more: its messages are dead, once nested.
+    // Without a subscriber, $expired messages are dead, nested once.
     watcher.unsubscribe("$expired/#").await;
     watcher.subscribe("$dead/$expired/#", QoS::AtLeastOnce).await;
     publisher.try_publish(packet).await.expect("acknowledged");
@@ -109,7 +109,7 @@ async fn a_message_that_expires_in_a_queue_is_told() {
     assert_eq!(user_property(&message, "hmq-dead-origin"), Some("extension"));
     assert_eq!(user_property(&message, "hmq-exp-client"), Some("sleeper"));
 
-    // Nor to $dead: no $dead/$dead.
+    // Without a subscriber to $dead either, there is no $dead/$dead.
     watcher.unsubscribe("$dead/$expired/#").await;
     watcher.subscribe("$dead/$dead/#", QoS::AtLeastOnce).await;
     let count = "com_hivemq_messages_dead_topic_dead_count";

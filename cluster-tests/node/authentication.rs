@@ -1,4 +1,4 @@
-//! Who comes in: user names and passwords, certificates, SCRAM; and what those who come in may do.
+//! Tests of authentication by password, certificate and SCRAM, and of the resulting permissions.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -20,9 +20,9 @@ use crate::transports::pki::Pki;
 use crate::transports::relay::Way;
 
 const VERSIONS: [ProtocolVersion; 3] = [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1, ProtocolVersion::V5];
-/// The whole of an authentication may take this long.
+/// The broker's time limit for a whole authentication.
 const AUTHENTICATION_MAX: Duration = Duration::from_secs(30);
-/// `all` may do everything; `device` only what its own name stands in.
+/// `all` may do everything. `device` may use only topics that contain its own name.
 const ROLES: &[(&str, &[&str])] =
     &[("all", &["#", "$client-events/#"]), ("device", &["dev/${{username}}/#", "id/${{clientid}}", "one/+"])];
 
@@ -56,7 +56,7 @@ async fn refusal(node: &Node, options: &Options) -> (ReasonCode, Option<String>)
 #[tokio::test]
 async fn who_has_the_password_comes_in_and_nobody_else_in_every_version() {
     let _permit = acquire(Weight::Node);
-    // As an operator does it.
+    // Hash the password with the command, as an operator would.
     let mut hash = Command::new(program())
         .args(["password", "hash"])
         .stdin(Stdio::piped())
@@ -146,7 +146,7 @@ async fn what_a_client_does_is_what_its_role_allows() {
         for (filter, code) in [
             ("dev/ann/#", ReasonCode::GrantedQoS1),
             ("one/+", ReasonCode::GrantedQoS1),
-            // Allowed by HiveMQ, which compares the text.
+            // HiveMQ allows this, because it compares the filters as text.
             ("one/#", ReasonCode::NotAuthorized),
             ("dev/#", ReasonCode::NotAuthorized),
             ("$share/g/dev/ann/x", ReasonCode::GrantedQoS1),
@@ -181,7 +181,7 @@ async fn begin(node: &Node, client_id: &str, scram: &Scram, method: &str) -> (Cl
     (client, data)
 }
 
-/// The AUTH that the broker sends; its data.
+/// Receives the broker's AUTH and returns its data.
 async fn challenge(client: &mut Client, method: &str, code: ReasonCode) -> Bytes {
     match client.next_packet(SOON).await {
         Ok(Packet::Auth(auth)) => {
@@ -233,20 +233,20 @@ async fn scram_lets_in_who_proves_the_password_and_nobody_else() {
     let node = start(&files);
     for method in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
         let mut client = log_in(&node, "carol-1", method).await;
-        // With the rights of the user that was proved.
+        // The client has the permissions of the authenticated user.
         client.publish("dev/carol/x", b"", QoS::AtLeastOnce).await;
         assert_eq!(client.subscribe("dev/ann/#", QoS::AtMostOnce).await, ReasonCode::NotAuthorized);
         client.disconnect().await;
         for (user, password) in [("carol", "pencils"), ("ann", "secret"), ("nobody", "pencil")] {
             let scram = Scram::new(method, user, password);
-            // Five failures of one client id would be held off.
+            // Vary the client id, because five failures of one id would be throttled.
             let (mut client, data) = begin(&node, user, &scram, method).await;
             client.send(&further(method, &scram.last(&data).0)).await.expect("sent");
             assert_eq!(connack(&mut client).await.reason_code, ReasonCode::NotAuthorized, "{user}");
             client.closed().await;
         }
     }
-    // A name nobody has is always asked the same, or it would show.
+    // An unknown user always gets the same challenge, or it could be told from a real one.
     let nobody = Scram::new("SCRAM-SHA-256", "nobody", "");
     let salt = |data: Bytes| String::from_utf8_lossy(&data).split(",s=").nth(1).expect("a salt").to_owned();
     let (_one, first) = begin(&node, "c", &nobody, "SCRAM-SHA-256").await;
@@ -368,7 +368,7 @@ async fn before_connack_nothing_but_auth_is_processed_and_not_for_ever() {
     client.send(&early).await.expect("sent");
     assert_eq!(connack(&mut client).await.reason_code, ReasonCode::ProtocolError);
     client.closed().await;
-    // Also behind the last step, before it is answered.
+    // Also after the last step, before the broker responds.
     let (mut client, data) = begin(&node, "c", &scram, method).await;
     let mut both = bytes::BytesMut::new();
     for packet in [&further(method, &scram.last(&data).0), &early] {
@@ -376,7 +376,7 @@ async fn before_connack_nothing_but_auth_is_processed_and_not_for_ever() {
     }
     client.send_bytes(&both).await.expect("sent");
     assert_eq!(connack(&mut client).await.reason_code, ReasonCode::ProtocolError);
-    // Behind a password that is wrong, where a client need not wait.
+    // Also after a CONNECT with a password, where a client need not wait for CONNACK.
     for password in ["wrong", "secret"] {
         let mut client = Client::raw(node.mqtt(), ProtocolVersion::V5).await.expect("a socket");
         let mut both = bytes::BytesMut::new();
@@ -503,7 +503,7 @@ async fn a_certificate_stands_for_the_user_it_names_on_its_listener_alone() {
         device.publish("dev/device-7/x", b"", QoS::AtLeastOnce).await;
         let expected = if version.is_v5() { ReasonCode::NotAuthorized } else { ReasonCode::UnspecifiedError };
         assert_eq!(device.subscribe("dev/#", QoS::AtMostOnce).await, expected);
-        // A password speaks for itself.
+        // A password takes precedence.
         let mut other = Client::connect(address, &Options::of(version, "d").username("root").password("toor")).await;
         other.ping().await;
     }
@@ -517,12 +517,12 @@ async fn a_certificate_stands_for_the_user_it_names_on_its_listener_alone() {
     assert_eq!(code(unknown, &Options::v5("c")).await, ReasonCode::NotAuthorized);
     let nobody = over(None, b"").await;
     assert_eq!(code(nobody, &Options::v5("c")).await, ReasonCode::BadUserNameOrPassword);
-    // What a proxy says of a certificate lets nobody in.
+    // A certificate name from a PROXY header does not authenticate a client.
     let told: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x1F\xC0\x00\x02\x01\x0A\x00\x00\x01\xC0\x00\x07\x5B\
         \x20\x00\x10\x03\x00\x00\x00\x00\x22\x00\x08device-7";
     let proxied = over(None, told).await;
     assert_eq!(code(proxied, &Options::v5("c")).await, ReasonCode::BadUserNameOrPassword);
-    // A certificate of another authority ends the handshake, which is counted and said.
+    // A certificate from another authority fails the handshake, which is counted and logged.
     let stranger = Way { tls: Some(pki.client_of(&Pki::new(), "device-7")), ..Way::default() }.relay(broker).await;
     assert!(Client::try_connect(stranger, &Options::v5("c")).await.is_err());
     wait::until("the handshake is counted", SOON, || (node.metric("troupemq_tls_handshakes_failed_total") == 1.0).then_some(()));
@@ -530,7 +530,7 @@ async fn a_certificate_stands_for_the_user_it_names_on_its_listener_alone() {
     assert!(log.contains("TLS handshake failed") && log.contains("127.0.0.1"), "{log}");
 }
 
-/// cases.md, row 99.
+/// Case 99.
 #[tokio::test]
 async fn those_who_try_again_and_again_are_held_off_and_nobody_else_is() {
     let _permit = acquire(Weight::Node);
@@ -561,10 +561,10 @@ async fn those_who_try_again_and_again_are_held_off_and_nobody_else_is() {
     }
     assert_eq!(codes.len(), 120, "everybody is told: {codes:?}");
     let held_off = codes.iter().filter(|code| **code == ReasonCode::ConnectionRateExceeded).count();
-    // How many depends on how long all this takes: failures are forgotten at one a second.
+    // The number depends on timing, because failures are forgotten at one per second.
     assert!(held_off > 0, "each of {} is looked at", codes.len());
     assert_eq!(node.metric("troupemq_login_failures_total{cause=\"too-many-failures\"}"), held_off as f64);
-    // And after a while the right password is heard again.
+    // After a while the correct password is accepted again.
     let ann = Options::v5("ann").username("ann").password("secret");
     wait::until_async("the user is forgiven", SOON, async || {
         tokio::time::sleep(Duration::from_millis(300)).await;

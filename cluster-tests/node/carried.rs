@@ -1,5 +1,6 @@
-//! Everything that a PUBLISH carries, and every subscription option, on each way that a message can take: live, from a queue, from a queue
-//! after `kill -9`, as retained message, as Will, to each protocol version. What is to arrive is computed here.
+//! Tests every PUBLISH field and subscription option on every route: live, queued, queued across
+//! `kill -9`, retained and as a will, to each protocol version. The tests compute the expected
+//! messages.
 
 use troupemq_mqtt::packet::{Publish, PublishProperties, RetainHandling, SubscriptionOptions, Will, WillProperties};
 use troupemq_mqtt::{ProtocolVersion, QoS};
@@ -11,7 +12,7 @@ use crate::harness::permit::{Weight, acquire};
 
 pub const VERSIONS: [ProtocolVersion; 3] = [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1, ProtocolVersion::V5];
 pub const LEVELS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
-/// Long enough that no test sees its end.
+/// Long enough not to expire during a test.
 const EXPIRY_S: u32 = 3_000;
 
 pub fn options(qos: QoS) -> SubscriptionOptions {
@@ -27,7 +28,7 @@ pub fn name(version: ProtocolVersion) -> &'static str {
     }
 }
 
-/// Every property that a PUBLISH from a client may have, but a Topic Alias.
+/// Every property that a client's PUBLISH may have, except a Topic Alias.
 pub fn all_properties(text: bool) -> PublishProperties {
     let property = |name: &str, value: &str| (name.into(), value.into());
     PublishProperties {
@@ -36,7 +37,7 @@ pub fn all_properties(text: bool) -> PublishProperties {
         topic_alias: None,
         response_topic: Some("answers/ünïcode here".into()),
         correlation_data: Some(bytes::Bytes::from_static(b"\x00\xff binary")),
-        // Names again, an empty name, an empty value, in this order [MQTT-3.3.2-18].
+        // Repeated names, an empty name and an empty value must keep their order [MQTT-3.3.2-18].
         user_properties: vec![
             property("z", "1"),
             property("a", "2"),
@@ -50,12 +51,12 @@ pub fn all_properties(text: bool) -> PublishProperties {
     }
 }
 
-/// A message with all of it.
+/// A message with all properties.
 pub fn full(topic: &str, payload: &str, qos: QoS, retain: bool) -> Publish {
     Publish { retain, properties: all_properties(true), ..publish(topic, payload.as_bytes(), qos) }
 }
 
-/// What a subscriber is to receive of a message.
+/// The message that a subscriber should receive.
 #[derive(Debug, Clone)]
 pub struct Expected {
     pub message: Publish,
@@ -119,7 +120,8 @@ fn identifier(version: ProtocolVersion, qos: QoS) -> Option<u32> {
 }
 
 impl Subscriber {
-    /// What it is to receive of these messages: those of QoS 0 only where it is connected (spec/hivemq.md 2.2).
+    /// The messages that this subscriber should receive. QoS 0 is delivered only while it is
+    /// connected.
     pub fn expects(&self, messages: &[Publish], connected: bool) -> Vec<Expected> {
         let copy = |message: &Publish| Expected {
             message: message.clone(),
@@ -138,7 +140,7 @@ impl Subscriber {
         for _ in expected {
             received.push(client.message().await);
         }
-        // Messages of different QoS need not keep their order [MQTT-4.6.0-5]; each has a payload of its own.
+        // Messages of different QoS may be reordered [MQTT-4.6.0-5], so match them by payload.
         let mut expected: Vec<_> = expected.iter().collect();
         expected.sort_by(|a, b| a.message.payload.cmp(&b.message.payload));
         received.sort_by(|a, b| a.payload.cmp(&b.payload));
@@ -284,14 +286,14 @@ async fn a_will_arrives_whole() {
             }
         }
     }
-    // Retained wills, as what they are from then on; found a moment after they were delivered.
+    // A retained will becomes a retained message shortly after its delivery.
     let mut late = Client::connect(node.mqtt(), &Options::v5("late")).await;
     for will in &wills {
         late.subscribe_as(&will.topic, options(QoS::ExactlyOnce), Some(9)).await;
         let expected = Expected { message: will.clone(), qos: will.qos, retain: true, identifiers: vec![9] };
         expected.check(&late.message().await, late.version, "retained will");
     }
-    // A delayed will is published by the node that comes back, and waits for those who are away.
+    // The restarted node publishes a delayed will, and queues it for offline subscribers.
     let will = dies(&node, QoS::ExactlyOnce, false, 4).await;
     for subscriber in &mut all {
         subscriber.sleep().await;
@@ -300,7 +302,7 @@ async fn a_will_arrives_whole() {
     node.start();
     for subscriber in &mut all {
         subscriber.wake(node.mqtt()).await;
-        // Those of QoS 0 may be back in time or not.
+        // QoS 0 subscribers may or may not have reconnected in time.
         if subscriber.qos != QoS::AtMostOnce {
             let expected = subscriber.expects(std::slice::from_ref(&will), false);
             subscriber.receives(&expected, "delayed will").await;
@@ -318,7 +320,7 @@ pub struct Choice {
 }
 
 impl Choice {
-    /// Eight choices, numbered.
+    /// Returns one of eight combinations.
     pub fn number(n: u32, qos: QoS) -> Self {
         let identifier = (n & 4 != 0).then_some(10 + qos as u32);
         Self { no_local: n & 1 != 0, retain_as_published: n & 2 != 0, identifier, qos }
@@ -331,8 +333,8 @@ impl Choice {
     }
 }
 
-/// What overlapping subscriptions make of a message: one copy with the highest QoS, all identifiers, and RETAIN as published where one of
-/// them wants it; none where all of them leave out what the client published itself.
+/// The result of overlapping subscriptions: one copy with the highest QoS and all identifiers.
+/// RETAIN is kept if any has Retain As Published. There is no copy if No Local excludes them all.
 pub fn merged(choices: &[Choice], message: &Publish, own: bool) -> Option<Expected> {
     let wanted: Vec<_> = choices.iter().filter(|choice| !own || !choice.no_local).collect();
     let qos = wanted.iter().map(|choice| choice.qos).max()?.min(message.qos);
@@ -379,7 +381,8 @@ impl Overlapping {
         for _ in &expected {
             received.push(client.message().await);
         }
-        // Messages of one QoS keep their order, those of different ones need not [MQTT-4.6.0-5]; their payload begins with it.
+        // Only messages of the same QoS keep their order [MQTT-4.6.0-5]. Each payload starts with
+        // its QoS.
         expected.sort_by_key(|expected| expected.message.payload[0]);
         received.sort_by_key(|message| message.payload[0]);
         for (expected, received) in expected.iter().zip(&received) {
@@ -412,13 +415,14 @@ async fn overlapping_subscriptions_with_all_options_make_one_copy_of_each_messag
             publisher.try_publish(message.clone()).await.expect("acknowledged");
         }
     }
-    // Half of them wake before the restart, half after it.
+    // Half the clients reconnect before the restart, and half after it.
     let (before, after) = all.split_at(all.len() / 2);
     for one in before {
         let mut client = Client::connect(node.mqtt(), &one.options).await;
         one.receives(&mut client, &one.messages(), false, "queued").await;
         drop(client);
-        // Commands of a shard are stored in their order: with this CONNACK the acknowledgements before it are stored too.
+        // A shard stores commands in order, so this CONNACK proves that the earlier
+        // acknowledgements are stored.
         Client::connect(node.mqtt(), &one.options).await.ping().await;
     }
     node.kill();
@@ -427,7 +431,7 @@ async fn overlapping_subscriptions_with_all_options_make_one_copy_of_each_messag
         let mut client = Client::connect(node.mqtt(), &one.options).await;
         one.receives(&mut client, &one.messages(), false, "after the restart").await;
     }
-    // The options came back too.
+    // The subscription options survived too.
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     for one in &all {
         let mut client = Client::connect(node.mqtt(), &one.options).await;
@@ -489,7 +493,7 @@ async fn retain_handling_knows_which_subscriptions_are_new() {
         let mut client = Client::connect(node.mqtt(), &who.clone().clean_start(true)).await;
         check(&mut client, handling, true, "clean start").await;
     }
-    // MQTT 3 has no choice: each SUBSCRIBE sends.
+    // MQTT 3 has no Retain Handling, so every SUBSCRIBE sends retained messages.
     for version in [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1] {
         let mut client = Client::connect(node.mqtt(), &Options::of(version, name(version))).await;
         for what in ["new", "again"] {
@@ -500,7 +504,7 @@ async fn retain_handling_knows_which_subscriptions_are_new() {
     }
 }
 
-/// cases.md 76 and 77.
+/// Cases 76 and 77.
 #[tokio::test]
 async fn identifiers_are_those_of_the_last_subscribe_and_of_shared_subscriptions() {
     let _permit = acquire(Weight::Node);
@@ -525,7 +529,7 @@ async fn identifiers_are_those_of_the_last_subscribe_and_of_shared_subscriptions
             let message = client.message().await;
             assert_eq!((identifiers(&message), message.qos), (vec![7], qos));
         }
-        // MQTT 5 section 3.3.4: as often as subscriptions have it.
+        // MQTT 5 section 3.3.4: an identifier appears once per subscription that has it.
         publisher.publish("same/x", b"", QoS::AtLeastOnce).await;
         assert_eq!(identifiers(&client.message().await), [8, 8]);
     };
@@ -547,7 +551,7 @@ async fn identifiers_are_those_of_the_last_subscribe_and_of_shared_subscriptions
     }
 }
 
-/// cases.md 80: one copy of a live or queued message, one of a retained message for each subscription.
+/// Case 80: one copy of a live or queued message, and one retained copy per subscription.
 #[tokio::test]
 async fn overlapping_subscriptions_of_mqtt_3_make_one_copy_live_and_queued() {
     let _permit = acquire(Weight::Node);

@@ -1,4 +1,4 @@
-//! The commands that need no running broker, and the files that come with it.
+//! Tests of the commands that need no running broker, and of the shipped configuration files.
 
 use std::process::Command;
 use std::time::Duration;

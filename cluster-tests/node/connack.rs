@@ -1,4 +1,4 @@
-//! What CONNACK and DISCONNECT tell beyond their code, and text that is not wanted in names.
+//! Tests of CONNACK and DISCONNECT properties, and of UTF-8 validation in names.
 
 use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
@@ -21,14 +21,14 @@ async fn response_information_is_made_for_each_client_that_asks() {
     assert_eq!(information("asker", Some(true)).await.as_deref(), Some("responses/asker"));
     assert_eq!(information("silent", None).await, None);
     assert_eq!(information("no", Some(false)).await, None);
-    // An id that the broker made is one too.
+    // The same applies to a client id that the broker assigned.
     let options = Options::v5("").with(|connect| connect.properties.request_response_information = Some(true));
     let properties = Client::connect(node.mqtt(), &options).await.connack.unwrap().properties;
     let id = properties.assigned_client_identifier.expect("an id");
     assert_eq!(properties.response_information.as_deref(), Some(format!("responses/{id}").as_str()));
 }
 
-/// spec/hivemq.md 9.8.
+/// The DISCONNECT at shutdown carries the configured Server Reference.
 #[tokio::test]
 async fn a_node_that_stops_sends_its_clients_to_another_server() {
     let _permit = acquire(Weight::Node);
@@ -85,7 +85,7 @@ async fn a_node_whose_clients_are_to_move_refuses_them_all() {
     }
 }
 
-/// spec/hivemq.md 1.6: with and without the validation.
+/// Runs with and without UTF-8 validation.
 #[tokio::test]
 async fn control_and_non_characters_in_names_are_refused_where_utf8_is_validated() {
     let _permit = acquire(Weight::Node);

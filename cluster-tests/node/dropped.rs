@@ -1,4 +1,4 @@
-//! `$dropped`.
+//! Tests of `$dropped`.
 
 use troupemq_mqtt::QoS;
 
@@ -26,7 +26,7 @@ async fn a_full_queue_drops_the_oldest_message_where_so_configured() {
     assert_eq!(kept, ["3", "4", "5"]);
 }
 
-/// What a connected client was not sent yet may go, however few messages it takes at a time.
+/// Any message not yet sent to a connected client may be discarded, however small its window.
 #[tokio::test]
 async fn a_full_queue_of_a_slow_client_drops_the_oldest_message_that_is_not_in_flight() {
     let _permit = acquire(Weight::Node);
@@ -51,7 +51,7 @@ async fn a_full_queue_of_a_slow_client_drops_the_oldest_message_that_is_not_in_f
     slow.nothing().await;
 }
 
-/// What a member of a shared subscription has in flight stays the member's; the next oldest goes.
+/// A message in flight to a member is kept, and the next oldest is discarded.
 #[tokio::test]
 async fn a_full_queue_of_a_shared_subscription_drops_the_oldest_message_that_no_member_has() {
     let _permit = acquire(Weight::Node);
@@ -78,7 +78,7 @@ async fn a_full_queue_of_a_shared_subscription_drops_the_oldest_message_that_no_
         held = slow.message().await;
         assert_eq!(held.payload, expected);
     }
-    // Nobody there: the oldest is the oldest.
+    // With no member connected, the oldest message is discarded.
     slow.reset();
     for number in 8..=11 {
         publisher.publish("full", number.to_string().as_bytes(), QoS::AtLeastOnce).await;
@@ -87,7 +87,8 @@ async fn a_full_queue_of_a_shared_subscription_drops_the_oldest_message_that_no_
     watcher.nothing().await;
 }
 
-/// Publishes five messages to an offline session with room for three; tells what the session receives then.
+/// Publishes five messages to an offline session with a queue of three. Returns the messages that
+/// it then receives.
 async fn dropped_of(strategy: &str, dropped: &[&str]) -> Vec<String> {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(with_queue(3, strategy));
@@ -164,7 +165,7 @@ async fn a_message_above_a_clients_maximum_packet_size_is_dropped_for_it() {
     assert_eq!(small.text().await, "fits");
 }
 
-/// Also a QoS 2 message, which moved into the own queue of the member that was chosen for it.
+/// This includes a QoS 2 message that has moved into the chosen member's own queue.
 #[tokio::test]
 async fn what_is_too_large_for_the_only_member_of_a_shared_subscription_is_dropped_for_the_shared_subscription() {
     let _permit = acquire(Weight::Node);

@@ -1,4 +1,5 @@
-//! The event log: a line for each of HiveMQ's formats, made by real clients (spec/hivemq.md 9.9), and our own of failed logins.
+//! Tests of `event.log`. Real clients produce each of HiveMQ's line formats, and the additional
+//! line for failed logins.
 
 use std::fs;
 
@@ -16,7 +17,7 @@ use crate::harness::rbac::{Rbac, Scram, User};
 use crate::harness::{SOON, wait};
 use crate::transports::relay::Way;
 
-/// What the log holds behind the time of each line.
+/// The lines of the log, without their timestamps.
 fn lines(node: &Node) -> Vec<String> {
     let text = fs::read_to_string(node.data().join("log/event.log")).unwrap_or_default();
     let line = |line: &str| {
@@ -68,7 +69,7 @@ async fn what_happens_to_clients_is_written_in_hivemqs_words() {
     let mut node = Node::ready(config(&files));
     let (address, port) = (node.mqtt(), node.mqtt().port());
 
-    // Come and go.
+    // Connect and disconnect.
     let client = Client::connect(address, &user("polite").expiry(600).clean_start(false)).await;
     told(&node, "Client ID: polite, IP: 127.0.0.1, Clean Start: false, Session Expiry: 600 connected.");
     client.disconnect().await;
@@ -87,7 +88,7 @@ async fn what_happens_to_clients_is_written_in_hivemqs_words() {
     let mut ended = Vec::new();
     for version in [ProtocolVersion::V3_1_1, ProtocolVersion::V5] {
         let options = Options::of(version, &format!("same {version:?}")).username("u").password("right-password");
-        // It reads nothing, nor sees its end.
+        // This client does not read, so it does not notice its disconnect.
         let first = Client::connect(address, &options).await;
         let second = Client::connect(address, &options).await;
         second.disconnect().await;
@@ -117,7 +118,7 @@ async fn what_happens_to_clients_is_written_in_hivemqs_words() {
     let why = "qos: 1, reason: The shared subscription message queue is full.";
     told(&node, &format!("{dropped} shared subscription group: g/work/+, topic: work/x, {why}"));
 
-    // An answer that its client cannot take, nor expect.
+    // A response that exceeds the client's Maximum Packet Size.
     let mut small = Client::connect(address, &user("small").maximum_packet_size(40)).await;
     let request = |_| SubscriptionRequest {
         filter: "t".into(),
@@ -140,7 +141,7 @@ async fn what_happens_to_clients_is_written_in_hivemqs_words() {
     assert_eq!(node.metric("com_hivemq_messages_dropped_mqtt_packet_too_large_count"), 1.0);
     small.ping().await;
 
-    // A session that ends by itself.
+    // A session that expires.
     Client::connect(address, &user("brief").expiry(1)).await.disconnect().await;
     wait::until("the end of the session is told", SOON, || {
         let all = lines(&node);
@@ -166,7 +167,7 @@ async fn what_happens_to_clients_is_written_in_hivemqs_words() {
     told(&node, "Sent AUTH to Client ID: exchange, IP: 127.0.0.1, reason code: CONTINUE_AUTHENTICATION.");
     told(&node, "Received AUTH from Client ID: exchange, IP: 127.0.0.1, reason code: CONTINUE_AUTHENTICATION.");
 
-    // Who is not let in; and nobody writes a line of another.
+    // Refused logins. A client id cannot forge a log line.
     let forger = "x\n2026-01-01 00:00:00,000 - Client ID: forged";
     let code = refused(address, &Options::v5(forger).username("u\r").password("wrong-password")).await;
     assert_eq!(code, ReasonCode::NotAuthorized);
@@ -182,7 +183,7 @@ async fn what_happens_to_clients_is_written_in_hivemqs_words() {
          or password are missing.",
     );
 
-    // The last lines are there when the node has stopped, and its next start goes on behind them.
+    // Shutdown flushes the last lines, and the next start appends to them.
     node.stop();
     told(&node, "Client ID: publisher, IP: 127.0.0.1 was disconnected. reason: Server shutting down.");
     let before = lines(&node);
@@ -193,7 +194,7 @@ async fn what_happens_to_clients_is_written_in_hivemqs_words() {
     }
     assert!(!before.iter().any(|line| line.contains("password") && !line.contains("username or password are missing")));
     assert!(before.iter().all(|line| !line.starts_with("Client ID: forged")), "{before:#?}");
-    // A log that is removed is made anew; one that is not wanted is not.
+    // A deleted log is recreated. A disabled one is not.
     node.start();
     fs::remove_file(node.data().join("log/event.log")).expect("a file");
     Client::connect(node.mqtt(), &user("after")).await.disconnect().await;
@@ -201,7 +202,7 @@ async fn what_happens_to_clients_is_written_in_hivemqs_words() {
     assert!(!lines(&node).iter().any(|line| line.contains("publisher")));
 }
 
-/// Behind a proxy each client is judged by its own address, not by the proxy's.
+/// Behind a proxy, each client is throttled and logged by its own address.
 #[tokio::test]
 async fn a_client_behind_a_proxy_is_judged_and_written_by_its_own_address() {
     let _permit = acquire(Weight::Node);

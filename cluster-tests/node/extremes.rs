@@ -1,4 +1,4 @@
-//! Legal input at the edges: long names, large packets, peers that do not read.
+//! Tests of extreme but legal input: long names, large packets, and clients that do not read.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::harness::{SOON, wait};
 /// The longest MQTT string.
 const LONGEST: usize = 65_535;
 
-/// Names of this length made record keys that the storage engine refused, and a node that stopped at the same log entry at each start.
+/// Names of this length must not produce record keys that the storage engine refuses. That would
+/// stop the node at the same log entry on every start.
 #[tokio::test]
 async fn the_longest_names_work_and_survive_kill_and_restart() {
     let _permit = acquire(Weight::Node);
@@ -47,7 +48,8 @@ async fn the_longest_names_work_and_survive_kill_and_restart() {
     assert_eq!(fresh.text().await, "four");
 }
 
-/// [MQTT-3.1.2-5]: an expiry of 0 ends the session with *this* connection; what it has until then is delivered.
+/// [MQTT-3.1.2-5]: an expiry of 0 ends the session with *this* connection, so its queued messages
+/// are still delivered.
 #[tokio::test]
 async fn a_session_resumed_with_expiry_0_gets_what_waits_for_it() {
     let _permit = acquire(Weight::Node);
@@ -71,7 +73,8 @@ async fn a_session_resumed_with_expiry_0_gets_what_waits_for_it() {
     assert!(!sleeper.session_present());
 }
 
-/// A SUBSCRIBE of 71 MB passed for a small command and could not be sent between nodes; it took its node out of the cluster.
+/// A SUBSCRIBE of 71 MB cannot be sent between nodes. It must be refused without affecting the
+/// node.
 #[tokio::test]
 async fn a_subscribe_too_large_to_replicate_is_refused_alone() {
     let _permit = acquire(Weight::Node);
@@ -98,7 +101,7 @@ async fn a_subscribe_too_large_to_replicate_is_refused_alone() {
     assert_eq!(other.text().await, "served");
 }
 
-/// More retained bytes than a node lets wait for one shard; what did not fit was dropped without a word.
+/// The retained messages exceed the bytes that a node buffers for one shard. None may be dropped.
 #[tokio::test]
 async fn a_persistent_subscriber_gets_all_retained_messages_however_large() {
     const MESSAGES: usize = 90;
@@ -119,7 +122,7 @@ async fn a_persistent_subscriber_gets_all_retained_messages_however_large() {
     }
 }
 
-/// Answers that nobody takes must not pile up: the broker stops reading instead.
+/// Unread responses must not pile up, so the broker stops reading from the client.
 #[tokio::test]
 async fn a_client_that_does_not_read_is_not_read() {
     const FLOOD_BYTES: usize = 64 * 1024 * 1024;
@@ -140,7 +143,7 @@ async fn a_client_that_does_not_read_is_not_read() {
     other.ping().await;
 }
 
-/// spec/hivemq.md 9.1.
+/// Above `max-connections`, an MQTT 5 client is refused with Quota Exceeded, as in HiveMQ.
 #[tokio::test]
 async fn above_max_connections_a_client_is_told_quota_exceeded() {
     let _permit = acquire(Weight::Node);
@@ -162,7 +165,7 @@ async fn above_max_connections_a_client_is_told_quota_exceeded() {
     }
 }
 
-/// Topic Names of legal bytes that are easily taken for something else.
+/// Legal Topic Names that are easy to misinterpret.
 const ODD_NAMES: [&str; 12] = [
     "/",
     "//",
@@ -210,7 +213,7 @@ async fn names_of_any_legal_bytes_work_everywhere_and_survive_kill_and_restart()
         let mut sleeper = Client::connect(node.mqtt(), &Options::v5(name).persistent()).await;
         assert!(sleeper.session_present(), "{name:?}");
         let mut texts = Vec::new();
-        // By its own subscription and by the shared one, of which it is the only member.
+        // Each message arrives through the client's own subscription and through the shared one.
         for _ in 0..8 {
             let message = sleeper.message().await;
             assert_eq!(&*message.topic, name);
@@ -224,12 +227,13 @@ async fn names_of_any_legal_bytes_work_everywhere_and_survive_kill_and_restart()
         fresh.subscribe(name, QoS::AtLeastOnce).await;
         let kept = fresh.message().await;
         assert_eq!((&*kept.topic, &*kept.payload), (name, &b"kept"[..]));
-        // Removed, so that the next filter finds its own only.
+        // Delete it, so that the next filter matches only its own message.
         fresh.publish_retained(name, b"", QoS::AtLeastOnce).await;
     }
 }
 
-/// Topics of 65,535 bytes, in one level and in 65,536 of them, by wildcards, as Will, shared and dead.
+/// Topics of 65,535 bytes, with one level and with 65,536, work with wildcards, as wills, in shared
+/// subscriptions and as dead messages.
 #[tokio::test]
 async fn the_longest_topics_match_wildcards_and_are_wills_and_shared() {
     let _permit = acquire(Weight::Node);
@@ -259,12 +263,12 @@ async fn the_longest_topics_match_wildcards_and_are_wills_and_shared() {
         }
         kept.unsubscribe(filter).await;
     }
-    // `$dead/` does not fit in front of it: no dead message, and no harm.
+    // The topic is too long for the `$dead/` prefix, so no dead message is published.
     publisher.publish(&plain, b"nobody", QoS::AtLeastOnce).await;
     publisher.ping().await;
 }
 
-/// Case 89: what one client left there must not break others.
+/// Case 89: one client's retained messages must not break other clients.
 #[tokio::test]
 async fn strange_retained_messages_reach_who_can_take_them_and_close_nobody() {
     let _permit = acquire(Weight::Node);

@@ -1,4 +1,4 @@
-//! Metrics and the health API.
+//! Tests of the metrics endpoint and the health API.
 
 use troupemq_mqtt::QoS;
 
@@ -8,7 +8,7 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, http, wait};
 
-/// Names that dashboards of HiveMQ query (spec of its charts), and those of the add-ons.
+/// The metrics that HiveMQ's dashboards query, and those of the add-ons.
 const NAMES: &[&str] = &[
     "messages_incoming_connect_count",
     "messages_incoming_pingreq_count",

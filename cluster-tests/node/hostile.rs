@@ -1,5 +1,5 @@
-//! Clients that mean no good, or behave so: they cost their own connection and a bounded amount of memory, and the others are served
-//! meanwhile.
+//! Tests with misbehaving clients. Each may lose its own connection and use a bounded amount of
+//! memory, while other clients are still served.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -22,8 +22,8 @@ const MIB: usize = 1024 * 1024;
 const CONNECTIONS: &str = "com_hivemq_networking_connections_current";
 const CONNECT_5: &[u8] = &[0x10, 0x0F, 0, 4, b'M', b'Q', b'T', b'T', 5, 2, 0, 0, 0, 0, 2, b'h', b'5'];
 
-/// Goes on with `attack` while another client publishes and receives; it must be served within the usual time, all the time, and
-/// once more afterwards. The node's memory may grow by `memory`, bytes.
+/// Runs `attack` while another client publishes and receives. That client must be served on time
+/// throughout and afterwards. The node's memory may grow by `memory` bytes.
 async fn while_others_are_served<T>(node: &Node, memory: usize, attack: impl Future<Output = T>) -> T {
     let mut probe = Client::connect(node.mqtt(), &Options::v5("probe")).await;
     probe.subscribe("probe", QoS::AtLeastOnce).await;
@@ -40,7 +40,7 @@ async fn while_others_are_served<T>(node: &Node, memory: usize, attack: impl Fut
         result = attack => result,
         () = round_trips => unreachable!("it does not end"),
     };
-    // One may have been in the middle.
+    // The last probe may have been interrupted, so run one more.
     let mut after = Client::connect(node.mqtt(), &Options::v5("probe")).await;
     after.subscribe("probe", QoS::AtLeastOnce).await;
     round_trip(&mut after).await;
@@ -56,7 +56,7 @@ async fn round_trip(probe: &mut Client) {
     assert_eq!(probe.text().await, "1");
 }
 
-/// Whether nothing but a close comes.
+/// Whether the stream closes without sending any data.
 async fn is_closed(stream: &mut (impl AsyncReadExt + Unpin)) -> bool {
     let mut rest = [0; 4096];
     loop {
@@ -80,7 +80,7 @@ async fn slow_lorises_are_cut_off_and_hold_up_nobody() {
             for n in 0..EACH {
                 let (way, broker) = (way(kind, &pki, None), address(&node, kind));
                 lorises.push(tokio::spawn(async move {
-                    // Half of them are as slow before MQTT begins.
+                    // Half of them are already slow in the transport handshake.
                     if n % 2 == 0 {
                         let stream = TcpStream::connect(broker).await.expect("connected");
                         let beginning: &[u8] = match kind {
@@ -102,15 +102,15 @@ async fn slow_lorises_are_cut_off_and_hold_up_nobody() {
         }
     };
     while_others_are_served(&node, 48 * MIB, attack).await;
-    // The last DISCONNECT of the others may still be on its way.
+    // The other clients' last DISCONNECT may still be in transit.
     wait::until("all are gone", SOON, || (node.metric(CONNECTIONS) == 0.0).then_some(()));
 }
 
-/// One byte a second, until the broker closes; false where it does not.
+/// Sends one byte per second until the broker closes. Returns false if it does not.
 async fn trickle(stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin, bytes: &[u8]) -> bool {
     let (mut read, mut write) = tokio::io::split(stream);
     let writing = async {
-        // Not the last byte: the packet stays half.
+        // Withhold the last byte, so that the packet stays incomplete.
         for byte in bytes.iter().take(bytes.len() - 1).chain(std::iter::repeat(&b'x')) {
             if write.write_all(&[*byte]).await.is_err() || write.flush().await.is_err() {
                 break;
@@ -124,7 +124,7 @@ async fn trickle(stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unp
     }
 }
 
-/// The peer is gone and its host says nothing: no FIN comes, and whatever is sent is lost.
+/// The peer vanishes without a FIN, and everything sent to it is lost.
 #[tokio::test]
 async fn half_open_connections_end_at_one_and_a_half_keep_alives() {
     const GONE: usize = 50;
@@ -147,16 +147,16 @@ async fn half_open_connections_end_at_one_and_a_half_keep_alives() {
         }
     };
     while_others_are_served(&node, 16 * MIB, attack).await;
-    // The last DISCONNECT of the others may still be on its way.
+    // The other clients' last DISCONNECT may still be in transit.
     wait::until("all are gone", SOON, || (node.metric(CONNECTIONS) == 0.0).then_some(()));
 }
 
-/// A subscriber that is flooded and takes nothing; with Keep Alive, since otherwise it may stay as long as it likes.
+/// A flooded subscriber that never reads. It has a Keep Alive, or it could stay connected forever.
 #[tokio::test]
 async fn subscribers_that_never_read_are_bounded_and_end_with_their_keep_alive() {
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();
-    // What is dropped is not published again: its memory is not what is looked at here.
+    // Turn off `$dropped`, whose memory use is not under test.
     let node = Node::ready(Config { addons: false, ..config(&pki, "NONE", SOON) });
     for kind in ["TCP Listener", "Websocket Listener"] {
         for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
@@ -186,7 +186,7 @@ async fn subscribers_that_never_read_are_bounded_and_end_with_their_keep_alive()
 
                 let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
                 let before = node.metric("com_hivemq_keep_alive_disconnect_count");
-                // Until it is found out, and after.
+                // Flood until the Keep Alive expires, and a little longer.
                 while node.metric("com_hivemq_keep_alive_disconnect_count") == before {
                     for _ in 0..50 {
                         publisher.publish("flood", &vec![b'x'; 20_000], qos).await;
@@ -203,7 +203,7 @@ async fn subscribers_that_never_read_are_bounded_and_end_with_their_keep_alive()
     }
 }
 
-/// A client that takes nothing for a while and says all the time that it lives is not called silent.
+/// A client that does not read for a while but keeps pinging does not time out.
 #[tokio::test]
 async fn a_slow_reader_that_pings_is_kept() {
     let _permit = acquire(Weight::Node);
@@ -222,20 +222,20 @@ async fn a_slow_reader_that_pings_is_kept() {
         tokio::time::sleep(Duration::from_millis(100)).await;
         assert!(began.elapsed() < SOON, "its socket takes everything");
     }
-    // It reads at last, and finds an answer to its pings behind what it was sent.
+    // When it finally reads, the PINGRESPs follow the buffered messages.
     slow.ping().await;
     assert_eq!(slow.disconnect, None);
     assert_eq!(node.metric("com_hivemq_keep_alive_disconnect_count"), 0.0);
 }
 
-/// What a publisher pipelines is not taken while it does not take the acknowledgements.
+/// The broker stops reading from a publisher that does not read its acknowledgements.
 #[tokio::test]
 async fn a_publisher_that_never_reads_its_acknowledgements_is_not_read() {
     const FLOOD_BYTES: usize = 64 * MIB;
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config { addons: false, ..Config::default() });
     let attack = async {
-        // MQTT 3 has no Receive Maximum to offend against.
+        // MQTT 3 has no Receive Maximum to violate.
         let mut client = Client::connect(node.mqtt(), &Options::v3("pipeline")).await;
         let packet_id = Some(std::num::NonZeroU16::MIN);
         let packet = troupemq_mqtt::packet::Publish { packet_id, ..publish("t", b"", QoS::AtLeastOnce) };
@@ -252,7 +252,7 @@ async fn a_publisher_that_never_reads_its_acknowledgements_is_not_read() {
             panic!("{FLOOD_BYTES} bytes were read, and their answers kept");
         };
         _ = tokio::time::timeout(Duration::from_secs(4), flood).await;
-        // Whoever reads again is served again.
+        // Once the client reads again, it is served again.
         let mut answers = 0;
         while answers < 1000 {
             assert!(matches!(client.next_packet(SOON).await, Ok(Packet::Puback(_))));
@@ -262,7 +262,8 @@ async fn a_publisher_that_never_reads_its_acknowledgements_is_not_read() {
     while_others_are_served(&node, 32 * MIB, attack).await;
 }
 
-/// Every packet of a client, one byte in a write; over WebSocket one byte in a fragment, with a ping between them.
+/// Sends every packet one byte per write. Over WebSocket, each byte is a fragment, with pings in
+/// between.
 #[tokio::test]
 async fn a_session_byte_by_byte_is_a_session() {
     let _permit = acquire(Weight::Node);
@@ -312,11 +313,11 @@ async fn garbage_behind_a_connect_ends_its_own_connection() {
         for round in 0..ROUNDS {
             let mut client = Client::raw(node.mqtt(), ProtocolVersion::V5).await.expect("connected");
             let mut bytes = CONNECT_5.to_vec();
-            // Some begin as a packet that clients send.
+            // Some start with a valid client packet type.
             let types = [0x30, 0x32, 0x34, 0x82, 0xA2, 0x40, 0x50, 0x62, 0x70, 0xE0, 0xF0];
             bytes.extend(types.get(round % 16));
             bytes.extend((0..1 + round * 7 % 500).map(|_| noise.byte()));
-            // A client that stops in the middle of a packet closes, too.
+            // The client closes too, since the broker may be waiting for the rest of a packet.
             _ = client.send_bytes(&bytes).await;
             _ = tokio::time::timeout(Duration::from_millis(20), async { while client.next_packet(SOON).await.is_ok() {} }).await;
         }
@@ -359,7 +360,7 @@ async fn as_many_subscriptions_in_a_packet_as_there_are_identifiers_are_granted(
     wait::until("they are gone", SOON, || (node.metric("com_hivemq_subscriptions_overall_current") == 0.0).then_some(()));
 }
 
-/// They come through a listener that lets in a rate, as all do unless told otherwise.
+/// The clients use a listener with a connect rate limit, as is the default.
 #[tokio::test]
 async fn clients_that_reconnect_in_a_tight_loop_hold_up_nobody() {
     let _permit = acquire(Weight::Node);
@@ -375,7 +376,8 @@ async fn clients_that_reconnect_in_a_tight_loop_hold_up_nobody() {
             loops.push(tokio::spawn(async move {
                 let mut times = 0;
                 while Instant::now() < until {
-                    // Two of them take each other's session over; one does not wait for an answer.
+                    // Pairs of clients take over each other's session. One client does not wait for
+                    // CONNACK.
                     let options = Options::v5(&format!("loop{}", n / 2)).persistent().will("will", "again", 0);
                     if n == 3 {
                         abandon(broker, &options).await;
@@ -390,7 +392,7 @@ async fn clients_that_reconnect_in_a_tight_loop_hold_up_nobody() {
         for tight in loops {
             times.push(tight.await.expect("a loop"));
         }
-        // Each of them gets on, however busy the machine.
+        // Each client makes progress, however busy the machine is.
         assert!(times.iter().all(|times| *times > 1), "{times:?}");
     };
     while_others_are_served(&node, 48 * MIB, attack).await;
@@ -398,14 +400,14 @@ async fn clients_that_reconnect_in_a_tight_loop_hold_up_nobody() {
     wait::until("two sessions are left", SOON, || (node.metric("com_hivemq_sessions_overall_current") == 2.0).then_some(()));
 }
 
-/// Sends a CONNECT and is gone.
+/// Sends a CONNECT and closes the socket.
 async fn abandon(broker: SocketAddr, options: &Options) {
     if let Ok(mut client) = Client::raw(broker, options.version()).await {
         _ = client.send(&options.packet()).await;
     }
 }
 
-/// case 116
+/// Case 116.
 #[tokio::test]
 async fn connections_that_never_connect_are_in_no_count() {
     const CLIENTS: usize = 10;
@@ -434,7 +436,7 @@ async fn connections_that_never_connect_are_in_no_count() {
         (of(CONNECTIONS), of("com_hivemq_sessions_overall_current"), of("com_hivemq_sessions_persistent_active"))
     };
     assert_eq!(counts(&node), (CLIENTS as f64, (CLIENTS + OFFLINE) as f64, OFFLINE as f64));
-    // The silent ones go at their time, the first half of the clients says so, the others do not.
+    // The silent connections time out. Half the clients send DISCONNECT, and the others just close.
     for mut stream in silent {
         assert!(is_closed(&mut stream).await);
     }
@@ -448,7 +450,7 @@ async fn connections_that_never_connect_are_in_no_count() {
     }
     wait::until("all clients are gone", SOON, || (counts(&node).0 == 0.0).then_some(()));
     wait::until("so are their sessions", SOON, || (counts(&node) == (0.0, OFFLINE as f64, OFFLINE as f64)).then_some(()));
-    // A connection that is refused is in no count either.
+    // A refused connection is not counted either.
     for _ in 0..20 {
         let refused = Client::raw(node.mqtt(), ProtocolVersion::V5).await;
         let mut client = refused.expect("connected");

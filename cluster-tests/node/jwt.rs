@@ -1,5 +1,5 @@
-//! Clients that come in by a token: what lets them in, what they may do, when it ends; and that no secret gets out of the node, whatever it is
-//! of.
+//! Tests of JWT authentication, permissions and expiry, and that no secret of any kind leaks from
+//! the node.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ const VERSIONS: [ProtocolVersion; 3] = [ProtocolVersion::V3_1, ProtocolVersion::
 const SECRET: &str = "a secret that the issuer shares with the broker";
 const METHOD: &str = "JWT";
 
-/// The files of keys, and the element that names them.
+/// The key files, and the configuration element that names them.
 struct Keys {
     folder: TempDir,
 }
@@ -40,7 +40,7 @@ impl Keys {
         all
     }
 
-    /// Puts another set of keys in the place of the one there is.
+    /// Replaces the key set.
     fn set(&self, keys: &[Value]) {
         self.write(&json!({"keys": keys}).to_string());
     }
@@ -70,7 +70,7 @@ fn file_rbac(files: &Rbac) -> String {
     format!("<file-rbac><folder>{}</folder></file-rbac>", files.path().display())
 }
 
-/// A token for an hour that lets its client watch everything.
+/// A token, valid for an hour, that allows subscribing to everything.
 fn watcher() -> Options {
     let all = json!([{"topic": "#"}, {"topic": "$client-events/#"}]);
     let token = hs256(SECRET, &json!({"sub": "watcher", "exp": in_s(3600), "permissions": all}));
@@ -81,7 +81,7 @@ async fn refusal(node: &Node, options: &Options) -> (ReasonCode, Option<String>)
     refusal_at(node.mqtt(), options).await
 }
 
-/// All at once, since the more fail at one address, the longer each waits for its answer.
+/// Connects all clients at once, because each failure from one address delays the next response.
 async fn refusals(node: &Node, all: Vec<Options>) -> Vec<(ReasonCode, Option<String>)> {
     let address = node.mqtt();
     let asked: Vec<_> = all.into_iter().map(|options| tokio::spawn(async move { refusal_at(address, &options).await })).collect();
@@ -129,7 +129,7 @@ async fn a_token_lets_in_for_what_its_permissions_and_roles_say_and_passwords_go
         assert_eq!(code, ReasonCode::NotAuthorized, "the token is another client's");
         let (code, _) = refusal(&node, &options.will("dev/bob/x", "", 0)).await;
         assert_eq!(code, ReasonCode::NotAuthorized, "the will may not be published");
-        // What is no token is a password.
+        // A password that is not a token is checked as a password.
         let mut root = Client::connect(node.mqtt(), &Options::of(version, "r").username("root").password("toor")).await;
         root.ping().await;
         let (code, _) = refusal(&node, &Options::of(version, "r").username("root").password("wrong")).await;
@@ -168,7 +168,7 @@ async fn who_is_refused_learns_why_where_that_helps_nobody_else() {
     let mut expected = Vec::new();
     for (token, code, reason) in table {
         for version in VERSIONS {
-            // The fifth failure of a client is the last that is looked at for a while.
+            // After five failures a client is throttled, so vary the user name.
             let options = Options::of(version, "c").username(&format!("u{}", expected.len())).password(&token);
             expected.push((options, code, version.is_v5().then(|| reason.to_owned())));
         }
@@ -232,10 +232,10 @@ async fn a_connection_ends_when_its_token_expires_unless_another_one_comes_in_ti
     assert_eq!(connack.properties.authentication_method.as_deref(), Some(METHOD));
     renewed.send(&again(&token("ann", in_s(3600)))).await.expect("sent");
     assert_eq!(answer(&mut renewed).await, ReasonCode::Success);
-    // The date may be as far as it wants.
+    // The expiry may be arbitrarily far in the future.
     let far = hs256(SECRET, &json!({"sub": "far", "exp": 1e300}));
     let mut far = Client::connect(node.mqtt(), &Options::v5("far").password(&far)).await;
-    // A new token must be one, of the same user.
+    // The new token must be valid and for the same user.
     for (bad, code) in [
         (token("ann", in_s(-1)), ReasonCode::NotAuthorized),
         (token("bob", in_s(60)), ReasonCode::NotAuthorized),
@@ -265,8 +265,9 @@ async fn a_connection_ends_when_its_token_expires_unless_another_one_comes_in_ti
     far.ping().await;
 }
 
-/// What waits for a client behind a full window when its rights get fewer: its own messages are dropped and told, those of a shared subscription
-/// go to another member, of QoS 2 too, which were assigned to it already. What is allowed again is delivered again.
+/// A client loses permissions while messages wait behind its full window. Its own messages are
+/// dropped and reported. Those of a shared subscription go to another member, even QoS 2 messages
+/// already assigned to it. Delivery resumes if the permissions are restored.
 #[tokio::test]
 async fn what_waits_for_a_client_goes_with_the_rights_that_a_new_token_takes_away() {
     let _permit = acquire(Weight::Node);
@@ -318,7 +319,7 @@ async fn what_waits_for_a_client_goes_with_the_rights_that_a_new_token_takes_awa
         let mut other = Client::connect(node.mqtt(), &options("other").receive_maximum(10)).await;
         other.subscribe(&filter, qos).await;
         client.send(&again(&token(&["z/both"]))).await.expect("sent");
-        // It is sent off where it was chosen for QoS 2 messages already.
+        // The client is disconnected if QoS 2 messages were already assigned to it.
         let code = answer(&mut client).await;
         assert!(code == ReasonCode::Success || (code, qos) == (ReasonCode::ServerBusy, QoS::ExactlyOnce), "{code:?} {qos:?}");
         let mut came = [other.text().await, other.text().await];
@@ -348,21 +349,21 @@ async fn a_set_of_keys_that_changes_is_taken_and_one_that_is_broken_is_not() {
     before.ping().await;
 }
 
-/// What must never be seen, in every way in which it could be written.
+/// Every encoding in which a secret could appear.
 fn forms(secret: &str) -> Vec<Vec<u8>> {
     use base64::Engine;
     use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
     let bytes = secret.as_bytes();
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let numbers: Vec<String> = bytes.iter().map(u8::to_string).collect();
-    // In the middle of other bytes base64 has three forms; without its ends each of them is found.
+    // Within other data, base64 has three alignments. Trimming the ends makes each one searchable.
     let shifted = (0..3).map(|shift| {
         let text = STANDARD.encode([&b"xx"[..shift], bytes].concat());
         text[4..text.len() - 4].to_owned()
     });
     let mut all = vec![secret.to_owned(), hex, numbers.join(", "), URL_SAFE_NO_PAD.encode(bytes)];
     all.extend(shifted);
-    // A token may be cut short; its header is no secret.
+    // A token may be truncated. Its header is not secret.
     all.extend(secret.split('.').skip(1).filter(|part| part.len() > 20).map(|part| part[..20].to_owned()));
     all.into_iter().map(String::into_bytes).collect()
 }
@@ -381,7 +382,7 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Everything that the node has printed, serves, stores or tells.
+/// Everything that the node has printed, served, stored or published.
 async fn seen(node: &Node, lifecycle: &mut Client) -> Vec<(String, Vec<u8>)> {
     let mut seen = vec![("stdout".to_owned(), node.stdout().into_bytes()), ("the log".to_owned(), node.stderr().into_bytes())];
     for path in ["/", "/metrics", "/api/v1/health", "/api/v1/health/readiness", "/api/v1/health/cluster", "/api/v1/health/mqtt"] {
@@ -405,7 +406,7 @@ async fn seen(node: &Node, lifecycle: &mut Client) -> Vec<(String, Vec<u8>)> {
     }
     for file in files_below(&node.data()) {
         if let Ok(mut bytes) = fs::read(&file) {
-            // Most of a file that is written piece by piece.
+            // The chunk size for reading files.
             const CHUNK: usize = 4096;
             let used = bytes.chunks(CHUNK).rposition(|chunk| chunk != &[0; CHUNK][..chunk.len()]);
             bytes.truncate(used.map_or(0, |last| (last + 1) * CHUNK));
@@ -427,7 +428,7 @@ async fn nor_is_a_token_that_stands_in_place_of_the_user_name() {
     secrets_stay_inside("USER_NAME").await;
 }
 
-/// Recognisable secrets go in by every way there is, and are looked for in everything that comes out.
+/// Feeds recognisable secrets into every input, and searches every output for them.
 async fn secrets_stay_inside(token_from: &str) {
     const CONFIGURED: &str = "Configured-Secret-Of-The-Environment-4711";
     const IN_SET: &str = "Shared-Secret-In-The-Set-Of-Keys-4711";
@@ -465,9 +466,9 @@ async fn secrets_stay_inside(token_from: &str) {
         _ => options.username("named").password(token),
     };
     let claims = |exp: i64| json!({"sub": "ann", "exp": in_s(exp)});
-    // The first refusal is the one that is logged for sure.
+    // The first refusal is always logged.
     refusal(&node, &put(Options::v5("first"), &secret("Cut.Token-4711".to_owned()))).await;
-    // Tokens that are let in, with sessions that stay, and as Authentication Data.
+    // Accepted tokens, with persistent sessions and as Authentication Data.
     for (n, token) in
         [hs256(SECRET, &claims(600)), hs256(CONFIGURED, &claims(600)), issuer.token(&claims(600))].iter().enumerate()
     {
@@ -486,10 +487,11 @@ async fn secrets_stay_inside(token_from: &str) {
         client.send(&again(&broken)).await.expect("sent");
         assert_eq!(answer(&mut client).await, ReasonCode::NotAuthorized);
     }
-    // One that names nobody.
+    // A token without a subject.
     let nameless = secret(hs256(SECRET, &json!({"exp": in_s(600)})));
     Client::connect(node.mqtt(), &put(Options::v5("good-nameless").expiry(600), &nameless)).await.ping().await;
-    // What is refused: expired, forged, cut, no token at all, a password for a password, in either place.
+    // Refused credentials in either field: expired, forged, truncated, not a token, and a wrong
+    // password.
     let good = hs256(SECRET, &claims(600));
     let mut refused = Vec::new();
     for (n, wrong) in [
@@ -511,14 +513,14 @@ async fn secrets_stay_inside(token_from: &str) {
         refused.extend([enhanced(METHOD), enhanced("SCRAM-SHA-256")]);
     }
     refusals(&node, refused).await;
-    // Bytes that break off, and ones that break the rules, behind a CONNECT with a password.
+    // Truncated and malformed packets after a CONNECT with a password.
     for version in VERSIONS {
         let mut client = Client::raw(node.mqtt(), version).await.expect("a socket");
         let password = secret(format!("Password-Of-A-Broken-One-{version:?}"));
         client.send(&Options::of(version, "broken").username("root").password(&password).packet()).await.expect("sent");
         _ = client.send_bytes(&[0xFF, 0xFF, 0xFF, 0xFF, 0xFF]).await;
     }
-    // Files that change for the worse, with secrets in them.
+    // Invalid replacement files that contain secrets.
     keys.write(&format!("{{\"keys\": [{{\"kty\": \"oct\", \"k\": \"{}!\"}}]}}", secret("Broken-K-4711".to_owned())));
     wait::until("the broken set is said", SOON, || node.stderr().contains("those from before stay in force").then_some(()));
     keys.set(&[shared("shared")]);
@@ -537,7 +539,7 @@ async fn secrets_stay_inside(token_from: &str) {
     assert!(seen.len() > 30, "{}", seen.len());
     assert!(seen.iter().any(|(name, _)| name.starts_with("event $client-events/all/")), "no event");
     assert!(node.stderr().contains("TRACE"), "not at the level of trace");
-    // It can be found: what may be seen is.
+    // Check that the search works: it finds a value that is not secret.
     assert!(seen.iter().any(|(_, bytes)| memmem::find(bytes, b"good-0").is_some()), "nothing at all is seen");
     for secret in &secrets {
         for form in forms(secret) {
@@ -550,7 +552,7 @@ async fn secrets_stay_inside(token_from: &str) {
     }
 }
 
-/// Runs what `docs/authentication.md` says, as it stands there.
+/// Runs the commands in `docs/authentication.md` unchanged.
 #[tokio::test]
 async fn the_tokens_of_the_documentation_let_in() {
     if interop_skipped("openssl and python3") {

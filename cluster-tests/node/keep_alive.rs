@@ -1,4 +1,4 @@
-//! Keep Alive: what each policy makes of the client's wish, and when a silent client is closed.
+//! Tests of the Keep Alive policies, and of when a silent client is disconnected.
 
 use std::time::{Duration, Instant};
 
@@ -17,10 +17,10 @@ fn node(keep_alive: &str) -> Node {
     Node::ready(Config { mqtt: format!("<keep-alive>{keep_alive}</keep-alive>"), ..Config::default() })
 }
 
-/// What CONNECT is answered with.
+/// The broker's response to a CONNECT.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Answer {
-    /// Accepted; the client's own wish stands.
+    /// Accepted with the client's own Keep Alive.
     Own,
     /// Accepted with this Server Keep Alive.
     Told(u16),
@@ -41,12 +41,13 @@ async fn probe(node: &Node, version: ProtocolVersion, asked_s: u16) -> Answer {
     }
 }
 
-/// The probes of the seed (Mqttable, "MQTT Keep Alive", 6 October 2026), and the same without a policy.
+/// Each policy responds like the broker it imitates, as reported in Mqttable, "MQTT Keep Alive", 6
+/// October 2026. The same probes also run without a policy.
 #[tokio::test]
 async fn each_policy_answers_connect_as_its_broker_was_seen_to() {
     use Answer::{Own, Refused, Told};
     let _permit = acquire(Weight::Node);
-    // elements, then MQTT 3.1.1 and MQTT 5 asked for 0, 10 and 30
+    // Columns: configuration, then the responses to MQTT 3.1.1 and MQTT 5 for 0, 10 and 30 s.
     let table = [
         ("", [Own; 3], [Own; 3]),
         ("<max-keep-alive>10</max-keep-alive>", [Own; 3], [Own, Own, Told(10)]),
@@ -66,7 +67,8 @@ async fn each_policy_answers_connect_as_its_broker_was_seen_to() {
     }
 }
 
-/// Waits for the close; not before `patience` after `since`, which was taken before the client's last bytes were sent.
+/// Waits for the close, and asserts that it came at least `patience` after `since`. Take `since`
+/// before sending the client's last bytes.
 async fn closed_after(client: &mut Client, since: Instant, patience: Duration) {
     let code = client.closed().await;
     let elapsed = since.elapsed();
@@ -79,7 +81,8 @@ async fn closed_after(client: &mut Client, since: Instant, patience: Duration) {
     }
 }
 
-/// cases.md 90: socket, will and event; every last sign of life counts, whole packet or part of one, and nothing that the broker sends.
+/// Case 90: checks the socket, the will and the event. Any received byte resets the timer, but
+/// nothing that the broker sends.
 #[tokio::test]
 async fn a_silent_client_is_closed_after_one_and_a_half_keep_alives_and_never_before() {
     let _permit = acquire(Weight::Node);
@@ -88,7 +91,7 @@ async fn a_silent_client_is_closed_after_one_and_a_half_keep_alives_and_never_be
     watcher.subscribe("will/#", QoS::AtLeastOnce).await;
     let mut events = Client::connect(node.mqtt(), &Options::v5("events")).await;
     events.subscribe(events::FILTER, QoS::AtLeastOnce).await;
-    // The last sign of life: none after CONNECT; PINGREQ, whose PINGRESP is none; the first two bytes of a PUBLISH.
+    // The client's last bytes: none after CONNECT, a PINGREQ, or the first two bytes of a PUBLISH.
     let last_words: [&[u8]; 3] = [b"", b"\xC0\x00", b"\x30\x7F"];
     for version in VERSIONS {
         for keep_alive_s in [1, 2] {
@@ -146,7 +149,7 @@ async fn messages_to_a_client_are_no_sign_of_life_of_it() {
     }
 }
 
-/// Over four times its patience, a client sends one packet and nothing else.
+/// A client takes four times the timeout to send one packet.
 #[tokio::test]
 async fn a_client_that_sends_one_large_packet_slowly_is_not_cut() {
     const PIECES: usize = 60;
@@ -172,7 +175,8 @@ async fn a_client_that_sends_one_large_packet_slowly_is_not_cut() {
     }
 }
 
-/// While much waits for a client, the broker does not read it; a client that takes its bytes is not silent then.
+/// The broker does not read from a client with a large backlog. The client must not time out while
+/// it keeps reading.
 #[tokio::test]
 async fn a_client_that_takes_a_large_message_slowly_is_not_cut() {
     const SIZE: usize = 30 * 1024 * 1024;

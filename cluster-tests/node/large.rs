@@ -1,4 +1,4 @@
-//! Payloads up to the largest legal packet, on every way through a node.
+//! Tests of payloads up to the largest legal packet, on every route through a node.
 
 use bytes::Bytes;
 use troupemq_mqtt::packet::{Publish, PublishProperties};
@@ -41,7 +41,8 @@ async fn the_largest_packet_reaches_an_offline_subscriber_across_kill_and_restar
     wait::until("the memory is given back", LONG, given_back);
 }
 
-/// By the outbox of the publisher's shard to the subscriber's queue; a kill may come anywhere, so nothing is lost and nothing doubled.
+/// The message goes through the outbox to the subscriber's queue. A kill at any point must not lose
+/// or duplicate it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn qos_2_between_persistent_sessions_survives_kill_and_restart() {
     let _permit = acquire(Weight::Node);
@@ -122,7 +123,7 @@ async fn large_messages_are_dead_and_dropped_as_small_ones_are() {
     let mut sleeper = connect(node.mqtt(), &Options::v5("sleeper").persistent()).await;
     sleeper.subscribe("full", QoS::AtLeastOnce).await;
     sleeper.disconnect().await;
-    // One watcher has a replicated queue, the other none.
+    // One watcher has a replicated queue, and the other does not.
     let mut watchers = Vec::new();
     for options in [Options::v5("persistent").persistent(), Options::v5("clean")] {
         let mut watcher = connect(node.mqtt(), &options).await;
@@ -161,7 +162,8 @@ async fn members_of_shared_subscriptions_get_large_messages() {
     }
 }
 
-/// It is dropped for the client that does not take it [MQTT-3.1.2-25] and holds up nothing.
+/// The message is dropped for a client with a smaller limit [MQTT-3.1.2-25], and does not block
+/// later ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_takes_no_large_packets_gets_the_others() {
     let _permit = acquire(Weight::Node);
@@ -177,7 +179,7 @@ async fn a_client_that_takes_no_large_packets_gets_the_others() {
     }
 }
 
-/// Only the payload travels in parts; what a message may have besides, 5 MiB of user properties, goes with the command.
+/// Only the payload is split into parts. The 5 MiB of user properties travel with the command.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_message_keeps_all_its_properties() {
     let _permit = acquire(Weight::Node);

@@ -1,4 +1,5 @@
-//! Client ids, topics and payloads of any legal bytes: they work live, in a queue, retained, and after `kill -9`.
+//! Tests that client ids, topics and payloads may contain any legal bytes: live, queued, retained,
+//! and after `kill -9`.
 
 use troupemq_mqtt::packet::RetainHandling;
 use troupemq_mqtt::packet::SubscriptionOptions;
@@ -10,7 +11,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// For client ids and, where it is one, as a topic.
+/// Used as client ids and, where valid, as topics.
 const TEXTS: [&str; 20] = [
     " ",
     "a b",
@@ -57,7 +58,7 @@ async fn odd_client_ids_and_topics_work_live_queued_and_after_kill_and_restart()
         if version.is_v5() { options.persistent() } else { options }
     };
     let all = || {
-        // Each client id belongs to one client, so the versions share them out.
+        // Each client id can have only one client, so the protocol versions take turns.
         let versions = [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1, ProtocolVersion::V5].into_iter().cycle();
         TEXTS.into_iter().zip(versions)
     };
@@ -86,7 +87,7 @@ async fn odd_client_ids_and_topics_work_live_queued_and_after_kill_and_restart()
     for (text, version) in all() {
         let mut client = Client::connect(node.mqtt(), &who(version, text)).await;
         assert!(client.session_present() || version == ProtocolVersion::V3_1, "{text:?}");
-        // What was published to all of them while this one was there is queued for those who came before it.
+        // Messages published after a client subscribed are queued for it.
         let mut queued = Vec::new();
         while let Ok(message) = client.try_message(crate::harness::QUIET).await {
             queued.push((message.topic.to_string(), message.payload));

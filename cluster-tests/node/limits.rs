@@ -1,5 +1,5 @@
-//! Every limit of `<mqtt>` and `<restrictions>`, reached in MQTT 3.1.1 and in MQTT 5: what is allowed passes, one more is answered as
-//! spec/hivemq.md 9.1 and 9.8 say.
+//! Tests every limit of `<mqtt>` and `<restrictions>` with MQTT 3.1.1 and 5. A value at the limit
+//! passes, and one above it gets the same response as from HiveMQ.
 
 use std::time::{Duration, Instant};
 
@@ -58,7 +58,7 @@ fn publication(topic: &str, qos: QoS, retain: bool, topic_alias: Option<u16>) ->
     Packet::Publish(Box::new(Publish { packet_id, retain, properties, ..publish(topic, b"x", qos) }))
 }
 
-/// A QoS 0 PUBLISH of that many bytes in all.
+/// A QoS 0 PUBLISH with a total size of `len` bytes.
 fn packet_of(len: usize, version: ProtocolVersion) -> Packet {
     // Fixed header of 3 bytes, topic of 1, and the properties' length.
     let payload = len - 3 - 3 - usize::from(version == ProtocolVersion::V5);
@@ -182,7 +182,7 @@ async fn limits_are_announced_to_mqtt_5_clients() {
     }
 }
 
-/// [MQTT-3.3.4-9]; MQTT 3 knows no such limit (spec/hivemq.md 2.5).
+/// [MQTT-3.3.4-9]. MQTT 3 has no such limit.
 #[tokio::test]
 async fn more_unacknowledged_messages_than_the_broker_announced_are_an_offence_in_mqtt_5() {
     const RECEIVE_MAXIMUM: u16 = 3;
@@ -205,14 +205,14 @@ async fn more_unacknowledged_messages_than_the_broker_announced_are_an_offence_i
         for id in 1..=RECEIVE_MAXIMUM {
             assert_eq!(send(id).await, None, "{version:?}");
         }
-        // A message that is known already is not another one.
+        // A retransmission does not count as another message.
         assert_eq!(send(1).await, None, "{version:?}");
         let expected = (version == ProtocolVersion::V5).then_some(ReasonCode::ReceiveMaximumExceeded);
         assert_eq!(send(RECEIVE_MAXIMUM + 1).await, expected, "{version:?}");
     }
 }
 
-/// The smaller of the client's Receive Maximum and 50 (spec/hivemq.md 2.5), for sessions that persist and those that do not.
+/// The window is the client's Receive Maximum, but at most 50, for both kinds of session.
 #[tokio::test]
 async fn no_more_messages_are_in_flight_to_a_client_than_it_and_the_broker_allow() {
     let _permit = acquire(Weight::Node);
@@ -251,13 +251,13 @@ async fn no_more_messages_are_in_flight_to_a_client_than_it_and_the_broker_allow
             }
             subscriber.nothing().await;
             subscriber.disconnect().await;
-            // What is left of it.
+            // Remove the session.
             Client::connect(node.mqtt(), &Options::v5("subscriber")).await.disconnect().await;
         }
     }
 }
 
-/// spec/hivemq.md 9.1; MQTT 5 is in `extremes`.
+/// `extremes` tests the same limit with MQTT 5.
 #[tokio::test]
 async fn max_connections_warns_from_90_percent_on_and_refuses_mqtt_3_with_return_code_5() {
     const MAX: usize = 10;

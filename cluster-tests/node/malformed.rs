@@ -1,4 +1,4 @@
-//! Bad input gets the right answer and touches nobody else.
+//! Tests that malformed input gets the right response and does not affect other clients.
 
 use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
@@ -9,7 +9,7 @@ use crate::harness::permit::{Weight, acquire};
 
 const CONNECT_5: &[u8] = &[0x10, 0x0F, 0, 4, b'M', b'Q', b'T', b'T', 5, 2, 0, 0, 0, 0, 2, b'm', b'5'];
 
-/// Name, bytes after a CONNECT of MQTT 5, and what the DISCONNECT says.
+/// Columns: name, bytes sent after an MQTT 5 CONNECT, and the Reason Code of the DISCONNECT.
 const AFTER_CONNECT: &[(&str, &[u8], Option<ReasonCode>)] = &[
     ("reserved packet type", &[0x00, 0x00], Some(ReasonCode::MalformedPacket)),
     ("wrong flags of SUBSCRIBE", &[0x80, 0x07, 0, 1, 0, 0, 1, b'a', 0], Some(ReasonCode::MalformedPacket)),

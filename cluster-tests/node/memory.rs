@@ -1,4 +1,4 @@
-//! What peers can make a node hold is bounded: messages for those who do not read, packets of which the rest does not come.
+//! Tests that memory is bounded for clients that do not read, and for incomplete packets.
 
 use bytes::BytesMut;
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, codec};
@@ -10,14 +10,14 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
 
 const MIB: usize = 1024 * 1024;
-/// `QoS 0 memory` of one client (spec/hivemq.md 2.3).
+/// The QoS 0 memory limit of one client.
 const QOS0_CLIENT_BYTES_MAX: usize = 5 * MIB;
 const QOS0_EXCEEDED: &str = "com_hivemq_messages_dropped_qos_0_memory_exceeded_count";
 const NOT_WRITABLE: &str = "com_hivemq_messages_dropped_not_writable_count";
 const QOS0_USED: &str = "com_hivemq_qos_0_memory_used";
 const INCOMPLETE: &str = "troupemq_incomplete_packet_bytes";
 
-/// PUBLISH packets in a row, a mebibyte in all.
+/// One MiB of consecutive PUBLISH packets.
 fn flood(topic: &str, payload_len: usize) -> Vec<u8> {
     let packet = Packet::Publish(Box::new(publish(topic, &vec![b'x'; payload_len], QoS::AtMostOnce)));
     let mut bytes = BytesMut::new();
@@ -34,13 +34,13 @@ async fn deaf(node: &Node, id: &str, filter: &str, qos: QoS) -> Client {
     client
 }
 
-/// A message goes to a client that reads, and comes.
+/// Asserts that a client that reads still receives messages.
 async fn serves(client: &mut Client, qos: QoS) {
     client.publish("served", b"yes", qos).await;
     assert_eq!(client.text().await, "yes");
 }
 
-/// case 108
+/// Case 108.
 #[tokio::test]
 async fn qos_0_messages_for_one_slow_reader_are_bounded_and_the_others_get_theirs() {
     let _permit = acquire(Weight::Node);
@@ -64,7 +64,7 @@ async fn qos_0_messages_for_one_slow_reader_are_bounded_and_the_others_get_their
     assert_eq!(&*message.topic, "$dropped/flood");
     assert_eq!(user_property(&message, "hmq-drop-reason"), Some("QoS 0 Memory Exceeded"));
     assert_eq!(user_property(&message, "hmq-drop-client"), Some("deaf"));
-    // Or it would be a slow reader, too.
+    // Otherwise the watcher would be a slow reader too.
     drop(watcher);
     wait::until("the watcher is gone", SOON, || (node.metric("com_hivemq_networking_connections_current") == 3.0).then_some(()));
     for _ in 0..30 {
@@ -106,14 +106,15 @@ async fn qos_0_messages_for_all_slow_readers_together_are_bounded_and_the_others
         assert!(used <= (TOTAL + 3 * 300_000) as f64, "{used}");
         serves(&mut other, QoS::AtMostOnce).await;
     }
-    // Used up, and those who read are served as before.
+    // The slow reader's limit is reached, and other clients are served as before.
     for _ in 0..20 {
         serves(&mut other, QoS::AtMostOnce).await;
     }
 }
 
-/// What was handed to a connection already when its socket took no more (spec/hivemq.md 2.4). A member of a shared subscription that wants
-/// QoS 0 where others want more gets its messages straight from the dispatcher.
+/// Limits the messages that are already handed to a connection when its socket stops being
+/// writable. A QoS 0 member of a shared subscription with higher-QoS members gets its messages
+/// directly from the dispatcher.
 #[tokio::test]
 async fn no_more_than_1000_messages_are_put_onto_sockets_that_are_not_writable() {
     let _permit = acquire(Weight::Node);
@@ -150,11 +151,11 @@ async fn no_more_than_1000_messages_are_put_onto_sockets_that_are_not_writable()
     assert!(grown < 96 * MIB, "{grown} bytes");
     drop(deaf);
     wait::until("it is gone", SOON, || (node.metric("com_hivemq_mqtt_connection_not_writable_current") == 0.0).then_some(()));
-    // The places are free again.
+    // The capacity is available again.
     serves(&mut other, QoS::AtLeastOnce).await;
 }
 
-/// case 86: the room for packets of which the rest does not come.
+/// Case 86: all connections share one memory budget for incomplete packets.
 #[tokio::test]
 async fn incomplete_packets_of_all_connections_share_a_room_and_what_exceeds_it_is_closed() {
     const ROOM: usize = 2 * MIB;
@@ -169,7 +170,7 @@ async fn incomplete_packets_of_all_connections_share_a_room_and_what_exceeds_it_
         clients.push(Client::connect(node.mqtt(), &if n % 2 == 0 { Options::v5(&id) } else { Options::v3(&id) }).await);
     }
     let before = node.resident_bytes();
-    // QoS 0, 200 MB to come.
+    // The start of a QoS 0 PUBLISH of 200 MB.
     let mut beginning = vec![0x30, 0x80, 0x84, 0xAF, 0x5F, 0, 1, b't'];
     beginning.resize(200_000, b'x');
     let (mut closed, mut open) = (0, Vec::new());
@@ -195,12 +196,12 @@ async fn incomplete_packets_of_all_connections_share_a_room_and_what_exceeds_it_
     assert!(grown < 32 * MIB, "{grown} bytes");
     drop(open);
     wait::until("the room is free", SOON, || (node.metric(INCOMPLETE) == 0.0).then_some(()));
-    // A large packet has its room now.
+    // There is capacity for a large packet again.
     other.publish("served", &vec![b'y'; MIB], QoS::AtLeastOnce).await;
     assert_eq!(other.message().await.payload.len(), MIB);
 }
 
-/// case 86: refused from the length alone.
+/// Case 86: the packet is refused from its length alone.
 #[tokio::test]
 async fn a_packet_above_the_maximum_is_refused_before_its_body_comes() {
     let _permit = acquire(Weight::Node);
@@ -216,7 +217,8 @@ async fn a_packet_above_the_maximum_is_refused_before_its_body_comes() {
     }
 }
 
-/// Before it is known who speaks, a packet may have a mebibyte: all fields of a CONNECT at their longest fit.
+/// Before authentication, packets are limited to 1 MiB, which fits a CONNECT with every field at
+/// its maximum length.
 #[tokio::test]
 async fn a_connect_may_have_its_longest_fields_and_no_more_than_a_mebibyte() {
     const LONGEST: usize = 65_535;

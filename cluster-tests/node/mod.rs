@@ -1,4 +1,4 @@
-//! One node.
+//! Black-box tests of a single node.
 
 mod access;
 mod addons;

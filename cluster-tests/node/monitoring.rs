@@ -1,5 +1,8 @@
-//! What is watched: every series that an alert, a dashboard or the guide of monitoring names is served by a node that has just started, the alert
-//! rules for Kubernetes are the others, and metrics have a listener of their own where the configuration says so.
+//! Tests of monitoring:
+//!
+//! - a fresh node serves every series that the alerts, dashboards and monitoring guide use;
+//! - the Kubernetes alert rules match the plain ones;
+//! - metrics can have their own listener.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -11,14 +14,15 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, http, repository, wait};
 
 const ALERTS: &str = "config/monitoring/alerts.yml";
-/// With the labels that series have there, and what stands around what Prometheus is to replace in a text.
+/// Each Kubernetes rule file, with its label selector and the delimiters around Prometheus
+/// templates.
 const KUBERNETES: [(&str, &str, [&str; 2]); 2] = [
     ("k8s/components/monitoring/prometheusrule.yaml", "{namespace=\"mqtt\",service=\"troupemq-peers\"}", ["", ""]),
     ("k8s/helm/troupemq/templates/monitoring.yaml", "{{ $of }}", ["{{ `", "` }}"]),
 ];
 pub const FILES: [&str; 5] = [ALERTS, "config/monitoring/dashboard.json", "docs/monitoring.md", KUBERNETES[0].0, KUBERNETES[1].0];
 
-/// Written instead of compared: `make alert-rules`.
+/// If set, the rule files are written instead of compared. `make alert-rules` sets it.
 const WRITE: &str = "TROUPEMQ_WRITE_ALERT_RULES";
 
 pub fn read(file: &str) -> String {
@@ -28,11 +32,11 @@ pub fn read(file: &str) -> String {
 /// Names of series in a text.
 pub fn series(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
-    // A name that ends so stands for several.
+    // A trailing underscore marks a prefix, not a series.
     words.filter(|word| is_series(word) && !word.ends_with('_')).collect()
 }
 
-/// Which of these names are not among those that are served; a histogram has series of longer names.
+/// The names that the node does not serve. A histogram's series have suffixes.
 pub fn unknown<'a>(named: &BTreeSet<&'a str>, served: &BTreeSet<&str>) -> Vec<&'a str> {
     let is_served = |name: &str| served.contains(name) || served.contains(format!("{name}_bucket").as_str());
     named.iter().copied().filter(|name| !is_served(name)).collect()
@@ -52,7 +56,7 @@ fn every_series_that_is_watched_is_there_from_the_start() {
         let text = read(file);
         let named = series(&text);
         assert!(named.len() > 5, "{file} names {named:?}");
-        // A node alone has no links; `cluster::prometheus` looks for those.
+        // A single node has no peer links. `cluster::prometheus` checks those series.
         let missing: Vec<_> =
             unknown(&named, &served).into_iter().filter(|name| !name.starts_with("troupemq_peer_link_")).collect();
         assert!(missing.is_empty(), "{file} names what is not served: {missing:?}");
@@ -89,9 +93,9 @@ fn for_kubernetes(rules: &str, labels: &str, [open, close]: [&str; 2]) -> String
     made
 }
 
-/// An expression whose series have these labels.
+/// Adds the labels to every series in the expression.
 fn selected(expression: &str, labels: &str) -> String {
-    // Where Prometheus finds a node: the operator's labels say it.
+    // With the operator, its own labels identify the targets.
     let expression = expression.replace("up{job=\"troupemq\"}", "up");
     let mut made = String::new();
     let mut rest = expression.as_str();
@@ -126,7 +130,7 @@ fn the_alert_rules_for_kubernetes_are_the_same() {
     }
 }
 
-/// The address behind what a node prints of its listener for metrics.
+/// Parses the address of the metrics listener from the node's output.
 fn metrics_address(node: &Node) -> (SocketAddr, String) {
     let stdout = node.stdout();
     let url = stdout.lines().find_map(|line| line.trim_start().strip_prefix("Metrics ")).expect("a line for metrics").trim();
@@ -134,7 +138,8 @@ fn metrics_address(node: &Node) -> (SocketAddr, String) {
     (address.parse().expect("an address"), format!("/{path}"))
 }
 
-/// HiveMQ's Prometheus extension: port 9399 and a path (`../shared/spec/hivemq.md` 5.3); here any free port.
+/// Matches HiveMQ's Prometheus extension, which has its own port (9399) and path. The test uses a
+/// free port.
 #[test]
 fn metrics_have_a_listener_of_their_own_where_the_file_says_so() {
     let _permit = acquire(Weight::Node);
@@ -168,13 +173,13 @@ fn a_port_for_metrics_that_is_taken_is_told_with_the_element() {
     assert_eq!(refusal.status.code(), Some(2), "{refusal:?}");
     let told: Vec<&str> = refusal.stderr.lines().filter(|line| line.contains(&port.to_string())).collect();
     assert!(told.len() == 1 && told[0].contains("<prometheus>") && told[0].contains("another port"), "{}", refusal.stderr);
-    // Two elements with one port are found before anything is bound.
+    // A port conflict between two elements is detected before anything is bound.
     let more = format!("<prometheus><port>{port}</port></prometheus>");
     let refusal = Node::new(Config { more, http_port: port, ..Config::default() }).refused();
     assert!(refusal.status.code() == Some(2) && refusal.stderr.contains("<prometheus>: found port "), "{refusal:?}");
 }
 
-/// Most of a message of 15 MB. Its buffer grows by copies, both of which count: nowhere more than 29 MB.
+/// Most of a 15 MB message. While its buffer grows, both copies count, which is at most 29 MB.
 const MOST_BYTES: usize = 14_000_000;
 
 #[test]
@@ -189,7 +194,7 @@ fn the_overload_level_is_told_with_its_cause_and_falls_when_that_is_over() {
     let mut connack = [0; 4];
     client.read_exact(&mut connack).expect("CONNACK");
     assert_eq!(connack, *b"\x20\x02\x00\x00");
-    // PUBLISH of 15,000,000 bytes, of which not all comes.
+    // An incomplete PUBLISH of 15,000,000 bytes.
     client.write_all(b"\x30\xc0\xc3\x93\x07\x00\x01t").expect("PUBLISH");
     client.write_all(&vec![b'x'; MOST_BYTES]).expect("most of its payload");
     let details = wait::until("the overload level is told", SOON, || {
@@ -197,7 +202,7 @@ fn the_overload_level_is_told_with_its_cause_and_falls_when_that_is_over() {
         let component: serde_json::Value = serde_json::from_str(&body).ok()?;
         assert!(status == 200 && component["status"] == "UP", "{component}");
         let details = &component["details"];
-        // While its bytes come in the level is lower.
+        // The level is lower while the bytes are still arriving.
         let is_told = details["cause"] == "memory for incomplete packets" && details["level"].as_u64() >= Some(4);
         is_told.then(|| details.clone())
     });

@@ -1,4 +1,4 @@
-//! MQTT 3.1 clients (MQIsdp, level 3): that version's answers, byte for byte where they differ from 3.1.1.
+//! Tests of MQTT 3.1 (MQIsdp, level 3), byte for byte where it differs from 3.1.1.
 
 use troupemq_mqtt::{ProtocolVersion, QoS};
 
@@ -22,7 +22,8 @@ fn connect(flags: u8, client_id: &str) -> Vec<u8> {
     bytes
 }
 
-/// Sends bytes on a new connection, and returns what comes back until it is closed or quiet, and whether it is closed.
+/// Sends bytes on a new connection. Returns the response, and whether the broker closed the
+/// connection.
 async fn exchange(node: &Node, requests: &[&[u8]]) -> (Vec<u8>, bool) {
     let mut client = Client::raw(node.mqtt(), ProtocolVersion::V3_1).await.expect("a connection");
     let mut answer = Vec::new();
@@ -91,7 +92,7 @@ async fn requests_may_carry_dup_and_are_answered() {
     }
 }
 
-/// There is no failure in its SUBACK: what is not allowed closes the connection.
+/// The SUBACK of 3.1 has no failure code, so a forbidden request closes the connection.
 #[tokio::test]
 async fn what_is_restricted_closes_the_connection_without_a_word() {
     let _permit = acquire(Weight::Node);
@@ -116,7 +117,7 @@ async fn what_is_restricted_closes_the_connection_without_a_word() {
     // Within the restrictions: QoS 2 is granted as 1.
     let (answer, closed) = exchange(&node, &[&hello, b"\x82\x06\x00\x01\x00\x01t\x02"]).await;
     assert_eq!((&answer[4..], closed), (&[0x90, 3, 0, 1, 1][..], false));
-    // A will that is not allowed is refused with the code of its time.
+    // A forbidden will is refused with a 3.1 return code.
     let mut will = connect(0x16, "w");
     will.extend(b"\x00\x01t\x00\x01x");
     will[1] += 6;

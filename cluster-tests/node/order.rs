@@ -1,4 +1,4 @@
-//! The order of messages and of acknowledgements (MQTT 5 section 4.6).
+//! Tests of the order of messages and acknowledgements (MQTT 5 section 4.6).
 
 use troupemq_mqtt::packet::PublishAck;
 use troupemq_mqtt::{Packet, QoS, ReasonCode};
@@ -61,7 +61,7 @@ async fn messages_of_a_publisher_arrive_in_their_order() {
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
         let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
         for number in 0..MESSAGES {
-            // Up to nine under way at once: below the broker's Receive Maximum.
+            // Keep at most nine in flight, below the broker's Receive Maximum.
             while publisher.session.unacknowledged() > 8 {
                 publisher.step(SOON).await.expect("an acknowledgement");
             }
@@ -78,7 +78,8 @@ async fn messages_of_a_publisher_arrive_in_their_order() {
     }
 }
 
-/// [MQTT-4.6.0-5]: what was queued while the session was kept comes before what is published once it is kept no more.
+/// [MQTT-4.6.0-5]: when a session is resumed as non-persistent, its backlog arrives before new
+/// messages.
 #[tokio::test]
 async fn a_backlog_comes_before_what_is_published_after_a_resume_that_keeps_no_session() {
     const WINDOW: usize = 50;
@@ -119,7 +120,7 @@ async fn a_backlog_comes_before_what_is_published_after_a_resume_that_keeps_no_s
     }
 }
 
-/// [MQTT-4.6.0-5]: the retained message of before is not the last word.
+/// [MQTT-4.6.0-5]: an older retained message never arrives after a newer live one.
 #[tokio::test]
 async fn what_is_published_after_a_suback_comes_behind_the_retained_message_of_before() {
     let _permit = acquire(Weight::Node);

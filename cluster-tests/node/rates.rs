@@ -1,4 +1,5 @@
-//! How fast clients may come and send: connect-overload-protection and incoming-bandwidth-throttling.
+//! Tests of rate limits (`connect-overload-protection`, `incoming-bandwidth-throttling`) and of
+//! behaviour under load.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use crate::harness::{SOON, wait};
 const HELD: &str = "troupemq_connects_held_total";
 const REFUSED: &str = "troupemq_connects_refused_total";
 
-/// A node with a second TCP listener that is protected as told; its address.
+/// Starts a node with a second, rate-limited TCP listener. Also returns that listener's address.
 fn protected(rate: &str, burst: u32) -> (Node, SocketAddr) {
     let listeners = format!(
         "<tcp-listener><port>0</port><bind-address>127.0.0.1</bind-address><connect-overload-protection><connect-rate>{rate}\
@@ -34,7 +35,7 @@ async fn connections_beyond_a_listeners_rate_wait_and_are_served() {
     let began = Instant::now();
     let storm: Vec<_> =
         (0..13).map(|n| tokio::spawn(async move { Client::connect(address, &Options::v5(&format!("c{n}"))).await })).collect();
-    // The others' listener has a bucket of its own.
+    // The other listener has its own token bucket.
     for n in 0..50 {
         Client::connect(node.mqtt(), &Options::v5(&format!("other{n}"))).await.ping().await;
     }
@@ -55,7 +56,7 @@ async fn a_flood_of_connects_is_refused_in_part_and_others_are_served() {
     const FLOOD: usize = 60;
     let _permit = acquire(Weight::Node);
     let (node, address) = protected("2", 4);
-    // In either version: MQTT 3 has no code for it and is closed.
+    // MQTT 3 has no return code for this, so its connections are just closed.
     let mut flood = Vec::new();
     for n in 0..FLOOD {
         let id = format!("c{n}");
@@ -77,12 +78,13 @@ async fn a_flood_of_connects_is_refused_in_part_and_others_are_served() {
             (_, Err(ConnectError::Socket(_))) => closed += 1,
         }
     }
-    // The burst, and two a second for the five seconds that a connection waits at most; a busy machine takes longer to come.
+    // The burst, plus two per second during the maximum wait of five seconds. A busy machine may
+    // admit more.
     assert!(served >= 13, "{served} served");
     assert_eq!(node.metric(REFUSED), (told + closed) as f64);
     assert!(told > 10 && closed > 10, "{told} told, {closed} closed");
     assert!(node.stderr().contains("connect-overload-protection/connect-rate"), "{}", node.stderr());
-    // It is over when it is over.
+    // The listener recovers after the flood.
     wait::until_async("the listener lets in clients again", SOON, async || {
         Client::try_connect(address, &Options::v5("later")).await.ok().map(drop)
     })
@@ -96,7 +98,8 @@ async fn the_node_reads_no_more_bytes_than_it_is_told_and_everybody_gets_a_turn(
     let _permit = acquire(Weight::Node);
     let more = format!("<restrictions><incoming-bandwidth-throttling>{RATE}</incoming-bandwidth-throttling></restrictions>");
     let node = Node::ready(Config { more, ..Config::default() });
-    // Its keep alive is shorter than its message takes: the clock stands still while the broker does not read.
+    // The message takes longer than the Keep Alive. The timer must pause while the broker is not
+    // reading.
     let mut sender = Client::connect(node.mqtt(), &Options::v5("sender").keep_alive(1)).await;
     let mut other = Client::connect(node.mqtt(), &Options::v5("other")).await;
     let began = Instant::now();
@@ -115,14 +118,15 @@ async fn the_node_reads_no_more_bytes_than_it_is_told_and_everybody_gets_a_turn(
     let least = Duration::from_millis((BYTES * 1000 / RATE - 100) as u64);
     assert!(took >= least, "{BYTES} bytes in {took:?}");
     assert!(pings >= 5, "{pings} pings answered in {took:?}");
-    // Nobody is held any more.
+    // No client's reads are paused any more.
     assert_eq!(node.metric("com_hivemq_overload_protection_clients_backpressure_active"), 0.0);
     sender.ping().await;
-    // A client that is silent of its own accord is found out all the same.
+    // A client that is really silent still times out.
     assert_eq!(sender.closed().await, Some(ReasonCode::KeepAliveTimeout));
 }
 
-/// Credits (docs/monitoring.md): who sends much waits for the next tick, who sends little is served as ever, and nothing is lost.
+/// Credits (docs/monitoring.md): a heavy sender waits for the next tick, a light sender is served
+/// as usual, and nothing is lost.
 #[tokio::test]
 async fn who_sends_most_is_held_back_while_the_node_has_too_much_work() {
     const MESSAGES: usize = 6_000;
@@ -134,7 +138,7 @@ async fn who_sends_most_is_held_back_while_the_node_has_too_much_work() {
     let mut quiet = Client::connect(node.mqtt(), &Options::v5("quiet")).await;
     quiet.subscribe("t", QoS::AtMostOnce).await;
     assert_eq!(node.metric(CREDITS), 0.0, "nobody is held back without need");
-    // One that got no processor for ten seconds was late by one in the mean of its last ten looks at that.
+    // A pause of ten seconds raises the mean of the last ten event-loop lag samples to one second.
     node.signal(rustix::process::Signal::STOP);
     tokio::time::sleep(Duration::from_secs(10)).await;
     node.signal(rustix::process::Signal::CONT);
@@ -160,7 +164,7 @@ async fn who_sends_most_is_held_back_while_the_node_has_too_much_work() {
     wait::until("it is over", SOON, || (node.metric(CREDITS) == 0.0).then_some(()));
 }
 
-/// A node that had no time for a while must not call those silent whose packets wait in its sockets.
+/// After a pause, a node must not time out clients whose packets are waiting in its sockets.
 #[tokio::test]
 async fn clients_that_pinged_in_time_outlive_a_pause_of_the_node() {
     let _permit = acquire(Weight::Node);
@@ -184,7 +188,7 @@ async fn clients_that_pinged_in_time_outlive_a_pause_of_the_node() {
     assert_eq!(silent.closed().await, Some(ReasonCode::KeepAliveTimeout));
 }
 
-/// Many who send at once: no connection is starved, and none is called silent.
+/// With many concurrent senders, no connection is starved or timed out.
 #[tokio::test]
 async fn throttled_clients_share_what_the_node_reads() {
     const CLIENTS: usize = 20;
@@ -210,13 +214,14 @@ async fn throttled_clients_share_what_the_node_reads() {
         ends.push(end.await.expect("acknowledged").duration_since(began));
     }
     ends.sort();
-    // In turns all end late; one after the other, half of them would have ended after half of the time. An arbiter with few of them gives
-    // each more turns, so that it is the other half that shows it.
+    // With fair turns, all clients finish late. Served one after another, half would finish in half
+    // the time. An arbiter with few clients finishes early, so check the slower half.
     let (middle, last) = (ends[CLIENTS / 2], ends[CLIENTS - 1]);
     assert!(middle > last * 3 / 4, "{ends:?}");
 }
 
-/// Small messages pass an idle queue and are copied to the socket; large ones go through the queue and are written from where they are.
+/// Small messages take the fast path and are copied to the socket. Large ones go through the queue
+/// and are written without a copy.
 #[tokio::test]
 async fn small_and_large_messages_arrive_whole_and_in_order() {
     let _permit = acquire(Weight::Node);
@@ -238,7 +243,8 @@ async fn small_and_large_messages_arrive_whole_and_in_order() {
     }
 }
 
-/// A shared subscription fills the socket without the connection's own queue, which starts later and must know of it.
+/// A shared subscription fills the socket without using the connection's own queue. That queue
+/// starts later and must see that the socket is full.
 #[tokio::test]
 async fn qos_0_waits_for_a_socket_that_a_shared_subscription_has_filled() {
     const LARGE: usize = 30;
@@ -279,7 +285,8 @@ fn with_open_files(soft: usize, hard: usize) -> Node {
     node
 }
 
-/// Shells and systemd give a process 1,024 files, and a table for 64 that stops all threads when it grows.
+/// Shells and systemd set a soft limit of 1,024 files. The descriptor table starts at 64 entries,
+/// and growing it stalls all threads.
 #[tokio::test]
 async fn a_node_has_room_for_as_many_clients_as_the_hard_limit_of_files_allows() {
     let _permit = acquire(Weight::Node);
@@ -302,7 +309,7 @@ async fn more_sockets_than_there_are_files_for_leave_the_storage_its_own() {
     let flood: Vec<_> = (0..FILES).map(|_| std::net::TcpStream::connect(node.mqtt()).unwrap()).collect();
     wait::until("a quarter is closed", SOON, || (node.metric(REFUSED) >= (FILES / 4) as f64).then_some(()));
     let http: Vec<_> = (0..FILES / 2).map(|_| std::net::TcpStream::connect(node.http()).unwrap()).collect();
-    // More than a memtable of the log holds: it needs new files.
+    // Write more than one memtable of the log, so that the engine needs new files.
     for _ in 0..20 {
         client.publish("t", &vec![0; 500_000], QoS::AtLeastOnce).await;
         client.message().await;
@@ -341,8 +348,9 @@ fn http_connections_that_stop_within_a_second_request_keep_no_probe_out() {
     assert_eq!(node.metric("troupemq_ready"), 1.0);
 }
 
-/// Subscribers say DISCONNECT and close while more is on its way to them than one write takes. They are many, so that they step aside for each
-/// other, and the node stands still meanwhile, so that it finds both at once.
+/// Subscribers send DISCONNECT and close while more than one write is pending for them. There are
+/// enough of them for the close pacer to defer some. The node is paused meanwhile, so that it sees
+/// the DISCONNECT and the close together.
 #[tokio::test]
 async fn who_said_disconnect_has_no_will_published_though_writes_to_him_fail() {
     const CLIENTS: usize = 200;

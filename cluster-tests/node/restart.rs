@@ -1,4 +1,4 @@
-//! What a node still knows after it has stopped or was killed.
+//! Tests of the state that survives a stop or a kill.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ async fn survives(killed: bool, end: impl Fn(&mut Node)) {
         client.unsubscribe("gone/+").await;
         client.disconnect().await;
     }
-    // Connected while the node ends.
+    // This client is connected when the node goes down.
     let online_options = Options::v5("kept-online").persistent();
     let mut online = Client::connect(node.mqtt(), &online_options).await;
     online.subscribe("kept/+", QoS::AtLeastOnce).await;
@@ -84,7 +84,8 @@ async fn survives(killed: bool, end: impl Fn(&mut Node)) {
     publisher.publish("volatile", b"nobody", QoS::AtLeastOnce).await;
     publisher.publish("kept/b", b"after", QoS::AtLeastOnce).await;
     let mut message = online.message().await;
-    // An acknowledgement that was not yet on disk may be lost with the process: then the message comes again, with DUP.
+    // An acknowledgement that was not flushed may be lost. The message is then redelivered with
+    // DUP.
     while killed && message.dup && *message.topic == *"kept/a" {
         message = online.message().await;
     }
@@ -139,7 +140,8 @@ async fn a_will_is_published_when_its_node_was_killed() {
     watcher.nothing().await;
 }
 
-/// A node alone lets clients in before that is flushed only where nobody hears of them: here somebody does.
+/// A single node sends CONNACK before the flush only if the events have no subscriber. Here they
+/// have one.
 #[tokio::test]
 async fn connections_of_a_node_that_is_killed_are_all_told_to_begin_and_end() {
     const CLIENTS: usize = 60;
@@ -161,7 +163,7 @@ async fn connections_of_a_node_that_is_killed_are_all_told_to_begin_and_end() {
         node.kill();
         node.start();
         drop(clients);
-        // Its event comes behind all that the end of the process before brought.
+        // This client's event follows all events caused by the kill.
         Client::connect(node.mqtt(), &Options::v5(&format!("{prefix}last"))).await.disconnect().await;
         let mut watcher = Client::connect(node.mqtt(), &options).await;
         assert!(watcher.session_present());

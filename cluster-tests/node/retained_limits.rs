@@ -1,4 +1,4 @@
-//! `mqtt/retained-messages/max-messages` and `max-bytes`, TroupeMQ's own.
+//! Tests of `mqtt/retained-messages/max-messages` and `max-bytes`, which HiveMQ does not have.
 
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{QoS, ReasonCode};
@@ -11,7 +11,7 @@ use crate::harness::{SOON, wait};
 
 const RETAINED: &str = "com_hivemq_messages_retained_current";
 const BYTES: &str = "troupemq_retained_bytes";
-/// Bytes that a message is counted with besides its payload and topic.
+/// The bytes counted per message in addition to its payload and topic.
 const OVERHEAD: usize = 160;
 
 fn limited(limits: &str) -> Node {
@@ -52,20 +52,20 @@ async fn a_topic_beyond_the_limit_is_refused_and_those_that_are_there_can_change
             assert_eq!(live.text().await, "1");
         }
         wait_gauge(&node, RETAINED, 3);
-        // Told, and nothing is done with the message.
+        // The publisher gets an error, and the message has no effect.
         for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
             assert_eq!(publisher.publish_retained("r/more", b"refused", qos).await, ReasonCode::QuotaExceeded, "{qos:?}");
             assert_eq!(publisher.publish_retained("r/more", b"refused", qos).await, ReasonCode::QuotaExceeded, "{qos:?}");
         }
-        // Another message on the topic, without RETAIN, is none of the limit's business.
+        // The limit does not apply to a message without RETAIN.
         assert_eq!(publisher.publish("r/more", b"live", QoS::ExactlyOnce).await, ReasonCode::Success);
         assert_eq!(live.text().await, "live", "and none that was refused");
-        // What is there is replaced.
+        // An existing retained message can be replaced.
         for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
             assert_eq!(publisher.publish_retained("r/1", b"longer", qos).await, ReasonCode::Success);
             assert_eq!(live.text().await, "longer");
         }
-        // Deleted, there is room for another.
+        // Deleting one frees capacity for another.
         assert_eq!(publisher.publish_retained("r/2", b"", QoS::AtLeastOnce).await, ReasonCode::Success);
         assert_eq!(live.text().await, "");
         assert_eq!(publisher.publish_retained("r/more", b"taken", QoS::ExactlyOnce).await, ReasonCode::Success);
@@ -104,7 +104,7 @@ async fn who_cannot_be_told_is_acknowledged_and_the_drop_is_signalled() {
             number += 1;
             let payload = format!("{} {qos:?} {number}", options.client_id());
             assert_eq!(publisher.publish_retained("r/1", payload.as_bytes(), qos).await, ReasonCode::Success);
-            // It reaches who subscribes now.
+            // The message still reaches current subscribers.
             let message = live.message().await;
             assert_eq!((&message.payload[..], message.retain), (payload.as_bytes(), false));
             let drop = dropped.message().await;
@@ -120,7 +120,7 @@ async fn who_cannot_be_told_is_acknowledged_and_the_drop_is_signalled() {
         publisher.ping().await;
         publisher.disconnect().await;
     }
-    // A Will is nobody's to be told of either.
+    // A will cannot be refused with an error either.
     let will = Options::v5("gone").will("r/2", "will", 0).retained_will();
     Client::connect(node.mqtt(), &will).await.reset();
     assert_eq!(live.text().await, "will");
@@ -167,7 +167,7 @@ async fn the_room_of_an_expired_message_is_given_back_with_nobody_asking() {
     wait_gauge(&node, BYTES, 0);
     assert_eq!(publisher.publish_retained("r/2", b"x", QoS::AtLeastOnce).await, ReasonCode::NoMatchingSubscribers);
     assert_eq!(retained(&node, "#").await, ["r/2=x"]);
-    // The limit counts what was there before a start.
+    // The limit includes the messages stored before a restart.
     publisher.publish_retained("r/3", b"x", QoS::AtLeastOnce).await;
     node.kill();
     node.start();
@@ -175,7 +175,7 @@ async fn the_room_of_an_expired_message_is_given_back_with_nobody_asking() {
     assert_eq!(publisher.publish_retained("r/4", b"x", QoS::AtLeastOnce).await, ReasonCode::QuotaExceeded);
 }
 
-/// Row 57, for one node that is stopped at once: what it has read it keeps, though it acknowledges nothing.
+/// Case 57 on a single node: an immediate stop keeps the QoS 0 messages that were read.
 #[tokio::test]
 async fn a_stop_loses_no_retained_qos_0_message_that_was_read() {
     const TOPICS: usize = 500;
@@ -192,7 +192,7 @@ async fn a_stop_loses_no_retained_qos_0_message_that_was_read() {
     wait_gauge(&node, RETAINED, TOPICS);
 }
 
-/// One connection's burst is on its way all at once.
+/// All messages of a burst are in flight at once.
 #[tokio::test]
 async fn a_burst_does_not_exceed_the_limit() {
     const LIMIT: usize = 50;
@@ -206,7 +206,7 @@ async fn a_burst_does_not_exceed_the_limit() {
     publisher.publish_retained("r/0", b"x", QoS::AtLeastOnce).await;
     wait::until("something is retained", SOON, || (node.metric(RETAINED) >= 1.0).then_some(()));
     assert!(node.metric(RETAINED) <= LIMIT as f64);
-    // What is left can be used to the last.
+    // The remaining capacity can be used completely.
     let mut refused = None;
     for number in 1000..1000 + LIMIT + 1 {
         if publisher.publish_retained(&format!("r/{number}"), b"x", QoS::AtLeastOnce).await == ReasonCode::QuotaExceeded {

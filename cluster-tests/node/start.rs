@@ -1,4 +1,4 @@
-//! Starts that are refused, each with one clear message.
+//! Tests of startup failures, each of which must print one clear message.
 
 use std::fs;
 use std::net::TcpListener;

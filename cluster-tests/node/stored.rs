@@ -1,4 +1,4 @@
-//! Queued messages are on disk: what they cost in memory, and that all of them come, in order, whatever is in memory.
+//! Tests of on-disk queues: their memory use, and complete in-order delivery.
 
 use troupemq_mqtt::QoS;
 
@@ -19,7 +19,7 @@ fn config(queue_limit: usize, strategy: &str) -> Config {
     Config { mqtt, ..Config::default() }
 }
 
-/// The number, and what follows from it.
+/// A payload derived from the message number.
 fn payload(number: usize, bytes: usize) -> Vec<u8> {
     let mut payload = format!("{number:08}").into_bytes();
     payload.extend((0..bytes.saturating_sub(8)).map(|at| (number + at) as u8));
@@ -54,8 +54,8 @@ async fn offline(node: &Node, id: &str, filter: &str) -> Options {
     options
 }
 
-/// The engine's buffers are full after the first messages, so what the others add is what they cost: less than a third of their bytes, where a queue in
-/// memory would take all of them.
+/// The first messages fill the engine's buffers, so further growth is the real cost. It must be
+/// under a third of the message bytes.
 #[tokio::test]
 async fn queued_messages_take_little_memory_and_come_in_order_after_a_kill() {
     const SESSIONS: usize = 4;
@@ -88,13 +88,13 @@ async fn queued_messages_take_little_memory_and_come_in_order_after_a_kill() {
     node.kill();
     node.start();
     let (peak, _) = node.memory_bytes();
-    // The program itself, and what it reads of the journals, without all the messages.
+    // Startup loads the program and the journals, but not all messages.
     assert!(peak < 40 * MIB + ALL * SESSIONS * PAYLOAD_BYTES, "{} MiB at the start", peak / MIB);
     for (number, options) in sessions.iter().enumerate() {
         let mut client = Client::connect(node.mqtt(), options).await;
         assert!(client.session_present());
         if number == 0 {
-            // What is published meanwhile does not overtake.
+            // Newer messages do not overtake the backlog.
             let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
             expect(&mut client, 0..ALL / 2, PAYLOAD_BYTES).await;
             fill(&mut publisher, "t/0", ALL..ALL + 100, PAYLOAD_BYTES).await;
@@ -123,7 +123,7 @@ async fn what_is_queued_comes_also_where_nothing_is_on_disk() {
     client.nothing().await;
 }
 
-/// spec/hivemq.md 2.2: the report carries the oldest message, which only the disk has.
+/// The report contains the oldest message, which is only on disk.
 #[tokio::test]
 async fn the_oldest_is_discarded_and_reported_whole_from_disk() {
     const LIMIT: usize = 300;
@@ -195,7 +195,7 @@ async fn a_shared_subscription_keeps_its_queue_on_disk_and_gives_it_out_in_order
     wait::until("the queue is empty", SOON, || (node.metric("com_hivemq_messages_queued_count") == 0.0).then_some(()));
 }
 
-/// Payloads above 1 MiB are in parts of their own.
+/// Payloads above 1 MiB are stored in separate parts.
 #[tokio::test]
 async fn large_messages_wait_on_disk() {
     const COUNT: usize = 40;
@@ -212,7 +212,8 @@ async fn large_messages_wait_on_disk() {
     eprintln!("{} MiB of messages, {} MiB of memory", COUNT * LARGE / MIB, node.resident_bytes() / MIB);
     node.kill();
     node.start();
-    // What the start reads of the journals, and merges, takes up to some 100 MiB for a moment, for 80 MiB of messages as for 320.
+    // Replaying and merging the journals briefly takes up to about 100 MiB, whether 80 or 320 MiB
+    // are queued.
     wait::until("memory is small after a start", SOON, || {
         let grown = node.resident_bytes().saturating_sub(before);
         (grown < COUNT * LARGE * 2 / 3).then_some(())

@@ -1,4 +1,4 @@
-//! The same client id again, and the lifecycle of one client.
+//! Tests of session takeover and lifecycle events on one node.
 
 use troupemq_mqtt::{QoS, ReasonCode};
 
@@ -71,7 +71,7 @@ async fn lifecycle_events_have_the_fields_of_their_connection() {
     assert!(event.json["Timestamp"].as_u64() >= connected_at);
 }
 
-/// `../shared/cases.md`, row 114.
+/// Case 114.
 #[tokio::test]
 async fn every_way_to_go_has_its_event() {
     let _permit = acquire(Weight::Node);

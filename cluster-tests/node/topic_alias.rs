@@ -1,4 +1,4 @@
-//! Topic Aliases towards clients, and that those of publishers stay with them.
+//! Tests of Topic Aliases towards clients, and that a publisher's aliases stay on its connection.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn aliasing(id: &str, max: u16) -> Options {
     Options::v5(id).with(|connect| connect.properties.topic_alias_maximum = Some(max))
 }
 
-/// The topic as it stands in the packet, and the alias.
+/// The topic and the alias, as they appear in the packet.
 fn wire(message: &Publish) -> (&str, Option<u16>) {
     (&message.topic, message.properties.topic_alias)
 }
@@ -51,7 +51,8 @@ async fn a_client_that_takes_aliases_gets_them_and_no_other_does() {
     wait::until("its memory is free", SOON, || (node.metric("com_hivemq_topic_alias_memory_usage") == 0.0).then_some(()));
 }
 
-/// MQTT 5 section 3.3.2.3.4: a resend on a new connection names its topic, whatever stood for it on the old one.
+/// MQTT 5 section 3.3.2.3.4: a resend on a new connection has its full topic, even if it had an
+/// alias before.
 #[tokio::test]
 async fn what_is_sent_again_on_a_new_connection_carries_its_topic() {
     let _permit = acquire(Weight::Node);
@@ -78,7 +79,8 @@ async fn what_is_sent_again_on_a_new_connection_carries_its_topic() {
     }
 }
 
-/// A message too large for the client is dropped; had its alias been taken for set, the next one would arrive without a topic.
+/// A message too large for the client is dropped. If its alias counted as set, the next message
+/// would arrive without a topic.
 #[tokio::test]
 async fn a_dropped_message_sets_no_alias() {
     let _permit = acquire(Weight::Node);
@@ -116,7 +118,7 @@ async fn aliases_towards_clients_can_be_switched_off() {
     }
 }
 
-/// cases.md 81.
+/// Case 81.
 #[tokio::test]
 async fn the_alias_of_a_publisher_never_reaches_a_subscriber() {
     let _permit = acquire(Weight::Node);
@@ -145,7 +147,7 @@ async fn the_alias_of_a_publisher_never_reaches_a_subscriber() {
     late.subscribe("plant/#", QoS::AtLeastOnce).await;
     let retained = late.message().await;
     assert_eq!((wire(&retained), retained.retain), ((TOPIC, None), true));
-    // A connection begins without aliases, also that of a client that had some.
+    // Every connection starts without aliases, even if the client had some before.
     let mut again = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     let properties = PublishProperties { topic_alias: Some(5), ..PublishProperties::default() };
     let packet = Publish { properties, ..publish("", b"x", QoS::AtMostOnce) };

@@ -1,4 +1,4 @@
-//! Clients that do not come to rest are told of, and kept out where that is wanted.
+//! Tests that flapping clients are reported and, if configured, banned.
 
 use std::process::Command;
 
@@ -15,7 +15,7 @@ use crate::harness::{SOON, program, wait};
 const BANS: &str = "<security><unstable-clients><connects>4</connects><takeovers>3</takeovers>\
                     <ban><enabled>true</enabled><duration>300</duration></ban></unstable-clients></security>";
 
-/// What a command of an operator prints, and its exit status.
+/// Runs an admin command. Returns its output and exit status.
 fn operator(node: &Node, arguments: &[&str]) -> (String, Option<i32>) {
     let finished = run(Command::new(program()).args(arguments).arg("--data").arg(node.data()), SOON);
     (finished.stdout, finished.code)
@@ -29,7 +29,7 @@ fn told(node: &Node, line: &str) {
     });
 }
 
-/// Connects a client that is banned by that: it comes in, and is sent off.
+/// Makes the connect that triggers a ban. The client is accepted and then disconnected.
 async fn banned_by_connecting(node: &Node, options: &Options) {
     let code = Client::connect(node.mqtt(), options).await.closed().await;
     assert_eq!(code, options.version().is_v5().then_some(ReasonCode::AdministrativeAction));
@@ -69,7 +69,7 @@ async fn a_client_that_connects_again_and_again_is_kept_out_until_it_is_pardoned
             false => assert_eq!(code, ReasonCode::NotAuthorized),
         }
         Client::connect(node.mqtt(), &Options::of(version, "calm")).await.ping().await;
-        // An operator sees it and lets it in again.
+        // An operator lists the ban and removes it.
         let (list, _) = operator(&node, &["ban", "list"]);
         assert!(list.contains(&format!("client id {id}  connected too often, ")), "{list}");
         assert_eq!(operator(&node, &["ban", "remove", "--client-id", &id]).1, Some(0));
@@ -81,8 +81,8 @@ async fn a_client_that_connects_again_and_again_is_kept_out_until_it_is_pardoned
     assert!(node.stderr().contains("a client does not come to rest"), "{}", node.stderr());
 }
 
-/// The connect that is the detection takes effect: it is accepted, its events are true, and its will is published as at every end by the server.
-/// Those after it are refused, and leave no trace.
+/// The connect that triggers the ban takes effect: it is accepted, has its events, and its will is
+/// published as for any server-side disconnect. Later connects are refused without any effect.
 #[tokio::test]
 async fn what_is_told_of_a_client_that_is_banned_is_what_it_was_told() {
     let _permit = acquire(Weight::Node);
@@ -127,7 +127,7 @@ async fn several_that_fight_over_one_client_id_are_told_of_and_parted() {
     );
     assert_eq!(refusal(&node, &options).await.0, ReasonCode::Banned);
     assert_eq!(node.metric("troupemq_unstable_clients_total{cause=\"fight\"}"), 1.0);
-    // The session waits for the end of the ban.
+    // The session survives the ban.
     assert_eq!(operator(&node, &["ban", "remove", "--client-id", "wanted"]).1, Some(0));
     assert!(Client::connect(node.mqtt(), &options).await.session_present());
 }

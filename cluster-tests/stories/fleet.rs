@@ -1,4 +1,5 @@
-//! `config/examples/fleet`: driving times that the reporting service has no room for, on `$dropped`.
+//! Runs `config/examples/fleet`: driving times that overflow the reporting service's queue appear
+//! on `$dropped`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ const DRIVERS: usize = 4;
 const RECORDS_EACH: usize = 150;
 /// `max-queue-size` of the example.
 const QUEUE: usize = 500;
-/// Lines of the many that are alike.
+/// How many of the similar lines are printed.
 const SHOWN: usize = 5;
 
 fn record(driver: &str, number: usize) -> String {
@@ -29,7 +30,7 @@ async fn every_record_is_delivered_or_told_dropped_and_none_is_both_or_neither()
     let server = story.node.mqtt();
     let mut archive = Client::connect(server, &login("archive", "archive-1").persistent()).await;
     archive.subscribe("$share/archive/$dropped/#", QoS::AtLeastOnce).await;
-    // The reporting service has a session, and is away.
+    // The reporting service has a session, and is offline.
     let service = login("reporting", "reporting").persistent();
     let mut reporting = Client::connect(server, &service).await;
     assert_eq!(reporting.subscribe("drivers/+/times", QoS::AtLeastOnce).await, ReasonCode::GrantedQoS1);
@@ -50,7 +51,7 @@ async fn every_record_is_delivered_or_told_dropped_and_none_is_both_or_neither()
     }
     driving.join_all().await;
 
-    // What has no room is told at once.
+    // Dropped messages are reported at once.
     let missing = DRIVERS * RECORDS_EACH - QUEUE;
     let mut dropped = BTreeSet::new();
     println!("The archive sees:");

@@ -1,4 +1,5 @@
-//! What the stories share: an example's files, a node that runs on them, its users, and lines to read.
+//! Helpers shared by the stories: an example's files, a node that runs them, its users, and output
+//! formatting.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -58,7 +59,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A node on an example's files; only its ports and addresses are others.
+/// A node that runs an example's files, with only the ports and addresses changed.
 pub struct Story {
     files: Files,
     pub node: Node,
@@ -77,7 +78,7 @@ impl Story {
         Self { files, node }
     }
 
-    /// Where a plain client connects to come by a TLS listener, over WebSocket where the kind says so.
+    /// The address of a relay through which a plain client reaches the TLS listener of this kind.
     pub async fn by(&self, kind: &str) -> SocketAddr {
         way(kind, &self.files.pki, None).relay(address(&self.node, kind)).await
     }
@@ -88,20 +89,21 @@ pub fn login(user: &str, client_id: &str) -> Options {
     Options::v5(client_id).username(user).password(&format!("{user}-secret"))
 }
 
-/// Nobody but those whom a permission names may read a `$` topic.
+/// Subscribing to a `$` topic needs an explicit permission.
 pub async fn may_not_subscribe(client: &mut Client, filters: &[&str]) {
     for filter in filters {
         assert_eq!(client.subscribe(filter, QoS::AtLeastOnce).await, ReasonCode::NotAuthorized, "{filter}");
     }
 }
 
-/// Nobody may write to one: whoever tries is disconnected, as for any breach of the protocol.
+/// Publishing to a `$` topic is a protocol error and closes the connection.
 pub async fn may_not_publish(mut client: Client, topic: &str) {
     client.start_publish(publish(topic, b"forged", QoS::AtLeastOnce)).await.expect("sent");
     assert_eq!(client.closed().await, Some(ReasonCode::ProtocolError), "{topic}");
 }
 
-/// A message of an add-on topic in one line: time, topic, who, why, payload, and the user properties that it had before.
+/// Formats an add-on message as one line: time, topic, client, reason, payload and original user
+/// properties.
 pub fn line(message: &Publish, space: &str) -> String {
     let own = |name: &str| user_property(message, &format!("hmq-{space}-{name}"));
     let time = own("timestamp").and_then(|at_ms| at_ms.parse().ok()).map_or_else(String::new, time);

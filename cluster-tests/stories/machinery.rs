@@ -1,4 +1,5 @@
-//! `config/examples/connected-machinery`: when gateways connect and disconnect, and why, on `$client-events`.
+//! Runs `config/examples/connected-machinery`: `$client-events` shows when and why gateways connect
+//! and disconnect.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,10 +15,11 @@ use crate::harness::{SOON, wait};
 
 /// Connects of the gateway with the bad link.
 const FLAPS: usize = 5;
-/// Connects, and as many disconnects: the flapping one, two ends of a session each of which is one, and one each of the others.
+/// The total number of connects, and of disconnects: the flapping gateway's, two for the takeover,
+/// and one for each other gateway.
 const CONNECTS: usize = FLAPS + 4;
 
-/// What the analyst keeps of a gateway.
+/// The analyst's record of one gateway.
 #[derive(Default)]
 struct Gateway {
     connects: usize,
@@ -29,12 +31,12 @@ struct Gateway {
     firmware: Vec<String>,
 }
 
-/// The stream by gateway.
+/// The events, grouped by gateway.
 #[derive(Default)]
 struct Analysis(BTreeMap<String, Gateway>);
 
 impl Analysis {
-    /// Takes an event and prints it; false where it is not of a gateway.
+    /// Records and prints an event. Returns false if it is not from a gateway.
     fn take(&mut self, message: &Publish) -> bool {
         let event = Event::of(message);
         let json = &event.json;
@@ -74,7 +76,7 @@ fn gateway(customer: &str, id: &str, firmware: &str) -> Options {
     login(customer, id).user_property("firmware", firmware)
 }
 
-/// Gateways come and go in every way that one node knows.
+/// Connects and disconnects gateways in every way possible on a single node.
 async fn play(story: &Story, internet: SocketAddr, leased_line: SocketAddr) {
     let connections = || story.node.metric("com_hivemq_networking_connections_current");
     let others = connections();
@@ -84,7 +86,7 @@ async fn play(story: &Story, internet: SocketAddr, leased_line: SocketAddr) {
         let mut bad_link = Client::connect(leased_line, &gateway("acme", "acme-gw-2", "2.0.3")).await;
         bad_link.ping().await;
         bad_link.reset();
-        // Were it back before the broker knows, it would take its own session over.
+        // Reconnecting before the broker notices would be a takeover.
         wait::until("the broker notices", SOON, || (connections() == others).then_some(()));
     }
     // A second device with the identifier of the first.
@@ -131,7 +133,7 @@ async fn the_stream_of_events_answers_the_questions_of_the_machine_builder_and_a
     assert_eq!(all.of("globex-gw-2").ends, ["-SERVER/141"]);
     // How long was it connected?
     assert!(all.of("globex-gw-2").connected_ms[0] >= 1_500, "one and a half times its Keep Alive");
-    // Does it go with a firmware, a listener or a node?
+    // Does it correlate with a firmware, a listener or a node?
     let leased_port = u64::from(leased_line.port());
     for (id, gateway) in &all.0 {
         let is_bad = id == "acme-gw-2";
@@ -140,7 +142,7 @@ async fn the_stream_of_events_answers_the_questions_of_the_machine_builder_and_a
         assert!(gateway.nodes.iter().all(|node| node == "127.0.0.1"), "{id}: {:?}", gateway.nodes);
     }
 
-    // The customer has its own events and nobody else's.
+    // A customer sees only its own events.
     println!("The customer acme sees:");
     let mut of_acme = Analysis::default();
     let mut taken = 0;

@@ -1,5 +1,6 @@
-//! The examples of `config/examples`, played with real clients: each test starts a node from the example's own files, plays its story and
-//! prints what the analyst sees (`-- --nocapture`). `fail_over` plays what README tells.
+//! Runs the examples in `config/examples` with real clients. Each test starts a node from the
+//! example's files and prints what the analyst sees (`-- --nocapture`). `fail_over` runs the
+//! walkthrough in `docs/failover.md`.
 
 mod fail_over;
 mod fleet;
@@ -16,7 +17,7 @@ use crate::harness::script::run;
 
 const EXAMPLES: [&str; 4] = ["connected-machinery", "fleet", "smart-car", "smart-device"];
 
-/// With the files that are to be made first, by `certificate.sh` or otherwise.
+/// Creates the required files first, with `certificate.sh` or otherwise.
 #[test]
 fn every_example_passes_the_check_without_a_word() {
     let there = std::fs::read_dir(kit::examples()).expect("examples").filter_map(|entry| {

@@ -1,4 +1,5 @@
-//! `config/examples/smart-car`: requests to unlock a car that do not reach it in time, on `$expired`.
+//! Runs `config/examples/smart-car`: unlock requests that do not reach the car in time appear on
+//! `$expired`.
 
 use std::process::Command;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::harness::{SOON, wait};
 
 const UNLOCK: &str = "cars/vin-1001/unlock";
 
-/// A request of the app that is good for so many seconds.
+/// An unlock request that expires after `seconds`.
 fn unlock(request: &str, seconds: u32) -> Publish {
     let mut packet = publish(UNLOCK, request.as_bytes(), QoS::AtLeastOnce);
     packet.properties.message_expiry_interval = Some(seconds);
@@ -34,11 +35,11 @@ async fn an_unlock_request_reaches_the_car_in_time_or_the_analyst_and_never_the_
     assert_eq!(driving.subscribe(UNLOCK, QoS::AtLeastOnce).await, ReasonCode::GrantedQoS1);
     let mut app = Client::connect(apps, &login("anna", "phone")).await;
 
-    // Longer than on the street: a machine full of tests may stand still for a moment.
+    // Longer than in real use, because a busy test machine may stall.
     assert_eq!(app.try_publish(unlock("request 1", 30)).await, Ok(ReasonCode::Success));
     assert_eq!(driving.text().await, "request 1");
     driving.disconnect().await;
-    // In an underground car park.
+    // The car is offline in an underground car park.
     assert_eq!(app.try_publish(unlock("request 2", 2)).await, Ok(ReasonCode::Success));
     wait::until("the request expires", SOON, || (story.node.metric("com_hivemq_messages_expired_messages") == 1.0).then_some(()));
 
@@ -46,7 +47,7 @@ async fn an_unlock_request_reaches_the_car_in_time_or_the_analyst_and_never_the_
     assert!(back.session_present());
     back.nothing().await;
 
-    // The analyst was not there, and has it from the declared shared subscription.
+    // The analyst was offline, and gets the report from the declared shared subscription.
     let mut analyst = Client::connect(story.node.mqtt(), &login("analyst", "analyst-1")).await;
     analyst.subscribe("$share/analysts/$expired/#", QoS::AtLeastOnce).await;
     let expired = analyst.message().await;
@@ -76,11 +77,11 @@ async fn an_unlock_request_reaches_the_car_in_time_or_the_analyst_and_never_the_
     may_not_subscribe(&mut analyst, &["cars/#", "#", "$dropped/#", "$client-events/#"]).await;
     may_not_publish(back, "$expired/cars/vin-1001/unlock").await;
     may_not_publish(analyst, "$expired/x").await;
-    // Not even retained for whoever comes later.
+    // The app may not retain a request either.
     assert_eq!(app.publish_retained(UNLOCK, b"for ever", QoS::AtLeastOnce).await, ReasonCode::NotAuthorized);
 }
 
-/// The analyst's tool, with the command of the example's README; waits until it has subscribed.
+/// Starts the analyst's command from the example's README, and waits until it has subscribed.
 fn watch(story: &Story) -> Running {
     let subacks = "com_hivemq_messages_outgoing_suback_count";
     let before = story.node.metric(subacks);

@@ -1,4 +1,5 @@
-//! `config/examples/smart-device`: messages for devices that nobody has activated yet, on `$dead`.
+//! Runs `config/examples/smart-device`: messages for devices that are not activated yet appear on
+//! `$dead`.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,8 @@ use super::kit::{Story, line, login, may_not_publish, may_not_subscribe, text};
 use crate::harness::client::{Client, user_property};
 use crate::harness::permit::{Weight, acquire};
 
-/// What the manufacturer runs: remembers who bought a device that is not activated yet, and welcomes the buyer once it is.
+/// The manufacturer's service. It remembers the buyer of an inactive device, and welcomes the buyer
+/// on activation.
 struct Welcome {
     client: Client,
     buyers: BTreeMap<String, String>,
@@ -49,7 +51,7 @@ async fn a_status_for_a_device_that_is_not_activated_yet_leads_to_its_welcome_on
     let mut welcome = Welcome::start(server).await;
     let mut shop = Client::connect(server, &login("shop", "shop-7")).await;
 
-    // Two are sold; the shop is told that nobody was there to read it.
+    // Two devices are sold. The shop's PUBACK reports no matching subscribers.
     for (device, buyer) in [("sn-42", "Kim"), ("sn-43", "Noor")] {
         let topic = format!("devices/{device}/status");
         assert_eq!(shop.publish(&topic, buyer.as_bytes(), QoS::AtLeastOnce).await, ReasonCode::NoMatchingSubscribers);
@@ -65,7 +67,7 @@ async fn a_status_for_a_device_that_is_not_activated_yet_leads_to_its_welcome_on
     assert_eq!(device.publish("devices/sn-42/activated", b"", QoS::AtLeastOnce).await, ReasonCode::Success);
     welcome.step().await;
     assert_eq!(device.text().await, "Welcome, Kim!");
-    // From now on a status is delivered and nobody takes it for dead.
+    // From now on a status is delivered, and is not dead.
     assert_eq!(shop.publish("devices/sn-42/status", b"warranty until 2030", QoS::AtLeastOnce).await, ReasonCode::Success);
     assert_eq!(device.text().await, "warranty until 2030");
     welcome.client.nothing().await;

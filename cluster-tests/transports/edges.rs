@@ -1,4 +1,4 @@
-//! The edges of WebSocket, of the PROXY protocol and of TLS, as a client sees them.
+//! Tests of edge cases in WebSocket, the PROXY protocol and TLS.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::harness::events::Event;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
 
-/// The head of the answer to an upgrade request, in lower case.
+/// The response head for an upgrade request, in lower case.
 async fn upgrade(way: &Way, broker: std::net::SocketAddr, path: &str, headers: &str) -> String {
     let mut stream = way.connect(broker).await.expect("connected");
     let request = format!(
@@ -41,7 +41,7 @@ async fn a_web_socket_is_opened_on_the_exact_path_with_a_sub_protocol_that_is_se
     let node = start(&pki, "NONE");
     for kind in KINDS.into_iter().filter(|kind| kind.starts_with("Websocket")) {
         let broker = address(&node, kind);
-        // The request is ours: the way ends below WebSocket.
+        // The test sends the upgrade request itself, so connect without WebSocket.
         let way = Way { fragment: None, ..way(kind, &pki, None) };
         for path in ["/", "/mqtt/", "/MQTT", "/mqtt2", "/a/mqtt"] {
             let answer = upgrade(&way, broker, path, "Sec-WebSocket-Protocol: mqtt\r\n").await;
@@ -62,10 +62,10 @@ async fn a_web_socket_is_opened_on_the_exact_path_with_a_sub_protocol_that_is_se
             let named = answer.lines().find_map(|line| line.strip_prefix("sec-websocket-protocol: "));
             assert_eq!(named, chosen, "{kind} {offered}");
         }
-        // No extension is agreed to: compression is not part of this version.
+        // No extension is negotiated, because compression is not supported.
         let answer = upgrade(&way, broker, "/mqtt", "Sec-WebSocket-Extensions: permessage-deflate\r\n").await;
         assert!(answer.starts_with("http/1.1 101 ") && !answer.contains("sec-websocket-extensions"), "{answer}");
-        // What is no opening handshake is told so and closed: RFC 6455 4.2.1, 4.4.
+        // An invalid opening handshake gets an error response and is closed (RFC 6455 4.2.1, 4.4).
         let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n";
         let (version, key) = ("Sec-WebSocket-Version: 13\r\n", "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n");
         let requests = [
@@ -98,7 +98,7 @@ async fn pings_are_answered_between_fragments_and_a_close_is_answered_with_its_s
     for kind in KINDS.into_iter().filter(|kind| kind.starts_with("Websocket")) {
         let mut wire = way(kind, &pki, None).connect(address(&node, kind)).await.expect("upgraded");
         let (first, second) = CONNECT_5.split_at(7);
-        // A fragment, a ping, an empty fragment, a pong that nobody asked for, and the end of the message.
+        // A fragment, a ping, an empty fragment, an unsolicited pong, and the final fragment.
         for (opcode, payload) in [(0x02, first), (0x89, b"are you there"), (0x00, b""), (0x8A, b"pong"), (0x80, second)] {
             wire.write_all(&client_frame(opcode, payload)).await.expect("sent");
             wire.flush().await.expect("sent");
@@ -137,7 +137,7 @@ async fn large_frames_go_both_ways() {
     let relay = Way { fragment: Some(usize::MAX), ..way(kind, &pki, None) }.relay(address(&node, kind)).await;
     let mut subscriber = Client::connect(relay, &Options::v5("subscriber")).await;
     subscriber.subscribe("large", QoS::AtMostOnce).await;
-    // By hand, so that the whole packet is one frame.
+    // Build the frame directly, so that the whole packet is in one frame.
     let mut wire = way(kind, &pki, None).connect(address(&node, kind)).await.expect("upgraded");
     wire.write_all(&client_frame(0x82, CONNECT_5)).await.expect("sent");
     let (_, connack) = read_frame(&mut wire).await.expect("CONNACK");
@@ -153,7 +153,7 @@ async fn large_frames_go_both_ways() {
     assert!(message.payload == packet[packet.len() - LARGE..], "{} bytes", message.payload.len());
 }
 
-/// case 94
+/// Case 94.
 #[tokio::test]
 async fn a_proxy_header_may_be_split_and_may_come_late() {
     let _permit = acquire(Weight::Node);

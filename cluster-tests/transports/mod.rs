@@ -1,4 +1,5 @@
-//! Every way a client can reach the broker: TCP, TLS, WebSocket, WebSocket over TLS, each with and without a proxy in front.
+//! Tests of every client transport: TCP, TLS, WebSocket and WebSocket over TLS, each with and
+//! without a PROXY header.
 
 mod edges;
 pub mod pki;
@@ -24,21 +25,22 @@ use relay::{Way, client_frame, read_frame};
 
 const V1: &[u8] = b"PROXY TCP4 192.0.2.1 10.0.0.1 49152 1883\r\n";
 const V2_LOCAL: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x20\x00\x00\x00";
-/// From 192.0.2.1, over TLS, with a client certificate of the name `cn` that the proxy has verified.
+/// A PROXY v2 header: from 192.0.2.1, over TLS, with a verified client certificate named `cn`.
 const V2_TLS: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x19\xC0\x00\x02\x01\x0A\x00\x00\x01\xC0\x00\x07\x5B\
     \x20\x00\x0A\x03\x00\x00\x00\x00\x22\x00\x02cn";
 const CONNECT_5: &[u8] = &[0x10, 0x0F, 0, 4, b'M', b'Q', b'T', b'T', 5, 2, 0, 0, 0, 0, 2, b'w', b's'];
-/// What a node prints of its listeners.
+/// The listener kinds, as a node prints them.
 pub const KINDS: [&str; 4] = ["TCP Listener", "TCP Listener with TLS", "Websocket Listener", "Websocket Listener with TLS"];
-/// The broker looks for changed files every 10 s.
+/// The broker checks for changed files every 10 s.
 const RELOAD: Duration = Duration::from_secs(40);
 
-/// A node with listeners of all kinds behind its plain ones, all of which believe proxies.
+/// Starts a node with an extra listener of each kind, all with the PROXY protocol enabled.
 fn start(pki: &Pki, client_authentication: &str) -> Node {
     Node::ready(config(pki, client_authentication, SOON))
 }
 
-/// `patience`: how long a client may take for a TLS handshake, a PROXY header, a WebSocket upgrade and its CONNECT, each.
+/// `patience` is the timeout for each of the TLS handshake, PROXY header, WebSocket upgrade and
+/// CONNECT.
 pub fn config(pki: &Pki, client_authentication: &str, patience: Duration) -> Config {
     let patience = patience.as_millis();
     let directory = pki.path().display();
@@ -81,7 +83,7 @@ async fn watcher(node: &Node) -> Client {
     watcher
 }
 
-/// `../shared/cases.md`, row 94.
+/// Case 94.
 #[tokio::test]
 async fn every_transport_carries_mqtt_and_tells_where_the_client_is() {
     let _permit = acquire(Weight::Node);
@@ -95,7 +97,7 @@ async fn every_transport_carries_mqtt_and_tells_where_the_client_is() {
         for (n, (proxy, header)) in headers.into_iter().enumerate() {
             let case = format!("{kind}, proxy header {proxy}");
             let mut way = Way { header: header.to_vec(), slow: n == 2, ..way(kind, &pki, None) };
-            // Once in messages of one large frame each.
+            // One round sends each message as a single large frame.
             way.fragment = way.fragment.map(|fragment| if n == 1 { usize::MAX } else { fragment });
             let id = format!("{}-{n}", kind.replace(' ', ""));
             let relay = way.relay(address).await;
@@ -115,7 +117,7 @@ async fn every_transport_carries_mqtt_and_tells_where_the_client_is() {
                 client.publish(&id, payload, QoS::ExactlyOnce).await;
                 assert!(client.message().await.payload == payload, "{case}, {} bytes", payload.len());
             }
-            // The last packet arrives, whatever has to be said below MQTT to end the connection.
+            // The last MQTT packet arrives before the transport closes.
             let mut second = Client::connect(relay, &Options::v5(&id)).await;
             assert_eq!(client.closed().await, Some(ReasonCode::SessionTakenOver), "{case}");
             second.ping().await;
@@ -141,7 +143,7 @@ async fn a_required_certificate_is_in_the_lifecycle_event_and_nobody_comes_in_wi
 
         let names: [&[&str]; 2] = [&["device.example", "192.0.2.9"], &[]];
         for names in names {
-            // What the client shows to the broker outweighs what the proxy says.
+            // The client's own certificate takes precedence over the PROXY header.
             let way = Way { header: V2_TLS.to_vec(), ..way(kind, &pki, Some(("device 7", names))) };
             let client = Client::connect(way.relay(broker).await, &Options::v5("device")).await;
             let json = Event::of(&watcher.message().await).json;
@@ -206,7 +208,7 @@ async fn a_renewed_certificate_is_taken_up_and_no_connection_is_lost() {
     client.ping().await;
 }
 
-/// `../shared/cases.md`, row 94.
+/// Case 94.
 #[tokio::test]
 async fn silent_and_half_done_handshakes_hold_up_nobody() {
     let _permit = acquire(Weight::Node);
@@ -225,7 +227,7 @@ async fn silent_and_half_done_handshakes_hold_up_nobody() {
         let mut client = Client::connect(way(kind, &pki, None).relay(broker).await, &Options::v5("served")).await;
         client.ping().await;
     }
-    // Each is closed by its time limit, at the latest by that of CONNECT.
+    // Each connection is closed by its own timeout, or at the latest by the CONNECT timeout.
     for (kind, sent, mut stream) in silent {
         let mut rest = [0; 100];
         let closed = tokio::time::timeout(SOON, stream.read(&mut rest)).await;
@@ -233,7 +235,7 @@ async fn silent_and_half_done_handshakes_hold_up_nobody() {
     }
 }
 
-/// `../shared/cases.md`, row 94.
+/// Case 94.
 #[tokio::test]
 async fn a_listener_that_is_not_told_to_believe_proxies_believes_none() {
     let _permit = acquire(Weight::Node);
@@ -242,7 +244,7 @@ async fn a_listener_that_is_not_told_to_believe_proxies_believes_none() {
     assert!(Client::try_connect(way.relay(node.mqtt()).await, &Options::v5("proxied")).await.is_err());
 }
 
-/// `../shared/cases.md`, row 94.
+/// Case 94.
 #[tokio::test]
 async fn a_proxys_health_check_is_closed_without_a_byte_or_a_log_line() {
     let _permit = acquire(Weight::Node);
@@ -271,7 +273,7 @@ async fn frames_that_carry_no_mqtt_end_their_web_socket() {
     let not_masked = vec![0x82, 1, 0xC0];
     let endless = [&[0x82, 0xFF][..], &u64::MAX.to_be_bytes(), &[0; 4]].concat();
     let (reserved, unknown) = (client_frame(0xC2, &[0xC0, 0]), client_frame(0x83, b""));
-    // What came before counts, also where it came in one piece with it.
+    // Packets before the invalid frame take effect, even if they arrived in the same segment.
     let behind_disconnect = [client_frame(0x82, &[0xE0, 0]), text.clone()].concat();
     for kind in KINDS.into_iter().filter(|kind| kind.starts_with("Websocket")) {
         nothing_is_told_of_who_never_connected(&node, kind, &pki, &[&text, &not_masked, &reserved]).await;
@@ -298,7 +300,8 @@ async fn frames_that_carry_no_mqtt_end_their_web_socket() {
             let told = events::expect(&mut watcher, "", 2).await;
             assert_eq!(told, ["ws:+".to_owned(), format!("ws:{end}")], "{kind} {bytes:x?}");
         }
-        // A frame may claim any length: it costs the broker nothing, and the client nothing but its own connection.
+        // A frame may claim any length. The broker allocates nothing for it, and only that
+        // connection is affected.
         let mut claims = Vec::new();
         for _ in 0..100 {
             let mut wire = way(kind, &pki, None).connect(address(&node, kind)).await.expect("upgraded");
@@ -315,7 +318,7 @@ async fn frames_that_carry_no_mqtt_end_their_web_socket() {
     }
 }
 
-/// Errors of the PROXY header, of HTTP and of frames before CONNECT: the next event is another's.
+/// Errors in the PROXY header, HTTP or frames before CONNECT produce no lifecycle event.
 async fn nothing_is_told_of_who_never_connected(node: &Node, kind: &str, pki: &Pki, frames: &[&[u8]]) {
     let broker = address(node, kind);
     let mut proxied = TcpStream::connect(broker).await.expect("connected");
@@ -337,7 +340,7 @@ async fn nothing_is_told_of_who_never_connected(node: &Node, kind: &str, pki: &P
     }
 }
 
-/// Passes on what comes from the client a little at a time, so that the broker sees parts of TLS records only.
+/// Forwards the client's bytes in small pieces, so that the broker sees only partial TLS records.
 async fn trickle(broker: SocketAddr) -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -364,7 +367,7 @@ async fn trickle(broker: SocketAddr) -> SocketAddr {
     address
 }
 
-/// A TLS record has up to 16 KB, and nothing of it can be read before it is whole.
+/// A TLS record has up to 16 KB, and cannot be decrypted until it is complete.
 #[tokio::test]
 async fn a_client_that_sends_a_tls_record_slowly_is_not_cut() {
     let _permit = acquire(Weight::Node);

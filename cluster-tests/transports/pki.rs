@@ -1,4 +1,4 @@
-//! A certification authority of a test, the files that the broker reads, and clients that trust in it.
+//! A test certificate authority, the files for the broker, and TLS clients that trust it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ pub struct Pki {
 }
 
 impl Pki {
-    /// With `server.pem` and `ca.pem`.
+    /// Creates the authority, with `server.pem` and `ca.pem`.
     pub fn new() -> Self {
         let directory = TempDir::new().expect("a directory");
         let key = KeyPair::generate().expect("a key");
@@ -39,7 +39,7 @@ impl Pki {
         self.directory.path()
     }
 
-    /// Gives the server another key and certificate; returns it.
+    /// Issues a new server key and certificate, and returns the certificate.
     pub fn renew_server(&self) -> CertificateDer<'static> {
         let key = KeyPair::generate().expect("a key");
         let certificate = params("server", &["localhost"]).signed_by(&key, &self.issuer).expect("a certificate");
@@ -49,7 +49,7 @@ impl Pki {
         certificate.der().clone()
     }
 
-    /// Files of a client's certificate and key, for a program.
+    /// Writes a client certificate and key for an external program.
     pub fn client_files(&self, common_name: &str) -> (PathBuf, PathBuf) {
         let key = KeyPair::generate().expect("a key");
         let certificate = params(common_name, &[]).signed_by(&key, &self.issuer).expect("a certificate");
@@ -59,12 +59,12 @@ impl Pki {
         paths
     }
 
-    /// A node's certificate, good for both ends of a connection, and its key, as PEM.
+    /// A node certificate for both client and server use, and its key, as PEM.
     pub fn node(&self, names: &[String]) -> (String, String) {
         self.node_until(names, 4000)
     }
 
-    /// The same, good until a year begins.
+    /// Like `node`, expiring at the start of `year`.
     pub fn node_until(&self, names: &[String], year: i32) -> (String, String) {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let mut params = params("node", &names);
@@ -75,12 +75,12 @@ impl Pki {
         (certificate.pem(), key.serialize_pem())
     }
 
-    /// A client that trusts in this authority and has a certificate of another.
+    /// A client that trusts this authority and has a certificate from another.
     pub fn client_of(&self, other: &Self, common_name: &str) -> TlsConnector {
         self.connector(Some((common_name, &[])), &other.issuer)
     }
 
-    /// A client, with a certificate of that common name and those names where there is one.
+    /// A client, optionally with a certificate for a common name and alternative names.
     pub fn client(&self, identity: Option<(&str, &[&str])>) -> TlsConnector {
         self.connector(identity, &self.issuer)
     }

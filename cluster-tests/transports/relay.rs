@@ -1,5 +1,5 @@
-//! Lets the harness's plain client speak over any transport: a relay takes its TCP connection and goes on to the broker with a PROXY
-//! header, TLS and WebSocket frames as told.
+//! Lets the harness's plain TCP client use any transport. A relay accepts its connection and adds a
+//! PROXY header, TLS and WebSocket framing as configured.
 
 use std::net::SocketAddr;
 
@@ -13,11 +13,11 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 /// How the relay reaches the broker.
 #[derive(Clone, Default)]
 pub struct Way {
-    /// Sent first, byte by byte where `slow`.
+    /// Sent first, byte by byte if `slow` is set.
     pub header: Vec<u8>,
     pub slow: bool,
     pub tls: Option<TlsConnector>,
-    /// Payload of a WebSocket frame; messages are split into fragments of that size. `None`: no WebSocket.
+    /// The WebSocket fragment size, or `None` for no WebSocket.
     pub fragment: Option<usize>,
 }
 
@@ -25,7 +25,7 @@ pub trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
 
 impl Way {
-    /// A connection at the point where MQTT, or WebSocket frames, begin.
+    /// Connects and completes the handshakes, up to where MQTT or WebSocket frames begin.
     pub async fn connect(&self, broker: SocketAddr) -> std::io::Result<Box<dyn Wire>> {
         let mut stream = TcpStream::connect(broker).await?;
         stream.set_nodelay(true)?;
@@ -36,7 +36,7 @@ impl Way {
         self.go_on(stream).await
     }
 
-    /// The rest of the way, behind the header.
+    /// Completes the handshakes that follow the PROXY header.
     pub async fn go_on(&self, stream: TcpStream) -> std::io::Result<Box<dyn Wire>> {
         let stream: Box<dyn Wire> = match &self.tls {
             None => Box::new(stream),
@@ -51,7 +51,7 @@ impl Way {
         Ok(socket.into_inner())
     }
 
-    /// The address that a plain client connects to instead of the broker's. The relay ends with the test's runtime.
+    /// Starts a relay and returns its address. It stops with the test's runtime.
     pub async fn relay(self, broker: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
@@ -59,7 +59,7 @@ impl Way {
             while let Ok((client, _)) = listener.accept().await {
                 let way = self.clone();
                 tokio::spawn(async move {
-                    // A refusal shows to the client as a closed socket.
+                    // The client sees a refusal as a closed socket.
                     if let Ok(wire) = way.connect(broker).await {
                         way.carry(client, wire).await;
                     }
@@ -116,7 +116,7 @@ pub fn client_frame(first: u8, payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Each read becomes one message, in fragments, with a ping between two of them.
+/// Sends each read as one fragmented message, with pings between the fragments.
 async fn frame(mut client: tokio::net::tcp::OwnedReadHalf, mut wire: WriteHalf<Box<dyn Wire>>, fragment: usize) {
     let mut buffer = vec![0; 1024 * 1024];
     while let Ok(count @ 1..) = client.read(&mut buffer).await {
@@ -138,7 +138,7 @@ async fn frame(mut client: tokio::net::tcp::OwnedReadHalf, mut wire: WriteHalf<B
     _ = wire.shutdown().await;
 }
 
-/// Takes the broker's frames apart until its close frame.
+/// Forwards the payload of the broker's frames until its close frame.
 async fn unframe(wire: &mut ReadHalf<Box<dyn Wire>>, client: &mut tokio::net::tcp::OwnedWriteHalf) -> std::io::Result<()> {
     loop {
         let (opcode, payload) = read_frame(wire).await?;
@@ -151,7 +151,7 @@ async fn unframe(wire: &mut ReadHalf<Box<dyn Wire>>, client: &mut tokio::net::tc
     }
 }
 
-/// Opcode and payload of a whole frame of the broker.
+/// Reads one frame from the broker, and returns its opcode and payload.
 pub async fn read_frame(wire: &mut (impl AsyncRead + Unpin)) -> std::io::Result<(u8, Vec<u8>)> {
     let first = wire.read_u8().await?;
     assert_eq!(first & 0xF0, 0x80, "whole, nothing reserved");

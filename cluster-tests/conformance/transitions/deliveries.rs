@@ -1,4 +1,4 @@
-//! Messages under way, both ways.
+//! Scenarios with messages in flight, in both directions.
 
 use troupemq_mqtt::packet::{Publish, PublishProperties};
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
@@ -130,7 +130,7 @@ pub async fn a_message_published_again_is_delivered_once(mut stage: Stage) {
         assert!(matches!(packet(&mut publisher).await, Packet::Pubrec(ack) if ack.packet_id.get() == 7));
     }
     for _ in 0..2 {
-        // The second finds nothing, and is answered.
+        // The second PUBREL matches no message, and is still answered.
         send_ack(&mut publisher, Packet::Pubrel, 7, ReasonCode::Success).await;
         assert!(matches!(packet(&mut publisher).await, Packet::Pubcomp(ack) if ack.packet_id.get() == 7));
     }

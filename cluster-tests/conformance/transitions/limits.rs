@@ -1,4 +1,4 @@
-//! What belongs to a connection, and what to its session.
+//! Scenarios that separate connection state from session state.
 
 use std::collections::HashSet;
 

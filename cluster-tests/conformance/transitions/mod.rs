@@ -1,7 +1,9 @@
-//! Sessions on their way: the same scenarios on one connection, over two of them, over two nodes, and across kill -9 of one node and of all.
+//! Runs each session scenario across several transitions: no change, a reconnect, a move to another
+//! node, and kill -9 of one node or of all nodes.
 //!
-//! A scenario has two halves with a `pass` between them. All scenarios run at the same time; when each has done its first half, what the
-//! passage does to the nodes happens once, and they go on.
+//! A scenario has two halves, separated by a call to `pass`. All scenarios run concurrently. When
+//! all have finished their first half, the transition is applied to the nodes once, and they
+//! continue.
 
 mod deliveries;
 mod limits;
@@ -20,18 +22,18 @@ use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 use scenario::{After, Stage};
 
-/// What lies between the halves.
+/// The event between the two halves of a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transition {
-    /// Nothing: the connection stays.
+    /// The connection stays open.
     SameConnection,
-    /// The connection is cut, the next one goes to the same node.
+    /// The connection is cut, and the client reconnects to the same node.
     Reconnect,
-    /// The next connection goes to another node; the first is taken over where it still stands.
+    /// The client connects to another node, taking over the old connection if it is still open.
     OtherNode,
-    /// kill -9 of the client's node; the next connection goes to another.
+    /// The client's node is killed, and the client connects to another.
     NodeKilled,
-    /// kill -9 of all nodes, which come back.
+    /// All nodes are killed and restarted.
     AllKilled,
 }
 
@@ -51,7 +53,7 @@ async fn sessions_keep_every_promise_on_every_passage() {
     assert!(failures.is_empty(), "{} scenarios failed, see above: {failures:#?}", failures.len());
 }
 
-/// Runs all scenarios over one passage; the names of those that failed.
+/// Runs all scenarios across one transition. Returns the names of those that failed.
 async fn run_all(trio: &mut Trio, transition: Transition) -> Vec<String> {
     let addresses = trio.all_mqtt();
     let (go, gone) = watch::channel(None);
@@ -69,7 +71,7 @@ async fn run_all(trio: &mut Trio, transition: Transition) -> Vec<String> {
         }
     }
     for arrival in arrivals {
-        // An error: the scenario ended before its passage, which is told below.
+        // An error means that the scenario ended before its transition, which is reported below.
         _ = arrival.await;
     }
     let after = tokio::task::block_in_place(|| act(trio, transition));
@@ -90,7 +92,7 @@ async fn run_all(trio: &mut Trio, transition: Transition) -> Vec<String> {
     failed
 }
 
-/// Does what the passage does to the nodes; where clients go afterwards.
+/// Applies the transition to the nodes. Returns the address for the second half.
 fn act(trio: &mut Trio, transition: Transition) -> SocketAddr {
     match transition {
         Transition::SameConnection | Transition::Reconnect => trio.mqtt(0),

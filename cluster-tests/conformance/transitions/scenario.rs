@@ -1,4 +1,4 @@
-//! What a scenario has at hand.
+//! The context and helpers that scenarios use.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -14,18 +14,18 @@ use super::Transition;
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options, Session};
 
-/// A second half is given this long to begin.
+/// Timeout for the second half to begin.
 const TRANSITION_WITHIN: Duration = Duration::from_secs(90);
 const RETRY: Duration = Duration::from_millis(50);
 
 pub type Run = fn(Stage) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// One scenario and where it makes sense.
+/// A scenario and the conditions under which it runs.
 pub struct Scenario {
     pub name: &'static str,
-    /// MQTT 3.1.1 has no such thing.
+    /// The scenario uses features that MQTT 3.1.1 lacks.
     pub only_v5: bool,
-    /// Its client is not connected during the passage.
+    /// The client is offline during the transition.
     pub absent: bool,
     pub run: Run,
 }
@@ -45,9 +45,9 @@ pub struct After {
 pub struct Stage {
     pub transition: Transition,
     pub version: ProtocolVersion,
-    /// Begins the names of topics and clients, so that no scenario sees another.
+    /// Prefix for topics and client ids, which isolates the scenarios from each other.
     prefix: String,
-    /// The node of the half that is on.
+    /// The node for the current half.
     address: SocketAddr,
     arrived: Option<oneshot::Sender<()>>,
     go: watch::Receiver<Option<After>>,
@@ -75,12 +75,13 @@ impl Stage {
         Options::of(self.version, &self.topic(role)).persistent()
     }
 
-    /// A client whose connection is nobody's concern.
+    /// A helper client whose own connection is not under test.
     pub async fn helper(&self, role: &str) -> Client {
         self.connect(&Options::of(self.version, &self.topic(role)), Session::default()).await
     }
 
-    /// Connects to the node of this half. A cluster that just lost a node refuses for a moment.
+    /// Connects to the current node. Retries, because a cluster refuses clients briefly after
+    /// losing a node.
     pub async fn connect(&self, options: &Options, mut session: Session) -> Client {
         let deadline = Instant::now() + SOON;
         loop {
@@ -95,13 +96,14 @@ impl Stage {
         }
     }
 
-    /// The passage of a client that stays connected where it can: the same client, or the next connection of its session.
+    /// Takes a connected client through the transition. Returns the same client, or the next
+    /// connection of its session.
     pub async fn pass(&mut self, client: Client, options: &Options) -> Client {
         if self.transition == Transition::SameConnection {
             self.turn().await;
             return client;
         }
-        // Cut before, but where the takeover and the death of a node are to cut it.
+        // Cut the connection here, unless a takeover or a node's death is meant to cut it.
         let (client, session) = match self.transition {
             Transition::Reconnect => (None, Some(client.into_session())),
             _ => (Some(client), None),
@@ -114,7 +116,7 @@ impl Stage {
         resumed
     }
 
-    /// The end of the first half and, when it returns, the beginning of the second.
+    /// Ends the first half, and returns when the second half may begin.
     pub async fn turn(&mut self) {
         if let Some(arrived) = self.arrived.take() {
             _ = arrived.send(());
@@ -124,7 +126,7 @@ impl Stage {
         self.address = after.expect("waited for").address;
     }
 
-    /// Whether the node, and with it what was only on its way, was killed.
+    /// Whether the client's node was killed, losing any data that was not stored yet.
     pub fn is_killed(&self) -> bool {
         matches!(self.transition, Transition::NodeKilled | Transition::AllKilled)
     }
@@ -141,17 +143,17 @@ pub async fn send_ack(client: &mut Client, kind: fn(PublishAck) -> Packet, id: u
     client.send(&kind(PublishAck::new(id, code))).await.expect("the connection is open");
 }
 
-/// Options of a subscription; tests change one of them.
+/// Default subscription options.
 pub fn subscription(qos: QoS) -> SubscriptionOptions {
     SubscriptionOptions { qos, no_local: false, retain_as_published: false, retain_handling: RetainHandling::Send }
 }
 
-/// Seconds since then, as a Message Expiry Interval counts them.
+/// Seconds elapsed since `then`, as counted by a Message Expiry Interval.
 pub fn seconds_since(then: Instant) -> u32 {
     u32::try_from(then.elapsed().as_secs()).expect("not that long")
 }
 
-/// Everything that a publisher can say about a message and that is passed on as it is.
+/// All PUBLISH properties that the broker forwards unchanged.
 pub fn full_properties() -> PublishProperties {
     PublishProperties {
         payload_format_indicator: Some(true),
@@ -168,7 +170,7 @@ pub fn full_properties() -> PublishProperties {
     }
 }
 
-/// Acknowledges a message to the end.
+/// Completes the acknowledgement of a message.
 pub async fn finish(client: &mut Client, message: &Publish) {
     let id = message.packet_id.expect("above QoS 0").get();
     if message.qos == QoS::AtLeastOnce {
@@ -180,7 +182,8 @@ pub async fn finish(client: &mut Client, message: &Publish) {
     send_ack(client, Packet::Pubcomp, id, ReasonCode::Success).await;
 }
 
-/// Acknowledgements and messages of QoS 0 are confirmed by nobody: what the client sent last has this long to be stored.
+/// Gives the broker time to store the client's last acknowledgements and QoS 0 messages, for which
+/// it sends no confirmation.
 pub async fn settle() {
     sleep(Duration::from_millis(300)).await;
 }

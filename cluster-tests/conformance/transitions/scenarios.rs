@@ -1,4 +1,5 @@
-//! All scenarios. Each names the statements of MQTT 5.0 that it proves; the manifest says which of 3.1.1.
+//! The list of scenarios. Each cites the MQTT 5.0 statements it proves; the manifest has those of
+//! 3.1.1.
 
 use super::scenario::Scenario;
 use super::{deliveries, limits, shared, subscriptions, time};
@@ -9,7 +10,7 @@ macro_rules! scenario {
     };
 }
 
-/// Name, whether of MQTT 5 only, whether the client is away during the passage.
+/// Columns: name, MQTT 5 only, client offline during the transition.
 pub const ALL: &[Scenario] = &[
     scenario!(subscriptions::a_subscription_lasts, false, false),
     scenario!(subscriptions::an_unsubscribed_filter_stays_unsubscribed, false, false),

@@ -1,4 +1,4 @@
-//! Shared subscriptions.
+//! Scenarios with shared subscriptions.
 
 use std::time::Duration;
 
@@ -43,7 +43,8 @@ pub async fn a_shared_message_ends_with_its_members_session(mut stage: Stage) {
     assert_eq!(other.next_packet(2 * QUIET).await, Err(Gone::Timeout), "the message is gone with the session");
 }
 
-/// Two members of a shared subscription with a session each, and the index of the one to which a QoS 2 message was sent.
+/// Sets up two persistent members of a shared subscription and sends one QoS 2 message. Also
+/// returns the index of the member that received it.
 async fn begun_with_a_member(stage: &Stage) -> ([Options; 2], Vec<Client>, usize, Publish) {
     let filter = format!("$share/g/{}", stage.topic("t"));
     let options = [stage.kept("member 0").manual_ack(), stage.kept("member 1").manual_ack()];
@@ -62,7 +63,7 @@ async fn begun_with_a_member(stage: &Stage) -> ([Options; 2], Vec<Client>, usize
     (options, members, holder, begun)
 }
 
-/// The PUBLISH that one of the clients gets, and which of them.
+/// The first PUBLISH that any of the clients receives, with that client's index.
 async fn first_message(members: &mut [Client]) -> (usize, Publish) {
     loop {
         for (index, member) in members.iter_mut().enumerate() {

@@ -1,4 +1,4 @@
-//! What a session is subscribed to, and what is retained.
+//! Scenarios with subscriptions and retained messages.
 
 use troupemq_mqtt::packet::{Publish, PublishProperties, RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{ProtocolVersion, QoS};
@@ -69,7 +69,7 @@ pub async fn retain_handling_knows_an_existing_subscription(mut stage: Stage) {
     let if_new = SubscriptionOptions { retain_handling: RetainHandling::SendIfNew, ..subscription(QoS::AtLeastOnce) };
     client.subscribe_as(&stage.topic("+"), if_new, None).await;
     assert_eq!(client.text().await, "kept");
-    // Its PUBACK is taken in.
+    // Make sure that the broker has read the PUBACK.
     client.ping().await;
     settle().await;
     let mut client = stage.pass(client, &options).await;
@@ -82,7 +82,7 @@ pub async fn retain_handling_knows_an_existing_subscription(mut stage: Stage) {
 
 /// [MQTT-3.3.1-5]
 pub async fn a_retained_message_lasts(mut stage: Stage) {
-    // The session that published it is gone by then (3.1.1: [MQTT-3.1.2-7]).
+    // The publisher's session has ended by the second half (3.1.1: [MQTT-3.1.2-7]).
     let mut publisher = stage.helper("publisher").await;
     let properties = full_properties();
     for (name, qos) in [("0", QoS::AtMostOnce), ("1", QoS::AtLeastOnce), ("2", QoS::ExactlyOnce)] {

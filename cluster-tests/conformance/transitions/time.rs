@@ -1,4 +1,4 @@
-//! Intervals that run on: expiry of messages and sessions, delays of wills.
+//! Scenarios with timers: message expiry, session expiry and will delay.
 
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ pub async fn an_expiry_counts_on(mut stage: Stage) {
         assert_eq!(&*message.payload, name.as_bytes());
         let left = message.properties.message_expiry_interval.expect("still told");
         let waited_at_most = seconds_since(before) + 1;
-        // Rounding may go either way, not further.
+        // Allow one second of rounding in each direction.
         let allowed = INTERVAL - waited_at_most - 1..=INTERVAL - waited_at_least + 1;
         assert!(allowed.contains(&left) && left < INTERVAL, "{name}: {left} is not in {allowed:?}");
     }
@@ -109,7 +109,7 @@ pub async fn a_delayed_will_is_cancelled_by_resuming(mut stage: Stage) {
     let mut watcher = stage.connect(&watching, Session::default()).await;
     watcher.subscribe(&stage.topic("will"), QoS::AtLeastOnce).await;
     watcher.disconnect().await;
-    // Its next connection has the same will, as that of most clients.
+    // The next connection has the same will, as is usual for real clients.
     let options = stage.kept("client").will(&stage.topic("will"), "gone", delay_s);
     let client = stage.connect(&options, Session::default()).await;
     client.disconnect_with(ReasonCode::DisconnectWithWillMessage).await;
@@ -120,7 +120,7 @@ pub async fn a_delayed_will_is_cancelled_by_resuming(mut stage: Stage) {
     assert!(resumed.session_present());
     sleep_until(due + Duration::from_millis(1_200)).await;
     let mut watcher = stage.connect(&watching, Session::default()).await;
-    // A machine too busy to come back in time shows nothing.
+    // If a busy machine delayed the reconnect beyond the Will Delay, there is nothing to check.
     if in_time {
         watcher.nothing().await;
     }

@@ -1,4 +1,4 @@
-//! What clients sent and received, and what was done to the nodes meanwhile, with the time of each.
+//! A timestamped history of the packets that clients sent and received, and of the injected faults.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,11 +14,11 @@ use crate::harness::repository;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Record {
-    /// Since the history began.
+    /// Milliseconds since the history began.
     pub at_ms: u64,
-    /// Empty where it is no client that did it.
+    /// Empty if the record does not belong to a client.
     pub client: Arc<str>,
-    /// Attempts to connect, of all clients, counted from 1; 0 where there is none.
+    /// The number of the connection attempt, counted from 1 over all clients, or 0 for none.
     pub connection: u32,
     pub what: What,
 }
@@ -27,15 +27,15 @@ pub struct Record {
 pub enum What {
     Sent(Packet),
     Received(Packet),
-    /// The client closed the socket without a word.
+    /// The client closed the socket without DISCONNECT.
     Dropped,
-    /// The socket ended.
+    /// The broker closed the socket, or it failed.
     Closed(String),
-    /// Something was done to nodes or links, or undone.
+    /// A fault was injected or undone.
     Fault(String),
 }
 
-/// Writes a history; clones write the same one.
+/// Records a history. Clones write to the same one.
 #[derive(Clone)]
 pub struct Recorder(Arc<Inner>);
 
@@ -45,7 +45,7 @@ struct Inner {
     connections: AtomicU32,
 }
 
-/// One connection's pen.
+/// Records the events of one connection.
 #[derive(Clone)]
 pub struct ConnectionLog {
     recorder: Recorder,
@@ -58,7 +58,7 @@ impl Recorder {
         Self(Arc::new(Inner { began: Instant::now(), records: Mutex::default(), connections: AtomicU32::new(0) }))
     }
 
-    /// For the next connection of a client.
+    /// Starts the log of a client's next connection.
     pub fn connection_log(&self, client: &str) -> ConnectionLog {
         let connection = self.0.connections.fetch_add(1, Ordering::Relaxed) + 1;
         ConnectionLog { recorder: self.clone(), client: client.into(), connection }
@@ -79,11 +79,11 @@ impl Recorder {
 
     fn write(&self, client: Arc<str>, connection: u32, what: What) {
         let mut records = self.0.records.lock().expect("not poisoned");
-        // Inside the lock, so that the records stand in the order of their times.
+        // Read the time under the lock, so that the records are in time order.
         records.push(Record { at_ms: self.now_ms(), client, connection, what });
     }
 
-    /// Writes the history to `target/histories/`; where.
+    /// Writes the history to `target/histories/` and returns the path.
     pub fn save(&self, name: &str) -> PathBuf {
         let folder = repository().join("target/histories");
         let path = folder.join(format!("{name}.txt"));
@@ -97,7 +97,7 @@ impl Recorder {
 }
 
 impl ConnectionLog {
-    /// Sees what the connection's client sends and receives.
+    /// A tap that records the connection's packets.
     pub fn tap(&self) -> Tap {
         let connection_log = self.clone();
         Tap::new(move |seen| {
@@ -109,7 +109,7 @@ impl ConnectionLog {
         })
     }
 
-    /// The client closes the socket.
+    /// Records that the client closed the socket.
     pub fn dropped(&self) {
         self.write(What::Dropped);
     }

@@ -1,9 +1,9 @@
-//! Three nodes with own addresses: each in a network namespace, joined by a switch in this process that can do to every direction of
-//! every link what networks do.
+//! A faulty network for three nodes. Each node has its own network namespace, and a switch in this
+//! process controls each direction of each link.
 //!
-//! A namespace has one TUN device, and so has the namespace that the tests (and their clients) run in. What a device is given comes out
-//! at the switch, which hands it to the device of the addressee: now, later, twice or never. That needs root, `/dev/net/tun`, `ip` and
-//! `nsenter`, and nothing of the kernel's traffic control.
+//! Each namespace has a TUN device, including the one that the tests run in. The switch reads every
+//! packet and delivers it at once, later, twice or never. This needs root, `/dev/net/tun`, `ip` and
+//! `nsenter`, but not the kernel's traffic control.
 
 mod namespace;
 mod switch;
@@ -15,9 +15,9 @@ pub use namespace::permitted;
 use namespace::{Address, Namespaces};
 use switch::Switch;
 
-/// Nodes of a network; the ends of its links are these and the clients.
+/// The number of nodes. The network's endpoints are the nodes and the clients.
 pub const NODES: usize = 3;
-/// The end that clients are at.
+/// The endpoint index of the clients.
 pub const CLIENTS: usize = NODES;
 pub const ENDS: usize = NODES + 1;
 
@@ -26,9 +26,9 @@ pub const ENDS: usize = NODES + 1;
 pub struct Quality {
     pub cut: bool,
     pub delay: Duration,
-    /// Added to the delay, at random from 0 to this; so packets overtake each other.
+    /// The maximum random delay added to each packet, which reorders packets.
     pub jitter: Duration,
-    /// Of a thousand packets.
+    /// Packets lost per thousand.
     pub lost_per_mille: u16,
     pub doubled_per_mille: u16,
 }
@@ -38,14 +38,15 @@ impl Quality {
         Self { cut: true, delay: Duration::ZERO, jitter: Duration::ZERO, lost_per_mille: 0, doubled_per_mille: 0 };
 }
 
-/// The namespaces and the switch; all are gone when it is dropped.
+/// The namespaces and the switch, which are removed on drop.
 pub struct Net {
     switch: Switch,
     namespaces: Namespaces,
 }
 
 impl Net {
-    /// `seed` decides what is lost and doubled. Panics where namespaces are permitted and yet cannot be had.
+    /// `seed` selects the lost and duplicated packets. Panics if namespaces are permitted but
+    /// cannot be created.
     pub fn new(seed: u64) -> Self {
         let (namespaces, devices) = Namespaces::create();
         Self { switch: Switch::start(devices, seed), namespaces }
@@ -63,40 +64,40 @@ impl Net {
         (0..NODES).map(|node| self.address(node)).collect()
     }
 
-    /// From one end to another, this direction only.
+    /// Sets the quality of one direction of a link.
     pub fn set(&self, from: usize, to: usize, quality: Quality) {
         self.switch.set(from, to, quality);
     }
 
-    /// Both directions between two ends.
+    /// Sets the quality of both directions of a link.
     pub fn set_pair(&self, a: usize, b: usize, quality: Quality) {
         self.set(a, b, quality);
         self.set(b, a, quality);
     }
 
-    /// A node from the other nodes; clients still reach it.
+    /// Cuts a node off from its peers. Clients still reach it.
     pub fn cut_node(&self, node: usize) {
         (0..NODES).filter(|other| *other != node).for_each(|other| self.set_pair(node, other, Quality::CUT));
     }
 
-    /// A node from everybody.
+    /// Cuts a node off from peers and clients.
     pub fn isolate(&self, node: usize) {
         (0..ENDS).filter(|other| *other != node).for_each(|other| self.set_pair(node, other, Quality::CUT));
     }
 
-    /// All nodes from each other.
+    /// Cuts all links between nodes.
     pub fn cut_all(&self) {
         (0..NODES).for_each(|node| self.cut_node(node));
     }
 
-    /// Every link carries everything at once again.
+    /// Restores all links.
     pub fn heal(&self) {
         for from in 0..ENDS {
             (0..ENDS).for_each(|to| self.set(from, to, Quality::default()));
         }
     }
 
-    /// Packets that the switch was given and that it handed on, from one end to another.
+    /// The numbers of packets received and forwarded in one direction.
     pub fn carried(&self, from: usize, to: usize) -> (u64, u64) {
         self.switch.carried(from, to)
     }

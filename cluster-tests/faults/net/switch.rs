@@ -1,4 +1,5 @@
-//! The switch: one thread that reads packets from every device and hands each to the device of its addressee.
+//! The switch: one thread that reads packets from every TUN device and forwards them to their
+//! destination.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -17,11 +18,11 @@ use crate::faults::random::Random;
 
 /// Larger than any packet of these devices.
 const PACKET_MAX: usize = 4096;
-/// Packets that wait for their time; more are lost, as in a full buffer of a router.
+/// The most delayed packets held. Further ones are lost, as in a router with a full buffer.
 const WAITING_MAX: usize = 20_000;
-/// Packets of one device in a row, before others have their turn.
+/// Packets read from one device before the next has its turn.
 const BURST: usize = 64;
-/// The switch looks so often whether it is to stop.
+/// How often the switch checks whether it should stop.
 const POLL: Duration = Duration::from_millis(50);
 
 pub struct Switch {
@@ -47,7 +48,7 @@ struct Link {
 }
 
 impl Switch {
-    /// Devices in the order of the ends; reading one must not block.
+    /// `devices` are in endpoint order and must be non-blocking.
     pub fn start(devices: Vec<SyncDevice>, seed: u64) -> Self {
         let table = Table { links: Default::default(), random: Random::new(seed) };
         let shared = Arc::new(Shared { table: Mutex::new(table), stop: AtomicBool::new(false) });
@@ -60,7 +61,7 @@ impl Switch {
         self.shared.table.lock().expect("not poisoned").links[from][to].quality = quality;
     }
 
-    /// Packets given and handed on in one direction.
+    /// The numbers of packets received and forwarded in one direction.
     pub fn carried(&self, from: usize, to: usize) -> (u64, u64) {
         let link = self.shared.table.lock().expect("not poisoned").links[from][to];
         (link.given, link.handed_on)
@@ -76,10 +77,10 @@ impl Drop for Switch {
     }
 }
 
-/// A packet that arrives later: when, its number (those of one moment keep their order), for whom, and its bytes.
+/// A delayed packet: due time, sequence number (to break ties), destination and bytes.
 type Late = Reverse<(Instant, u64, usize, Vec<u8>)>;
 
-/// What the thread has.
+/// The state of the switch thread.
 struct Ports {
     devices: Vec<SyncDevice>,
     shared: Arc<Shared>,
@@ -98,7 +99,7 @@ impl Ports {
         }
     }
 
-    /// Until a device has something, or the next packet is due.
+    /// Waits until a device is readable or the next delayed packet is due.
     fn wait(&self) {
         let due = self.late.peek().map_or(POLL, |Reverse((at, ..))| at.saturating_duration_since(Instant::now()));
         let mut ready: Vec<PollFd<'_>> = self.devices.iter().map(|device| PollFd::new(device, PollFlags::IN)).collect();
@@ -108,7 +109,8 @@ impl Ports {
         }
     }
 
-    /// Takes what comes out of one device; an error is one that has nothing, or that goes with its namespace.
+    /// Reads packets from one device. An error means that it is empty or its namespace is being
+    /// removed.
     fn receive(&mut self, end: usize) {
         let mut buffer = [0; PACKET_MAX];
         for _ in 0..BURST {
@@ -139,7 +141,7 @@ impl Ports {
     }
 }
 
-/// The end that an IPv4 packet is for; nothing else is carried.
+/// The destination endpoint of an IPv4 packet. Other protocols are not forwarded.
 fn addressee(packet: &[u8]) -> Option<usize> {
     if packet.first()? >> 4 != 4 {
         return None;
@@ -149,7 +151,7 @@ fn addressee(packet: &[u8]) -> Option<usize> {
 }
 
 impl Table {
-    /// After what times a packet arrives: none, one, or two of them.
+    /// The delay of each copy of a packet: none if it is lost, two if it is duplicated.
     fn fate(&mut self, from: usize, to: usize) -> Vec<Duration> {
         let link = &mut self.links[from][to];
         link.given += 1;

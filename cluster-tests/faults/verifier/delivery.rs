@@ -1,4 +1,5 @@
-//! What was acknowledged comes: with QoS 1 at least once, with QoS 2 exactly once; nothing comes more often than it was sent.
+//! Delivery rules: an acknowledged message arrives at least once with QoS 1 and exactly once with
+//! QoS 2, and never more often than it was sent.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,12 +8,12 @@ use troupemq_mqtt::QoS;
 use super::life::{Life, Lives, Published};
 use super::{Fault, Rule};
 
-/// How often a message came to somebody.
+/// How often a message arrived at a receiver.
 #[derive(Default, Clone)]
 struct Arrivals {
-    /// As the application sees it.
+    /// All deliveries to the application.
     all: usize,
-    /// Without what was sent again.
+    /// Deliveries without retransmissions.
     separate: usize,
 }
 
@@ -44,7 +45,7 @@ fn arrivals(life: &Life) -> HashMap<&[u8], Arrivals> {
     arrivals
 }
 
-/// The subscriptions that the client has alone.
+/// Checks the client's non-shared subscriptions.
 fn check_own(
     publisher: &str,
     published: &Published,
@@ -69,7 +70,7 @@ fn check_own(
     }
 }
 
-/// Groups get each message once, whoever of them.
+/// Checks that each group gets each message once, at any of its members.
 fn check_groups(
     publisher: &str,
     published: &Published,

@@ -1,5 +1,5 @@
-//! Packet Identifiers are not used for something else while they are open, answers belong to questions, and DUP is said where, and only
-//! where, a message may have been sent before.
+//! Packet Identifier rules: an identifier in use is not reused, each response matches a request,
+//! and DUP is set if and only if a message may have been sent before.
 
 use std::collections::{HashMap, HashSet};
 
@@ -18,7 +18,7 @@ pub fn check(lives: &Lives, faults: &mut Vec<Fault>) {
     }
 }
 
-/// Each answer has its question on the same connection, and each question at most one answer.
+/// Each response has a request on the same connection, and each request has at most one response.
 fn check_answers(id: &str, life: &Life, faults: &mut Vec<Fault>) {
     for connection in &life.connections {
         let mut open: HashMap<(&str, PacketId), usize> = HashMap::new();
@@ -69,14 +69,14 @@ fn answer(packet: &Packet) -> Option<(&'static str, PacketId)> {
     }
 }
 
-/// What a client has been sent.
+/// The state of the deliveries to one client.
 struct Receiving<'a> {
     id: &'a str,
-    /// The client is a member of a group: what it had not acknowledged with QoS 1 went to others with its connection, or comes back as a
-    /// message of the group.
+    /// The client is in a shared subscription. After a disconnect, its unacknowledged QoS 1
+    /// messages go to other members, or return as new messages of the group.
     shares: bool,
     session: HashMap<PacketId, Last>,
-    /// Identifiers of which the client has ever sent a PUBREC.
+    /// Identifiers for which the client has ever sent a PUBREC.
     pubrecs: HashSet<PacketId>,
     /// The session has had a connection before this one.
     resumed: bool,
@@ -87,7 +87,7 @@ struct Last {
     payload: Bytes,
     qos: QoS,
     connection: usize,
-    /// How far the client came: it answered, though the answer may be lost.
+    /// The client responded, although the response may have been lost.
     answered: bool,
 }
 
@@ -101,7 +101,7 @@ impl Receiving<'_> {
                     self.resumed = false;
                 }
                 Outcome::Accepted(true) => self.resumed = true,
-                // It may have been accepted, and have been sent what never arrived.
+                // The broker may have accepted the connection and sent messages that never arrived.
                 Outcome::Unknown => {
                     self.resumed = true;
                     continue;

@@ -1,4 +1,4 @@
-//! A history from the clients' side: connections, what each published, what each was delivered.
+//! Groups a history by client: its connections, and the messages it published and received.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::faults::history::{Record, What};
 /// All clients of a history by id.
 pub struct Lives {
     pub clients: BTreeMap<Arc<str>, Life>,
-    /// When something was done to nodes or links.
+    /// The times of the injected faults.
     pub faults_at_ms: Vec<u64>,
 }
 
@@ -30,11 +30,11 @@ pub struct Connection {
     pub connect_at_ms: u64,
     pub outcome: Outcome,
     pub outcome_at_ms: u64,
-    /// When the client saw it end, or ended it.
+    /// When the client closed the connection or saw it close.
     pub ended_at_ms: Option<u64>,
     /// The client sent DISCONNECT with this code.
     pub said_goodbye: Option<ReasonCode>,
-    /// What went over it, in order.
+    /// The packets of the connection, in order.
     pub records: Vec<(u64, Passed)>,
 }
 
@@ -52,7 +52,7 @@ pub enum Outcome {
     Unknown,
 }
 
-/// A message of a client, however often it was sent.
+/// One published message, including its retransmissions.
 #[derive(Debug, Clone)]
 pub struct Published {
     pub message: Publish,
@@ -62,12 +62,12 @@ pub struct Published {
     pub acknowledged: bool,
 }
 
-/// A message as the client's application sees it: with QoS 2, what came again under an identifier that is not released is none.
+/// A message as the application sees it. A QoS 2 retransmission before PUBREL does not count.
 #[derive(Debug, Clone)]
 pub struct Delivered {
     pub at_ms: u64,
     pub message: Publish,
-    /// The same message under the same Packet Identifier with DUP: sent again, not another one.
+    /// A retransmission: the same message and Packet Identifier, with DUP.
     pub again: bool,
 }
 
@@ -76,7 +76,7 @@ pub struct Subscribed {
     pub filter: String,
     pub granted: QoS,
     pub from_ms: u64,
-    /// Its session ended, or the client unsubscribed.
+    /// When the session ended or the client unsubscribed.
     pub until_ms: Option<u64>,
     /// The session outlives its connections.
     pub lasts: bool,
@@ -96,7 +96,7 @@ impl Subscribed {
         }
     }
 
-    /// It was in force when the message was sent, and is still.
+    /// Whether the subscription was active when the message was sent, and still is.
     pub fn covers(&self, published: &Published) -> bool {
         self.from_ms < published.first_sent_ms && self.until_ms.is_none() && self.matches(&published.message.topic)
     }
@@ -107,7 +107,7 @@ impl Connection {
         matches!(self.outcome, Outcome::Accepted(_))
     }
 
-    /// Its session outlives it.
+    /// Whether the session outlives this connection.
     pub fn lasts(&self) -> bool {
         match self.connect.protocol.is_v5() {
             true => self.connect.properties.session_expiry_interval.is_some_and(|seconds| seconds > 0),
@@ -131,7 +131,7 @@ impl Lives {
         lives
     }
 
-    /// Whether something was done to nodes or links within so long of a moment.
+    /// Whether a fault was injected within `within_ms` of `at_ms`.
     pub fn fault_near(&self, at_ms: u64, within_ms: u64) -> bool {
         self.faults_at_ms.iter().any(|fault| fault.abs_diff(at_ms) <= within_ms)
     }
@@ -142,14 +142,15 @@ struct Builder {
     life: Life,
     /// Number of a connection in the history -> its index here.
     index: HashMap<u32, usize>,
-    /// Exchanges of the client as a publisher that are open: index of what it published.
+    /// The client's open exchanges as a publisher, each with the index of its message.
     open: HashMap<PacketId, usize>,
     by_payload: HashMap<Vec<u8>, usize>,
     unreleased: HashSet<PacketId>,
-    /// What came last under an identifier.
+    /// The last payload received under each identifier.
     last_under: HashMap<PacketId, Vec<u8>>,
     subscribing: HashMap<PacketId, Vec<(String, QoS)>>,
-    /// The connection accepted last. What is read from an older one is not for the application any more.
+    /// The most recently accepted connection. Packets on older ones no longer reach the
+    /// application.
     current: usize,
 }
 
@@ -238,7 +239,7 @@ impl Builder {
                 }
             }
             Packet::Puback(ack) | Packet::Pubrec(ack) => {
-                // A refused message is not acknowledged in the sense of this.
+                // A refused message does not count as acknowledged.
                 if let Some(published) = self.open.get(&ack.packet_id).filter(|_| !ack.reason_code.is_error()) {
                     self.life.published[*published].acknowledged = true;
                 }

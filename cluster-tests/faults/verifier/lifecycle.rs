@@ -1,5 +1,5 @@
-//! Each connection has one CONNECTED and one DISCONNECTED, in turn. A client whose events are judged numbers its attempts in a user property of
-//! its CONNECT, which its event repeats.
+//! Lifecycle rules: each connection has one CONNECTED and one DISCONNECTED event, in that order.
+//! Clients number their attempts in a CONNECT user property, which the event repeats.
 
 use std::collections::HashSet;
 
@@ -10,7 +10,7 @@ use super::{Fault, Rule};
 use crate::harness::client::user_property;
 use crate::harness::events::Event;
 
-/// The user property.
+/// The name of that user property.
 pub const ATTEMPT: &str = "attempt";
 
 /// The attempt that was connected, or `None` for a disconnect.
@@ -61,7 +61,7 @@ fn faults_of(attempts: &[(usize, &Connection)], told: &[Option<usize>]) -> Vec<(
         faults.push((Rule::LifecycleMissing, "the last DISCONNECTED has not come".to_owned()));
     }
     let connected: Vec<usize> = told.iter().flatten().copied().collect();
-    // A CONNECT that its client gave up may be served late, and take over a later one.
+    // An abandoned CONNECT may be served late and take over a newer connection.
     let answered = |number: &usize| attempts.iter().any(|(other, connection)| other == number && connection.accepted());
     let in_order: Vec<usize> = connected.iter().copied().filter(answered).collect();
     if !in_order.is_sorted() || connected.iter().collect::<HashSet<_>>().len() < connected.len() {
@@ -70,7 +70,7 @@ fn faults_of(attempts: &[(usize, &Connection)], told: &[Option<usize>]) -> Vec<(
     for (number, connection) in attempts {
         match (connection.outcome, connected.contains(number)) {
             (Outcome::Accepted(_), false) => {
-                // Later ones were told: it will not come any more.
+                // If later attempts were reported, this event can no longer arrive.
                 let rule =
                     if in_order.last().is_some_and(|last| last > number) { Rule::Lifecycle } else { Rule::LifecycleMissing };
                 faults.push((rule, format!("accepted attempt {number} was not told")));

@@ -1,7 +1,8 @@
-//! Reads a history and tells what the broker must not have done. Each rule is a file; [`judge`] asks them all.
+//! Checks a history for violations of the broker's guarantees. Each group of rules has a file, and
+//! [`verify`] runs them all.
 //!
-//! A client that was not told the outcome of something (a CONNECT without CONNACK, a PUBLISH without acknowledgement) proves nothing
-//! either way: it may have happened once, and no more than once.
+//! An operation with an unknown outcome, such as a CONNECT without CONNACK or a PUBLISH without
+//! acknowledgement, may have taken effect at most once.
 
 mod delivery;
 mod identifiers;
@@ -19,7 +20,7 @@ use super::history::Record;
 pub use life::Lives;
 pub use lifecycle::ATTEMPT;
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Fault {
     pub rule: Rule,
@@ -28,7 +29,7 @@ pub struct Fault {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
-    /// What was acknowledged has not come (yet).
+    /// An acknowledged message has not arrived yet.
     Lost,
     Twice,
     Order,
@@ -37,15 +38,15 @@ pub enum Rule {
     SessionPresent,
     OneConnection,
     Lifecycle,
-    /// An event that has not come (yet).
+    /// A lifecycle event has not arrived yet.
     LifecycleMissing,
     Will,
-    /// A Will that has not come (yet).
+    /// A will has not arrived yet.
     WillMissing,
 }
 
 impl Rule {
-    /// Time may still cure it.
+    /// Whether waiting longer may resolve the violation.
     pub fn is_missing(self) -> bool {
         matches!(self, Self::Lost | Self::LifecycleMissing | Self::WillMissing)
     }
@@ -57,16 +58,17 @@ impl fmt::Display for Fault {
     }
 }
 
-/// What the clients of a history are there for.
+/// Parameters of the verification.
 #[derive(Debug, Clone)]
 pub struct Setting {
-    /// Reads `$client-events/#` and `wills/#` with QoS 2 and a session that lasts.
+    /// The client that reads `$client-events/#` and `wills/#` with QoS 2 and a persistent session.
     pub watcher: Option<&'static str>,
-    /// What is sent on a connection later than this after it was taken over, on another node too, is not answered.
+    /// How long a connection may still get responses after it was taken over, also from another
+    /// node.
     pub stale_connection_ms: u64,
 }
 
-/// All that is wrong.
+/// Returns all violations in the history.
 pub fn verify(records: &[Record], setting: &Setting) -> Vec<Fault> {
     let lives = Lives::of(records);
     let mut faults = Vec::new();

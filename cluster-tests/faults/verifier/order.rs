@@ -1,5 +1,5 @@
-//! First appearances of one publisher's messages on one topic with one QoS come in the order of publishing [MQTT-4.6.0-6], and a publisher's
-//! acknowledgements in the order of its messages.
+//! Ordering rules: a publisher's messages on one topic and QoS first arrive in publishing order
+//! [MQTT-4.6.0-6], and its acknowledgements arrive in the order of its messages.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,7 +17,8 @@ pub fn check(lives: &Lives, faults: &mut Vec<Fault>) {
         }
     }
     for (id, life) in &lives.clients {
-        // What a group's members were sent and left goes to others, behind what those have.
+        // A shared subscription may reorder: a departed member's messages go to others, after newer
+        // ones.
         if life.subscribed.iter().all(|one| one.shared().is_none()) {
             check_messages(id, life, &places, faults);
         }

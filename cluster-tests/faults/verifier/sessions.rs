@@ -1,16 +1,16 @@
-//! Session Present is right, and a client id has one connection.
+//! Session rules: Session Present is correct, and a client id has at most one connection.
 
 use troupemq_mqtt::Packet;
 
 use super::life::{Connection, Life, Lives, Outcome, Passed};
 use super::{Fault, Rule, Setting};
 
-/// Due times have an accuracy of a second, and a client's clock is not the cluster's.
+/// Expiry is accurate to one second, and the client's clock differs from the cluster's.
 const EARLY_MS: u64 = 2_000;
-/// The end of a connection is noticed so late where its node is lost, silently.
+/// The longest delay in detecting a disconnect when the node fails silently.
 const LATE_MS: u64 = 25_000;
 
-/// What was written to a client before may come so much later, where its link was cut meanwhile.
+/// The longest delay of a packet to a client whose link was cut.
 const UNDER_WAY_MS: u64 = 10_000;
 
 /// Whether the broker has a session of the client.
@@ -57,11 +57,12 @@ fn check_present(id: &str, life: &Life, faults: &mut Vec<Fault>) {
     }
 }
 
-/// What is left at a moment of the session that a connection had.
+/// Whether the previous connection's session still exists at `now_ms`.
 fn at(has: Has, before: Option<&Connection>, now_ms: u64) -> Has {
     let Some(before) = before.filter(|_| has != Has::No) else { return Has::No };
     if !before.lasts() {
-        // A session that ends with its connection; whatever there was of an unknown one.
+        // An accepted session ended with its connection. With an unknown outcome, either is
+        // possible.
         return if before.accepted() { Has::No } else { Has::Perhaps };
     }
     let expiry_s =
@@ -75,7 +76,8 @@ fn at(has: Has, before: Option<&Connection>, now_ms: u64) -> Has {
     }
 }
 
-/// Nothing that is sent on a connection that another has replaced is answered, and nothing comes on it but what was under way.
+/// A connection that was taken over gets no responses, and no packets except those already in
+/// transit.
 fn check_one_connection(id: &str, life: &Life, setting: &Setting, faults: &mut Vec<Fault>) {
     let accepted: Vec<&Connection> = life.connections.iter().filter(|connection| connection.accepted()).collect();
     for pair in accepted.windows(2) {

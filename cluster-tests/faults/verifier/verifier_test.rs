@@ -1,4 +1,4 @@
-//! Planted histories: for each rule one that breaks it, beside one that is all right.
+//! Tests of the verifier. Each rule has a synthetic history that violates it and one that does not.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::harness::client::{Options, publish};
 
 const SETTING: Setting = Setting { watcher: Some("w"), stale_connection_ms: 1_000 };
 
-/// A history that is being made up.
+/// A builder for synthetic histories.
 #[derive(Default, Clone)]
 struct Story {
     records: Vec<Record>,
@@ -53,7 +53,7 @@ impl Story {
         self.connected_as(&Options::v5(client).persistent(), connection, present)
     }
 
-    /// A connection of a session that lasts, with a subscription.
+    /// Adds a connection with a persistent session and a subscription.
     fn subscribed(self, client: &str, connection: u32, filter: &str, qos: QoS) -> Self {
         let options =
             SubscriptionOptions { qos, no_local: false, retain_as_published: false, retain_handling: RetainHandling::Send };
@@ -163,7 +163,7 @@ fn what_was_acknowledged_and_has_not_come_is_lost() {
     unacknowledged.is_right();
     // PUBREC is the acknowledgement of QoS 2.
     pair(QoS::ExactlyOnce).sent("p", 2, message("p/0", QoS::ExactlyOnce, 1, false)).got("p", 2, pubrec(1)).breaks(Rule::Lost);
-    // Not covered by the subscription: published before it.
+    // Published before the subscription, so it need not arrive.
     Story::default().connected("p", 2, false).published("p", 2, "p/0", 1).subscribed("s", 1, "t", QoS::AtLeastOnce).is_right();
 }
 
@@ -184,7 +184,7 @@ fn what_comes_more_often_than_it_was_sent_comes_twice() {
     let once = pair(QoS::ExactlyOnce).published_2("p", 2, "p/0", 1).delivered_2("s", 1, "p/0", 1);
     once.is_right();
     once.delivered_2("s", 1, "p/0", 2).breaks(Rule::Twice);
-    // Again under the same identifier before PUBREL: the same message.
+    // A repeat under the same identifier before PUBREL is the same message.
     let again = pair(QoS::ExactlyOnce)
         .published_2("p", 2, "p/0", 1)
         .got("s", 1, message("p/0", QoS::ExactlyOnce, 1, false))
@@ -192,7 +192,7 @@ fn what_comes_more_often_than_it_was_sent_comes_twice() {
         .connected("s", 3, true)
         .got("s", 3, message("p/0", QoS::ExactlyOnce, 1, true));
     again.is_right();
-    // With QoS 1, as often as its publisher sent it.
+    // A QoS 1 message may arrive as often as its publisher sent it.
     let sent_twice = pair(QoS::AtLeastOnce)
         .sent("p", 2, message("p/0", QoS::AtLeastOnce, 1, false))
         .dropped("p", 2)
@@ -270,11 +270,11 @@ fn session_present_says_what_there_is() {
     Story::default().connected("c", 1, true).breaks(Rule::SessionPresent);
     let clean = Options::v5("c");
     once.connected_as(&clean, 2, true).breaks(Rule::SessionPresent);
-    // A CONNECT without an answer may have made a session.
+    // A CONNECT without a response may have created a session.
     let unknown = Story::default().sent("c", 1, Options::v5("c").persistent().packet()).dropped("c", 1);
     unknown.clone().connected("c", 2, true).is_right();
     unknown.connected("c", 2, false).is_right();
-    // After its expiry there is none, whenever its end was noticed.
+    // After its expiry interval the session is gone, however late the disconnect was detected.
     let short = Options::v5("c").persistent().expiry(5);
     let expired = Story::default().connected_as(&short, 1, false).dropped("c", 1);
     expired.clone().later(60_000).connected_as(&short, 2, true).breaks(Rule::SessionPresent);
@@ -335,7 +335,8 @@ fn every_connection_is_told_once_and_in_turn() {
     tell(&[Some(0), Some(1), None]).breaks(Rule::Lifecycle);
     tell(&[Some(0), None, None, Some(1)]).breaks(Rule::Lifecycle);
     tell(&[Some(0), None, Some(1), None, Some(1), None]).breaks(Rule::Lifecycle);
-    // One that was given up may be told at any time, once; an event that was sent again is not told again.
+    // An abandoned attempt may be reported once, at any time. A retransmitted event is not a second
+    // event.
     let abandoned =
         lived.clone().sent("c", 4, numbered(2).packet()).dropped("c", 4).connected_as(&numbered(3), 5, false).dropped("c", 5);
     let tell = |attempts: &[Option<u32>]| {
@@ -362,7 +363,7 @@ fn a_will_comes_once_where_the_connection_did_not_end_with_disconnect() {
     let ended = lived.clone().sent("c", 2, goodbye());
     ended.is_right();
     ended.clone().got("w", 1, will(1)).breaks(Rule::Will);
-    // Where the node is lost at that moment, both are right.
+    // If the node is lost at that moment, both outcomes are valid.
     ended.add("", 0, What::Fault("kill".to_owned())).got("w", 1, will(1)).is_right();
     lived.is_right();
 }

@@ -1,5 +1,5 @@
-//! The Will of a connection that did not end with DISCONNECT is published once, and of one that did, never. Only Wills without delay are judged;
-//! their payload is their own.
+//! Will rules: a will is published once if its connection ended without DISCONNECT, and never
+//! otherwise. Only wills without a delay are checked, and each must have a unique payload.
 
 use troupemq_mqtt::ReasonCode;
 use troupemq_mqtt::packet::Will;
@@ -7,7 +7,7 @@ use troupemq_mqtt::packet::Will;
 use super::life::{Connection, Lives, Outcome};
 use super::{Fault, Rule};
 
-/// DISCONNECT and its application may fall apart where a node is lost in between.
+/// A DISCONNECT may be lost if a node fails within this time of it.
 const NEAR_MS: u64 = 5_000;
 
 pub fn check(lives: &Lives, watcher: &str, faults: &mut Vec<Fault>) {

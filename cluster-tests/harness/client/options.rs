@@ -1,4 +1,4 @@
-//! How a client connects.
+//! Connection options of the test client.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::harness::SOON;
 pub struct Options {
     connect: Connect,
     pub auto_ack: bool,
-    /// Every byte is a write of its own.
+    /// Send each byte in a separate write.
     pub byte_by_byte: bool,
-    /// The socket, and then CONNACK, are waited for so long.
+    /// Timeout for the TCP connect, and again for the CONNACK.
     pub connack_within: Duration,
-    /// Sees every packet of the connection.
+    /// Observes every packet of the connection.
     pub tap: Option<Tap>,
 }
 
@@ -44,20 +44,20 @@ impl Options {
         options
     }
 
-    /// Either version.
+    /// Default options for the given protocol version.
     pub fn of(version: ProtocolVersion, client_id: &str) -> Self {
         let mut options = Self::v5(client_id);
         options.connect.protocol = version;
         options
     }
 
-    /// With any change to the CONNECT.
+    /// Applies an arbitrary change to the CONNECT.
     pub fn with(mut self, change: impl FnOnce(&mut Connect)) -> Self {
         change(&mut self.connect);
         self
     }
 
-    /// The same with another client id.
+    /// Sets the client id.
     pub fn named(mut self, client_id: &str) -> Self {
         self.connect.client_id = client_id.into();
         self
@@ -95,7 +95,7 @@ impl Options {
         self
     }
 
-    /// Authentication Method, and the data of its first step.
+    /// Sets the Authentication Method and the initial Authentication Data.
     pub fn authentication(mut self, method: &str, data: &str) -> Self {
         self.connect.properties.authentication_method = Some(method.into());
         self.connect.properties.authentication_data = Some(Bytes::copy_from_slice(data.as_bytes()));
@@ -125,7 +125,7 @@ impl Options {
         self
     }
 
-    /// The Will is retained.
+    /// Sets Will Retain.
     pub fn retained_will(mut self) -> Self {
         if let Some(will) = &mut self.connect.will {
             will.retain = true;
@@ -138,19 +138,19 @@ impl Options {
         self
     }
 
-    /// The patience of a client that has other nodes to go to.
+    /// Sets the connect timeout, for a client that can try other nodes.
     pub fn connack_within(mut self, within: Duration) -> Self {
         self.connack_within = within;
         self
     }
 
-    /// Every packet of the connection is shown to the tap, in the order it is sent or read.
+    /// Passes every packet of the connection to the tap, in the order sent or read.
     pub fn tapped(mut self, tap: Tap) -> Self {
         self.tap = Some(tap);
         self
     }
 
-    /// Messages are acknowledged by the test only.
+    /// Turns off automatic acknowledgements.
     pub fn manual_ack(mut self) -> Self {
         self.auto_ack = false;
         self

@@ -1,4 +1,4 @@
-//! The client's side of a session: what outlives its connections.
+//! Client-side session state, which outlives connections.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -7,15 +7,15 @@ use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 #[derive(Debug, Default)]
 pub struct Session {
-    /// Received and not yet looked at.
+    /// Messages that the test has not taken yet.
     pub inbox: VecDeque<Publish>,
-    /// Published, in order, and not yet acknowledged to the end.
+    /// Outgoing messages whose exchange is not complete, in order.
     sent: Vec<(PacketId, Sent)>,
-    /// Reason Codes of finished exchanges that nobody asked for yet.
+    /// Reason Codes of completed exchanges that the test has not taken yet.
     pub acknowledged: HashMap<PacketId, ReasonCode>,
     /// QoS 2 messages received and not yet released.
     unreleased: HashSet<PacketId>,
-    /// QoS 2 messages that came again before their release.
+    /// The number of QoS 2 messages that were redelivered before their PUBREL.
     pub known_again: u64,
     pub pinged: bool,
     last_id: u16,
@@ -24,7 +24,7 @@ pub struct Session {
 #[derive(Debug)]
 enum Sent {
     Publish(Box<Publish>),
-    /// PUBREC came with this code, PUBREL is on its way.
+    /// PUBREC arrived with this code, and PUBREL was sent.
     Released(ReasonCode),
 }
 
@@ -40,12 +40,12 @@ impl Session {
         }
     }
 
-    /// Publishes that wait for their acknowledgement.
+    /// The number of unacknowledged publishes.
     pub fn unacknowledged(&self) -> usize {
         self.sent.len()
     }
 
-    /// Numbers a PUBLISH and keeps it until it is acknowledged.
+    /// Assigns a Packet Identifier and keeps the PUBLISH until it is acknowledged.
     pub fn start(&mut self, mut packet: Publish) -> Publish {
         if packet.qos != QoS::AtMostOnce {
             let id = self.next_id();
@@ -56,7 +56,7 @@ impl Session {
         packet
     }
 
-    /// What is sent first on a new connection of the session [MQTT-4.4.0-1].
+    /// The packets to resend first when the session is resumed [MQTT-4.4.0-1].
     pub fn to_resend(&self) -> Vec<Packet> {
         self.sent
             .iter()
@@ -67,14 +67,14 @@ impl Session {
             .collect()
     }
 
-    /// The broker has no session: nothing is left of it here either, but what was received.
+    /// Discards the state, except received messages, because the broker has no session.
     pub fn forget(&mut self) {
         self.sent.clear();
         self.unreleased.clear();
         self.acknowledged.clear();
     }
 
-    /// Takes in a packet and gives the reply to it.
+    /// Handles a packet and returns the reply, if any.
     pub fn handle(&mut self, packet: Packet, auto_ack: bool) -> Option<Packet> {
         match packet {
             Packet::Publish(publish) => self.received(*publish, auto_ack),

@@ -1,17 +1,17 @@
-//! Somebody who sees what a client sends and receives.
+//! A callback that observes the packets a client sends and receives.
 
 use std::fmt;
 use std::sync::Arc;
 
 use troupemq_mqtt::Packet;
 
-/// What is seen of a connection.
+/// One event on a connection.
 #[derive(Debug)]
 pub enum Seen<'a> {
     /// About to be written.
     Sent(&'a Packet),
     Received(&'a Packet),
-    /// The broker's end of the stream, or an error of the socket.
+    /// The broker closed the stream, or the socket failed.
     Closed(&'a str),
 }
 
