@@ -1,4 +1,4 @@
-//! The subscriber of an add-on topic, on a thread of its own.
+//! An add-on topic subscriber that runs on its own thread.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,23 +17,23 @@ use crate::Failure;
 use crate::client::{self, Client, VERSION};
 
 const INBOX_BYTES: usize = 64 * 1024;
-/// A session that outlives all scenes.
+/// A session expiry longer than any scene.
 pub const SESSION_S: u32 = 3600;
-/// A session that ends with its connection: what it is sent is not stored for it.
+/// A session that ends with its connection, so its messages are not stored.
 pub const LIVE_S: u32 = 0;
 const ANALYST: &str = "analyst";
 const POLL: Duration = Duration::from_millis(5);
 
 pub struct Analyst {
-    /// Messages that `counts` said yes to.
+    /// The number of messages for which `counts` returned true.
     counted: Arc<AtomicU64>,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<Result<(), Failure>>,
 }
 
 impl Analyst {
-    /// Connects with a session of that length, subscribes (QoS 1) where a filter is given, and reads until it is stopped. `counts` sees every
-    /// message and says whether it is one of those to be counted.
+    /// Connects with the given session expiry, subscribes with QoS 1 if there is a filter, and
+    /// reads until stopped. `counts` sees every message and decides whether to count it.
     pub fn start(
         server: SocketAddr,
         session_s: u32,
@@ -69,7 +69,7 @@ impl Analyst {
         self.counted.load(Ordering::Acquire)
     }
 
-    /// Waits until so many are counted; the time it took, none where it is not within that time.
+    /// Waits until `count` messages are counted. Returns the time taken, or `None` on timeout.
     pub fn wait_for(&self, count: u64, within: Duration) -> Option<Duration> {
         let began = Instant::now();
         while self.counted() < count {
@@ -88,7 +88,7 @@ impl Analyst {
     }
 }
 
-/// Subscribes and goes away: a session that only queues.
+/// Subscribes and disconnects, leaving a session that only queues.
 pub async fn away(server: SocketAddr, filter: &str) -> Result<(), Failure> {
     let mut client = client::connect(server, ANALYST, false, SESSION_S).await?;
     client.subscribe(filter, QoS::AtLeastOnce).await?;

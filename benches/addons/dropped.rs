@@ -1,5 +1,5 @@
-//! Sessions whose queues are full: every message for them is dropped. The same load with `$dropped` off, on with an analyst who reads, and on
-//! with one who does not.
+//! Measures the cost of `$dropped`. Every message goes to full queues, with the add-on off, on with
+//! a subscriber that keeps up, and on with one that does not.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -22,13 +22,13 @@ use crate::common::report::Report;
 use crate::publishers::{Message, Next, Publishers};
 use crate::settings::{Settings, addon, median};
 
-/// Of the throughput with the add-on off.
+/// The target, as a fraction of the throughput with the add-on off.
 const GOAL: f64 = 0.70;
 const FILTER: &str = "$dropped/#";
 const SETTLED_WITHIN: Duration = Duration::from_secs(120);
-/// The counters are written by the nodes a moment after they moved.
+/// The nodes update their counters with a short delay, so they are polled.
 const POLL: Duration = Duration::from_millis(100);
-/// Sessions that are set up at a time.
+/// Sessions that are set up concurrently.
 const WORKERS: usize = 16;
 
 const CREATED: &str = "com_hivemq_messages_dropped_topic_message_created_client_count";
@@ -43,14 +43,14 @@ enum Variant {
 }
 
 struct Reading {
-    /// Acknowledged messages a second.
+    /// Acknowledged messages per second.
     rate: f64,
     cpu_us: f64,
-    /// What came of the dropped messages, of all that were published.
+    /// The number of messages published. The following fields count what became of them.
     published: u64,
     received: u64,
     topic_dropped: f64,
-    /// From the last PUBACK until everything was told.
+    /// From the last PUBACK until every drop was reported.
     catch_up: Duration,
     resident_mib: f64,
 }
@@ -69,11 +69,11 @@ pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(),
     }
     let of = |which: usize, what: fn(&Reading) -> f64| median(&readings[which].iter().map(what).collect::<Vec<_>>());
     let off = of(0, |reading| reading.rate);
-    for (which, name) in [(1, "an analyst reads"), (2, "the analyst is too slow")] {
+    for (which, name) in [(1, "subscriber keeps up"), (2, "subscriber too slow")] {
         let rate = of(which, |reading| reading.rate);
         let value = format!(
-            "{rate:.0} messages/s, {off:.0} off: costs {:.0} %; {:.0} and {:.0} us of CPU each; of {:.0} dropped the analyst got {:.0}, its \
-             queue refused {:.0}, all told {:.0} ms after the last PUBACK; {:.0} MiB",
+            "{rate:.0} messages/s, {off:.0} with the add-on off: costs {:.0} %; {:.0} and {:.0} us of CPU each; of {:.0} dropped the subscriber got {:.0}, its \
+             queue refused {:.0}, all reported {:.0} ms after the last PUBACK; {:.0} MiB",
             (1.0 - rate / off) * 100.0,
             of(which, |reading| reading.cpu_us),
             of(0, |reading| reading.cpu_us),
@@ -111,27 +111,27 @@ fn measure(settings: &Settings, nodes: usize, variant: Variant) -> Result<Readin
     };
     let mut reading = block_on(&runtime, load(settings, &trio))?;
     let last_acknowledged = Instant::now();
-    // Every message that was published was dropped, and is told of where the add-on is on.
+    // Every published message must have been dropped, and reported if the add-on is on.
     let published = reading.published as f64;
     settled("dropped messages are counted", published, || trio.sum(DROPPED) - trio.sum(TOPIC_DROPPED))?;
     if variant == Variant::Off {
         if trio.sum(CREATED) + trio.sum(TOPIC_DROPPED) > 0.0 {
-            return Err("an add-on that is off made messages".into());
+            return Err("a disabled add-on published messages".into());
         }
         return Ok(reading);
     }
-    settled("each is told of once", published, || trio.sum(CREATED))?;
+    settled("each drop is reported once", published, || trio.sum(CREATED))?;
     if let Some(reader) = reader {
-        settled("what is told of is read or refused", published, || reader.counted() as f64 + trio.sum(TOPIC_DROPPED))?;
+        settled("every report is delivered or dropped", published, || reader.counted() as f64 + trio.sum(TOPIC_DROPPED))?;
         reading.catch_up = last_acknowledged.elapsed();
         reader.finish()?;
     } else {
         let queue = settings.queue as f64;
         let refused = (published - queue).max(0.0);
-        settled("the analyst's queue refuses what it has no room for", refused, || trio.sum(TOPIC_DROPPED))?;
+        settled("the subscriber's full queue drops the excess reports", refused, || trio.sum(TOPIC_DROPPED))?;
         reading.catch_up = last_acknowledged.elapsed();
         let reader = Analyst::start(server, analyst::SESSION_S, None, count)?;
-        settled("the analyst finds its queue", queue.min(published), || reader.counted() as f64)?;
+        settled("the subscriber receives its queued reports", queue.min(published), || reader.counted() as f64)?;
         reader.finish()?;
     }
     reading.received = received.load(Ordering::Relaxed);
@@ -142,7 +142,7 @@ fn measure(settings: &Settings, nodes: usize, variant: Variant) -> Result<Readin
     Ok(reading)
 }
 
-/// Sessions with queues that are full.
+/// Creates sessions with full queues.
 async fn fill(settings: &Settings, nodes: &[SocketAddr]) -> Result<(), Failure> {
     let next_session = Rc::new(Cell::new(0));
     let workers = (0..WORKERS).map(|_| {
@@ -200,7 +200,7 @@ async fn load(settings: &Settings, trio: &Trio) -> Result<Reading, Failure> {
     })
 }
 
-/// Waits until a number is what it is to be.
+/// Waits until `number` returns `wanted`.
 fn settled(what: &str, wanted: f64, number: impl Fn() -> f64) -> Result<(), Failure> {
     let began = Instant::now();
     loop {

@@ -1,4 +1,5 @@
-//! Messages of mixed expiry in the queues of sessions that are away: how long after it expired each is read from `$expired`.
+//! Measures the delay from a message's expiry to its arrival on `$expired`, for offline sessions
+//! that queue messages with mixed expiry.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -21,10 +22,10 @@ use crate::publishers::{Message, Next, Publishers};
 use crate::settings::{Settings, addon};
 
 const P99_GOAL_MS: f64 = 1000.0;
-/// After the last has expired.
+/// Timeout for all reports after the last message has expired.
 const ALL_WITHIN: Duration = Duration::from_secs(60);
 
-/// What the analyst saw: how often each message came, and how late.
+/// How often each report arrived, and how late.
 #[derive(Default)]
 struct Seen {
     times: Vec<u32>,
@@ -74,20 +75,25 @@ pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(),
         let seen = seen.lock().unwrap();
         let wrong = seen.times.iter().filter(|times| **times != 1).count();
         if missing || wrong > 0 {
-            return Err(format!("{wrong} of {} messages did not come once to an analyst whose {name}", settings.messages).into());
+            return Err(format!(
+                "{wrong} of {} messages did not arrive exactly once at a subscriber whose {name}",
+                settings.messages
+            )
+            .into());
         }
         let what = format!(
-            "`$expired`, {} messages queued, {from} to {to} s each, {nodes} node(s): expiry to arrival at an analyst whose {name}",
+            "`$expired`, {} messages queued, {from} to {to} s each, {nodes} node(s): expiry to arrival at a subscriber whose {name}",
             settings.messages
         );
         report.times(&what, "TroupeMQ", &seen.delays, Some(P99_GOAL_MS));
-        report.times("of that, until the message was out of its queue", "TroupeMQ", &seen.noticed, None);
+        report.times("of which, until the message left its queue", "TroupeMQ", &seen.noticed, None);
     }
     Ok(())
 }
 
-/// Messages for all sessions in turn. In each its number, and when it expires by the publisher's clock: the broker's begins a little later, so
-/// delays come out a little too long. `last`: when all have.
+/// Generates messages for all sessions in turn. Each contains its number and its expiry time by the
+/// publisher's clock. The broker's interval starts slightly later, so delays are slightly
+/// overstated. `last` is set to the latest expiry.
 fn messages(settings: &Settings, last: &Rc<Cell<u64>>) -> Next {
     let draws = RefCell::new(StdRng::seed_from_u64(settings.seed));
     let (number, last) = (Cell::new(0), Rc::clone(last));

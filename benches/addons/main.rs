@@ -1,12 +1,15 @@
-//! What the add-on topics cost and how soon they tell: a connect storm with `$client-events` off and on, queues that overflow with
-//! `$dropped` off and on, and the delay from expiry to `$expired` with many queued messages of mixed expiry.
+//! Benchmarks of the add-on topics:
 //!
-//! Builds nothing but itself and `target/release/troupemq`, which cargo builds with it. `settings.rs` lists the environment variables. What
-//! is compared is measured in turns, in one run. Ends with 1 where a goal is missed.
+//! - a connect storm with `$client-events` off and on;
+//! - overflowing queues with `$dropped` off and on;
+//! - the delay from expiry to `$expired`, with many queued messages.
+//!
+//! Cargo builds `target/release/troupemq` with the benchmark. `settings.rs` lists the environment
+//! variables. The variants alternate within one run. The exit code is 1 if a goal is missed.
 
-// A program for people, like a test: it prints, and a broken assumption may end it.
+// Like a test, a benchmark prints and may panic on a broken assumption.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-// What is measured lasts a stated time, and a foreign process is ready when it answers: it gives no condition to wait on.
+// Sleeping is needed: measurements last a fixed time, and other processes must be polled.
 #![allow(clippy::disallowed_methods)]
 
 mod analyst;
@@ -28,14 +31,14 @@ use common::Failure;
 use common::report::Report;
 use settings::Settings;
 
-/// Measures with so many nodes, and reports.
+/// Runs a scene with the given number of nodes and reports the result.
 type Scene = fn(&Settings, usize, &mut Report) -> Result<(), Failure>;
 
 fn main() -> ExitCode {
     common::exit("addons", || run(&Settings::read()?))
 }
 
-/// False where a goal was missed.
+/// Returns false if a goal was missed.
 fn run(settings: &Settings) -> Result<bool, Failure> {
     let began = Instant::now();
     let mut report = Report::new(&settings.command(), settings.quick);

@@ -1,4 +1,4 @@
-//! Publishers of QoS 1 messages in a closed loop: each sends on as its window allows.
+//! Closed-loop QoS 1 publishers: each sends as fast as its window allows.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use crate::client::{self, Client, VERSION, encode};
 const PUBACK: u8 = 4;
 const INBOX_BYTES: usize = 4 * 1024;
 
-/// What is to be published next: topic, payload, seconds until it expires. `None`: no more.
+/// Returns the next message to publish, or `None` when there are no more.
 pub type Next = Rc<dyn Fn() -> Option<Message>>;
 
 pub struct Message {
@@ -25,14 +25,15 @@ pub struct Message {
     pub expiry_s: Option<u32>,
 }
 
-/// Publishers at work, on this thread's `LocalSet`.
+/// Running publishers, on this thread's `LocalSet`.
 pub struct Publishers {
     acknowledged: Rc<Cell<u64>>,
     tasks: Vec<JoinHandle<Result<(), Failure>>>,
 }
 
 impl Publishers {
-    /// Connects so many, in turn to the nodes; they publish what `next` gives until it gives no more.
+    /// Connects `count` publishers, round-robin over the nodes. They publish until `next` returns
+    /// `None`.
     pub async fn start(count: usize, window: usize, nodes: &[SocketAddr], next: &Next) -> Result<Self, Failure> {
         let acknowledged = Rc::new(Cell::new(0));
         let mut tasks = Vec::new();
@@ -48,7 +49,7 @@ impl Publishers {
         self.acknowledged.get()
     }
 
-    /// Waits until all that is to be published is acknowledged; the number.
+    /// Waits until all messages are acknowledged, and returns their number.
     pub async fn finish(self) -> Result<u64, Failure> {
         for task in self.tasks {
             task.await??;

@@ -1,17 +1,25 @@
-//! How large a run is.
+//! The size of a run, from environment variables with the prefix `TROUPEMQ_BENCH`:
 //!
-//! Environment: `TROUPEMQ_BENCH_QUICK=1` small numbers; `TROUPEMQ_BENCH_SCENES=storm,dropped,expired` some scenes only;
-//! `TROUPEMQ_BENCH_NODES=1,3` the clusters; `TROUPEMQ_BENCH_BROKER` the program under test; `SEED`; `TROUPEMQ_BENCH_KEEP=1` leaves the
-//! nodes' configuration, data and logs in `target/bench`; and the numbers `TROUPEMQ_BENCH_ROUNDS`, `_MEASURE_S`, `_CLIENTS` of the storm,
-//! `_SUBSCRIBERS` over their limits, `_QUEUE` what a queue may hold there, `_PUBLISHERS`, `_WINDOW`, `_MESSAGES` that expire, `_SESSIONS` that they
-//! are queued for, `_EXPIRY_FROM_S`, `_EXPIRY_TO_S`.
+//! - `_QUICK=1`: small numbers
+//! - `_SCENES=storm,dropped,expired`: the scenes to run
+//! - `_NODES=1,3`: the cluster sizes
+//! - `_BROKER`: the program under test
+//! - `_KEEP=1`: keep the nodes' configuration, data and logs in `target/bench`
+//! - `_ROUNDS`, `_MEASURE_S`: the number and length of measurements
+//! - `_CLIENTS`: connections in the storm
+//! - `_SUBSCRIBERS`, `_QUEUE`: the number of full queues, and their size
+//! - `_PUBLISHERS`, `_WINDOW`: publishers, and unacknowledged messages for each
+//! - `_MESSAGES`, `_SESSIONS`: expiring messages, and the sessions that queue them
+//! - `_EXPIRY_FROM_S`, `_EXPIRY_TO_S`: the range of expiry intervals
+//!
+//! `SEED`, without the prefix, sets the random seed.
 
 use std::time::Duration;
 
 use crate::common::environment::{self, Program, Scenes, number, text};
 use crate::common::{Failure, proc};
 
-/// Files a process needs beside its connections.
+/// File descriptors that a process needs in addition to its connections.
 const SPARE_FILES: usize = 200;
 
 pub struct Settings {
@@ -30,17 +38,17 @@ pub struct Settings {
     pub threads: usize,
     /// Sessions with full queues.
     pub subscribers: usize,
-    /// Messages that a queue may hold in that scene, the analyst's too.
+    /// The queue size in the `dropped` scene, also for the analyst.
     pub queue: usize,
     pub publishers: usize,
-    /// Messages of one publisher that are not acknowledged.
+    /// Unacknowledged messages per publisher.
     pub window: usize,
     /// At least 16.
     pub payload_bytes: usize,
     /// Messages that expire.
     pub messages: usize,
     pub sessions: usize,
-    /// Seconds until they expire: between these.
+    /// The range of expiry intervals, in seconds.
     pub expiry_s: (u32, u32),
 }
 
@@ -79,7 +87,7 @@ impl Settings {
         Ok(settings)
     }
 
-    /// How this run can be repeated.
+    /// The command that repeats this run.
     pub fn command(&self) -> String {
         environment::command("bench-addons", self.seed, &[])
     }
@@ -92,7 +100,7 @@ impl Settings {
         }
         let numbers = [self.rounds, self.clients, self.subscribers, self.queue, self.publishers, self.window, self.messages];
         if numbers.contains(&0) || self.sessions == 0 || self.nodes.contains(&0) || self.expiry_s.0 > self.expiry_s.1 {
-            return Err("a number of the bench is 0, or the expiry ends before it begins".into());
+            return Err("every size must be above 0, and TROUPEMQ_BENCH_EXPIRY_FROM_S must not exceed _EXPIRY_TO_S".into());
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Many clients connect at once, with `$client-events` off and on; an analyst with a persistent session reads the events.
+//! Measures a connect storm with `$client-events` off and on. A subscriber with a persistent
+//! session reads the events.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -13,15 +14,15 @@ use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
 use crate::settings::{Settings, addon, median};
 
-/// Of the rate with the add-on off.
+/// The target, as a fraction of the rate with the add-on off.
 const GOAL: f64 = 0.85;
 const EVENTS_WITHIN: Duration = Duration::from_secs(120);
 const TOPIC: &str = "$client-events/all/client-id/bench-";
 
 struct Reading {
-    /// Connections a second.
+    /// Connections per second.
     rate: f64,
-    /// Of the nodes for one connection.
+    /// CPU time of all nodes per connection.
     cpu_us: f64,
     /// From the last CONNACK to the last event.
     lag: Duration,
@@ -30,7 +31,7 @@ struct Reading {
 pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
     let (mut off, mut on) = (Vec::new(), Vec::new());
     for round in 0..settings.rounds {
-        // Whoever is first in one round is second in the next.
+        // Alternate the order between rounds.
         for is_on in if round % 2 == 0 { [false, true] } else { [true, false] } {
             let reading = measure(settings, nodes, is_on)?;
             let name = if is_on { "on" } else { "off" };
@@ -55,11 +56,11 @@ pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(),
 
 fn measure(settings: &Settings, nodes: usize, on: bool) -> Result<Reading, Failure> {
     let more = addon("client-lifecycle-topic", on);
-    // Nothing is to be dropped here: all events of connects and disconnects have room.
+    // Make the queue large enough for all connect and disconnect events.
     let shape = Shape { nodes, queue_max: 3 * settings.clients, more: &more, ..Shape::default() };
     let trio = Trio::start_as(&settings.program, &shape)?;
     trio.wait_spread()?;
-    // Events of a client by their type.
+    // Event counts by client and type.
     let seen: Arc<Mutex<HashMap<(String, bool), usize>>> = Arc::default();
     let sees = Arc::clone(&seen);
     let analyst = Analyst::start(trio.nodes[nodes - 1].mqtt, SESSION_S, Some("$client-events/#"), move |message| {
@@ -76,9 +77,9 @@ fn measure(settings: &Settings, nodes: usize, on: bool) -> Result<Reading, Failu
         return Err(storm.faults.join("; ").into());
     }
     let cpu = watch.cpu_after - cpu_before;
-    let lag = watch.lag.ok_or_else(|| format!("{} of {expected} events came", analyst.counted()))?;
+    let lag = watch.lag.ok_or_else(|| format!("{} of {expected} events arrived", analyst.counted()))?;
     if on && analyst.wait_for(2 * expected, EVENTS_WITHIN).is_none() {
-        return Err(format!("{} of {} events came", analyst.counted(), 2 * expected).into());
+        return Err(format!("{} of {} events arrived", analyst.counted(), 2 * expected).into());
     }
     analyst.finish()?;
     let seen = seen.lock().unwrap();
@@ -97,9 +98,9 @@ fn measure(settings: &Settings, nodes: usize, on: bool) -> Result<Reading, Failu
 struct Watch<'a> {
     trio: &'a Trio,
     analyst: &'a Analyst,
-    /// Events that are to come, if any are.
+    /// The number of events expected, if the add-on is on.
     expected: Option<u64>,
-    /// From the last CONNACK to the last event; none where they did not come in time.
+    /// From the last CONNACK to the last event, or `None` on timeout.
     lag: Option<Duration>,
     cpu_after: Duration,
 }

@@ -1,4 +1,4 @@
-//! Clients of the load tool, as the benches of a cluster connect them.
+//! Connects the load tool's clients for the cluster benchmarks.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,12 +11,12 @@ pub use troupemq::load::{Client, encode, publish};
 use crate::Failure;
 
 pub const VERSION: ProtocolVersion = ProtocolVersion::V5;
-/// A node that does not answer a CONNECT for so long is given up.
+/// Timeout for a CONNACK.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 /// Longer than any scene.
 const KEEP_ALIVE_S: u16 = 600;
 
-/// Connects; `session_s`: how long the session outlives the connection.
+/// Connects with a session expiry of `session_s`.
 pub async fn connect(server: SocketAddr, id: &str, clean_start: bool, session_s: u32) -> Result<Client, Failure> {
     let plan = TargetPlan {
         servers: vec![server.to_string()],

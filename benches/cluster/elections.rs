@@ -1,4 +1,4 @@
-//! Leadership is calm: no election while the machine has more to do than it can.
+//! Checks that CPU overload causes no elections.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use crate::common::report::Report;
 use crate::replicated::{Load, Plan};
 use crate::settings::Settings;
 
-/// Clients that connect and go, over and over.
+/// Clients that connect and disconnect in a loop.
 const STORM: usize = 64;
 const LONGER: u32 = 2;
 
@@ -24,7 +24,7 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     for program in &settings.programs {
         let trio = Trio::start(program, 10_000_000)?;
-        // A leadership that is handed over to spread it is no election for want of a leader.
+        // Let the balancer finish first, so that its transfers are not counted as elections.
         trio.wait_spread()?;
         let addresses = trio.mqtt();
         let before = trio.terms();

@@ -1,5 +1,5 @@
-//! A node is killed, or falls silent: how long until a message reaches a subscriber whose shard it led, and until its clients' sessions go on
-//! elsewhere.
+//! Measures failover after a node is killed or goes silent: the time until a message reaches a
+//! subscriber whose shard that node led, and until its clients resume their sessions elsewhere.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -26,7 +26,7 @@ const SUBSCRIBERS: usize = 2;
 const SESSIONS: usize = 12;
 const SESSION_S: u32 = 600;
 const GIVE_UP: Duration = Duration::from_secs(30);
-/// Between two attempts of a client whose node is gone.
+/// The pause between reconnect attempts.
 const RETRY: Duration = Duration::from_millis(10);
 
 /// How a node is lost.
@@ -66,7 +66,7 @@ fn scene(settings: &Settings, report: &mut Report, loss: Loss, times: usize, nam
         let Program { name: program, .. } = program;
         let (messages, sessions) = (&readings.messages, &readings.sessions);
         report.times(&format!("{name}: QoS 1 publish through a survivor to its subscriber"), program, messages, Some(goal_ms));
-        report.times(&format!("{name}: persistent session goes on elsewhere"), program, sessions, Some(goal_ms));
+        report.times(&format!("{name}: persistent session resumes on another node"), program, sessions, Some(goal_ms));
     }
     Ok(())
 }
@@ -115,7 +115,7 @@ fn lose(
     Ok(())
 }
 
-/// Clients that wait for the loss.
+/// The clients that are set up before the node is lost.
 struct Scene {
     publisher: Client,
     subscribers: Vec<(String, Client)>,
@@ -135,7 +135,7 @@ impl Scene {
                 let topic = format!("to/{id}");
                 client.subscribe(&topic, QoS::AtLeastOnce).await?;
                 publisher.publish(&topic, NonZeroU16::MIN, b"before").await?;
-                timeout(GIVE_UP, client.message()).await.map_err(|_| "nothing arrives before the loss")??;
+                timeout(GIVE_UP, client.message()).await.map_err(|_| "no message arrived before the node was lost")??;
                 subscribers.push((topic, client));
             }
         }

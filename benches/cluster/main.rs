@@ -1,13 +1,13 @@
-//! The figures of a cluster of three on this machine: fail-over after a kill and after silence, a restart of all nodes, replicated
-//! acknowledgements, and that leadership is calm under load.
+//! Benchmarks of a local three-node cluster: failover after a kill and after silence, a restart of
+//! all nodes, replicated acknowledgements, and leadership stability under load.
 //!
-//! Builds nothing but itself and `target/release/troupemq`, which cargo builds with it. `settings.rs` lists the environment variables. With
-//! `TROUPEMQ_BENCH_BASE` a second program, of an earlier commit say, takes turns with the one under test. Every draw comes from the seed
-//! that the head of the report names, with the command that runs the same again.
+//! Cargo builds `target/release/troupemq` with the benchmark. `settings.rs` lists the environment
+//! variables. `TROUPEMQ_BENCH_BASE` names a second binary, which alternates with the one under
+//! test. The report starts with the seed and the command that repeats the run.
 
-// A program for people, like a test: it prints, and a broken assumption may end it.
+// Like a test, a benchmark prints and may panic on a broken assumption.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-// What is measured lasts a stated time, and a foreign process is ready when it answers: it gives no condition to wait on.
+// Sleeping is needed: measurements last a fixed time, and other processes must be polled.
 #![allow(clippy::disallowed_methods)]
 
 mod client;
@@ -26,14 +26,14 @@ use common::Failure;
 use common::report::Report;
 use settings::Settings;
 
-/// Measures with all programs, and reports.
+/// Runs a scene with each program and reports the result.
 type Scene = fn(&Settings, &mut Report) -> Result<(), Failure>;
 
 fn main() -> ExitCode {
     common::exit("cluster", || run(&Settings::read()?))
 }
 
-/// False where a goal was missed.
+/// Returns false if a goal was missed.
 fn run(settings: &Settings) -> Result<bool, Failure> {
     let began = Instant::now();
     let mut report = Report::new(&settings.command(), settings.quick);

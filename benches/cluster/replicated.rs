@@ -1,4 +1,5 @@
-//! Acknowledgements of messages for persistent receivers: replicated and flushed on a majority before they are sent.
+//! Measures publishing to persistent receivers, where each message is flushed on a majority before
+//! it is acknowledged.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -17,7 +18,7 @@ use crate::common::nodes::Trio;
 use crate::common::report::{Report, Times};
 use crate::settings::Settings;
 
-/// Messages an offline receiver may have queued: no limit decides the scene.
+/// A queue size so large that it never limits the scene.
 const QUEUE_MAX: usize = 10_000_000;
 const SESSION_S: u32 = 3600;
 const WARM_UP: Duration = Duration::from_millis(1500);
@@ -28,16 +29,16 @@ const INBOX_BYTES: usize = 32 * 1024;
 const MESSAGES_GOAL: f64 = 30_000.0;
 const P99_GOAL_MS: f64 = 25.0;
 
-/// What is published by whom.
+/// The parameters of one load.
 #[derive(Clone)]
 pub struct Plan {
     pub publishers: usize,
     pub window: u16,
     pub payload_bytes: usize,
     pub qos: QoS,
-    /// Receivers are connected; else they are away and their messages are queued.
+    /// Whether the receivers are connected. Otherwise their messages are queued.
     pub online: bool,
-    /// Messages a second of all publishers; `None`: as fast as they are acknowledged.
+    /// Total messages per second, or `None` for as fast as they are acknowledged.
     pub offered: Option<usize>,
 }
 
@@ -53,11 +54,11 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let offered = Some(settings.offered);
     let (once, exactly) = (QoS::AtLeastOnce, QoS::ExactlyOnce);
     let cases = [
-        ("QoS 1, receivers away", plan(once, false, None)),
+        ("QoS 1, receivers offline", plan(once, false, None)),
         ("QoS 1, receivers online", plan(once, true, None)),
-        ("QoS 1, receivers away, rate given", plan(once, false, offered)),
-        ("QoS 1, receivers online, rate given", plan(once, true, offered)),
-        ("QoS 2, receivers away", plan(exactly, false, None)),
+        ("QoS 1, receivers offline, fixed rate", plan(once, false, offered)),
+        ("QoS 1, receivers online, fixed rate", plan(once, true, offered)),
+        ("QoS 2, receivers offline", plan(exactly, false, None)),
         ("QoS 2, receivers online", plan(exactly, true, None)),
     ];
     let mut trios = Vec::new();
@@ -75,7 +76,7 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
             }
         }
         for (program, mut readings) in settings.programs.iter().zip(readings) {
-            // Where the rate is given the readings differ in their times only. Of two the worse one counts.
+            // At a fixed rate the readings differ only in latency. Of two, the worse one counts.
             match plan.offered {
                 None => readings.sort_by(|a, b| b.per_second.total_cmp(&a.per_second)),
                 Some(_) => readings.sort_by(|a, b| a.latencies.at(0.99).total_cmp(&b.latencies.at(0.99))),
@@ -92,7 +93,7 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
             let wrong: u64 = readings.iter().map(|reading| reading.outcome.missing + reading.outcome.refused).sum();
             if wrong > 0 {
                 report.add(
-                    &format!("{name}: acknowledged and not received in order, or refused"),
+                    &format!("{name}: messages refused, lost or reordered"),
                     program.name,
                     wrong.to_string(),
                     Some(("none".to_owned(), false)),
@@ -110,7 +111,7 @@ struct Reading {
     cpu_us: f64,
     flushes: f64,
     entries: f64,
-    /// Mean.
+    /// The mean duration of a flush.
     flush_ms: f64,
     outcome: Outcome,
 }
@@ -138,7 +139,7 @@ fn measure(trio: &Trio, plan: &Plan, during: Duration) -> Result<Reading, Failur
             (trio.cpu_time(), trio.sum("troupemq_storage_flushes_total"), entries, flush_s)
         };
         let (before, counted_before) = (counts(), load.shared.acknowledged.get());
-        // Nobody published while the nodes were asked: what that held up is no part of the reading.
+        // Publishing paused while the nodes were scraped, so exclude the resulting backlog.
         sleep(CATCH_UP).await;
         let (began, done_before) = (Instant::now(), load.shared.acknowledged.get());
         load.shared.latencies.borrow_mut().clear();
@@ -162,12 +163,13 @@ fn measure(trio: &Trio, plan: &Plan, during: Duration) -> Result<Reading, Failur
     })
 }
 
-/// What came of a load.
+/// The result of a load.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Outcome {
     pub acknowledged: u64,
     pub refused: u64,
-    /// Acknowledged and not received when all was quiet, or received out of order (receivers that are online).
+    /// For online receivers: messages that were acknowledged but never received, or received out of
+    /// order.
     pub missing: u64,
 }
 
@@ -185,18 +187,18 @@ struct Shared {
     received: Cell<u64>,
     refused: Cell<u64>,
     out_of_order: Cell<u64>,
-    /// From the moment a message was due to its last acknowledgement, us.
+    /// From when a message was due until its last acknowledgement, in microseconds.
     latencies: RefCell<Vec<u32>>,
 }
 
 impl Load {
-    /// Connects everybody; publishers begin, and end after this time.
+    /// Connects all clients and publishes for `during`.
     pub async fn start(plan: &Plan, addresses: &[SocketAddr], during: Duration) -> Result<Self, Failure> {
         let shared = Rc::new(Shared::default());
         let (mut publishers, mut receivers) = (Vec::new(), Vec::new());
         let mut connected = Vec::new();
         for number in 0..plan.publishers {
-            // Not the publisher's node.
+            // Use a different node than the publisher's.
             let address = addresses[(number + 1) % addresses.len()];
             let mut receiver = client::connect(address, &format!("receiver-{number}"), true, SESSION_S).await?;
             receiver.subscribe(&topic(number), plan.qos).await?;
@@ -259,7 +261,7 @@ struct Publisher {
     in_flight: usize,
     /// When the message of an identifier was due.
     due: Vec<Instant>,
-    /// Due and not sent, as no identifier was free.
+    /// Messages that are due, but wait for a free identifier.
     late: std::collections::VecDeque<Instant>,
     out: Vec<u8>,
 }
@@ -271,7 +273,7 @@ impl Publisher {
         client.inbox.grow_to(INBOX_BYTES);
         let sequence_at = packet.len() - plan.payload_bytes;
         Self {
-            // Identifier, then the length of no properties.
+            // The Packet Identifier is followed by an empty property list.
             id_at: sequence_at - 3,
             sequence_at,
             packet,

@@ -1,4 +1,4 @@
-//! All three nodes are killed at once and started again: how long until each of them serves.
+//! Kills and restarts all three nodes at once, and measures the time until each serves again.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -19,7 +19,7 @@ use crate::settings::Settings;
 const SESSION_S: u32 = 100_000;
 const GIVE_UP: Duration = Duration::from_secs(120);
 const RETRY: Duration = Duration::from_millis(20);
-/// Handshakes under way while sessions are stored.
+/// Concurrent handshakes while the sessions are created.
 const HANDSHAKES: usize = 96;
 const CONNECT_TRIES: usize = 50;
 
@@ -32,7 +32,7 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
         for round in 0..settings.rounds {
             times.push(restart(&runtime, &mut trio, &format!("few-{round}"))?);
         }
-        report.times("All killed and started again: every node serves", name, &times, Some(10_000.0));
+        report.times("All nodes killed and restarted: until every node serves", name, &times, Some(10_000.0));
         store(&runtime, &trio.mqtt(), settings.sessions)?;
         let stored = format!("the same with {} stored sessions", settings.sessions);
         let mut times = Times::default();
@@ -46,7 +46,7 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     Ok(())
 }
 
-/// From the start of the processes until a message went through each node to a session that was there before.
+/// Measures from process start until a message has passed through each node to an existing session.
 fn restart(runtime: &Runtime, trio: &mut Trio, name: &str) -> Result<Duration, Failure> {
     let addresses = trio.mqtt();
     LocalSet::new().block_on(runtime, async {
@@ -88,7 +88,7 @@ async fn serves(address: SocketAddr, id: String) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Leaves so many sessions behind, each with a subscription.
+/// Creates `count` offline sessions, each with a subscription.
 fn store(runtime: &Runtime, addresses: &[SocketAddr], count: usize) -> Result<(), Failure> {
     let began = Instant::now();
     LocalSet::new().block_on(runtime, async {

@@ -1,9 +1,18 @@
-//! How large a run is.
+//! The size of a run, from environment variables:
 //!
-//! Environment: `KILLS` and `STOPS` how often a node is killed or stopped; `SESSIONS` stored sessions of the restart; `SEED`; `TROUPEMQ_BENCH_SCENES=kill,silence,restart,replicated,calm`
-//! some scenes only; `TROUPEMQ_BENCH_BROKER` the program under test; `TROUPEMQ_BENCH_BASE` a program to compare with;
-//! `TROUPEMQ_BENCH_QUICK=1` small numbers; `TROUPEMQ_BENCH_KEEP=1` leaves the nodes' configuration, data and logs in `target/bench`; and the
-//! numbers `TROUPEMQ_BENCH_ROUNDS`, `_MEASURE_S`, `_PUBLISHERS`, `_WINDOW`, `_OFFERED`.
+//! - `KILLS`, `STOPS`: how often a node is killed or paused
+//! - `SESSIONS`: stored sessions in the restart scene
+//! - `SEED`: the random seed
+//!
+//! These have the prefix `TROUPEMQ_BENCH`:
+//!
+//! - `_SCENES=kill,silence,restart,replicated,calm`: the scenes to run
+//! - `_BROKER`, `_BASE`: the program under test, and one to compare with
+//! - `_QUICK=1`: small numbers
+//! - `_KEEP=1`: keep the nodes' configuration, data and logs in `target/bench`
+//! - `_ROUNDS`, `_MEASURE_S`: the number and length of measurements
+//! - `_PUBLISHERS`, `_WINDOW`: publishers, and unacknowledged messages for each
+//! - `_OFFERED`: messages per second in the fixed-rate loads
 
 use std::time::Duration;
 
@@ -23,10 +32,10 @@ pub struct Settings {
     /// Stored sessions of the second restart.
     pub sessions: usize,
     pub publishers: usize,
-    /// Messages of one publisher that are not acknowledged.
+    /// Unacknowledged messages per publisher.
     pub window: u16,
     pub payload_bytes: usize,
-    /// Messages a second of all publishers where the rate is given.
+    /// Total messages per second in the fixed-rate loads.
     pub offered: usize,
 }
 
@@ -55,7 +64,7 @@ impl Settings {
         })
     }
 
-    /// How this run can be repeated.
+    /// The command that repeats this run.
     pub fn command(&self) -> String {
         environment::command("bench-cluster", self.seed, &["KILLS", "STOPS", "SESSIONS"])
     }

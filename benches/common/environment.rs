@@ -1,7 +1,9 @@
-//! What the environment and the command line tell a bench, and where its files are.
+//! Settings and paths that all benchmarks share.
 //!
-//! `TROUPEMQ_BENCH_BROKER` the program under test; `TROUPEMQ_BENCH_SCENES=a,b` some scenes only; `TROUPEMQ_BENCH_QUICK=1` (or `--quick`) small
-//! numbers; `TROUPEMQ_BENCH_KEEP=1` leaves the nodes' configuration, data and logs in `target/bench`.
+//! - `TROUPEMQ_BENCH_BROKER`: the program under test
+//! - `TROUPEMQ_BENCH_SCENES=a,b`: the scenes to run
+//! - `TROUPEMQ_BENCH_QUICK=1` or `--quick`: small numbers
+//! - `TROUPEMQ_BENCH_KEEP=1`: keep the nodes' configuration, data and logs in `target/bench`
 
 use std::env;
 use std::fs;
@@ -10,7 +12,7 @@ use std::str::FromStr;
 
 use super::Failure;
 
-/// What is started as a node.
+/// A broker binary.
 #[derive(Debug, Clone)]
 pub struct Program {
     /// How the report names it.
@@ -19,7 +21,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// `target/release/troupemq`, or what the environment says.
+    /// `TROUPEMQ_BENCH_BROKER`, or else `target/release/troupemq`.
     pub fn under_test() -> Result<Self, Failure> {
         let path = match text("TROUPEMQ_BENCH_BROKER") {
             Some(path) => path.into(),
@@ -28,7 +30,7 @@ impl Program {
         Self::at("TroupeMQ", path)
     }
 
-    /// Refuses a program that is not there.
+    /// Fails if the file does not exist.
     pub fn at(name: &'static str, path: PathBuf) -> Result<Self, Failure> {
         if !path.is_file() {
             return Err(format!("{} not found; build it first: cargo build --release", path.display()).into());
@@ -55,13 +57,13 @@ pub fn is_quick() -> bool {
     env::args().any(|argument| argument == "--quick") || is_set("TROUPEMQ_BENCH_QUICK")
 }
 
-/// How a run can be repeated: `make TARGET` with the seed and the variables that were set, the bench's own and those named `others`. Programs are
-/// left out.
+/// The command that repeats a run: `make TARGET` with the seed and the result of `variables`.
 pub fn command(target: &str, seed: u64, others: &[&str]) -> String {
     format!("SEED={seed} {}make {target}", variables(others).concat())
 }
 
-/// The variables that were set, as the shell has them before a command: those of all benches and those named `others`. Programs are left out.
+/// Shell assignments for the common variables and those in `others`, if set. Program paths are
+/// omitted.
 pub fn variables(others: &[&str]) -> Vec<String> {
     let mut variables: Vec<String> = env::vars()
         .filter(|(name, _)| name.starts_with("TROUPEMQ_BENCH_") || others.contains(&name.as_str()))
@@ -74,12 +76,12 @@ pub fn variables(others: &[&str]) -> Vec<String> {
 
 /// The directory that the nodes' data go to: `target/bench`, on the same disk as the build.
 pub fn bench_directory() -> Result<PathBuf, Failure> {
-    let target = profile_directory()?.parent().ok_or("the bench lies outside of a target directory")?.join("bench");
+    let target = profile_directory()?.parent().ok_or("the benchmark executable is not inside a target directory")?.join("bench");
     fs::create_dir_all(&target)?;
     Ok(target)
 }
 
-/// Whether directories of nodes stay when they have ended.
+/// Whether the nodes' directories are kept after the run.
 pub fn keeps_directories() -> bool {
     is_set("TROUPEMQ_BENCH_KEEP")
 }
@@ -88,7 +90,7 @@ pub fn keeps_directories() -> bool {
 pub fn profile_directory() -> Result<PathBuf, Failure> {
     let program = env::current_exe()?;
     let directory = program.parent().and_then(Path::parent);
-    Ok(directory.ok_or("the bench lies outside of a target directory")?.to_owned())
+    Ok(directory.ok_or("the benchmark executable is not inside a target directory")?.to_owned())
 }
 
 fn is_set(name: &str) -> bool {
@@ -102,6 +104,8 @@ pub fn text(name: &str) -> Option<String> {
 pub fn number<T: FromStr>(name: &str, default: T) -> Result<T, Failure> {
     match text(name) {
         None => Ok(default),
-        Some(value) => value.parse().map_err(|_| format!("{name} is {value:?}, not a number that fits").into()),
+        Some(value) => {
+            value.parse().map_err(|_| format!("{name} is {value:?}, which is not a number in the allowed range").into())
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! What the benches that start nodes of their own share: their nodes, what the environment tells them, the report, and how they end.
+//! Shared code for the benchmarks that start their own nodes: process control, settings, the report
+//! and the exit code.
 
 // No bench uses all of it.
 #![allow(dead_code)]
@@ -14,13 +15,14 @@ pub mod report;
 use std::error::Error;
 use std::process::ExitCode;
 
-/// What went wrong, in words for the person who started the bench.
+/// An error message for the user.
 pub type Failure = Box<dyn Error + Send + Sync>;
 
 const EXIT_MISSED: u8 = 1;
 const EXIT_CANNOT_RUN: u8 = 2;
 
-/// Runs a bench, which tells whether all goals were reached: ends with 1 where one was missed, with 2 where it could not run. No node outlives it.
+/// Runs a benchmark and then kills its nodes. The exit code is 1 if a goal was missed, and 2 if the
+/// benchmark could not run.
 pub fn exit(name: &str, run: impl FnOnce() -> Result<bool, Failure>) -> ExitCode {
     nodes::kill_all_on_signal();
     match run() {

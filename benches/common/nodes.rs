@@ -1,4 +1,4 @@
-//! The nodes of a cluster, or one that is none, as processes of their own, on free ports of this machine.
+//! Starts a single node or a cluster as local processes on free ports.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -24,25 +24,25 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(20);
 
-/// All processes that run, for the way out that no destructor sees.
+/// All running processes, so that they can be killed on a signal, when no destructor runs.
 static RUNNING: Mutex<Vec<Arc<Mutex<Child>>>> = Mutex::new(Vec::new());
 
-/// Three nodes, unless its shape says one.
+/// Three nodes, or one if the `Shape` says so.
 pub struct Trio {
     pub nodes: Vec<Node>,
     _directory: TempDir,
 }
 
-/// What differs between benches.
+/// The settings that vary between benchmarks.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Shape<'a> {
-    /// 1: a node that is no cluster.
+    /// 1 means a single node without a cluster.
     pub nodes: usize,
-    /// Messages an offline session may have queued.
+    /// The queue size of a session.
     pub queue_max: usize,
     /// More sections of the configuration.
     pub more: &'a str,
-    /// How the TCP listener protects the node from connects; empty: not at all.
+    /// The TCP listener's connect overload protection. Empty turns it off.
     pub protection: &'a str,
     /// More listeners.
     pub listeners: &'a str,
@@ -59,7 +59,7 @@ pub struct Node {
 }
 
 impl Trio {
-    /// Starts three nodes and waits until all serve. `queue_max`: messages an offline session may have queued.
+    /// Starts three nodes with the given queue size, and waits until all serve.
     pub fn start(program: &Program, queue_max: usize) -> Result<Self, Failure> {
         Self::start_as(program, &Shape { nodes: 3, queue_max, more: "", ..Shape::default() })
     }
@@ -68,7 +68,7 @@ impl Trio {
     pub fn start_as(program: &Program, shape: &Shape<'_>) -> Result<Self, Failure> {
         let directory =
             tempfile::Builder::new().prefix("nodes-").disable_cleanup(keeps_directories()).tempdir_in(bench_directory()?)?;
-        // Held until all are drawn, so that no port is drawn twice.
+        // Hold the listeners until all ports are chosen, so that no port is chosen twice.
         let listeners: Vec<TcpListener> =
             (0..3 * shape.nodes).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<_, _>>()?;
         let ports: Vec<u16> =
@@ -117,7 +117,7 @@ impl Trio {
         Ok(())
     }
 
-    /// Waits until leadership is spread evenly, as it is some time after a start.
+    /// Waits until leadership is balanced, which takes some time after a start.
     pub fn wait_spread(&self) -> Result<(), Failure> {
         if self.nodes.len() != 3 {
             return Ok(());
@@ -126,13 +126,13 @@ impl Trio {
         loop {
             let mut led = [0; 3];
             self.leaders().into_values().for_each(|node| led[node] += 1);
-            // The nodes spread all groups, `meta` with the shards.
+            // The balancer counts `meta` together with the shards.
             let share = (usize::from(SHARDS) + 1).div_ceil(3);
             if led.iter().sum::<usize>() == usize::from(SHARDS) && led.iter().all(|led| *led <= share) {
                 return Ok(());
             }
             if began.elapsed() > READY_WITHIN {
-                return Err(format!("leadership is not spread: {led:?}").into());
+                return Err(format!("leadership is not balanced: {led:?}").into());
             }
             thread::sleep(POLL * 10);
         }
@@ -142,7 +142,7 @@ impl Trio {
         self.nodes.iter().map(|node| node.mqtt).collect()
     }
 
-    /// The leader of each shard once each has one: between the old one and the new none says that it leads.
+    /// Waits until every shard has a leader, and returns them.
     pub fn wait_leaders(&self) -> Result<HashMap<u16, usize>, Failure> {
         let began = Instant::now();
         loop {
@@ -180,7 +180,7 @@ impl Trio {
         self.nodes.iter().map(groups).fold(0.0, f64::max)
     }
 
-    /// Sums over the nodes of what a scrape says under a name, all labels.
+    /// The sum of a metric over all nodes and labels.
     pub fn sum(&self, name: &str) -> f64 {
         let of = |node: &Node| {
             let samples = node.samples().into_iter();
@@ -217,7 +217,7 @@ impl Node {
         Ok(())
     }
 
-    /// SIGKILL; returns when it was sent. The process is reaped later.
+    /// Sends SIGKILL and returns the time of sending. The process is reaped later.
     pub fn kill(&mut self) -> Instant {
         if let Some(child) = &self.child {
             let _ = child.lock().unwrap().kill();
@@ -235,7 +235,7 @@ impl Node {
 
     /// SIGSTOP or SIGCONT.
     pub fn signal(&self, name: &str) -> Result<Instant, Failure> {
-        let pid = self.pid().ok_or("the node does not run")?;
+        let pid = self.pid().ok_or("the node is not running")?;
         let status = Command::new("kill").arg(format!("-{name}")).arg(pid.to_string()).status()?;
         if status.success() { Ok(Instant::now()) } else { Err(format!("kill -{name} failed").into()) }
     }
@@ -244,7 +244,7 @@ impl Node {
         self.child.as_ref().map(|child| child.lock().unwrap().id())
     }
 
-    /// The metrics page by name with labels; empty where nobody answers.
+    /// The metric samples by name with labels. Empty if the node does not respond.
     pub fn samples(&self) -> HashMap<String, f64> {
         let page = get(self.http, "/metrics").unwrap_or_default();
         let lines = page.lines().filter(|line| !line.starts_with('#'));
@@ -286,7 +286,7 @@ pub fn kill_all_on_signal() {
     });
 }
 
-/// A process that has ended already is as good as ended.
+/// Kills the process, unless it has already exited.
 fn end(child: &Mutex<Child>) {
     let mut child = child.lock().unwrap();
     let _ = child.kill();

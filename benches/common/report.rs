@@ -1,4 +1,4 @@
-//! The table, in a form that `docs/reliability.md` can hold.
+//! Prints benchmark results as a Markdown table.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ struct Row {
     what: String,
     program: &'static str,
     value: String,
-    /// What is to be reached, and whether it was; only for the program under test.
+    /// The goal and whether it was met. Only the program under test has one.
     goal: Option<(String, bool)>,
 }
 
@@ -35,7 +35,7 @@ impl Times {
         self.0.len()
     }
 
-    /// The time that this part of all stayed under.
+    /// The quantile `part`, between 0 and 1.
     pub fn at(&self, part: f64) -> f64 {
         let mut sorted = self.0.clone();
         sorted.sort_by(f64::total_cmp);
@@ -46,7 +46,7 @@ impl Times {
 }
 
 impl Report {
-    /// `command` repeats the run; `quick`: small numbers, which the end of the report says.
+    /// `command` repeats the run. A `quick` run is marked as such at the end of the report.
     pub fn new(command: &str, quick: bool) -> Self {
         let machine = Machine::read();
         let head = format!(
@@ -70,7 +70,7 @@ impl Report {
         self.rows.push(Row { what: what.to_owned(), program, value, goal });
     }
 
-    /// False where a goal was missed.
+    /// Returns false if a goal was missed.
     pub fn finish(self, took: Duration) -> bool {
         println!("\n{}\n", self.head);
         println!("| Figure | Program | Measured | Goal | Reached |");
@@ -84,7 +84,7 @@ impl Report {
         }
         println!("\nTook {} s.", took.as_secs());
         if self.quick {
-            println!("Quick run: small numbers. A smoke test, no figures to quote.");
+            println!("Quick run with small numbers. This is a smoke test; do not quote its figures.");
         }
         self.rows.iter().all(|row| row.goal.as_ref().is_none_or(|(_, reached)| *reached))
     }

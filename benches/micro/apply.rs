@@ -1,4 +1,4 @@
-//! The replicated state of a shard: entries as the log brings them, at several numbers of sessions.
+//! Benchmarks applying log entries to a shard's state, with different numbers of sessions.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use troupemq::signal::{ConnectionFacts, Initiator, TlsNames};
 
 use crate::make;
 
-/// Commands of an entry.
+/// Commands per log entry.
 const BATCH: usize = 100;
 
 pub fn all(criterion: &mut Criterion) {
     let message = make::message(QoS::AtLeastOnce);
     for sessions in [1_000_usize, 10_000, 100_000] {
         let mut bench = Shard::with(sessions);
-        let mut group = criterion.benchmark_group("apply: a client connects and goes, among so many sessions");
+        let mut group = criterion.benchmark_group("apply: connect and disconnect, by number of sessions");
         group.throughput(Throughput::Elements(BATCH as u64));
         group.bench_function(BenchmarkId::from_parameter(sessions), |bencher| {
             bencher.iter(|| {
@@ -27,7 +27,7 @@ pub fn all(criterion: &mut Criterion) {
             });
         });
         group.finish();
-        let mut group = criterion.benchmark_group("apply: a message is queued and acknowledged, among so many sessions");
+        let mut group = criterion.benchmark_group("apply: enqueue and acknowledge, by number of sessions");
         group.throughput(Throughput::Elements(BATCH as u64));
         let mut first = 0;
         group.bench_function(BenchmarkId::from_parameter(sessions), |bencher| {
@@ -50,7 +50,7 @@ struct Shard {
 }
 
 impl Shard {
-    /// That many persistent sessions, connected.
+    /// A state with this many connected persistent sessions.
     fn with(sessions: usize) -> Self {
         let mut shard = Self { state: State::new(ShardId(0)), index: 0, seq: 0 };
         for first in (0..sessions).step_by(BATCH) {
@@ -60,7 +60,7 @@ impl Shard {
         shard
     }
 
-    /// As the storage does behind it: what changed is taken and written.
+    /// Applies the commands and takes the changed records, as the storage layer does.
     fn apply(&mut self, commands: Vec<Command>) {
         self.index += 1;
         let first_seq = self.seq + 1;

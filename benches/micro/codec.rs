@@ -1,4 +1,4 @@
-//! Bytes to packets and back.
+//! Benchmarks encoding and decoding of packets.
 
 use bytes::{Bytes, BytesMut};
 use criterion::{BatchSize, Criterion, Throughput};

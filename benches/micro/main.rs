@@ -1,8 +1,10 @@
-//! What the pure rooms cost, each alone: `make bench-micro`, or `cargo bench --bench micro -- FILTER`.
+//! Microbenchmarks of the pure modules. Run `make bench-micro`, or
+//! `cargo bench --bench micro -- FILTER`.
 //!
-//! Where a cost could grow with what there is, it is measured at sizes that grow by ten: the time of an element must stay about the same.
+//! A cost that could depend on the amount of state is measured at sizes a factor of ten apart. The
+//! time per element should stay about the same.
 
-// A broken assumption ends a bench.
+// A benchmark may panic on a broken assumption.
 #![allow(clippy::expect_used)]
 
 mod apply;

@@ -1,4 +1,4 @@
-//! Packets, messages and sessions to measure with.
+//! Builds the packets, messages and sessions for the microbenchmarks.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The queue of one connection in memory, at several lengths.
+//! Benchmarks a connection's in-memory queue at several lengths.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::make;
 const LIMITS: QueueLimits = QueueLimits { max_queue_size: 1_000_000, discard_oldest: false, qos0_bytes_max: 1 << 30 };
 
 pub fn all(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("queue: one in, one out, at so many waiting");
+    let mut group = criterion.benchmark_group("queue: push and pop, by queue length");
     group.throughput(Throughput::Elements(1));
     let message = make::message(QoS::AtLeastOnce);
     for waiting in [1_usize, 1_000, 10_000, 100_000] {

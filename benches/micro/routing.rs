@@ -1,4 +1,4 @@
-//! Matching a topic among up to a million filters, and changing them.
+//! Benchmarks topic matching, subscribing and unsubscribing with up to a million filters.
 
 use bytestring::ByteString;
 use criterion::{BenchmarkId, Criterion, Throughput};
@@ -19,7 +19,7 @@ pub fn all(criterion: &mut Criterion) {
     for size in SIZES {
         let table = filled(size);
         let topics: Vec<String> = (0..1_000).map(|n| format!("site/{}/sensor/{}", (n * 7_919) % size, n % 10)).collect();
-        let mut group = criterion.benchmark_group("match a topic among so many filters, a tenth of them with wildcards");
+        let mut group = criterion.benchmark_group("match a topic, by number of filters (a tenth with wildcards)");
         group.throughput(Throughput::Elements(1));
         let mut next = 0;
         group.bench_function(BenchmarkId::from_parameter(size), |bench| {
@@ -29,7 +29,7 @@ pub fn all(criterion: &mut Criterion) {
             });
         });
         group.finish();
-        let mut group = criterion.benchmark_group("subscribe and unsubscribe among so many filters");
+        let mut group = criterion.benchmark_group("subscribe and unsubscribe, by number of filters");
         group.throughput(Throughput::Elements(1));
         let (client, filter) = (ByteString::from_static("changing"), filter("site/+/changing"));
         group.bench_function(BenchmarkId::from_parameter(size), |bench| {

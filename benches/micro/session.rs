@@ -1,4 +1,4 @@
-//! The session machine of one connection.
+//! Benchmarks the session state machine.
 
 use std::sync::Arc;
 

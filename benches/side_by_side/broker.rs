@@ -1,4 +1,4 @@
-//! A broker under test as a process of its own, on a free port, ended when its handle goes.
+//! Runs a broker as a process on a free port, and kills it on drop.
 
 pub mod config;
 
@@ -24,7 +24,7 @@ const READY_WITHIN: Duration = Duration::from_secs(30);
 const LOG: &str = "broker.log";
 const MOSQUITTO_PROGRAM: &str = "/usr/sbin/mosquitto";
 
-/// All processes that run now with their directories, for the way out that no destructor sees.
+/// All running processes and their directories, for cleanup on a signal, when no destructor runs.
 static RUNNING: Mutex<Vec<(Arc<Mutex<Child>>, PathBuf)>> = Mutex::new(Vec::new());
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,18 +43,19 @@ impl Kind {
         }
     }
 
-    /// What a reader must know to read the figures.
+    /// The broker's configuration, as the report describes it.
     pub fn mode(self) -> &'static str {
         match self {
             Self::Troupemq => {
-                "persistence mode `file` (every connection registered through the Raft log), all four add-on topics on, lifecycle events with them (nobody subscribes to them), queues of up to 1,000,000 messages"
+                "persistence mode `file` (every connection registered through the Raft log), all four add-on topics enabled, including lifecycle events (without subscribers), queues of up to 1,000,000 messages"
             }
             Self::Mosquitto => "`persistence false`, nothing written to disk, no lifecycle events",
         }
     }
 
     /// # Errors
-    /// When the program is not there, with what to do about it.
+    ///
+    /// Fails if the program is missing, and says how to get it.
     pub fn check_installed(self) -> Result<(), Failure> {
         let program = self.program()?;
         if program.is_file() {
@@ -67,7 +68,7 @@ impl Kind {
         Err(format!("{} not found at {}; {remedy}", self.name(), program.display()).into())
     }
 
-    /// Name and version as the program says it.
+    /// The name and version that the program prints.
     pub fn version(self) -> Result<String, Failure> {
         let argument = match self {
             Self::Troupemq => "version",
@@ -94,7 +95,7 @@ pub struct Broker {
     pub pid: u32,
     kind: Kind,
     child: Arc<Mutex<Child>>,
-    /// Configuration, data and log; removed with the handle unless they are to be kept.
+    /// Configuration, data and log. Removed on drop, unless they are to be kept.
     directory: TempDir,
 }
 
@@ -102,7 +103,8 @@ impl Broker {
     /// Starts the broker and waits until it accepts an MQTT client.
     ///
     /// # Errors
-    /// When it ends at once or does not answer in time; its log is in the message.
+    ///
+    /// Fails if the broker exits or does not respond in time. The message includes its log.
     pub fn start(kind: Kind) -> Result<Self, Failure> {
         let directory =
             tempfile::Builder::new().prefix("broker-").disable_cleanup(keeps_directories()).tempdir_in(bench_directory()?)?;
@@ -151,7 +153,7 @@ impl Broker {
         let target = Target::find(&plan)?;
         loop {
             if let Some(status) = self.child.lock().unwrap().try_wait()? {
-                return Err(format!("the broker ended at once ({status}); its log: {}", log()).into());
+                return Err(format!("the broker exited during startup ({status}); its log: {}", log()).into());
             }
             match probe(&target) {
                 Ok(_) => return Ok(()),
@@ -164,7 +166,7 @@ impl Broker {
     }
 }
 
-/// Connects once; in a thread of its own, as a scene that looks after its broker has a runtime in this one.
+/// Connects once, on a separate thread because the caller may already be inside a runtime.
 fn probe(target: &Target) -> Result<(), Failure> {
     let connect = || {
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
@@ -205,7 +207,7 @@ pub fn kill_all_on_signal() {
     });
 }
 
-/// A process that has ended already is as good as ended.
+/// Kills the process, unless it has already exited.
 fn end(child: &Mutex<Child>) {
     let mut child = child.lock().unwrap();
     let _ = child.kill();

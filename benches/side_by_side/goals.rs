@@ -1,11 +1,11 @@
-//! What is to be reached, as the issue says: what must be, and what is aimed at.
+//! The performance targets. A figure can have a minimum ("must") and a goal.
 
 use crate::scene::Figure;
 
-/// One border.
+/// One threshold.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Bound {
-    /// So many times mosquitto's figure of the same run, or more.
+    /// At least this multiple of mosquitto's figure in the same run.
     Times(f64),
     AtLeast(f64),
     AtMost(f64),
@@ -36,7 +36,7 @@ pub fn of(scene: &str, figure: &str) -> Option<(Bound, Bound)> {
     GOALS.iter().find(|(of, name, _, _)| *of == scene && *name == figure).map(|(_, _, must, goal)| (*must, *goal))
 }
 
-/// What a figure is, in the table's words: met, aim met, or missed.
+/// The table's verdict for a figure: "goal", "must" or "missed".
 pub fn verdict(scene: &str, figure: &str, ours: f64, theirs: Option<f64>) -> &'static str {
     let Some((must, goal)) = of(scene, figure) else { return "" };
     match (must.is_met(ours, theirs), goal.is_met(ours, theirs)) {
@@ -47,7 +47,8 @@ pub fn verdict(scene: &str, figure: &str, ours: f64, theirs: Option<f64>) -> &'s
     }
 }
 
-/// mosquitto's CPU time on the machine that the bounds of CPU time were set on: it tells how this machine differs from that.
+/// mosquitto's CPU time on the reference machine where the CPU targets were set. It is used to
+/// scale them to this machine.
 pub fn reference_cpu(scene: &str, figure: &str) -> Option<f64> {
     let is_cpu = [Figure::CPU_CONNECT, Figure::CPU_MESSAGE].contains(&figure);
     REFERENCE_CPU.iter().find(|(of, _)| is_cpu && *of == scene).map(|(_, cpu)| *cpu)

@@ -1,4 +1,4 @@
-//! Where the figures were taken.
+//! Describes the machine that runs the benchmark.
 
 use std::fs;
 use std::thread;

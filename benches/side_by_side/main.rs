@@ -1,13 +1,16 @@
-//! Our broker and Debian's mosquitto side by side in one run, with the load tool of `troupemq bench`: connects, pairs, fan-out and fan-in, a
-//! shared subscription, retained messages, offline sessions and what is left of them after kill -9; and three nodes of ours.
+//! Compares TroupeMQ with Debian's mosquitto, using the load generator of `troupemq bench`. The
+//! scenes are connects, pairs, fan-out, fan-in, a shared subscription, retained messages, and
+//! offline sessions with and without kill -9. Some also run on three TroupeMQ nodes.
 //!
-//! Builds nothing: `target/release/troupemq` must be there (`cargo build --release`). Each scene gets a fresh broker, the brokers take
-//! turns (A B A B), the table shows the median of the rounds. A whole run writes `benches/RESULTS.md` and `benches/storm.svg`; `--quick` or
-//! `TROUPEMQ_BENCH_QUICK=1`, or a run of some scenes, writes them to `target/bench`. See `settings.rs` for all environment variables.
+//! `target/release/troupemq` must exist (`cargo build --release`). Each scene gets a fresh broker,
+//! the brokers alternate, and the table shows the median of the rounds. A full run writes
+//! `benches/RESULTS.md` and `benches/storm.svg`. A partial or quick run (`--quick` or
+//! `TROUPEMQ_BENCH_QUICK=1`) writes them to `target/bench`. `settings.rs` lists the environment
+//! variables.
 
-// A program for people, like a test: it prints, and a broken assumption may end it.
+// Like a test, a benchmark prints and may panic on a broken assumption.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-// What is measured lasts a stated time, and a foreign process is ready when it answers: it gives no condition to wait on.
+// Sleeping is needed: measurements last a fixed time, and other processes must be polled.
 #![allow(clippy::disallowed_methods)]
 
 mod broker;
@@ -28,7 +31,7 @@ use broker::Kind;
 use report::Report;
 use settings::Settings;
 
-/// What went wrong, in words for the person who started the bench.
+/// An error message for the user.
 type Failure = Box<dyn Error + Send + Sync>;
 
 const EXIT_CANNOT_RUN: u8 = 2;

@@ -1,4 +1,4 @@
-//! The storm as a picture: connects per second, and p99 from SYN to CONNACK, over time. A small SVG, without anybody's help.
+//! Plots a connect storm as SVG: connects per second, and p99 from SYN to CONNACK, over time.
 
 use std::fmt::Write as _;
 
@@ -12,19 +12,19 @@ const TOP: f64 = 50.0;
 /// Between the two panels, and below the second.
 const GAP: f64 = 60.0;
 const COLORS: [&str; 4] = ["#1f6feb", "#d1242f", "#1a7f37", "#8250df"];
-/// Lines across a panel.
+/// Grid lines per panel.
 const LINES: usize = 4;
 
-/// A storm, by the name of its broker.
+/// One broker's connect storm.
 pub struct Storm {
     pub name: String,
     pub slices: Vec<Slice>,
 }
 
-/// What a panel shows of a slice.
+/// Extracts a panel's value from a slice.
 type Of = fn(&Slice) -> f64;
 
-/// The picture; empty storms are left out.
+/// Renders the plot, omitting empty storms.
 pub fn svg(title: &str, storms: &[Storm]) -> String {
     let storms: Vec<(&str, Vec<&Slice>)> = storms.iter().map(|storm| (storm.name.as_str(), measured(&storm.slices))).collect();
     let span_ms = storms.iter().map(|(_, slices)| span_ms(slices)).fold(1.0, f64::max);
@@ -49,7 +49,7 @@ pub fn svg(title: &str, storms: &[Storm]) -> String {
     text + "</svg>\n"
 }
 
-/// What belongs to the storm: from its first connect to its last.
+/// The slices from the first connect to the last.
 fn measured(slices: &[Slice]) -> Vec<&Slice> {
     let Some(last) = slices.iter().rposition(|slice| slice.connects > 0.0) else { return Vec::new() };
     slices[..=last].iter().skip_while(|slice| slice.connects == 0.0).collect()
@@ -81,7 +81,7 @@ fn draw(text: &mut String, label: &str, of: Of, storms: &[(&str, Vec<&Slice>)], 
     for (number, (_, slices)) in storms.iter().enumerate() {
         let began_ms = slices.first().map_or(0.0, |slice| slice.at_ms);
         let mut points = String::new();
-        // A slice in which nobody came has no p99.
+        // A slice without connects has no p99.
         for slice in slices.iter().filter(|slice| slice.connects > 0.0 || of(slice) == slice.connects) {
             let x = LEFT + (slice.at_ms - began_ms) / span_ms * (right - LEFT);
             _ = write!(points, "{x:.1},{:.1} ", y(of(slice)));
@@ -91,7 +91,7 @@ fn draw(text: &mut String, label: &str, of: Of, storms: &[(&str, Vec<&Slice>)], 
     }
 }
 
-/// The next number that starts with 1, 2 or 5 and has zeros behind.
+/// Rounds up to 1, 2 or 5 times a power of ten.
 fn rounded_up(value: f64) -> f64 {
     if value <= 0.0 {
         return 1.0;

@@ -12,7 +12,8 @@ const TICK_MS: u64 = 10;
 /// User and system CPU time of all threads a process has and had, in steps of 10 ms.
 pub fn cpu_time(pid: u32) -> Result<Duration, Failure> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The name in brackets may hold anything; fields are counted behind its end: state is the first, utime and stime follow as 12th, 13th.
+    // The process name may contain anything, so count fields after it: state is the 1st, utime the
+    // 12th and stime the 13th.
     let (_, fields) = stat.rsplit_once(") ").ok_or("no process name in /proc/PID/stat")?;
     let ticks = fields.split(' ').skip(11).take(2).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
     Ok(Duration::from_millis(ticks * TICK_MS))
@@ -33,7 +34,7 @@ pub fn resident_bytes(pid: u32) -> Result<u64, Failure> {
     Ok(kib * 1024)
 }
 
-/// User memory in bytes that no file is behind: what a process took for itself.
+/// Anonymous resident memory in bytes, which excludes mapped files.
 pub fn user_bytes(pid: u32) -> Result<u64, Failure> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     Ok(kib_of(&status, "RssAnon:").ok_or("no RssAnon in /proc/PID/status")? * 1024)

@@ -1,4 +1,4 @@
-//! The table for people and the lines for programs.
+//! Writes the results as a Markdown table and as JSON lines.
 
 use std::env;
 use std::fmt::Write as _;
@@ -21,20 +21,20 @@ use crate::scene::{Combine, Figure, Scene};
 use crate::settings::{Settings, bench_directory};
 use crate::watch::Watched;
 
-/// The scene that is drawn.
+/// The scene that is plotted.
 const DRAWN: &str = "connect";
 
 pub struct Report {
     versions: Vec<(Kind, String)>,
     head: Vec<String>,
     rows: Vec<Row>,
-    /// By scene, broker and what was wrong.
+    /// The faults observed, each with its scene and broker.
     faults: Vec<String>,
     storms: Vec<(Kind, Vec<Slice>)>,
     clients: usize,
     file: File,
     directory: PathBuf,
-    /// Where the table is kept.
+    /// The directory for the table and the plot.
     kept: PathBuf,
     quick: bool,
 }
@@ -100,20 +100,20 @@ impl Report {
             self.faults.push(format!("{}, {}, round {round}: {fault}.", scene.title, kind.name()));
         }
         if scene.name == DRAWN {
-            // The last round is drawn.
+            // Only the last round is plotted.
             self.storms.retain(|(of, _)| *of != kind);
             self.storms.push((kind, outcome.series.clone()));
         }
         Ok(())
     }
 
-    /// Prints the table, and keeps it.
+    /// Prints and saves the table.
     pub fn finish(mut self, took: Duration) -> Result<(), Failure> {
         let mut text = String::from("# Results of `make bench`\n\n");
         text += &self.head.join("\n\n");
         text += "\n\n";
         text += &self.table()?;
-        text += "\n\"Must\" and \"goal\" are the project's targets; \"2 x\" is twice mosquitto's figure of the same run. A figure without them is for the reader.\n\n";
+        text += "\n\"Must\" and \"goal\" are the project's targets; \"2 x\" is twice mosquitto's figure of the same run. Figures without a target are for information.\n\n";
         text += &self.cpu_table();
         if !self.storms.is_empty() {
             let storms: Vec<Storm> =
@@ -123,11 +123,11 @@ impl Report {
             text += "![connects per second and p99 over the storm](storm.svg)\n\n";
         }
         text += &self.remarks();
-        _ = writeln!(text, "- It took {} s.", took.as_secs());
+        _ = writeln!(text, "- The run took {} s.", took.as_secs());
         fs::write(self.kept.join("RESULTS.md"), &text)?;
         println!("{text}");
         println!(
-            "- Kept in `{}`; every reading is in `{}`.",
+            "- Saved in `{}`; every reading is in `{}`.",
             self.kept.display(),
             self.directory.join("side_by_side.json").display()
         );
@@ -164,7 +164,7 @@ impl Report {
             let shown = ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}"));
             let bounds = goals::of(row.scene, row.name);
             let (must, goal) = bounds.map_or_else(Default::default, |(must, goal)| (must.shown(), goal.shown()));
-            // Small numbers reach or miss nothing.
+            // A quick run gets no verdict.
             let verdict = ours.filter(|_| !self.quick).map_or("", |ours| goals::verdict(row.scene, row.name, ours, theirs));
             let better = if row.combine == Combine::LowerIsBetter { ", lower is better" } else { "" };
             let unit = if row.unit.is_empty() { String::new() } else { format!(", {}", row.unit) };
@@ -176,7 +176,7 @@ impl Report {
         Ok(text)
     }
 
-    /// The bounds of CPU time as parts of mosquitto's, which depend less on the machine than seconds do.
+    /// The CPU targets relative to mosquitto, which depend less on the machine than absolute times.
     fn cpu_table(&self) -> String {
         let line = |row: &Row| {
             let reference = goals::reference_cpu(row.scene, row.name)?;
@@ -192,14 +192,14 @@ impl Report {
             return String::new();
         }
         format!(
-            "The bounds in seconds of CPU were set on a reference machine. Here each is divided by what mosquitto took there, and held against the \
-             ratio of this run.\n\n\
-             | Server CPU | mosquitto here / there | TroupeMQ / mosquitto | Must | Goal | Reached as a ratio |\n\
+            "The CPU targets were set on a reference machine. The table below divides each by mosquitto's \
+             CPU time on that machine, and compares it with the ratio in this run.\n\n\
+             | Server CPU | mosquitto: this / reference machine | TroupeMQ / mosquitto | Must | Goal | Reached as a ratio |\n\
              | --- | ---: | ---: | ---: | ---: | --- |\n{lines}\n"
         )
     }
 
-    /// What a reader of the table must know.
+    /// The notes below the table.
     fn remarks(&self) -> String {
         let mut text = String::new();
         for fault in &self.faults {
@@ -218,7 +218,7 @@ impl Report {
             }
         }
         if self.quick {
-            text += "- Quick run: small numbers, one round. A smoke test, no figures to quote.\n";
+            text += "- Quick run with small numbers and one round. This is a smoke test; do not quote its figures.\n";
         }
         text
     }
@@ -246,8 +246,9 @@ fn head(settings: &Settings, machine: &Machine, versions: &[(Kind, String)], com
     let number = |number: usize| show(number as f64);
     let mut lines = vec![
         format!(
-            "{} UTC, {}, {} cores, Linux {}, load average {} at the start. Command: `{command}`. Median of {} round(s) ({} of the storms on one node), brokers in turn, each \
-             scene with a fresh broker on loopback; nothing is pinned, load tool and brokers share the cores.",
+            "{} UTC, {}, {} cores, Linux {}, load average {} at the start. Command: `{command}`. Each figure is the median of {} round(s), or of {} runs for single-node connect storms. The \
+             brokers alternate, and each scene starts a fresh one on loopback. The load tool and the brokers \
+             share the cores, without pinning.",
             Utc::of(now).for_log(),
             machine.processor,
             machine.cores,
@@ -257,9 +258,12 @@ fn head(settings: &Settings, machine: &Machine, versions: &[(Kind, String)], com
             settings.rounds * crate::scene::STORMS_PER_ROUND
         ),
         format!(
-            "{version}, {} bytes a message. Connect: {} clients from {} addresses, {} handshakes under way; {} at once. Pairs: {}, {} messages of each \
-             in flight, {} s; at a rate: {} messages a second. Fan: 1 to {} and {} to 1; shared: {} publishers, 10 members; there a message is in \
-             flight until it is received. Retained: {}, to a new `#`. Offline: {} sessions, {} messages each.",
+            "{version}, {} bytes per message. Connect: {} clients from {} addresses with {} concurrent handshakes, or \
+             {} clients all at once. Pairs: {} pairs with {} messages in flight each, for {} s; the fixed \
+             rate is {} messages per second. Fan-out: 1 to {}. Fan-in: {} to 1. Shared subscription: {} \
+             publishers and 10 members. In the last three, a message counts as in flight until it is \
+             received. Retained: {} messages to a new subscriber of `#`. Offline: {} sessions with {} \
+             messages each.",
             settings.payload_bytes,
             number(settings.clients),
             settings.sources.len(),
@@ -281,7 +285,7 @@ fn head(settings: &Settings, machine: &Machine, versions: &[(Kind, String)], com
     lines
 }
 
-/// How this run can be repeated.
+/// The command that repeats this run.
 fn command_line() -> String {
     let quick = if env::args().any(|argument| argument == "--quick") { "TROUPEMQ_BENCH_QUICK=1 " } else { "" };
     let mut variables: Vec<String> = env::vars()

@@ -1,4 +1,4 @@
-//! The scenes of the table: what the load tool plays, with how many brokers, and which figures come of it.
+//! Defines the scenes: the load, the number of nodes, and the figures reported.
 
 use std::time::Duration;
 
@@ -16,22 +16,23 @@ pub struct Figure {
     pub combine: Combine,
 }
 
-/// What the table shows of the rounds.
+/// How the rounds are combined into one figure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Combine {
-    /// The median, and which way is better.
+    /// The median. The variant says which direction is better.
     HigherIsBetter,
     LowerIsBetter,
-    /// The sum: what must not happen at all.
+    /// The sum, for faults that must never occur.
     Total,
-    /// The load tool's own use of the processor, in parts of what its busiest thread may use; not in the table, a warning where it is high.
+    /// The utilisation of the load tool's busiest thread. It is not in the table, but a high value
+    /// produces a warning.
     LoadTool,
 }
 
 pub struct Scene {
     pub name: &'static str,
     pub title: &'static str,
-    /// Nodes of ours; three are a cluster, which mosquitto cannot be.
+    /// The number of TroupeMQ nodes. Cluster scenes do not run with mosquitto.
     pub nodes: usize,
     /// Kills the broker with SIGKILL once all is acknowledged, and starts it again.
     pub kills: bool,
@@ -39,7 +40,8 @@ pub struct Scene {
     pub figures: fn(&Outcome, &Watched) -> Vec<Figure>,
 }
 
-/// A storm on one node is over in half a second, and its rate scatters by a quarter: it is played so many times in each round.
+/// A storm on one node lasts half a second and its rate varies by a quarter, so each round repeats
+/// it.
 pub const STORMS_PER_ROUND: usize = 5;
 
 impl Scene {
@@ -74,7 +76,7 @@ pub const SCENES: [Scene; 18] = [
     one("pairs-0", "Pairs, QoS 0", |settings| pairs(settings, QoS::AtMostOnce), messages),
     one("pairs-1", "Pairs, QoS 1", |settings| pairs(settings, QoS::AtLeastOnce), messages),
     one("pairs-2", "Pairs, QoS 2", |settings| pairs(settings, QoS::ExactlyOnce), messages),
-    one("paced-1", "Pairs, QoS 1, at a rate", paced, paced_messages),
+    one("paced-1", "Pairs, QoS 1, fixed rate", paced, paced_messages),
     one("fanout-0", "Fan-out, QoS 0", |settings| fan_out(settings, QoS::AtMostOnce), messages),
     one("fanout-1", "Fan-out, QoS 1", |settings| fan_out(settings, QoS::AtLeastOnce), messages),
     one("fanin-1", "Fan-in, QoS 1", fan_in, messages),
@@ -92,7 +94,7 @@ pub const SCENES: [Scene; 18] = [
     }),
     Scene {
         kills: true,
-        ..one("offline-kill", "The same, kill -9 after the last PUBACK", offline, |outcome, _| {
+        ..one("offline-kill", "Offline sessions, kill -9 after the last PUBACK", offline, |outcome, _| {
             vec![
                 total(Figure::LOST_ACKNOWLEDGED, value(outcome, "lost")),
                 total(Figure::DISORDER, value(outcome, "doubled") + value(outcome, "out_of_order")),
@@ -116,7 +118,7 @@ pub const SCENES: [Scene; 18] = [
 ];
 
 const SESSION_S: u32 = 3600;
-/// Nothing may move for so long before what has not come counts as lost.
+/// Missing messages count as lost after this long without progress.
 const DRAIN: Duration = Duration::from_secs(10);
 
 impl Figure {
@@ -194,7 +196,7 @@ fn fan_out(settings: &Settings, qos: QoS) -> Load {
     Load::Flow(FlowPlan { until_received: true, ..flow(settings, shape, qos) })
 }
 
-/// One message of each publisher is under way: as many as the fan is wide.
+/// Each publisher has one message in flight.
 fn fan_in(settings: &Settings) -> Load {
     let shape = Shape::FanIn { publishers: settings.fan, subscribers: 1 };
     Load::Flow(FlowPlan { until_received: true, in_flight: 1, ..flow(settings, shape, QoS::AtLeastOnce) })

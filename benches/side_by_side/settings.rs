@@ -1,11 +1,20 @@
-//! How large a run is.
+//! The size of a run, from environment variables with the prefix `TROUPEMQ_BENCH`:
 //!
-//! Environment: `TROUPEMQ_BENCH_QUICK=1` small numbers; `TROUPEMQ_BENCH_BROKER` and `TROUPEMQ_BENCH_MOSQUITTO` programs to run;
-//! `TROUPEMQ_BENCH_ONLY=troupemq|mosquitto` one broker only; `TROUPEMQ_BENCH_SCENES=connect,pairs-1` some scenes only (names in `scene.rs`);
-//! `TROUPEMQ_BENCH_MQTT=3|5`; `TROUPEMQ_BENCH_KEEP=1` leaves each broker's configuration, data and log in `target/bench`; and the numbers
-//! `TROUPEMQ_BENCH_ROUNDS`, `_CLIENTS` and `_HANDSHAKES` of the storm, `_BURST` clients at once, `_PAIRS`, `_WINDOW`, `_RATE`, `_FAN` subscribers or
-//! publishers, `_SHARED` publishers to a group of ten, `_RETAINED` messages, `_SESSIONS` offline with `_MESSAGES` each, `_MEASURE_S`,
-//! `_LOAD_THREADS`.
+//! - `_QUICK=1`: small numbers
+//! - `_BROKER`, `_MOSQUITTO`: the programs to run
+//! - `_ONLY=troupemq|mosquitto`: run only one broker
+//! - `_SCENES=connect,pairs-1`: the scenes to run (names in `scene.rs`)
+//! - `_MQTT=3|5`: the protocol version
+//! - `_KEEP=1`: keep each broker's configuration, data and log in `target/bench`
+//! - `_ROUNDS`, `_MEASURE_S`: the number and length of measurements
+//! - `_CLIENTS`, `_HANDSHAKES`: clients and concurrent handshakes in the storm
+//! - `_BURST`: clients that connect at once
+//! - `_PAIRS`, `_WINDOW`, `_RATE`: pairs, their messages in flight, and the fixed rate
+//! - `_FAN`: subscribers in the fan-out, and publishers in the fan-in
+//! - `_SHARED`: publishers to a shared subscription with ten members
+//! - `_RETAINED`: retained messages
+//! - `_SESSIONS`, `_MESSAGES`: offline sessions, and messages for each
+//! - `_LOAD_THREADS`: threads of the load generator
 
 use std::env;
 use std::net::IpAddr;
@@ -19,7 +28,7 @@ use crate::broker::Kind;
 use crate::common::environment::text;
 pub use crate::common::environment::{Program, bench_directory, keeps_directories, profile_directory};
 
-/// Files of a broker beside its connections.
+/// File descriptors that a broker needs in addition to its connections.
 const BROKER_FILES: usize = 800;
 
 pub struct Settings {
@@ -30,16 +39,16 @@ pub struct Settings {
     pub rounds: usize,
     /// Connections of the connect scenes.
     pub clients: usize,
-    /// Handshakes under way at any time, over all load threads.
+    /// Concurrent handshakes, over all load threads.
     pub handshakes: usize,
     /// Clients that connect at once.
     pub burst: usize,
     /// Loopback addresses that the clients connect from.
     pub sources: Vec<IpAddr>,
     pub pairs: usize,
-    /// Messages of one publisher under way.
+    /// Messages in flight per publisher.
     pub window: u16,
-    /// Messages a second where the rate is given.
+    /// Messages per second in the fixed-rate scene.
     pub rate: f64,
     /// Subscribers of the fan-out, publishers of the fan-in.
     pub fan: usize,
@@ -51,7 +60,7 @@ pub struct Settings {
     pub payload_bytes: usize,
     pub warm_up: Duration,
     pub measure: Duration,
-    /// Before memory is read.
+    /// The pause before memory is read.
     pub settle: Duration,
     pub load_threads: usize,
 }
@@ -97,7 +106,7 @@ impl Settings {
         if settings.rounds == 0 {
             return Err("TROUPEMQ_BENCH_ROUNDS is 0".into());
         }
-        // Before any broker starts: it needs as many files as this process.
+        // Raise the limit before starting a broker, which needs as many files as this process.
         make_room(settings.clients.max(2 * settings.pairs).max(settings.burst) + BROKER_FILES)?;
         Ok(settings)
     }
@@ -107,7 +116,7 @@ impl Settings {
         self.scenes.as_ref().is_none_or(|names| names.iter().any(|name| name == scene))
     }
 
-    /// Whether everything of the table runs, so that the table is worth keeping.
+    /// Whether all scenes run, so that the table may replace the one in the repository.
     pub fn is_whole(&self) -> bool {
         !self.quick && self.only.is_none() && self.scenes.is_none()
     }

@@ -1,4 +1,5 @@
-//! Plays a scene before a broker and reads the broker's processor time and memory at the marks of the scene.
+//! Runs a scene against a broker, and samples the broker's CPU time and memory at the scene's
+//! marks.
 
 use std::thread;
 use std::time::Duration;
@@ -11,18 +12,19 @@ use crate::common::nodes::{Shape, Trio};
 use crate::scene::Scene;
 use crate::settings::{Program, Settings};
 
-/// Parts of the series that the plot is made of.
+/// The time resolution of the plot.
 const SLICE: Duration = Duration::from_millis(25);
-/// Longer than any scene, so that nobody has to ping; set, so that the broker does keep its timers.
+/// Longer than any scene, so that no client pings, but not zero, so that the broker runs its
+/// timers.
 const KEEP_ALIVE_S: u16 = 600;
 
-/// What a scene plays before.
+/// The broker or cluster that a scene runs against.
 pub enum Subject {
     One(Broker),
     Three(Trio),
 }
 
-/// What was read.
+/// The samples taken during a scene.
 #[derive(Debug, Default)]
 pub struct Watched {
     cpu: [Duration; 2],
@@ -30,7 +32,7 @@ pub struct Watched {
 }
 
 impl Watched {
-    /// Of all processes of the subject, while it was measured.
+    /// CPU seconds of all the subject's processes during the measurement.
     pub fn cpu_s(&self) -> f64 {
         self.cpu[1].saturating_sub(self.cpu[0]).as_secs_f64()
     }
@@ -41,7 +43,7 @@ impl Watched {
     }
 }
 
-/// Starts the broker, plays the scene, ends the broker.
+/// Starts the broker, runs the scene, and stops the broker.
 pub fn play(scene: &Scene, kind: Kind, settings: &Settings) -> Result<(Outcome, Watched), Failure> {
     let subject = match scene.nodes {
         1 => Subject::One(Broker::start(kind)?),
@@ -125,7 +127,7 @@ impl Subject {
     fn user_bytes(&self) -> Result<u64, Failure> {
         match self {
             Self::One(broker) => broker.user_bytes(),
-            // The table has no figure of it.
+            // The table has no memory figure for a cluster.
             Self::Three(_) => Ok(0),
         }
     }

@@ -1,4 +1,4 @@
-//! A client of the load tool that blocks: one thread each.
+//! A blocking wrapper around the load tool's client, for use with one thread each.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -36,7 +36,7 @@ impl Client {
         Self { runtime, client, out: Vec::new(), in_flight: 0, window, packet_id: 0 }
     }
 
-    /// Whether somebody lets a client in.
+    /// Whether the server accepts a client.
     pub fn is_served(server: SocketAddr) -> bool {
         let runtime = runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(load::Client::open(&target(server), 0, "", &Session::CLEAN)).is_ok()
@@ -66,7 +66,7 @@ impl Client {
         }
     }
 
-    /// Receives and acknowledges so many messages; `visit` gets topic and payload.
+    /// Receives and acknowledges `count` messages, passing each topic and payload to `visit`.
     pub fn receive(&mut self, count: usize, mut visit: impl FnMut(&[u8], &[u8])) {
         for _ in 0..count {
             let publish = self.next_publish();
@@ -75,7 +75,7 @@ impl Client {
         self.flush();
     }
 
-    /// Receives one message, and goes without a word, nothing acknowledged.
+    /// Receives one message, and closes without acknowledging it.
     pub fn glance(mut self, visit: impl FnOnce(&[u8], &[u8])) {
         let publish = self.next_publish();
         visit(publish.topic.as_bytes(), &publish.payload);
@@ -93,7 +93,7 @@ impl Client {
         }
     }
 
-    /// To its end: whatever was sent before is handled then.
+    /// Disconnects and waits for the close, after which all earlier packets have been handled.
     pub fn disconnect(self) {
         self.runtime.block_on(self.client.disconnect()).expect("sent");
     }
@@ -122,7 +122,7 @@ impl Client {
         self.out.clear();
     }
 
-    /// The next packet; what is to be said is said before it is waited for.
+    /// Flushes pending output and waits for the next packet.
     fn next(&mut self) -> Packet {
         loop {
             if let Some((frame, bytes)) = self.client.inbox.take().expect("a packet") {
@@ -132,7 +132,7 @@ impl Client {
             self.flush();
             let load::Client { inbox, stream, .. } = &mut self.client;
             let filled = self.runtime.block_on(async { timeout(PATIENCE, inbox.fill(stream)).await });
-            filled.expect("something in time").expect("an open connection");
+            filled.expect("a packet before the timeout").expect("an open connection");
         }
     }
 }

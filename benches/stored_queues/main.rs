@@ -1,15 +1,18 @@
-//! What a million queued messages of 300 bytes cost one node: `cargo bench --bench stored_queues [SCENE...]`.
+//! Measures what a million queued messages of 300 bytes cost one node. Run
+//! `cargo bench --bench stored_queues [SCENE...]`.
 //!
-//! Builds nothing: `target/release/troupemq` must be there (`cargo build --release`; another program in TROUPEMQ_BENCH_BROKER). For each scene
-//! a fresh node is filled while its sessions are offline, killed, started again and drained; order and number of what comes are checked.
-//! The scene `online` measures QoS 1 to persistent sessions that are connected. `--quick` divides all numbers by 20. The seed (TROUPEMQ_BENCH_SEED)
-//! makes the payloads.
+//! Each scene fills a fresh node while its sessions are offline, kills and restarts it, and drains
+//! it, checking order and count. The scene `online` measures QoS 1 to connected persistent
+//! sessions. `--quick` divides all numbers by 20, and `TROUPEMQ_BENCH_SEED` seeds the payloads.
+//!
+//! `target/release/troupemq` must exist (`cargo build --release`), unless `TROUPEMQ_BENCH_BROKER`
+//! names another program.
 
-// A program for people, like a test: it prints, and a broken assumption may end it.
+// Like a test, a benchmark prints and may panic on a broken assumption.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-// A byte of a number is meant where one is taken.
+// Truncation to one byte is intended.
 #![allow(clippy::cast_possible_truncation)]
-// A process is ready when it answers: it gives no condition to wait on.
+// Sleeping is needed, because the broker process must be polled.
 #![allow(clippy::disallowed_methods)]
 
 mod client;
@@ -31,14 +34,14 @@ use node::Node;
 const PAYLOAD_BYTES: usize = 300;
 const THREADS: usize = 4;
 const ONLINE_PAIRS: usize = 20;
-/// Before memory is read: the engine writes out and the allocator gives back.
+/// The pause before memory is read, so that the engine can flush and the allocator release memory.
 const SETTLE: Duration = Duration::from_secs(5);
 const MIB: f64 = 1024.0 * 1024.0;
 
 struct Scene {
     name: &'static str,
     sessions: usize,
-    /// For each session.
+    /// Messages per session.
     messages: usize,
     /// All sessions get the same messages.
     fan_out: bool,
@@ -108,13 +111,13 @@ fn run(scene: &Scene, program: &Program, seed: u64) {
     thread::sleep(SETTLE);
     println!("  filled       {:>9.0} queued/s", total as f64 / filled.as_secs_f64());
     println!(
-        "  memory       {:>9.1} MiB idle, {:.1} filled, {:.1} settled, {:.1} at the most",
+        "  memory       {:>9.1} MiB idle, {:.1} filled, {:.1} settled, {:.1} peak",
         mib(idle),
         mib(at_once),
         mib(node.resident()),
         mib(node.peak())
     );
-    println!("  a message    {:>9.0} bytes of memory", node.resident().saturating_sub(idle) as f64 / total as f64);
+    println!("  per message  {:>9.0} bytes of memory", node.resident().saturating_sub(idle) as f64 / total as f64);
 
     node.kill();
     let began = Instant::now();
@@ -128,7 +131,7 @@ fn run(scene: &Scene, program: &Program, seed: u64) {
         served.as_secs_f64()
     );
     thread::sleep(SETTLE);
-    println!("  memory       {:>9.1} MiB after the restart, {:.1} at the most", mib(node.resident()), mib(node.peak()));
+    println!("  memory       {:>9.1} MiB after the restart, {:.1} peak", mib(node.resident()), mib(node.peak()));
 
     let began = Instant::now();
     let numbers: Vec<usize> = (0..scene.sessions).collect();
@@ -150,11 +153,14 @@ fn run(scene: &Scene, program: &Program, seed: u64) {
     });
     let drained = began.elapsed();
     thread::sleep(SETTLE);
-    println!("  drained      {:>9.0} messages/s, all in order, none missing, none twice", total as f64 / drained.as_secs_f64());
-    println!("  memory       {:>9.1} MiB drained, {:.1} at the most", mib(node.resident()), mib(node.peak()));
+    println!(
+        "  drained      {:>9.0} messages/s, all in order, none missing, no duplicates",
+        total as f64 / drained.as_secs_f64()
+    );
+    println!("  memory       {:>9.1} MiB drained, {:.1} peak", mib(node.resident()), mib(node.peak()));
 }
 
-/// Publishers, each with a persistent session that is connected.
+/// Measures publishers that each send to a connected persistent session.
 fn online(program: &Program, seed: u64, time: Duration) {
     let node = Node::start(program);
     let (stop, received) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -173,7 +179,7 @@ fn online(program: &Program, seed: u64, time: Duration) {
                     publisher.publish(&topic, &payload(seed, number, sequence));
                     sequence += 1;
                 }
-                // The subscriber has it all when it has this.
+                // This marks the end for the subscriber.
                 publisher.publish(&topic, b"end");
                 publisher.await_acknowledgements();
             });
@@ -184,7 +190,7 @@ fn online(program: &Program, seed: u64, time: Duration) {
     let messages = received.load(Ordering::Relaxed);
     println!("\nonline: {ONLINE_PAIRS} publishers, each with a persistent subscriber, 10 messages in flight");
     println!("  delivered    {:>9.0} messages/s", messages as f64 / time.as_secs_f64());
-    println!("  memory       {:>9.1} MiB, {:.1} at the most", mib(node.resident()), mib(node.peak()));
+    println!("  memory       {:>9.1} MiB, {:.1} peak", mib(node.resident()), mib(node.peak()));
 }
 
 fn session(number: usize) -> String {
@@ -195,7 +201,7 @@ fn topic(scene: &Scene, number: usize) -> String {
     if scene.fan_out { "all".to_owned() } else { format!("s/{number}") }
 }
 
-/// Number of the topic and of the message, and bytes that follow from them and the seed.
+/// The topic number, the message number, and bytes derived from both and the seed.
 fn payload(seed: u64, number: usize, sequence: usize) -> Vec<u8> {
     let mut bytes = [number as u64, sequence as u64].map(u64::to_be_bytes).as_flattened().to_vec();
     let mut state = seed ^ (number as u64) << 32 ^ sequence as u64;
@@ -209,7 +215,7 @@ fn payload(seed: u64, number: usize, sequence: usize) -> Vec<u8> {
 fn check(scene: &Scene, seed: u64, number: usize, sequence: usize, topic_bytes: &[u8], bytes: &[u8]) {
     assert_eq!(topic_bytes, topic(scene, number).as_bytes());
     let number = if scene.fan_out { 0 } else { number };
-    assert!(bytes == payload(seed, number, sequence), "another message than number {sequence}: {:?}", bytes.get(..16));
+    assert!(bytes == payload(seed, number, sequence), "expected message number {sequence}: {:?}", bytes.get(..16));
 }
 
 fn mib(bytes: u64) -> f64 {

@@ -1,4 +1,4 @@
-//! The node that is measured.
+//! Starts, kills and inspects the node under test.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ impl Node {
         self.alone.nodes[0].reap();
     }
 
-    /// Returns when a client is let in.
+    /// Restarts the node and waits until it accepts a client.
     pub fn start_again(&mut self) {
         self.alone.nodes[0].launch().expect("the program starts");
         let began = Instant::now();
@@ -45,7 +45,7 @@ impl Node {
         self.status("VmRSS:")
     }
 
-    /// The most it was since the start.
+    /// Peak resident memory since the start.
     pub fn peak(&self) -> u64 {
         self.status("VmHWM:")
     }

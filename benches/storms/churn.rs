@@ -1,6 +1,8 @@
-//! Clients that come, subscribe, publish and go, and come again, for half an hour: whether the node grows.
+//! Checks that memory does not grow while clients connect, subscribe, publish and disconnect for
+//! half an hour.
 //!
-//! They come at a given rate. What a node holds of the last moments follows the rate, so in a closed loop the line would show how busy the machine is.
+//! Clients arrive at a fixed rate. A node's short-lived memory follows the rate, so a closed loop
+//! would mostly measure how busy the machine is.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -19,20 +21,21 @@ use crate::common::report::Report;
 use crate::load::{target, user_bytes};
 use crate::settings::Settings;
 
-/// Names that a client of the churn has, in turn: a session that is kept is found again.
+/// The client ids that each worker cycles through, so that persistent sessions are resumed.
 const NAMES: usize = 50;
-/// One visit in so many is under a name that was never there and does not come again; odd, so that both kinds of session have such.
+/// One visit in this many uses a client id that never returns. It is odd, so that both kinds of
+/// session get such ids.
 const STRANGERS: usize = 5;
 const MESSAGES: u16 = 5;
-/// Kept sessions live as long between two visits.
+/// The expiry interval of the persistent sessions.
 const EXPIRY_S: u32 = 60;
 const SAMPLE: Duration = Duration::from_millis(500);
-/// Part of the time in which sessions, caches and tables come to their size.
+/// The fraction of the run in which sessions, caches and tables reach their steady size.
 const WARM_UP: f64 = 1.0 / 3.0;
-/// Growth that is no growth: what one table more or less of the storage engine makes.
+/// The growth that is tolerated: about the effect of one more table in the storage engine.
 const GROWN_MAX_PARTS: f64 = 0.05;
 const GROWN_MAX_BYTES: f64 = 6.0 * 1024.0 * 1024.0;
-/// Stretches of the measured time that the line goes through.
+/// The number of time blocks that the line is fitted to.
 const BLOCKS: usize = 20;
 const VISIT_WITHIN: Duration = Duration::from_secs(30);
 
@@ -51,24 +54,24 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let mib = |bytes: f64| bytes / 1_048_576.0;
     report.add(
         &format!(
-            "Churn of {} visits a second, {:.0} s, the last {seconds:.0} measured",
+            "Churn of {} visits per second, {:.0} s, the last {seconds:.0} measured",
             settings.churn_rate,
             settings.churn.as_secs_f64()
         ),
         settings.program.name,
         format!(
-            "{visits} visits of {MESSAGES} messages; user memory {:.1} MiB, growth {verdict}: {:+.1} MiB over that time, give or take {:.1}",
+            "{visits} visits of {MESSAGES} messages; user memory {:.1} MiB, growth {verdict}: {:+.1} MiB over that time, +/- {:.1}",
             mib(mean),
             mib(grown),
             mib(unsure)
         ),
-        // In a few seconds all grows.
+        // A quick run is all warm-up, so it gets no verdict.
         (!settings.quick).then(|| (format!("<= {:.1} MiB more", mib(bound)), grown <= bound)),
     );
     Ok(())
 }
 
-/// How many visits there were, and the memory: seconds and bytes.
+/// Returns the number of visits, and the memory samples as seconds and bytes.
 async fn churn(settings: &Settings, trio: &Trio) -> Result<(usize, Vec<(f64, f64)>), Failure> {
     let server = trio.mqtt()[0];
     let began = Instant::now();
@@ -91,7 +94,7 @@ async fn churn(settings: &Settings, trio: &Trio) -> Result<(usize, Vec<(f64, f64
     Ok((visits.get(), samples))
 }
 
-/// Every other visit is of a session that is kept.
+/// Every second visit uses a persistent session.
 async fn come_and_go(
     server: SocketAddr,
     number: usize,
@@ -114,7 +117,7 @@ async fn come_and_go(
     Ok(())
 }
 
-/// Subscribes to its own topic, and goes when it has all that it published.
+/// Subscribes to its own topic, publishes, and disconnects once all its messages have arrived.
 async fn visit(target: &Target, number: usize, id: &str, session: &Session) -> Result<(), Failure> {
     let mut client = Client::open(target, number, id, session).await?;
     let topic = format!("churn/{id}");
@@ -129,7 +132,8 @@ async fn visit(target: &Target, number: usize, id: &str, session: &Session) -> R
     Ok(())
 }
 
-/// Means of stretches of the time: what one reading tells of the next would make the error too small.
+/// Averages the samples in blocks. Consecutive samples are correlated, which would understate the
+/// error.
 fn blocks(points: &[(f64, f64)]) -> Vec<(f64, f64)> {
     let mean = |block: &[(f64, f64)], of: fn(&(f64, f64)) -> f64| block.iter().map(of).sum::<f64>() / block.len() as f64;
     points
@@ -138,12 +142,12 @@ fn blocks(points: &[(f64, f64)]) -> Vec<(f64, f64)> {
         .collect()
 }
 
-/// A line of least squares.
+/// A least-squares line.
 struct Line {
     mean: f64,
-    /// A second.
+    /// Per second.
     slope: f64,
-    /// Standard error of the slope; infinite where there are too few points to tell.
+    /// The standard error of the slope, or infinity if there are too few points.
     error: f64,
 }
 

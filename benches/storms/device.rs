@@ -1,5 +1,5 @@
-//! Devices as they stand in the field: each has a Will and a short Keep Alive, and pings. They notice when they are lost; a watcher notices
-//! Wills.
+//! Simulated devices, each with a will and a short Keep Alive. They ping and record lost
+//! connections, and a watcher counts their wills.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::Failure;
 
 const WILLS: &str = "storm/will/";
-/// Seconds; a server ends the connection after one and a half of it.
+/// The server disconnects a device after 1.5 times this interval.
 pub const KEEP_ALIVE_S: u16 = 4;
 const PING: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
-/// A device that has no answer for so long takes itself for lost.
+/// A device counts its connection as lost after this long without a response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// What the devices saw.
@@ -28,19 +28,19 @@ pub struct Seen {
     pub lost: Cell<usize>,
     /// Wills that the watcher got.
     pub wills: Cell<usize>,
-    /// From a PINGREQ to its PINGRESP, the longest.
+    /// The longest time from PINGREQ to PINGRESP.
     pub slowest_ping: Cell<Duration>,
     over: Cell<bool>,
 }
 
 impl Seen {
-    /// They part in peace from now on.
+    /// Tells the devices to disconnect normally.
     pub fn end(&self) {
         self.over.set(true);
     }
 }
 
-/// A string as MQTT has it.
+/// Appends a length-prefixed MQTT string.
 fn text(into: &mut Vec<u8>, text: &str) {
     into.extend(u16::try_from(text.len()).expect("a short text").to_be_bytes());
     into.extend(text.as_bytes());
@@ -76,7 +76,8 @@ async fn open(server: SocketAddr, connect: &[u8]) -> Result<TcpStream, Failure> 
     Ok(stream)
 }
 
-/// A device that goes without DISCONNECT: whether the watcher gets its Will, without which no Wills would mean nothing.
+/// A control: closes one device without DISCONNECT and returns whether the watcher gets its will.
+/// Without it, a count of zero wills would prove nothing.
 pub async fn shows_wills(server: SocketAddr, seen: &Seen) -> Result<bool, Failure> {
     let before = seen.wills.get();
     drop(open(server, &connect("storm-control", Some(&format!("{WILLS}control")))).await?);
@@ -87,7 +88,7 @@ pub async fn shows_wills(server: SocketAddr, seen: &Seen) -> Result<bool, Failur
     Ok(seen.wills.get() == before + 1)
 }
 
-/// Connects all and lets them live until `Seen::end`.
+/// Connects all devices and keeps them running until `Seen::end`.
 pub async fn start(server: SocketAddr, devices: usize, seen: &Rc<Seen>) -> Result<Vec<JoinHandle<()>>, Failure> {
     let mut watcher = open(server, &connect("storm-watcher", None)).await?;
     let mut subscribe = vec![0, 1];
@@ -119,7 +120,7 @@ async fn live(mut stream: TcpStream, phase: Duration, seen: Rc<Seen>) {
     let _ = stream.write_all(&[0xE0, 0]).await;
 }
 
-/// One ping, and the pause behind it, in which Wills may come.
+/// One ping and the pause after it, during which wills may arrive.
 async fn ping(stream: &mut TcpStream, bytes: &mut BytesMut, seen: &Seen) -> bool {
     let sent = Instant::now();
     if stream.write_all(&[0xC0, 0]).await.is_err() {

@@ -1,4 +1,5 @@
-//! Publishers that send as fast as they are acknowledged, to one subscriber with a queue of the default size: they must be slowed to its pace.
+//! The scene `outrun`: publishers send at full speed to one subscriber with a default-size queue.
+//! Backpressure must slow them to its pace.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! More idle clients than this process may have files for: a `troupemq bench connect` for each node.
+//! Connects more idle clients than one process has file descriptors for, by running one
+//! `troupemq bench connect` per node.
 
 use std::io;
 use std::process::{Child, Command, Stdio};
@@ -10,14 +11,14 @@ use crate::common::environment::Program;
 use crate::common::nodes::Trio;
 
 const CONNECTED_WITHIN: Duration = Duration::from_secs(120);
-/// A look is a scrape, which costs the nodes too.
+/// Each poll is a scrape, which costs the nodes CPU time.
 const POLL: Duration = Duration::from_millis(500);
 
 /// Its clients stay connected until it is dropped.
 pub struct Fleet(Vec<Child>);
 
 impl Fleet {
-    /// Returns when the nodes count all `clients`, of which `handshakes` come at a time.
+    /// Returns once the nodes count all `clients`. `handshakes` of them connect at a time.
     pub fn connect(program: &Program, trio: &Trio, clients: usize, handshakes: usize) -> Result<Self, Failure> {
         let nodes = trio.nodes.len();
         let mut fleet = Self(Vec::new());
@@ -49,7 +50,7 @@ impl Fleet {
         for tool in &mut self.0 {
             if let Some(status) = tool.try_wait()? {
                 let said = tool.stderr.take().map(io::read_to_string).transpose()?.unwrap_or_default();
-                return Err(format!("a load tool ended early ({status}): {said}").into());
+                return Err(format!("a load generator exited early ({status}): {said}").into());
             }
         }
         Ok(())

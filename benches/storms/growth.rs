@@ -1,4 +1,5 @@
-//! What one connection, subscription or queued message costs among ten times as many: none may cost more than n log n.
+//! Measures the cost of a connection, subscription and queued message at sizes a factor of ten
+//! apart. The total may not grow faster than n log n.
 
 use std::fmt::Write as _;
 use std::thread;
@@ -23,16 +24,16 @@ const SESSIONS: usize = 100;
 const SETTLE: Duration = Duration::from_secs(2);
 /// Pairs that publish among the subscriptions.
 const PAIRS: usize = 50;
-/// Times the logarithm: what single readings on a machine with other work differ by.
+/// The tolerance factor on top of the logarithm, for measurement noise on a shared machine.
 const SCATTER: f64 = 1.5;
 
-/// What one costs, among so many.
+/// The cost per item at one size.
 struct Reading {
     count: usize,
     costs: Vec<f64>,
 }
 
-/// What one of a kind costs at each size.
+/// The cost per item of one kind, at each size.
 struct Kind {
     what: &'static str,
     costs: &'static [&'static str],
@@ -40,7 +41,8 @@ struct Kind {
 }
 
 impl Kind {
-    /// Costs of one at each size, and the worst of all steps: cost at one size by cost at the one before, over the ratio of their logarithms.
+    /// Reports the cost per item at each size, and the worst step: the ratio of consecutive costs,
+    /// divided by the ratio of the sizes' logarithms.
     fn report(&self, settings: &Settings, report: &mut Report) {
         for (place, cost) in self.costs.iter().enumerate() {
             let of = |reading: &Reading| reading.costs.get(place).copied().unwrap_or(f64::NAN);
@@ -54,10 +56,10 @@ impl Kind {
                 let ratio = of(next) / of(one);
                 let logarithms = (next.count as f64).ln() / (one.count as f64).ln();
                 _ = write!(value, " {ratio:.2}");
-                // What is no number is no step that was kept to.
+                // NaN counts as a failure.
                 worst = if ratio.is_nan() { f64::INFINITY } else { worst.max(ratio / logarithms) };
             }
-            _ = write!(value, "; worst by n log n {worst:.2}");
+            _ = write!(value, "; worst step relative to n log n {worst:.2}");
             let what = format!("Growth, {}: {cost}", self.what);
             // One size alone shows no growth.
             let goal = (self.readings.len() > 1).then(|| (format!("<= {SCATTER:.2}"), worst <= SCATTER));
@@ -101,7 +103,8 @@ fn connections(settings: &Settings) -> Result<Kind, Failure> {
     Ok(Kind { what: "connections", costs: &["us of CPU each", "us each", "KiB each"], readings })
 }
 
-/// More than one process may have files for: three nodes, each of which has a third of the connections and all sessions.
+/// More connections than one process has file descriptors for. Each of three nodes has a third of
+/// the connections and all sessions.
 fn cluster_connections(settings: &Settings) -> Result<Kind, Failure> {
     let mut readings = Vec::new();
     for count in [1_000, 10_000, 50_000].into_iter().filter(|count| *count <= 3 * settings.connections) {
@@ -141,11 +144,11 @@ fn subscriptions(settings: &Settings, what: &'static str, wild: bool) -> Result<
         });
         drop(clients);
     }
-    Ok(Kind { what, costs: &["us each", "us of CPU each", "bytes each", "us of CPU of a message among them"], readings })
+    Ok(Kind { what, costs: &["us each", "us of CPU each", "bytes each", "us of CPU per message"], readings })
 }
 
-/// Of a message that matches one subscription among all; the median of three, for the first may share the node with the compaction of what was
-/// just stored.
+/// CPU time for a message that matches one of the subscriptions. It is the median of three runs,
+/// because the first may overlap with a compaction.
 fn message_cpu_us(settings: &Settings, trio: &Trio) -> Result<f64, Failure> {
     let mut readings = [0.0; 3];
     for reading in &mut readings {
@@ -158,7 +161,7 @@ fn message_cpu_us(settings: &Settings, trio: &Trio) -> Result<f64, Failure> {
     Ok(readings[1])
 }
 
-/// One filter in a SUBSCRIBE, each awaited.
+/// Sends one filter per SUBSCRIBE, and waits for each SUBACK.
 async fn subscribe(target: &Target, each: usize, wild: bool) -> Result<Vec<Client>, Failure> {
     let subscribers = (0..SUBSCRIBERS).map(|number| async move {
         let mut client = Client::open(target, number, &format!("growth-{number}"), &Session::CLEAN).await?;
@@ -180,7 +183,7 @@ fn queued(settings: &Settings) -> Result<Kind, Failure> {
         let plan = offline(SESSIONS, count / SESSIONS);
         let outcome = play(target(trio.mqtt()[0]), Scene::Offline(plan), &mut watch)?;
         if figure(&outcome, "lost") + figure(&outcome, "doubled") > 0.0 {
-            return Err("messages were lost or doubled".into());
+            return Err("messages were lost or duplicated".into());
         }
         let each = |of: f64| of / count as f64;
         readings.push(Reading {

@@ -1,4 +1,4 @@
-//! Loads of the load tool, and what the node spent on them.
+//! Runs the load generator and measures the node's CPU time and memory.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -13,16 +13,16 @@ use crate::Failure;
 use crate::common::nodes::Trio;
 use crate::common::proc;
 
-/// Nothing may move for so long before what has not come counts as lost.
+/// Missing messages count as lost after this long without progress.
 const DRAIN: Duration = Duration::from_secs(10);
 pub const PAYLOAD_BYTES: usize = 64;
 
-/// What the node took from one mark of the load to another.
+/// Samples the node's resource use between two marks of the load.
 pub struct Watch<'a> {
     trio: &'a Trio,
     from: Mark,
     to: Mark,
-    /// Where its memory is read.
+    /// The mark at which memory is read.
     full: Mark,
     before: Duration,
     after: Duration,
@@ -104,7 +104,7 @@ pub fn offline(sessions: usize, messages: usize) -> OfflinePlan {
     }
 }
 
-/// Plays it; a fault is an error.
+/// Runs the scene. Any fault is an error.
 pub fn play(target: TargetPlan, scene: Scene, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
     let outcome = load::run(&Plan { target, common: Common::default(), scene }, observer)?;
     if !outcome.faults.is_empty() {

@@ -1,11 +1,13 @@
-//! What a node makes of storms: clients that come at ten times the rate that is allowed, a fleet that goes at once, handshakes of TLS, clients that
-//! come and go for half an hour; and what connections, subscriptions and queued messages cost as they grow by ten.
+//! Benchmarks of a node under stress: connects at ten times the allowed rate, a mass disconnect,
+//! publishers that outrun a subscriber, TLS handshakes, and half an hour of churn. Also measures
+//! how the cost of connections, subscriptions and queued messages scales.
 //!
-//! Builds nothing but itself and `target/release/troupemq`, which cargo builds with it. `settings.rs` lists the environment variables.
+//! Cargo builds `target/release/troupemq` with the benchmark. `settings.rs` lists the environment
+//! variables.
 
-// A program for people, like a test: it prints, and a broken assumption may end it.
+// Like a test, a benchmark prints and may panic on a broken assumption.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-// What is measured lasts a stated time, and a foreign process is ready when it answers: it gives no condition to wait on.
+// Sleeping is needed: measurements last a fixed time, and other processes must be polled.
 #![allow(clippy::disallowed_methods)]
 
 mod churn;
@@ -34,7 +36,7 @@ fn main() -> ExitCode {
     common::exit("storms", || run(&Settings::read()?))
 }
 
-/// False where a goal was missed.
+/// Returns false if a goal was missed.
 fn run(settings: &Settings) -> Result<bool, Failure> {
     let began = Instant::now();
     let mut report = Report::new(&settings.command(), settings.quick);

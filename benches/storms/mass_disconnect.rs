@@ -1,4 +1,4 @@
-//! A whole fleet goes in the same moment: what that does to those who stay.
+//! The scene `ebb`: measures how a mass disconnect affects the clients that stay.
 
 use std::net::SocketAddr;
 use std::thread::{self, JoinHandle};
@@ -12,11 +12,11 @@ use crate::common::report::Report;
 use crate::load::{connects, figure, pairs, play, target};
 use crate::settings::Settings;
 
-/// Messages a second of the publishers that stay.
+/// Total messages per second of the remaining publishers.
 const RATE: f64 = 1_000.0;
 const HANDSHAKES: usize = 96;
 const WARM_UP: Duration = Duration::from_millis(500);
-/// The fleet goes after the first of these seconds.
+/// The fleet disconnects one second into this period.
 const MEASURED: Duration = Duration::from_secs(3);
 const HOLD: Duration = Duration::from_millis(1_500);
 
@@ -25,10 +25,11 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let mut others = Others { server: trio.mqtt()[0], pairs: settings.pairs, flowing: None };
     let fleet = connects(settings.storm, ConnectPace::Handshakes(HANDSHAKES), HOLD);
     play(target(others.server), Scene::Connect(fleet), &mut others)?;
-    let flow = others.flowing.ok_or("the fleet never was in")?.join().map_err(|_| "the publishers' thread failed")??;
+    let flow =
+        others.flowing.ok_or("the fleet did not finish connecting")?.join().map_err(|_| "the publishers' thread failed")??;
     let times = flow.times("latency").unwrap_or_default();
     report.add(
-        &format!("{} clients say DISCONNECT at once: publishers that stay, {RATE} messages/s QoS 1", settings.storm),
+        &format!("{} clients disconnect at once: remaining publishers, {RATE} messages/s QoS 1", settings.storm),
         settings.program.name,
         format!("latency p50 {:.2}, p99 {:.1}, max {:.0} ms; {:.0} lost", times.p50, times.p99, times.max, figure(&flow, "lost")),
         None,
@@ -36,7 +37,7 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Begin to publish when the fleet is in.
+/// The remaining clients, which start publishing once the fleet is connected.
 struct Others {
     server: SocketAddr,
     pairs: usize,

@@ -1,4 +1,5 @@
-//! Ten times as many connects as the listener allows, while others are served: what the storm does to those who are there.
+//! Measures how connects at ten times the listener's rate limit affect the clients that are already
+//! connected.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -18,19 +19,19 @@ use crate::device::{self, Seen};
 use crate::load::{connects, figure, pairs, play, target, user_bytes};
 use crate::settings::Settings;
 
-/// The storm comes at so many times the rate that is allowed.
+/// The storm's rate, as a multiple of the limit.
 const TIMES: u32 = 10;
-/// A client that was turned away comes back after so long.
+/// A refused client retries after this long.
 const RETRY: Duration = Duration::from_millis(500);
-/// Messages a second of the publishers that are there.
+/// Total messages per second of the existing publishers.
 const RATE: f64 = 1_000.0;
 const CALM: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 
 const P99_MS: f64 = 100.0;
-/// Longer than the rate says, parts of it.
+/// The fraction by which admitting all clients may take longer than the limit implies.
 const LONGER: f64 = 0.25;
-/// KiB of user memory for each client of the storm, at the most: what a connection takes, and what it takes to be let in.
+/// The most user memory allowed per storm client, in KiB, for its connection and its handshake.
 const KIB_EACH: f64 = 8.0;
 
 pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
@@ -42,14 +43,14 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let shape = Shape { nodes: 1, queue_max: 1_000, protection: &protection, ..Shape::default() };
     let trio = Trio::start_as(&settings.program, &shape)?;
     let server = trio.mqtt()[0];
-    // The bucket is full when the storm begins; what is there before goes in at the rate.
+    // The token bucket starts full. The remaining clients are admitted at the limit.
     let expected = Duration::from_secs_f64(storm.saturating_sub(limit as usize) as f64 / f64::from(limit));
     let seen = Rc::new(Seen::default());
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let ((flow, connected, peak), lost, wills, shown) = LocalSet::new().block_on(&runtime, async {
         let devices = device::start(server, settings.devices, &seen).await?;
         let played = storm_beside(settings, &trio, server, expected).await?;
-        // Before the control, which adds one.
+        // Read these before the control, which adds one will.
         let (lost, wills) = (seen.lost.get(), seen.wills.get());
         let shown = device::shows_wills(server, &seen).await?;
         seen.end();
@@ -62,13 +63,13 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let name = settings.program.name;
     let what = format!("{storm} clients at {} connects/s, {limit} allowed", limit * TIMES);
     report.add(
-        &format!("{what}: publishers that are there, {RATE} messages/s QoS 1"),
+        &format!("{what}: existing publishers, {RATE} messages/s QoS 1"),
         name,
         format!("latency p50 {:.2}, p99 {:.1}, max {:.0} ms; {:.0} lost", times.p50, times.p99, times.max, figure(&flow, "lost")),
         Some((format!("p99 < {P99_MS} ms, 0 lost"), times.p99 < P99_MS && figure(&flow, "lost") == 0.0)),
     );
     if !shown {
-        return Err("the watcher did not get the one Will that was due: that it got none says nothing".into());
+        return Err("the watcher missed the control will, so its count of false wills is meaningless".into());
     }
     report.add(
         &format!("{what}: {} devices, Keep Alive {} s", settings.devices, device::KEEP_ALIVE_S),
@@ -79,10 +80,10 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let took = figure(&connected, "elapsed_s");
     let bound = expected.as_secs_f64() * (1.0 + LONGER);
     report.add(
-        &format!("{what}: until all are in"),
+        &format!("{what}: until all are connected"),
         name,
         format!(
-            "{took:.1} s; {:.0} tries were turned away; {:.0} never got in",
+            "{took:.1} s; {:.0} attempts refused; {:.0} clients never connected",
             figure(&connected, "turned_away"),
             figure(&connected, "not_connected")
         ),
@@ -90,15 +91,15 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     );
     let each = peak as f64 / 1024.0 / storm as f64;
     report.add(
-        &format!("{what}: user memory at its peak, more than before"),
+        &format!("{what}: peak growth of user memory"),
         name,
-        format!("{:.1} MiB, {each:.1} KiB for each client", peak as f64 / 1_048_576.0),
+        format!("{:.1} MiB, {each:.1} KiB per client", peak as f64 / 1_048_576.0),
         Some((format!("<= {KIB_EACH} KiB each"), each <= KIB_EACH)),
     );
     Ok(())
 }
 
-/// The publishers' outcome, the storm's, and the bytes that the node took at the most.
+/// Returns the publishers' outcome, the storm's outcome, and the node's peak memory in bytes.
 async fn storm_beside(
     settings: &Settings,
     trio: &Trio,
@@ -115,7 +116,7 @@ async fn storm_beside(
     let before = user_bytes(trio);
     let plan = ConnectPlan {
         retry: Some(RETRY),
-        // They stay until the publishers are done: that thousands go at once is another storm.
+        // They stay until the publishers finish, since a mass disconnect is a separate scene.
         ..connects(settings.storm, ConnectPace::Rate(f64::from(settings.limit * TIMES)), CALM * 2)
     };
     let storming = thread::spawn(move || play(target(server), Scene::Connect(plan), &mut load::Nobody));
@@ -132,7 +133,7 @@ async fn storm_beside(
     Ok((flow, connected, peak.saturating_sub(before)))
 }
 
-/// Says when what is there before is there.
+/// Signals when the existing clients are connected and the storm may begin.
 struct StartSignal(Arc<AtomicBool>);
 
 impl Observer for StartSignal {

@@ -1,10 +1,14 @@
-//! How large a run is.
+//! The size of a run, from environment variables with the prefix `TROUPEMQ_BENCH`:
 //!
-//! Environment: `TROUPEMQ_BENCH_SCENES=overload,ebb,outrun,tls,growth,churn` some scenes only; `TROUPEMQ_BENCH_BROKER` the program under test;
-//! `TROUPEMQ_BENCH_QUICK=1` small numbers; `TROUPEMQ_BENCH_KEEP=1` leaves the node's configuration, data and log in `target/bench`; and the
-//! numbers `TROUPEMQ_BENCH_LIMIT` connects a second that the listener allows, `_STORM` clients that come at ten times that, `_TLS` clients of
-//! the storm over TLS, `_CHURN_S` seconds of churn, `_CHURN_RATE` visits a second, `_CHURN` clients that share them, `_GROWTH` powers of ten of
-//! subscriptions and queued messages (6: up to a million).
+//! - `_SCENES=overload,ebb,outrun,tls,growth,churn`: the scenes to run
+//! - `_BROKER`: the program under test
+//! - `_QUICK=1`: small numbers
+//! - `_KEEP=1`: keep the node's configuration, data and log in `target/bench`
+//! - `_LIMIT`: connects per second that the listener allows
+//! - `_STORM`: clients that connect at ten times that rate
+//! - `_TLS`: clients in the TLS storm
+//! - `_CHURN_S`, `_CHURN_RATE`, `_CHURN`: the churn's duration, visits per second, and clients
+//! - `_GROWTH`: powers of ten of subscriptions and queued messages (6 goes up to a million)
 
 use std::time::Duration;
 
@@ -15,16 +19,16 @@ pub struct Settings {
     pub quick: bool,
     pub scenes: Scenes,
     pub program: Program,
-    /// Connects a second that the listener allows.
+    /// Connects per second that the listener allows.
     pub limit: u32,
     pub storm: usize,
-    /// Publishers, and subscribers, that are there before the storm.
+    /// Publisher and subscriber pairs that are connected before the storm.
     pub pairs: usize,
-    /// Clients with a Will and a short Keep Alive that are there before the storm.
+    /// Clients with a will and a short Keep Alive that are connected before the storm.
     pub devices: usize,
     pub tls: usize,
     pub churn: Duration,
-    /// Visits a second, of all churners together.
+    /// Total visits per second.
     pub churn_rate: u32,
     pub churners: u32,
     pub growth: u32,
@@ -64,7 +68,7 @@ impl Settings {
         Ok(settings)
     }
 
-    /// How this run can be repeated.
+    /// The command that repeats this run.
     pub fn command(&self) -> String {
         environment::variables(&[]).concat() + "make bench-storms"
     }

@@ -1,4 +1,4 @@
-//! Storms over TLS: full handshakes, and those of clients that come back with a ticket.
+//! Measures connect storms over TLS, with full handshakes and with resumed ones.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -16,7 +16,7 @@ use crate::settings::Settings;
 
 const HANDSHAKES: usize = 96;
 const SETTLE: Duration = Duration::from_secs(3);
-/// Of all clients, that a row of resumed handshakes is one.
+/// The fraction of handshakes that must be resumed for a "resumed" row to be valid.
 const RESUMED_MIN: f64 = 0.99;
 const KIB_EACH: f64 = 15.0;
 
@@ -28,8 +28,8 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     fs::write(&file, certificate.pem() + &key.serialize_pem())?;
     let closed = ConnectPace::Handshakes(HANDSHAKES);
     for (what, resume, pace, clients) in [
-        ("full handshakes, 96 under way", false, closed, settings.tls),
-        ("resumed with a ticket, 96 under way", true, closed, settings.tls),
+        ("full handshakes, 96 concurrent", false, closed, settings.tls),
+        ("resumed with a ticket, 96 concurrent", true, closed, settings.tls),
         ("full handshakes, all at once", false, ConnectPace::Burst, settings.tls / 5),
         ("resumed with a ticket, all at once", true, ConnectPace::Burst, settings.tls / 5),
     ] {
@@ -51,7 +51,7 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
         if (resumed >= RESUMED_MIN * clients as f64) != resume || (!resume && resumed > 0.0) {
             return Err(format!("{what}: {resumed:.0} of {clients} handshakes were resumed").into());
         }
-        // A few hundred share too little of what the node takes once.
+        // With only a few hundred clients, the node's fixed costs would dominate.
         let goal = (pace == closed && !settings.quick).then(|| (format!("<= {KIB_EACH} KiB each"), each <= KIB_EACH));
         report.add(&format!("TLS: {clients} clients, {what}"), settings.program.name, value, goal);
     }

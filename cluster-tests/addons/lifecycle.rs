@@ -27,7 +27,7 @@ async fn an_event_has_every_field_that_is_known_and_no_other() {
     {
         for (id, username) in [("a/b+c#d%é", None), ("plain", Some("user/1")), ("", None)] {
             if id.is_empty() && version == ProtocolVersion::V3_1 {
-                continue; // which has no assigned identifiers
+                continue; // MQTT 3.1 has no assigned client identifiers.
             }
             let mut options = Options::of(version, id).user_property("site", "1").user_property("site", "2");
             if let Some(username) = username {

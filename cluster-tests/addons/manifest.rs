@@ -9,7 +9,7 @@ use crate::conformance::manifest::is_test;
 use crate::harness::repository;
 
 /// Accepted in place of test names for features that are not implemented.
-const LATER: [&str; 2] = ["issue of the Kafka bridge", "issue of the REST API"];
+const NOT_IMPLEMENTED: [&str; 2] = ["None: there is no Kafka bridge.", "None: there is no REST API."];
 
 struct Row<'a> {
     sentence: &'a str,
@@ -19,8 +19,8 @@ struct Row<'a> {
 
 /// The rows of all tables below the heading.
 fn rows(page: &str) -> Vec<Row<'_>> {
-    let (_, tables) = page.split_once("\n## Sentence by sentence\n").expect("the heading");
-    let is_row = |line: &&str| line.starts_with('|') && !line.starts_with("| ---") && !line.starts_with("| The page says");
+    let (_, tables) = page.split_once("\n## Statements\n").expect("the heading");
+    let is_row = |line: &&str| line.starts_with('|') && !line.starts_with("| ---") && !line.starts_with("| HiveMQ documentation");
     tables
         .lines()
         .filter(is_row)
@@ -46,7 +46,7 @@ fn every_sentence_has_a_test_that_runs_or_says_when_it_will() {
         assert!(!sentence.is_empty() && !done.is_empty(), "{sentence}");
         let tests = tests(proof);
         if tests.is_empty() {
-            assert!(LATER.contains(&proof), "{sentence}: {proof}");
+            assert!(NOT_IMPLEMENTED.contains(&proof), "{sentence}: {proof}");
         }
         for (path, function) in tests {
             let source = sources.entry(path).or_insert_with(|| fs::read_to_string(repository().join(path)));
@@ -67,7 +67,7 @@ fn every_counter_is_in_the_page() {
 /// Checks the table parser, so that the tests above cannot pass vacuously.
 #[test]
 fn a_row_without_proof_is_found_out() {
-    let page = "x\n## Sentence by sentence\n| The page says | We do | Proof |\n| --- | --- | --- |\n| A. | B. | `a/b.rs::c`, `d.rs::e` |\n";
+    let page = "x\n## Statements\n| HiveMQ documentation | TroupeMQ | Tests |\n| --- | --- | --- |\n| A. | B. | `a/b.rs::c`, `d.rs::e` |\n";
     let rows = rows(page);
     assert_eq!((rows.len(), rows[0].sentence, rows[0].done), (1, "A.", "B."));
     assert_eq!(tests(rows[0].proof), [("a/b.rs", "c"), ("d.rs", "e")]);

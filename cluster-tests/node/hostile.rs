@@ -40,7 +40,7 @@ async fn while_others_are_served<T>(node: &Node, memory: usize, attack: impl Fut
         result = attack => result,
         () = round_trips => unreachable!("it does not end"),
     };
-    // The last probe may have been interrupted, so run one more.
+    // The last round trip may have been interrupted, so use a new connection.
     let mut after = Client::connect(node.mqtt(), &Options::v5("probe")).await;
     after.subscribe("probe", QoS::AtLeastOnce).await;
     round_trip(&mut after).await;

@@ -406,7 +406,7 @@ async fn seen(node: &Node, lifecycle: &mut Client) -> Vec<(String, Vec<u8>)> {
     }
     for file in files_below(&node.data()) {
         if let Ok(mut bytes) = fs::read(&file) {
-            // The chunk size for reading files.
+            // Skip the zeros at the end of preallocated files.
             const CHUNK: usize = 4096;
             let used = bytes.chunks(CHUNK).rposition(|chunk| chunk != &[0; CHUNK][..chunk.len()]);
             bytes.truncate(used.map_or(0, |last| (last + 1) * CHUNK));

@@ -1,5 +1,5 @@
-//! The configuration of each broker. Both let a client have 100 messages above QoS 0 in flight and queue a million for it, so that no limit of
-//! the configuration decides a scene.
+//! The configuration of each broker. Both allow 100 QoS 1 or 2 messages in flight and a million
+//! queued per client, so that no configured limit decides a scene.
 
 /// All four add-on topics.
 pub const ADDONS: &str = "    <mqtt-addons>
@@ -10,7 +10,7 @@ pub const ADDONS: &str = "    <mqtt-addons>
     </mqtt-addons>
 ";
 
-/// The embedded default on other ports; WebSocket left out as nothing connects there.
+/// The built-in default configuration with other ports, and without the unused WebSocket listener.
 pub fn troupemq(port: u16, http_port: u16) -> String {
     format!(
         "<hivemq>
@@ -31,7 +31,8 @@ pub fn troupemq(port: u16, http_port: u16) -> String {
     )
 }
 
-/// `user root` keeps a mosquitto that root starts from changing to a user who may not read its directory; others ignore it.
+/// `user root` stops a mosquitto started by root from switching to a user that cannot read its
+/// directory. It has no effect for other users.
 pub fn mosquitto(port: u16) -> String {
     format!(
         "listener {port} 127.0.0.1
