@@ -50,7 +50,8 @@ async fn a_connection_on_another_node_takes_over() {
         assert_eq!(events::expect(watcher, "moving", expected.len()).await, expected);
         watcher.ping().await;
         assert_eq!(events::rest(watcher, "moving", crate::harness::QUIET).await, Vec::<String>::new());
-    } // Somebody fights over that client id, as it looks: told by one node of the three.
+    }
+    // The takeovers look like a fight over the client id, which one of the three nodes reports.
     let told: f64 = trio.nodes.iter().map(|node| node.metric("troupemq_unstable_clients_total{cause=\"fight\"}")).sum();
     assert!((1.0..=2.0).contains(&told), "{told} detections in {ROUNDS} connects");
 }
