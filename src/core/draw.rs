@@ -1,6 +1,7 @@
-//! Decisions made of bytes: a mutation of the bytes changes one decision and leaves those before it alone.
+//! Turns fuzzer bytes into decisions. Mutating a byte leaves all earlier decisions unchanged.
 
-/// Bytes not used yet. Past their end every decision is the first of its kind, so a target asks `is_done`.
+/// The unused bytes. Once they run out, every decision is the first alternative, so a fuzz target
+/// should check `is_done`.
 #[derive(Debug, Clone)]
 pub struct Draw<'a>(&'a [u8]);
 
@@ -44,12 +45,12 @@ impl<'a> Draw<'a> {
         from[self.below(from.len())]
     }
 
-    /// One time in four.
+    /// Returns `Some` one time in four.
     pub fn maybe<T>(&mut self, value: impl FnOnce(&mut Self) -> T) -> Option<T> {
         (self.byte() & 3 == 1).then(|| value(self))
     }
 
-    /// Up to 255 bytes behind a byte that says how many; fewer where they end.
+    /// A length byte followed by up to 255 bytes; fewer if the input ends.
     pub fn bytes(&mut self) -> &'a [u8] {
         let len = usize::from(self.byte()).min(self.0.len());
         let (bytes, rest) = self.0.split_at(len);
@@ -57,12 +58,12 @@ impl<'a> Draw<'a> {
         bytes
     }
 
-    /// As `bytes`; what is no UTF-8 is replaced.
+    /// Like `bytes`, with invalid UTF-8 replaced.
     pub fn text(&mut self) -> String {
         String::from_utf8_lossy(self.bytes()).into_owned()
     }
 
-    /// All that is left.
+    /// All remaining bytes.
     pub fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.0)
     }

@@ -1,17 +1,18 @@
-//! Faults planted on purpose, to see that the simulator (`sim`) finds them. A program built without the simulator has none.
+//! Deliberate faults that test whether the simulator detects bugs. They exist only in builds with
+//! the `sim` feature.
 
-/// One fault of the broker that the simulator must find.
+/// A broker bug that the simulator must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum InjectedFault {
-    /// The log says that it is flushed before it is.
+    /// The log reports a flush before it has happened.
     AcknowledgeBeforeFlush,
-    /// A vote is forgotten by a crash.
+    /// A crash loses the Raft vote.
     VoteNotPersisted,
-    /// A `Take` applies whatever position it was made for.
+    /// A `Take` is applied without checking its outbox position.
     TakePositionNotChecked,
     /// A QoS 2 publisher's Packet Identifier is not stored with its message.
     Qos2IdentifierNotStored,
-    /// Commands sent again are applied again.
+    /// Resent commands are applied a second time.
     ResendAppliedAgain,
     /// The connections of a dead node are not ended.
     NodeDownNotProposed,
@@ -23,7 +24,7 @@ pub enum InjectedFault {
     WillStaysDue,
     /// A PUBACK is sent before the queues have the message.
     PubackBeforeStored,
-    /// A message that expires in a queue is told to nobody.
+    /// A message that expires in a queue is not reported.
     ExpiryNotTold,
 }
 
@@ -53,7 +54,7 @@ mod enabled {
         static INJECTED: Cell<Option<InjectedFault>> = const { Cell::new(None) };
     }
 
-    /// Plants a fault in everything this thread does from now on, or none.
+    /// Sets or clears the fault that is active on this thread.
     pub fn inject(fault: Option<InjectedFault>) {
         INJECTED.set(fault);
     }
@@ -66,7 +67,7 @@ mod enabled {
 #[cfg(feature = "sim")]
 pub use enabled::{inject, is_injected};
 
-/// Never, in a program built without the simulator.
+/// Always false in a build without the simulator.
 #[cfg(not(feature = "sim"))]
 pub const fn is_injected(_: InjectedFault) -> bool {
     false

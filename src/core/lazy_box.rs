@@ -1,12 +1,13 @@
-//! State that few connections or sessions have at any time: a pointer where there is none, since there are very many of them.
+//! A lazily allocated box, for fields that few connections or sessions use. An unused field costs
+//! one pointer.
 
 use std::collections::{BTreeSet, VecDeque};
 
-/// A value that is its default, and takes no memory, until it is needed.
+/// A value that is allocated on first mutable use. Until then it counts as `T::default()`.
 #[derive(Debug, Clone)]
 pub struct LazyBox<T>(Option<Box<T>>);
 
-/// None and a default are the same: a value that was needed once keeps its memory.
+/// An unallocated value equals an allocated default, because an emptied value keeps its allocation.
 impl<T: Default + PartialEq> PartialEq for LazyBox<T> {
     fn eq(&self, other: &Self) -> bool {
         match (self.get(), other.get()) {
@@ -28,7 +29,7 @@ impl<T: Default> LazyBox<T> {
         self.0.as_deref()
     }
 
-    /// For a change that only makes sense where there is something.
+    /// Returns the value only if it is already allocated.
     pub fn existing(&mut self) -> Option<&mut T> {
         self.0.as_deref_mut()
     }
@@ -37,7 +38,7 @@ impl<T: Default> LazyBox<T> {
         self.0.get_or_insert_default()
     }
 
-    /// Takes the value, and with it its memory.
+    /// Takes the value and frees its allocation.
     pub fn take(&mut self) -> T {
         self.0.take().map(|value| *value).unwrap_or_default()
     }

@@ -1,4 +1,5 @@
-//! The broker's state and decisions as plain data: signals, queues, the routing table and the replicated state machine.
+//! The broker's state and decisions as plain data: signals, queues, the routing table and the
+//! replicated state machine.
 //!
 //! This crate is pure: it has no I/O, clock or randomness.
 

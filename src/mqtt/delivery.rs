@@ -17,8 +17,8 @@ pub struct Delivery {
     pub message: Arc<Message>,
     /// Minimum of the publisher's and the granted QoS.
     pub qos: QoS,
-    /// RETAIN as sent: set for a retained message at subscribe time, else the publisher's flag where the subscription has
-    /// Retain As Published [MQTT-3.3.1-8] to [MQTT-3.3.1-13].
+    /// RETAIN as sent: set for a retained message at subscribe time, else the publisher's flag
+    /// where the subscription has Retain As Published [MQTT-3.3.1-8] to [MQTT-3.3.1-13].
     pub retain: bool,
     pub subscription_ids: SubscriptionIds,
     /// Sent before on an earlier connection of the session [MQTT-3.3.1-1].
@@ -26,13 +26,14 @@ pub struct Delivery {
     pub source: Source,
 }
 
-/// Where the copy waits until it is acknowledged, and so who is told.
+/// The queue that holds a delivery until it is acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Source {
     /// The connection's own queue in memory: QoS 0, and QoS 1/2 of a clean session.
     Local,
-    /// The session's replicated queue, at this position. The Packet Identifier is a function of `seq`, so that no failover can
-    /// change it: `1 + (seq - 1) mod 32,767`. Identifiers from 32,768 on belong to the other sources.
+    /// The session's replicated queue, at this position. The Packet Identifier is a function of
+    /// `seq`, so that no failover can change it: `1 + (seq - 1) mod 32,767`. Identifiers from
+    /// 32,768 on belong to the other sources.
     Queue { seq: u64 },
     /// The replicated queue of a shared subscription.
     Share { group: GroupId, seq: u64 },

@@ -1,12 +1,13 @@
-//! The wire: Control Packets, properties, Reason Codes, topic names and filters, and the codecs of MQTT 3.1, 3.1.1 and 5.0.
+//! MQTT packets, properties, Reason Codes, topic names and filters, and the codecs for MQTT 3.1,
+//! 3.1.1 and 5.0.
 //!
-//! Pure data and pure functions. Nothing here knows a socket, a session or a clock.
+//! This crate is pure: it has no sockets, sessions or clock.
 
 #![cfg_attr(
     test,
     allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::type_complexity, clippy::suspicious_map)
 )]
-// What the network sends reaches this room first: no index into it may panic.
+// This crate parses untrusted input, so indexing must not panic.
 #![warn(clippy::indexing_slicing)]
 #![cfg_attr(test, allow(clippy::indexing_slicing))]
 

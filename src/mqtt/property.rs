@@ -5,7 +5,8 @@ use bytestring::ByteString;
 /// User Properties in the order received; names may repeat.
 pub type UserProperties = Vec<(ByteString, ByteString)>;
 
-/// The identifiers of MQTT 5 table 2-4. All fit one byte of the Variable Byte Integer that carries them.
+/// The identifiers of MQTT 5 table 2-4. All fit one byte of the Variable Byte Integer that carries
+/// them.
 pub mod id {
     pub const PAYLOAD_FORMAT_INDICATOR: u8 = 0x01;
     pub const MESSAGE_EXPIRY_INTERVAL: u8 = 0x02;

@@ -31,11 +31,13 @@ pub enum FilterError {
 }
 
 impl SubscriptionFilter {
-    /// Checks a filter as a client wrote it; share name and filter are slices of it. `$share/` means a Shared Subscription in all
-    /// protocol versions, as HiveMQ has it; `$share` alone is a plain filter.
+    /// Parses a filter from a client. The share name and filter are slices of `text`. As in HiveMQ,
+    /// `$share/` starts a Shared Subscription in all protocol versions; `$share` alone is a plain
+    /// filter.
     ///
     /// # Errors
-    /// `InvalidShare` for what starts with `$share/` and lacks a name or a valid filter; `Invalid` for any other offence.
+    /// `InvalidShare` if the text starts with `$share/` but lacks a valid name or filter; `Invalid`
+    /// for any other defect.
     pub fn parse(text: &ByteString) -> Result<Self, FilterError> {
         // [MQTT-4.7.3-3]
         if text.len() > FILTER_LEN_MAX {
@@ -66,8 +68,8 @@ impl SubscriptionFilter {
     }
 }
 
-/// Whether `filter` is a Topic Filter without share: 1 to 65,535 bytes, no U+0000, `#` alone in the last level, `+` alone in its
-/// level [MQTT-4.7.1-1] [MQTT-4.7.1-2] [MQTT-4.7.3-1] [MQTT-4.7.3-2].
+/// Whether `filter` is a Topic Filter without share: 1 to 65,535 bytes, no U+0000, `#` alone in the
+/// last level, `+` alone in its level [MQTT-4.7.1-1] [MQTT-4.7.1-2] [MQTT-4.7.3-1] [MQTT-4.7.3-2].
 pub fn is_valid(filter: &str) -> bool {
     if filter.is_empty() || filter.len() > FILTER_LEN_MAX || filter.contains('\0') {
         return false;
@@ -86,7 +88,8 @@ pub fn is_valid(filter: &str) -> bool {
     true
 }
 
-/// Whether `topic` matches `filter` (a plain filter without share); wildcards in the first level do not match `$` topics [MQTT-4.7.2-1].
+/// Whether `topic` matches `filter` (a plain filter without share); wildcards in the first level do
+/// not match `$` topics [MQTT-4.7.2-1].
 pub fn matches(filter: &str, topic: &str) -> bool {
     if topic.starts_with('$') && filter.starts_with(['+', '#']) {
         return false;
@@ -94,7 +97,8 @@ pub fn matches(filter: &str, topic: &str) -> bool {
     let mut topic_levels = topic.split('/');
     for level in filter.split('/') {
         match (level, topic_levels.next()) {
-            // Also where the topic has ended: `#` stands for the parent level too [MQTT 5 section 4.7.1.2].
+            // Also where the topic has ended: `#` stands for the parent level too
+            // [MQTT 5 section 4.7.1.2].
             ("#", _) => return true,
             ("+", Some(_)) => {}
             (literal, Some(topic_level)) if literal == topic_level => {}
@@ -104,10 +108,11 @@ pub fn matches(filter: &str, topic: &str) -> bool {
     topic_levels.next().is_none()
 }
 
-/// Whether every topic that matches `requested_filter` also matches `permission_filter`, both valid filters without share: so a
-/// permission for the one allows a subscription to the other.
+/// Whether every topic that matches `requested_filter` also matches `permission_filter`, both valid
+/// filters without share: so a permission for the one allows a subscription to the other.
 pub fn covers(permission_filter: &str, requested_filter: &str) -> bool {
-    // A `#` stands for its parent level too, except here, where the parent would be an empty topic: so the `+` asks for nothing more.
+    // `#` also matches its parent level, but here that would be the empty topic, which is invalid.
+    // So the extra `+` excludes nothing.
     if matches!((permission_filter, requested_filter), ("+/#", "#") | ("/+/#" | "+/+/#", "/#")) {
         return true;
     }
@@ -119,7 +124,7 @@ pub fn covers(permission_filter: &str, requested_filter: &str) -> bool {
     for level in permission_filter.split('/') {
         match (level, requested_levels.next()) {
             ("#", _) => return true,
-            // A `#` asked for goes deeper than any one level.
+            // A requested `#` matches more than any single level.
             (_, Some("#")) => return false,
             ("+", Some(_)) => {}
             (literal, Some(requested_level)) if literal == requested_level => {}

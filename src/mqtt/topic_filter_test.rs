@@ -163,7 +163,7 @@ fn containment_is_of_the_topics_matched() {
     }
 }
 
-/// The rules of MQTT 5 section 4.7 told level by level, recursively, without care for cost.
+/// A slow, recursive reference implementation of MQTT 5 section 4.7.
 fn oracle(filter: &[&str], topic: &[&str], first: bool) -> bool {
     let wild_allowed = !(first && topic.first().is_some_and(|level| level.starts_with('$')));
     match filter {
@@ -194,7 +194,8 @@ fn filter_text() -> impl Strategy<Value = String> {
         .prop_filter("not empty", |filter| !filter.is_empty())
 }
 
-/// All topics of up to five levels from a small alphabet: enough to tell apart any two filters of up to four levels.
+/// All topics of up to five levels from a small alphabet: enough to tell apart any two filters of
+/// up to four levels.
 fn all_topics() -> Vec<String> {
     let mut topics = Vec::new();
     let mut longest = vec![String::new()];

@@ -1,16 +1,16 @@
-//! The memory that the Topic Aliases of all connections of a node take together (spec/hivemq.md 9.2, 9.8).
+//! Accounts for the memory of all Topic Aliases on a node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Below it, new connections are offered aliases.
+/// New connections are offered aliases only below this limit.
 const SOFT_LIMIT_BYTES: usize = 50 * 1024 * 1024;
-/// Above it, a client that sets one more is disconnected.
+/// A client that sets an alias above this limit is disconnected.
 const HARD_LIMIT_BYTES: usize = 200 * 1024 * 1024;
-/// What an alias takes besides its topic's bytes.
+/// Bytes charged per alias in addition to its topic.
 const OVERHEAD_BYTES: usize = 80;
 
-/// The account; clones share it.
+/// The node's alias memory account. Clones share it.
 #[derive(Debug, Clone)]
 pub struct AliasMemory(Arc<Account>);
 
@@ -22,7 +22,7 @@ struct Account {
     hard_limit_bytes: usize,
 }
 
-/// What one table holds of it; given back when dropped.
+/// One alias table's share of the account, released on drop.
 #[derive(Debug, Default)]
 pub(super) struct Held {
     memory: AliasMemory,
@@ -46,7 +46,8 @@ impl AliasMemory {
         self.0.bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether more aliases should be begun: those of new connections, and any towards clients, which can do without.
+    /// Whether optional aliases may be created: inbound ones for new connections, and any outbound
+    /// ones.
     pub(super) fn is_below_soft_limit(&self) -> bool {
         self.used_bytes() < self.0.soft_limit_bytes
     }
@@ -63,7 +64,7 @@ impl Default for AliasMemory {
 }
 
 impl Held {
-    /// Counts an alias for the topic; false where all together are above the hard limit.
+    /// Charges an alias. Returns false if the node is now above the hard limit.
     pub(super) fn take(&mut self, topic: &str) -> bool {
         let bytes = topic.len() + OVERHEAD_BYTES;
         self.bytes += bytes;
@@ -72,7 +73,7 @@ impl Held {
         self.memory.0.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= self.memory.0.hard_limit_bytes
     }
 
-    /// The alias stands for the topic no more.
+    /// Releases the charge for a replaced alias.
     pub(super) fn give_back(&mut self, topic: &str) {
         self.release(topic.len() + OVERHEAD_BYTES, 1);
     }

@@ -1,7 +1,9 @@
-//! Authentication: plain, and enhanced with AUTH in several steps, before CONNACK and again while connected (MQTT 5 sections 3.15, 4.12).
+//! Authentication in the protocol machine: plain login, enhanced authentication with AUTH, and
+//! re-authentication (MQTT 5 sections 3.15, 4.12).
 //!
-//! The machine knows no user and no method. It asks the outside, holds client and outside to whose turn it is, and to the method that
-//! CONNECT named. What an unproved client sent is not processed before it is let in, and its shard does not hear of it.
+//! The machine knows no users or methods, and asks its caller for each verdict. It enforces the
+//! order of steps and the method named in CONNECT. Until a client is authenticated, its other
+//! packets are not processed and its shard is not involved.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,10 +25,10 @@ use crate::mqtt::{Packet, ReasonCode};
 #[doc(hidden)]
 pub use crate::compat::Evidence;
 
-/// A whole authentication takes no longer (spec/hivemq.md 9.1).
+/// Time limit for a whole authentication.
 pub(super) const AUTHENTICATION_MS_MAX: u64 = 30_000;
 
-/// What the outside is to judge.
+/// The input of one authentication step, for the caller to verify.
 #[derive(Clone, PartialEq)]
 pub struct AuthInput {
     pub stage: Stage,
@@ -39,19 +41,19 @@ pub struct AuthInput {
     pub data: Option<Bytes>,
 }
 
-/// Where in an authentication a piece of evidence stands.
+/// The step that an [`AuthInput`] belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// CONNECT.
     Connect,
     /// The first AUTH of a re-authentication.
     Again,
-    /// A further AUTH: the data belongs to what the last verdict continued.
+    /// A further AUTH, in response to `Verdict::Continue`.
     Further,
 }
 
 impl fmt::Debug for AuthInput {
-    /// Leaves out what the client proves itself by.
+    /// Omits the password and the authentication data.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Evidence")
             .field("stage", &self.stage)
@@ -62,7 +64,7 @@ impl fmt::Debug for AuthInput {
     }
 }
 
-/// Whose turn it is.
+/// The side that must act next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Turn {
     /// A verdict is awaited.
@@ -81,16 +83,16 @@ pub(super) struct Authentication {
     turn: Turn,
 }
 
-/// Whether a CONNECT goes on after a packet.
+/// Whether the authentication continues after a packet.
 #[derive(Debug)]
 pub(super) enum Exchanged {
     Continue,
-    /// The client said DISCONNECT.
+    /// The client sent DISCONNECT.
     Left,
 }
 
 impl Authentication {
-    /// Asks about a CONNECT that is fine otherwise.
+    /// Requests authentication of an otherwise valid CONNECT.
     pub(super) fn begin(
         negotiated: Negotiated,
         registration: Registration,
@@ -112,8 +114,8 @@ impl Authentication {
         Self { negotiated, registration, deadline_ms, turn: Turn::Server }
     }
 
-    /// Whether the client speaks during the authentication. Without a method it may have sent more behind its CONNECT, which waits for
-    /// its turn.
+    /// Whether this is enhanced authentication. Without a method, packets sent after CONNECT wait
+    /// in the backlog.
     pub(super) fn is_exchange(&self) -> bool {
         self.negotiated.method.is_some()
     }
@@ -123,10 +125,10 @@ impl Authentication {
         self.turn == Turn::Server
     }
 
-    /// A packet before CONNACK, where a method is in use.
+    /// Handles a packet during enhanced authentication, before CONNACK.
     ///
     /// # Errors
-    /// What CONNACK refuses with.
+    /// The violation that CONNACK reports.
     pub(super) fn handle(&mut self, packet: Packet, out: &mut Vec<Effect>) -> Result<Exchanged, Violation> {
         match packet {
             Packet::Auth(auth) => {
@@ -140,20 +142,20 @@ impl Authentication {
         }
     }
 
-    /// The outside wants another step.
+    /// Sends the client a challenge.
     ///
     /// # Errors
-    /// A client that cannot be told.
+    /// The AUTH packet cannot be sent to this client.
     pub(super) fn challenge(&mut self, data: Option<Bytes>, out: &mut Vec<Effect>) -> Result<(), Violation> {
         self.turn = Turn::Client;
         // [MQTT-4.12.0-2] [MQTT-4.12.0-3]
         send_auth(&self.negotiated.peer, ReasonCode::ContinueAuthentication, self.negotiated.method.as_ref(), data, out)
     }
 
-    /// The client is let in.
+    /// Accepts the client.
     ///
     /// # Errors
-    /// A Will that it may not publish (spec/hivemq.md 7.5).
+    /// The client is not authorized to publish its Will.
     pub(super) fn accept(self, principal: Arc<Principal>, data: Option<Bytes>) -> Result<(Negotiated, Registration), Violation> {
         let Self { mut negotiated, mut registration, .. } = self;
         negotiated.claimed_name = registration.username.clone().filter(|_| negotiated.method.is_some());
@@ -164,7 +166,7 @@ impl Authentication {
         if principal.hides_claimed_name() {
             registration.username = None;
         }
-        // The name that was proved outweighs the one that was claimed.
+        // The authenticated name replaces the one in CONNECT.
         if let Some(user_name) = principal.user_name() {
             registration.username = Some(user_name.clone());
         }
@@ -176,7 +178,8 @@ impl Authentication {
     }
 }
 
-/// The method of a client that is connected, and its re-authentication; its other packets go on meanwhile (MQTT 5 section 4.12.1).
+/// A connected client's Authentication Method and any re-authentication in progress. Other packets
+/// are processed meanwhile (MQTT 5 section 4.12.1).
 #[derive(Debug)]
 pub(super) struct Enhanced {
     method: ByteString,
@@ -197,7 +200,7 @@ impl Enhanced {
         Self { method, claimed_name, again: None }
     }
 
-    /// When the re-authentication that is going on must have ended, monotonic ms.
+    /// The deadline of the current re-authentication, monotonic ms.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
         self.again.as_ref().map(|again| again.deadline_ms)
     }
@@ -213,7 +216,7 @@ impl Connected {
             again.turn = further(again.turn, &self.client_id, Some(&enhanced.method), data, out)?;
             return Ok(());
         }
-        // [MQTT-3.15.2-1]: there is nothing to continue, and only the server tells of a success.
+        // [MQTT-3.15.2-1]: there is no exchange to continue, and only the server sends Success.
         if auth.reason_code != ReasonCode::ReAuthenticate {
             return Err(Violation::UnexpectedAuth);
         }
@@ -232,10 +235,10 @@ impl Connected {
         Ok(())
     }
 
-    /// The outside's answer to a re-authentication.
+    /// Handles the verdict on a re-authentication.
     ///
     /// # Errors
-    /// What the connection ends for [MQTT-4.12.1-2].
+    /// The violation that ends the connection [MQTT-4.12.1-2].
     pub(super) fn authenticated(&mut self, verdict: Verdict, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
         let Some(enhanced) = &mut self.enhanced else { return Ok(()) };
         let Some(again) = enhanced.again.as_mut().filter(|again| again.turn == Turn::Server) else { return Ok(()) };
@@ -258,7 +261,7 @@ impl Connected {
                 code @ (ReasonCode::ServerBusy | ReasonCode::BadAuthenticationMethod | ReasonCode::ConnectionRateExceeded) => {
                     code
                 }
-                // What only CONNACK can say.
+                // Other codes may be valid only in CONNACK.
                 _ => ReasonCode::NotAuthorized,
             })),
         }
@@ -282,7 +285,7 @@ fn checked(auth: Auth, method: Option<&ByteString>) -> Result<Option<Bytes>, Vio
     Ok(auth.properties.authentication_data)
 }
 
-/// Asks about a further step; tells whose turn it is then.
+/// Requests verification of a further step, and returns the new turn.
 fn further(
     turn: Turn,
     client_id: &ByteString,
@@ -312,7 +315,7 @@ fn send_auth(
     }
     let properties =
         AuthProperties { authentication_method: method.cloned(), authentication_data: data, ..AuthProperties::default() };
-    // A step that does not fit what the client takes leads nowhere.
+    // The exchange cannot continue if AUTH exceeds the client's Maximum Packet Size.
     match peer.send(Packet::Auth(Box::new(Auth { reason_code, properties })), out) {
         true => Ok(()),
         false => Err(Violation::AuthTooLarge),

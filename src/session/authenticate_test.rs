@@ -1,4 +1,4 @@
-//! Authentication before CONNACK and after it.
+//! Tests of authentication and re-authentication.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -158,7 +158,7 @@ fn an_exchange_of_several_steps_ends_in_a_connack_that_names_the_method() {
     let connack = rig.connack(Ok(Registered::default()));
     assert_eq!(connack.properties.authentication_method.as_deref(), Some("M"));
     assert_eq!(connack.properties.authentication_data.as_deref(), Some(&b"six"[..]));
-    // Without a method none is named, whatever the outside has to say.
+    // Without a method, CONNACK names none, whatever the verdict holds.
     let mut rig = Rig::new(settings());
     rig.ask(connect(V5));
     rig.authenticated(accept("u", "six"));
@@ -212,7 +212,8 @@ fn before_connack_only_auth_in_its_turn_and_disconnect_may_come() {
         assert_eq!(effects.first().map(String::as_str), Some(out_of_turn), "{packet:?}");
         assert!(rig.machine.is_closed() && rig.authenticated(accept("u", "")).is_empty());
 
-        // Let in, and not told yet: the shard may know it, so it hears of the end.
+        // Authenticated but without CONNACK: the shard may know the client, so it is notified of
+        // the end.
         let mut rig = Rig::new(settings());
         rig.ask(enhanced());
         rig.authenticated(accept("u", ""));
@@ -366,8 +367,8 @@ fn what_may_be_published_is_what_the_role_allows() {
             let packet = |topic: &str, id| publish(topic, [Q0, Q1, Q2][usize::from(qos)], if qos == 0 { 0 } else { id });
             assert_eq!(briefs(&rig.publish(packet("a/b", 9))), ["publish a/b as 1"]);
             rig.published(1, ReasonCode::Success);
-            let told = Some(ack.to_owned()).filter(|ack| version.is_v5() && !ack.is_empty());
-            let want: Vec<_> = told.into_iter().chain(ends.clone()).collect();
+            let sent = Some(ack.to_owned()).filter(|ack| version.is_v5() && !ack.is_empty());
+            let want: Vec<_> = sent.into_iter().chain(ends.clone()).collect();
             assert_eq!(briefs(&rig.publish(packet("b", 1))), want, "{version:?} {qos}");
         }
     }
@@ -402,7 +403,7 @@ fn a_re_authentication_renews_what_is_allowed() {
     assert_eq!(briefs(&rig.publish(publish("a", Q0, 0))), ended_by_server(V5, ReasonCode::NotAuthorized));
 }
 
-/// Whoever it is may stay for so many milliseconds.
+/// Accepts the client with credentials that expire after this many milliseconds.
 fn staying(user: &str, ms: u64, now: super::Now) -> Verdict {
     let principal = Principal::unlimited(user.into()).until(Some(now.wall_ms + ms));
     Verdict::Accept { principal: Arc::new(principal), data: None }
@@ -425,7 +426,7 @@ fn a_client_whose_proof_expires_is_told_and_closed_with_its_will() {
         assert_eq!(rig.machine.next_timeout(), Some(rig.now.mono_ms));
         assert_eq!(briefs(&timeout(&mut rig)), ended_by_server(version, ReasonCode::MaximumConnectTime));
     }
-    // It may take longer to be registered.
+    // The credentials may expire during the registration.
     let mut rig = Rig::new(settings());
     rig.ask(connect(V5));
     rig.authenticated(staying("u", 10, rig.now));
@@ -487,7 +488,7 @@ fn a_new_proof_takes_the_place_of_the_one_that_expires() {
     rig.packet(again("three"));
     rig.authenticated(accept("u", ""));
     assert_eq!(rig.machine.next_timeout(), None, "this one does not expire");
-    // Nor does one hold longer than the new one says.
+    // New credentials can also shorten the lifetime.
     rig.packet(again("four"));
     rig.authenticated(staying("u", 1_000, rig.now));
     rig.advance(1_000);

@@ -1,4 +1,4 @@
-//! CONNECT to CONNACK (MQTT 5 sections 3.1, 3.2; spec/hivemq.md 9.1 to 9.5).
+//! Validates CONNECT and builds CONNACK (MQTT 5 sections 3.1, 3.2).
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::mqtt::codec::DecodeError;
 use crate::mqtt::packet::{Connack, ConnackProperties, Connect};
 use crate::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
-/// What a CONNECT settled; in force once the registration is granted.
+/// The parameters negotiated by CONNECT. They take effect once the registration succeeds.
 #[derive(Debug)]
 pub(super) struct Negotiated {
     pub(super) peer: Peer,
@@ -24,23 +24,23 @@ pub(super) struct Negotiated {
     pub(super) keep_alive_s: u16,
     /// Messages of QoS above 0 that may be in flight to the client.
     pub(super) send_window: usize,
-    /// From the client, as CONNACK announces it.
+    /// Limit on inbound aliases, as announced in CONNACK.
     pub(super) topic_alias_max: u16,
-    /// Towards the client.
+    /// Limit on outbound aliases.
     pub(super) sent_topic_alias_max: u16,
     pub(super) connack: ConnackProperties,
     /// Authentication Method.
     pub(super) method: Option<ByteString>,
     /// The user name in CONNECT, where there is a method.
     pub(super) claimed_name: Option<ByteString>,
-    /// Known once the client is let in.
+    /// Set once the client is authenticated.
     pub(super) principal: Arc<Principal>,
 }
 
-/// Checks a CONNECT.
+/// Validates a CONNECT and negotiates the connection's parameters.
 ///
 /// # Errors
-/// What it is refused for.
+/// The violation that CONNACK reports.
 pub(super) fn negotiate(
     connect: Connect,
     peer: Peer,
@@ -102,7 +102,7 @@ pub(super) fn negotiate(
     Ok((negotiated, registration))
 }
 
-/// Refuses control and non-characters where they are not wanted (spec/hivemq.md 1.6).
+/// Refuses control characters and non-characters, if UTF-8 validation is on.
 fn check_text(connect: &Connect, settings: &SessionSettings) -> Result<(), Violation> {
     settings.check_text(&connect.client_id, "client identifier")?;
     settings.check_text(connect.username.as_deref().unwrap_or_default(), "user name")?;
@@ -111,7 +111,7 @@ fn check_text(connect: &Connect, settings: &SessionSettings) -> Result<(), Viola
     settings.check_text(will.properties.response_topic.as_deref().unwrap_or_default(), "response topic of the will")
 }
 
-/// The client id, and whether the server made it (spec/hivemq.md 9.3).
+/// The client id, and whether the server assigned it.
 fn client_id(
     connect: &Connect,
     settings: &SessionSettings,
@@ -121,12 +121,12 @@ fn client_id(
         return Err(Violation::ClientIdTooLong);
     }
     if !connect.client_id.is_empty() {
-        // A copy: what was decoded holds the whole CONNECT, for as long as the connection lasts.
+        // Copy it: the decoded slice would keep the whole CONNECT in memory.
         return Ok((ByteString::from(&*connect.client_id), false));
     }
     let assignable = match connect.protocol {
         ProtocolVersion::V5 => true,
-        // [MQTT-3.1.3-7] of 3.1.1: a session nobody can name again must be a clean one.
+        // [MQTT-3.1.3-7] of 3.1.1: an empty client id requires a clean session.
         ProtocolVersion::V3_1_1 => connect.clean_start,
         ProtocolVersion::V3_1 => false,
     };
@@ -137,7 +137,7 @@ fn client_id(
     Err(Violation::ClientIdEmpty)
 }
 
-/// What the server tells every client of itself; the specification's defaults are left out (spec/hivemq.md 9.2).
+/// The server's capabilities for CONNACK. Values equal to the specification's defaults are omitted.
 fn capabilities(settings: &SessionSettings) -> ConnackProperties {
     let unless_available = |available: bool| (!available).then_some(false);
     let max_packet_size = settings.max_packet_size_bytes;
@@ -146,7 +146,7 @@ fn capabilities(settings: &SessionSettings) -> ConnackProperties {
         maximum_qos: (settings.max_qos != QoS::ExactlyOnce).then_some(settings.max_qos),
         retain_available: unless_available(settings.retained_messages),
         maximum_packet_size: (max_packet_size < PROTOCOL_MAX_PACKET_SIZE_BYTES).then_some(max_packet_size),
-        // spec/hivemq.md 9.2
+        // Offer no aliases while the node is short of alias memory.
         topic_alias_maximum: Some(settings.topic_alias_max).filter(|max| *max > 0 && settings.alias_memory.is_below_soft_limit()),
         wildcard_subscription_available: unless_available(settings.wildcard_subscriptions),
         subscription_identifiers_available: unless_available(settings.subscription_identifiers),
@@ -162,12 +162,12 @@ pub(super) fn accept(peer: &Peer, session_present: bool, properties: ConnackProp
     peer.send(Packet::Connack(Box::new(Connack { session_present, reason_code: ReasonCode::Success, properties })), out)
 }
 
-/// CONNACK with a failure, where the version has one for it, and the close behind it [MQTT-3.2.2-7].
+/// Sends a failing CONNACK, if the protocol version has a code for it, and closes [MQTT-3.2.2-7].
 pub(super) fn refuse(peer: &Peer, code: ReasonCode, reason: &str, out: &mut Vec<Effect>) {
     refuse_with_reference(peer, (code, None), reason, out);
 }
 
-/// The same with a Server Reference.
+/// Like `refuse`, with an optional Server Reference.
 pub(super) fn refuse_with_reference(
     peer: &Peer,
     (code, server_reference): (ReasonCode, Option<ByteString>),
@@ -186,7 +186,7 @@ pub(super) fn refuse_with_reference(
 fn connack_code(code: ReasonCode, protocol: ProtocolVersion) -> Option<ReasonCode> {
     use ReasonCode as C;
     match code {
-        // MQTT 3 closes without a packet for what its return codes cannot say (spec/hivemq.md 9.1).
+        // MQTT 3 has no return code for these, so the connection just closes.
         C::UnspecifiedError | C::MalformedPacket | C::ProtocolError | C::ImplementationSpecificError => {
             protocol.is_v5().then_some(code)
         }
@@ -212,8 +212,8 @@ fn connack_code(code: ReasonCode, protocol: ProtocolVersion) -> Option<ReasonCod
     }
 }
 
-/// The version in which a CONNECT that could not be decoded is answered; `None` closes without a packet. A version nobody
-/// knows is answered in the nearest one (spec/hivemq.md 9.1).
+/// The version in which to refuse an undecodable CONNECT; `None` closes without a packet. An
+/// unknown version is answered in the nearest supported one.
 pub(super) fn version_to_refuse_in(error: &DecodeError, known: Option<ProtocolVersion>) -> Option<ProtocolVersion> {
     if let DecodeError::UnsupportedProtocolVersion { name, level } = error {
         return match (name.as_str(), *level) {

@@ -1,4 +1,4 @@
-//! CONNECT to CONNACK.
+//! Tests of CONNECT and CONNACK.
 
 use bytestring::ByteString;
 
@@ -32,7 +32,7 @@ fn a_valid_connect_awaits_the_registration_before_its_connack() {
         assert_eq!(briefs(&rig.register(Ok(Registered::default()))), ["CONNACK 00"]);
         assert!(rig.machine.wants_input());
         assert_eq!(rig.machine.send_quota(), 50);
-        // A second answer is none.
+        // A second response is ignored.
         assert!(rig.register(Ok(Registered::default())).is_empty());
     }
 }
@@ -77,7 +77,7 @@ fn session_expiry_is_capped_and_a_cut_is_told() {
         (V3_1_1, true, None, 100, 0, None),
         (V3_1, true, None, 100, 0, None),
     ];
-    for (i, (version, clean_start, asked, max, in_force, told)) in table.into_iter().enumerate() {
+    for (i, (version, clean_start, asked, max, in_force, announced)) in table.into_iter().enumerate() {
         let mut rig = Rig::new(SessionSettings { session_expiry_max_s: max, ..settings() });
         let mut connect = connect(version);
         connect.clean_start = clean_start;
@@ -86,7 +86,7 @@ fn session_expiry_is_capped_and_a_cut_is_told() {
         assert_eq!(registration.session_expiry_interval_s, in_force, "row {i}");
         assert_eq!(registration.clean_start, clean_start, "row {i}");
         let connack = rig.connack(Ok(Registered::default()));
-        assert_eq!(connack.properties.session_expiry_interval, told, "row {i}");
+        assert_eq!(connack.properties.session_expiry_interval, announced, "row {i}");
     }
     for version in [V3_1, V3_1_1] {
         let mut rig = Rig::new(SessionSettings { session_expiry_max_s: 100, ..settings() });
@@ -261,7 +261,7 @@ fn a_refused_registration_is_told_and_closed_without_an_end() {
         (C::ConnectionRateExceeded, "CONNACK 9f", "CONNACK 9f"),
         // MQTT 3 has no return code for it.
         (C::UnspecifiedError, "CONNACK 80", ""),
-        // CONNACK may not say it.
+        // The code is not valid in CONNACK.
         (C::ServerShuttingDown, "CONNACK 88", "CONNACK 88"),
         (C::SessionTakenOver, "", ""),
     ];

@@ -1,4 +1,4 @@
-//! The state of a running connection: what is shared by its roles, and which role a packet belongs to.
+//! The state of an established connection, and the dispatch of its packets.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use crate::auth::Principal;
 use crate::mqtt::Packet;
 use crate::mqtt::packet::PacketId;
 
-/// Questions that may be open at once before reading stops. Enough to fill a replicated batch, small enough to bound what one
-/// client can make the broker hold.
+/// Reading stops at this many pending requests. It is enough to fill a replicated batch, and bounds
+/// the memory that one client can hold.
 const PENDING_REQUESTS_MAX: usize = 256;
 
 /// A connection whose CONNACK said Success.
@@ -35,34 +35,34 @@ pub(super) struct Connected {
     pub(super) peer: Peer,
     pub(super) client_id: ByteString,
     pub(super) principal: Arc<Principal>,
-    /// `None`: the principal may stay.
+    /// `None` if the credentials never expire.
     pub(super) lifetime: Option<Box<Lifetime>>,
     /// `None` without an Authentication Method.
     pub(super) enhanced: Option<Box<Enhanced>>,
-    /// As CONNECT settled it; 0 ends the session with the connection.
+    /// As negotiated by CONNECT; 0 ends the session with the connection.
     pub(super) session_expiry_interval_s: u32,
     pub(super) keep_alive: KeepAlive,
     pub(super) inbound: Inbound,
     pub(super) outbound: Outbound,
-    /// Open questions other than publishes, oldest first.
+    /// Pending requests other than publishes, oldest first.
     pub(super) pending: LazyBox<VecDeque<(Ticket, PendingRequest)>>,
     last_ticket: u64,
 }
 
-/// What an open ticket was for.
+/// A request that awaits the caller's response.
 #[derive(Debug)]
 pub(super) enum PendingRequest {
     Release(PacketId),
-    /// With the Reason String for what the client may not subscribe to.
+    /// Includes the Reason String for unauthorized filters.
     Subscribe(PacketId, Answers, Option<ByteString>),
     Unsubscribe(PacketId, Answers),
 }
 
-/// Whether the connection goes on after a packet.
+/// Whether the connection continues after a packet.
 #[derive(Debug)]
 pub(super) enum Next {
     Continue,
-    /// The client said DISCONNECT.
+    /// The client sent DISCONNECT.
     End(End),
 }
 
@@ -87,21 +87,21 @@ impl Connected {
         }
     }
 
-    /// Whether few enough questions are open to take more packets.
+    /// Whether few enough requests are pending to accept more packets.
     pub(super) fn has_capacity(&self) -> bool {
         self.inbound.awaited_len() + self.pending.len() < PENDING_REQUESTS_MAX
     }
 
-    /// Whether a PUBLISH must wait: a client that subscribes and then publishes finds its own message under its subscription, and
-    /// none under what it unsubscribed from, also where it did not await the answer.
+    /// Whether a PUBLISH must wait. A client's message must see its earlier SUBSCRIBE or
+    /// UNSUBSCRIBE, even if the client did not wait for the acknowledgement.
     pub(super) fn subscriptions_are_changing(&self) -> bool {
         self.pending.iter().any(|(_, q)| matches!(q, PendingRequest::Subscribe(..) | PendingRequest::Unsubscribe(..)))
     }
 
-    /// Takes one packet.
+    /// Handles one packet.
     ///
     /// # Errors
-    /// What the connection ends for.
+    /// The violation that ends the connection.
     pub(super) fn handle(&mut self, packet: Packet, now: Now, out: &mut Vec<Effect>) -> Result<Next, Violation> {
         match packet {
             Packet::Publish(publish) => self.published(*publish, now, out)?,
@@ -129,7 +129,7 @@ impl Connected {
         Ticket(self.last_ticket)
     }
 
-    /// Whether this connection ever asked with that ticket.
+    /// Whether this connection has issued the ticket.
     pub(super) fn has_issued(&self, ticket: Ticket) -> bool {
         (1..=self.last_ticket).contains(&ticket.0)
     }
@@ -140,7 +140,7 @@ impl Connected {
         ticket
     }
 
-    /// Takes the question of an answer out; `None` where none of that kind is open.
+    /// Removes the pending request with this ticket, if it is of the given kind.
     pub(super) fn take_pending(&mut self, ticket: Ticket, kind: impl Fn(&PendingRequest) -> bool) -> Option<PendingRequest> {
         let pending = self.pending.existing()?;
         let index = pending.iter().position(|(t, q)| *t == ticket && kind(q))?;
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_connection_is_small() {
-        // A size that the allocator has; the next is 256.
+        // 224 is an allocator size class; the next is 256.
         assert!(size_of::<Connected>() <= 224, "{}", size_of::<Connected>());
     }
 }

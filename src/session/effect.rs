@@ -1,4 +1,4 @@
-//! What a machine asks of the outside.
+//! The effects that a machine asks its caller to carry out.
 
 use std::sync::Arc;
 
@@ -9,47 +9,54 @@ use crate::mqtt::packet::{PacketId, SubscriptionOptions};
 use crate::mqtt::{Delivery, Message, Packet, ProtocolVersion, ReasonCode, Source, SubscriptionFilter, UserProperties};
 use crate::signal::{DropReason, Initiator};
 
-/// Names one question of a machine; the answer carries it back. Unique within a connection.
+/// Matches a response to its request. It is unique within a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
-/// One thing to do, in order.
+/// One action for the caller. Effects must be carried out in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
     /// Encode and write.
     Send(Packet),
-    /// Judge who the client is; answer with `Machine::handle_authenticated`. At most one such question is open.
+    /// Authenticate the client; answer with `Machine::handle_authenticated`. At most one such
+    /// request is pending.
     Authenticate(Box<AuthInput>),
     /// Register the connection with the client's shard; answer with `Machine::handle_registered`.
     Register(Box<Registration>),
-    /// Route a message; answer with `Machine::handle_published` when it is as safe as its QoS asks. For QoS 0 only the answer
-    /// `NotAuthorized` matters, and none need come.
-    /// `receive` is set for QoS 2 of a session that outlives its connection: the identifier is stored with the message in the
-    /// publisher's shard, so that a resend after a failover is recognised.
+    /// Route a message; answer with `Machine::handle_published` once it is as durable as its QoS
+    /// requires. For QoS 0 the answer is optional, and only `NotAuthorized` has an effect.
+    ///
+    /// `receive` is set for QoS 2 from a persistent session. The publisher's shard stores that
+    /// identifier with the message, so a resend after a failover is recognised.
     Publish { ticket: Ticket, message: Arc<Message>, receive: Option<PacketId> },
-    /// PUBREL arrived for an identifier stored by `receive`; answer with `Machine::handle_released`.
+    /// PUBREL arrived for an identifier stored by `receive`; answer with
+    /// `Machine::handle_released`.
     Release { ticket: Ticket, packet_id: PacketId },
-    /// Answer with `Machine::handle_subscribed`. Filters that the machine itself refused are not in the list.
+    /// Answer with `Machine::handle_subscribed`. Filters that the machine itself refused are not in
+    /// the list.
     Subscribe { ticket: Ticket, subscriptions: Vec<Subscription> },
     /// Answer with `Machine::handle_unsubscribed`.
     Unsubscribe { ticket: Ticket, filters: Vec<SubscriptionFilter> },
-    /// A delivery went on or ended (not said of QoS 0 from `Source::Local`, which ends with its `Send`). For `AckOutcome::Received` of a `Source::Queue` the machine holds back PUBREL until
-    /// `Machine::handle_acknowledged` says that the step is stored.
+    /// A delivery advanced or ended. It is not emitted for QoS 0 from `Source::Local`. After
+    /// `AckOutcome::Received` for a `Source::Queue`, PUBREL waits until
+    /// `Machine::handle_acknowledged` confirms that the step is stored.
     Acknowledge { source: Source, outcome: AckOutcome },
-    /// A delivery could not be sent (too large for the client's Maximum Packet Size); it counts as completed [MQTT-3.1.2-25], so
-    /// no `Acknowledge` follows.
+    /// A delivery could not be sent (too large for the client's Maximum Packet Size); it counts as
+    /// completed [MQTT-3.1.2-25], so no `Acknowledge` follows.
     Dropped { delivery: Box<Delivery>, reason: DropReason },
-    /// An acknowledgement that is larger than the client's Maximum Packet Size was not sent [MQTT-3.1.2-24].
+    /// An acknowledgement that is larger than the client's Maximum Packet Size was not sent
+    /// [MQTT-3.1.2-24].
     NotSent(TooLarge),
     /// A delivery expired before it was sent; no `Acknowledge` follows.
     Expired { delivery: Box<Delivery> },
-    /// The connection is over: propose it to the shard, once. Nothing but `Send` of a last packet and `Close` accompanies it.
+    /// The connection has ended; submit that to the shard once. Only a final `Send` and `Close`
+    /// accompany it.
     End(End),
-    /// Close the socket when what was sent is written. Always the last effect of a machine.
+    /// Close the socket after writing the pending data. This is always the last effect.
     Close,
 }
 
-/// A packet, by the name of its type, that is larger than the client takes.
+/// A packet that exceeds the client's Maximum Packet Size. `packet` is the name of its type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooLarge {
     pub packet: &'static str,
@@ -57,7 +64,7 @@ pub struct TooLarge {
     pub max_bytes: u32,
 }
 
-/// What CONNECT asks of the client's shard.
+/// The data of a CONNECT that the client's shard needs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Registration {
     pub client_id: ByteString,
@@ -67,10 +74,10 @@ pub struct Registration {
     /// Seconds after capping; 0 ends the session with the connection; 4,294,967,295 never.
     pub session_expiry_interval_s: u32,
     pub will: Option<WillRegistration>,
-    /// As it was proved, or else as CONNECT says.
+    /// The authenticated name, or else the name in CONNECT.
     pub username: Option<ByteString>,
     pub user_properties: UserProperties,
-    /// Messages of QoS above 0 that the client takes at a time.
+    /// Limit on QoS 1 and 2 messages in flight to the client.
     pub send_window: usize,
 }
 
@@ -94,17 +101,17 @@ pub struct Registered {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Subscription {
     pub filter: SubscriptionFilter,
-    /// QoS is what is granted.
+    /// The options, with the granted QoS.
     pub options: SubscriptionOptions,
     pub identifier: Option<u32>,
 }
 
-/// How a delivery went on.
+/// The progress of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AckOutcome {
-    /// Written, nothing more to come (QoS 0).
+    /// Sent at QoS 0, so no acknowledgement follows.
     Sent,
-    /// PUBACK, PUBCOMP, or PUBREC with a failure: done with it.
+    /// Finished by PUBACK, PUBCOMP or a failing PUBREC.
     Completed(ReasonCode),
     /// PUBREC: the receiver owns the message, PUBREL is next.
     Received,
@@ -116,8 +123,8 @@ pub struct End {
     pub initiator: Initiator,
     /// Recorded also where no packet carried it (MQTT 3).
     pub reason_code: Option<ReasonCode>,
-    /// Whether the Will is to be published (spec/hivemq.md 9.7).
+    /// Whether the Will is to be published.
     pub will: bool,
-    /// Changed by DISCONNECT; `None` keeps what CONNECT said.
+    /// Set by DISCONNECT; `None` keeps the value from CONNECT.
     pub session_expiry_interval_s: Option<u32>,
 }

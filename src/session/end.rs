@@ -1,4 +1,4 @@
-//! How a connection ends (MQTT 5 section 3.14, spec/hivemq.md 4.9, 9.5, 9.7, 9.8).
+//! How a connection ends (MQTT 5 section 3.14).
 
 use bytestring::ByteString;
 
@@ -12,15 +12,16 @@ use crate::mqtt::{Packet, ReasonCode};
 use crate::signal::Initiator;
 
 impl Connected {
-    /// The client's DISCONNECT.
+    /// Handles the client's DISCONNECT.
     ///
     /// # Errors
-    /// A Session Expiry Interval where CONNECT had 0 (MQTT 5 section 3.14.2.2.2); a code that only a server sends.
+    /// It raises a Session Expiry Interval of 0 (MQTT 5 section 3.14.2.2.2), or has a server-only
+    /// Reason Code.
     pub(super) fn disconnected(&self, packet: &Disconnect) -> Result<End, Violation> {
         if !self.peer.protocol.is_v5() {
             return Ok(End { will: false, ..end(Initiator::Client, Some(ReasonCode::Success)) });
         }
-        // [MQTT-3.14.2-1]: some codes are the server's alone.
+        // [MQTT-3.14.2-1]: only the server may send some codes.
         if !disconnect_code_from_client(packet.reason_code) {
             return Err(Violation::DisconnectCode);
         }
@@ -39,7 +40,8 @@ pub(super) fn lost() -> End {
     end(Initiator::Unspecified, None)
 }
 
-/// The server ended the connection. A node that stops is no decision about this client, so it names none (spec/hivemq.md 10.1).
+/// The server ended the connection. A shutdown is not a decision about this client, so it is
+/// reported as a lost connection.
 pub(super) fn by_server(code: ReasonCode) -> End {
     match code {
         ReasonCode::ServerShuttingDown => lost(),

@@ -1,4 +1,4 @@
-//! How connections end.
+//! Tests of how connections end.
 
 use super::Machine;
 use super::effect::{Effect, Registered, Ticket};
@@ -33,7 +33,7 @@ fn a_disconnect_with_a_code_that_only_a_server_sends_is_a_protocol_error() {
     for code in [ReasonCode::ServerShuttingDown, ReasonCode::SessionTakenOver, ReasonCode::KeepAliveTimeout] {
         assert_eq!(bye(&mut Rig::of(V5), code, None), ended_by_server(V5, ReasonCode::ProtocolError), "{code:?}");
     }
-    // [MQTT-3.1.0-2]: also where it asks for a version that nobody knows, for which DISCONNECT has no code.
+    // [MQTT-3.1.0-2]: also for an unknown version, for which DISCONNECT has no code.
     let error = DecodeError::UnsupportedProtocolVersion { name: "MQTT".to_owned(), level: 6 };
     for version in VERSIONS {
         let got = Rig::of(version).run(|m, now, out| m.handle_decode_error(&error, None, now, out));
@@ -78,7 +78,6 @@ fn a_lost_stream_ends_unspecified_with_the_will() {
 
 #[test]
 fn a_silent_client_is_ended_after_one_and_a_half_keep_alives() {
-    // cases.md 90
     for version in VERSIONS {
         let mut wanted = connect(version);
         wanted.keep_alive = 5;
@@ -97,7 +96,6 @@ fn a_silent_client_is_ended_after_one_and_a_half_keep_alives() {
     assert_eq!(Rig::connected(settings(), wanted).machine.next_timeout(), None);
 }
 
-/// spec/hivemq.md 9.10
 #[test]
 fn the_clock_stands_still_while_the_broker_does_not_read() {
     let mut wanted = connect(V5);
@@ -183,7 +181,6 @@ fn the_server_may_end_a_connection_for_reasons_of_its_own() {
         (C::SessionTakenOver, false, None),
         (C::SessionTakenOver, true, Some("end SESSION_TAKEN_OVER 0x8e with will")),
         (C::ServerUnavailable, false, None),
-        // spec/hivemq.md 10.1
         (C::ServerShuttingDown, true, Some("end UNSPECIFIED - with will")),
     ];
     for (code, notify_shard, end) in table {
@@ -203,13 +200,16 @@ fn the_server_may_end_a_connection_for_reasons_of_its_own() {
 
 #[test]
 fn an_end_before_connack_never_sends_disconnect() {
-    let end = |rig: &mut Rig, tell| rig.run(|m, now, out| m.disconnect(ReasonCode::ServerShuttingDown, "", tell, now, out));
+    let end = |rig: &mut Rig, notify_shard| {
+        rig.run(|m, now, out| m.disconnect(ReasonCode::ServerShuttingDown, "", notify_shard, now, out))
+    };
     assert_eq!(briefs(&end(&mut Rig::new(settings()), true)), ["close"]);
-    for (tell, want) in [(true, vec!["end UNSPECIFIED - with will", "CONNACK 88", "close"]), (false, vec!["CONNACK 88", "close"])]
+    for (notify_shard, want) in
+        [(true, vec!["end UNSPECIFIED - with will", "CONNACK 88", "close"]), (false, vec!["CONNACK 88", "close"])]
     {
         let mut rig = Rig::new(settings());
         rig.connect(connect(V5));
-        assert_eq!(briefs(&end(&mut rig, tell)), want);
+        assert_eq!(briefs(&end(&mut rig, notify_shard)), want);
         assert!(rig.register(Ok(Registered::default())).is_empty());
     }
 }

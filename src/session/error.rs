@@ -1,8 +1,9 @@
-//! What a client did that ends its connection, and the Reason Code for each.
+//! The errors that end a connection, and the Reason Code for each.
 
 use crate::mqtt::ReasonCode;
 
-/// An offence of the peer, or a refusal by the outside, that ends the connection. The text goes to an MQTT 5 client as Reason String.
+/// A protocol violation or a refusal that ends the connection. MQTT 5 clients get the text as the
+/// Reason String.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Violation {
     #[error("empty client identifier is not allowed here")]
@@ -19,15 +20,15 @@ pub(super) enum Violation {
     WillQoSNotSupported,
     #[error("will retain is not supported")]
     WillRetainNotSupported,
-    #[error("will payload is not UTF-8 as its payload format indicator says")]
+    #[error("will payload is marked as UTF-8 but is not valid UTF-8")]
     WillPayloadFormatInvalid,
-    /// MQTT 3 cannot be told of another one.
+    /// MQTT 3 has no Server Keep Alive to override the client's value.
     #[error("keep alive is 0 or above the maximum")]
     KeepAliveRefused,
-    /// Names what has them.
-    #[error("control or non-character in {0}")]
+    /// Holds the name of the field.
+    #[error("control character or non-character in {0}")]
     Discouraged(&'static str),
-    #[error("all clients are to use another server")]
+    #[error("this server redirects all clients to another server")]
     Moved,
     #[error("authentication method is not the one of CONNECT")]
     AuthenticationMethodChanged,
@@ -37,18 +38,18 @@ pub(super) enum Violation {
     AuthenticationTimeout,
     #[error("authentication as another user")]
     AnotherUser,
-    #[error("authentication data is larger than the client takes")]
+    #[error("AUTH exceeds the client's maximum packet size")]
     AuthTooLarge,
-    /// Of a re-authentication.
+    /// A re-authentication failed.
     #[error("authentication failed")]
     NotAuthenticated(ReasonCode),
     #[error("the will may not be published")]
     WillNotAuthorized,
     #[error("second CONNECT")]
     SecondConnect,
-    #[error("packet that only a server sends")]
+    #[error("packet type is not allowed from a client")]
     ServerPacket,
-    #[error("AUTH that nobody waits for")]
+    #[error("unexpected AUTH packet")]
     UnexpectedAuth,
     #[error("topic of PUBLISH is not a valid topic name")]
     TopicInvalid,
@@ -72,7 +73,7 @@ pub(super) enum Violation {
     QoSNotSupported,
     #[error("retained messages are not supported")]
     RetainNotSupported,
-    #[error("payload is not UTF-8 as its payload format indicator says")]
+    #[error("payload is marked as UTF-8 but is not valid UTF-8")]
     PayloadFormatInvalid,
     #[error("receive maximum exceeded")]
     ReceiveMaximumExceeded,
@@ -90,22 +91,22 @@ pub(super) enum Violation {
     NoLocalShared,
     #[error("session expiry interval raised from 0")]
     SessionExpiryRaised,
-    #[error("reason code of DISCONNECT that only a server sends")]
+    #[error("DISCONNECT reason code is not allowed from a client")]
     DisconnectCode,
-    #[error("too many packets before their turn")]
+    #[error("too many packets are waiting for a CONNACK, SUBACK or UNSUBACK")]
     BacklogFull,
-    /// Same words as HiveMQ's (spec/hivemq.md 9.4).
+    /// The text matches HiveMQ's.
     #[error("The client was idle for too long without sending an MQTT control packet.")]
     KeepAliveTimeout,
-    #[error("what the client proved itself by has expired")]
+    #[error("credentials have expired")]
     CredentialsExpired,
-    /// A verdict from the outside after which the connection does not go on.
+    /// The caller refused a request in a way that ends the connection.
     #[error("{}", .0.name())]
     Refused(ReasonCode),
 }
 
 impl Violation {
-    /// The code of the DISCONNECT or CONNACK (spec/hivemq.md 9.1, 9.8).
+    /// The code of the DISCONNECT or CONNACK.
     pub(super) fn reason_code(self) -> ReasonCode {
         match self {
             Self::ClientIdEmpty | Self::ClientIdTooLong => ReasonCode::ClientIdentifierNotValid,

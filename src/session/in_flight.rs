@@ -1,14 +1,15 @@
-//! What is in flight to a client, by Packet Identifier.
+//! The messages in flight to a client, by Packet Identifier.
 //!
-//! Identifiers are dealt in rising order and acknowledged in the same, as a rule: a sorted ring takes one in at its end and gives one up at its
-//! front. Any other order moves entries, of which there are no more than the send window has places.
+//! Identifiers are usually assigned and acknowledged in ascending order, so a sorted ring buffer
+//! only pushes at the back and pops at the front. Any other order shifts entries, at most one send
+//! window of them.
 
 use std::collections::VecDeque;
 
 use super::lazy_box::LazyBox;
 use crate::mqtt::packet::PacketId;
 
-/// Places that a connection with nothing in flight may keep memory for.
+/// Capacity that an empty map may keep allocated.
 const IDLE_CAPACITY: usize = 16;
 
 #[derive(Debug)]
@@ -36,7 +37,7 @@ impl<T> InFlightMap<T> {
         self.0.existing()?.get_mut(at).map(|(_, value)| value)
     }
 
-    /// An identifier that is in use keeps what it has.
+    /// Does nothing if the identifier is in use.
     pub(super) fn insert(&mut self, id: PacketId, value: T) {
         match self.search(id) {
             Err(at) if at == self.len() => self.0.push_back((id, value)),

@@ -1,10 +1,12 @@
-//! Messages from the client: PUBLISH in, PUBACK, PUBREC and PUBCOMP out (MQTT 5 sections 3.3 to 3.7, 4.3, 4.6, 4.9).
+//! Messages from the client: PUBLISH in; PUBACK, PUBREC and PUBCOMP out (MQTT 5 sections 3.3 to
+//! 3.7, 4.3, 4.6, 4.9).
 //!
-//! Acknowledgements leave in the order in which the messages came, whatever the order of the verdicts: each PUBLISH above QoS 0
-//! takes a place in a line, and the line moves while its head has a verdict.
+//! Acknowledgements are sent in the order the messages arrived, even if routing finishes out of
+//! order. Each QoS 1 or 2 PUBLISH joins a queue of pending acknowledgements, which advances while
+//! its head has a verdict.
 //!
-//! A QoS 2 Packet Identifier is in use from its PUBLISH to the PUBCOMP (or the failing PUBREC). For a session that outlives its
-//! connection the shard stores the identifier with the message, else it lives here only.
+//! A QoS 2 Packet Identifier is in use from PUBLISH until PUBCOMP or a failing PUBREC. For a
+//! persistent session, the shard also stores it with the message.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use super::topic_alias::TopicAliases;
 use crate::mqtt::packet::{PacketId, Publish};
 use crate::mqtt::{Message, Origin, Packet, QoS, ReasonCode, topic_name};
 
-/// Places that an idle connection's line may keep memory for.
+/// Capacity that an empty acknowledgement queue may keep allocated.
 const IDLE_ACKS_CAPACITY: usize = 16;
 
 /// The inbound side of a connection.
@@ -34,7 +36,7 @@ pub(super) struct Inbound {
     unacknowledged: usize,
 }
 
-/// One acknowledgement to come.
+/// An acknowledgement that has not been sent yet.
 #[derive(Debug)]
 struct PendingAck {
     packet_id: PacketId,
@@ -45,9 +47,9 @@ struct PendingAck {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Puback,
-    /// Of the PUBLISH that opened the exchange.
+    /// For the PUBLISH that opened the exchange.
     Pubrec,
-    /// Of a repeated PUBLISH.
+    /// For a repeated PUBLISH.
     PubrecAgain,
 }
 
@@ -71,9 +73,9 @@ struct Exchange {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// PUBREC has not left. A client that sends PUBREL without waiting for it is served afterwards.
+    /// PUBREC is not sent yet. An early PUBREL sets `released` and is handled afterwards.
     AwaitVerdict { released: bool },
-    /// PUBREC left.
+    /// PUBREC was sent.
     AwaitPubrel,
     /// PUBREL is being stored.
     Releasing,
@@ -94,7 +96,7 @@ impl Inbound {
         self.exchanges.existing()?.get_mut(&packet_id)
     }
 
-    /// Acknowledgements that wait.
+    /// Number of pending acknowledgements.
     pub(super) fn awaited_len(&self) -> usize {
         self.acks.len()
     }
@@ -117,7 +119,7 @@ impl Inbound {
         }
     }
 
-    /// Notes a verdict; false where no place waits for the ticket.
+    /// Records a verdict. Returns false if no acknowledgement waits for the ticket.
     fn set_verdict(&mut self, ticket: Ticket, code: ReasonCode) -> bool {
         let Some(index) = self.acks.iter().position(|p| p.verdict == Verdict::Awaited(ticket)) else {
             return false;
@@ -139,7 +141,7 @@ impl Inbound {
         }
     }
 
-    /// The head of the line, if its turn has come.
+    /// Pops the first pending acknowledgement if its verdict is known.
     fn pop(&mut self) -> Option<(PacketId, Kind, ReasonCode)> {
         let Verdict::Known(code) = self.acks.front()?.verdict else { return None };
         self.acks.existing()?.pop_front().map(|p| (p.packet_id, p.kind, code))
@@ -156,7 +158,7 @@ impl Connected {
                 if self.breaks_payload_format(&message) {
                     return Err(Violation::PayloadFormatInvalid);
                 }
-                // QoS 0 has no acknowledgement to carry the refusal (spec/hivemq.md 7.5).
+                // QoS 0 has no acknowledgement to carry the refusal.
                 if !self.may_publish(&message) {
                     return Err(Violation::Refused(ReasonCode::NotAuthorized));
                 }
@@ -197,7 +199,7 @@ impl Connected {
         self.send_ready_acks(out)
     }
 
-    /// Asks for the message to be routed, unless it is refused here already.
+    /// Requests routing of the message, unless it is refused here.
     fn route(&mut self, message: Message, receive: Option<PacketId>, out: &mut Vec<Effect>) -> Verdict {
         if self.breaks_payload_format(&message) {
             return Verdict::Known(ReasonCode::PayloadFormatInvalid);
@@ -210,23 +212,24 @@ impl Connected {
         Verdict::Awaited(ticket)
     }
 
-    /// The outside's answer to a PUBLISH. For QoS 0 only a refusal matters, and no answer need come.
+    /// Handles the routing result of a PUBLISH. For QoS 0 it is optional, and only a refusal has an
+    /// effect.
     pub(super) fn publish_answered(&mut self, ticket: Ticket, code: ReasonCode, out: &mut Vec<Effect>) -> Result<(), Violation> {
         if self.inbound.set_verdict(ticket, code) {
             return self.send_ready_acks(out);
         }
-        // QoS 0 has no acknowledgement to carry the refusal (spec/hivemq.md 7.5).
+        // QoS 0 has no acknowledgement to carry the refusal.
         if code == ReasonCode::NotAuthorized && self.has_issued(ticket) {
             return Err(Violation::Refused(code));
         }
         Ok(())
     }
 
-    /// Sends the acknowledgements whose turn has come [MQTT-4.6.0-2] [MQTT-4.6.0-3].
+    /// Sends the acknowledgements that are ready, in order [MQTT-4.6.0-2] [MQTT-4.6.0-3].
     fn send_ready_acks(&mut self, out: &mut Vec<Effect>) -> Result<(), Violation> {
         while let Some((packet_id, kind, code)) = self.inbound.pop() {
             if code.is_error() && !self.peer.protocol.is_v5() {
-                // MQTT 3 cannot say no.
+                // MQTT 3 has no negative acknowledgement.
                 return Err(Violation::Refused(code));
             }
             match kind {
@@ -242,7 +245,7 @@ impl Connected {
                 self.pubrec_sent(packet_id, code, out);
             }
             if code == ReasonCode::NotAuthorized {
-                // spec/hivemq.md 7.5, 9.8: the acknowledgement says it, then the connection ends.
+                // Like HiveMQ, send the acknowledgement and then disconnect.
                 return Err(Violation::Refused(code));
             }
         }
@@ -267,8 +270,8 @@ impl Connected {
     /// PUBREL from the client.
     pub(super) fn pubrel(&mut self, packet_id: PacketId, out: &mut Vec<Effect>) {
         let Some(exchange) = self.inbound.exchange(packet_id) else {
-            // Never seen, or forgotten after a crash: the client is done with it too (MQTT 5 section 4.13.2). MQTT 3 says the same
-            // without a code.
+            // The identifier is unknown, perhaps after a crash. PUBCOMP lets the client finish
+            // (MQTT 5 section 4.13.2). MQTT 3 sends it without the code.
             self.peer.send(Packet::Pubcomp(ack(packet_id, ReasonCode::PacketIdentifierNotFound)), out);
             return;
         };
@@ -280,12 +283,12 @@ impl Connected {
                 out.push(Effect::Release { ticket, packet_id });
             }
             Step::AwaitPubrel => self.complete(packet_id, out),
-            // The PUBCOMP to come answers both.
+            // One PUBCOMP answers both PUBRELs.
             Step::Releasing => {}
         }
     }
 
-    /// The shard forgot the identifier.
+    /// The shard has released the identifier.
     pub(super) fn release_answered(&mut self, ticket: Ticket, out: &mut Vec<Effect>) {
         if let Some(PendingRequest::Release(packet_id)) = self.take_pending(ticket, |q| matches!(q, PendingRequest::Release(_))) {
             self.complete(packet_id, out);
@@ -303,7 +306,8 @@ impl Connected {
         }
     }
 
-    /// Counts a message against the Receive Maximum that CONNACK announced; MQTT 3 was announced none [MQTT-3.3.4-7].
+    /// Counts a message against the server's Receive Maximum, which does not apply to MQTT 3
+    /// [MQTT-3.3.4-7].
     fn count_one(&mut self) -> Result<(), Violation> {
         let full = self.inbound.unacknowledged >= usize::from(self.settings.server_receive_maximum);
         if full && self.peer.protocol.is_v5() {
@@ -313,7 +317,7 @@ impl Connected {
         Ok(())
     }
 
-    /// Checks a PUBLISH (spec/hivemq.md 9.8) and makes a message of it.
+    /// Validates a PUBLISH and converts it to a message.
     fn check(&mut self, publish: Publish, now: Now) -> Result<Message, Violation> {
         let settings = &self.settings;
         let properties = publish.properties;
@@ -322,7 +326,7 @@ impl Connected {
             return Err(Violation::SubscriptionIdentifierInPublish);
         }
         let alias = properties.topic_alias;
-        // Checked before an alias can stand for it. [MQTT-3.3.2-2]
+        // Check the topic before an alias is bound to it [MQTT-3.3.2-2].
         if !publish.topic.is_empty() {
             check_topic(&publish.topic, settings)?;
         }
@@ -369,14 +373,15 @@ fn check_topic(topic: &str, settings: &SessionSettings) -> Result<(), Violation>
         return Err(Violation::TopicTooLong);
     }
     settings.check_text(topic, "topic name")?;
-    // spec/hivemq.md 4.7
+    // Only the broker publishes to `$` topics.
     if topic_name::is_reserved(topic) {
         return Err(Violation::TopicReserved);
     }
     Ok(())
 }
 
-/// The Message Expiry Interval in force, seconds: the publisher's, but not above the configured maximum; `None` never expires.
+/// The Message Expiry Interval in force, seconds: the publisher's, but not above the configured
+/// maximum; `None` never expires.
 pub(super) fn capped_expiry(requested_s: Option<u32>, settings: &SessionSettings) -> Option<u32> {
     match (requested_s, settings.message_expiry_max_s) {
         (Some(requested), Some(max)) => Some(requested.min(max)),
@@ -384,7 +389,7 @@ pub(super) fn capped_expiry(requested_s: Option<u32>, settings: &SessionSettings
     }
 }
 
-/// Whether the payload is not the UTF-8 it is said to be, where that is checked.
+/// Whether validation is on and a payload marked as UTF-8 is not valid UTF-8.
 pub(super) fn breaks_payload_format(indicator: Option<bool>, payload: &[u8], settings: &SessionSettings) -> bool {
     settings.payload_format_validation && indicator == Some(true) && std::str::from_utf8(payload).is_err()
 }

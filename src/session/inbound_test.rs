@@ -1,4 +1,4 @@
-//! Messages from the client.
+//! Tests of messages from the client.
 
 use bytes::Bytes;
 
@@ -254,7 +254,6 @@ fn qos_2_of_a_session_that_outlives_the_connection_is_stored() {
 
 #[test]
 fn received_identifiers_of_a_resumed_session_are_known() {
-    // cases.md 36
     let registered = Registered { session_present: true, received_packet_ids: vec![id(9), id(10)] };
     let mut rig = Rig::resumed(settings(), persistent(V5), registered);
     assert_eq!(briefs(&rig.publish(Publish { dup: true, ..publish("t", Q2, 9) })), ["PUBREC 9 00"]);
@@ -320,7 +319,7 @@ fn a_pubrel_that_does_not_wait_for_its_pubrec_is_served_after_it() {
 
 #[test]
 fn a_pubrel_for_an_unknown_identifier_is_answered_and_the_connection_goes_on() {
-    // cases.md 32; the MQTT 3 encoder leaves the code out.
+    // The MQTT 3 encoder leaves the code out.
     for version in VERSIONS {
         let mut rig = Rig::of(version);
         assert_eq!(briefs(&rig.packet(pubrel(4321))), ["PUBCOMP 4321 92"]);
@@ -330,7 +329,6 @@ fn a_pubrel_for_an_unknown_identifier_is_answered_and_the_connection_goes_on() {
 
 #[test]
 fn overlapping_exchanges_complete_in_any_order() {
-    // cases.md 39, 40
     let mut rig = Rig::of(V5);
     let mut ticket = 0;
     for round in 0..1_000_u16 {
@@ -351,7 +349,6 @@ fn overlapping_exchanges_complete_in_any_order() {
 
 #[test]
 fn one_message_above_the_receive_maximum_ends_an_mqtt_5_connection() {
-    // cases.md 38
     for qos in [Q1, Q2] {
         let mut rig = Rig::of(V5);
         for packet_id in 1..=10 {
@@ -374,13 +371,13 @@ fn the_receive_maximum_counts_what_is_not_acknowledged() {
     for round in 0..10 {
         rig.publish(publish("t", Q1, 1));
         rig.publish(publish("t", Q2, 2));
-        // The same message again is not one more.
+        // A resend does not count again.
         rig.publish(Publish { dup: true, ..publish("t", Q2, 2) });
         assert_eq!(briefs(&rig.published(2 * round + 1, ReasonCode::Success)), ["PUBACK 1 00"]);
         assert_eq!(briefs(&rig.published(2 * round + 2, ReasonCode::Success)), ["PUBREC 2 00", "PUBREC 2 00"]);
         assert_eq!(briefs(&rig.packet(pubrel(2))), ["PUBCOMP 2 00"]);
     }
-    // PUBREC alone does not give it back.
+    // PUBREC alone does not restore the quota.
     for packet_id in [1, 2] {
         rig.publish(publish("t", Q2, packet_id));
         assert_eq!(rig.published(u64::from(packet_id) + 20, ReasonCode::Success).len(), 1);
@@ -406,7 +403,7 @@ fn reading_stops_while_too_many_verdicts_are_awaited() {
         rig.publish(publish("t", Q1, taken));
     }
     assert_eq!(taken, 256);
-    assert_eq!(rig.machine.next_timeout(), None, "the client is not heard, so it cannot be silent");
+    assert_eq!(rig.machine.next_timeout(), None, "the timer is suspended while the client is not read");
     rig.advance(1_000_000);
     rig.published(1, ReasonCode::Success);
     assert!(rig.machine.wants_input());

@@ -1,13 +1,13 @@
-//! Keep Alive (MQTT 5 section 3.1.2.10, spec/hivemq.md 9.4).
+//! Keep Alive (MQTT 5 section 3.1.2.10).
 
 use super::error::Violation;
 use super::settings::KeepAlivePolicy;
 use crate::mqtt::ProtocolVersion;
 
-/// The clock of one connection's Keep Alive.
+/// The Keep Alive timer of one connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct KeepAlive {
-    /// One and a half times the interval, or what is configured; 0 = off.
+    /// The interval times the configured multiplier (1.5 by default); 0 disables the timer.
     timeout_ms: u64,
     last_received_ms: u64,
 }
@@ -17,27 +17,29 @@ impl KeepAlive {
         Self { timeout_ms: u64::from(interval_s) * u64::from(multiplier_milli), last_received_ms: now_ms }
     }
 
-    /// Bytes came, or reading goes on after it was held back.
+    /// Restarts the timer when bytes arrive or reading resumes.
     pub(super) fn restart(&mut self, now_ms: u64) {
         self.last_received_ms = now_ms;
     }
 
-    /// Nobody listened for so long.
+    /// Extends the deadline by the time that reading was paused.
     pub(super) fn pause(&mut self, paused_ms: u64) {
         self.last_received_ms = self.last_received_ms.saturating_add(paused_ms);
     }
 
-    /// Monotonic ms; `None` never.
+    /// Monotonic ms; `None` if the timer is disabled.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
-        // One more, since both times are cut to whole milliseconds: never before [MQTT-3.1.2-22].
+        // Add 1 ms because both times are truncated, and the timeout must never be early
+        // [MQTT-3.1.2-22].
         (self.timeout_ms > 0).then(|| self.last_received_ms.saturating_add(self.timeout_ms).saturating_add(1))
     }
 }
 
-/// The interval in force, seconds, and the Server Keep Alive where the client is told one [MQTT-3.2.2-21].
+/// Returns the effective interval in seconds, and the Server Keep Alive to send, if any
+/// [MQTT-3.2.2-21].
 ///
 /// # Errors
-/// An MQTT 3 client that cannot be told of another interval, where the policy refuses it.
+/// The policy refuses an MQTT 3 client whose interval it cannot override.
 pub(super) fn negotiate(
     requested_s: u16,
     protocol: ProtocolVersion,
@@ -48,7 +50,7 @@ pub(super) fn negotiate(
         KeepAlivePolicy::HiveMq { max_s, allow_unlimited } => {
             Some(max_s).filter(|max_s| requested_s > *max_s || unlimited && !allow_unlimited)
         }
-        // Also for a client that asks for the same.
+        // Sent even if the client requested the same value.
         KeepAlivePolicy::Emqx { server_s } => server_s,
         KeepAlivePolicy::Mosquitto { max_s } => max_s.filter(|max_s| requested_s > *max_s || unlimited),
     };
@@ -63,8 +65,9 @@ pub(super) fn negotiate(
 mod tests {
     use super::*;
 
-    /// What the probes of the seed found (Mqttable, "MQTT Keep Alive", 6 October 2026): three brokers, with and without a policy of
-    /// 10 s, each asked for 0, 10 and 30 s. The interval in force; `told` where MQTT 5 is told it.
+    /// The observed behaviour of three brokers (Mqttable, "MQTT Keep Alive", 6 October 2026), with
+    /// and without a policy of 10 s, for requests of 0, 10 and 30 s. `overridden` means that
+    /// CONNACK carries a Server Keep Alive.
     #[test]
     fn each_policy_does_what_its_broker_was_seen_to_do() {
         use ProtocolVersion::{V3_1, V3_1_1, V5};

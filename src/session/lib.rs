@@ -1,16 +1,17 @@
-//! One client's protocol state machine, sans-I/O: packets and verdicts in, effects out.
+//! The sans-I/O protocol state machine of one connection: packets and responses in, effects out.
 //!
-//! The machine never waits: where it needs an outside verdict it emits an effect with a [`Ticket`] and goes on when the answer
-//! comes. It knows no socket and no clock; [`Now`] is handed in (monotonic for timers, wall clock to stamp).
+//! The machine never waits. When it needs an outside decision, it emits an effect with a [`Ticket`]
+//! and continues when the response arrives. It has no socket or clock; the caller passes in
+//! [`Now`].
 //!
-//! `machine` holds the states and the interface, `connected` the state of a running connection; each other file holds one role of it.
+//! The caller must:
 //!
-//! The caller's duties:
-//! - it decodes the next packet only while [`Machine::wants_input`] says so, and stops reading the socket meanwhile;
-//! - it hands in everything decodable before it reports the end of the stream with `handle_closed`;
-//! - it answers every question, with a failure where it cannot do better: a message may wait for the answer to a SUBSCRIBE, and the
-//!   keep-alive clock for both;
-//! - it keeps the machine until [`Effect::Close`]: the end of a stream waits in line behind what came before it.
+//! - Read and decode packets only while [`Machine::wants_input`] is true.
+//! - Pass in all decodable input before it calls `handle_closed`.
+//! - Answer every request, with a failure if necessary. A PUBLISH can wait for a SUBSCRIBE, and the
+//!   Keep Alive timer for both.
+//! - Keep the machine until [`Effect::Close`], because the end of the stream is queued behind
+//!   earlier input.
 
 #![cfg_attr(
     test,

@@ -1,14 +1,15 @@
-//! How long a client may stay: until what it has proved expires.
+//! Ends a connection when its credentials expire.
 //!
-//! The expiry is a moment of the wall clock, which may be set meanwhile, or go on while the machine sleeps; a timer counts by the other one. So the
-//! wall clock decides, and is looked at again at least every ten minutes.
+//! The expiry is a wall clock time, but timers use the monotonic clock. The wall clock can be
+//! adjusted, and keeps running while the host is suspended, so it is checked at least every ten
+//! minutes.
 
 use super::machine::Now;
 use crate::auth::Principal;
 
 const CHECK_INTERVAL_MS: u64 = 600_000;
 
-/// The end of what a principal may do.
+/// The expiry of a principal's credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Lifetime {
     /// Wall clock, ms.
@@ -18,12 +19,12 @@ pub(super) struct Lifetime {
 }
 
 impl Lifetime {
-    /// `None`: it does not end.
+    /// Returns `None` if the credentials never expire.
     pub(super) fn of(principal: &Principal, now: Now) -> Option<Self> {
         principal.expires_at_ms().map(|ends_at_ms| Self { ends_at_ms, check_at_ms: 0 }.checked_at(now))
     }
 
-    /// When to look at it, monotonic ms.
+    /// The time of the next check, monotonic ms.
     pub(super) fn deadline_ms(self) -> u64 {
         self.check_at_ms
     }
@@ -32,7 +33,7 @@ impl Lifetime {
         self.ends_at_ms <= now.wall_ms
     }
 
-    /// To be looked at again.
+    /// Schedules the next check.
     pub(super) fn checked_at(self, now: Now) -> Self {
         let left_ms = self.ends_at_ms.saturating_sub(now.wall_ms).min(CHECK_INTERVAL_MS);
         Self { check_at_ms: now.mono_ms.saturating_add(left_ms), ..self }
@@ -57,10 +58,10 @@ mod tests {
         let lifetime = until(50_000, at(7, 20_000));
         assert_eq!(lifetime.deadline_ms(), 30_007);
         assert!(!lifetime.is_over(at(30_007, 49_999)) && lifetime.is_over(at(30_007, 50_000)));
-        // The clock was set back by an hour: there is an hour more to wait, of which ten minutes at first.
+        // The clock was set back, so the next check is in ten minutes.
         let back = until(5_000_000, at(0, 4_000_000)).checked_at(at(600_000, 1_000_000));
         assert_eq!(back.deadline_ms(), 1_200_000);
-        // Set forward: over at the next look.
+        // The clock was set forward, so the next check finds it expired.
         assert!(back.is_over(at(1_200_000, 9_000_000)));
     }
 

@@ -1,4 +1,4 @@
-//! The machine: its states, named by what they await, and its interface.
+//! The states and the public interface of the protocol machine.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,12 +18,13 @@ use crate::mqtt::codec::DecodeError;
 use crate::mqtt::packet::Connect;
 use crate::mqtt::{Delivery, Packet, ProtocolVersion, ReasonCode, Source};
 
-/// Inputs that wait for their turn: for the registration, or for the answer to a SUBSCRIBE before a PUBLISH. A caller that obeys
-/// `wants_input` never comes near it.
+/// Limit on inputs that wait for the registration, or behind a PUBLISH that waits for a SUBSCRIBE.
+/// A caller that obeys `wants_input` never reaches it.
 const BACKLOG_LEN_MAX: usize = 64;
 
-/// The largest CONNECT, bytes: a stranger's memory is not a client's. All fields of their largest size together have less than 0.7 MB; the
-/// rest is for User Properties, which have no size of their own.
+/// Maximum size of CONNECT in bytes, which limits the memory of unauthenticated clients. All fields
+/// at their maximum total under 0.7 MB. The rest is for User Properties, which the protocol does
+/// not limit.
 const CONNECT_SIZE_MAX_BYTES: usize = 1024 * 1024;
 
 /// Time as handed to the machine.
@@ -35,31 +36,31 @@ pub struct Now {
     pub wall_ms: u64,
 }
 
-/// One connection's protocol state. After [`Effect::Close`] nothing more comes out of it.
+/// One connection's protocol state. It emits nothing after [`Effect::Close`].
 #[derive(Debug)]
 pub struct Machine {
     settings: Arc<SessionSettings>,
-    /// Kept beside the state: what leaves last is encoded after the state is gone.
+    /// Kept outside `state`, because the last packet is encoded after the state is dropped.
     protocol: Option<ProtocolVersion>,
     state: State,
-    /// What came before its turn, in order.
+    /// Inputs that cannot be processed yet, in order.
     backlog: LazyBox<VecDeque<Input>>,
 }
 
 #[derive(Debug)]
 enum State {
-    /// Monotonic ms; `None` waits for ever.
+    /// The deadline is in monotonic ms; `None` waits forever.
     AwaitConnect {
         deadline_ms: Option<u64>,
     },
-    /// It is not known yet who the client is; its shard knows nothing of it.
+    /// The client is not authenticated yet, and its shard is not involved.
     Authenticating(Box<Authentication>),
     AwaitRegistration(Box<Negotiated>),
     Connected(Box<Connected>),
     Closed,
 }
 
-/// What the peer did, in the order in which it did it.
+/// An input from the peer.
 #[derive(Debug)]
 enum Input {
     Packet(Packet),
@@ -75,7 +76,7 @@ impl Machine {
         Self { settings, protocol: None, state: State::AwaitConnect { deadline_ms }, backlog: LazyBox::default() }
     }
 
-    /// The version to encode and decode with, once CONNECT said it; stays after the end.
+    /// The protocol version, known from CONNECT on. It stays available after the close.
     pub fn protocol(&self) -> Option<ProtocolVersion> {
         self.protocol
     }
@@ -91,13 +92,15 @@ impl Machine {
         matches!(self.state, State::Closed)
     }
 
-    /// Whether the next packet may be decoded and handed in, and the socket read. False while a plain login or the registration is awaited, while
-    /// too many questions are open, while a PUBLISH waits for the SUBACK before it, and after the end. It changes with each
-    /// packet and with each answer. While it is false the Keep Alive clock stands still, since the client is not heard.
+    /// Whether the caller may read the socket and pass in the next packet.
+    ///
+    /// It is false during a plain login or the registration, while too many requests are pending,
+    /// while a PUBLISH waits for an earlier SUBACK, and after the close. Any packet or response can
+    /// change it. The Keep Alive timer is suspended while it is false.
     pub fn wants_input(&self) -> bool {
         match &self.state {
             State::AwaitConnect { .. } => true,
-            // A client that may not speak is heard, or it would go unnoticed [MQTT-3.1.2-30].
+            // Keep reading, to detect packets that are not allowed before CONNACK [MQTT-3.1.2-30].
             State::Authenticating(authentication) => authentication.is_exchange(),
             State::AwaitRegistration(negotiated) => negotiated.method.is_some() && self.backlog.is_empty(),
             State::Closed => false,
@@ -105,8 +108,8 @@ impl Machine {
         }
     }
 
-    /// Takes one packet. `assigned_id` makes the client id for a CONNECT with an empty one (the caller brings uniqueness; the machine
-    /// has no randomness).
+    /// Handles one packet. `assigned_id` must return a unique client id, for a CONNECT with an
+    /// empty one.
     pub fn handle_packet(&mut self, packet: Packet, assigned_id: &dyn Fn() -> String, now: Now, out: &mut Vec<Effect>) {
         if !matches!(self.state, State::AwaitConnect { .. }) {
             return self.handle_input(Input::Packet(packet), now, out);
@@ -118,27 +121,29 @@ impl Machine {
         }
     }
 
-    /// Any bytes arrived, also a part of a packet: restarts the keep-alive clock (spec/hivemq.md 9.4).
+    /// Restarts the Keep Alive timer when any bytes arrive, even part of a packet.
     pub fn handle_bytes(&mut self, now: Now) {
         if let State::Connected(connected) = &mut self.state {
             connected.keep_alive.restart(now.mono_ms);
         }
     }
 
-    /// The broker does not read for the moment, for a reason of its own, and the peer may have spoken: restarts the keep-alive clock.
+    /// Restarts the Keep Alive timer while the broker is not reading, since the peer may have sent
+    /// data.
     pub fn restart_keep_alive(&mut self, now: Now) {
         self.handle_bytes(now);
     }
 
-    /// The broker did not read for so long, by its own choice: the Keep Alive clock stood still (spec/hivemq.md 9.10).
+    /// Extends the Keep Alive deadline by the time that the broker paused reading.
     pub fn handle_pause(&mut self, paused_ms: u64) {
         if let State::Connected(connected) = &mut self.state {
             connected.keep_alive.pause(paused_ms);
         }
     }
 
-    /// The peer sent what is no packet. `connect_version` is the version of a broken CONNECT as far as it could be read; it is
-    /// not looked at once a CONNECT was taken. What a refusal is to be encoded in is then `protocol`.
+    /// Handles undecodable input. `connect_version` is the version of a malformed CONNECT, if it
+    /// could be read, and is ignored after CONNECT. Encode any refusal in the version that
+    /// `protocol` then returns.
     pub fn handle_decode_error(
         &mut self,
         error: &DecodeError,
@@ -159,8 +164,8 @@ impl Machine {
         }
     }
 
-    /// The peer closed, or the socket failed, and everything decodable was handed in. What waits for its turn keeps it: the end
-    /// may come only with a later answer, so the machine is kept until `Effect::Close`.
+    /// Handles the end of the stream, after all decodable input was passed in. Backlogged input is
+    /// processed first, so keep the machine until `Effect::Close`.
     pub fn handle_closed(&mut self, now: Now, out: &mut Vec<Effect>) {
         match self.state {
             State::AwaitConnect { .. } => self.close(out),
@@ -168,10 +173,12 @@ impl Machine {
         }
     }
 
-    /// The broker ends the connection at once: takeover (0x8E), administrative (0x98), shutdown (0x8B), lost shard (0x88) and so on.
-    /// For a takeover and a lost incarnation the shard already knows: then no `Effect::End` is emitted (`tell_shard` false), nor is one of a
-    /// client that was not let in yet.
-    /// While the registration is awaited, `Effect::End` follows a `Register` that may still be refused.
+    /// Ends the connection at once, for example on takeover (0x8E), administrative action (0x98),
+    /// shutdown (0x8B) or an unavailable shard (0x88).
+    ///
+    /// Pass `notify_shard = false` if the shard already knows, as after a takeover or a lost
+    /// incarnation. Then no `Effect::End` is emitted, and none is for an unauthenticated client.
+    /// During registration, `Effect::End` follows a `Register` that may still be refused.
     pub fn disconnect(&mut self, code: ReasonCode, reason: &str, notify_shard: bool, _now: Now, out: &mut Vec<Effect>) {
         self.backlog.clear();
         match std::mem::replace(&mut self.state, State::Closed) {
@@ -195,7 +202,7 @@ impl Machine {
         }
     }
 
-    /// Answer to `Effect::Authenticate`; one that nobody waits for changes nothing.
+    /// Answer to `Effect::Authenticate`. An unexpected one is ignored.
     pub fn handle_authenticated(&mut self, verdict: Verdict, now: Now, out: &mut Vec<Effect>) {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Authenticating(authentication) if authentication.awaits_verdict() => {
@@ -227,7 +234,8 @@ impl Machine {
         };
         let connack = std::mem::take(&mut negotiated.connack);
         if !connect::accept(&negotiated.peer, registered.session_present, connack, out) {
-            // Whatever the client was to be told does not fit what it takes: it would never know that it is connected.
+            // CONNACK exceeds the client's Maximum Packet Size, so the client could never learn
+            // that it is connected.
             return self.finish(end::by_server(ReasonCode::PacketTooLarge), out);
         }
         // [MQTT-3.2.2-4]: without a session there is nothing to resume.
@@ -237,15 +245,17 @@ impl Machine {
         self.drain_backlog(now, out);
     }
 
-    /// The registration that is awaited may have taken effect or not: the client is told nothing, as if the broker had failed.
+    /// Closes without a CONNACK, as a broker failure would, because the outcome of the registration
+    /// is unknown.
     pub fn registration_unknown(&mut self, out: &mut Vec<Effect>) {
         if matches!(self.state, State::AwaitRegistration(_)) {
             self.close(out);
         }
     }
 
-    /// Answer to `Effect::Publish`: Success, NoMatchingSubscribers, or a failure. Acknowledgements leave in the order the
-    /// messages came [MQTT-4.6.0-2]. A failure ends a connection of MQTT 3, and NotAuthorized that of any version.
+    /// Answer to `Effect::Publish`: Success, NoMatchingSubscribers, or a failure. Acknowledgements
+    /// leave in the order the messages came [MQTT-4.6.0-2]. A failure ends a connection of MQTT 3,
+    /// and NotAuthorized that of any version.
     pub fn handle_published(&mut self, ticket: Ticket, code: ReasonCode, now: Now, out: &mut Vec<Effect>) {
         self.answer(now, out, |connected, out| connected.publish_answered(ticket, code, out));
     }
@@ -258,7 +268,8 @@ impl Machine {
         });
     }
 
-    /// Answer to `Effect::Subscribe`: one code for each subscription of the effect (a granted QoS or a failure).
+    /// Answer to `Effect::Subscribe`: one code for each subscription of the effect (a granted QoS
+    /// or a failure).
     pub fn handle_subscribed(&mut self, ticket: Ticket, codes: &[ReasonCode], now: Now, out: &mut Vec<Effect>) {
         self.answer(now, out, |connected, out| connected.subscribe_answered(ticket, codes, out));
     }
@@ -278,7 +289,8 @@ impl Machine {
         }
     }
 
-    /// Messages of QoS above 0 that may be sent now (send quota, MQTT 5 section 4.9, and `max_inflight`); 0 unless connected.
+    /// Messages of QoS above 0 that may be sent now (send quota, MQTT 5 section 4.9, and
+    /// `max_inflight`); 0 unless connected.
     pub fn send_quota(&self) -> usize {
         match &self.state {
             State::Connected(connected) => connected.outbound.send_quota(),
@@ -286,8 +298,9 @@ impl Machine {
         }
     }
 
-    /// Sends a message; the caller asked `send_quota` for QoS above 0. False, with nothing emitted, where the Packet Identifier
-    /// of a `Source::Queue` is still in use, or the quota is 0: try again after an acknowledgement. False also unless connected.
+    /// Sends a message; the caller asked `send_quota` for QoS above 0. False, with nothing emitted,
+    /// where the Packet Identifier of a `Source::Queue` is still in use, or the quota is 0: try
+    /// again after an acknowledgement. False also unless connected.
     #[must_use]
     pub fn deliver(&mut self, delivery: Delivery, now: Now, out: &mut Vec<Effect>) -> bool {
         match &mut self.state {
@@ -296,15 +309,15 @@ impl Machine {
         }
     }
 
-    /// A resumed session's queue entry whose PUBREC is stored: sends PUBREL again [MQTT-4.4.0-1]. It takes its place in the
-    /// window like a message.
+    /// Resends PUBREL for a resumed queue entry whose PUBREC is stored [MQTT-4.4.0-1]. It counts
+    /// against the send window.
     pub fn resume_release(&mut self, seq: u64, _now: Now, out: &mut Vec<Effect>) {
         if let State::Connected(connected) = &mut self.state {
             connected.outbound.resume_release(seq, &connected.peer, out);
         }
     }
 
-    /// When `handle_timeout` is due next, monotonic ms; `None` never.
+    /// When to call `handle_timeout` next, in monotonic ms; `None` if no timer is running.
     pub fn next_timeout(&self) -> Option<u64> {
         match &self.state {
             State::AwaitConnect { deadline_ms } => *deadline_ms,
@@ -319,7 +332,8 @@ impl Machine {
         }
     }
 
-    /// A timer ran out: no CONNECT in time, authentication, keep alive, expiry. Nothing happens before `next_timeout`.
+    /// Handles the CONNECT, authentication, Keep Alive and credential expiry timers. It does
+    /// nothing before `next_timeout`.
     pub fn handle_timeout(&mut self, now: Now, out: &mut Vec<Effect>) {
         if self.next_timeout().is_none_or(|due| now.mono_ms < due) {
             return;
@@ -365,7 +379,7 @@ impl Machine {
         }
     }
 
-    /// The outside's answer about a CONNECT.
+    /// Handles the verdict on a CONNECT.
     fn finish_authentication(&mut self, mut authentication: Authentication, verdict: Verdict, now: Now, out: &mut Vec<Effect>) {
         let peer = authentication.negotiated.peer;
         match verdict {
@@ -388,14 +402,14 @@ impl Machine {
         }
     }
 
-    /// Refuses a CONNECT, and what came behind it [MQTT-3.1.4-6].
+    /// Refuses a CONNECT and discards the packets sent after it [MQTT-3.1.4-6].
     fn refuse(&mut self, peer: &Peer, code: ReasonCode, reason: &str, out: &mut Vec<Effect>) {
         self.backlog.clear();
         self.state = State::Closed;
         connect::refuse_with_reference(peer, self.settings.redirect_connect(code), reason, out);
     }
 
-    /// Takes what a client with an Authentication Method did before CONNACK.
+    /// Handles input during enhanced authentication, before CONNACK.
     fn handle_exchange(&mut self, input: Input, now: Now, out: &mut Vec<Effect>) {
         let State::Authenticating(authentication) = &mut self.state else { return };
         match input {
@@ -412,7 +426,7 @@ impl Machine {
         }
     }
 
-    /// Takes what the peer did after CONNECT, now or when its turn comes.
+    /// Processes input after CONNECT, or adds it to the backlog.
     fn handle_input(&mut self, input: Input, now: Now, out: &mut Vec<Effect>) {
         let waits = match &self.state {
             State::AwaitConnect { .. } | State::Closed => return,
@@ -427,7 +441,8 @@ impl Machine {
             },
             State::AwaitRegistration(_) => true,
             State::Connected(connected) => match &input {
-                // The client's side of deliveries stands apart from what it asks for.
+                // Acknowledgements and pings do not depend on the client's own requests, so they
+                // skip the backlog.
                 Input::Packet(Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_) | Packet::Pingreq) => false,
                 Input::Packet(Packet::Publish(_)) if connected.subscriptions_are_changing() => true,
                 Input::Packet(_) | Input::Broken(_) | Input::StreamEnded => !self.backlog.is_empty(),
@@ -442,7 +457,7 @@ impl Machine {
         self.backlog.push_back(input);
     }
 
-    /// Takes what waited, as far as its turn has come.
+    /// Processes the backlog until an input has to wait again.
     fn drain_backlog(&mut self, now: Now, out: &mut Vec<Effect>) {
         loop {
             let State::Connected(connected) = &self.state else {
@@ -470,17 +485,18 @@ impl Machine {
                 Err(violation) => self.fail(violation, now, out),
             },
             Input::StreamEnded => self.finish(end::lost(), out),
-            // A CONNECT too, the second one [MQTT-3.1.0-2]; and DISCONNECT has no code for a version.
+            // This is a second CONNECT [MQTT-3.1.0-2], and DISCONNECT has no code for an
+            // unsupported version.
             Input::Broken(DecodeError::UnsupportedProtocolVersion { .. }) => self.fail(Violation::SecondConnect, now, out),
             Input::Broken(error) => match error.reason_code() {
                 Some(code) => self.disconnect(code, &error.to_string(), true, now, out),
-                // Closed without DISCONNECT (spec/hivemq.md 9.8), recorded all the same.
+                // Close without DISCONNECT, but still record the reason.
                 None => self.finish(end::by_server(ReasonCode::MalformedPacket), out),
             },
         }
     }
 
-    /// Takes an answer from the outside, and what waited for it.
+    /// Handles a response from the caller, then the input that waited for it.
     fn answer(
         &mut self,
         now: Now,
@@ -494,7 +510,7 @@ impl Machine {
             Err(violation) => self.fail(violation, now, out),
         }
         if !wanted_input && self.wants_input() {
-            // The client was not heard because nobody listened (spec/hivemq.md 9.10).
+            // The client's silence does not count while the broker was not reading.
             self.handle_bytes(now);
         }
     }
@@ -508,7 +524,7 @@ impl Machine {
         self.close(out);
     }
 
-    /// Called once, by what ends the connection.
+    /// Emits `Effect::Close`. It is called at most once.
     fn close(&mut self, out: &mut Vec<Effect>) {
         self.backlog.clear();
         self.state = State::Closed;

@@ -1,4 +1,4 @@
-//! What comes before its turn: packets behind a CONNECT that is being registered, messages behind a SUBSCRIBE that is not answered.
+//! Tests of the backlog: packets behind a pending CONNECT, and messages behind a pending SUBSCRIBE.
 
 use super::Machine;
 use super::effect::Registered;

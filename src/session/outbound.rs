@@ -1,7 +1,9 @@
-//! Messages to the client: PUBLISH out, PUBACK, PUBREC and PUBCOMP in (MQTT 5 sections 3.3 to 3.7, 4.3, 4.4, 4.9).
+//! Messages to the client: PUBLISH out; PUBACK, PUBREC and PUBCOMP in (MQTT 5 sections 3.3 to 3.7,
+//! 4.3, 4.4, 4.9).
 //!
-//! The Packet Identifier of an entry of the session's replicated queue is a function of its position; identifiers of the upper
-//! half are dealt round robin to the rest. Nothing is sent twice on one connection.
+//! An entry of the session's replicated queue gets a Packet Identifier derived from its position.
+//! Other messages get identifiers from the upper half of the range, round robin. No message is sent
+//! twice on one connection.
 
 use std::num::NonZeroU16;
 
@@ -25,12 +27,12 @@ pub(super) struct Outbound {
     /// Messages of QoS above 0 that may be in flight.
     window: u32,
     in_flight: InFlightMap<InFlight>,
-    /// The identifier dealt last to a source other than the session's queue.
+    /// The identifier last assigned to a message that is not from the session's queue.
     last_assigned: u16,
     aliases: SentAliases,
 }
 
-/// A message under way.
+/// A message in flight.
 #[derive(Debug)]
 struct InFlight {
     source: Source,
@@ -57,9 +59,10 @@ impl Outbound {
         (self.window as usize).saturating_sub(self.in_flight.len())
     }
 
-    /// Sends a delivery, or reports why it is over without being sent. False, with nothing emitted, where it has to wait.
+    /// Sends a delivery, or reports it as expired or dropped. Returns false, without any effect, if
+    /// it has to wait.
     pub(super) fn deliver(&mut self, delivery: Delivery, peer: &Peer, now: Now, out: &mut Vec<Effect>) -> bool {
-        // A QoS 2 message once sent goes to its end, expired or not [MQTT-4.3.3-7].
+        // A QoS 2 delivery that has begun completes even if the message has expired [MQTT-4.3.3-7].
         let begun = delivery.dup && delivery.qos == QoS::ExactlyOnce;
         if !begun && delivery.message.is_expired(now.wall_ms) {
             // [MQTT-3.3.2-5]
@@ -93,13 +96,13 @@ impl Outbound {
         true
     }
 
-    /// The packet that is to be sent, with a Topic Alias where one serves; `None` where it is too large. An alias stands for a topic
-    /// only once it is sent.
+    /// Builds the packet, with a Topic Alias if useful. Returns `None` if it is too large. An alias
+    /// is recorded only if the packet is sent.
     fn within_size(&mut self, publish: Publish, topic: &str, peer: &Peer) -> Option<Packet> {
         let mut choice = self.aliases.choose(topic);
         let mut packet = with_alias(publish, choice);
         if matches!(choice, Choice::Set(_)) && !peer.fits(&packet) {
-            // Setting the alias is what made it too large, perhaps.
+            // The packet may fit without the alias property.
             choice = Choice::None;
             if let Packet::Publish(publish) = &mut packet {
                 publish.properties.topic_alias = None;
@@ -132,7 +135,8 @@ impl Outbound {
         let packet_id = ack.packet_id;
         let failed = ack.reason_code.is_error();
         let Some(in_flight) = self.in_flight.get_mut(packet_id) else {
-            // A failure is answered by nothing; anything else is told that the exchange is over (MQTT 5 section 4.13.2).
+            // Ignore a failing PUBREC. Otherwise reply that the identifier is unknown (MQTT 5
+            // section 4.13.2).
             if !failed {
                 send_pubrel(packet_id, ReasonCode::PacketIdentifierNotFound, peer, out);
             }
@@ -188,7 +192,8 @@ impl Outbound {
         match source {
             Source::Queue { seq } => Some(queue_packet_id(*seq)).filter(|id| !self.in_flight.contains(*id)),
             Source::Local | Source::Share { .. } | Source::Member { .. } => {
-                // At most `in_flight.len()` steps find a used one, and the window is far smaller than the range.
+                // At most `in_flight.len()` steps find a used one, and the window is far smaller
+                // than the range.
                 let first = QUEUE_ID_MAX + 1;
                 let from = self.last_assigned.checked_add(1).unwrap_or(first);
                 let ids = (from..=u16::MAX).chain(first..from);
@@ -198,7 +203,8 @@ impl Outbound {
     }
 }
 
-/// The Packet Identifier of the session's queue entry `seq`: the same on every connection and every node.
+/// The Packet Identifier of the session's queue entry `seq`: the same on every connection and every
+/// node.
 fn queue_packet_id(seq: u64) -> PacketId {
     let offset = seq.saturating_sub(1) % u64::from(QUEUE_ID_MAX);
     u16::try_from(offset).map_or(NonZeroU16::MIN, |offset| NonZeroU16::MIN.saturating_add(offset))

@@ -1,4 +1,4 @@
-//! Messages to the client.
+//! Tests of messages to the client.
 
 use std::sync::Arc;
 
@@ -139,7 +139,6 @@ fn a_queue_entry_waits_while_its_identifier_is_in_use() {
 
 #[test]
 fn nothing_above_the_quota_is_sent() {
-    // cases.md 43
     let mut wanted = connect(V5);
     wanted.properties.receive_maximum = Some(2);
     let mut rig = Rig::connected(settings(), wanted);
@@ -213,7 +212,6 @@ fn a_failing_pubrec_completes_the_delivery() {
 
 #[test]
 fn acknowledgements_of_nothing_are_let_pass() {
-    // cases.md 32
     for version in VERSIONS {
         let mut rig = Rig::of(version);
         assert!(rig.packet(puback(5)).is_empty());
@@ -262,7 +260,6 @@ fn more_resumed_releases_than_the_window_only_hold_messages_back() {
 
 #[test]
 fn an_expired_delivery_is_not_sent() {
-    // cases.md 50, 33
     let table = [
         // QoS, dup, interval, waited ms, sent
         (Q0, false, 2, 1_999, true),
@@ -384,7 +381,8 @@ fn a_resend_on_a_new_connection_carries_its_topic() {
 }
 
 proptest::proptest! {
-    /// What a client makes of packets and aliases is what was to be delivered, whatever was too large on the way.
+    /// The client resolves every sent packet to the right topic, even if oversized packets were
+    /// dropped in between.
     #[test]
     fn a_client_that_resolves_aliases_finds_the_topics_that_were_meant(
         max in 0_u16..4,

@@ -1,5 +1,5 @@
-//! Two connections, the shard between them and both clients on one thread: a QoS 2 message is delivered exactly once although
-//! either connection is lost at any moment.
+//! Simulates a publisher, a subscriber and their shard on one thread. A QoS 2 message must be
+//! delivered exactly once, although either connection can be lost at any moment.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::mqtt::{Delivery, Message, Packet, ReasonCode, Source};
 struct Sender {
     next: u32,
     to_send: u32,
-    /// The message under way, and whether its PUBREC came.
+    /// The message in flight, and whether its PUBREC arrived.
     under_way: Option<(u32, bool)>,
 }
 
@@ -38,12 +38,12 @@ impl Sender {
         Some(Self::publish(self.next - 1, false))
     }
 
-    /// What it says first on a new connection [MQTT-4.4.0-1].
+    /// The packet that it resends on a new connection [MQTT-4.4.0-1].
     fn resume(&self) -> Option<Packet> {
         self.under_way.map(|(number, received)| if received { pubrel(SENDER_ID) } else { Self::publish(number, true) })
     }
 
-    fn hear(&mut self, packet: &Packet) -> Option<Packet> {
+    fn receive(&mut self, packet: &Packet) -> Option<Packet> {
         match packet {
             Packet::Pubrec(p) => {
                 assert_eq!(p.reason_code, ReasonCode::Success);
@@ -67,7 +67,7 @@ struct Receiver {
 }
 
 impl Receiver {
-    fn hear(&mut self, packet: &Packet) -> Option<Packet> {
+    fn receive(&mut self, packet: &Packet) -> Option<Packet> {
         match packet {
             Packet::Publish(p) => {
                 let packet_id = p.packet_id?;
@@ -94,7 +94,8 @@ struct Entry {
     dup: bool,
 }
 
-/// Both sessions as the shard holds them, both clients, and the broker's ends of their connections: 0 sends, 1 receives.
+/// Both sessions as the shard holds them, both clients, and the broker's ends of their connections:
+/// 0 sends, 1 receives.
 struct World {
     received: BTreeSet<PacketId>,
     queue: VecDeque<Entry>,
@@ -163,12 +164,12 @@ impl World {
         }
     }
 
-    /// Carries an effect out; a connection that is gone hears no answer.
+    /// Carries out an effect. A closed connection gets no response.
     fn carry_out(&mut self, side: usize, effect: Effect, alive: bool) {
         let answers = match effect {
             Effect::Send(packet) => {
-                let said = if side == 0 { self.sender.hear(&packet) } else { self.receiver.hear(&packet) };
-                self.to_broker[side].extend(said);
+                let reply = if side == 0 { self.sender.receive(&packet) } else { self.receiver.receive(&packet) };
+                self.to_broker[side].extend(reply);
                 return;
             }
             Effect::Publish { ticket, message, receive } => {
@@ -198,8 +199,8 @@ impl World {
         self.effects[side].extend(answers);
     }
 
-    /// A connection is lost with all that was on its way to the client, and made anew. What it asked of the shard got there,
-    /// or did not.
+    /// Drops a connection with its undelivered packets, and reconnects. Its pending commands may or
+    /// may not have reached the shard.
     fn cut(&mut self, side: usize, asked_in_time: bool) {
         for effect in std::mem::take(&mut self.effects[side]) {
             if asked_in_time && !matches!(effect, Effect::Send(_)) {
@@ -236,7 +237,7 @@ proptest! {
         for choice in steps.into_iter().chain(calm) {
             world.step(choice);
         }
-        // Then nothing fails any more, and all comes to its end.
+        // Finally, run to completion without faults.
         for _ in 0..200 {
             for choice in 0..6 {
                 world.step(choice);

@@ -1,4 +1,4 @@
-//! What the peer can take, and sending within it.
+//! Sends packets within the limits that the client set in CONNECT.
 
 use bytestring::ByteString;
 
@@ -16,7 +16,8 @@ pub(super) const PROTOCOL_MAX_PACKET_SIZE_BYTES: u32 = 268_435_460;
 pub(super) struct Peer {
     pub(super) protocol: ProtocolVersion,
     max_packet_size_bytes: u32,
-    /// Whether packets other than PUBLISH, CONNACK and DISCONNECT may explain themselves.
+    /// Whether packets other than PUBLISH, CONNACK and DISCONNECT may carry a Reason String or User
+    /// Properties.
     problem_information: bool,
 }
 
@@ -36,8 +37,9 @@ impl Peer {
         Self { protocol, max_packet_size_bytes: PROTOCOL_MAX_PACKET_SIZE_BYTES, problem_information: false }
     }
 
-    /// Sends a packet if the peer may be sent it. The Reason String goes first where it does not fit, the User Properties next
-    /// [MQTT-3.2.2-19] [MQTT-3.4.2-2] [MQTT-3.14.2-3]; a packet that is still too large is not sent [MQTT-3.1.2-24]: false.
+    /// Sends a packet. If it is too large, drops the Reason String and then the User Properties
+    /// [MQTT-3.2.2-19] [MQTT-3.4.2-2] [MQTT-3.14.2-3]. Returns false, without sending, if it is
+    /// still too large [MQTT-3.1.2-24].
     pub(super) fn send(&self, mut packet: Packet, out: &mut Vec<Effect>) -> bool {
         if !self.problem_information
             && let Some((reason_string, user_properties)) = explanation(&mut packet)
@@ -69,14 +71,14 @@ impl Peer {
         fits
     }
 
-    /// Whether the whole packet, fixed header included, is within the peer's Maximum Packet Size, and within the protocol's
-    /// (what cannot be encoded has no length).
+    /// Whether the packet can be encoded and is within the peer's Maximum Packet Size, including
+    /// the fixed header.
     pub(super) fn fits(&self, packet: &Packet) -> bool {
         (1..=self.max_packet_size_bytes as usize).contains(&encoded_len(packet, self.protocol))
     }
 }
 
-/// The name of a packet that is missed by nobody but its client.
+/// The name of an acknowledgement packet; `None` for other packets.
 fn acknowledgement(packet: &Packet) -> Option<&'static str> {
     match packet {
         Packet::Puback(_) => Some("PUBACK"),
@@ -97,7 +99,7 @@ fn acknowledgement(packet: &Packet) -> Option<&'static str> {
     }
 }
 
-/// An acknowledgement that names its failure.
+/// An acknowledgement, with a Reason String if it reports a failure.
 pub(super) fn ack(packet_id: PacketId, code: ReasonCode) -> PublishAck {
     PublishAck { reason_string: failure_text(code), ..PublishAck::new(packet_id, code) }
 }
@@ -107,7 +109,8 @@ pub(super) fn failure_text(code: ReasonCode) -> Option<ByteString> {
     code.is_error().then(|| ByteString::from_static(code.name()))
 }
 
-/// Reason String and User Properties of a packet that carries them only where problem information was asked for.
+/// Reason String and User Properties of a packet that carries them only where problem information
+/// was asked for.
 fn explanation(packet: &mut Packet) -> Option<(&mut Option<ByteString>, &mut UserProperties)> {
     match packet {
         Packet::Puback(p) | Packet::Pubrec(p) | Packet::Pubrel(p) | Packet::Pubcomp(p) => {

@@ -1,4 +1,4 @@
-//! Whatever comes in whatever order: the machine keeps its promises.
+//! Property tests: the machine keeps its invariants for any sequence of inputs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ enum Op {
     Other(Packet),
     Answer { nth: usize, code: ReasonCode },
     WrongAnswer(u64),
-    Judged(Verdict),
+    Authenticated(Verdict),
     Registered(Result<Registered, ReasonCode>),
     Deliver { qos: QoS, source: Source, dup: bool },
     Stored { nth: usize },
@@ -102,7 +102,7 @@ fn op() -> impl Strategy<Value = Op> {
         30 => (any::<usize>(), code()).prop_map(|(nth, code)| Op::Answer { nth, code }),
         1 => (0..40_u64).prop_map(Op::WrongAnswer),
         3 => auth,
-        8 => verdict.prop_map(Op::Judged),
+        8 => verdict.prop_map(Op::Authenticated),
         4 => registered.prop_map(Op::Registered),
         30 => (qos(), source(), any::<bool>()).prop_map(|(qos, source, dup)| Op::Deliver { qos, source, dup }),
         10 => any::<usize>().prop_map(|nth| Op::Stored { nth }),
@@ -119,10 +119,10 @@ fn op() -> impl Strategy<Value = Op> {
 /// What an observer of the effects knows.
 #[derive(Default)]
 struct Observer {
-    /// Questions without an answer.
+    /// Pending requests.
     open: Vec<(Ticket, Kind)>,
     last_ticket: u64,
-    /// Identifiers under way to the client.
+    /// Identifiers in flight to the client.
     in_flight: BTreeMap<u16, Source>,
     /// PUBREC reported and not yet confirmed.
     storing: Vec<Source>,
@@ -261,7 +261,7 @@ fn perform(rig: &mut Rig, observer: &mut Observer, op: Op) -> Vec<Effect> {
             assert!(all.is_empty());
             all
         }
-        Op::Judged(verdict) => {
+        Op::Authenticated(verdict) => {
             if !std::mem::take(&mut observer.asked) {
                 return vec![];
             }
@@ -330,9 +330,9 @@ proptest! {
         }
         rig.ask(wanted);
         observer.asked = true;
-        let finish_authentication = Op::Judged(Verdict::Accept { principal: Arc::default(), data: None });
+        let accepted = Op::Authenticated(Verdict::Accept { principal: Arc::default(), data: None });
         let registered = Op::Registered(Ok(Registered::default()));
-        for op in before.into_iter().chain([finish_authentication]).chain(early).chain([registered]).chain(ops) {
+        for op in before.into_iter().chain([accepted]).chain(early).chain([registered]).chain(ops) {
             let effects = perform(&mut rig, &mut observer, op);
             observer.see(version, &effects);
             prop_assert_eq!(rig.machine.is_closed(), observer.closed);

@@ -1,5 +1,5 @@
-//! The rows of spec/hivemq.md 9.1, 9.3 and 9.8 from bytes to effects: what each offence is told in MQTT 5 and in MQTT 3, codec and machine
-//! together. Differences from HiveMQ are marked with their reason.
+//! Tests the codec and the machine together, from bytes to effects: the response to each violation
+//! in MQTT 5 and MQTT 3. Differences from HiveMQ are marked with their reason.
 
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
@@ -13,7 +13,8 @@ use crate::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 const V3_1: ProtocolVersion = ProtocolVersion::V3_1;
 
-/// A row: settings, then what is sent, then the Reason Code of MQTT 5 (CONNACK or DISCONNECT) and the return code of MQTT 3 (CONNACK).
+/// A row: settings, then what is sent, then the Reason Code of MQTT 5 (CONNACK or DISCONNECT) and
+/// the return code of MQTT 3 (CONNACK).
 struct Row {
     name: &'static str,
     shape: fn(&mut SessionSettings),
@@ -122,7 +123,6 @@ fn a_connect_with_properties_that_break_a_rule_is_refused() {
         ),
         (0x90, |_| (), |c| will_of(c, |w| w.properties.response_topic = Some("a/#".into()))),
         (0x81, |_| (), |c| will_of(c, |w| w.properties.response_topic = Some("a\u{7f}".into()))),
-        // spec/hivemq.md 9.1
         (0x95, |_| (), |c| c.properties.user_properties = vec![("k".repeat(60_000).into(), "v".repeat(60_000).into()); 44]),
     ];
     for (code, shape, change) in rows {
@@ -147,7 +147,7 @@ fn a_first_packet_that_is_no_good_connect_is_answered_where_its_version_can_be_k
         bytes
     };
     let table: [(Vec<u8>, &[u8]); 8] = [
-        // spec/hivemq.md 9.1: HiveMQ closes without a word. 3.1.1 section 3.1.2.2 has an answer for it, so that is given.
+        // HiveMQ closes without a packet. 3.1.1 section 3.1.2.2 defines a response, so it is sent.
         (connect(b"MQTT", 6), &[0x20, 3, 0, 0x84, 0]),
         (connect(b"MQTT", 3), &[0x20, 2, 0, 1]),
         (connect(b"MQIsdp", 4), &[0x20, 2, 0, 1]),
@@ -207,7 +207,7 @@ fn what_ends_a_connection_is_told_mqtt_5_and_closes_mqtt_3() {
         ("wildcard", |s| s.wildcard_subscriptions = false, subscribe_row("a/+", |_| ()), 0xA2),
         ("shared", |s| s.shared_subscriptions = false, subscribe_row("$share/g/a", |_| ()), 0x9E),
         ("unsubscribe with a control character", |_| (), Packet::Unsubscribe(Box::new(unsubscribe(7, &["a\u{2}"]))), 0x81),
-        // HiveMQ closes without DISCONNECT; MQTT 5 section 4.13 lets it be said.
+        // HiveMQ closes without DISCONNECT; MQTT 5 section 4.13 allows sending one.
         ("second CONNECT", |_| (), Packet::Connect(Box::new(connect(V5))), 0x82),
     ];
     for (name, shape, packet, code) in all {
@@ -290,7 +290,7 @@ fn with_utf8_validation_properties_and_payloads_may_hold_any_text() {
     assert!(matches!(effects[..], [Effect::Publish { .. }]), "{effects:?}");
 }
 
-/// Section 3.1.2.11.6: only who asks gets it, and only where there is one.
+/// Section 3.1.2.11.6: it is sent only if requested and configured.
 #[test]
 fn response_information_goes_to_those_who_ask() {
     let template = || Some("responses/${{clientid}}/".into());
@@ -395,7 +395,6 @@ fn mqtt_3_return_codes_are_those_of_the_table() {
     }
 }
 
-/// spec/hivemq.md 9.2.
 #[test]
 fn topic_alias_maximum_is_announced_while_there_is_memory() {
     let announced = |memory| {
@@ -430,7 +429,7 @@ fn answers_of_mqtt_3_1_are_those_of_its_time() {
     feed(&mut rig, b"\x82\x0A\x00\x07\x00\x01a\x01\x00\x01b\x01");
     let denied = rig.subscribed(1, &[ReasonCode::GrantedQoS1, ReasonCode::NotAuthorized]);
     assert_eq!(answer(&denied, V3_1), (Vec::new(), true));
-    // A long client id is none of our business; an empty one is refused.
+    // A long client id is accepted; an empty one is refused.
     let long = Connect { client_id: "c".repeat(200).into(), ..connect(V3_1) };
     Rig::new(settings()).connect(long);
     let empty = Connect { client_id: ByteString::new(), ..connect(V3_1) };

@@ -1,9 +1,9 @@
-//! Topic Aliases towards the client (MQTT 5 section 3.3.2.3.4): which PUBLISH sets one, and which one makes way.
+//! Chooses Topic Aliases for messages to the client (MQTT 5 section 3.3.2.3.4).
 //!
-//! A topic gets an alias when it is sent the second time within a short while, so that topics used once cost nothing. With all aliases
-//! in use, a clock goes round them: each newcomer takes one credit from the alias under the hand, a use gives some back, and only
-//! an alias without credit makes way. So more topics in turn than there are aliases leave most of them in place, instead of each driving
-//! out the next; setting an alias costs bytes, using it saves them.
+//! A topic gets an alias on its second recent use, so topics used once cost nothing. When all
+//! aliases are taken, a clock algorithm picks one to replace: each new topic takes a credit from
+//! the alias under the hand, each use adds credit, and only an alias without credit is replaced. So
+//! cycling through more topics than aliases does not thrash the table.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,31 +11,32 @@ use bytestring::ByteString;
 
 use super::alias_memory::{AliasMemory, Held};
 
-/// The property takes three bytes each time, and three more are paid to set the alias: a topic longer than both is worth one.
+/// The alias property costs three bytes per use and three to set it, so shorter topics gain
+/// nothing.
 const TOPIC_LEN_MIN: usize = 7;
 /// Topics remembered to recognise their second use.
 const SEEN_LEN_MAX: usize = 64;
-/// Newcomers that an alias outlasts for each use of it, and at most.
+/// Credit that an alias earns per use, up to `CREDIT_MAX`.
 const CREDIT_PER_USE: u8 = 3;
 const CREDIT_MAX: u8 = 12;
 
-/// What is done for one PUBLISH.
+/// The alias decision for one PUBLISH.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Choice {
-    /// The topic goes as it is.
+    /// Send the topic only.
     None,
-    /// The alias goes, and the topic does not.
+    /// Send the alias only.
     Use(u16),
-    /// Both go, and the alias stands for the topic from then on.
+    /// Send both, which binds the alias to the topic.
     Set(u16),
 }
 
-/// The aliases of one connection; they end with it, so a resend on a new one begins with none.
+/// The outbound aliases of one connection. A new connection starts with none.
 #[derive(Debug, Default)]
 pub(super) struct SentAliases {
     max: u16,
     memory: AliasMemory,
-    /// Made with the first message: many clients only publish.
+    /// Created on first use, because many clients only publish.
     table: Option<Box<Table>>,
 }
 
@@ -43,11 +44,11 @@ pub(super) struct SentAliases {
 struct Table {
     max: usize,
     by_topic: BTreeMap<ByteString, usize>,
-    /// By alias - 1.
+    /// Indexed by alias - 1.
     slots: Vec<Slot>,
-    /// The slot that the next newcomer looks at.
+    /// The clock hand: the next slot to consider for replacement.
     hand: usize,
-    /// Hashes of topics without alias that were sent lately.
+    /// Hashes of recently sent topics that have no alias.
     seen: VecDeque<u64>,
     held: Held,
 }
@@ -59,13 +60,13 @@ struct Slot {
 }
 
 impl SentAliases {
-    /// At most `max` aliases: no more than the client's Topic Alias Maximum [MQTT-3.1.2-26], and none where it announced none
-    /// [MQTT-3.1.2-27].
+    /// At most `max` aliases: no more than the client's Topic Alias Maximum [MQTT-3.1.2-26], and
+    /// none where it announced none [MQTT-3.1.2-27].
     pub(super) fn new(max: u16, memory: &AliasMemory) -> Self {
         Self { max, memory: memory.clone(), table: None }
     }
 
-    /// Chooses for a PUBLISH to this topic; nothing stands for anything before `sent` says that it left.
+    /// Chooses how to send a topic. No alias is bound until `sent` is called.
     pub(super) fn choose(&mut self, topic: &str) -> Choice {
         if self.max == 0 || topic.len() < TOPIC_LEN_MIN {
             return Choice::None;
@@ -74,7 +75,7 @@ impl SentAliases {
         self.table.get_or_insert_with(new).choose(topic)
     }
 
-    /// The PUBLISH left as chosen.
+    /// Records that the PUBLISH was sent as chosen.
     pub(super) fn sent(&mut self, topic: &str, choice: Choice) {
         if let Some(table) = &mut self.table {
             table.sent(topic, choice);
@@ -107,7 +108,7 @@ impl Table {
     }
 
     fn set(&mut self, index: usize, topic: &str) {
-        // A copy of its own: the topic is a slice of a packet that it must not keep alive.
+        // Copy the topic, so that it does not keep its packet in memory.
         let topic = ByteString::from(topic);
         let slot = Slot { topic: topic.clone(), credit: CREDIT_PER_USE };
         match self.slots.get_mut(index) {
@@ -122,7 +123,7 @@ impl Table {
         self.by_topic.insert(topic, index);
     }
 
-    /// Whether the topic was sent lately; it was from now on.
+    /// Records the topic, and returns whether it was sent recently.
     fn was_seen(&mut self, topic: &str) -> bool {
         let hash = hash(topic);
         if let Some(index) = self.seen.iter().position(|seen| *seen == hash) {
@@ -141,12 +142,13 @@ impl Table {
         self.seen.push_back(hash);
     }
 
-    /// The slot under the hand where it has no credit left; one credit less where it has.
+    /// Returns the slot under the hand if it has no credit. Otherwise takes one credit and
+    /// advances.
     fn turn_hand(&mut self) -> Option<usize> {
         let index = self.hand;
         let slot = self.slots.get_mut(index)?;
         if slot.credit == 0 {
-            // The hand stays: should the PUBLISH not leave, the next newcomer finds the same place.
+            // Keep the hand here, so that the slot is offered again if the PUBLISH is not sent.
             return Some(index);
         }
         slot.credit -= 1;
@@ -159,7 +161,7 @@ fn alias_of(index: usize) -> Option<u16> {
     u16::try_from(index + 1).ok()
 }
 
-/// FNV-1a. Two topics with one hash get an alias one use early, no more.
+/// FNV-1a. A collision only gives a topic its alias one use early.
 fn hash(topic: &str) -> u64 {
     topic.bytes().fold(0xCBF2_9CE4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3))
 }
@@ -222,7 +224,8 @@ mod tests {
                 };
             }
         }
-        // The best that four aliases can do for twelve topics in turn is a third of what three bytes save.
+        // The best that four aliases can do for twelve topics in turn is a third of what three
+        // bytes save.
         assert!(spent * 100 < plain * 80, "{spent} of {plain}");
     }
 

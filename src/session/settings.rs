@@ -1,4 +1,4 @@
-//! Limits a session obeys, all from `config.xml` (spec/hivemq.md 1.5, 1.6).
+//! The settings from `config.xml` that apply to a connection.
 
 use bytestring::ByteString;
 
@@ -19,11 +19,11 @@ pub struct SessionSettings {
     pub max_packet_size_bytes: u32,
     pub server_receive_maximum: u16,
     pub keep_alive_policy: KeepAlivePolicy,
-    /// Keep Alives of silence before a connection is closed, in thousandths; 1,500 or more.
+    /// The Keep Alive timeout as a multiple of the interval, in thousandths; at least 1,500.
     pub keep_alive_multiplier_milli: u32,
-    /// From clients; 0 where topic aliases are off.
+    /// Limit on inbound topic aliases; 0 disables them.
     pub topic_alias_max: u16,
-    /// Towards each client; 0 where they are off.
+    /// Limit on outbound topic aliases per client; 0 disables them.
     pub sent_topic_alias_max: u16,
     /// Shared by all connections of the node.
     pub alias_memory: AliasMemory,
@@ -37,22 +37,22 @@ pub struct SessionSettings {
     pub retained_messages: bool,
     pub allow_empty_client_id: bool,
     pub payload_format_validation: bool,
-    /// Whether control characters and non-characters make names malformed (spec/hivemq.md 1.6).
+    /// Whether control characters and non-characters make names malformed.
     pub utf8_validation: bool,
     pub allow_request_problem_information: bool,
     pub max_client_id_length: u16,
     pub max_topic_length: u16,
     /// Milliseconds from accept to CONNECT.
     pub no_connect_idle_timeout_ms: u64,
-    /// Upper bound of messages in flight to one client (spec/hivemq.md 2.5): 50.
+    /// Limit on messages in flight to one client; the broker uses 50.
     pub max_inflight: u16,
 }
 
-/// Where clients are sent that cannot stay (MQTT 5 section 4.11).
+/// The server that clients are redirected to (MQTT 5 section 4.11).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerReference {
     pub reference: ByteString,
-    /// A node that stops sends its clients there.
+    /// Whether to redirect clients when the node shuts down.
     pub at_shutdown: bool,
     pub refuse: RefuseConnections,
 }
@@ -61,23 +61,24 @@ pub struct ServerReference {
 const CLIENT_ID: &str = "${{clientid}}";
 
 impl SessionSettings {
-    /// Refuses a name that holds control or non-characters where they are not wanted; `what` names it.
+    /// Refuses control characters and non-characters, if UTF-8 validation is on. `what` names the
+    /// field.
     pub(super) fn check_text(&self, text: &str, what: &'static str) -> Result<(), Violation> {
         if self.utf8_validation && has_discouraged(text) { Err(Violation::Discouraged(what)) } else { Ok(()) }
     }
 
-    /// The Response Information of a client. `None` where its id would make something else of it than the start of one topic name.
+    /// A client's Response Information. `None` if it is not configured, or if the client id would
+    /// make it an invalid Topic Name.
     pub(super) fn response_information_of(&self, client_id: &str) -> Option<ByteString> {
         let template = self.response_information.as_ref()?;
         let information = template.replace(CLIENT_ID, client_id);
         topic_name::is_valid(&information).then(|| information.into())
     }
 
-    /// The code with which a connection ends, and the Server Reference beside it.
+    /// The Reason Code and Server Reference for a DISCONNECT.
     pub(super) fn redirect_disconnect(&self, code: ReasonCode) -> (ReasonCode, Option<ByteString>) {
         let Some(server) = &self.server_reference else { return (code, None) };
         match code {
-            // spec/hivemq.md 9.8
             ReasonCode::ServerShuttingDown if server.at_shutdown => {
                 (ReasonCode::UseAnotherServer, Some(server.reference.clone()))
             }
@@ -86,7 +87,7 @@ impl SessionSettings {
         }
     }
 
-    /// The same for a CONNECT that is refused.
+    /// The Reason Code and Server Reference for a refused CONNECT.
     pub(super) fn redirect_connect(&self, code: ReasonCode) -> (ReasonCode, Option<ByteString>) {
         use ReasonCode as C;
         let unavailable = matches!(

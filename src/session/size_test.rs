@@ -1,4 +1,4 @@
-//! The client's Maximum Packet Size and its wish for problem information.
+//! Tests of the client's Maximum Packet Size and Request Problem Information.
 
 use std::sync::Arc;
 
@@ -41,7 +41,6 @@ fn reason_string(packet: &Packet) -> Option<&str> {
 
 #[test]
 fn a_delivery_as_large_as_the_limit_is_sent_and_one_byte_more_is_not() {
-    // cases.md 83, 84
     for (qos, source) in [(Q0, Source::Local), (Q1, Source::Queue { seq: 1 }), (Q2, Source::Local)] {
         let mut sizes = Vec::new();
         for payload_len in 80..100 {
@@ -223,8 +222,8 @@ fn a_success_is_not_explained() {
     assert_eq!(effects, [Effect::Send(Packet::Puback(want))]);
 }
 
-/// [MQTT-3.2.2-20] [MQTT-3.4.2-3] [MQTT-3.5.2-3] [MQTT-3.6.2-3] [MQTT-3.7.2-3] [MQTT-3.9.2-2] [MQTT-3.11.2-2] [MQTT-3.14.2-4] [MQTT-3.15.2-3],
-/// and the same of the reason strings.
+/// [MQTT-3.2.2-20] [MQTT-3.4.2-3] [MQTT-3.5.2-3] [MQTT-3.6.2-3] [MQTT-3.7.2-3] [MQTT-3.9.2-2]
+/// [MQTT-3.11.2-2] [MQTT-3.14.2-4] [MQTT-3.15.2-3], and the same of the reason strings.
 #[test]
 fn reason_strings_and_then_user_properties_give_way_to_the_maximum_packet_size() {
     let words = || Some(ByteString::from_static("a reason of some length"));
@@ -274,7 +273,8 @@ fn reason_strings_and_then_user_properties_give_way_to_the_maximum_packet_size()
         };
         assert_eq!(sent(full), Some((full, whole.clone())));
         let (without_words, packet) = sent(full - 1).unwrap();
-        // Identifier, length and text of the reason string; lengths of the packet and its properties may shrink, too.
+        // Identifier, length and text of the reason string; lengths of the packet and its
+        // properties may shrink, too.
         assert!((full - 29..=full - 26).contains(&without_words), "{packet:?}");
         let (bare, packet) = sent(without_words - 1).unwrap();
         assert!(bare <= without_words - 14, "{packet:?}");

@@ -1,7 +1,7 @@
-//! SUBSCRIBE and UNSUBSCRIBE (MQTT 5 sections 3.8 to 3.11, spec/hivemq.md 2.6, 9.8).
+//! SUBSCRIBE and UNSUBSCRIBE (MQTT 5 sections 3.8 to 3.11).
 //!
-//! A filter that is no filter, or asks for what is switched off, ends the connection as HiveMQ does; so a SUBACK holds only what the
-//! outside said, and that the client may not subscribe to a filter.
+//! As in HiveMQ, subscribing with an invalid filter or a disabled feature ends the connection. So a
+//! SUBACK holds only the caller's results and authorization failures.
 
 use bytestring::ByteString;
 
@@ -12,10 +12,10 @@ use super::peer::failure_text;
 use crate::mqtt::packet::{PacketId, Suback, Subscribe, SubscriptionOptions, SubscriptionRequest, Unsuback, Unsubscribe};
 use crate::mqtt::{Packet, ProtocolVersion, ReasonCode, SubscriptionFilter, UserProperties};
 
-/// Reason Codes of a SUBACK or UNSUBACK to come; `None` where the outside decides.
+/// Reason Codes of a pending SUBACK or UNSUBACK; `None` where the caller decides.
 pub(super) type Answers = Vec<Option<ReasonCode>>;
 
-/// Filters of one SUBSCRIBE that its Reason String names, and bytes of each.
+/// Limits on the filters named in a SUBACK's Reason String: their number, and the bytes of each.
 const EXPLAINED_MAX: usize = 8;
 const EXPLAINED_BYTES_MAX: usize = 128;
 
@@ -27,7 +27,7 @@ pub(super) struct Denied {
 }
 
 impl Denied {
-    /// HiveMQ's words (spec/hivemq.md 7.5).
+    /// The text matches HiveMQ's.
     fn add(&mut self, request: &SubscriptionRequest) {
         self.count += 1;
         if self.count > EXPLAINED_MAX {
@@ -60,7 +60,7 @@ impl Connected {
         let mut denied = Denied::default();
         for request in &subscribe.filters {
             let (filter, options) = self.check_request(request)?;
-            // With the QoS that was asked for, whatever is granted (spec/hivemq.md 7.5).
+            // Authorize the requested QoS, not the granted one.
             if !self.principal.may_subscribe(&filter, request.options.qos) {
                 answers.push(Some(ReasonCode::NotAuthorized));
                 denied.add(request);
@@ -104,7 +104,7 @@ impl Connected {
         SubscriptionFilter::parse(text).map_err(|_| Violation::FilterInvalid)
     }
 
-    /// The outside's answer to a SUBSCRIBE.
+    /// Handles the caller's response to a SUBSCRIBE.
     pub(super) fn subscribe_answered(
         &mut self,
         ticket: Ticket,
@@ -132,7 +132,7 @@ impl Connected {
         let reason_codes: Vec<_> = answers.into_iter().map(|answer| answer.unwrap_or_else(&mut decided)).collect();
         let failure = reason_codes.iter().copied().find(|c| c.is_error());
         if let (Some(code), ProtocolVersion::V3_1) = (failure, self.peer.protocol) {
-            // MQTT 3.1 has no failure in SUBACK (spec/hivemq.md 9.11).
+            // MQTT 3.1 has no failure in SUBACK.
             return Err(Violation::Refused(code));
         }
         let reason_string = denied.or_else(|| failure.and_then(failure_text));
@@ -141,7 +141,7 @@ impl Connected {
         Ok(())
     }
 
-    /// What is no Topic Filter cannot have been subscribed to, so it is answered here.
+    /// An invalid filter cannot have a subscription, so it is answered without asking the caller.
     pub(super) fn unsubscribe(&mut self, unsubscribe: &Unsubscribe, out: &mut Vec<Effect>) -> Result<(), Violation> {
         let mut filters = Vec::with_capacity(unsubscribe.filters.len());
         let mut answers = Answers::with_capacity(unsubscribe.filters.len());
@@ -153,7 +153,7 @@ impl Connected {
                     answers.push(None);
                 }
                 Err(_) if self.peer.protocol.is_v5() => answers.push(Some(ReasonCode::TopicFilterInvalid)),
-                // UNSUBACK of MQTT 3 has nothing to say it with (spec/hivemq.md 9.8).
+                // An MQTT 3 UNSUBACK cannot report a failure.
                 Err(violation) => return Err(violation),
             }
         }
@@ -166,7 +166,7 @@ impl Connected {
         Ok(())
     }
 
-    /// The outside's answer to an UNSUBSCRIBE.
+    /// Handles the caller's response to an UNSUBSCRIBE.
     pub(super) fn unsubscribe_answered(&mut self, ticket: Ticket, existed: &[bool], out: &mut Vec<Effect>) {
         let request = self.take_pending(ticket, |q| matches!(q, PendingRequest::Unsubscribe(..)));
         if let Some(PendingRequest::Unsubscribe(packet_id, answers)) = request {
@@ -178,7 +178,8 @@ impl Connected {
         let mut existed = existed.iter();
         let mut decided = || match existed.next() {
             Some(true) => ReasonCode::Success,
-            // HiveMQ always says Success; the specification has a code for it (MQTT 5 section 3.11.3).
+            // HiveMQ always says Success; the specification has a code for it (MQTT 5 section
+            // 3.11.3).
             Some(false) => ReasonCode::NoSubscriptionExisted,
             None => ReasonCode::UnspecifiedError,
         };

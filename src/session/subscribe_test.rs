@@ -1,4 +1,4 @@
-//! SUBSCRIBE and UNSUBSCRIBE.
+//! Tests of SUBSCRIBE and UNSUBSCRIBE.
 
 use super::effect::Effect;
 use super::settings::SessionSettings;
@@ -171,7 +171,6 @@ fn reading_stops_while_too_many_answers_are_awaited() {
     assert!(rig.machine.wants_input());
 }
 
-/// spec/hivemq.md 9.8
 #[test]
 fn what_is_no_filter_or_too_long_a_one_cannot_be_unsubscribed() {
     let short = SessionSettings { max_topic_length: 5, ..settings() };

@@ -1,4 +1,4 @@
-//! Helpers of the session tests: packets in few words, and a machine that is driven by them.
+//! Helpers for the session tests: packet builders, and a rig that drives a machine.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -166,7 +166,7 @@ pub(super) fn pubcomp(packet_id: u16) -> Packet {
     Packet::Pubcomp(PublishAck::new(id(packet_id), ReasonCode::Success))
 }
 
-/// An effect in few words, to compare by.
+/// A short text form of an effect, for comparisons.
 pub(super) fn brief(effect: &Effect) -> String {
     match effect {
         Effect::Send(packet) => brief_packet(packet),
@@ -235,7 +235,7 @@ pub(super) fn briefs(effects: &[Effect]) -> Vec<String> {
     effects.iter().map(brief).collect()
 }
 
-/// The brief of a server-side end: what an offence must lead to.
+/// The effects, in short form, with which the server ends a connection after a violation.
 pub(super) fn ended_by_server(version: ProtocolVersion, code: ReasonCode) -> Vec<String> {
     let byte = code.byte();
     let mut all = Vec::new();
@@ -247,7 +247,7 @@ pub(super) fn ended_by_server(version: ProtocolVersion, code: ReasonCode) -> Vec
     all
 }
 
-/// A machine, its clock, and the ids it was lent.
+/// A machine, its clock, and a counter for assigned client ids.
 pub(super) struct Rig {
     pub(super) machine: Machine,
     pub(super) now: Now,
@@ -273,12 +273,12 @@ impl Rig {
         rig
     }
 
-    /// Connected by the defaults.
+    /// Connected with the default settings.
     pub(super) fn of(version: ProtocolVersion) -> Self {
         Self::connected(settings(), connect(version))
     }
 
-    /// A CONNECT that is let in.
+    /// Sends a CONNECT and accepts its authentication.
     pub(super) fn connect(&mut self, connect: Connect) -> Registration {
         self.ask(connect);
         let effects = self.authenticated(Verdict::Accept { principal: Arc::default(), data: None });
@@ -288,7 +288,7 @@ impl Rig {
         }
     }
 
-    /// A CONNECT that is to be judged.
+    /// Sends a CONNECT and returns its authentication request.
     pub(super) fn ask(&mut self, connect: Connect) -> AuthInput {
         match &self.packet(Packet::Connect(Box::new(connect)))[..] {
             [Effect::Authenticate(evidence)] => (**evidence).clone(),

@@ -1,4 +1,5 @@
-//! Topic Aliases from the client (MQTT 5 section 3.3.2.3.4). Those towards clients are in `sent_alias`.
+//! Topic Aliases from the client (MQTT 5 section 3.3.2.3.4). See `sent_alias` for the other
+//! direction.
 
 use std::collections::BTreeMap;
 
@@ -29,10 +30,11 @@ impl TopicAliases {
         Self { max, memory: memory.clone(), set: None }
     }
 
-    /// The topic that a PUBLISH means: its own, which an alias then stands for, or what the alias stands for.
+    /// Resolves the topic of a PUBLISH. If it has both a topic and an alias, binds the alias.
     ///
     /// # Errors
-    /// An alias of 0, above the maximum, or never set; no topic at all; no memory for one more.
+    /// The alias is 0, above the maximum or unknown; there is no topic; or the node's alias memory
+    /// is exhausted.
     pub(super) fn resolve(&mut self, topic: ByteString, alias: Option<u16>) -> Result<ByteString, Violation> {
         let Some(alias) = alias else {
             return if topic.is_empty() { Err(Violation::TopicMissing) } else { Ok(topic) };
@@ -50,12 +52,11 @@ impl TopicAliases {
             return topic.ok_or(Violation::TopicAliasUnknown);
         }
         let set = self.set.get_or_insert_with(|| Box::new(Set { topics: BTreeMap::new(), held: self.memory.hold() }));
-        // A copy of its own: the topic is a slice of a read buffer that it must not keep alive.
+        // Copy the topic, so that it does not keep the read buffer in memory.
         let before = set.topics.insert(alias, ByteString::from(&*topic));
         if let Some(before) = before {
             set.held.give_back(&before);
         }
-        // spec/hivemq.md 9.8
         if !set.held.take(&topic) {
             return Err(Violation::TopicAliasMemory);
         }
@@ -109,7 +110,7 @@ mod tests {
         let mut one = TopicAliases::new(5, &memory);
         let mut other = TopicAliases::new(5, &memory);
         assert!(one.resolve(topic.clone(), Some(1)).is_ok());
-        // Set anew, it takes its own place.
+        // Rebinding an alias replaces its charge.
         assert!(one.resolve(topic.clone(), Some(1)).is_ok());
         assert!(other.resolve(topic.clone(), Some(1)).is_ok());
         assert_eq!(other.resolve(topic.clone(), Some(2)), Err(Violation::TopicAliasMemory));

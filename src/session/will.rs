@@ -1,4 +1,5 @@
-//! The Will of a CONNECT (MQTT 5 section 3.1.2.5, spec/hivemq.md 9.1, 9.7). Whether an end publishes it is said by `end`.
+//! Validates the Will of a CONNECT (MQTT 5 section 3.1.2.5). The `end` module decides whether it is
+//! published.
 
 use bytestring::ByteString;
 
@@ -9,10 +10,10 @@ use super::settings::SessionSettings;
 use crate::mqtt::packet::Will;
 use crate::mqtt::{Message, Origin, topic_name};
 
-/// Checks a Will and makes the message that may be published one day.
+/// Validates a Will and converts it to a message.
 ///
 /// # Errors
-/// What CONNECT is refused for.
+/// The violation that CONNACK reports.
 pub(super) fn registration(
     will: Will,
     client_id: &ByteString,

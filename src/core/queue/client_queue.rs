@@ -1,34 +1,35 @@
-//! The queue of one connection in memory.
+//! The in-memory queue of one connection.
 //!
-//! Two lists to the client, QoS 0 and QoS 1/2, each in order of arrival. What came from retained messages at subscribe time has limits of its own
-//! and so stands apart; a number given at arrival merges it. Messages that can expire stand in an index by time as well, the others cost it
-//! nothing.
+//! QoS 0 and QoS 1/2 deliveries wait in separate lists, each in arrival order. Retained messages
+//! sent at subscribe time have their own limits and therefore their own lists, which are merged by
+//! arrival number. Only messages that can expire are also indexed by time.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::mqtt::{Delivery, QoS};
 use crate::signal::DropReason;
 
-/// Waiting deliveries that came from retained messages, of QoS 1/2 (spec/hivemq.md 2.2) and as many of QoS 0.
+/// Limit on waiting deliveries of retained messages. It applies to QoS 0 and to QoS 1/2 separately.
 pub const RETAINED_LEN_MAX: usize = 100_000;
-/// What a waiting QoS 0 delivery of a retained message costs: the message itself is in memory anyway.
+/// Bytes charged for a waiting QoS 0 delivery of a retained message. The message itself is already
+/// in memory.
 const RETAINED_QOS0_BYTES: usize = 128;
 
-/// Limits of a connection's queue (spec/hivemq.md 2.2, 2.3).
+/// Limits of a connection's queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueLimits {
-    /// QoS 1/2 messages, in flight ones included, retained-origin ones not.
+    /// Limit on QoS 1/2 messages. It counts those in flight, but not those of retained origin.
     pub max_queue_size: u32,
     pub discard_oldest: bool,
     /// Bytes of QoS 0 messages waiting for this client.
     pub qos0_bytes_max: usize,
 }
 
-/// What became of a pushed delivery.
+/// The result of pushing a delivery.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Push {
     Accepted,
-    /// Not queued (the pushed one), or queued in place of the oldest (the dropped one is returned).
+    /// A delivery was dropped: the pushed one, or the oldest if `pushed_accepted` is set.
     Dropped {
         delivery: Box<Delivery>,
         reason: DropReason,
@@ -36,7 +37,7 @@ pub enum Push {
     },
 }
 
-/// What comes out.
+/// The result of popping a delivery.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Pop {
     Deliver(Box<Delivery>),
@@ -44,23 +45,23 @@ pub enum Pop {
     Empty,
 }
 
-/// QoS 0 and QoS 1/2 lists of one connection; order holds within each list (spec/hivemq.md 2.2).
+/// QoS 0 and QoS 1/2 lists of one connection; order holds within each list.
 #[derive(Debug, Default)]
 pub struct ClientQueue {
     qos0: List,
     retained_qos0: List,
     normal: List,
     retained: List,
-    /// When each waiting message that can expire does.
+    /// Expiry times of the waiting messages that can expire.
     expiries: BTreeSet<Expiry>,
     qos0_bytes: usize,
     /// Number of the next arrival.
     next: u64,
-    /// The last delivery was QoS 1/2: the turn is QoS 0's.
+    /// The last delivery was QoS 1/2, so QoS 0 goes next.
     qos0_turn: bool,
 }
 
-/// (Wall clock ms, number, list) of a waiting message.
+/// (Expiry in wall clock ms, arrival number, list) of a waiting message.
 type Expiry = (u64, u64, Kind);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,13 +83,15 @@ impl ClientQueue {
         Self::default()
     }
 
-    /// `in_flight` = QoS 1/2 deliveries already handed out and not acknowledged: they count. `retained` = the delivery comes from
-    /// a retained message at subscribe time (own limit of 100,000).
+    /// Queues a delivery. `in_flight` is the number of unacknowledged QoS 1/2 deliveries, which
+    /// count towards the limit. `retained` marks a retained message sent at subscribe time, which
+    /// counts towards [`RETAINED_LEN_MAX`] instead.
     pub fn push(&mut self, delivery: impl Into<Box<Delivery>>, retained: bool, in_flight: u32, limits: &QueueLimits) -> Push {
         let delivery: Box<Delivery> = delivery.into();
         let (kind, is_full) = match (delivery.qos, retained) {
             (QoS::AtMostOnce, false) => (Kind::Qos0, self.qos0_bytes >= limits.qos0_bytes_max),
-            // They come all at once, however fast the client reads, and cost little.
+            // Retained messages arrive all at once, however fast the client reads, and cost little
+            // memory.
             (QoS::AtMostOnce, true) => (Kind::RetainedQos0, self.retained_qos0.len() >= RETAINED_LEN_MAX),
             (_, false) => {
                 let counted = self.normal.len() as u64 + u64::from(in_flight);
@@ -110,12 +113,13 @@ impl ClientQueue {
                 self.append(kind, delivery);
                 Push::Dropped { delivery: oldest, reason, pushed_accepted: true }
             }
-            // `discard`, or everything counted is in flight.
+            // The strategy is `discard`, or all counted messages are in flight.
             None => Push::Dropped { delivery, reason, pushed_accepted: false },
         }
     }
 
-    /// Takes the next delivery: one QoS 0 after each QoS 1/2; QoS 1/2 only while `quota > 0`.
+    /// Takes the next delivery, alternating between QoS 1/2 and QoS 0. QoS 1/2 is taken only while
+    /// `quota > 0`.
     pub fn pop(&mut self, quota: usize, now_ms: u64) -> Pop {
         let Some(kind) = self.next_kind(quota) else { return Pop::Empty };
         let Some(delivery) = self.take_first(kind) else { return Pop::Empty };
@@ -126,9 +130,11 @@ impl ClientQueue {
         Pop::Deliver(delivery)
     }
 
-    /// Bytes of waiting QoS 0 messages. Changes by exactly what a call of `push`, `pop` or `take_expired` queued and took out, so the
-    /// difference of before and after is what a budget of the whole node must add or give back; a queue that is given up gives back
-    /// what it holds then.
+    /// Bytes of waiting QoS 0 messages.
+    ///
+    /// Only `push`, `pop` and `take_expired` change it, so a caller can keep a node-wide budget
+    /// from the difference around each call. The caller releases the remainder when it drops the
+    /// queue.
     pub fn qos0_bytes(&self) -> usize {
         self.qos0_bytes + self.retained_qos0.len() * RETAINED_QOS0_BYTES
     }
@@ -152,7 +158,7 @@ impl ClientQueue {
         self.expiries.first().map(|(at_ms, ..)| *at_ms)
     }
 
-    /// Takes out every waiting message that is expired, the first to expire first.
+    /// Removes all expired messages, earliest first.
     pub fn take_expired(&mut self, now_ms: u64) -> Vec<Delivery> {
         let mut expired = Vec::new();
         while let Some(&(at_ms, number, kind)) = self.expiries.first()
@@ -196,7 +202,7 @@ impl ClientQueue {
 
     fn note_taken(&mut self, kind: Kind, delivery: &Delivery) {
         if kind == Kind::Qos0 {
-            // What `append` added: a message does not change while it is shared.
+            // Equals the amount that `append` added, because a shared message is immutable.
             self.qos0_bytes -= delivery.message.size_bytes();
         }
     }
@@ -211,7 +217,7 @@ impl ClientQueue {
     }
 }
 
-/// Which of two lists has the older first delivery.
+/// Returns the list whose first delivery is older.
 fn first(one: (Kind, &List), other: (Kind, &List)) -> Option<Kind> {
     match (one.1.first(), other.1.first()) {
         (Some(of_one), Some(of_other)) if of_other < of_one => Some(other.0),
@@ -220,8 +226,8 @@ fn first(one: (Kind, &List), other: (Kind, &List)) -> Option<Kind> {
     }
 }
 
-/// Deliveries by ascending number. One taken from the middle leaves a gap; gaps are closed when they outnumber the deliveries, so a
-/// removal costs a search. The first is never a gap.
+/// Deliveries by ascending number. A removal from the middle leaves a gap, so it costs only a
+/// search. Gaps are compacted once they outnumber the deliveries. The first slot is never a gap.
 #[derive(Debug, Default)]
 struct List {
     slots: VecDeque<(u64, Option<Box<Delivery>>)>,

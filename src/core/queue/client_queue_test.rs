@@ -9,7 +9,7 @@ use crate::mqtt::{Message, Origin, Source, SubscriptionIds};
 const LIMITS: QueueLimits = QueueLimits { max_queue_size: 3, discard_oldest: false, qos0_bytes_max: 1000 };
 const OLDEST: QueueLimits = QueueLimits { discard_oldest: true, ..LIMITS };
 
-/// A delivery told apart by its topic; received at 0.
+/// A delivery identified by its topic, received at time 0.
 fn delivery(name: u32, qos: QoS, expiry_s: Option<u32>) -> Delivery {
     let message = Message {
         topic: name.to_string().into(),
@@ -208,7 +208,7 @@ fn gaps_behind_a_message_that_waits_do_not_pile_up() {
     assert_eq!(queue.len(), 1);
 }
 
-/// A model: one list with what each entry is.
+/// A reference model: one list, with the kind of each entry.
 #[derive(Debug, Clone)]
 struct Waiting {
     name: u32,

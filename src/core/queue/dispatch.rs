@@ -1,15 +1,16 @@
-//! Which member of a shared subscription gets which message.
+//! Assigns the messages of a shared subscription to its members.
 //!
-//! Runs where the group's shard leads. Entries come from the group's replicated queue in order; each goes to one connected member
-//! with room; what a lost member had in flight goes to others at once.
+//! The dispatcher runs on the leader of the group's shard. It takes entries from the replicated
+//! queue in order and gives each to one connected member with free capacity. When a member is lost,
+//! its in-flight entries go to other members at once.
 //!
-//! Entries are handed out lowest first, so what was handed out once is always lower than what never was, and "given back entries
-//! first, in order" is one ordered set.
+//! Entries are dispatched lowest first, so a returned entry is always lower than any entry not yet
+//! dispatched. One ordered set therefore puts returned entries first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-/// A member as the dispatcher sees it: its connection (node, incarnation, connection).
+/// Identifies a member by its connection: (node id, incarnation, connection number).
 pub type MemberKey = (u64, u64, u64);
 
 /// An entry handed to a member.
@@ -19,7 +20,7 @@ pub struct Dispatched {
     pub member: MemberKey,
 }
 
-/// Dispatch of one group.
+/// The dispatch state of one shared subscription.
 #[derive(Debug, Default)]
 pub struct Dispatcher {
     offered: u64,
@@ -36,22 +37,22 @@ pub struct Dispatcher {
 struct MemberState {
     window: u32,
     held: BTreeSet<u64>,
-    /// When it got its last entry.
+    /// The value of `Dispatcher::turn` when the member last got an entry.
     turn: u64,
-    /// How many it takes, as far as is known: never more than `window`, less once it gave something back.
+    /// Estimated capacity. It is at most `window`, and drops when the member refuses an entry.
     limit: u32,
     /// Entries finished since `limit` changed.
     finished: u32,
-    /// It gave an entry back and has not shown since that it has room.
+    /// The member returned an entry and has not finished one since.
     refused: bool,
-    /// Its place in `ready`.
+    /// The member's key in `ready`.
     rank: Option<Rank>,
 }
 
-/// The fewest in flight first, then the longest without an entry.
+/// Orders members by fewest entries in flight, then by longest wait.
 type Rank = (usize, u64, MemberKey);
 
-/// A member is tried with one entry more after it finished so many times what it takes.
+/// A member's limit grows by one after it has finished this many times its limit.
 const GROW_AFTER_WINDOWS: u32 = 16;
 
 impl Dispatcher {
@@ -59,8 +60,8 @@ impl Dispatcher {
         Self::default()
     }
 
-    /// The connected members now, with room for each (its send window). Returns the entries of members that went, which will be
-    /// given out again before new ones.
+    /// Replaces the connected members and their send windows. Returns the entries of departed
+    /// members, which are dispatched again before new ones.
     pub fn set_members(&mut self, members: &[(MemberKey, u32)]) -> Vec<u64> {
         let now: BTreeMap<MemberKey, u32> = members.iter().copied().collect();
         let mut freed = BTreeSet::new();
@@ -85,12 +86,12 @@ impl Dispatcher {
         freed.into_iter().collect()
     }
 
-    /// The highest `seq` ever offered; read entries after it.
+    /// The highest `seq` offered so far. The caller reads the entries after it.
     pub fn offered(&self) -> u64 {
         self.offered
     }
 
-    /// New entries of the queue, in order. Those not after `offered` are known and ignored.
+    /// Adds new queue entries, in order. Entries up to `offered` are ignored.
     pub fn offer(&mut self, seqs: impl IntoIterator<Item = u64>) {
         for seq in seqs {
             if seq > self.offered {
@@ -100,9 +101,10 @@ impl Dispatcher {
         }
     }
 
-    /// Hands out what can be handed out of the entries up to `through`: to the member with the fewest in flight, in turn among equals.
+    /// Dispatches waiting entries up to `through`. Each goes to the member with the fewest in
+    /// flight, round robin among equals.
     ///
-    /// A member that gave an entry back gets none before it finished another, or `retry` was called.
+    /// A member that returned an entry is skipped until it finishes another or `retry` is called.
     pub fn dispatch(&mut self, through: u64) -> Vec<Dispatched> {
         let mut dispatched = Vec::new();
         while let Some(&seq) = self.waiting.first()
@@ -121,8 +123,10 @@ impl Dispatcher {
         dispatched
     }
 
-    /// A member finished with an entry, or the queue has it no more (expired, discarded): also one that waits is done then, such as
-    /// an entry acknowledged just before its member went. Unknown ones are ignored.
+    /// Removes an entry that a member finished, or that expired or was discarded from the queue.
+    ///
+    /// The entry may be waiting, for example if it was acknowledged just before its member left.
+    /// Unknown entries are ignored.
     pub fn done(&mut self, seq: u64) {
         match self.take_back(seq) {
             Some(key) => {
@@ -137,14 +141,16 @@ impl Dispatcher {
         }
     }
 
-    /// A member could not take an entry now, which says nothing of its window (its connection was out of reach, or a queue on the way
-    /// full): it is given out again. Ignored unless the entry is in flight.
+    /// Returns an entry for redispatch without lowering the member's limit, for example because its
+    /// connection was unreachable or an intermediate queue was full. Ignored unless the entry is in
+    /// flight.
     pub fn give_back(&mut self, seq: u64) {
         self.returned(seq, false);
     }
 
-    /// A member refused an entry since it has as many as it takes: it is given out again, and the member gets no more than that. Ignored unless
-    /// the entry is in flight; ask `holder` first where it may have gone to another member meanwhile.
+    /// Returns an entry that a full member refused, and lowers that member's limit to what it now
+    /// holds. Ignored unless the entry is in flight. Check `holder` first if the entry may have
+    /// moved to another member.
     pub fn refuse(&mut self, seq: u64) {
         self.returned(seq, true);
     }
@@ -162,7 +168,8 @@ impl Dispatcher {
         self.rank(key);
     }
 
-    /// Members that gave an entry back may be tried again: to be called after a pause, lest the entry go to and fro.
+    /// Makes members that returned an entry eligible again. Call it after a delay, so that the
+    /// entry does not bounce in a tight loop.
     pub fn retry(&mut self) {
         let refused: Vec<MemberKey> = self.members.iter().filter(|(_, member)| member.refused).map(|(key, _)| *key).collect();
         for key in refused {
@@ -183,23 +190,24 @@ impl Dispatcher {
         self.members.get(&member).map_or(0, |member| u32::try_from(member.held.len()).unwrap_or(u32::MAX))
     }
 
-    /// Entries that no member has.
+    /// Number of entries that wait for a member.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Entries behind `after` that no member has, in order.
+    /// The waiting entries after `after`, in order.
     pub fn waiting_after(&self, after: u64) -> impl Iterator<Item = u64> {
         self.waiting.range((Bound::Excluded(after), Bound::Unbounded)).copied()
     }
 
-    /// How many entries members could take more, as far as is known.
+    /// Estimated number of further entries that the members can take.
     pub fn free_capacity(&self) -> usize {
         let free = |member: &MemberState| (member.limit.min(member.window) as usize).saturating_sub(member.held.len());
         self.members.values().map(free).fold(0, usize::saturating_add)
     }
 
-    /// The number up to which `count` of the entries are that no member has, those still to come included; not less than what members have.
+    /// The `seq` that covers the next `count` undispatched entries, including entries not yet
+    /// queued. It is never below an in-flight entry.
     pub fn reach(&self, count: usize) -> u64 {
         let held = self.in_flight.last_key_value().map_or(0, |(seq, _)| *seq);
         let to_come = count.saturating_sub(self.waiting.len()) as u64;
@@ -215,12 +223,12 @@ impl Dispatcher {
         !self.members.is_empty()
     }
 
-    /// Entries neither waiting nor in flight.
+    /// Whether no entry is waiting or in flight.
     pub fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.in_flight.is_empty()
     }
 
-    /// Takes an entry out of flight; its member is to be ranked again.
+    /// Removes an entry from the in-flight set. The caller must rank its member again.
     fn take_back(&mut self, seq: u64) -> Option<MemberKey> {
         let key = self.in_flight.remove(&seq)?;
         if let Some(member) = self.members.get_mut(&key) {
@@ -229,7 +237,7 @@ impl Dispatcher {
         Some(key)
     }
 
-    /// Puts a member into its place among those that can take an entry, or out of them.
+    /// Updates the member's position in `ready`, or removes it if it cannot take an entry.
     fn rank(&mut self, key: MemberKey) {
         let Some(member) = self.members.get_mut(&key) else { return };
         if let Some(old) = member.rank.take() {
@@ -245,7 +253,7 @@ impl Dispatcher {
 }
 
 impl MemberState {
-    /// It has room for what it finished, and now and then for one more than before.
+    /// Records a finished entry, and occasionally raises the limit by one.
     fn finished(&mut self) {
         self.refused = false;
         self.finished += 1;

@@ -196,7 +196,7 @@ fn op_strategy() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// The outside: who really holds what.
+/// The model: the entries that each member really holds.
 #[derive(Default)]
 struct World {
     windows: BTreeMap<MemberKey, u32>,
@@ -215,7 +215,7 @@ impl World {
         for Dispatched { seq, member } in dispatcher.dispatch(u64::MAX) {
             assert!(seq > last && !self.done.contains(&seq));
             assert!(self.held.insert(seq, member).is_none(), "{seq} is held twice");
-            // A window that shrank may be over, but nothing is added then.
+            // A member may exceed a window that shrank, but then gets no more entries.
             assert!(self.held_by(member) <= self.windows[&member].max(before[&member]));
             last = seq;
         }
@@ -261,7 +261,7 @@ proptest! {
                 Op::Stray(_) => {}
             }
         }
-        // One member that finishes what it gets is enough.
+        // One member that finishes its entries is enough to drain the queue.
         let keep = world.windows.keys().next().copied().unwrap_or(member(1));
         world.windows = [(keep, 1)].into();
         world.held.retain(|_, m| *m == keep);

@@ -1,5 +1,7 @@
-//! Bounded queues of one node as plain data: the queue of a connection (QoS 0, and QoS 1/2 of clean sessions) and the dispatch
-//! of a shared subscription. Pushing and popping return outcomes; nothing is dropped without saying so.
+//! The bounded in-memory queues of a node: the queue of a connection (QoS 0, and QoS 1/2 of
+//! non-persistent sessions) and the dispatcher of a shared subscription.
+//!
+//! Push and pop return outcomes, so no message is dropped silently.
 
 pub mod client_queue;
 pub mod dispatch;

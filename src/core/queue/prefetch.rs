@@ -1,67 +1,75 @@
-//! How far the dispatcher of a shared subscription may hand out entries of the group's queue.
+//! The prefetch window: the entries of a shared queue that its dispatcher may hand out.
 //!
-//! The shard is not to discard or expire what a member has in flight, and does not know what that is. So it *lends* its dispatcher the first
-//! entries, up to a number: the dispatcher hands out no others, and what of them expires in its hands it takes out itself.
+//! The shard must not discard or expire an entry that a member has in flight, but it does not know
+//! which those are. So the dispatcher *reserves* the entries up to a sequence number. It hands out
+//! only reserved entries, and expires those itself.
 //!
-//! To be lent something takes a command. A command for each message, or a round trip before each, would be dear, so the dispatcher asks ahead:
-//! for what its members can take now and some more (`SURPLUS_MAX`), numbers of entries that are still to come included, and again when a part of
-//! it is used up. What no member takes is asked for in vain: with `discard-oldest` the shard would discard younger messages, or the new one,
-//! in its place. There the surplus is a part of the queue, while members make progress, and what nobody takes is given back once they make none.
+//! A reservation takes a replicated command, which is too slow to do per message. So the dispatcher
+//! reserves ahead: the members' free capacity plus a surplus (`SURPLUS_MAX`), including entries not
+//! yet queued. It extends the window when part of it is used up.
 //!
-//! Where nothing is discarded but new messages, and nothing has an expiry, there is nothing to be lent.
+//! An unused reservation has a cost under `discard-oldest`: the shard would discard newer messages
+//! in its place. For such queues the surplus is a fraction of the limit while members make
+//! progress, and unused entries are released when they stall.
+//!
+//! A queue that discards only new messages and holds none that expire needs no reservation.
 
 use super::dispatch::Dispatcher;
 
-/// Entries asked for beyond those that members have: what they take in the time that a command takes.
+/// Limit on entries reserved beyond those in flight. It covers what members consume while a command
+/// commits.
 pub const PREFETCH_MAX: usize = 1024;
-/// Of these, beyond what members can take.
+/// Limit on entries reserved beyond the members' free capacity.
 const SURPLUS_MAX: usize = 768;
-/// The same of a queue whose oldest is discarded: one in so many of its limit, and nothing of a small one.
+/// Under `discard-oldest`, the surplus is the queue limit divided by this, or 0 for a limit up to
+/// `SMALL_MAX`.
 const SURPLUS_DIVISOR: usize = 4;
 const SMALL_MAX: usize = 64;
 
-/// The group's queue as the shard has it.
+/// The shared queue's state in the shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharedQueueView {
-    /// Entries up to this one are lent.
+    /// Entries up to this `seq` are reserved.
     pub through: u64,
     pub limit: usize,
     pub discard_oldest: bool,
 }
 
-/// What is to be asked for: `through` instead of `from`, which is what is lent now.
+/// A request to move the end of the reservation from `from` to `through`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReserveRequest {
     pub from: u64,
     pub through: u64,
 }
 
-/// What one dispatcher was lent. Nothing at first: what another was lent before, on another node, it asks for anew.
+/// The reservation of one dispatcher. It starts empty: a new dispatcher requests again what its
+/// predecessor had reserved.
 #[derive(Debug, Default)]
 pub struct PrefetchWindow {
     through: u64,
     pending: Option<ReserveRequest>,
     /// A message with an expiry was seen.
     expiring: bool,
-    /// Members finish entries.
+    /// Members are finishing entries.
     progressing: bool,
-    /// Of the entries up to this one, which were lent before, members may have some that this dispatcher does not know of.
+    /// End of the reservation that existed when this dispatcher started. Members may hold entries
+    /// up to it that this dispatcher does not know of.
     inherited: Option<u64>,
 }
 
 impl PrefetchWindow {
-    /// Notes what was lent when the dispatcher began.
+    /// Records the reservation that existed when the dispatcher started.
     pub fn observe(&mut self, view: SharedQueueView) {
         self.inherited.get_or_insert(view.through);
     }
 
-    /// The dispatcher begins anew: members have entries that it does not know of.
+    /// Call this when the dispatcher restarts and no longer knows which entries members hold.
     pub fn forget_holders(&mut self) {
         self.inherited = None;
     }
 
-    /// Whether the dispatcher knows if a member has the entry. Where it does not it hands the entry out, expired or not: a member that has it takes no
-    /// notice, another finds it expired.
+    /// Whether the dispatcher knows if a member holds the entry. If not, it dispatches the entry
+    /// even when expired: a member that holds it ignores it, and any other finds it expired.
     pub fn is_known(&self, seq: u64) -> bool {
         self.inherited.is_some_and(|inherited| seq > inherited)
     }
@@ -71,7 +79,7 @@ impl PrefetchWindow {
         if self.is_needed(view) { self.through.min(view.through) } else { u64::MAX }
     }
 
-    /// Whether entries have to be lent at all.
+    /// Whether this queue needs a reservation at all.
     pub fn is_needed(&self, view: SharedQueueView) -> bool {
         view.discard_oldest || self.expiring || view.through > 0
     }
@@ -81,29 +89,31 @@ impl PrefetchWindow {
         self.expiring = true;
     }
 
-    /// A member is done with an entry.
+    /// Records that a member finished an entry.
     pub fn finished(&mut self) {
         self.progressing = true;
     }
 
-    /// Nobody was done with anything for a while, although more is lent than members take (`is_idle_loan`).
+    /// Records that no member has finished an entry for a while, although `has_unused_reservation`
+    /// is true.
     pub fn stall(&mut self) {
         self.progressing = false;
     }
 
-    /// Whether entries are lent that wait and that the shard could discard.
+    /// Whether the reservation covers waiting entries that members cannot take and the shard could
+    /// otherwise discard.
     pub fn has_unused_reservation(&self, view: SharedQueueView, dispatcher: &Dispatcher) -> bool {
         view.discard_oldest && view.through.min(dispatcher.offered()) > reach(dispatcher, dispatcher.free_capacity())
     }
 
-    /// What to ask for now; not while an answer is awaited.
+    /// The request to submit now, if any. Returns `None` while one is pending.
     pub fn next_request(&self, view: SharedQueueView, dispatcher: &Dispatcher) -> Option<ReserveRequest> {
         if self.pending.is_some() {
             return None;
         }
         let request = |through| Some(ReserveRequest { from: view.through, through });
         if !dispatcher.has_members() {
-            // The shard is to discard and to expire.
+            // Release everything, so that the shard can discard and expire entries.
             return if view.through > 0 { request(0) } else { None };
         }
         if !self.is_needed(view) {
@@ -121,17 +131,20 @@ impl PrefetchWindow {
         None
     }
 
-    /// It is asked for. What is given back is not handed out from now on.
+    /// Records a submitted request. Entries that it releases are no longer handed out.
     pub fn request_sent(&mut self, request: ReserveRequest) {
         self.through = self.through.min(request.from).min(request.through);
         if request.through == 0 {
-            self.inherited = Some(0); // no member is there
+            self.inherited = Some(0); // no member is connected
         }
         self.pending = Some(request);
     }
 
-    /// The command was applied, or not; `lender` is the queue since. Entries behind the number returned were not lent before: those that are gone are
-    /// not to be handed out.
+    /// Records that the pending request was applied or failed. `view` is the queue's state
+    /// afterwards.
+    ///
+    /// If the window grew, returns its previous end. Later entries were unprotected until now, so
+    /// the caller must skip those that are gone.
     pub fn request_finished(&mut self, view: Option<SharedQueueView>) -> Option<u64> {
         let pending = self.pending.take()?;
         let before = self.through;
@@ -153,7 +166,7 @@ impl PrefetchWindow {
     }
 }
 
-/// The number up to which `count` more entries are, and all that members have.
+/// The `seq` that covers all in-flight entries and `count` more.
 fn reach(dispatcher: &Dispatcher, count: usize) -> u64 {
     dispatcher.reach(count.min(PREFETCH_MAX))
 }

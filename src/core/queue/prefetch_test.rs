@@ -80,7 +80,7 @@ impl World {
         self.pass();
     }
 
-    /// What the actor does in a look.
+    /// One poll of the dispatcher's actor.
     fn pass(&mut self) {
         self.window.observe(self.view);
         self.offer();
@@ -123,7 +123,7 @@ impl World {
         self.pass();
     }
 
-    /// Until nothing is asked any more.
+    /// Runs until no request is pending.
     fn settle(&mut self) {
         let asks = self.asks;
         while self.asked.is_some() {
@@ -146,7 +146,7 @@ fn where_nothing_is_discarded_or_expires_nothing_is_lent() {
         "what members have already included"
     );
     world.finish(2);
-    assert_eq!(world.held.len(), 2, "nothing more before it is lent");
+    assert_eq!(world.held.len(), 2, "nothing more before it is reserved");
     world.answer(true);
     assert_eq!(world.held.len(), 4);
 }
@@ -160,7 +160,7 @@ fn a_command_does_for_many_messages_and_none_waits_for_it() {
         let begun = world.asks;
         for _ in 0..3_000 {
             world.arrive(1);
-            assert_eq!(world.held.len(), 2, "it was lent before it came");
+            assert_eq!(world.held.len(), 2, "it was reserved before it arrived");
             world.finish(1);
             world.answer(true);
         }
@@ -202,17 +202,17 @@ fn what_members_do_not_take_is_given_back_where_the_oldest_is_discarded() {
         let mut world = World::new(limit, discard_oldest, &[4]).expiring();
         world.arrive(20);
         world.settle();
-        let lent = |world: &World| world.view.through as usize - world.held.last().map_or(0, |last| *last as usize);
-        assert_eq!((world.held.len(), lent(&world)), (4, stalled), "nobody is known to be done with anything");
+        let reserved = |world: &World| world.view.through as usize - world.held.last().map_or(0, |last| *last as usize);
+        assert_eq!((world.held.len(), reserved(&world)), (4, stalled), "no member has finished an entry");
         world.finish(4);
         world.settle();
-        // More is asked for when a part of it is used up.
-        assert!(world.held.len() == 4 && (progressing.saturating_sub(4)..=progressing).contains(&lent(&world)));
+        // The window is extended when part of it is used up.
+        assert!(world.held.len() == 4 && (progressing.saturating_sub(4)..=progressing).contains(&reserved(&world)));
         assert_eq!(world.window.has_unused_reservation(world.view, &world.dispatcher), discard_oldest && progressing > 0);
         world.window.stall();
         world.pass();
         world.settle();
-        assert!((stalled.saturating_sub(4)..=stalled).contains(&lent(&world)));
+        assert!((stalled.saturating_sub(4)..=stalled).contains(&reserved(&world)));
     }
 }
 
@@ -249,7 +249,7 @@ fn what_another_dispatcher_was_lent_is_asked_for_anew() {
         [false, false, true],
         "members may have what the other one gave them"
     );
-    // The other one's last word comes after all.
+    // The former leader's last request arrives late.
     world.view.through = 0;
     world.answer(true);
     assert_eq!((world.held.len(), world.asked.map(|ask| ask.from)), (0, Some(0)));
@@ -258,7 +258,7 @@ fn what_another_dispatcher_was_lent_is_asked_for_anew() {
     world.members(&[]);
     assert!(world.window.is_known(1), "no member is there");
     world.window.forget_holders();
-    assert!(!world.window.is_known(u64::MAX), "nothing is known before the queue is looked at");
+    assert!(!world.window.is_known(u64::MAX), "nothing is known before the queue is observed");
 }
 
 #[derive(Debug, Clone)]

@@ -1,4 +1,4 @@
-//! From a Raft entry to its commands: time, recognition of resends, dispatch.
+//! Applies a Raft entry: advances the shard's time, skips resent commands and dispatches the rest.
 
 use std::collections::BTreeSet;
 
@@ -13,17 +13,17 @@ use super::state::State;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::{GroupId, ReasonCode};
 
-/// What one entry is applied with: its time and place in the log, and what it tells.
+/// The context of one log entry: its time, its index and the output so far.
 #[derive(Debug)]
 pub(super) struct Scope {
     pub now_ms: u64,
     pub index: u64,
-    /// Of the last outbox event of this entry; 0 before the first.
+    /// Ordinal of this entry's last outbox event; 0 before the first.
     pub ordinal: u32,
     pub out: Applied,
-    /// Who submitted the command at hand, and its number.
+    /// Submitter and sequence number of the current command.
     pub origin: (NodeId, Incarnation, u64),
-    /// Nobody hears the lifecycle events of the command at hand.
+    /// The current command's lifecycle events have no subscribers and bypass the outbox.
     pub bypass_outbox: bool,
     queued: BTreeSet<ByteString>,
     queued_groups: BTreeSet<GroupId>,
@@ -34,7 +34,7 @@ impl Scope {
         self.out.events.push(event);
     }
 
-    /// Tells that a session's queue grew, once for each entry of the log.
+    /// Emits `Queued` at most once per session and log entry.
     pub(super) fn emit_queued(&mut self, client: &ByteString) {
         if self.queued.insert(client.clone()) {
             self.emit(Event::Queued { client: client.clone() });
@@ -47,7 +47,7 @@ impl Scope {
         }
     }
 
-    /// Whoever has the name from now on is told anew.
+    /// A later session with the same client id gets its own `Queued` event.
     pub(super) fn emit_session_removed(&mut self, client: ByteString, expired_at_ms: Option<u64>) {
         self.queued.remove(&client);
         self.emit(Event::SessionRemoved { client, expired_at_ms });
@@ -64,7 +64,7 @@ enum Admission {
     Apply,
     /// Applied before: a resend.
     Known,
-    /// A gap, or void: nothing after it can be applied either.
+    /// A gap, or a dead incarnation. The rest of the batch cannot be applied either.
     Refused,
 }
 
@@ -106,7 +106,8 @@ impl State {
         }
     }
 
-    /// Decides on a command and, if it is to be applied, counts it. Asked anew for each: a command may declare its own submitter dead.
+    /// Decides whether to apply a command, and if so advances the submitter's sequence number. It
+    /// runs per command, because a command may declare its own submitter dead.
     fn admit(&mut self, node: NodeId, incarnation: Incarnation, seq: u64) -> Admission {
         let progress = self.head.nodes.entry(node).or_default();
         if progress.is_dead(incarnation) || incarnation < progress.incarnation {
@@ -154,7 +155,8 @@ impl State {
                 return self.unsubscribe(scope, client, *connection, filters);
             }
             Command::Enqueue { message, targets } => self.enqueue(scope, message, targets),
-            // Takers need not know `dead`: with either value the publisher's node has decided, and signalled if it was so.
+            // Outbox consumers do not need `dead`: the publisher's node has already checked for
+            // subscribers and raised any signal.
             Command::Receive { client, connection, packet_id, message, dead: _ } => {
                 return self.receive(scope, client, *connection, *packet_id, message);
             }
@@ -192,7 +194,7 @@ impl State {
     }
 }
 
-/// The answer to a command of a connection that is not the session's current one.
+/// The outcome of a command from a connection that is no longer the session's current one.
 pub(super) fn superseded() -> Outcome {
     Outcome::Refused(ReasonCode::SessionTakenOver)
 }

@@ -1,8 +1,9 @@
-//! QoS 2 messages of shared subscriptions in the queues of members.
+//! QoS 2 messages of shared subscriptions in their members' queues.
 //!
-//! A message that was begun with a member is completed with that member [MQTT-4.8.2-4], or with nobody [MQTT-4.8.2-5]; one that was
-//! assigned to it and not sent is the group's, and goes back when the member's connection ends. So the shard keeps which entries of a queue
-//! came from which group, until they go or are received: what becomes of them otherwise is also told as the group's loss.
+//! Once delivery to a member has begun, it completes with that member [MQTT-4.8.2-4] or not at all
+//! [MQTT-4.8.2-5]. A message that was assigned but never sent returns to the group when the
+//! member's connection ends. So the shard tracks each such entry's group until the entry is removed
+//! or received. If the entry is dropped or expires, the report names the group.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use crate::mqtt::{GroupId, Message, QoS, SubscriptionFilter, SubscriptionIds};
 use crate::signal::Receiver;
 
 impl State {
-    /// Queues a message for the member that was chosen, if it is still there to take it.
+    /// Queues a message for the chosen member, or returns it to the group if the member cannot take
+    /// it.
     pub(super) fn enqueue_for_member(
         &mut self,
         scope: &mut Scope,
@@ -48,7 +50,7 @@ impl State {
         }
     }
 
-    /// Gives back to their groups the messages that were never sent, in order; the others stay with the session.
+    /// Returns unsent messages to their groups, in order. Sent ones stay with the session.
     pub(super) fn return_unsent(&mut self, scope: &mut Scope, client: &ByteString) {
         let Some(session) = self.sessions.get_mut(client) else { return };
         let Some(assigned) = self.assigned.get_mut(client) else { return };
@@ -75,7 +77,8 @@ impl State {
         }
     }
 
-    /// The groups that gave a connected member entries of its queue that were not sent before, nor on this connection, which came to `sent_seq`.
+    /// The groups of a member's assigned entries that were never sent. `sent_seq` is the highest
+    /// entry sent on the current connection.
     pub fn assigned_after(&self, client: &ByteString, sent_seq: u64) -> impl Iterator<Item = &GroupId> {
         let sent_seq = self.sessions.get(client).map_or(0, |session| session.queue_head.sent_seq).max(sent_seq);
         let assigned = self.assigned.get(client).into_iter().flatten();
@@ -88,7 +91,7 @@ impl State {
         self.assigned.get(client)?.get(&seq)
     }
 
-    /// An entry of a queue goes, or has been received: it is the group's no more.
+    /// Stops tracking the group of an entry that was removed or received.
     pub(super) fn forget_assigned(&mut self, owner: &QueueOwner, seq: u64) {
         let QueueOwner::Session(client) = owner else { return };
         let Some(groups) = self.assigned.get_mut(client) else { return };
@@ -100,7 +103,7 @@ impl State {
         }
     }
 
-    /// The session is gone.
+    /// Stops tracking all entries of a removed session.
     pub(super) fn forget_all_assigned(&mut self, client: &ByteString) {
         for seq in self.assigned.remove(client).into_iter().flat_map(|groups| groups.into_keys()) {
             self.dirty.gone(RecordKey::Assigned(client.clone(), seq));
@@ -108,7 +111,7 @@ impl State {
     }
 }
 
-/// Whether a session is connected, still a member, and has room.
+/// Whether the session is connected, is still a member, and has queue capacity.
 fn takes(session: &Session, group: &GroupId) -> bool {
     let filter = SubscriptionFilter { share: Some(group.share.clone()), filter: group.filter.clone() };
     let counted = session.queue.entries.len().saturating_sub(session.queue.retained_count as usize);

@@ -1,4 +1,4 @@
-//! Shared subscriptions: what members were assigned and did not get, and declarations.
+//! Tests of shared subscriptions: assigned messages that were never sent, and declarations.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ fn join(bench: &mut Bench, client: &str, connection: super::ConnectionRef, sessi
     bench.run(Command::Subscribe { client: client.into(), connection, subscriptions });
 }
 
-/// Gives a member a message of the group, as the taker of its shard does.
+/// Assigns a group's message to a member, as the shard's outbox consumer does.
 fn hand(bench: &mut Bench, client: &str, topic: &str) -> Vec<Event> {
     bench.run(Command::Enqueue { message: qos2(topic), targets: vec![to_member(client)] }).1
 }
@@ -40,7 +40,7 @@ fn end_at(end: Command, sent_seq: u64) -> Command {
     Command::Disconnect { client, connection, initiator, reason_code, will, session_expiry_interval_s, sent_seq }
 }
 
-/// The bench, also as it is after a restart.
+/// The bench, and a copy of it after a restart.
 fn both(bench: Bench, check: impl Fn(&mut Bench)) {
     let mut restarted = Bench::new();
     (restarted.now_ms, restarted.index) = (bench.now_ms, bench.index);
@@ -62,7 +62,7 @@ fn what_was_assigned_and_not_sent_goes_back_in_order_when_the_member_leaves() {
         both(bench, |bench| {
             bench.acknowledge("c", MEMBER, 1, QueueStep::Completed);
             let (_, events) = bench.run(end_at(disconnect("c", MEMBER, false), 2));
-            // [MQTT-4.8.2-5]: t/2 was begun with this member, and nobody else gets it.
+            // [MQTT-4.8.2-5]: delivery of t/2 began with this member, so no other member gets it.
             assert_eq!(outbox_of(&events), ["return t/3 to $share/g/t/+", "return t/4 to $share/g/t/+"]);
             let kept: &[u64] = if session_expiry_s > 0 { &[2] } else { &[] };
             assert_eq!(bench.queued_seqs("c"), kept);
@@ -108,14 +108,14 @@ fn what_was_begun_with_a_member_stays_with_it_when_it_comes_again() {
 fn what_a_members_own_queue_loses_of_a_group_is_the_groups_loss() {
     let of_group = Receiver::SharedSubscription("$share/g/t/+".into());
     let receivers = |events: &[Event]| -> Vec<(String, Receiver)> {
-        let told = events.iter().filter_map(|event| {
+        let reported = events.iter().filter_map(|event| {
             let Event::Outbox { event, .. } = event else { return None };
             if let OutboxEvent::Dropped(lost) = &**event {
                 return Some((&lost.message, &lost.receiver));
             }
             if let OutboxEvent::Expired(lost) = &**event { Some((&lost.message, &lost.receiver)) } else { None }
         });
-        told.map(|(message, receiver)| (message.topic.to_string(), receiver.clone())).collect()
+        reported.map(|(message, receiver)| (message.topic.to_string(), receiver.clone())).collect()
     };
     let own = |bench: &mut Bench, topic: &str| {
         bench.run(Command::Enqueue { message: message(topic), targets: vec![super::testing::to_session("c")] }).1
@@ -135,14 +135,14 @@ fn what_a_members_own_queue_loses_of_a_group_is_the_groups_loss() {
     both(bench, |bench| {
         let too_large = QueueStep::Dropped(DropReason::MaximumPacketSizeExceeded);
         for (seq, step, lost) in [(1, too_large, "t/1"), (2, QueueStep::Expired, "t/2")] {
-            let told = receivers(&bench.acknowledge("c", MEMBER, seq, step));
-            assert_eq!(told, [(lost.to_owned(), of_group.clone())]);
+            let reported = receivers(&bench.acknowledge("c", MEMBER, seq, step));
+            assert_eq!(reported, [(lost.to_owned(), of_group.clone())]);
         }
-        let told = receivers(&bench.acknowledge("c", MEMBER, 5, too_large));
-        assert_eq!(told, [("own/5".to_owned(), Receiver::Client("c".into()))]);
+        let reported = receivers(&bench.acknowledge("c", MEMBER, 5, too_large));
+        assert_eq!(reported, [("own/5".to_owned(), Receiver::Client("c".into()))]);
         bench.now_ms += 5000;
         assert_eq!(receivers(&bench.run(sixth.clone()).1), [("t/6".to_owned(), of_group.clone())], "expired on its way");
-        // What was sent stays the group's loss while the member is away.
+        // The loss of a sent message is still reported for the group while the member is offline.
         bench.state.sessions.get_mut("c").unwrap().queue_head.discard_oldest = true;
         bench.state.sessions.get_mut("c").unwrap().queue_head.limit = 2;
         bench.run(end_at(disconnect("c", MEMBER, false), 3));
@@ -161,7 +161,7 @@ fn of_a_member_whose_node_died_only_what_cannot_have_been_sent_goes_back() {
     let mut bench = Bench::new();
     join(&mut bench, "c", MEMBER, 100);
     for number in 0..60 {
-        // Room for more than may be in flight.
+        // The queue limit is above the send window.
         bench.state.sessions.get_mut("c").unwrap().queue_head.limit = 100;
         hand(&mut bench, "c", &format!("t/{number}"));
     }
@@ -242,8 +242,8 @@ fn declare(node: u64, filters: &[&str]) -> Command {
 fn a_group_is_declared_while_a_node_declares_it_and_its_queue_stays() {
     let mut bench = Bench::new();
     let id = group("g", "a");
-    let told = |declared| Event::GroupDeclared { group: id.clone(), declared };
-    assert_eq!(bench.run(declare(1, &["a"])).1, [told(true)]);
+    let reported = |declared| Event::GroupDeclared { group: id.clone(), declared };
+    assert_eq!(bench.run(declare(1, &["a"])).1, [reported(true)]);
     assert_eq!(bench.state.group(&id).unwrap().queue_head.limit, 2);
     assert_eq!(bench.run(declare(2, &["a", "b"])).1.len(), 1);
     assert_eq!(bench.run(declare(2, &["b", "a"])).1, []);
@@ -253,7 +253,7 @@ fn a_group_is_declared_while_a_node_declares_it_and_its_queue_stays() {
         bench.run(remove.clone());
         assert!(bench.state.group(&id).is_some(), "a declared one is not removed");
         assert_eq!(bench.run(declare(1, &[])).1, [], "another node still declares it");
-        assert_eq!(bench.run(declare(2, &["b"])).1, [told(false)]);
+        assert_eq!(bench.run(declare(2, &["b"])).1, [reported(false)]);
         assert!(bench.state.group(&id).is_some(), "its dispatcher decides when it goes");
         assert_eq!(bench.run(remove.clone()).1, [Event::GroupRemoved { group: id.clone() }]);
         let declared: Vec<_> = bench.state.declared().map(|(group, nodes)| (group.filter.to_string(), nodes.len())).collect();

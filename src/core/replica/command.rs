@@ -1,4 +1,5 @@
-//! Commands: what a shard can be asked to do.
+//! The commands of a shard's state machine. The order of variants and fields is part of the disk
+//! and wire format.
 
 use std::sync::Arc;
 
@@ -13,22 +14,25 @@ use crate::mqtt::packet::{PacketId, SubscriptionOptions};
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionFilter, SubscriptionIds, UserProperties};
 use crate::signal::{ConnectionFacts, DropReason, Initiator};
 
-/// `Command::ConnectWithin` can be read by members from this version on.
+/// The cluster version that introduced `Command::ConnectWithin`.
 const CONNECT_WITHIN_SINCE: u16 = 3;
-/// The same for `TakeOver::Lost`.
+/// The cluster version that introduced `TakeOver::Lost`.
 const LOST_SINCE: u16 = 3;
 
-/// One Raft entry: everything that arrived while the one before was in flight.
+/// One Raft entry: the commands that arrived while the previous entry was in flight.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// Wall clock of the leader, milliseconds; the machine takes the maximum of this and the last one.
+    /// The leader's wall clock in ms. The shard's time is the maximum of this and its previous
+    /// time.
     pub at_ms: u64,
     pub batches: Vec<Batch>,
 }
 
-/// Commands of one node in the order it submitted them. The machine accepts command `n` of an incarnation only right after
-/// `n - 1`: a resend after a lost leader is recognised (lower: applied already, ignored) and a gap is refused (ignored, the
-/// origin sends again). So a command is applied exactly once.
+/// Commands of one node, in submission order.
+///
+/// The state machine applies command `n` of an incarnation only directly after `n - 1`. It ignores
+/// a resend, and it ignores a gap, which the submitter fills by resending. So each command is
+/// applied exactly once.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Batch {
     pub node: NodeId,
@@ -36,12 +40,13 @@ pub struct Batch {
     /// Sequence number of the first command; the first of an incarnation is 1.
     pub first_seq: u64,
     pub commands: Arc<Vec<Command>>,
-    /// Nobody misses them once the submitting process is gone: its connections, and sessions that end with them. Known to that process alone.
+    /// The commands affect only state that ends with the submitting process: its connections and
+    /// their non-persistent sessions. This flag is not replicated.
     #[serde(skip)]
     pub is_volatile: bool,
 }
 
-/// What a shard can be asked to do.
+/// One change to a shard's state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// A client connects. Outcome: `Connected` or `Refused`.
@@ -54,13 +59,13 @@ pub enum Command {
         reason_code: Option<u8>,
         /// Whether the Will is to be published (after its delay).
         will: bool,
-        /// Seconds; `None` keeps what CONNECT said.
+        /// Seconds; `None` keeps the value from CONNECT.
         session_expiry_interval_s: Option<u32>,
         /// Highest `seq` of the queue handed to the client: entries up to it are resent with DUP.
         sent_seq: u64,
     },
-    /// An incarnation of a node is dead: all its connections end (UNSPECIFIED, no reason code), in client id order.
-    /// Later commands of it, and of older incarnations of the node, are ignored.
+    /// An incarnation of a node is dead: all its connections end (UNSPECIFIED, no reason code), in
+    /// client id order. Later commands of it, and of older incarnations of the node, are ignored.
     NodeDown { node: NodeId, incarnation: Incarnation },
     /// Outcome: `Subscribed` with, for each, whether the subscription existed before.
     Subscribe { client: ByteString, connection: ConnectionRef, subscriptions: Vec<SubscriptionRecord> },
@@ -68,53 +73,63 @@ pub enum Command {
     Unsubscribe { client: ByteString, connection: ConnectionRef, filters: Vec<SubscriptionFilter> },
     /// Queues one message for sessions and shared subscriptions of this shard. Outcome: `Done`.
     Enqueue { message: Arc<Message>, targets: Vec<Target> },
-    /// QoS 2 PUBLISH of a session that outlives its connection: stores the identifier and, unless it is a resend, puts the message
-    /// into the outbox, from where every shard takes its part. Outcome: `Received { duplicate }`.
-    /// `dead` says that the publisher's node found no subscription.
+    /// A QoS 2 PUBLISH from a persistent session. Stores the Packet Identifier and, unless it is a
+    /// resend, appends the message to the outbox for all shards. `dead` means that the publisher's
+    /// node found no subscription. Outcome: `Received { duplicate }`.
     Receive { client: ByteString, connection: ConnectionRef, packet_id: PacketId, message: Arc<Message>, dead: bool },
     /// PUBREL: forgets the identifier. Outcome: `Done`.
     Release { client: ByteString, connection: ConnectionRef, packet_id: PacketId },
-    /// Steps of deliveries from the session's queue; ignored if `connection` is not the current one. Outcome: `Done`.
+    /// Advances deliveries from the session's queue; ignored if `connection` is not the current
+    /// one. Outcome: `Done`.
     Acknowledge { client: ByteString, connection: ConnectionRef, steps: Vec<(u64, QueueStep)> },
-    /// The same for a shared subscription's queue, proposed by its dispatcher. Outcome: `Done`.
+    /// Advances deliveries from a shared subscription's queue. Its dispatcher proposes this.
+    /// Outcome: `Done`.
     AcknowledgeShared { group: GroupId, steps: Vec<(u64, QueueStep)> },
-    /// Entries of a shared subscription's queue go to members for good (QoS 2: begun with one member, it is completed with that one
-    /// [MQTT-4.8.2-4]): by the outbox each reaches the queue of the member's session exactly once. Outcome: `Done`.
+    /// Moves QoS 2 entries of a shared queue through the outbox into the chosen members' own
+    /// queues, exactly once. A delivery then completes with the member it began with
+    /// [MQTT-4.8.2-4]. Outcome: `Done`.
     AssignShared { group: GroupId, assignments: Vec<Assignment> },
-    /// No session of the cluster subscribes to the group any more: its queue goes, unless something was queued since its proposer looked
-    /// (`next_seq`), which only a new member can have caused. Outcome: `Done`.
+    /// Removes the queue of a shared subscription that has no members left. Ignored if `next_seq`
+    /// has changed, because only a new member can cause further entries. Outcome: `Done`.
     RemoveGroup { group: GroupId, next_seq: u64 },
-    /// Stores a retained message (an empty payload removes it [MQTT-3.3.1-6]). Outcome: `Done`, or `Refused` with
-    /// `QuotaExceeded` over a limit.
+    /// Stores a retained message; an empty payload removes it [MQTT-3.3.1-6]. The submitter checks
+    /// the limits. Outcome: `Done`.
     Retain { message: Arc<Message> },
-    /// The leader of this shard took part `from..=to` of another shard's outbox (or of its own): queues what matches here.
-    /// Ignored unless `from` is the position stored for that source, so nothing is taken twice. Outcome: `Done`.
+    /// Consumes the events after `from`, up to `to`, of a shard's outbox, and queues those that
+    /// match here. The source may be this shard. Outcome: `Done`, or `Stale` if `from` is not the
+    /// stored position, so no event is consumed twice.
     Take(Box<TakeCommand>),
-    /// All shards have taken the outbox up to here: it is cut. Outcome: `Done`.
+    /// Removes the outbox events up to `through`, which all shards have consumed. Outcome: `Done`.
     TrimOutbox { through: Position },
-    /// Something is due by the proposal's time: expired messages and sessions, wills. At most `limit` of them. Outcome: `Done`.
+    /// Handles up to `limit` items that are due at the proposal's time: expired messages, expired
+    /// sessions and delayed Wills. Outcome: `Done`.
     Expire { limit: u32 },
-    /// Ends a session at once: a connected client is disconnected with `reason_code`. Outcome: `Done`.
+    /// Ends a session at once: a connected client is disconnected with `reason_code`. Outcome:
+    /// `Done`.
     RemoveSession { client: ByteString, reason_code: u8, will: bool },
     /// Ends a connection, keeps the session. Outcome: `Done`.
     Kick { client: ByteString, reason_code: u8, will: bool },
-    /// The next part of a payload that is too large for one entry; `Whole` follows behind the last. Outcome: `Done`.
+    /// The next part of a large payload. `Whole` follows the last part. Outcome: `Done`.
     Part(PartCommand),
-    /// A command whose messages numbered `cut` (see `body`) have the payload that the parts before it brought. Outcome: that of
-    /// `command`.
+    /// Applies `command` with the uploaded payload. `cut` holds the indices of the messages that
+    /// get it (see `large_payload`). Outcome: that of `command`.
     Whole { command: Box<Self>, cut: Vec<u32> },
-    /// The shared subscriptions of this shard that a node declares now, in place of those it declared before. Outcome: `Done`.
+    /// Replaces the shared subscriptions that a node declares in this shard. Outcome: `Done`.
     Declare(DeclareCommand),
-    /// `AssignShared` whose events name the shared subscription, so that a member can give back what was not sent to it. Outcome: `Done`.
+    /// Like `AssignShared`, but the events name the shared subscription, so that unsent messages
+    /// can return to it. Outcome: `Done`.
     AssignSharedFrom { group: GroupId, assignments: Vec<Assignment> },
-    /// `Connect` of a client that takes fewer messages at a time than `IN_FLIGHT_MAX`. Outcome: that of `Connect`.
+    /// `Connect` for a client whose send window is below `IN_FLIGHT_MAX`. Outcome: that of
+    /// `Connect`.
     ConnectWithin { connect: Arc<ConnectCommand>, window: u16 },
-    /// The dispatcher of a shared subscription may hand out the entries of its queue up to `through`, those still to come included: from now on
-    /// the shard neither expires nor discards these, and does so with all others. Ignored unless `from` is what it said before, so that what a
-    /// former leader asked for changes nothing. Outcome: `Done`.
+    /// Sets a shared queue's prefetch window: reserves the entries up to `through` for its
+    /// dispatcher, including entries not yet queued. The shard does not expire or discard reserved
+    /// entries. Ignored unless `from` is the current end of the window, so a former leader's
+    /// request has no effect. Outcome: `Done`.
     LendShared { group: GroupId, from: u64, through: u64 },
-    /// A `Connect`, `ConnectWithin` or `Disconnect` of whose lifecycle events its submitter knows that nobody hears them: they are told to be
-    /// counted as they are applied, and take no room in the outbox. Outcome: that of `command`.
+    /// Wraps a `Connect`, `ConnectWithin` or `Disconnect` whose lifecycle events have no
+    /// subscribers. The events bypass the outbox and are emitted only to be counted. Outcome: that
+    /// of the wrapped command.
     Unheard(Box<Self>),
 }
 
@@ -123,7 +138,7 @@ pub enum Command {
 pub struct DeclareCommand {
     pub node: NodeId,
     pub groups: Vec<GroupId>,
-    /// Of queues that are made.
+    /// The limit for queues that this command creates.
     pub queue_limit: u32,
     pub discard_oldest: bool,
 }
@@ -131,21 +146,22 @@ pub struct DeclareCommand {
 /// The content of `Command::Part`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PartCommand {
-    /// Length of the whole payload; 0 gives up what the submitter has under way.
+    /// Total length of the payload; 0 cancels the submitter's upload.
     pub bytes_total: u64,
-    /// How much of it came before: 0 begins a payload.
+    /// Offset of this part; 0 starts a new upload.
     pub offset: u64,
-    /// As long as the first part, but for the last.
+    /// All parts except the last have the same length.
     pub bytes: Bytes,
 }
 
 impl Command {
-    /// `LendShared` can be read by members from this version on.
+    /// The cluster version that introduced `LendShared`.
     pub const LEND_SHARED_SINCE: u16 = 3;
-    /// The same for `Unheard`.
+    /// The cluster version that introduced `Unheard`.
     pub const UNHEARD_SINCE: u16 = 4;
 
-    /// The version that brought it: proposed only once every member of the cluster knows it, for every member reads it (`cluster::versions`).
+    /// The cluster version that this command requires. Every member decodes it, so it must not be
+    /// proposed earlier.
     pub fn since(&self) -> u16 {
         match self {
             Self::Whole { command, .. } => command.since(),
@@ -175,8 +191,11 @@ impl Command {
         }
     }
 
-    /// What connects a client that takes `window` messages at a time, in a cluster of this level: a member of a release before version 3 cannot
-    /// read the newer command, and counts on `IN_FLIGHT_MAX`; to it a connection that was lost is one taken over.
+    /// Builds the connect command for a client with send window `window`, at cluster version
+    /// `level`.
+    ///
+    /// Before version 3, the window is taken to be `IN_FLIGHT_MAX`, and a lost connection is
+    /// reported as taken over.
     pub fn connect(connect: impl Into<Arc<ConnectCommand>>, window: usize, level: u16) -> Self {
         let mut connect = connect.into();
         if let TakeOver::Lost(connection) = connect.take_over
@@ -192,38 +211,39 @@ impl Command {
         }
     }
 
-    /// The same command for a cluster of this level in which nobody hears of lifecycle events.
+    /// Makes the command's lifecycle events bypass the outbox, if cluster version `level` supports
+    /// that. Use it only when they have no subscribers.
     #[must_use]
     pub fn bypassing_outbox(self, level: u16) -> Self {
         if level >= Self::UNHEARD_SINCE { Self::Unheard(Box::new(self)) } else { self }
     }
 
-    /// Whether nobody hears of its lifecycle events.
+    /// Whether the command's lifecycle events bypass the outbox.
     pub fn bypasses_outbox(&self) -> bool {
         matches!(self, Self::Unheard(_))
     }
 
-    /// What it does, whoever hears of it.
+    /// The command without its `Unheard` wrapper.
     fn plain(&self) -> &Self {
         if let Self::Unheard(command) = self { command } else { self }
     }
 
-    /// The connection it makes, if it makes one.
+    /// The content of a connect command.
     pub fn connecting(&self) -> Option<&ConnectCommand> {
         if let Self::Connect(connect) | Self::ConnectWithin { connect, .. } = self.plain() { Some(connect) } else { None }
     }
 
-    /// Whether it is the end of a connection, as its node tells it.
+    /// Whether this is a `Disconnect`, wrapped or not.
     pub fn is_end(&self) -> bool {
         matches!(self.plain(), Self::Disconnect { .. })
     }
 
-    /// Whether its effect must be there on every node that serves clients before the client hears of it: what is published, or subscribed to,
-    /// on any node from then on finds it.
+    /// Whether every serving node must apply the command before the client is acknowledged, so that
+    /// a later publish or subscribe on any node sees its effect.
     pub fn is_acknowledged_as_effective(&self) -> bool {
         match self {
             Self::Subscribe { .. } | Self::Unsubscribe { .. } | Self::Declare(_) => true,
-            // Clean Start is the end of all subscriptions of the session before.
+            // Clean Start removes the previous session's subscriptions.
             Self::Connect(connect) | Self::ConnectWithin { connect, .. } => connect.clean_start,
             Self::Retain { message } => message.qos != QoS::AtMostOnce,
             Self::Receive { message, .. } => message.retain,
@@ -257,7 +277,7 @@ pub struct ConnectCommand {
     pub will: Option<WillRecord>,
     pub facts: Arc<ConnectionFacts>,
     pub user_properties: UserProperties,
-    /// Limit of queued QoS 1/2 messages (spec/hivemq.md 2.2), stored with the session.
+    /// Limit of queued QoS 1/2 messages, stored with the session.
     pub queue_limit: u32,
     pub discard_oldest: bool,
     /// Whether lifecycle events are wanted (the add-on is on).
@@ -268,16 +288,18 @@ pub struct ConnectCommand {
 /// Which connection of the session a new one may take over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TakeOver {
-    /// This one, whose last packets were handled (or none): with another the outcome is `Occupied` and nothing is done.
+    /// Only this connection, whose takeover flush is done, or none. If the session has another, the
+    /// outcome is `Occupied` and nothing changes.
     Settled(Option<ConnectionRef>),
     Any,
-    /// This one, whose node did not answer: it is told as lost (UNSPECIFIED, no reason code), for nobody can have sent its client a
-    /// DISCONNECT. With another the outcome is `Occupied` and nothing is done.
+    /// Only this connection, whose node did not respond. It is reported as lost (UNSPECIFIED, no
+    /// reason code), because its client cannot have been sent a DISCONNECT. If the session has
+    /// another, the outcome is `Occupied` and nothing changes.
     Lost(ConnectionRef),
 }
 
 impl TakeOver {
-    /// As `Command::since`.
+    /// See `Command::since`.
     fn since(self) -> u16 {
         match self {
             Self::Settled(_) | Self::Any => 2,
@@ -313,27 +335,29 @@ pub struct SubscriptionRecord {
 /// A receiver of a queued message.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Target {
-    /// A session's queue; nothing happens where the session is gone.
+    /// A session's queue. Ignored if the session no longer exists.
     Session {
         client: ByteString,
         qos: QoS,
         /// RETAIN as it will be sent.
         retain: bool,
         subscription_ids: SubscriptionIds,
-        /// Came from a retained message at subscribe time: counted apart (spec/hivemq.md 2.2).
+        /// A retained message sent at subscribe time. These have a separate limit.
         retained_origin: bool,
     },
-    /// A shared subscription's queue, made where it does not exist. Options are the receiving member's.
+    /// A shared subscription's queue, created if needed. The receiving member's subscription
+    /// options are applied later.
     Group { group: GroupId, queue_limit: u32, discard_oldest: bool },
-    /// The queue of a member's session: an entry of a shared subscription's queue was assigned to it. Goes back to the group where the
-    /// member is not there to take it.
+    /// The session queue of the member that a shared message was assigned to. The message returns
+    /// to the group if the member cannot take it.
     Member { client: ByteString, group: GroupId, retain: bool, subscription_ids: SubscriptionIds },
-    /// A shared subscription's queue takes back what was assigned to a member and not sent, whatever its limit.
+    /// A shared subscription's queue, for a message that was assigned but never sent. The queue
+    /// limit does not apply.
     Returned { group: GroupId },
 }
 
 impl Target {
-    /// As `Command::since`.
+    /// See `Command::since`.
     pub fn since(&self) -> u16 {
         match self {
             Self::Session { .. } | Self::Group { .. } => 2,
@@ -346,7 +370,7 @@ fn newest<'a>(targets: impl Iterator<Item = &'a Target>) -> u16 {
     targets.map(Target::since).max().unwrap_or(2)
 }
 
-/// An entry of a shared subscription's queue for one member.
+/// The assignment of a shared queue's entry to one member.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assignment {
     pub seq: u64,
@@ -359,13 +383,13 @@ pub struct Assignment {
 /// A step of a queued delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueStep {
-    /// PUBACK, PUBCOMP or a failing PUBREC, or sent at QoS 0: the entry goes.
+    /// PUBACK, PUBCOMP, a failing PUBREC, or sent at QoS 0. Removes the entry.
     Completed,
-    /// PUBREC: the body goes, the entry waits for PUBCOMP.
+    /// PUBREC. Drops the message; the entry waits for PUBCOMP.
     Received,
-    /// Found expired before it was sent: the entry goes, `Expired` is raised.
+    /// Expired before it was sent. Removes the entry and raises `Expired`.
     Expired,
-    /// Could not be sent: the entry goes, `Dropped` is raised.
+    /// Could not be sent. Removes the entry and raises `Dropped`.
     Dropped(DropReason),
 }
 
@@ -373,14 +397,14 @@ pub enum QueueStep {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TakeCommand {
     pub source: ShardId,
-    /// The position this shard had taken before.
+    /// The position up to which this shard has already consumed.
     pub from: Position,
     pub to: Position,
-    /// What matches here, in outbox order.
+    /// Messages with receivers in this shard, in outbox order.
     pub enqueue: Vec<(Arc<Message>, Vec<Target>)>,
     /// Messages with RETAIN whose topic this shard owns.
     pub retain: Vec<Arc<Message>>,
-    /// Messages to put into this shard's own outbox: what the add-ons re-publish of events nobody subscribes to. Only the source
-    /// shard itself says it (`source` is this shard), so it is said once.
+    /// Messages for this shard's own outbox: add-on messages about events that had no subscriber.
+    /// Only the source shard sets this, so each is published once.
     pub republish: Vec<Arc<Message>>,
 }

@@ -18,8 +18,8 @@ use crate::mqtt::packet::PacketId;
 use crate::signal::{Initiator, LifecycleEvent};
 
 impl State {
-    /// Gives the client's session the connection; makes a session where there is none to resume.
-    /// `window` as in `Session::window`.
+    /// Attaches the connection to the client's session, creating one if none can be resumed. See
+    /// `Session::window` for `window`.
     pub(super) fn connect(&mut self, scope: &mut Scope, command: &ConnectCommand, window: u16) -> Outcome {
         let (node, incarnation) = (command.connection.node, command.connection.incarnation);
         if self.head.nodes.get(&node).is_some_and(|progress| progress.is_dead(incarnation)) {
@@ -54,8 +54,9 @@ impl State {
         Outcome::Connected(Box::new(ConnectOutcome { session_present, received_packet_ids }))
     }
 
-    /// Ends the connection the session has [MQTT-3.1.4-3]. Its DISCONNECTED stands before the new CONNECTED. One that is `lost` ends as all
-    /// those of its node will; should that node live after all, it closes the connection.
+    /// Ends the session's current connection [MQTT-3.1.4-3], so its DISCONNECTED event precedes the
+    /// new CONNECTED. A `lost` connection is reported as if its node had died. If that node is
+    /// alive after all, it closes the connection.
     fn take_over(&mut self, scope: &mut Scope, client: &ByteString, clean_start: bool, lost: bool) {
         let Some(connection) = self.sessions.get(client).and_then(|session| session.connection) else { return };
         let reason_code = ReasonCode::SessionTakenOver;
@@ -71,7 +72,8 @@ impl State {
         self.end_connection(scope, client, &ending);
     }
 
-    /// Whether there is a session to resume; one that is not to be resumed goes [MQTT-3.1.2-4], an expired one too [MQTT-4.1.0-2].
+    /// Whether there is a session to resume. Removes the session on Clean Start [MQTT-3.1.2-4] or
+    /// if it has expired [MQTT-4.1.0-2].
     fn may_resume(&mut self, scope: &mut Scope, client: &ByteString, clean_start: bool) -> bool {
         let Some(session) = self.sessions.get(client) else { return false };
         if clean_start || session.is_expired(scope.now_ms) {
@@ -107,9 +109,11 @@ impl State {
         Vec::new()
     }
 
-    /// Gives the stored session the new connection and its parameters; tells the QoS 2 identifiers that await PUBREL.
+    /// Attaches the new connection to the stored session. Returns the QoS 2 identifiers that await
+    /// PUBREL.
     fn resume(&mut self, scope: &mut Scope, client: &ByteString, command: &ConnectCommand, window: u16) -> Vec<PacketId> {
-        // A Will whose delay has passed is published, though nobody came round to it yet; else it is cancelled [MQTT-3.1.3-9].
+        // Publish a Will whose delay has passed but which `Expire` has not handled yet. Otherwise
+        // cancel it [MQTT-3.1.3-9].
         if self.sessions.get(client).and_then(|s| s.will_due_ms).is_some_and(|due_ms| due_ms <= scope.now_ms) {
             self.publish_pending_will(scope, client);
         } else {

@@ -60,23 +60,24 @@ fn lifecycle_events_that_nobody_hears_are_told_and_not_kept() {
     let mut bench = Bench::new();
     let unheard = |command: Command| command.bypassing_outbox(Command::UNHEARD_SINCE);
     let mut end = disconnect("c", FIRST, true);
-    for (command, told) in [
+    for (command, reported) in [
         (Command::connect(connect("c", FIRST), 7, 4), vec!["Connected", "Unheard"]),
         (end.clone(), vec!["Unheard", "Disconnected"]),
     ] {
         assert_eq!(command.clone().bypassing_outbox(Command::UNHEARD_SINCE - 1), command, "the release before could not read it");
         let (_, events) = bench.run(unheard(command));
-        assert_eq!((names(&events), outbox_of(&events)), (told, Vec::new()));
+        assert_eq!((names(&events), outbox_of(&events)), (reported, Vec::new()));
     }
-    // Who subscribes meanwhile hears the end of a connection whose beginning nobody heard.
+    // A client that subscribes in between gets the disconnect event, although the connect event
+    // bypassed the outbox.
     bench.run(unheard(Command::connect(connect("c", SECOND), 7, 4)));
     end = disconnect("c", SECOND, false);
     assert_eq!(outbox_of(&bench.run(end).1), ["-c CLIENT 0"]);
-    // A Will is heard by others than lifecycle events are.
+    // A Will has its own subscribers, so it still goes through the outbox.
     let wills = ConnectCommand { will: Some(will("w", 0)), ..connect("c", FIRST) };
     bench.run(unheard(Command::connect(wills, 7, 4)));
     assert_eq!(outbox_of(&bench.run(unheard(disconnect("c", FIRST, true))).1), ["publish w"]);
-    // Nothing else is quiet.
+    // No other command may bypass the outbox.
     let other = Command::Unheard(Box::new(Command::Expire { limit: 1 }));
     assert_eq!(bench.run(other).0, Outcome::Refused(ReasonCode::UnspecifiedError));
 }
@@ -119,7 +120,7 @@ fn a_session_with_expiry_0_ends_at_takeover() {
 
 #[test]
 fn wills_at_takeover() {
-    // (delay, expiry of the old session, clean start of the new connection, published): spec/hivemq.md 9.6
+    // (delay, expiry of the old session, clean start of the new connection, published)
     let cases = [
         (0, 100, false, true),
         (0, 100, true, true),
@@ -286,7 +287,7 @@ fn what_may_have_been_sent_counts_as_sent_where_the_end_was_not_reported() {
     }
     bench.run(Command::NodeDown { node: 1, incarnation: 1 });
     assert_eq!(bench.state.session("c").unwrap().queue_head.sent_seq, 50);
-    // A reported end says it exactly, and never more than there is.
+    // A `Disconnect` gives the exact `sent_seq`, capped at the last entry.
     bench.connect(connect("c", SECOND));
     let report = |sent_seq| Command::Disconnect {
         client: "c".into(),
@@ -374,7 +375,7 @@ fn subscriptions_are_kept_with_their_options() {
     let (outcome, events) = bench.run(subscribe(vec![one.clone(), subscription("u", QoS::AtMostOnce)]));
     assert_eq!(outcome, Outcome::Subscribed(vec![false, false]));
     assert_eq!(names(&events), ["Subscribed", "Subscribed"]);
-    // The same again changes nothing that others mirror; other options do.
+    // Repeating a subscription emits no event, but changing its options does.
     assert_eq!(bench.run(subscribe(vec![one])), (Outcome::Subscribed(vec![true]), Vec::new()));
     let (outcome, events) = bench.run(subscribe(vec![subscription("t", QoS::ExactlyOnce)]));
     assert_eq!((outcome, names(&events)), (Outcome::Subscribed(vec![true]), vec!["Subscribed"]));
@@ -434,11 +435,11 @@ fn a_connection_whose_node_did_not_answer_is_told_as_lost_and_not_as_taken_over(
         assert!(matches!(&events[0], Event::Close { connection, .. } if *connection == FIRST), "{:?}", events[0]);
         let took_over = |event: &Event| matches!(event, Event::Connected { took_over: true, .. });
         assert!(!events.iter().any(took_over), "nobody fights over the client id");
-        // A Will with a delay goes with the session, or not at all, as at a takeover.
+        // As in a takeover, a delayed Will is published only if the session ends.
         let expected: &[&str] =
             if clean_start { &["-c UNSPECIFIED none", "publish w", "+c"] } else { &["-c UNSPECIFIED none", "+c"] };
         assert_eq!(outbox_of(&events), expected);
-        // The node's death, when it is known, tells nothing again.
+        // The later `NodeDown` does not report the connection again.
         let (_, events) = bench.run(Command::NodeDown { node: 1, incarnation: 1 });
         assert_eq!(outbox_of(&events), [""; 0]);
         assert_eq!(bench.state.session("c").unwrap().connection, Some(SECOND));
@@ -446,7 +447,7 @@ fn a_connection_whose_node_did_not_answer_is_told_as_lost_and_not_as_taken_over(
     let mut bench = Bench::new();
     bench.connect(connect("c", FIRST));
     bench.run(Command::NodeDown { node: 1, incarnation: 1 });
-    assert_eq!(outbox_of(&bench.connect(lost(SECOND, FIRST)).1), ["+c"], "its end was told meanwhile");
+    assert_eq!(outbox_of(&bench.connect(lost(SECOND, FIRST)).1), ["+c"], "its end was already reported");
 }
 
 #[test]

@@ -3,8 +3,10 @@
 use super::state::State;
 
 impl State {
-    /// A digest of everything replicated: equal on all nodes at the same applied index. Reads all of it: for checks, not for each
-    /// entry. Depends on the record formats, so nodes of different versions can't be compared.
+    /// A digest of the replicated state, equal on all nodes at the same applied index.
+    ///
+    /// It reads every record, so use it only for checks. It depends on the record formats, so it
+    /// cannot compare nodes of different versions.
     pub fn digest(&self) -> u64 {
         let mut digest = Digest(0xcbf2_9ce4_8422_2325);
         for (key, value) in self.records() {
@@ -15,7 +17,7 @@ impl State {
     }
 }
 
-/// Multiply-and-rotate over words of eight bytes; not for adversaries.
+/// A multiply-and-shift hash over 8-byte words. It is not collision resistant.
 struct Digest(u64);
 
 impl Digest {

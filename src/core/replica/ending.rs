@@ -1,4 +1,5 @@
-//! How connections and sessions end: DISCONNECT, a lost node, takeover, administrative action, expiry; and what becomes of the Will.
+//! Ends connections and sessions, and handles their Wills: on DISCONNECT, node loss, takeover,
+//! administrative action or expiry.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::{Message, ReasonCode};
 use crate::signal::{Initiator, LifecycleEvent};
 
-/// A Session Expiry Interval of that value never ends [MQTT 5 section 3.1.2.11.2].
+/// The Session Expiry Interval that means "never expires" [MQTT 5 section 3.1.2.11.2].
 const NEVER_EXPIRES_S: u32 = u32::MAX;
 
 /// The end of a connection.
@@ -25,22 +26,22 @@ pub(super) struct Ending {
     pub initiator: Initiator,
     pub reason_code: Option<u8>,
     pub will: WillAction,
-    /// Highest `seq` handed to the client; `None` where nobody knows.
+    /// Highest `seq` sent to the client, if known.
     pub sent_seq: Option<u64>,
-    /// Seconds; `None` keeps what CONNECT said.
+    /// Seconds; `None` keeps the value from CONNECT.
     pub session_expiry_interval_s: Option<u32>,
-    /// The session goes with the connection in any case.
+    /// Also remove the session, even if it is persistent.
     pub remove: bool,
 }
 
-/// What becomes of the Will when the connection ends.
+/// What to do with the Will when the connection ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WillAction {
     /// [MQTT-3.14.4-3]
     Discarded,
     /// After its delay or when the session ends, whichever is first [MQTT-3.1.2-8].
     Published,
-    /// Published at once, or not at all if it has a delay and the session goes on (spec/hivemq.md 9.6).
+    /// Published at once, unless it has a delay and the session continues. Then it is discarded.
     TakenOver,
 }
 
@@ -65,7 +66,7 @@ impl State {
         }
     }
 
-    /// Ends all connections of a node's incarnation and the ones before it, in client id order.
+    /// Ends all connections of this and earlier incarnations of a node, in client id order.
     pub(super) fn node_down(&mut self, scope: &mut Scope, node: NodeId, incarnation: Incarnation) {
         let progress = self.head.nodes.entry(node).or_default();
         if progress.is_dead(incarnation) {
@@ -90,7 +91,7 @@ impl State {
         }
     }
 
-    /// Ends a client's connection by decision of the server and, with `remove`, its session.
+    /// Disconnects a client on the server's initiative. With `remove`, also removes its session.
     pub(super) fn kick(&mut self, scope: &mut Scope, client: &ByteString, reason_code: u8, will: bool, remove: bool) {
         let Some(session) = self.sessions.get(client) else { return };
         if let Some(connection) = session.connection {
@@ -113,11 +114,13 @@ impl State {
         }
     }
 
-    /// Ends the connection of a session that has one: lifecycle event, Will, and the session's own end or its due time.
+    /// Ends a session's connection: raises the lifecycle event, handles the Will, and removes the
+    /// session or schedules its expiry.
     pub(super) fn end_connection(&mut self, scope: &mut Scope, client: &ByteString, ending: &Ending) {
         let Some(session) = self.sessions.get_mut(client) else { return };
         let Some(connection) = session.connection.take() else { return };
-        // A session that was to end with its connection cannot be prolonged by DISCONNECT [MQTT 5 section 3.14.2.2.2].
+        // DISCONNECT cannot extend a session whose expiry interval was 0
+        // [MQTT 5 section 3.14.2.2.2].
         if let Some(interval_s) = ending.session_expiry_interval_s
             && session.is_persistent()
         {
@@ -159,8 +162,8 @@ impl State {
         }
     }
 
-    /// Removes a session with its subscriptions and queue; a Will that was still to come comes now [MQTT-3.1.2-8]. What is queued
-    /// is not reported (spec/hivemq.md 2.1).
+    /// Removes a session with its subscriptions and queue, and publishes a pending Will
+    /// [MQTT-3.1.2-8]. Queued messages are not reported as dropped.
     pub(super) fn remove_session(&mut self, scope: &mut Scope, client: &ByteString) {
         let Some(session) = self.sessions.remove(client) else { return };
         let pending_will = if session.will_due_ms.is_some() { session.will.as_ref() } else { None };
@@ -179,14 +182,14 @@ impl State {
         }
     }
 
-    /// Publishes a Will that waits out its delay.
+    /// Publishes a delayed Will.
     pub(super) fn publish_pending_will(&mut self, scope: &mut Scope, client: &ByteString) {
         if let Some(will) = self.take_pending_will(client) {
             self.publish_will(scope, &will);
         }
     }
 
-    /// Drops a Will that waits out its delay.
+    /// Cancels a delayed Will.
     pub(super) fn cancel_pending_will(&mut self, client: &ByteString) {
         drop(self.take_pending_will(client));
     }
@@ -205,7 +208,7 @@ impl State {
         session.will.take()
     }
 
-    /// Puts a Will into the outbox: the message enters the cluster only now, so its expiry counts from now.
+    /// Appends a Will to the outbox. Its Message Expiry Interval starts now.
     fn publish_will(&mut self, scope: &mut Scope, will: &WillRecord) {
         let message = Arc::new(Message { received_at_ms: scope.now_ms, ..Message::clone(&will.message) });
         self.append_outbox(scope, OutboxEvent::Publish { message, dead_known: false });
@@ -222,7 +225,8 @@ impl State {
     }
 }
 
-/// Decides on the Will of a connection that ended: returned if it is to be published now; else `will_due_ms` is set, or it is gone.
+/// Returns the Will of an ended connection if it is to be published now. Otherwise schedules it in
+/// `will_due_ms` or discards it.
 fn resolve_will(session: &mut Session, action: WillAction, session_ends: bool, now_ms: u64) -> Option<WillRecord> {
     let will = session.will.take()?;
     match action {

@@ -1,4 +1,5 @@
-//! Queues of sessions and shared subscriptions: what goes in, what comes out by the steps of deliveries, what is reported.
+//! Adds messages to replicated queues, applies acknowledgements, and reports dropped and expired
+//! messages.
 
 use std::sync::Arc;
 
@@ -74,7 +75,7 @@ impl State {
         self.record_push(scope, pushed, (message, qos), || QueueOwner::Session(client.clone()));
     }
 
-    /// Marks what a push changed and reports what it cost.
+    /// Marks the records that a push changed, and reports any dropped message.
     pub(super) fn record_push(
         &mut self,
         scope: &mut Scope,
@@ -103,7 +104,7 @@ impl State {
         }
     }
 
-    /// Steps of deliveries on the session's current connection.
+    /// Applies delivery steps from the session's current connection.
     pub(super) fn acknowledge(
         &mut self,
         scope: &mut Scope,
@@ -122,7 +123,7 @@ impl State {
         }
     }
 
-    /// Counts and reports what steps of deliveries did.
+    /// Updates the count of queued messages, and reports those that the steps dropped or expired.
     pub(super) fn record_steps(&mut self, scope: &mut Scope, owner: &QueueOwner, results: StepResults) {
         self.queued_count -= results.removed;
         for (entry, loss) in results.lost {
@@ -135,7 +136,8 @@ impl State {
         }
     }
 
-    /// Who misses an entry of a queue: a shared subscription also where the entry is in the queue of the member that was chosen for it.
+    /// The receiver to name when an entry is lost. For an entry assigned to a member, this is the
+    /// shared subscription.
     pub(super) fn receiver_of(&self, owner: &QueueOwner, seq: u64) -> Receiver {
         self.group_of(owner, seq).map_or_else(|| owner.receiver(), |group| Receiver::SharedSubscription(group.full()))
     }
@@ -156,9 +158,11 @@ impl State {
     }
 }
 
-/// A message of which nothing but its topic is wanted any more: what happened to it is counted and not told of. Outboxes are on disk and in
-/// memory, and an analyst who is too slow makes as many of these as there are losses. (A node of the release before keeps the whole message here:
-/// that nobody reads is the only difference.)
+/// Strips the payload and properties from a message whose loss is only counted, not republished.
+///
+/// Outboxes are held in memory and on disk, and a slow subscriber to `$dropped` or `$expired`
+/// causes one such event per loss. Older releases keep the whole message here, which is harmless
+/// because the content is never read.
 fn without_content(message: &Message) -> Arc<Message> {
     Arc::new(Message {
         payload: Bytes::new(),
@@ -171,7 +175,7 @@ fn without_content(message: &Message) -> Arc<Message> {
 }
 
 impl QueueOwner {
-    /// How reports name the owner.
+    /// The owner as reports name it.
     pub(super) fn receiver(&self) -> Receiver {
         match self {
             Self::Session(client) => Receiver::Client(client.clone()),
@@ -180,7 +184,7 @@ impl QueueOwner {
     }
 }
 
-/// What steps of deliveries did to a queue.
+/// The entries that delivery steps removed from a queue.
 #[derive(Debug, Default)]
 pub(super) struct StepResults {
     removed: usize,
@@ -193,7 +197,7 @@ enum Loss {
     Dropped(DropReason),
 }
 
-/// Applies steps to a queue; a `seq` that is not there is passed over.
+/// Applies delivery steps to a queue, skipping unknown sequence numbers.
 pub(super) fn apply_steps(
     queue: &mut Queue,
     owner: &QueueOwner,

@@ -1,4 +1,5 @@
-//! What applying a proposal tells: outcomes to the submitter, events to the node, outbox events to the cluster.
+//! The output of `apply`: outcomes for the submitter, events for the local node, and outbox events
+//! for the cluster.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use crate::mqtt::packet::PacketId;
 use crate::mqtt::{GroupId, Message, ReasonCode, SubscriptionFilter, SubscriptionIds};
 use crate::signal::{ConnectionFacts, Dropped, Expired, Lifecycle};
 
-/// A place in a shard's outbox: (log index, ordinal within the entry). The start is (0, 0); the first event of an entry is ordinal 1.
+/// A position in a shard's outbox. The start is (0, 0), and the first event of a log entry has
+/// ordinal 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, Default)]
 pub struct Position {
     pub index: u64,
@@ -25,7 +27,8 @@ pub enum Outcome {
     Connected(Box<ConnectOutcome>),
     /// Not done: the session has a connection that the submitter does not know of.
     Occupied(ConnectionRef),
-    /// Not done: a `Take` that does not begin at the stored position, for another leader's came first.
+    /// Not done: the `Take` does not start at the stored position, because another leader's `Take`
+    /// came first.
     Stale,
     /// Not done, with the code for the client.
     Refused(ReasonCode),
@@ -38,20 +41,20 @@ pub enum Outcome {
     },
 }
 
-/// What the connecting node learns.
+/// The result of a successful connect command.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConnectOutcome {
     pub session_present: bool,
     pub received_packet_ids: Vec<PacketId>,
 }
 
-/// One command's outcome, addressed to its origin.
+/// One command's outcome, addressed to its submitter.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub seq: u64,
-    /// Of the entry the command was applied with.
+    /// Index of the log entry that applied the command.
     pub index: u64,
     pub outcome: Outcome,
 }
@@ -63,16 +66,18 @@ pub struct Applied {
     pub events: Vec<Event>,
 }
 
-/// What every node learns from its own replica, in log order.
+/// A change that every node observes on its own replica, in log order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// A session has a connection (new or resumed). `persistent` = outlives the connection. Each such connection is followed by
-    /// exactly one `Disconnected` or `SessionRemoved`, also where a newer connection takes over.
+    /// A client connected to a new or resumed session. Exactly one `Disconnected` or
+    /// `SessionRemoved` follows, even after a takeover. `persistent` means that the session
+    /// outlives the connection.
     Connected {
         client: ByteString,
         connection: ConnectionRef,
         persistent: bool,
-        /// Whether the session had a connection, which this one ends; one that was lost with its node does not count.
+        /// Whether this connection took over another. A connection lost with its node does not
+        /// count.
         took_over: bool,
         facts: Arc<ConnectionFacts>,
         /// By the shard's clock, ms since the epoch.
@@ -83,7 +88,8 @@ pub enum Event {
         client: ByteString,
         connection: ConnectionRef,
     },
-    /// The named connection is over by the shard's decision: its node closes it with the code and does not report it back.
+    /// The shard ended this connection. Its node closes it with the given code and submits no
+    /// `Disconnect`.
     Close {
         client: ByteString,
         connection: ConnectionRef,
@@ -92,7 +98,7 @@ pub enum Event {
     /// The session is gone with its subscriptions and queue.
     SessionRemoved {
         client: ByteString,
-        /// When its Session Expiry Interval ended, ms since the epoch, where that is why.
+        /// The expiry time in ms since the epoch, if the session was removed because it expired.
         expired_at_ms: Option<u64>,
     },
     Subscribed {
@@ -114,13 +120,14 @@ pub enum Event {
     GroupRemoved {
         group: GroupId,
     },
-    /// The first node declared a shared subscription, or the last one does no more.
+    /// A shared subscription got its first declaring node, or lost its last.
     GroupDeclared {
         group: GroupId,
         declared: bool,
     },
-    /// A lifecycle event that nobody subscribes to, to be counted by the submitter of its command: there is one, where an entry may be applied
-    /// while two nodes take themselves for the leader, or none.
+    /// A lifecycle event without subscribers, which bypasses the outbox. The command's submitter
+    /// counts it. The leader could not, because zero or two nodes may consider themselves leader
+    /// when an entry is applied.
     Unheard {
         lifecycle: Lifecycle,
         node: NodeId,
@@ -133,7 +140,7 @@ pub enum Event {
     },
 }
 
-/// What the cluster must learn exactly once.
+/// An event that every shard consumes exactly once.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum OutboxEvent {
     Lifecycle(Lifecycle),
@@ -146,13 +153,15 @@ pub enum OutboxEvent {
         retain: bool,
         subscription_ids: SubscriptionIds,
     },
-    /// A message published by the shard: a Will that is due, a QoS 2 message received, what an add-on re-publishes.
-    /// `dead_known` = whether it has receivers was decided (and signalled) already.
+    /// A message that the shard publishes: a due Will, a received QoS 2 message, or an add-on
+    /// message. `dead_known` means that the check for subscribers, and any dead-message signal, is
+    /// already done.
     Publish {
         message: Arc<Message>,
         dead_known: bool,
     },
-    /// What was assigned to a member and not sent to it, for the queue of its shared subscription.
+    /// A message that was assigned to a member but never sent. It returns to the shared
+    /// subscription's queue.
     Returned {
         group: GroupId,
         message: Arc<Message>,
@@ -168,7 +177,8 @@ pub enum OutboxEvent {
 }
 
 impl OutboxEvent {
-    /// Whether it is a Will that is published: of what a shard publishes only that comes from a client and was not looked at for receivers.
+    /// Whether this event publishes a Will. Wills are the only client messages that were not yet
+    /// checked for subscribers.
     pub fn is_will(&self) -> bool {
         matches!(self, Self::Publish { message, dead_known: false } if message.publisher().is_some())
     }

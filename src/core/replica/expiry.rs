@@ -1,4 +1,5 @@
-//! Due times: what `Command::Expire` does, in the order of (time, kind, name), the same on every node.
+//! Deadlines and `Command::Expire`. Every node handles them in the same order: by time, kind and
+//! name.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +10,14 @@ use super::record_key::{QueueOwner, RecordKey};
 use super::session::Queue;
 use super::state::State;
 
-/// What can fall due.
+/// An item with a deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DueKey {
-    /// The Will of a client waits out its delay.
+    /// A client's Will Delay Interval ends.
     Will(ByteString),
-    /// The session of a client ends.
+    /// A client's session expires.
     Session(ByteString),
-    /// A message of a queue expires: one due time for each queue, the earliest.
+    /// A queued message expires. Each queue has one deadline, its earliest.
     Queue(QueueOwner),
     /// The retained message of a topic expires.
     Retained(ByteString),
@@ -49,7 +50,8 @@ impl DueTimes {
         }
     }
 
-    /// Shields the first entries of a session's queue, which takes them out of the due times, or lets them expire again.
+    /// Protects the first `count` entries of a session's queue from expiry, and updates the queue's
+    /// deadline.
     pub(super) fn shield(&mut self, queue: &mut Queue, count: usize, client: &ByteString) {
         let before_ms = queue.next_expiry_ms();
         queue.shield(count);
@@ -65,9 +67,11 @@ impl DueTimes {
 }
 
 impl State {
-    /// How many of the things that are due, `limit` at most, may be done in one go: the queues of sessions that end are taken out as a whole, and
-    /// those of one go have about `entries_max` entries, unless the first has more. A queue is due once for each of its messages, so that more may
-    /// be done than there are due times now.
+    /// The limit to use for the next `Expire` command, at most `limit`.
+    ///
+    /// An expiring session's queue is removed as a whole, so the batch ends once those queues hold
+    /// `entries_max` entries. The result may exceed the current number of deadlines, because a
+    /// queue becomes due again for each expired message.
     pub fn expire_batch_len(&self, now_ms: u64, limit: u32, entries_max: usize) -> u32 {
         let (mut count, mut entries) = (0, 0);
         for (_, key) in self.due.times.iter().take_while(|(at_ms, _)| *at_ms <= now_ms) {
@@ -82,7 +86,7 @@ impl State {
         limit
     }
 
-    /// Does at most `limit` of the things that are due.
+    /// Handles up to `limit` due items.
     pub(super) fn expire(&mut self, scope: &mut Scope, limit: u32) {
         for _ in 0..limit {
             let Some(key) = self.due.pop_due(scope.now_ms) else { return };
@@ -95,7 +99,8 @@ impl State {
         }
     }
 
-    /// Takes out the message of the queue that expires first; the due time of the queue was popped.
+    /// Removes the queue's earliest expiring message. The caller has already popped the queue's
+    /// deadline.
     fn expire_queued(&mut self, scope: &mut Scope, owner: QueueOwner) {
         let queue = match &owner {
             QueueOwner::Session(client) => self.sessions.get_mut(client).map(|session| &mut session.queue),

@@ -1,4 +1,5 @@
-//! Commands in any order, sensible and not, on a machine that runs through and on one that is made anew from its records.
+//! Fuzz target: applies arbitrary commands to two state machines and compares them. One runs
+//! continuously, and the other is reloaded from the stored records.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -24,10 +25,10 @@ const TOPICS: [&str; 5] = ["t", "t/u", "$dead/t", "", "será"];
 const NODES: NodeId = 3;
 const QUEUE_LIMITS: [u32; 4] = [5, 0, 1, u32::MAX];
 const STEPS_MAX: usize = 300;
-/// Large messages of one input: they take time.
+/// Large messages per input, limited because they are slow.
 const LARGE_MAX: usize = 2;
 const NESTED_MAX: usize = 3;
-/// Of queued messages that are on disk.
+/// Memory budget for queued messages that are on disk.
 const RESIDENT_BYTES_MAX: usize = 600;
 
 pub fn replica(data: &[u8]) {
@@ -45,22 +46,22 @@ pub fn replica(data: &[u8]) {
 
 struct World {
     running: State,
-    /// Made anew now and then.
+    /// Reloaded from the disk at each restart.
     other: State,
     disk: Disk,
-    /// The other has everything in memory.
+    /// Whether `other` has everything in memory.
     whole: bool,
     index: u64,
     now_ms: u64,
     next_seq: u64,
     connections: u64,
     last: Position,
-    /// The body that random parts are of: length of the whole, how much was sent, length of the first part.
+    /// The upload that random parts belong to: total length, bytes sent, length of the first part.
     filling: (u64, u64, usize),
     large: usize,
-    /// Commands within commands, at the moment.
+    /// Current nesting depth of commands.
     nested: usize,
-    /// Connections as the events tell of them.
+    /// The connections according to the emitted events.
     announced: BTreeMap<ByteString, ConnectionRef>,
 }
 
@@ -109,7 +110,8 @@ impl World {
         applied
     }
 
-    /// A command with a large message as it is submitted, perhaps with others between its parts.
+    /// Submits a command with a large payload, sometimes with a restart or an empty entry between
+    /// its parts.
     fn large(&mut self, draw: &mut Draw<'_>) {
         static PAYLOAD: LazyLock<Bytes> = LazyLock::new(|| (0..=INLINE_BYTES_MAX).map(|at| (at % 251) as u8).collect());
         self.large += 1;
@@ -156,7 +158,7 @@ impl World {
         self.submit(vec![command]);
     }
 
-    /// A part of a body, the next one or not.
+    /// A payload part, which may be out of order.
     fn part(&mut self, draw: &mut Draw<'_>) -> Command {
         if draw.byte() & 3 == 0 {
             self.filling = (draw.pick(&[1, 2, 3, 7, 0, u64::MAX]), 0, draw.below(4));
@@ -169,11 +171,11 @@ impl World {
         Command::Part(PartCommand { bytes_total, offset, bytes })
     }
 
-    /// A batch with whatever numbers: a resend, a gap, a node that is dead, the last number there is.
+    /// Applies a batch with arbitrary numbers: a resend, a gap, a dead node, or `u64::MAX`.
     fn noise(&mut self, draw: &mut Draw<'_>) {
         let node = draw.pick(&[0, 1, 2, NODES, u64::MAX]);
         let (incarnation, first_seq) = if node == NODES {
-            // Ours is numbered by `next_seq`: this one is a resend or a gap.
+            // This node's next number is `next_seq`, so the batch is a resend or a gap.
             (draw.pick(&[0, 1]), draw.pick(&[0, 1, self.next_seq.saturating_add(1), u64::MAX]))
         } else {
             (draw.pick(&[0, 1, 2, u64::MAX]), draw.pick(&[0, 1, 2, u64::MAX]))
@@ -216,7 +218,8 @@ impl World {
         }
     }
 
-    /// What was written in parts is what is there as a whole, and makes the same machine.
+    /// Checks that the incremental writes equal a full snapshot, and that loading them gives the
+    /// same state.
     fn restart(&mut self) {
         if self.index == 0 {
             return;
@@ -226,7 +229,7 @@ impl World {
         assert_eq!(self.disk.records(), self.running.records().collect::<BTreeMap<_, _>>());
         self.whole = !self.whole;
         self.other = if self.whole { self.disk.load_whole() } else { self.disk.load(RESIDENT_BYTES_MAX) };
-        // A body that nobody refers to is not kept, neither here nor there.
+        // Neither state keeps an unreferenced payload.
         assert_eq!(self.running.payloads.len(), self.other.payloads.len());
         assert_eq!(self.running.digest(), self.other.digest());
         assert_eq!(self.running.next_expiry_ms(), self.other.next_expiry_ms());
@@ -349,7 +352,8 @@ impl World {
                     Command::LendShared { group: a_group(), from: draw.pick(&[from, from, from, 0]), through }
                 }
                 6 if self.nested < NESTED_MAX => {
-                    // Of whatever command: one without a large message is applied as it is, or refused.
+                    // Wraps any command. One without a large message is applied unchanged or
+                    // refused.
                     self.nested += 1;
                     let command = Box::new(self.command(draw));
                     self.nested -= 1;
@@ -466,7 +470,7 @@ fn targets(draw: &mut Draw<'_>) -> Vec<Target> {
     if count == 60 { vec![first; 60] } else { [first].into_iter().chain((1..count).map(|_| one(draw))).collect() }
 }
 
-/// Steps about entries of a queue that begins with `first`, known or not.
+/// Delivery steps for a queue that starts at `first`. Some name entries that do not exist.
 fn steps(first: Option<u64>, draw: &mut Draw<'_>) -> Vec<(u64, QueueStep)> {
     let one = |draw: &mut Draw<'_>| {
         let seq = first.unwrap_or(1).saturating_add(draw.pick(&[0, 1, 2, 49, 50, u64::MAX]));

@@ -1,9 +1,9 @@
-//! Queues of shared subscriptions.
+//! The replicated queues of shared subscriptions.
 //!
-//! Which entries members have in flight is known to the dispatcher only. It is *lent* the first entries, up to a number: it hands out no
-//! others, and they neither expire nor are discarded here. What of them no member has when its time has passed the dispatcher takes out itself
-//! (`QueueStep::Expired`). It is lent a little more than its members can take, also numbers of entries that are still to come, so that a command
-//! does for many messages; nothing while no member is connected. What the dispatcher of a former leader was lent stays so until the next one asks.
+//! Only the dispatcher knows which entries members have in flight. So it reserves a prefetch window
+//! at the head of the queue (see `queue::prefetch`). The shard does not expire or discard reserved
+//! entries; the dispatcher expires them with `QueueStep::Expired`. A former leader's reservation
+//! stays in place until the next dispatcher changes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::mqtt::{GroupId, Message};
 use crate::signal::Receiver;
 
 impl State {
-    /// Queues one message, in a queue made where there is none. The limits given last hold.
+    /// Queues one message, creating the queue if needed. The given limits replace the stored ones.
     pub(super) fn enqueue_for_group(
         &mut self,
         scope: &mut Scope,
@@ -35,7 +35,7 @@ impl State {
         if message.is_expired(scope.now_ms) {
             return self.report_expired(scope, message.clone(), qos, Receiver::SharedSubscription(id.full()));
         }
-        // Not by `entry`, which would take a copy of the name each time.
+        // The `entry` API would clone the id for every message.
         if !self.groups.contains_key(id) {
             self.dirty.created(RecordKey::Group(id.clone()));
             let made = Group { queue: Queue::default(), queue_head: QueueHead::new(limit, discard_oldest) };
@@ -57,7 +57,7 @@ impl State {
         self.record_push(scope, pushed, (message, qos), || QueueOwner::Group(id.clone()));
     }
 
-    /// Steps of deliveries to members.
+    /// Applies the steps of deliveries to members.
     pub(super) fn acknowledge_shared(&mut self, scope: &mut Scope, id: &GroupId, steps: &[(u64, QueueStep)]) {
         let Some(group) = self.groups.get_mut(id) else { return };
         let owner = QueueOwner::Group(id.clone());
@@ -65,7 +65,7 @@ impl State {
         self.record_steps(scope, &owner, results);
     }
 
-    /// Lends the dispatcher the entries up to `through`, and no others, if what it was lent before is what it knows of.
+    /// Moves the end of the prefetch window to `through`, if it is currently `from`.
     pub(super) fn reserve_shared(&mut self, id: &GroupId, from: u64, through: u64) {
         let Some(group) = self.groups.get_mut(id).filter(|group| group.queue_head.sent_seq == from) else { return };
         let before_ms = group.queue.next_expiry_ms();
@@ -75,8 +75,8 @@ impl State {
         self.dirty.mark(RecordKey::Group(id.clone()));
     }
 
-    /// Hands entries over to members' sessions; what is gone meanwhile (expired, discarded) is not handed over.
-    /// `named`: the events say which group; nodes of version 2 cannot read those.
+    /// Moves entries to members' sessions, skipping those that have expired or were discarded. With
+    /// `named`, the events name the group, which version 2 nodes cannot decode.
     pub(super) fn assign_shared(&mut self, scope: &mut Scope, id: &GroupId, assignments: &[Assignment], named: bool) {
         let mut steps = Vec::with_capacity(assignments.len());
         let mut events = Vec::with_capacity(assignments.len());
@@ -97,7 +97,7 @@ impl State {
         }
     }
 
-    /// Queues again what a member did not get, behind what waits. A queue that is gone, with all its members, takes nothing back.
+    /// Appends a message that a member was never sent. It is ignored if the queue has been removed.
     pub(super) fn take_back(&mut self, scope: &mut Scope, id: &GroupId, message: &Arc<Message>) {
         let Some(group) = self.groups.get(id) else { return };
         let (limit, discard_oldest) = (group.queue_head.limit, group.queue_head.discard_oldest);
@@ -107,7 +107,7 @@ impl State {
         }
     }
 
-    /// Takes over what a node declares in this shard. A queue is there from then on.
+    /// Replaces a node's declared shared subscriptions in this shard, and creates their queues.
     pub(super) fn declare(&mut self, scope: &mut Scope, declare: &DeclareCommand) {
         let node = declare.node;
         let withdrawn = |(id, nodes): (&GroupId, &BTreeSet<NodeId>)| {
@@ -142,7 +142,7 @@ impl State {
         }
     }
 
-    /// Removes a shared subscription's queue; what it holds is not reported.
+    /// Removes a shared subscription's queue without reporting its messages.
     pub(super) fn remove_group(&mut self, scope: &mut Scope, id: &GroupId, next_seq: u64) {
         if self.declared.contains_key(id) || self.groups.get(id).is_none_or(|group| group.queue_head.next_seq != next_seq) {
             return;

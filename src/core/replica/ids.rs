@@ -1,11 +1,12 @@
-//! Identities that commands carry.
+//! Identifiers for nodes, shards and connections.
 
 use serde::{Deserialize, Serialize};
 
 /// A node, by the hash of its stable name.
 pub type NodeId = u64;
 
-/// One run of a node's process: larger for each start. Connections and submissions of an earlier run are void.
+/// One period in which a node counts as alive; it grows with each start. Connections and commands
+/// of an earlier incarnation are void.
 pub type Incarnation = u64;
 
 /// A Raft group that owns a part of the clients, shared subscriptions and retained messages.
@@ -13,8 +14,9 @@ pub type Incarnation = u64;
 pub struct ShardId(pub u16);
 
 impl ShardId {
-    /// The shard that owns a key (client id, retained topic, or shared subscription in full) among `shards` of them.
-    /// The function is part of the data format: FNV-1a 64, then modulo.
+    /// The shard that owns a key: a client id, a retained topic or a full shared subscription.
+    ///
+    /// The hash is part of the data format: FNV-1a 64, XORed with its upper half, modulo `shards`.
     pub fn of(key: &str, shards: u16) -> Self {
         let hash = key.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3));
         let mixed = hash ^ (hash >> 32);

@@ -1,13 +1,18 @@
-//! Large payloads. One entry of the log must stay small, so that heartbeats and other clients get their turn between two: a payload above
-//! [`INLINE_BYTES_MAX`] travels in parts (`Command::Part`), ahead of the command that uses it (`Command::Whole`).
+//! Payloads that are too large for one log entry.
 //!
-//! A node has one body under way in a shard at a time, since it numbers its commands for the shard; other commands may stand between the
-//! parts. What is under way ends with the incarnation that sends it. A body that was used is kept apart from the records that refer to it,
-//! in parts too, and shared by them: it is written once, however many queues hold the message, and goes with the last of them. Who refers to
-//! it is found where records are written (`State::take_changes`): each change of a record passes there, whatever made it.
+//! Log entries must stay small, so that heartbeats and other clients' commands can pass between
+//! them. A payload above [`INLINE_BYTES_MAX`] is therefore uploaded in parts (`Command::Part`)
+//! ahead of the command that uses it (`Command::Whole`).
 //!
-//! Over a disk (see `cold`) the bytes of a body that was used belong to the messages in memory that have it, and go with the last of them. They
-//! are read again for an entry of a queue that is read, and shared with whoever has them at that moment (`Living`).
+//! A node uploads one payload per shard at a time. Other commands may come between the parts. An
+//! upload is discarded when its incarnation ends.
+//!
+//! A used payload is stored once, in parts, and shared by all records that refer to it. It is
+//! deleted with the last of them. References are counted in `State::take_changes`, because every
+//! record change passes through there.
+//!
+//! With a disk (see `on_disk`), a stored payload stays in memory only while a message holds it.
+//! Reading a queue entry loads it again, or shares a copy that is already loaded.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
@@ -28,14 +33,14 @@ use super::slot::Slot;
 use super::state::State;
 use crate::mqtt::{Message, ReasonCode, topic_filter};
 
-/// Payloads up to this length travel, and are stored, inside the message.
+/// Payloads up to this length are sent and stored inside the message.
 pub const INLINE_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes of a part, but for the last of a body.
+/// Length of every part except the last.
 pub const PART_BYTES: usize = 512 * 1024;
-/// No MQTT packet is longer, so no payload is.
+/// The maximum MQTT packet size, which also bounds a payload.
 pub const PAYLOAD_BYTES_MAX: usize = 268_435_460;
 
-/// A body, by its first part.
+/// Identifies a large payload by the command that carried its first part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct PayloadId {
     pub node: NodeId,
@@ -68,9 +73,9 @@ struct LargePayload {
     /// Length of all parts but the last.
     part_bytes: usize,
     content: Content,
-    /// Where its bytes were when the state had them last.
+    /// Address and length of the bytes when the state last held them.
     place: Option<(usize, usize)>,
-    /// Its command was applied: it goes when nothing refers to it.
+    /// Its command was applied, so it is deleted once no record refers to it.
     used: bool,
     /// Records that refer to it, as of the last `take_changes`.
     references: usize,
@@ -80,7 +85,7 @@ struct LargePayload {
 enum Content {
     Filling(Vec<u8>),
     Whole(Arc<Vec<u8>>),
-    /// So many bytes are on disk; in memory they are at most as `Living`.
+    /// This many bytes are on disk. Any copy in memory is tracked by `LoadedPayloads`.
     Stored(usize),
 }
 
@@ -101,7 +106,7 @@ impl Content {
     }
 }
 
-/// Bodies on disk whose bytes are in memory for as long as a message has them.
+/// Weak references to stored payloads that some message still holds in memory.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LoadedPayloads(Arc<Mutex<Held>>);
 
@@ -112,14 +117,14 @@ impl LoadedPayloads {
         self.0.lock().get(&id)?.upgrade().map(shared)
     }
 
-    /// Shares bytes that were read, or those that somebody else read meanwhile.
+    /// Registers bytes read from disk, or returns the copy that another reader registered first.
     pub(super) fn share(&self, id: PayloadId, bytes: Vec<u8>) -> Bytes {
         let mut loaded = self.0.lock();
         if let Some(bytes) = loaded.get(&id).and_then(Weak::upgrade) {
             return shared(bytes);
         }
         let bytes = Arc::new(bytes);
-        // What is read of a body that is gone meanwhile leaves its name.
+        // Reading a payload that was deleted in the meantime leaves a stale entry.
         loaded.retain(|_, bytes| bytes.strong_count() > 0);
         loaded.insert(id, Arc::downgrade(&bytes));
         shared(bytes)
@@ -157,7 +162,7 @@ impl LargePayload {
         u32::try_from(self.content.len().div_ceil(self.part_bytes.max(1))).unwrap_or(u32::MAX)
     }
 
-    /// Appends the next part; false where it is not the next.
+    /// Appends a part. Returns false if it is not the expected next part.
     fn append(&mut self, offset: usize, part: &[u8]) -> bool {
         let end = offset.saturating_add(part.len());
         let is_last = end == self.bytes_total;
@@ -176,26 +181,26 @@ impl LargePayload {
     }
 }
 
-/// All bodies of a shard.
+/// All large payloads of a shard.
 #[derive(Debug, Default)]
 pub(super) struct LargePayloads {
     by_id: BTreeMap<PayloadId, LargePayload>,
-    /// The complete ones by where their bytes are: a message of the state whose payload lies there has that body. A body's bytes stay
-    /// where they are for as long as it is here, so nothing else can lie there.
+    /// Complete payloads by address and length, to find the one that a message holds. The bytes do
+    /// not move while they are held, so no other payload can share the address.
     by_place: BTreeMap<(usize, usize), PayloadId>,
-    /// Those under way, or complete and not used yet: one for each node.
+    /// Payloads that are being uploaded, or are complete but unused. At most one per node.
     uploading: BTreeMap<NodeId, PayloadId>,
-    /// What each record referred to when it was last written.
+    /// The payload that each record referred to when it was last written.
     referring: HashMap<RecordKey, PayloadId, RandomState>,
-    /// Bodies that were used, or lost a reference, since the last `take_changes`.
+    /// Payloads that were used, or lost a reference, since the last `take_changes`.
     touched: BTreeSet<PayloadId>,
-    /// Bodies whose bytes are held here.
+    /// Complete payloads whose bytes are owned by `by_id`.
     whole: BTreeSet<PayloadId>,
     loaded: LoadedPayloads,
 }
 
 impl LargePayloads {
-    /// Bytes of bodies under way.
+    /// Bytes received for unused payloads.
     #[cfg(test)]
     pub(super) fn uploading_bytes(&self) -> usize {
         let of = |id| self.by_id.get(id).map_or(0, |large: &LargePayload| large.content.len());
@@ -207,7 +212,7 @@ impl LargePayloads {
         self.by_id.len()
     }
 
-    /// The body that is a message's payload.
+    /// The large payload that a message holds, if any.
     pub(super) fn of(&self, message: &Message) -> Option<PayloadId> {
         if message.payload.len() <= INLINE_BYTES_MAX {
             return None;
@@ -217,7 +222,7 @@ impl LargePayloads {
         let now = match &self.by_id.get(&id)?.content {
             Content::Filling(_) => return None,
             Content::Whole(bytes) => (bytes.as_ptr().addr(), bytes.len()),
-            // Where the bytes of a body were that nobody has now, others may be.
+            // The address of an unloaded payload may have been reused.
             Content::Stored(_) => self::place(&self.loaded.get(id)?),
         };
         (now == place).then_some(id)
@@ -227,7 +232,7 @@ impl LargePayloads {
         self.loaded.clone()
     }
 
-    /// The bytes of a complete body.
+    /// The bytes of a complete payload.
     pub(super) fn payload(&mut self, id: PayloadId, disk: Option<&DiskReader>) -> Result<Option<Bytes>, ReadError> {
         if !self.is_complete(id) {
             return Ok(None);
@@ -243,19 +248,19 @@ impl LargePayloads {
         }
     }
 
-    /// All parts of a body are there.
+    /// Whether all parts have arrived.
     pub(super) fn is_complete(&self, id: PayloadId) -> bool {
         let complete =
             |large: &LargePayload| large.content.len() == large.bytes_total && !matches!(large.content, Content::Filling(_));
         self.by_id.get(&id).is_some_and(complete)
     }
 
-    /// A part is on disk and not held here.
+    /// Whether a part is on disk only.
     pub(super) fn is_stored(&self, id: PayloadId, ordinal: u32) -> bool {
         self.by_id.get(&id).is_some_and(|large| matches!(large.content, Content::Stored(_)) && ordinal < large.parts())
     }
 
-    /// The state has a message with these bytes of a stored body.
+    /// Records the address of a stored payload that was loaded for a message.
     pub(super) fn adopt(&mut self, id: PayloadId, bytes: &Bytes) {
         if self.by_id.get(&id).is_some_and(|large| matches!(large.content, Content::Stored(_))) {
             self.set_place(id, place(bytes));
@@ -271,7 +276,8 @@ impl LargePayloads {
         self.by_place.insert(place, id);
     }
 
-    /// What was used is on disk with all its parts: from now on its bytes belong to the messages that have it.
+    /// Releases the used payloads, which are now on disk. They stay in memory only while a message
+    /// holds them.
     pub(super) fn evict(&mut self) {
         if self.whole.is_empty() {
             return;
@@ -291,13 +297,13 @@ impl LargePayloads {
         });
     }
 
-    /// A part as it is stored: the length of the whole body, and the bytes.
+    /// A part as it is stored: the payload's total length, and the part's bytes.
     pub(super) fn part(&self, id: PayloadId, ordinal: u32) -> Option<(u64, &[u8])> {
         let large = self.by_id.get(&id)?;
         Some((large.bytes_total as u64, large.part(ordinal)?))
     }
 
-    /// All parts of the bodies that are under way or among `live`.
+    /// All parts of the payloads that are being uploaded or are in `live`.
     pub(super) fn parts(&self, live: &BTreeSet<PayloadId>) -> Vec<(PayloadId, u32)> {
         let kept = self.by_id.iter().filter(|(id, _)| live.contains(id) || self.uploading.get(&id.node) == Some(id));
         kept.flat_map(|(id, large)| (0..large.parts()).map(|ordinal| (*id, ordinal))).collect()
@@ -315,7 +321,8 @@ impl LargePayloads {
         self.by_id.insert(id, LargePayload { bytes_total, part_bytes, content, place: None, used: false, references: 0 });
     }
 
-    /// Appends a part; a body that has all of them is whole. `None` where the part is not the next.
+    /// Appends a part, which may complete the payload. Returns `None` if it is not the expected
+    /// next part.
     fn append(&mut self, id: PayloadId, offset: usize, part: &[u8]) -> Option<()> {
         let large = self.by_id.get_mut(&id)?;
         if !large.append(offset, part) {
@@ -333,7 +340,7 @@ impl LargePayloads {
         Some(())
     }
 
-    /// Takes a stored part back; over a disk only its length.
+    /// Loads a stored part. With a disk, only its length is kept.
     pub(super) fn load(
         &mut self,
         (id, ordinal): (PayloadId, u32),
@@ -350,13 +357,13 @@ impl LargePayloads {
         }
         let large = self.by_id.get(&id).ok_or("the parts before it are missing")?;
         if large.bytes_total != bytes_total {
-            return Err("it belongs to a body of another length");
+            return Err("its total length differs from that of earlier parts");
         }
         let offset = usize::try_from(ordinal).unwrap_or(usize::MAX).saturating_mul(large.part_bytes);
         self.append(id, offset, part).ok_or("it is not the next part")
     }
 
-    /// A stored record refers to a body.
+    /// Counts a reference from a stored record.
     pub(super) fn load_reference(&mut self, key: RecordKey, id: PayloadId) {
         if let Some(large) = self.by_id.get_mut(&id) {
             large.used = true;
@@ -365,7 +372,7 @@ impl LargePayloads {
         }
     }
 
-    /// What nothing refers to is under way: its bytes are needed.
+    /// Treats unreferenced payloads as unfinished uploads, and loads their bytes.
     pub(super) fn finish_load(&mut self, disk: Option<&DiskReader>) -> Result<(), ReadError> {
         let unused = self.by_id.iter().filter(|(_, large)| !large.used);
         self.uploading = unused.map(|(id, _)| (id.node, *id)).collect();
@@ -375,7 +382,10 @@ impl LargePayloads {
             let (bytes_total, part_bytes, length) = (large.bytes_total, large.part_bytes, large.content.len());
             let (bytes, _) = disk.parts(id)?;
             if bytes.len() != length {
-                return Err(ReadError(format!("parts of a payload under way changed: {length} bytes were {}", bytes.len())));
+                return Err(ReadError(format!(
+                    "incomplete payload changed on disk: expected {length} bytes, read {}",
+                    bytes.len()
+                )));
             }
             self.begin(id, bytes_total, part_bytes);
             for (at, part) in bytes.chunks(part_bytes.max(1)).enumerate() {
@@ -385,7 +395,7 @@ impl LargePayloads {
         Ok(())
     }
 
-    /// A record is written that refers to `now`, or to none.
+    /// Updates the reference counts for a record that is being written and now refers to `now`.
     fn refer(&mut self, key: &RecordKey, now: Option<PayloadId>) {
         let before = match now {
             Some(id) => self.referring.insert(key.clone(), id),
@@ -405,7 +415,7 @@ impl LargePayloads {
         }
     }
 
-    /// Forgets a body; its records are to be deleted.
+    /// Removes a payload and marks its records for deletion.
     fn remove(&mut self, id: PayloadId, dirty: &mut DirtyRecords) {
         let Some(large) = self.by_id.remove(&id) else { return };
         self.whole.remove(&id);
@@ -418,7 +428,8 @@ impl LargePayloads {
 }
 
 impl State {
-    /// Takes the next part of the submitter's body. A first part, also an empty one, ends what was under way before.
+    /// Appends a part to the submitter's upload. A first part, even an empty one, discards any
+    /// earlier upload.
     pub(super) fn take_part(&mut self, scope: &Scope, part: &PartCommand) {
         let (node, incarnation, seq) = scope.origin;
         let sizes = (usize::try_from(part.bytes_total).ok(), usize::try_from(part.offset).ok());
@@ -439,12 +450,12 @@ impl State {
         }
     }
 
-    /// Applies a command with the body that the parts before it brought. One whose body is not there is refused: its submitter sent
-    /// something else than it announced.
+    /// Applies a command with the uploaded payload. The command is refused if the upload is missing
+    /// or incomplete.
     pub(super) fn apply_whole(&mut self, scope: &mut Scope, command: &Command, cut: &[u32]) -> Outcome {
         let (node, incarnation, _) = scope.origin;
         let ready = self.payloads.uploading.get(&node).copied().filter(|id| id.incarnation == incarnation);
-        // What is under way is in memory.
+        // An upload is always in memory.
         let payload = ready.and_then(|id| self.payloads.payload(id, None).ok().flatten().map(|payload| (id, payload)));
         let Some((id, payload)) = payload else {
             return Outcome::Refused(ReasonCode::UnspecifiedError);
@@ -461,7 +472,7 @@ impl State {
             }
         }
         if let Command::Enqueue { message, targets } = &mut command {
-            // A while passed since the message was matched.
+            // Subscriptions may have changed during the upload.
             targets.retain(|target| self.still_subscribed(target, message));
         }
         if matches!(command, Command::Part(_) | Command::Whole { .. }) {
@@ -470,21 +481,21 @@ impl State {
         self.apply_command(scope, &command)
     }
 
-    /// Whether a session has a subscription that matches, of whatever options.
+    /// Whether a session target still has a matching subscription, regardless of its options.
     fn still_subscribed(&self, target: &Target, message: &Message) -> bool {
         let Target::Session { client, .. } = target else { return true };
         let Some(session) = self.sessions.get(client) else { return false };
         session.subscriptions.keys().any(|filter| topic_filter::matches(&filter.filter, &message.topic))
     }
 
-    /// Ends what a node has under way, if it is of that incarnation or an older one.
+    /// Discards a node's upload if it belongs to incarnation `through` or an older one.
     pub(super) fn discard_upload(&mut self, node: NodeId, through: Incarnation) {
         let Some(id) = self.payloads.uploading.get(&node).copied().filter(|id| id.incarnation <= through) else { return };
         self.payloads.uploading.remove(&node);
         self.payloads.remove(id, &mut self.dirty);
     }
 
-    /// Counts who refers to bodies by the records that are to be written, and removes the bodies that nobody refers to any more.
+    /// Updates reference counts from the dirty records, and removes unreferenced payloads.
     pub(super) fn collect_unreferenced_payloads(&mut self) {
         if self.payloads.is_empty() {
             return;
@@ -492,7 +503,7 @@ impl State {
         let mut payloads = std::mem::take(&mut self.payloads);
         for key in self.dirty.keys() {
             if self.is_stub(key) {
-                // As it was written.
+                // The stored record, and so its reference, is unchanged.
                 continue;
             }
             let message = self.message_of(key);
@@ -506,7 +517,7 @@ impl State {
         self.payloads = payloads;
     }
 
-    /// The bodies that records would refer to if all were written now.
+    /// The payloads that records would refer to if all were written now.
     pub(super) fn referenced_payloads(&self) -> BTreeSet<PayloadId> {
         if self.payloads.by_id.is_empty() {
             return BTreeSet::new();
@@ -555,16 +566,16 @@ impl State {
     }
 }
 
-/// A command made ready to be submitted.
+/// A command prepared for submission.
 #[derive(Debug, PartialEq)]
 pub enum Cut {
-    /// As it was.
+    /// The command has no large payload and is unchanged.
     Small(Command),
-    /// `command` is to be submitted behind the parts of `body`.
+    /// Submit the payload `body` in parts, then `command`.
     Large { command: Command, body: Bytes },
 }
 
-/// Cuts the payload off a command whose message, one or several with the same payload, is large.
+/// Separates a large payload from a command. Several of the command's messages may share it.
 pub fn cut(mut command: Command) -> Cut {
     let mut body: Option<Bytes> = None;
     let mut cut = Vec::new();
@@ -582,7 +593,7 @@ pub fn cut(mut command: Command) -> Cut {
     }
 }
 
-/// All messages of a command that may be large, in an order that is part of the format.
+/// The messages of a command that may have a large payload. Their order is part of the format.
 fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
     match command {
         Command::Enqueue { message, .. } | Command::Receive { message, .. } | Command::Retain { message } => vec![message],
@@ -632,7 +643,7 @@ pub fn with_payload(message: &Message, payload: Bytes) -> Arc<Message> {
     })
 }
 
-/// The message of an event that may have a body.
+/// The message of an outbox event, if it has one.
 pub(super) fn message_of_event(event: &OutboxEvent) -> Option<&Arc<Message>> {
     match event {
         OutboxEvent::Lifecycle(_) => None,
@@ -645,7 +656,7 @@ pub(super) fn message_of_event(event: &OutboxEvent) -> Option<&Arc<Message>> {
     }
 }
 
-/// The message of an event, to be changed.
+/// Mutable version of `message_of_event`.
 pub(super) fn message_of_event_mut(event: &mut OutboxEvent) -> Option<&mut Arc<Message>> {
     match event {
         OutboxEvent::Lifecycle(_) => None,

@@ -15,7 +15,7 @@ use crate::mqtt::{Message, QoS, ReasonCode};
 
 const LARGE: usize = INLINE_BYTES_MAX + PART_BYTES / 2;
 
-/// A message whose payload tells its topic.
+/// A message whose payload is derived from its topic.
 fn large(topic: &str, bytes: usize) -> Arc<Message> {
     let payload: Vec<u8> = topic.bytes().cycle().take(bytes).collect();
     Arc::new(Message { payload: payload.into(), ..Message::clone(&message(topic)) })
@@ -227,15 +227,15 @@ fn a_stored_record_whose_payload_is_gone_is_damage() {
     }
 }
 
-/// What a test does.
+/// One step of a test.
 #[derive(Debug, Clone)]
 enum Op {
-    /// A node begins a message, where it has none under way.
+    /// A node starts an upload, unless it has one in progress.
     Begin {
         node: NodeId,
         kind: u8,
     },
-    /// The next so many commands of what it has under way.
+    /// Submits this many further commands of the node's upload.
     Go {
         node: NodeId,
         steps: usize,
@@ -373,7 +373,7 @@ impl Driver {
                 self.proposal(*node, vec![small])
             }
             Op::Acknowledge { client, step } => {
-                // Entries of an offline session go by a connection of its own.
+                // Acknowledges an offline session's entries on a temporary connection.
                 let (client, connection) = (clients[*client], on(LEADER, 1, 100 + self.index));
                 let connecting = Command::Connect(Arc::new(ConnectCommand {
                     queue_limit: 3,
@@ -420,7 +420,8 @@ impl Driver {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// One machine runs through; another is loaded from what the first wrote, wherever it was, and goes on in its place.
+    /// One machine runs continuously. A second is loaded from its records at arbitrary points and
+    /// must behave the same.
     #[test]
     fn a_machine_restarted_between_parts_is_the_same_machine(
         script in proptest::collection::vec((op(), proptest::bool::weighted(0.2)), 1..50),
@@ -461,7 +462,7 @@ proptest! {
             prop_assert!(queued.iter().filter_map(|entry| entry.message.as_ref()).all(|m| m.topic == "small" || is_intact(m)));
         }
         prop_assert_eq!((running.failure(), other.failure()), (None, None));
-        // When all is gone that refers to bodies, no body is left.
+        // No large payload remains once all references are gone.
         let remove = |client: &str| Command::RemoveSession { client: client.into(), reason_code: 0x98, will: false };
         let mut ends: Vec<_> = (1..4).map(|node| Command::NodeDown { node, incarnation: driver.incarnation(node) }).collect();
         ends.extend([remove("a"), remove("b")]);

@@ -1,4 +1,5 @@
-//! The `meta` group: members, their addresses and incarnations, and what all nodes must agree on.
+//! The state machine of the `meta` group: members, their addresses and incarnations, and the
+//! cluster version.
 
 use std::collections::BTreeMap;
 
@@ -18,21 +19,23 @@ pub struct Member {
     pub alive: bool,
 }
 
-/// What the meta group can be asked to do.
+/// One change to the `meta` state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaCommand {
-    /// A node came up: an older incarnation of it is dead by that. Ignored where the incarnation is not newer.
+    /// A node came up, which ends its previous incarnation. Ignored unless the incarnation is
+    /// newer.
     NodeUp { node: NodeId, member: Member },
-    /// Its peers stopped hearing an incarnation. Ignored where it is not the current one.
+    /// An incarnation was declared dead. Ignored unless it is the current one.
     NodeDown { node: NodeId, incarnation: Incarnation },
-    /// A node left for good.
+    /// A node left the cluster permanently.
     NodeRemoved { node: NodeId },
-    /// All members speak this version: what it brought may be used.
+    /// Raises the cluster version to `level`, which all members support.
     Raise { level: u16 },
 }
 
 impl MetaCommand {
-    /// The level of the cluster from which on it may be proposed; raising needs that all members know it, and nothing else.
+    /// The cluster version that this command requires. `Raise` requires only that all members can
+    /// decode it.
     pub fn since(&self) -> u16 {
         match self {
             Self::NodeUp { .. } | Self::NodeDown { .. } | Self::NodeRemoved { .. } | Self::Raise { .. } => 2,
@@ -40,7 +43,7 @@ impl MetaCommand {
     }
 }
 
-/// What changed.
+/// A membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MetaEvent {
     Up {
@@ -61,7 +64,8 @@ pub enum MetaEvent {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct MetaState {
     pub members: BTreeMap<NodeId, Member>,
-    /// The version all members are known to speak; 0 where that was never written. A record of its own: this one's encoding was released.
+    /// The cluster version; 0 if it was never set. It is stored in a separate record, because this
+    /// struct's encoding is released.
     #[serde(skip)]
     pub level: u16,
 }
@@ -136,10 +140,10 @@ mod tests {
             (down(4), vec![]),
             (down(5), vec![is_down(5)]),
             (down(5), vec![]),
-            // The dead incarnation does not come back; the next does.
+            // A dead incarnation cannot come back, but a newer one can.
             (up(5), vec![]),
             (up(6), vec![is_up(6)]),
-            // A restart nobody noticed ends the incarnation before.
+            // An undetected restart ends the previous incarnation.
             (up(7), vec![is_down(6), is_up(7)]),
             (removed.clone(), vec![is_down(7), is_removed.clone()]),
             (removed.clone(), vec![]),

@@ -1,7 +1,8 @@
-//! The replicated state machine of a shard (and of the `meta` group): pure and deterministic.
+//! The replicated state machines of a shard and of the `meta` group.
 //!
-//! `apply(index, proposal) -> Applied`: no clock (time is stamped by the leader into the proposal and never runs back), no random
-//! numbers, ordered maps (but see `sessions`), cannot fail, cannot wait. Every node applies the same log and so holds the same state.
+//! `State::apply` is deterministic, so every node that applies the same log holds the same state.
+//! It cannot fail, and it uses no clock or randomness: the leader stamps each proposal with the
+//! time. No result depends on the iteration order of a hash table.
 
 #![warn(clippy::wildcard_enum_match_arm)]
 

@@ -1,11 +1,13 @@
 //! Queued messages whose only copy is on disk.
 //!
-//! A queue holds a small `Slot` for each entry. Once the record of an entry is written (`State::written`), its message stays in memory only
-//! where it will be wanted at once: while the owner is connected (or is a shared subscription), among the first [`RESIDENT_FIRST`] of the queue,
-//! and as long as the shard's budget has room. Never before the record is written: whoever looks in between finds it in memory.
+//! A queue holds a small `Slot` per entry. After an entry's record is written (`State::written`),
+//! its message stays in memory only if all of these hold: the owner is connected or is a shared
+//! subscription, the entry is among the first `RESIDENT_FIRST`, and the shard's budget allows it. A
+//! message is never evicted before its record is written.
 //!
-//! Where `apply` needs such a message (to report it dropped or expired, or to assign it) it reads it. It cannot fail: a read that does
-//! is noted, nothing that was applied is written or told from then on (`State::failure`), and the group stops.
+//! `apply` reads an evicted message when it has to report or assign it. Since `apply` cannot fail,
+//! a read error is recorded in `State::failure`. The caller must then stop the group without
+//! writing or emitting anything.
 //!
 //! A state without a disk (`State::new`) keeps everything in memory.
 
@@ -24,31 +26,32 @@ use super::slot::{Budget, Slot};
 use super::state::State;
 use crate::mqtt::{GroupId, Message};
 
-/// So many first entries of a queue may be in memory: twice what a connection may have in flight, and a few more.
+/// Entries at the head of a queue that may stay in memory: a little more than twice the largest
+/// send window.
 pub(super) const RESIDENT_FIRST: usize = 128;
 
-/// Entries, and about how many bytes of them, that are read at a time.
+/// Entries per disk read. `READ_BYTES_MAX` is the approximate limit in bytes.
 pub const READ_ENTRIES_MAX: usize = 64;
 const READ_BYTES_MAX: usize = 256 * 1024;
 
-/// Entries read ahead while one entry of the log is applied.
+/// Limit on entries read ahead while one log entry is applied.
 const READ_AHEAD_MAX: usize = 1024;
 
-/// The records of the state on disk.
+/// Read access to the state's records on disk.
 pub trait StoredRecords: Send + Sync {
     /// The value of a record; `None` where there is no such record.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError>;
-    /// Visits the records from `first` to `last` (both included) in key order, until `visit` says that it has enough (false). `visit` does not
-    /// come back in here.
+    /// Visits the records from `first` to `last` inclusive, in key order, until `visit` returns
+    /// false. `visit` must not call back into this object.
     fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), ReadError>;
 }
 
-/// A record that cannot be read, or is not there.
+/// A record is unreadable or missing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ReadError(pub String);
 
-/// The disk, and what is shared by all that is read from it.
+/// Reads records from disk. Clones share the loaded payloads and the memory budget.
 #[derive(Clone)]
 pub(super) struct DiskReader {
     records: Arc<dyn StoredRecords>,
@@ -62,7 +65,7 @@ impl fmt::Debug for DiskReader {
     }
 }
 
-/// An entry as it was read, and the body that is its payload.
+/// A decoded entry, and the id of its large payload if it has one.
 type Read = (QueueEntry, Option<PayloadId>);
 
 impl DiskReader {
@@ -75,7 +78,7 @@ impl DiskReader {
         self.records.get(&key)?.ok_or_else(|| missing(&key))
     }
 
-    /// Entries of a queue from number `first` to `last` that have a record, as many as are read at a time.
+    /// Reads one batch of a queue's stored entries, from `first` up to `last`.
     pub(super) fn entries(&self, owner: &QueueOwner, first: u64, last: u64) -> Result<Vec<Read>, ReadError> {
         let key = |seq| RecordKey::Entry(owner.clone(), seq).encode();
         let (first, last) = (key(first), key(last));
@@ -83,7 +86,8 @@ impl DiskReader {
         let mut failed = None;
         let mut bytes = 0;
         let mut take = |key: &[u8], value: &[u8]| {
-            // Names are prefixes of each other: another owner's entries may lie between.
+            // One owner's name can be a prefix of another's, so the range may include other owners'
+            // entries.
             let is_of_owner = key.len() == first.len() && key.iter().rev().skip(8).eq(first.iter().rev().skip(8));
             if !is_of_owner {
                 return true;
@@ -93,7 +97,7 @@ impl DiskReader {
                     let is_large = entry.1.is_some();
                     read.push(entry);
                     bytes += value.len();
-                    // A large payload comes alone.
+                    // A large payload ends the batch.
                     !is_large && bytes < READ_BYTES_MAX && read.len() < READ_ENTRIES_MAX
                 }
                 Err(error) => {
@@ -120,7 +124,7 @@ impl DiskReader {
         Ok(read)
     }
 
-    /// The payload in a body: the one somebody holds, or read.
+    /// Returns a large payload, reading it only if no message holds it already.
     pub(super) fn payload(&self, id: PayloadId) -> Result<Bytes, ReadError> {
         if let Some(bytes) = self.loaded.get(id) {
             return Ok(bytes);
@@ -132,7 +136,7 @@ impl DiskReader {
         Ok(self.loaded.share(id, bytes))
     }
 
-    /// What is stored of a body, and how long the whole is.
+    /// The stored bytes of a large payload, and its total length.
     pub(super) fn parts(&self, id: PayloadId) -> Result<(Vec<u8>, usize), ReadError> {
         let key = |ordinal| RecordKey::PayloadPart(id, ordinal).encode();
         let (mut bytes, mut total) = (Vec::new(), 0);
@@ -159,7 +163,8 @@ fn missing(key: &[u8]) -> ReadError {
     ReadError(format!("record {} is missing", key.escape_ascii()))
 }
 
-/// Entries read ahead for the rest of one entry of the log: many of a queue may be discarded, or expire, in a row.
+/// Entries read ahead while one log entry is applied, since it may discard or expire many entries
+/// of a queue in a row.
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead {
     queues: HashMap<QueueOwner, BTreeMap<u64, Read>, RandomState>,
@@ -172,7 +177,8 @@ impl ReadAhead {
         self.entries = 0;
     }
 
-    /// The queue is gone: another of that name has other entries.
+    /// Drops the entries of a removed queue, because a new queue with that owner reuses their
+    /// numbers.
     pub(super) fn forget(&mut self, owner: &QueueOwner) {
         if !self.queues.is_empty() {
             self.queues.remove(owner);
@@ -181,7 +187,7 @@ impl ReadAhead {
 
     fn read(&mut self, disk: &DiskReader, owner: &QueueOwner, seq: u64) -> Result<Read, ReadError> {
         let run = self.queues.get_mut(owner);
-        // The first of a queue is read alone: there may be no second.
+        // The first read of a queue fetches one entry, since often no second read follows.
         let last = if run.is_some() { seq.saturating_add(READ_ENTRIES_MAX as u64 - 1) } else { seq };
         if let Some(found) = run.and_then(|run| run.remove(&seq)) {
             return Ok(found);
@@ -199,24 +205,27 @@ impl ReadAhead {
 }
 
 impl State {
-    /// The same state over a disk: what is written leaves memory, but for `resident_bytes_max` bytes of messages.
+    /// Creates a state backed by a disk. Written messages leave memory, except for up to
+    /// `resident_bytes_max` bytes.
     pub fn with_disk(shard: super::ids::ShardId, records: Arc<dyn StoredRecords>, resident_bytes_max: usize) -> Self {
         let mut state = Self::new(shard);
         state.disk = Some(DiskReader::new(records, state.payloads.loaded(), resident_bytes_max));
         state
     }
 
-    /// Why a message could not be read that `apply` needed: what was applied since is not to be written, nor told.
+    /// The first failed disk read. Once it is set, the caller must not write changes or emit
+    /// events.
     pub fn failure(&self) -> Option<&ReadError> {
         self.failure.get()
     }
 
-    /// Bytes of queued messages that are in memory although they are on disk.
+    /// Bytes of queued messages that are both on disk and in memory.
     pub fn resident_bytes(&self) -> usize {
         self.disk.as_ref().map_or(0, |disk| disk.budget.used())
     }
 
-    /// What the last `take_changes` named is written, and nothing was applied since: messages that are not wanted soon leave memory.
+    /// Evicts messages that are not needed soon. Call it after the result of `take_changes` is
+    /// written, and before the next `apply`.
     pub fn written(&mut self) {
         let Some(disk) = &self.disk else { return };
         for (owner, seq) in std::mem::take(&mut self.just_written) {
@@ -275,7 +284,7 @@ impl State {
     }
 
     pub(super) fn fail(&self, error: ReadError) {
-        // The first reason is kept.
+        // The first error is kept.
         let _ = self.failure.set(error);
     }
 

@@ -9,9 +9,9 @@ use super::testing::{Bench, Disk, connect, disconnect, expiring, group, message,
 use crate::mqtt::{Message, QoS, SubscriptionIds};
 use crate::signal::DropReason;
 
-const ROOM: usize = 1 << 20;
+const BUDGET_BYTES: usize = 1 << 20;
 
-/// A bench over a disk, with the session `c`, connected, that queues up to `limit`.
+/// A disk-backed bench with the connected session `c`, whose queue limit is `limit`.
 fn bench(resident_bytes_max: usize, limit: u32, discard_oldest: bool) -> (Bench, Disk) {
     let disk = Disk::default();
     let mut bench = Bench::new();
@@ -31,8 +31,8 @@ fn enqueue(bench: &mut Bench, topics: impl IntoIterator<Item = usize>) -> Vec<Ev
 }
 
 /// Which entries are in memory.
-fn in_memory(look: &QueueRead) -> Vec<u64> {
-    look.found.iter().filter(|found| found.entry.is_some()).map(|found| found.seq).collect()
+fn in_memory(queue_read: &QueueRead) -> Vec<u64> {
+    queue_read.found.iter().filter(|found| found.entry.is_some()).map(|found| found.seq).collect()
 }
 
 fn topics(entries: Vec<super::session::QueueEntry>) -> Vec<String> {
@@ -41,21 +41,21 @@ fn topics(entries: Vec<super::session::QueueEntry>) -> Vec<String> {
 
 #[test]
 fn a_message_leaves_memory_only_once_its_record_is_written() {
-    let (mut bench, disk) = bench(ROOM, 100, false);
+    let (mut bench, disk) = bench(BUDGET_BYTES, 100, false);
     offline(&mut bench);
     enqueue(&mut bench, 0..3);
     assert_eq!(in_memory(&bench.state.read_queue("c", 0, 10)), [1, 2, 3]);
     bench.state.take_changes();
     assert_eq!(in_memory(&bench.state.read_queue("c", 0, 10)), [1, 2, 3], "they are on their way to the disk");
     bench.state.written();
-    let look = bench.state.read_queue("c", 0, 10);
-    assert_eq!((in_memory(&look), look.found.len(), bench.state.resident_bytes()), (vec![], 3, 0));
+    let queue_read = bench.state.read_queue("c", 0, 10);
+    assert_eq!((in_memory(&queue_read), queue_read.found.len(), bench.state.resident_bytes()), (vec![], 3, 0));
     assert_eq!(disk.reads(), (0, 0));
 }
 
 #[test]
 fn the_first_of_a_connected_sessions_queue_stay_while_there_is_room() {
-    let (mut bench, disk) = bench(ROOM, 1000, false);
+    let (mut bench, disk) = bench(BUDGET_BYTES, 1000, false);
     enqueue(&mut bench, 100..300);
     disk.write(&mut bench.state);
     let first = super::on_disk::RESIDENT_FIRST;
@@ -70,14 +70,14 @@ fn the_first_of_a_connected_sessions_queue_stay_while_there_is_room() {
     enqueue(&mut bench, 0..5);
     disk.write(&mut bench.state);
     assert_eq!(in_memory(&bench.state.read_queue("c", 0, 1000)).len(), 2);
-    // What is delivered makes room.
+    // Delivered messages free their share of the budget.
     bench.acknowledge("c", on(1, 1, 1), in_memory(&bench.state.read_queue("c", 0, 1000))[0], QueueStep::Completed);
     assert_eq!(bench.state.resident_bytes(), size);
 }
 
 #[test]
 fn a_session_that_is_taken_over_keeps_what_is_in_memory() {
-    let (mut bench, disk) = bench(ROOM, 100, false);
+    let (mut bench, disk) = bench(BUDGET_BYTES, 100, false);
     enqueue(&mut bench, 0..3);
     disk.write(&mut bench.state);
     bench.connect(ConnectCommand { queue_limit: 100, ..connect("c", on(1, 1, 2)) });
@@ -87,12 +87,12 @@ fn a_session_that_is_taken_over_keeps_what_is_in_memory() {
 
 #[test]
 fn a_fetch_reads_a_run_at_once_and_leaves_out_what_is_gone() {
-    let (mut bench, disk) = bench(ROOM, 1000, false);
+    let (mut bench, disk) = bench(BUDGET_BYTES, 1000, false);
     offline(&mut bench);
     enqueue(&mut bench, 0..200);
     disk.write(&mut bench.state);
-    let look = bench.state.read_queue("c", 10, 50);
-    let fetch = look.fetch.unwrap();
+    let queue_read = bench.state.read_queue("c", 10, 50);
+    let fetch = queue_read.fetch.unwrap();
     let read = fetch.run().unwrap();
     assert_eq!(disk.reads(), (0, 1));
     assert_eq!(read.iter().map(|entry| entry.seq).collect::<Vec<_>>(), (11..=60).collect::<Vec<_>>());
@@ -107,7 +107,7 @@ fn a_fetch_reads_a_run_at_once_and_leaves_out_what_is_gone() {
 /// Names are prefixes of each other's keys.
 #[test]
 fn a_fetch_reads_no_entries_of_others() {
-    let (mut bench, disk) = bench(ROOM, 1000, false);
+    let (mut bench, disk) = bench(BUDGET_BYTES, 1000, false);
     offline(&mut bench);
     let others = ["c\0", "c\0\0\0\0\0\0\0\0", "c\0\0\0\0\0\0\0\u{1}", "d"];
     for other in others {
@@ -137,7 +137,7 @@ fn an_answered_entry_is_stored_the_same_wherever_its_message_was() {
         assert_eq!(disk.reads(), (0, 0));
         (bench.state.digest(), disk.records())
     };
-    assert_eq!(stored(0), stored(ROOM));
+    assert_eq!(stored(0), stored(BUDGET_BYTES));
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn many_of_a_queue_in_one_entry_of_the_log_are_read_in_ranges() {
     assert_eq!(disk.reads(), (1, 5));
 }
 
-/// The numbers of a queue begin anew, and an earlier one's entries may still be on disk.
+/// A new queue restarts its numbering, while entries of the old one may still be on disk.
 #[test]
 fn what_was_read_ahead_is_not_taken_for_that_of_a_later_queue() {
     let (mut bench, disk) = bench(0, 2, true);
@@ -239,13 +239,13 @@ fn a_read_that_fails_is_noted_and_a_missing_record_too() {
     offline(&mut bench);
     enqueue(&mut bench, 0..2);
     disk.write(&mut bench.state);
-    let look = bench.state.read_queue("c", 0, 10);
+    let queue_read = bench.state.read_queue("c", 0, 10);
     disk.set_broken(true);
-    assert!(look.fetch.unwrap().run().is_err());
+    assert!(queue_read.fetch.unwrap().run().is_err());
     assert_eq!(bench.state.failure(), None, "others may try again");
     assert_eq!(outbox_of(&enqueue(&mut bench, [2])), [""; 0], "there is nothing to report");
     assert_eq!(bench.state.failure().unwrap().to_string(), "broken");
-    // The first reason stays, though the disk is well again.
+    // The first error is kept after the disk recovers.
     disk.set_broken(false);
     enqueue(&mut bench, [3]);
     assert_eq!(bench.state.failure().unwrap().to_string(), "broken");
@@ -261,11 +261,11 @@ fn a_read_that_fails_is_noted_and_a_missing_record_too() {
 
 #[test]
 fn a_state_is_loaded_without_its_messages() {
-    let (mut bench, disk) = bench(ROOM, 10, false);
+    let (mut bench, disk) = bench(BUDGET_BYTES, 10, false);
     enqueue(&mut bench, 0..3);
     bench.enqueue("c", &expiring("late", Some(100), bench.now_ms));
     disk.write(&mut bench.state);
-    let loaded = disk.load(ROOM);
+    let loaded = disk.load(BUDGET_BYTES);
     assert_eq!(disk.reads(), (0, 0));
     assert_eq!((in_memory(&loaded.read_queue("c", 0, 10)), loaded.queued_count(), loaded.resident_bytes()), (vec![], 4, 0));
     assert_eq!(loaded.digest(), bench.state.digest());
@@ -273,7 +273,7 @@ fn a_state_is_loaded_without_its_messages() {
     assert_eq!((after.len(), after[3].topic.to_string()), (4, "late".to_owned()));
 }
 
-/// One of 3 MiB, in parts, for `c` and a shared subscription.
+/// A 3 MiB message, in parts, for `c` and a shared subscription.
 #[test]
 fn the_bytes_of_a_large_message_leave_memory_with_the_last_message_and_are_shared_while_somebody_has_them() {
     use super::command::PartCommand;
@@ -301,7 +301,7 @@ fn the_bytes_of_a_large_message_leave_memory_with_the_last_message_and_are_share
     disk.write(&mut bench.state);
     disk.reads();
 
-    let read = |look: QueueRead| look.fetch.unwrap().run().unwrap().remove(0).message.unwrap();
+    let read = |queue_read: QueueRead| queue_read.fetch.unwrap().run().unwrap().remove(0).message.unwrap();
     let held = read(bench.state.read_queue("c", 0, 1));
     assert_eq!((held.payload.as_ptr(), disk.reads()), (waiting.payload.as_ptr(), (1, 0)), "somebody has it");
     drop((held, waiting));
@@ -310,7 +310,7 @@ fn the_bytes_of_a_large_message_leave_memory_with_the_last_message_and_are_share
     let other = read(bench.state.read_group_queue(&id, 0, 1));
     assert_eq!((one.payload.as_ptr(), disk.reads()), (other.payload.as_ptr(), (1, 0)));
 
-    // The report takes the body over from the entry: it is stored once, and goes with the report.
+    // The report takes over the entry's payload, which is stored once and deleted with the report.
     bench.connect(connect("c", on(1, 1, 9)));
     drop((one, other));
     bench.acknowledge("c", on(1, 1, 9), 1, QueueStep::Dropped(DropReason::MaximumPacketSizeExceeded));
@@ -330,7 +330,7 @@ fn the_bytes_of_a_large_message_leave_memory_with_the_last_message_and_are_share
 
 #[test]
 fn sessions_that_end_are_taken_out_in_parts() {
-    let (mut bench, _) = bench(ROOM, 100, false);
+    let (mut bench, _) = bench(BUDGET_BYTES, 100, false);
     for client in ["c", "d", "e"] {
         bench.connect(ConnectCommand { queue_limit: 100, lifecycle: false, ..connect(client, on(1, 1, 1)) });
         (0..10).for_each(|_| drop(bench.enqueue(client, &message("t"))));
@@ -344,7 +344,7 @@ fn sessions_that_end_are_taken_out_in_parts() {
 /// A queue has one due time, however many of its messages have expired.
 #[test]
 fn all_messages_of_a_queue_expire_in_one_go() {
-    let (mut bench, _) = bench(ROOM, 100, false);
+    let (mut bench, _) = bench(BUDGET_BYTES, 100, false);
     bench.connect(ConnectCommand { queue_limit: 100, lifecycle: false, ..connect("c", on(1, 1, 1)) });
     let now_ms = bench.now_ms;
     (0..50).for_each(|_| drop(bench.enqueue("c", &expiring("t", Some(1), now_ms))));

@@ -1,4 +1,5 @@
-//! The outbox: what the cluster must learn exactly once. Every shard takes its part in order and remembers how far it came.
+//! The outbox: a shard's ordered list of events. Every shard consumes it exactly once and stores
+//! its own position in it.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::mqtt::Origin;
 use crate::signal::{ConnectionFacts, Lifecycle, LifecycleEvent, RenderedOnce};
 
 impl State {
-    /// Puts an event at the end.
+    /// Appends a new event and emits it.
     pub(super) fn append_outbox(&mut self, scope: &mut Scope, event: OutboxEvent) {
         scope.ordinal += 1;
         let position = Position { index: scope.index, ordinal: scope.ordinal };
@@ -23,7 +24,7 @@ impl State {
         scope.emit(Event::Outbox { position, event });
     }
 
-    /// Puts an event at the end, as it is stored.
+    /// Appends an event at a known position, without marking or emitting it.
     pub(super) fn push_outbox(&mut self, position: Position, event: Arc<OutboxEvent>) {
         if let OutboxEvent::Publish { message, .. } = &*event
             && message.retain
@@ -44,7 +45,8 @@ impl State {
         }
     }
 
-    /// Queues, retains and re-publishes what matched of a part of an outbox, unless that part, or some of it, was taken before.
+    /// Queues, retains and republishes the matches from a range of an outbox, unless any of that
+    /// range was consumed before.
     pub(super) fn take(&mut self, scope: &mut Scope, take: &TakeCommand) -> Outcome {
         if (take.from != self.taken(take.source) && !is_injected(InjectedFault::TakePositionNotChecked)) || take.to < take.from {
             return Outcome::Stale;
@@ -62,7 +64,7 @@ impl State {
         Outcome::Done
     }
 
-    /// Cuts what all shards have taken.
+    /// Removes the events that all shards have consumed.
     pub(super) fn trim_outbox(&mut self, through: Position) {
         while let Some((position, _)) = self.outbox.pop_front_if(|(position, _)| *position <= through) {
             self.head.outbox_trimmed = position;

@@ -1,4 +1,4 @@
-//! Random commands on several machines at once.
+//! Property tests that apply random commands to several state machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::signal::{DropReason, Initiator, Lifecycle, LifecycleEvent};
 const CLIENTS: [&str; 3] = ["a", "b", "c"];
 const NODES: u64 = 3;
 
-/// What a test does; what it needs of the present is looked up when it is made a command.
+/// One step of a test. It is turned into a command using the current state.
 #[derive(Debug, Clone)]
 enum Op {
     Connect { client: usize, node: u64, clean_start: bool, expiry_s: u32, will_delay_s: Option<u32>, oldest: bool },
@@ -82,9 +82,9 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Makes proposals of operations, with what an honest node would know.
+/// Turns operations into the proposals that a correct node would make.
 struct Driver {
-    /// Incarnations of the nodes, and the sequence numbers they came to.
+    /// Each node's incarnation and last sequence number.
     nodes: BTreeMap<u64, (u64, u64)>,
     connections: u64,
     now_ms: u64,
@@ -266,7 +266,7 @@ impl Driver {
     }
 }
 
-/// A subscription that makes a member of the one group there is.
+/// A subscription that joins the test's only group.
 fn member() -> SubscriptionRecord {
     let shared = SubscriptionFilter { share: Some("g".into()), filter: "t".into() };
     SubscriptionRecord { filter: shared, ..subscription("x", QoS::ExactlyOnce) }
@@ -287,10 +287,10 @@ fn script() -> impl Strategy<Value = Vec<(Vec<Op>, u64, bool)>> {
     proptest::collection::vec(entry, 1..80)
 }
 
-/// What must hold of any state.
+/// Checks the invariants of a state.
 fn check(state: &State) {
     let queues = state.sessions().map(|s| (&s.queue, &s.queue_head));
-    // What a group takes back is not limited.
+    // Messages returned to a group may exceed its limit.
     let queues: Vec<_> = queues.map(|(queue, head)| (queue, head, true)).collect();
     assert!(queues.iter().all(|(_, head, _)| head.sent_seq < head.next_seq));
     for group in state.groups.values() {
@@ -318,7 +318,7 @@ fn check(state: &State) {
         assert!(!connected || (session.expires_at_ms.is_none() && session.will_due_ms.is_none()));
         assert!(session.will_due_ms.is_none() || session.will.is_some());
     }
-    // All that is derived is what a restart would derive.
+    // The derived state equals what a restart would rebuild.
     let mut fresh = State::new(state.shard());
     for (key, value) in state.records() {
         fresh.load(&key, &value).unwrap();
@@ -332,7 +332,7 @@ fn check(state: &State) {
     for (client, groups) in &state.assigned {
         let session = state.session(client).expect("of a session");
         assert!(!groups.is_empty());
-        // Without a connection only what was sent is the member's.
+        // An offline member keeps only the assigned entries that were sent.
         assert!(session.connection.is_some() || groups.keys().all(|seq| *seq <= session.queue_head.sent_seq));
         let has_message = |seq: &u64| session.queue.find(*seq).is_some_and(|index| session.queue.entries[index].has_message());
         assert!(groups.keys().all(has_message));
@@ -343,7 +343,8 @@ fn check(state: &State) {
 /// Follows the lifecycle events and the events about connections.
 #[derive(Default)]
 struct Watcher {
-    /// Whether the last lifecycle event of a client was CONNECTED, and of which connection (its facts).
+    /// Whether the last lifecycle event of a client was CONNECTED, and of which connection (its
+    /// facts).
     alive: BTreeMap<String, u64>,
     /// The connections by the events that other nodes mirror.
     mirrored: BTreeMap<String, ConnectionRef>,
@@ -375,7 +376,7 @@ impl Watcher {
                     self.mirrored.remove(&client.to_string());
                     queued.remove(client);
                 }
-                Event::Queued { client } => assert!(queued.insert(client), "told twice"),
+                Event::Queued { client } => assert!(queued.insert(client), "emitted twice"),
                 Event::Close { client, connection, .. } => {
                     assert_eq!(self.mirrored.get(&client.to_string()), Some(connection));
                 }
@@ -423,8 +424,8 @@ impl Watcher {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// One machine runs through over a disk; another is loaded from what the first wrote, at random points, all in memory or with nothing in
-    /// memory that it need not have, and goes on in its place.
+    /// One disk-backed machine runs continuously. A second is loaded from its records at random
+    /// points, with or without a disk, and must behave the same.
     #[test]
     fn a_restarted_machine_is_the_same_machine(script in script(), resident_bytes_max in 0..2000_usize) {
         let mut driver = Driver::new();
@@ -454,7 +455,7 @@ proptest! {
         prop_assert_eq!((running.failure(), other.failure()), (None, None));
         prop_assert_eq!(running.session_count(), running.sessions().count());
         prop_assert_eq!(running.connected_count(), running.sessions().filter(|s| s.connection.is_some()).count());
-        // Who is connected is the same by the state, by the lifecycle events and by what others mirror.
+        // The state, the lifecycle events and the connection events agree on the connected clients.
         let connected: BTreeMap<_, _> =
             running.sessions().filter_map(|s| Some((s.client.to_string(), s.connection?))).collect();
         prop_assert_eq!(&connected, &watcher.mirrored);
@@ -462,7 +463,7 @@ proptest! {
         prop_assert_eq!(watcher.connected, watcher.disconnected + connected.len() as u64);
     }
 
-    /// Whatever is due is done by `Expire`, so that nobody asks in a loop.
+    /// `Expire` handles everything that is due, so the leader does not propose it in a loop.
     #[test]
     fn nothing_stays_due(script in script()) {
         let mut driver = Driver::new();
@@ -476,7 +477,7 @@ proptest! {
         }
     }
 
-    /// Batches that arrive twice, late or with gaps change nothing but by the commands that are next.
+    /// Duplicate, late or out-of-order batches apply only the commands that are next in sequence.
     #[test]
     fn resends_and_gaps_do_not_change_the_outcome(
         script in proptest::collection::vec((op(), 0..5000u64), 1..60),

@@ -1,4 +1,5 @@
-//! QoS 2 messages from clients: the Packet Identifier is stored with the message that is passed on (MQTT 5 section 4.3.3, Method B).
+//! QoS 2 messages from clients: the Packet Identifier is stored with the message that is passed on
+//! (MQTT 5 section 4.3.3, Method B).
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use crate::mqtt::Message;
 use crate::mqtt::packet::PacketId;
 
 impl State {
-    /// Stores the identifier; a message whose identifier is stored already is a resend and not published again [MQTT-4.3.3-10].
+    /// Stores the identifier; a message whose identifier is stored already is a resend and not
+    /// published again [MQTT-4.3.3-10].
     pub(super) fn receive(
         &mut self,
         scope: &mut Scope,

@@ -1,4 +1,5 @@
-//! How queues are read by those who deliver: what is in memory at once, and what is on disk by a `Fetch` that needs no lock of the state.
+//! Reads queues for delivery. Entries in memory are returned directly. Entries on disk are read by
+//! a [`Fetch`], which does not need the state's lock.
 
 use bytestring::ByteString;
 
@@ -9,13 +10,13 @@ use super::slot::Slot;
 use super::state::State;
 use crate::mqtt::GroupId;
 
-/// A part of a queue, as of one moment.
+/// A snapshot of part of a queue.
 #[derive(Debug, Default)]
 pub struct QueueRead {
-    /// Which queue it is: one that is made anew under the same name is another.
+    /// Identifies the queue. A queue that is recreated for the same owner gets a new number.
     pub queue: u64,
     pub found: Vec<Found>,
-    /// Reads the first entries in `found` that are on disk.
+    /// Reads the first run of entries in `found` that are on disk.
     pub fetch: Option<Fetch>,
 }
 
@@ -23,13 +24,13 @@ pub struct QueueRead {
 #[derive(Debug)]
 pub struct Found {
     pub seq: u64,
-    /// Wall clock ms; `None` never.
+    /// Wall clock ms; `None` if the message never expires.
     pub expires_at_ms: Option<u64>,
-    /// `None` where it is on disk.
+    /// `None` if the message is on disk only.
     pub entry: Option<QueueEntry>,
 }
 
-/// Entries that follow each other and are on disk.
+/// A pending disk read of consecutive queue entries.
 #[derive(Debug, Clone)]
 pub struct Fetch {
     disk: DiskReader,
@@ -39,14 +40,16 @@ pub struct Fetch {
 }
 
 impl Fetch {
-    /// The same for the entries from number `first` to `last` of the queue.
+    /// Changes the range to the entries from `first` to `last`.
     #[must_use]
     pub fn of(self, first: u64, last: u64) -> Self {
         Self { first, last, ..self }
     }
 
-    /// Reads as many of them as are read at a time, in order; blocks on the disk. The queue goes on meanwhile: an entry that is gone is left out,
-    /// and what comes is to be looked for again before it is handed out.
+    /// Reads one batch of the entries, in order, blocking on the disk.
+    ///
+    /// The queue can change meanwhile. Deleted entries are left out, and the caller must check that
+    /// the others are still queued before it delivers them.
     pub fn run(&self) -> Result<Vec<QueueEntry>, ReadError> {
         let read = self.disk.entries(&self.owner, self.first, self.last)?;
         Ok(read.into_iter().map(|(entry, _)| entry).collect())
@@ -60,7 +63,7 @@ impl State {
         self.read_range(&session.queue, after, max, || QueueOwner::Session(session.client.clone()))
     }
 
-    /// The same of a shared subscription's queue.
+    /// Like `read_queue`, for a shared subscription.
     pub fn read_group_queue(&self, group: &GroupId, after: u64, max: usize) -> QueueRead {
         let Some(kept) = self.groups.get(group) else { return QueueRead::default() };
         self.read_range(&kept.queue, after, max, || QueueOwner::Group(group.clone()))
@@ -76,25 +79,27 @@ impl State {
         QueueRead { queue: queue.id.number(), found, fetch }
     }
 
-    /// Number and expiry (wall clock ms) of the entries that a shared subscription's dispatcher was lent and that expire, among the first `max`.
+    /// (`seq`, expiry in wall clock ms) of the reserved entries that can expire, among the first
+    /// `max` of a shared queue.
     pub fn reserved_expiring(&self, group: &GroupId, max: usize) -> Vec<(u64, u64)> {
         let Some(kept) = self.groups.get(group) else { return Vec::new() };
         let reserved = kept.queue.after(0, max).take_while(|slot| slot.seq() <= kept.queue_head.sent_seq);
         reserved.filter_map(|slot| Some((slot.seq(), slot.expires_at_ms()?))).collect()
     }
 
-    /// Which of these entries a shared subscription's queue has no more.
+    /// The entries of `seqs` that are no longer in a shared subscription's queue.
     pub fn missing_in_group(&self, group: &GroupId, seqs: impl Iterator<Item = u64>) -> Vec<u64> {
         let queue = self.groups.get(group).map(|kept| &kept.queue);
         seqs.filter(|seq| queue.is_none_or(|queue| queue.find(*seq).is_none())).collect()
     }
 
-    /// Up to `max` queue entries of a session with `seq > after`, in order. Reads the disk: for checks.
+    /// Up to `max` entries of a session's queue with `seq > after`, in order. It blocks on the
+    /// disk, so use it only for checks.
     pub fn queue_after(&self, client: &str, after: u64, max: usize) -> Vec<QueueEntry> {
         self.read_after(&QueueOwner::Session(ByteString::from(client)), after, max)
     }
 
-    /// Up to `max` entries of a shared subscription's queue with `seq > after`, in order. Reads the disk: for checks.
+    /// Like `queue_after`, for a shared subscription.
     pub fn group_queue_after(&self, group: &GroupId, after: u64, max: usize) -> Vec<QueueEntry> {
         self.read_after(&QueueOwner::Group(group.clone()), after, max)
     }

@@ -99,7 +99,7 @@ fn of_a_client_that_takes_few_messages_at_a_time_only_those_may_be_in_flight() {
     // Its node dies: no more than two can have been sent.
     bench.run(Command::NodeDown { node: FIRST.node, incarnation: FIRST.incarnation });
     assert_eq!(bench.state.session("c").unwrap().queue_head.sent_seq, 2);
-    // It comes again and takes as many as anybody.
+    // The client reconnects with the default send window.
     let second = ConnectionRef { incarnation: 2, connection: 2, ..FIRST };
     bench.run(Command::connect(ConnectCommand { connection: second, ..command }, 65_535, 3));
     assert_eq!(bench.state.session("c").unwrap().window(), IN_FLIGHT_MAX);
@@ -204,9 +204,9 @@ fn what_may_be_in_flight_expires_only_when_the_client_is_gone() {
     for n in 0..52 {
         bench.enqueue("c", &expiring("t", Some(10 - n / 10), now_ms));
     }
-    // Entries 51 and 52 are behind what may be in flight.
+    // Entries 51 and 52 are beyond the send window.
     assert_eq!(bench.state.next_expiry_ms(), Some(now_ms + 5000));
-    // The client acknowledges one: entry 51 moves up and out of the shard's hands.
+    // The client acknowledges one, so entry 51 becomes shielded.
     bench.acknowledge("c", FIRST, 7, QueueStep::Completed);
     assert_eq!(bench.pass(20_000).len(), 1);
     assert_eq!(bench.state.next_expiry_ms(), None, "no busy loop about what the node has to decide");
@@ -215,7 +215,7 @@ fn what_may_be_in_flight_expires_only_when_the_client_is_gone() {
     assert_eq!(bench.state.next_expiry_ms(), Some(now_ms + 5000));
     assert_eq!(bench.pass(0).len(), 49);
     assert_eq!(bench.queued_seqs("c"), [1], "after PUBREC nothing expires");
-    // Back online the shield is up again.
+    // The entries are shielded again after the reconnect.
     bench.connect(connect("c", FIRST));
     let fresh = expiring("t", Some(1), bench.now_ms);
     bench.enqueue("c", &fresh);
@@ -270,8 +270,8 @@ fn reserve(group: &GroupId, from: u64, through: u64) -> Command {
     Command::LendShared { group: group.clone(), from, through }
 }
 
-/// Of a group, with what its dispatcher needs to be lent: the bench also as it is after a restart.
-fn lent(through: u64, fill: impl Fn(&mut Bench, &GroupId)) -> [Bench; 2] {
+/// A bench with a shared queue and a reservation, and a copy of it after a restart.
+fn reserved(through: u64, fill: impl Fn(&mut Bench, &GroupId)) -> [Bench; 2] {
     let id = group("g", "t");
     let mut bench = Bench::new();
     fill(&mut bench, &id);
@@ -294,19 +294,19 @@ fn what_the_dispatcher_of_a_shared_subscription_was_lent_is_not_discarded() {
             assert_eq!(enqueue(bench, id, topic), [""; 0]);
         }
     };
-    for mut bench in lent(1, full) {
+    for mut bench in reserved(1, full) {
         let id = group("g", "t");
         assert_eq!(enqueue(&mut bench, &id, "d"), ["drop b"]);
-        // A former leader's word counts no more.
+        // A former leader's request is ignored.
         bench.run(reserve(&id, 0, 9));
         assert_eq!(enqueue(&mut bench, &id, "e"), ["drop c"]);
-        // All of it, and what is still to come: as for a client of which all may be in flight, the new message goes.
+        // With all entries reserved, including future ones, the new message is dropped.
         bench.run(reserve(&id, 1, 6));
         assert_eq!(enqueue(&mut bench, &id, "f"), ["drop f"]);
         let taken = Command::AcknowledgeShared { group: id.clone(), steps: vec![(1, QueueStep::Completed)] };
-        assert_eq!(outbox_of(&bench.run(taken).1), [""; 0], "what was in flight is acknowledged and told by nobody");
+        assert_eq!(outbox_of(&bench.run(taken).1), [""; 0], "what was in flight is acknowledged and not reported");
         assert_eq!(enqueue(&mut bench, &id, "g"), [""; 0]);
-        assert_eq!(enqueue(&mut bench, &id, "h"), ["drop h"], "lent before it came");
+        assert_eq!(enqueue(&mut bench, &id, "h"), ["drop h"], "reserved before it arrived");
         bench.run(reserve(&id, 6, 0));
         assert_eq!(enqueue(&mut bench, &id, "i"), ["drop d"]);
     }
@@ -320,7 +320,7 @@ fn what_the_dispatcher_of_a_shared_subscription_was_lent_expires_once_it_is_give
             bench.run(Command::Enqueue { message, targets: vec![to_group(id, 9, false)] });
         }
     };
-    for mut bench in lent(3, fill) {
+    for mut bench in reserved(3, fill) {
         let id = group("g", "t");
         let now_ms = bench.now_ms;
         assert_eq!(bench.state.next_expiry_ms(), Some(now_ms + 3000), "no busy loop about what the dispatcher has to decide");
@@ -356,7 +356,8 @@ fn a_qos2_entry_of_a_shared_subscription_is_assigned_to_its_member_once() {
     assert_eq!(outbox_of(&bench.run(assign).1), [""; 0], "the entry is gone");
 }
 
-/// What stands in a state or a snapshot must be readable to a program of the release before while the cluster's level is its.
+/// The previous release must be able to read states and snapshots until the cluster version is
+/// raised.
 #[test]
 fn the_command_of_version_2_writes_the_event_of_version_2() {
     let mut bench = Bench::new();

@@ -1,8 +1,9 @@
-//! The state as records: what changed, everything, and back again.
+//! Encodes the state as key-value records, incrementally or as a snapshot, and loads it back.
 //!
-//! A record's value is one byte of format version and the fields in bincode. A version, once released, does not change: a new one is
-//! added and the old one stays readable. A large payload has records of its own (see `body`), each with the length of the whole
-//! (u64, big-endian) and the bytes behind the format version.
+//! A value is one byte of format version followed by the fields in bincode. A released format never
+//! changes: a new one is added, and the old one stays readable. A large payload has one record per
+//! part (see `large_payload`), which holds the format version, the total length (u64, big-endian)
+//! and the bytes.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -24,10 +25,11 @@ use super::slot::{SEQ_MAX, Slot};
 use super::state::{Head, State};
 use crate::mqtt::{GroupId, Message};
 
-/// A record of the state as it is stored and sent in snapshots: key and value, both versioned encodings.
+/// A record of the state as it is stored and sent in snapshots: key and value, both versioned
+/// encodings.
 pub type Record = (Vec<u8>, Vec<u8>);
 
-/// Why stored bytes are no state.
+/// A stored record cannot be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     #[error("record {key} has format version {found}, this program reads up to {known}")]
@@ -36,38 +38,40 @@ pub enum RecordError {
     Damaged { key: String, what: String },
 }
 
-/// The format version that is written; the first is 1.
+/// The format of a record without a large payload.
 const FORMAT: u8 = 1;
-/// The same for a record whose message has its payload in a body: the body's id stands before the fields.
+/// The format of a record whose message has a large payload. The payload's id precedes the fields.
 const FORMAT_WITH_PAYLOAD_ID: u8 = 2;
 
-/// Most records are not longer.
+/// Initial buffer size, enough for most records.
 const RECORD_BYTES_USUAL: usize = 128;
 
-/// No record is longer: a damaged length must not become an allocation.
+/// Limits decoding, so that a corrupt length cannot cause a huge allocation.
 const RECORD_BYTES_MAX: usize = 1 << 29;
 
-/// Keys for which there is room after a write, at the most.
+/// Limit on the capacity reserved for dirty keys after a write.
 const DIRTY_RESERVED_MAX: usize = 1024;
 
-/// Keys of records that differ from what was last written. What comes and goes in between is never written, nor deleted.
+/// Keys of the records that changed since the last write. A record that is created and deleted
+/// between two writes never reaches the disk.
 #[derive(Debug, Default)]
 pub(super) struct DirtyRecords {
     keys: HashMap<RecordKey, Written, RandomState>,
-    /// Entries of queues that went.
+    /// Queue entries removed since the last write.
     entries_gone: usize,
 }
 
 /// How much the state differs from what was last written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Unwritten {
-    /// Records that are new, changed or gone.
+    /// Records that were created, changed or deleted.
     pub records: usize,
-    /// Queued messages that went meanwhile, written before or not: where there are many, what is queued now will hardly stay.
+    /// Queue entries removed since the last write. A high count suggests that the current entries
+    /// will also be removed soon.
     pub passed: usize,
 }
 
-/// Whether a record may have been there when records were last written.
+/// Whether a record may exist on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Written {
     Maybe,
@@ -84,12 +88,12 @@ impl DirtyRecords {
         self.keys.entry(key).or_insert(Written::Maybe);
     }
 
-    /// The record is there now, and was not before.
+    /// Marks a record that did not exist before.
     pub(super) fn created(&mut self, key: RecordKey) {
         self.keys.entry(key).or_insert(Written::Never);
     }
 
-    /// The record is not there any more.
+    /// Marks a deleted record.
     pub(super) fn gone(&mut self, key: RecordKey) {
         self.entries_gone += usize::from(matches!(key, RecordKey::Entry(..)));
         match self.keys.entry(key) {
@@ -103,7 +107,7 @@ impl DirtyRecords {
         }
     }
 
-    /// All records of a session are gone.
+    /// Marks all records of a session as deleted.
     pub(super) fn session_gone(&mut self, session: &Session) {
         let client = &session.client;
         self.gone(RecordKey::Session(client.clone()));
@@ -124,13 +128,14 @@ impl DirtyRecords {
 }
 
 impl State {
-    /// Records changed since the last call, in key order: `None` = deleted. Written in one atomic batch with the applied index.
-    /// To be called now and then also where nothing is stored: the marks of what changed pile up until then. Over a disk `written` is to be
-    /// called once that is done.
+    /// Returns the records changed since the last call, in key order; `None` means deleted.
+    ///
+    /// Write them in one atomic batch with the applied index, then call `written` if the state has
+    /// a disk. Call this periodically even if nothing is stored, or the dirty keys accumulate.
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         self.collect_unreferenced_payloads();
         let DirtyRecords { keys, .. } = std::mem::take(&mut self.dirty);
-        // As many are likely to come again, and a table that grows hashes all its keys anew.
+        // The next batch is probably as large, and growing the table rehashes every key.
         self.dirty.keys.reserve(keys.len().min(DIRTY_RESERVED_MAX));
         if self.disk.is_some() {
             let entry = |key: &RecordKey| if let RecordKey::Entry(owner, seq) = key { Some((owner.clone(), *seq)) } else { None };
@@ -146,7 +151,7 @@ impl State {
         Unwritten { records: self.dirty.keys.len(), passed: self.dirty.entries_gone }
     }
 
-    /// All records, for a snapshot; an owner comes before what belongs to it.
+    /// All records, for a snapshot. An owner precedes the records that belong to it.
     pub fn records(&self) -> Box<dyn Iterator<Item = Record> + '_> {
         let sorted = self.sessions.in_order();
         let sessions = || sorted.clone().into_iter();
@@ -198,7 +203,8 @@ impl State {
         )
     }
 
-    /// Takes one stored record back, in key order or in that of `records`; call `finish_load` after the last.
+    /// Loads one record. Pass records in key order or in the order of `records`, then call
+    /// `finish_load`.
     pub fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), RecordError> {
         let parsed = RecordKey::decode(key).map_err(|what| damaged(key, what))?;
         match parsed {
@@ -210,9 +216,9 @@ impl State {
             RecordKey::Session(client) => {
                 let session: Session = decode(key, value)?;
                 if session.client != client {
-                    return Err(damaged(key, "it names another client"));
+                    return Err(damaged(key, "its client id does not match the key"));
                 }
-                // `finish_load` lets expire what may.
+                // Shield all entries for now; `finish_load` builds the expiry index.
                 let queue = Queue { shielded: u32::MAX, ..Queue::default() };
                 self.sessions.insert(Session { queue, ..session });
             }
@@ -224,7 +230,7 @@ impl State {
             RecordKey::Subscription(client, filter) => {
                 let kept: SubscriptionRecord = decode(key, value)?;
                 if kept.filter != filter {
-                    return Err(damaged(key, "it names another filter"));
+                    return Err(damaged(key, "its filter does not match the key"));
                 }
                 self.owner(key, &client)?.subscriptions.insert(filter, kept);
             }
@@ -259,7 +265,7 @@ impl State {
             RecordKey::Retained(topic) => {
                 let message: Arc<Message> = self.decode_with_payload(key, value, |message: &mut Arc<Message>| Some(message))?;
                 if message.topic != topic {
-                    return Err(damaged(key, "it names another topic"));
+                    return Err(damaged(key, "its topic does not match the key"));
                 }
                 self.retained.insert(message);
             }
@@ -274,7 +280,7 @@ impl State {
         Ok(())
     }
 
-    /// Rebuilds what is derived (due times, counts, connections by node).
+    /// Rebuilds the derived state: deadlines, counts and connections per node.
     pub fn finish_load(&mut self) {
         if let Err(error) = self.payloads.finish_load(self.disk.as_ref()) {
             self.fail(error);
@@ -385,13 +391,13 @@ impl State {
         encode_with_payload_id(id, &event)
     }
 
-    /// The body of a message that has one, and the message without it.
+    /// Splits a message with a large payload into the payload's id and the rest.
     fn without_large_payload(&self, message: &Arc<Message>) -> Option<(PayloadId, Arc<Message>)> {
         let id = self.payloads.of(message)?;
         Some((id, with_payload(message, Bytes::new())))
     }
 
-    /// An entry of a queue that is on disk.
+    /// Loads a queue entry. With a disk, its message stays there.
     fn load_slot(&mut self, key: &[u8], value: &[u8], seq: u64) -> Result<Slot, RecordError> {
         let slot = if self.disk.is_some() {
             let (entry, payload_id) = decode_entry(key, value)?;
@@ -405,10 +411,10 @@ impl State {
         } else {
             Slot::new(self.decode_with_payload(key, value, |entry: &mut QueueEntry| entry.message.as_mut())?)
         };
-        if slot.seq() == seq { Ok(slot) } else { Err(damaged(key, "it has another sequence number")) }
+        if slot.seq() == seq { Ok(slot) } else { Err(damaged(key, "its sequence number does not match the key")) }
     }
 
-    /// Decodes a record whose message may have its payload in a body.
+    /// Decodes a record and attaches its message's large payload, if it has one.
     fn decode_with_payload<T: DeserializeOwned>(
         &mut self,
         key: &[u8],
@@ -430,13 +436,13 @@ impl State {
 const PAYLOAD_MISSING: &str = "its payload is missing or incomplete";
 const NO_MESSAGE: &str = "it has a payload and no message";
 
-/// An entry of a queue, and the body that its payload is in: the message has none then.
+/// Decodes a queue entry. If a payload id is returned, the message's own payload is empty.
 pub(super) fn decode_entry(key: &[u8], value: &[u8]) -> Result<(QueueEntry, Option<PayloadId>), RecordError> {
     let (entry, payload_id) = decode_fields_and_payload_id::<QueueEntry>(key, value)?;
     if payload_id.is_some() && entry.message.is_none() { Err(damaged(key, NO_MESSAGE)) } else { Ok((entry, payload_id)) }
 }
 
-/// The fields of a record, and the body that it refers to.
+/// Decodes a record's fields and the id of its large payload, if any.
 fn decode_fields_and_payload_id<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<(T, Option<PayloadId>), RecordError> {
     let rest = match value.split_first() {
         Some((&FORMAT_WITH_PAYLOAD_ID, rest)) => rest,
@@ -481,7 +487,7 @@ fn encode_with_payload_id<T: Serialize>(id: PayloadId, value: &T) -> Vec<u8> {
     encode_after([&[FORMAT_WITH_PAYLOAD_ID][..], &id.encode()].concat(), value)
 }
 
-/// The length of the whole, and the bytes.
+/// Decodes a payload part into the total length and the part's bytes.
 pub(super) fn decode_part<'a>(key: &[u8], value: &'a [u8]) -> Result<(u64, &'a [u8]), RecordError> {
     match value.split_first() {
         Some((&FORMAT, rest)) => {
@@ -515,7 +521,7 @@ fn damaged(key: &[u8], what: impl ToString) -> RecordError {
     RecordError::Damaged { key: shown(key), what: what.to_string() }
 }
 
-/// A key as text: what is not printable as an escape.
+/// Formats a key with non-printable bytes escaped.
 fn shown(key: &[u8]) -> String {
     key.escape_ascii().to_string()
 }

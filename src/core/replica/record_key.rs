@@ -1,8 +1,8 @@
-//! Keys of records: one byte for the kind, then the fields. Part of the data format.
+//! Record keys: one byte for the kind, then the fields. They are part of the data format.
 //!
-//! Kinds are ordered so that in key order an owner comes before what belongs to it. Numbers are big-endian, so that the order of keys is
-//! the order of a queue or the outbox. A name that is followed by another name has its length before it; a name followed by a number
-//! needs none, since the number has a fixed size.
+//! Kinds are numbered so that an owner sorts before the records that belong to it. Numbers are
+//! big-endian, so key order matches queue and outbox order. A name followed by another name has a
+//! length prefix. A name followed by a number needs none, because the number has a fixed size.
 
 use bytestring::ByteString;
 
@@ -21,7 +21,7 @@ pub(super) enum QueueOwner {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum RecordKey {
     Head,
-    /// Of a large payload, by number; before everything that refers to it.
+    /// A numbered part of a large payload. It sorts before all records that refer to it.
     PayloadPart(PayloadId, u32),
     Session(ByteString),
     QueueHead(ByteString),
@@ -29,7 +29,7 @@ pub(super) enum RecordKey {
     Received(ByteString, u16),
     /// The group that an entry of a session's queue was assigned from.
     Assigned(ByteString, u64),
-    /// How many messages a client takes at a time, where those are few.
+    /// A client's send window, if it is below `IN_FLIGHT_MAX`.
     Window(ByteString),
     Group(GroupId),
     Entry(QueueOwner, u64),
@@ -54,7 +54,7 @@ const DECLARED: u8 = 0x22;
 const RETAINED: u8 = 0x30;
 const OUTBOX: u8 = 0x40;
 
-/// Whether a record is a message of a queue.
+/// Whether a key belongs to a queue entry.
 pub fn is_queue_entry(key: &[u8]) -> bool {
     matches!(key.first(), Some(&SESSION_ENTRY | &GROUP_ENTRY))
 }
@@ -88,7 +88,7 @@ impl RecordKey {
         }
     }
 
-    /// Reads a key back; says what is wrong with it.
+    /// Decodes a key. The error describes the defect.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
         let (kind, rest) = bytes.split_first().ok_or("the key is empty")?;
         Ok(match *kind {
@@ -96,7 +96,7 @@ impl RecordKey {
             HEAD => return Err("the key is too long"),
             PAYLOAD_PART => {
                 let (id, ordinal) = rest.split_last_chunk().ok_or(SHORT)?;
-                Self::PayloadPart(PayloadId::decode(id).ok_or("the body's id has a wrong size")?, u32::from_be_bytes(*ordinal))
+                Self::PayloadPart(PayloadId::decode(id).ok_or("the payload id has the wrong size")?, u32::from_be_bytes(*ordinal))
             }
             SESSION => Self::Session(name(rest)?),
             QUEUE_HEAD => Self::QueueHead(name(rest)?),
@@ -129,7 +129,7 @@ impl RecordKey {
             RETAINED => Self::Retained(name(rest)?),
             OUTBOX => {
                 let (index, ordinal) = rest.split_first_chunk().ok_or(SHORT)?;
-                let ordinal = ordinal.try_into().map_err(|_| "the position has a wrong size")?;
+                let ordinal = ordinal.try_into().map_err(|_| "the position has the wrong size")?;
                 Self::Outbox(Position { index: u64::from_be_bytes(*index), ordinal: u32::from_be_bytes(ordinal) })
             }
             _ => return Err("the kind of record is unknown"),
@@ -148,13 +148,14 @@ fn joined(kind: u8, fields: &[&[u8]]) -> Vec<u8> {
     key
 }
 
-/// Names are MQTT strings, at most 65,535 bytes; four bytes hold what edges may invent.
+/// MQTT strings have at most 65,535 bytes. Four bytes also cover longer names from internal
+/// clients.
 fn length(name: &str) -> [u8; 4] {
     u32::try_from(name.len()).unwrap_or(u32::MAX).to_be_bytes()
 }
 
 fn name(bytes: &[u8]) -> Result<ByteString, &'static str> {
-    ByteString::try_from(bytes).map_err(|_| "a name is no UTF-8")
+    ByteString::try_from(bytes).map_err(|_| "a name is not valid UTF-8")
 }
 
 fn counted_name(bytes: &[u8]) -> Result<(ByteString, &[u8]), &'static str> {

@@ -183,7 +183,7 @@ fn keys_keep_the_order_of_a_queue() {
 proptest::proptest! {
     #![proptest_config(proptest::prelude::ProptestConfig { cases: 200, failure_persistence: None, ..Default::default() })]
 
-    /// Whatever the bytes are, they are a record or an error.
+    /// Arbitrary bytes give a record or an error, never a panic.
     #[test]
     fn damaged_bytes_never_panic(
         which in 0..1000_usize,

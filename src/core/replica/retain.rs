@@ -10,8 +10,8 @@ use super::state::State;
 use crate::mqtt::Message;
 
 impl State {
-    /// Stores a message in place of the one its topic has [MQTT-3.3.1-5]; one without payload, or expired already, only removes
-    /// that [MQTT-3.3.1-6] [MQTT-3.3.1-7].
+    /// Replaces the topic's retained message [MQTT-3.3.1-5]. An empty or expired message only
+    /// removes it [MQTT-3.3.1-6] [MQTT-3.3.1-7].
     pub(super) fn retain(&mut self, now_ms: u64, message: &Arc<Message>) {
         let topic = &message.topic;
         if message.payload.is_empty() || message.is_expired(now_ms) {

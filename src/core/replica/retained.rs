@@ -1,8 +1,9 @@
-//! The retained messages of a shard, found by Topic Filter.
+//! The retained messages of a shard, searchable by Topic Filter.
 //!
-//! One ordered set, sorted by topic levels: a `/` sorts before every other character, so the topics below a level follow it at
-//! once, a `#` is a range and a `+` a walk that jumps from one range to the next. No node for each level: a topic of 65,535 levels
-//! costs no more than another of its length, and nothing recurses. The key is the topic inside the message.
+//! They are kept in one ordered set in which `/` sorts before every other character. So a topic's
+//! descendants follow it directly, `#` is a range, and `+` seeks from one range to the next. There
+//! is no node per level and no recursion, so a topic with very many levels costs no more than
+//! another of its length. The key is the topic inside the message.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 
 use crate::mqtt::Message;
 
-/// Retained messages, one a topic.
+/// Retained messages, one per topic.
 #[derive(Debug, Default, Clone)]
 pub struct RetainedTree {
     messages: BTreeSet<Entry>,
@@ -42,9 +43,11 @@ impl RetainedTree {
         self.messages.get(&topic as &dyn Topic).map(|entry| &entry.0)
     }
 
-    /// Messages whose topic matches a filter (one without share), in order of their topics. Costs a search for each message and for
-    /// each topic level that a `+` has to try, whatever else is stored. A `$` topic is not matched by a filter that begins with a
-    /// wildcard [MQTT-4.7.2-1].
+    /// The messages that match a non-shared filter, in topic order. A filter that starts with a
+    /// wildcard does not match `$` topics [MQTT-4.7.2-1].
+    ///
+    /// It costs one search per match and per level that a `+` tries, regardless of what else is
+    /// stored.
     pub fn matching<'a>(&'a self, filter: &'a str) -> Matching<'a> {
         let levels: Vec<&str> = filter.split('/').collect();
         let start = start_of(&levels);
@@ -74,7 +77,7 @@ impl RetainedTree {
     }
 }
 
-/// The messages that match a filter, searched as they are asked for.
+/// A lazy iterator over the messages that match a filter.
 #[derive(Debug)]
 pub struct Matching<'a> {
     messages: &'a BTreeSet<Entry>,
@@ -99,32 +102,33 @@ impl<'a> Iterator for Matching<'a> {
     }
 }
 
-/// Where to go from a topic.
+/// The next step of a search.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     Match,
-    /// To the first topic not before this; nothing in between matches. It is after the topic that was compared.
+    /// Seek forward to the first topic at or after this one. Nothing in between matches.
     Seek(String),
     /// No later topic matches.
     End,
 }
 
-/// Compares a topic, not before the first possible match, with a filter.
+/// Compares a topic with a filter. The topic must not sort before the first possible match.
 fn compare(levels: &[&str], topic: &str) -> Step {
     if topic.starts_with('$') && levels.first().is_some_and(|first| is_wildcard(first)) {
         // [MQTT-4.7.2-1]: `%` is the character after `$`.
         return Step::Seek("%".into());
     }
-    // Where the next level of the topic begins; past the end there is none.
+    // Offset of the topic's next level; past the end if there is none.
     let mut from = 0;
-    // The end of the last level that a `+` stood for.
+    // The end of the last level that a `+` matched.
     let mut plus_end = None;
     for (at, level) in levels.iter().enumerate() {
         if *level == "#" && at + 1 == levels.len() {
             return Step::Match;
         }
         let Some(rest) = topic.get(from..) else {
-            // The topic ends above the filter: its first descendant that can match is next.
+            // The topic has fewer levels than the filter: seek to its first descendant that can
+            // match.
             let mut next = String::with_capacity(topic.len() + 1 + level.len());
             next.push_str(topic);
             next.push('/');
@@ -149,11 +153,11 @@ fn compare(levels: &[&str], topic: &str) -> Step {
     if from > topic.len() {
         return Step::Match;
     }
-    // The topic goes on below the filter, and so do all others of this subtree.
+    // The topic has more levels than the filter, and so has the rest of this subtree.
     plus_end.map_or(Step::End, |_| after_subtree(&topic[..from - 1]))
 }
 
-/// The first place after a topic and all topics below it: U+0000 is the lowest character but `/`.
+/// Seeks past a topic and all its descendants. U+0000 is the lowest character after `/`.
 fn after_subtree(topic: &str) -> Step {
     Step::Seek(format!("{topic}\0"))
 }
@@ -176,7 +180,7 @@ fn range_from<'a>(messages: &'a BTreeSet<Entry>, topic: &str) -> btree_set::Rang
 #[derive(Debug, Clone)]
 struct Entry(Arc<Message>);
 
-/// What an entry is searched by, without making one.
+/// Lets the set be searched by topic without building an `Entry`.
 trait Topic {
     fn topic(&self) -> &str;
 }

@@ -27,29 +27,30 @@ pub struct Session {
     pub lifecycle: bool,
     pub session_expiry_interval_s: u32,
     pub will: Option<WillRecord>,
-    /// Wall clock ms; set while a will waits out its delay.
+    /// Wall clock ms; set while a delayed Will is pending.
     pub will_due_ms: Option<u64>,
     /// Wall clock ms; set while disconnected with a finite expiry.
     pub expires_at_ms: Option<u64>,
-    /// A record each: one more subscription does not write the others again.
+    /// Stored as one record each, so adding one does not rewrite the others.
     #[serde(skip)]
     pub subscriptions: BTreeMap<SubscriptionFilter, SubscriptionRecord>,
-    /// QoS 2 Packet Identifiers received and not released; a record each.
+    /// QoS 2 Packet Identifiers that await PUBREL. Stored as one record each.
     #[serde(skip)]
     pub received: LazyBox<BTreeSet<u16>>,
-    /// A record for each entry.
+    /// Stored as one record per entry.
     #[serde(skip)]
     pub queue: Queue,
-    /// A record of its own: it changes with each queued message, the session does not.
+    /// Stored separately, because it changes with each queued message.
     #[serde(skip)]
     pub queue_head: QueueHead,
-    /// What the client takes at a time, where that is fewer than `IN_FLIGHT_MAX`; else 0. A record of its own: this one's encoding was released.
+    /// The client's send window if it is below `IN_FLIGHT_MAX`, otherwise 0. Stored separately,
+    /// because this struct's encoding is released.
     #[serde(skip)]
     pub window: u16,
 }
 
 impl Session {
-    /// The first so many entries of the queue may be in flight.
+    /// The number of entries at the head of the queue that may be in flight.
     pub fn window(&self) -> usize {
         if self.window == 0 { IN_FLIGHT_MAX } else { usize::from(self.window).min(IN_FLIGHT_MAX) }
     }
@@ -65,10 +66,10 @@ impl Session {
 pub struct QueueHead {
     /// `seq` of the next entry; the first is 1.
     pub next_seq: u64,
-    /// Highest `seq` known to have been sent: resent with DUP. Of a shared subscription: its members may have the entries up to this one, also
-    /// those still to come (`Command::LendShared`).
+    /// For a session, the highest `seq` known to have been sent; entries up to it are resent with
+    /// DUP. For a shared subscription, the end of the prefetch window (`Command::LendShared`).
     pub sent_seq: u64,
-    /// Entries that are not of retained origin, those in flight included.
+    /// Limit on entries, including those in flight and excluding those of retained origin.
     pub limit: u32,
     pub discard_oldest: bool,
 }
@@ -89,22 +90,27 @@ impl Default for QueueHead {
 /// A queue's entries in `seq` order, with gaps where the middle was acknowledged.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Queue {
-    /// In memory, or only what the shard decides by (see `cold`).
+    /// A slot holds its message, or only metadata if the message is on disk (see `on_disk`).
     pub entries: VecDeque<Slot>,
     /// Entries of retained origin, which have their own limit.
     pub retained_count: u32,
-    /// (expiry, `seq`) of the entries the shard may expire: those that have an expiry and are not shielded.
+    /// (expiry, `seq`) of the entries the shard may expire: those that have an expiry and are not
+    /// shielded.
     pub(super) expiring: LazyBox<BTreeSet<(u64, u64)>>,
-    /// The first so many entries may be in flight: the shard neither expires nor discards them.
+    /// This many entries at the head may be in flight, so the shard does not expire or discard
+    /// them.
     pub(super) shielded: u32,
-    /// The same of the entries up to this one: of a shared subscription's queue, what its dispatcher was lent.
+    /// The end of a shared queue's prefetch window. Entries up to it are protected like shielded
+    /// ones.
     pub(super) reserved_seq: u64,
-    /// `QueueHead::sent_seq` as expiry is to see it: a QoS 2 message once sent is sent again, expired or not [MQTT-4.3.3-7].
+    /// Copy of `QueueHead::sent_seq` for expiry: a QoS 2 message that was sent is resent even if it
+    /// has expired [MQTT-4.3.3-7].
     pub(super) begun_seq: u64,
     pub(super) id: QueueId,
 }
 
-/// Tells a queue from others that its owner had before, in this process: their entries have the same numbers. No part of the state.
+/// Distinguishes a queue from its owner's earlier queues, which used the same sequence numbers. It
+/// is local to the process and not part of the replicated state.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct QueueId(u64);
 
@@ -128,7 +134,7 @@ impl PartialEq for QueueId {
     }
 }
 
-/// One queued message, whole, as it is stored.
+/// A queued message as it is stored.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct QueueEntry {
     pub seq: u64,
@@ -141,7 +147,7 @@ pub struct QueueEntry {
 }
 
 impl QueueEntry {
-    /// An entry of a shared subscription's queue: options and granted QoS are the receiving member's, and applied when there is one.
+    /// An entry for a shared queue. The member's options and granted QoS are applied at dispatch.
     pub(super) fn for_group(message: &Arc<Message>) -> Self {
         Self {
             seq: 0,

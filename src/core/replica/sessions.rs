@@ -1,8 +1,8 @@
-//! The sessions by client id.
+//! The sessions of a shard, by client id.
 //!
-//! The one place of this room that hashes: a command finds its session among very many, and comparing names down an ordered tree took
-//! nearly half the time of applying it. Hashing is seeded at random, since clients choose the names, so the order of the table must never
-//! show: whoever goes through all sessions gets them sorted. The id is in the session alone.
+//! This is a hash table because name comparisons in an ordered tree take nearly half the time of
+//! applying a command. Clients choose the names, so the hash is randomly seeded, and the table's
+//! order must never affect a result. The id is stored only in the session.
 
 use ahash::RandomState;
 use hashbrown::HashTable;
@@ -39,7 +39,7 @@ impl Sessions {
         self.get_mut(client).filter(|session| session.connection == Some(connection))
     }
 
-    /// Takes the place of a session that the client has.
+    /// Inserts a session, replacing any with the same client id.
     pub(super) fn insert(&mut self, session: Session) {
         let hash = self.hasher.hash_one(&*session.client);
         let place =
@@ -69,12 +69,12 @@ impl Sessions {
         sessions
     }
 
-    /// All sessions in no order: for what does not depend on it.
+    /// All sessions in arbitrary order, which must not affect the replicated state.
     pub(super) fn unordered(&self) -> impl Iterator<Item = &Session> {
         self.by_client.iter().map(|session| &**session)
     }
 
-    /// Visits all sessions in no order: for what does not depend on it.
+    /// Visits all sessions in arbitrary order, which must not affect the replicated state.
     pub(super) fn for_each_mut(&mut self, mut visit: impl FnMut(&mut Session)) {
         self.by_client.iter_mut().for_each(|session| visit(session));
     }

@@ -1,4 +1,5 @@
-//! A queued message in memory: whole, or only what the shard decides by while the record on disk has the rest.
+//! The in-memory form of a queue entry: the whole entry, or only its metadata while the message is
+//! on disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,15 +7,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::session::QueueEntry;
 use crate::mqtt::{Message, QoS, SubscriptionIds};
 
-/// One place of a queue: 16 bytes where the message is on disk and does not expire, 32 where it expires.
+/// One queue entry. With its message on disk it takes 16 bytes, or 32 if it can expire.
 #[derive(Debug, Clone)]
 pub struct Slot {
-    /// `seq`, and the facts below in its lowest bits.
+    /// `seq`, with the QoS and two flags in the lowest bits.
     packed: u64,
     rest: Option<Box<Rest>>,
 }
 
-/// What few places of a long queue have.
+/// Data that most slots of a long queue do not have.
 #[derive(Debug, Clone)]
 enum Rest {
     /// The message is on disk and expires, wall clock ms.
@@ -23,14 +24,15 @@ enum Rest {
     Whole(Box<Whole>),
 }
 
-/// No entry has a higher number: a billion a second for 36 years. Records that name one are refused as damaged.
+/// The highest sequence number, enough for a billion entries per second for 36 years. Records with
+/// a higher one are rejected as damaged.
 pub(super) const SEQ_MAX: u64 = u64::MAX >> FACT_BITS;
 const FACT_BITS: u32 = 4;
 const QOS: u64 = 0b11;
 const RETAINED_ORIGIN: u64 = 0b100;
 const HAS_MESSAGE: u64 = 0b1000;
 
-/// An entry in memory, and the part of the budget it takes once it is on disk as well.
+/// An entry in memory, and its charge against the budget once it is also on disk.
 #[derive(Debug)]
 struct Whole {
     entry: QueueEntry,
@@ -103,7 +105,7 @@ impl Slot {
         self.whole()?.entry.message.as_ref()
     }
 
-    /// The whole entry; `None` where the disk has it.
+    /// The whole entry; `None` if its message is on disk only.
     pub fn entry(&self) -> Option<QueueEntry> {
         match self.whole() {
             Some(whole) => Some(whole.entry.clone()),
@@ -112,7 +114,7 @@ impl Slot {
         }
     }
 
-    /// The same for an entry that left its queue.
+    /// Takes the message, if it is in memory.
     pub(super) fn into_message(self) -> Option<Arc<Message>> {
         match *self.rest? {
             Rest::Expires(_) => None,
@@ -126,7 +128,7 @@ impl Slot {
         self.rest = None;
     }
 
-    /// The record is on disk: what is in memory stays if `budget` has room and goes otherwise.
+    /// Keeps a written message in memory if `budget` allows it, and evicts it otherwise.
     pub(super) fn keep_within(&mut self, budget: &Arc<Budget>) {
         let Some(Rest::Whole(whole)) = self.rest.as_deref_mut() else { return };
         let bytes = whole.entry.message.as_ref().map_or(0, |message| message.size_bytes());
@@ -136,7 +138,7 @@ impl Slot {
         }
     }
 
-    /// The record is on disk: what is in memory goes.
+    /// Drops the in-memory copy of a written message.
     pub(super) fn evict(&mut self) {
         let Some(rest) = self.rest.as_deref_mut() else { return };
         let Rest::Whole(whole) = rest else { return };
@@ -146,8 +148,8 @@ impl Slot {
         }
     }
 
-    /// What is left of an entry after PUBREC. RETAIN and Subscription Identifiers went with the message, whether they were in memory or
-    /// not: every node stores the same.
+    /// The entry after PUBREC. RETAIN and the Subscription Identifiers are always cleared, so every
+    /// node stores the same record whether or not it had evicted the message.
     fn without_message(&self) -> QueueEntry {
         QueueEntry {
             seq: self.seq(),
@@ -160,7 +162,7 @@ impl Slot {
     }
 }
 
-/// By what it stands for: where the message is does not matter.
+/// Ignores whether the message is in memory or on disk.
 impl PartialEq for Slot {
     fn eq(&self, other: &Self) -> bool {
         (self.packed, self.expires_at_ms()) == (other.packed, other.expires_at_ms())
@@ -177,7 +179,7 @@ fn expiry_of(entry: &QueueEntry) -> Option<u64> {
     entry.message.as_ref().and_then(|message| message.expires_at_ms())
 }
 
-/// Bytes of messages that are in memory although they are on disk, of all queues of a shard.
+/// A shard's memory budget for queued messages that are also on disk.
 #[derive(Debug)]
 pub(super) struct Budget {
     used: AtomicUsize,
@@ -193,7 +195,7 @@ impl Budget {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Takes a part, given back when the charge drops. Asked by one thread at a time.
+    /// Charges `bytes` until the result is dropped. Only one thread may call this at a time.
     fn charge(self: &Arc<Self>, bytes: usize) -> Option<Charge> {
         if self.used().saturating_add(bytes) > self.max {
             return None;

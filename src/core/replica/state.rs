@@ -1,4 +1,5 @@
-//! The state of one shard and what may be read of it. How it changes is in `apply` and the files it calls, one for each role.
+//! The state of one shard, and read access to it. `apply` and the modules it calls make all
+//! changes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -27,13 +28,15 @@ pub struct State {
     pub(super) head: Head,
     pub(super) sessions: Sessions,
     pub(super) groups: BTreeMap<GroupId, Group>,
-    /// Shared subscriptions that have a queue without members too, and the nodes that say so.
+    /// Shared subscriptions that keep a queue even without members, and the nodes that declare
+    /// them.
     pub(super) declared: BTreeMap<GroupId, BTreeSet<NodeId>>,
-    /// Entries of sessions' queues that came from shared subscriptions and were not received yet, by client and `seq`.
+    /// Entries of sessions' queues that came from shared subscriptions and were not received yet,
+    /// by client and `seq`.
     pub(super) assigned: BTreeMap<ByteString, BTreeMap<u64, GroupId>>,
     pub(super) retained: RetainedTree,
     pub(super) outbox: VecDeque<(Position, Arc<OutboxEvent>)>,
-    /// Large payloads of the messages in the above.
+    /// Large payloads of the messages above.
     pub(super) payloads: LargePayloads,
 
     // Derived from the above; rebuilt by `finish_load`.
@@ -44,12 +47,12 @@ pub struct State {
     pub(super) queued_count: usize,
     pub(super) subscription_count: usize,
 
-    /// What `take_changes` has to write.
+    /// Records that the next `take_changes` returns.
     pub(super) dirty: DirtyRecords,
 
     /// The disk; `None`: everything is in memory.
     pub(super) disk: Option<DiskReader>,
-    /// Entries of queues in the changes that `take_changes` gave last.
+    /// Queue entries among the changes that `take_changes` last returned.
     pub(super) just_written: Vec<(QueueOwner, u64)>,
     /// Sessions whose connections ended since the last `written`.
     pub(super) disconnected: Vec<ByteString>,
@@ -59,20 +62,20 @@ pub struct State {
     pub(super) failure: OnceLock<ReadError>,
 }
 
-/// The part of the state that belongs to no client, topic or group: small, written with each entry.
+/// The shard-wide part of the state. It is small, and changes with every log entry.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Head {
-    /// Wall clock of the last entry, ms: time never runs back.
+    /// Time of the last entry in wall clock ms. It never decreases.
     pub last_at_ms: u64,
     pub nodes: BTreeMap<NodeId, NodeProgress>,
-    /// How far this shard took each outbox.
+    /// How far this shard has consumed each outbox.
     pub taken: BTreeMap<ShardId, Position>,
     /// The last event put into the outbox, and the last trimmed.
     pub outbox_last: Position,
     pub outbox_trimmed: Position,
 }
 
-/// What is known of a node that submits commands.
+/// The progress of a node that submits commands.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct NodeProgress {
     /// The newest incarnation that submitted something, and its last applied `seq`.
@@ -89,7 +92,7 @@ impl NodeProgress {
 }
 
 impl State {
-    /// A state that is in memory as a whole; `over` makes one over a disk.
+    /// Creates a state that is held entirely in memory. See also `with_disk`.
     pub fn new(shard: ShardId) -> Self {
         Self {
             shard,
@@ -125,12 +128,12 @@ impl State {
         self.sessions.get(client)
     }
 
-    /// All sessions in client id order; sorts them first, so not for each message.
+    /// All sessions in client id order. This sorts them, so avoid it on hot paths.
     pub fn sessions(&self) -> Box<dyn Iterator<Item = &Session> + '_> {
         Box::new(self.sessions.in_order().into_iter())
     }
 
-    /// All sessions in no order, which nothing may depend on: for counting.
+    /// All sessions in arbitrary order, for counting.
     pub fn sessions_to_count(&self) -> impl Iterator<Item = &Session> {
         self.sessions.unordered()
     }
@@ -161,17 +164,19 @@ impl State {
         self.declared.contains_key(group)
     }
 
-    /// How many more messages a session's queue takes; `None` where there is none, or the oldest makes room.
+    /// How many more messages a session's queue accepts. `None` if there is no such queue, or if it
+    /// discards its oldest entry when full.
     pub fn free_capacity(&self, client: &str) -> Option<usize> {
         self.sessions.get(client).and_then(|session| session.queue.free_capacity(&session.queue_head))
     }
 
-    /// The same of a shared subscription's.
+    /// Like `free_capacity`, for a shared subscription.
     pub fn group_free_capacity(&self, group: &GroupId) -> Option<usize> {
         self.groups.get(group).and_then(|kept| kept.queue.free_capacity(&kept.queue_head))
     }
 
-    /// Entries of a session's queue up to `seq`: those a connection that was handed everything up to it has not acknowledged.
+    /// Number of entries up to `seq` that are still in a session's queue. If all were sent, these
+    /// are the unacknowledged ones.
     pub fn handed_out(&self, client: &str, seq: u64) -> usize {
         self.sessions.get(client).map_or(0, |session| session.queue.entries.partition_point(|entry| entry.seq() <= seq))
     }
@@ -200,7 +205,8 @@ impl State {
         self.queued_count
     }
 
-    /// The owner of a queue that became nearly full since the last call: a client id, or `$share/<name>/<filter>`. The last, if several did.
+    /// The owner of the queue that most recently became nearly full since the last call: a client
+    /// id or `$share/<name>/<filter>`.
     pub fn take_nearly_full(&mut self) -> Option<ByteString> {
         self.nearly_full.take().map(|owner| match owner {
             QueueOwner::Session(client) => client,
@@ -223,18 +229,19 @@ impl State {
         self.outbox.len() - self.outbox.partition_point(|(position, _)| *position <= after)
     }
 
-    /// Messages with RETAIN in the outbox after `after`, in order: those their topics' shards will retain.
+    /// Messages with RETAIN in the outbox after `after`, in order: those their topics' shards will
+    /// retain.
     pub fn to_retain_after(&self, after: Position) -> Vec<(Position, Arc<Message>)> {
         let start = self.to_retain.partition_point(|(position, _)| *position <= after);
         self.to_retain.range(start..).cloned().collect()
     }
 
-    /// How many there are in the whole outbox.
+    /// Number of messages with RETAIN in the outbox.
     pub fn to_retain_count(&self) -> usize {
         self.to_retain.len()
     }
 
-    /// How far this shard has taken another's outbox (or its own).
+    /// How far this shard has consumed the outbox of `source`, which may be this shard.
     pub fn taken(&self, source: ShardId) -> Position {
         self.head.taken.get(&source).copied().unwrap_or_default()
     }
@@ -262,18 +269,19 @@ impl State {
         }
     }
 
-    /// The newest incarnation of a node that is known here, alive or over; 0 where none is.
+    /// The newest known incarnation of a node, alive or dead; 0 if none is known.
     pub fn newest_incarnation(&self, node: NodeId) -> Incarnation {
         let progress = self.head.nodes.get(&node);
         progress.map_or(0, |progress| progress.incarnation.max(progress.dead_through.unwrap_or(0)))
     }
 
-    /// Connections here, of each node that has some.
+    /// Connection counts in this shard, with one pair per node incarnation.
     pub fn connections_by_node(&self) -> Vec<(NodeId, u64)> {
         self.connected.iter().map(|((node, _), count)| (*node, *count as u64)).collect()
     }
 
-    /// Node incarnations that have connections here, to find those of dead ones.
+    /// The node incarnations with connections in this shard, used to find connections of dead
+    /// nodes.
     pub fn incarnations(&self) -> Vec<(NodeId, Incarnation)> {
         self.connected.keys().copied().collect()
     }

@@ -1,26 +1,27 @@
-//! What can be done to a stored queue: push with limits, take out, shield what may be in flight. Plain data, no reports.
+//! Operations on a replicated queue: push within limits, remove, and shield entries that may be in
+//! flight. The callers report dropped messages.
 
 use super::session::{Queue, QueueEntry, QueueHead};
 use super::slot::Slot;
 use crate::mqtt::QoS;
 
-/// The largest send window of a client (spec/hivemq.md 2.5). Entries are sent in order, so what is in flight lies among the first
-/// so many of the queue.
+/// The largest send window of a client. Entries are sent in order, so in-flight entries are always
+/// among this many at the head of the queue.
 pub const IN_FLIGHT_MAX: usize = 50;
 
-/// Limit of entries of retained origin in one queue (spec/hivemq.md 2.2).
+/// Limit of entries of retained origin in one queue.
 pub(super) const RETAINED_ORIGIN_MAX: usize = 100_000;
 
-/// Places below which a queue gives no room back.
+/// A queue with less capacity than this is never shrunk.
 const SPARE_MIN: usize = 256;
 
-/// What became of a pushed entry.
+/// The result of pushing an entry.
 #[derive(Debug, PartialEq)]
 pub(super) enum Pushed {
     Queued {
         seq: u64,
     },
-    /// Queued, and the oldest that could go went.
+    /// Queued, after discarding the oldest discardable entry.
     QueuedInstead {
         seq: u64,
         discarded: Slot,
@@ -29,8 +30,8 @@ pub(super) enum Pushed {
 }
 
 impl Queue {
-    /// Appends an entry, whose `seq` is given here, within the limits of spec/hivemq.md 2.2: entries of retained origin and the others
-    /// are counted apart.
+    /// Assigns the entry its `seq` and appends it, subject to the limits. Entries of retained
+    /// origin have a separate limit.
     pub(super) fn push(&mut self, head: &mut QueueHead, mut entry: QueueEntry) -> Pushed {
         let retained = self.retained_count as usize;
         let is_full = if entry.retained_origin { retained >= RETAINED_ORIGIN_MAX } else { self.counted() >= head.limit as usize };
@@ -52,17 +53,17 @@ impl Queue {
         }
     }
 
-    /// Whether so many entries wait that their owner's people may want to know: four fifths of the limit.
+    /// Whether the queue has reached four fifths of its limit.
     pub fn is_nearly_full(&self, head: &QueueHead) -> bool {
         self.counted() * 5 >= head.limit as usize * 4 && head.limit > 0
     }
 
-    /// Whether the entry pushed last made it so.
+    /// Whether the last push made the queue nearly full.
     pub(super) fn became_nearly_full(&self, head: &QueueHead) -> bool {
         self.is_nearly_full(head) && (self.counted() - 1) * 5 < head.limit as usize * 4
     }
 
-    /// How many more messages it takes; `None` where the oldest makes room.
+    /// How many more messages the queue accepts; `None` if it discards its oldest entry when full.
     pub(super) fn free_capacity(&self, head: &QueueHead) -> Option<usize> {
         (!head.discard_oldest).then(|| (head.limit as usize).saturating_sub(self.counted()))
     }
@@ -86,11 +87,11 @@ impl Queue {
         let entry = self.entries.remove(index)?;
         self.retained_count -= u32::from(entry.is_retained_origin());
         self.unwatch_entry(&entry);
-        // A queue that was long gives its room back.
+        // Release the memory of a queue that has shrunk.
         if self.entries.capacity() >= SPARE_MIN && self.entries.len() * 4 <= self.entries.capacity() {
             self.entries.shrink_to(self.entries.len() * 2);
         }
-        // The entry behind the shield moved under it.
+        // The first unshielded entry has moved into the shielded range.
         let shielded = self.shielded();
         if index < shielded && !self.expiring.is_empty() && self.entries.len() >= shielded {
             self.unwatch(shielded - 1);
@@ -106,9 +107,9 @@ impl Queue {
         }
     }
 
-    /// Where the entry with that `seq` is.
+    /// The index of the entry with this `seq`.
     pub(super) fn find(&self, seq: u64) -> Option<usize> {
-        // Entries go nearly always in order, and leave no gaps then.
+        // Entries are nearly always removed in order, which leaves no gaps.
         let without_gaps = usize::try_from(seq.checked_sub(self.entries.front()?.seq())?).unwrap_or(usize::MAX);
         if self.entries.get(without_gaps).is_some_and(|entry| entry.seq() == seq) {
             return Some(without_gaps);
@@ -122,13 +123,14 @@ impl Queue {
         self.entries.range(start..).take(max)
     }
 
-    /// The highest `seq` among those that may have been sent on a connection of which nothing is known but how many it takes at a time.
+    /// The highest `seq` that a connection with this send window may have been sent.
     pub(super) fn last_possibly_sent(&self, window: usize) -> u64 {
         let last = self.entries.len().min(window);
         last.checked_sub(1).and_then(|index| self.entries.get(index)).map_or(0, Slot::seq)
     }
 
-    /// Notes how far messages were sent; only while what was sent is shielded, so that nothing watched changes.
+    /// Records how far messages were sent. Call it only while the sent entries are shielded, so
+    /// that the expiry index stays valid.
     pub(super) fn set_begun(&mut self, sent_seq: u64) {
         self.begun_seq = self.begun_seq.max(sent_seq);
     }
@@ -154,7 +156,8 @@ impl Queue {
         }
     }
 
-    /// Shields the entries up to `through`, those still to come included, and no others: for a queue of which none is shielded by its place.
+    /// Protects exactly the entries up to `through`, including future ones. Only for shared queues,
+    /// which do not use `shield`.
     pub(super) fn reserve(&mut self, through: u64) {
         let before = std::mem::replace(&mut self.reserved_seq, through);
         let end = |seq: u64| self.entries.partition_point(|entry| entry.seq() <= seq);
@@ -180,7 +183,8 @@ impl Queue {
         self.take(index)
     }
 
-    /// The oldest entry of the same kind that is not in flight. An entry after PUBREC is in flight by definition.
+    /// The oldest entry of the same kind that is not in flight. An entry after PUBREC is in flight
+    /// by definition.
     fn oldest_discardable(&self, sent_seq: u64, retained_origin: bool) -> Option<usize> {
         let unsent = self.entries.partition_point(|entry| entry.seq() <= sent_seq);
         let start = unsent.max(self.shielded()).min(self.entries.len());

@@ -1,4 +1,4 @@
-//! A shard on a bench: commands in, outcomes and events out.
+//! A test bench for one shard: commands in, outcomes and events out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{GroupId, Message, Origin, ProtocolVersion, QoS, SubscriptionFilter};
 use crate::signal::{ConnectionFacts, Initiator, LifecycleEvent, TlsNames};
 
-/// Records on a disk that is a map.
+/// An in-memory stand-in for the disk.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Disk(Arc<Mutex<DiskContent>>);
 
@@ -29,7 +29,7 @@ struct DiskContent {
 }
 
 impl Disk {
-    /// Writes what changed, and tells the state.
+    /// Writes the changed records and calls `State::written`.
     pub(super) fn write(&self, state: &mut State) {
         let changes = state.take_changes();
         let records = &mut self.0.lock().records;
@@ -50,12 +50,12 @@ impl Disk {
         std::mem::take(&mut self.0.lock().reads)
     }
 
-    /// Whoever reads finds an error from now on, or no more.
+    /// Makes all reads fail, or succeed again.
     pub(super) fn set_broken(&self, broken: bool) {
         self.0.lock().broken = broken;
     }
 
-    /// A state that has nothing in memory that it need not.
+    /// Loads a state that leaves its queued messages on this disk.
     pub(super) fn load(&self, resident_bytes_max: usize) -> State {
         let mut state = State::with_disk(ShardId(0), Arc::new(self.clone()), resident_bytes_max);
         for (key, value) in self.records() {
@@ -66,7 +66,7 @@ impl Disk {
         state
     }
 
-    /// The same, all in memory.
+    /// Loads a state that holds everything in memory.
     pub(super) fn load_whole(&self) -> State {
         let mut state = State::new(ShardId(0));
         for (key, value) in self.records() {
@@ -134,7 +134,7 @@ impl Bench {
         self.state.apply(self.index, &Proposal { at_ms: self.now_ms, batches })
     }
 
-    /// Lets time pass and does all that is due.
+    /// Advances the time and handles everything that is due.
     pub(super) fn pass(&mut self, ms: u64) -> Vec<Event> {
         self.now_ms += ms;
         self.run(Command::Expire { limit: 1000 }).1
@@ -156,7 +156,7 @@ impl Bench {
         self.state.queue_after(client, 0, usize::MAX).iter().map(|entry| entry.seq).collect()
     }
 
-    /// Goes on where another came to, with a state made from its records.
+    /// Continues from a state reloaded from another bench's records.
     pub(super) fn resume(&mut self, other: &Self) {
         self.state = other.reloaded();
         self.seqs = other.seqs.clone();
@@ -268,7 +268,8 @@ pub(super) fn subscription(text: &str, qos: QoS) -> SubscriptionRecord {
     SubscriptionRecord { filter: filter(text), options, identifier: Some(7) }
 }
 
-/// The outbox events among events, in short: `+client`, `-client Initiator code`, `publish topic`, `drop topic`, `expire topic`.
+/// The outbox events among events, in short: `+client`, `-client Initiator code`, `publish topic`,
+/// `drop topic`, `expire topic`.
 pub(super) fn outbox_of(events: &[Event]) -> Vec<String> {
     events.iter().filter_map(outbox_event).map(shown).collect()
 }

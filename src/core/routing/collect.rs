@@ -1,4 +1,4 @@
-//! From the filters that matched to one copy for each client.
+//! Merges the matching filters into one delivery per client.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use super::filter_node::{FilterNode, Subscriber};
 use super::route::{ClientRoute, RouteKey};
 use crate::mqtt::{GroupId, QoS, SubscriptionIds};
 
-/// One client that is to receive one copy, whatever number of its subscriptions overlap: the highest QoS, all identifiers.
+/// A client that gets one copy. Overlapping subscriptions contribute their highest QoS and all
+/// their identifiers.
 #[derive(Debug, Clone)]
 pub struct ClientMatch {
     pub route: Arc<ClientRoute>,
@@ -33,17 +34,19 @@ pub struct GroupMatch {
 pub struct Matches {
     pub clients: Vec<ClientMatch>,
     pub groups: Vec<GroupMatch>,
-    /// Whether any filter matched, counted before No Local: a message without is dead (spec/hivemq.md 4.4).
+    /// Whether any filter matched, before No Local is applied. A message with no match is a dead
+    /// message.
     pub any: bool,
 }
 
 /// Filters that match a topic; eight fit without allocation.
 pub(super) type MatchedNodes<'a> = SmallVec<[&'a FilterNode; 8]>;
 
-/// Makes one `ClientMatch` of all subscriptions of a client. Nodes are never empty, so one of them is a match.
+/// Merges each client's subscriptions into one `ClientMatch`. Filter nodes are never empty, so any
+/// node is a match.
 ///
-/// Small nodes go first and only they are indexed: the one large node of a popular topic costs a look into a small index for each
-/// subscriber, and nothing where no other filter matched.
+/// Only the smaller nodes are indexed. Each subscriber of the largest node then costs one lookup in
+/// a small index, or none if no other filter matched.
 pub(super) fn collect(mut nodes: MatchedNodes<'_>, publisher: Option<&ByteString>) -> Matches {
     let mut matches = Matches { any: !nodes.is_empty(), ..Matches::default() };
     for group in nodes.iter().flat_map(|node| node.groups()) {
@@ -88,8 +91,8 @@ impl ClientMatch {
         }
     }
 
-    /// Adds an overlapping subscription: the maximum QoS [MQTT-3.3.4-2] and all identifiers [MQTT-3.3.4-4], one that several
-    /// subscriptions share as often as they do (MQTT 5 section 3.3.4).
+    /// Adds an overlapping subscription: the maximum QoS [MQTT-3.3.4-2] and all identifiers
+    /// [MQTT-3.3.4-4], including duplicates (MQTT 5 section 3.3.4).
     fn merge(&mut self, subscriber: &Subscriber) {
         self.qos = self.qos.max(subscriber.options.qos);
         self.retain_as_published |= subscriber.options.retain_as_published;
@@ -97,11 +100,12 @@ impl ClientMatch {
     }
 }
 
-/// Finds a client among the first `indexed` matches: by search while they are few, then by hash.
+/// Finds a client among the first `indexed` matches, by linear search if they are few and by hash
+/// otherwise.
 #[derive(Default)]
 struct Index {
     indexed: usize,
-    /// Made when it is needed: a new hasher draws on a counter that all threads share.
+    /// Created on demand, because a new hasher updates a counter that all threads share.
     by_address: Option<HashMap<usize, usize, RandomState>>,
 }
 
@@ -115,7 +119,7 @@ impl Index {
         clients.get_mut(*self.by_address.as_ref()?.get(&route.address())?)
     }
 
-    /// Takes in the last of `clients`.
+    /// Adds the last of `clients` to the index.
     fn extend(&mut self, clients: &[ClientMatch]) {
         self.indexed = clients.len();
         if self.indexed <= Self::SEARCHED_MAX {

@@ -52,24 +52,25 @@ pub(super) struct FilterNode {
 pub(super) struct Group {
     id: GroupId,
     members: SmallSet<Subscriber>,
-    /// Members by granted QoS, so that a match need not look at them.
+    /// Member counts by granted QoS, so that matching need not visit the members.
     by_qos: [u32; 3],
-    /// It is there without members too, and takes messages of any QoS above 0 for those to come.
+    /// A declared group exists even without members, and queues QoS 1 and 2 messages for future
+    /// ones.
     declared: bool,
 }
 
-/// What an insertion did.
+/// The result of an insertion.
 #[derive(Debug)]
 pub(super) struct Inserted {
     /// False where a subscription was replaced.
     pub(super) new: bool,
-    /// The ShareName as stored, to be shared by whoever remembers it.
+    /// The stored ShareName, so that the caller can share the allocation.
     pub(super) share: Option<Arc<str>>,
     /// The shared subscription that got its first member.
     pub(super) group_made: Option<GroupId>,
 }
 
-/// What a removal did.
+/// The result of a removal.
 #[derive(Debug, Default)]
 pub(super) struct Removed {
     pub(super) existed: bool,
@@ -120,7 +121,7 @@ impl FilterNode {
         Inserted { new: group.insert(subscriber), share: Some(share), group_made }
     }
 
-    /// Makes a group stay without members, or not; tells whether it is there now.
+    /// Marks a group as declared or not. Returns whether the group exists afterwards.
     pub(super) fn set_declared(&mut self, share: &str, filter: &str, declared: bool) -> bool {
         if !declared {
             let Some(groups) = &mut self.groups else { return false };

@@ -1,6 +1,7 @@
-//! Who gets a message: the subscriptions of all sessions of the cluster, matched on this node alone.
+//! Finds the receivers of a message. Each node holds all subscriptions of the cluster and matches
+//! locally.
 //!
-//! Plain data behind short locks; written by the apply path of each shard, read by every publisher.
+//! Each shard's apply path writes the table and every publisher reads it, under short locks.
 
 mod collect;
 mod filter_node;

@@ -1,4 +1,4 @@
-//! Where a client is, as its subscriptions see it.
+//! The location of a client, shared by all its subscriptions.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -6,17 +6,19 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use parking_lot::Mutex;
 
-/// Where a client is, shared by all its subscriptions and swapped as a whole.
+/// A client's current connection and persistence, updated together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RouteState {
-    /// (node, incarnation, connection) of its connection, while there is one. Numbers, since routing does not know `replica`.
+    /// The current connection as (node id, node incarnation, connection number). These are the
+    /// fields of `replica::ConnectionRef`, in order; the connection number is unique within the
+    /// incarnation.
     pub connection: Option<(u64, u64, u64)>,
     /// Whether the session outlives its connection: then QoS 1/2 goes to its replicated queue.
     pub persistent: bool,
 }
 
-/// A client of the cluster as the routing table knows it. One object for the life of a session: a route kept from an earlier match
-/// shows the empty state once the session is gone.
+/// A client in the routing table. The same object serves for the whole session. A route kept from
+/// an earlier match has the default state once the session is removed.
 #[derive(Debug)]
 pub struct ClientRoute {
     pub client: ByteString,
@@ -24,7 +26,7 @@ pub struct ClientRoute {
     state: Mutex<Packed>,
 }
 
-/// A `RouteState` in a word less: there are as many as clients.
+/// A `RouteState` that is one word smaller, since there is one per client.
 #[derive(Debug, Clone, Copy)]
 struct Packed {
     connection: (u64, u64, u64),
@@ -54,7 +56,8 @@ impl ClientRoute {
     }
 }
 
-/// A route compared by identity: a client has one route object at a time, so no strings need comparing.
+/// A route compared by identity: a client has one route object at a time, so no strings need
+/// comparing.
 #[derive(Debug, Clone)]
 pub(super) struct RouteKey(pub(super) Arc<ClientRoute>);
 

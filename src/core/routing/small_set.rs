@@ -1,7 +1,7 @@
-//! A set that costs two words while it has one element and stays fast with a hundred thousand.
+//! A set that takes two words with one element and stays fast with a hundred thousand.
 //!
-//! Most filters have one subscriber and most clients a handful of filters, but nothing may be slow for the topic everybody
-//! subscribes to: up to [`FEW_MAX`] elements are a vector that is searched, more are a hash set.
+//! Most filters have one subscriber and most clients have few filters, but a popular topic must not
+//! be slow. Up to [`FEW_MAX`] elements are kept in a vector, and more in a hash set.
 
 use std::borrow::Borrow;
 use std::collections::{HashSet, hash_set};
@@ -10,13 +10,14 @@ use std::{mem, slice};
 
 use ahash::RandomState;
 
-/// Elements up to which a set is a vector.
+/// The largest set that is kept in a vector.
 const FEW_MAX: usize = 32;
 
 /// Elements by which a vector grows.
 const FEW_STEP: usize = 4;
 
-/// A hash set that fell to this many elements becomes a vector again; apart from `FEW_MAX` so that a set does not flutter.
+/// A hash set that shrinks to this size becomes a vector again. The gap to `FEW_MAX` prevents
+/// repeated conversions.
 const FEW_AGAIN: usize = 16;
 
 /// A set whose elements are equal when their keys are (`T: Borrow<K>`).

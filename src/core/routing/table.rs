@@ -1,9 +1,10 @@
 //! The routing table.
 //!
-//! Filters without wildcards live in a hash map cut into parts with a lock each, those with wildcards in a trie under one lock. A client
-//! remembers its filters, so that taking it out costs what it has.
+//! Filters without wildcards are in a hash map that is partitioned, with one lock per part.
+//! Wildcard filters are in a trie under one lock. Each client entry lists its filters, so removing
+//! a client visits only those.
 //!
-//! Locks are taken in the order clients, filters, groups, and a writer holds one filter lock at a time.
+//! The lock order is clients, filters, groups. A writer holds one filter lock at a time.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
@@ -41,15 +42,15 @@ pub struct Table {
     clients: Clients,
     exact: Parts<Arc<str>, FilterNode>,
     wildcards: RwLock<Trie>,
-    /// Filters in `wildcards`; while there are none its lock is left alone.
+    /// Number of filters in `wildcards`. While it is 0, matching skips that lock.
     wildcard_filters: AtomicUsize,
     groups: RwLock<BTreeSet<GroupId>>,
     subscriptions: AtomicUsize,
-    /// Subscriptions, and declared groups, of filters that begin with `$`.
+    /// Number of subscriptions and declared groups whose filter starts with `$`.
     dollar: AtomicUsize,
 }
 
-/// A client with the filters it has subscriptions of. Very many have none: a table of them has little room for one.
+/// A client and its filters. Many clients have none, so the entry is kept small.
 #[derive(Debug)]
 struct ClientEntry {
     route: RouteKey,
@@ -62,7 +63,7 @@ impl ClientEntry {
     }
 }
 
-/// A subscription's name as the client's entry keeps it; the strings are those of the filter's node.
+/// Identifies one of a client's subscriptions. The strings are shared with the filter's node.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct FilterKey {
     filter: Arc<str>,
@@ -74,7 +75,8 @@ impl Table {
         Self::default()
     }
 
-    /// Matches a topic. `publisher` leaves out that client's own No Local subscriptions [MQTT-3.8.3-3].
+    /// Matches a topic. `publisher` leaves out that client's own No Local subscriptions
+    /// [MQTT-3.8.3-3].
     pub fn matches(&self, topic: &str, publisher: Option<&ByteString>) -> Matches {
         let exact = self.exact.part(topic).read();
         let wildcards = (self.wildcard_filters.load(Ordering::Acquire) > 0).then(|| self.wildcards.read());
@@ -85,7 +87,7 @@ impl Table {
         collect(nodes, publisher)
     }
 
-    /// Adds or replaces a subscription [MQTT-3.8.4-3]; the client is made where it is not known.
+    /// Adds or replaces a subscription [MQTT-3.8.4-3], creating the client if needed.
     pub fn subscribe(
         &self,
         shard: u16,
@@ -116,13 +118,13 @@ impl Table {
         }
     }
 
-    /// Notes where the client is (creates it where unknown).
+    /// Sets a client's route state, creating the client if needed.
     pub fn set_state(&self, shard: u16, client: &ByteString, state: RouteState) {
         let (hash, part) = self.clients.part(client);
         self.clients.entry(hash, &mut part.write(), shard, client, state).route.0.set_state(state);
     }
 
-    /// The session is gone with all its subscriptions.
+    /// Removes a client and all its subscriptions.
     pub fn remove_client(&self, client: &ByteString) {
         let (hash, part) = self.clients.part(client);
         let mut clients = part.write();
@@ -175,7 +177,7 @@ impl Table {
         members
     }
 
-    /// Notes that a shared subscription is declared: it is matched without members too. Or that it is no more.
+    /// Marks a shared subscription as declared or not. A declared one matches even without members.
     pub fn set_declared(&self, group: &GroupId, declared: bool) {
         let GroupId { share, filter } = group;
         let set = |node: &mut FilterNode| {
@@ -224,13 +226,15 @@ impl Table {
         self.groups.read().contains(group)
     }
 
-    /// Visits every shared subscription that has a member or is declared, sorted. They are those at the time of the call; `visit` may use the table.
+    /// Visits, in order, every shared subscription that has a member or is declared. It iterates
+    /// over a copy, so `visit` may use the table.
     pub fn for_each_group(&self, visit: impl FnMut(&GroupId)) {
         let groups: Vec<GroupId> = self.groups.read().iter().cloned().collect();
         groups.iter().for_each(visit);
     }
 
-    /// Whether anybody can hear a topic that begins with `$`: no wildcard at the first level matches those [MQTT-4.7.2-1].
+    /// Whether any filter can match a `$` topic. A wildcard at the first level cannot
+    /// [MQTT-4.7.2-1].
     pub fn has_dollar_filters(&self) -> bool {
         self.dollar.load(Ordering::Acquire) > 0
     }
@@ -243,7 +247,7 @@ impl Table {
         self.clients.parts.iter().map(|part| part.read().len()).sum()
     }
 
-    /// Puts a subscription to its filter; returns how the client is to remember it and whether it is new.
+    /// Adds a subscription to its filter's node. Returns its key, and whether it is new.
     fn insert(&self, filter: &SubscriptionFilter, subscriber: Subscriber) -> (FilterKey, bool) {
         let share = filter.share.as_deref();
         let (text, inserted) = if filter.has_wildcard() {
@@ -271,7 +275,7 @@ impl Table {
         }
     }
 
-    /// Takes all subscriptions of a client that is gone from their filters.
+    /// Removes a deleted client's subscriptions from their filters.
     fn forget(&self, entry: &ClientEntry) {
         for key in entry.filters.iter() {
             self.remove(key, &entry.route);
@@ -337,7 +341,8 @@ fn has_wildcard(filter: &str) -> bool {
     filter.bytes().any(|b| matches!(b, b'+' | b'#'))
 }
 
-/// The clients by their ids, in parts with a lock each. The id is in the route alone: there are as many entries as sessions in the cluster.
+/// Clients by id, partitioned with one lock per part. There is an entry per session in the cluster,
+/// so the id is stored only in the route.
 #[derive(Debug)]
 struct Clients {
     hasher: RandomState,
@@ -351,14 +356,14 @@ impl Default for Clients {
 }
 
 impl Clients {
-    /// The hash of an id, and the part that it is in.
+    /// The hash of a client id, and its part.
     fn part(&self, client: &str) -> (u64, &RwLock<HashTable<ClientEntry>>) {
         let hash = self.hasher.hash_one(client);
-        // Not the bits by which the part's table places it.
+        // Use different hash bits than the part's own table does.
         (hash, &self.parts[((hash >> 32) % PARTS as u64) as usize])
     }
 
-    /// The client's entry, made with `state` where it is not known.
+    /// The client's entry, created with `state` if needed.
     fn entry<'a>(
         &self,
         hash: u64,
@@ -378,7 +383,7 @@ impl Clients {
 
 type Part<K, V> = HashMap<K, V, RandomState>;
 
-/// A hash map cut into parts with a lock each.
+/// A partitioned hash map with one lock per part.
 #[derive(Debug)]
 struct Parts<K, V> {
     hasher: RandomState,
@@ -398,7 +403,7 @@ impl<K, V> Parts<K, V> {
     }
 }
 
-/// Gives memory back after most of a part went.
+/// Releases memory if the part is mostly empty.
 fn shrink<K: Eq + Hash, V>(part: &mut Part<K, V>) {
     if is_mostly_empty(part.capacity(), part.len()) {
         part.shrink_to(part.len() * 2);

@@ -30,7 +30,7 @@ fn group(share: &str, filter: &str) -> GroupId {
 #[test]
 fn a_client_takes_little_of_the_table() {
     assert!(size_of::<ClientEntry>() <= 24, "{}", size_of::<ClientEntry>());
-    // With the counts of an `Arc`: 96, a size that the allocator has; the next is 112.
+    // With the `Arc` counters this is 96 bytes, an allocator size class. The next is 112.
     assert!(size_of::<ClientRoute>() <= 80, "{}", size_of::<ClientRoute>());
 }
 

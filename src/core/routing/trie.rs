@@ -1,8 +1,8 @@
-//! Filters with wildcards, a node for each level.
+//! The trie of wildcard filters, with one node per level.
 //!
-//! Nodes live in one vector and name each other by number: a filter may have 65,535 levels, and neither matching, removing nor
-//! dropping may recurse over them. Freed nodes are used again, and given up when they
-//! are most of all.
+//! Nodes are stored in one vector and refer to each other by index. A filter can have tens of
+//! thousands of levels, so matching, removing and dropping must not recurse. Freed nodes are
+//! reused, and the vector is rebuilt when most are free.
 
 use std::borrow::Borrow;
 use std::hash::{Hash, Hasher};
@@ -26,7 +26,7 @@ pub(super) struct Trie {
     filters: usize,
 }
 
-/// A filter that somebody subscribed to.
+/// A filter with its subscriptions.
 #[derive(Debug)]
 pub(super) struct Terminal {
     pub(super) filter: Arc<str>,
@@ -40,11 +40,11 @@ struct Node {
     plus: u32,
     /// The filter that ends here.
     here: Option<Box<Terminal>>,
-    /// The filter that ends here but for a `#`.
+    /// The filter that ends here with `#`.
     hash: Option<Box<Terminal>>,
 }
 
-/// The way to a child, found by its level.
+/// An edge to a child, keyed by its level.
 #[derive(Debug)]
 struct Edge {
     level: Box<str>,
@@ -78,7 +78,7 @@ impl Default for Trie {
 }
 
 impl Trie {
-    /// Free nodes that are kept whatever their share.
+    /// Up to this many free nodes never trigger a rebuild.
     const FREE_KEPT: usize = 1024;
 
     /// Number of filters.
@@ -90,7 +90,8 @@ impl Trie {
     pub(super) fn matching<'a>(&'a self, topic: &str, found: &mut MatchedNodes<'a>) {
         let is_reserved = topic.starts_with('$');
         let end = topic.len() + 1;
-        // A node to look at, and where in the topic the level below it begins. A node is looked at once, since its depth is fixed.
+        // Nodes to visit, each with the offset of the topic's next level. A node has a fixed depth,
+        // so it is visited at most once.
         let mut stack: SmallVec<[(u32, usize); 32]> = SmallVec::new();
         stack.push((ROOT, 0));
         while let Some((at, from)) = stack.pop() {
@@ -131,7 +132,7 @@ impl Trie {
         if is_hash { node.hash.as_deref() } else { node.here.as_deref() }
     }
 
-    /// The filter, made where it is not known.
+    /// Returns a filter's entry, creating it if needed.
     pub(super) fn entry(&mut self, filter: &str) -> &mut Terminal {
         let at = self.path_to(filter);
         let made = &mut self.filters;
@@ -141,7 +142,8 @@ impl Trie {
         })
     }
 
-    /// Changes a filter, and takes it out with all nodes that served it alone if nothing is left of it.
+    /// Changes a filter's subscriptions. If none remain, removes the filter and the nodes that only
+    /// it used.
     pub(super) fn change<R>(&mut self, filter: &str, change: impl FnOnce(&mut FilterNode) -> R) -> Option<R> {
         let mut path: SmallVec<[(u32, &str); 32]> = SmallVec::new();
         let mut at = ROOT;
@@ -183,7 +185,7 @@ impl Trie {
         self.nodes.capacity()
     }
 
-    /// Puts the filters into a new vector of nodes, since most nodes of this one are free.
+    /// Moves the filters into a new vector without free nodes.
     fn rebuild(&mut self) {
         let old = std::mem::take(self);
         self.filters = old.filters;
@@ -194,7 +196,7 @@ impl Trie {
         }
     }
 
-    /// The node at which a filter is kept, made with those above it.
+    /// Returns the node that holds a filter, creating the path to it if needed.
     fn path_to(&mut self, filter: &str) -> u32 {
         let mut at = ROOT;
         for level in levels(filter).0 {
@@ -253,7 +255,7 @@ impl Default for Node {
 }
 
 impl Node {
-    /// Where a filter is kept whose levels (without a last `#`) lead to this node.
+    /// The field that holds a filter whose levels, without a trailing `#`, lead to this node.
     fn slot(&mut self, filter: &str) -> &mut Option<Box<Terminal>> {
         if levels(filter).1 { &mut self.hash } else { &mut self.here }
     }
@@ -263,7 +265,7 @@ impl Node {
     }
 }
 
-/// The levels of a filter without a last `#`, and whether there is one.
+/// The levels of a filter without a trailing `#`, and whether it has one.
 fn levels(filter: &str) -> (impl Iterator<Item = &str>, bool) {
     let (path, is_hash) = match filter.strip_suffix('#') {
         Some("") => (None, true),

@@ -1,4 +1,4 @@
-//! Signals: what happened to a message or a connection that somebody may want to know. Plain data, one list for all.
+//! Signals: internal events about connections and messages, used by add-ons, metrics and logs.
 
 pub mod namespace;
 
@@ -19,7 +19,7 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// Bytes that the signal keeps in memory, about.
+    /// Approximate bytes that the signal keeps in memory.
     pub fn size_bytes(&self) -> usize {
         match self {
             Self::Lifecycle(_) => 0,
@@ -30,23 +30,24 @@ impl Signal {
     }
 }
 
-/// The receiver that missed a message (spec/hivemq.md 4.2, 4.3).
+/// The receiver that missed a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Receiver {
     Client(ByteString),
     /// The full shared subscription, `$share/<name>/<filter>`.
     SharedSubscription(ByteString),
-    /// A QoS 0 message of a shared subscription for which a member was already chosen: both are named.
+    /// A QoS 0 message of a shared subscription for which a member was already chosen: both are
+    /// named.
     SharedSubscriptionMember {
         shared_subscription: ByteString,
         client: ByteString,
     },
-    /// An edge that consumes, by its id; or, as [`Receiver::RETAINED`], those who subscribe later.
+    /// A non-MQTT consumer by its id. [`Receiver::RETAINED`] stands for future subscribers.
     Consumer(ByteString),
 }
 
 impl Receiver {
-    /// The id of the consumer that missed a message which is not retained. Our own.
+    /// The consumer id reported when a message could not be retained. It is specific to TroupeMQ.
     pub const RETAINED: &str = "retained-messages";
 
     /// A member of a shared subscription that was chosen for a message.
@@ -55,7 +56,7 @@ impl Receiver {
     }
 }
 
-/// A message that a receiver did not get because a limit bit.
+/// A message that a receiver did not get, usually because of a limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dropped {
     pub message: Arc<Message>,
@@ -64,12 +65,12 @@ pub struct Dropped {
     pub receiver: Receiver,
     pub reason: DropReason,
     pub at_ms: u64,
-    /// As in [`Lifecycle`].
+    /// See [`Lifecycle::rendered`].
     #[serde(skip)]
     pub rendered: RenderedOnce,
 }
 
-/// Why a message was dropped (spec/hivemq.md 2.1); spelling of `text` is exact.
+/// Why a message was dropped. The strings of `text` are sent to clients and must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum DropReason {
     ClientMessageQueueFull,
@@ -79,7 +80,7 @@ pub enum DropReason {
     ExtensionPreventedInbound,
     ExtensionPreventedOutbound,
     InternalError,
-    /// Our own: the limit of retained messages, or of their bytes.
+    /// The limit on the count or size of retained messages was reached. It is specific to TroupeMQ.
     RetainedMessageLimitReached,
 }
 
@@ -106,7 +107,7 @@ pub struct Expired {
     pub qos: QoS,
     pub receiver: Receiver,
     pub at_ms: u64,
-    /// As in [`Lifecycle`].
+    /// See [`Lifecycle::rendered`].
     #[serde(skip)]
     pub rendered: RenderedOnce,
 }
@@ -124,18 +125,18 @@ pub struct Lifecycle {
     pub event: LifecycleEvent,
     pub at_ms: u64,
     pub facts: Arc<ConnectionFacts>,
-    /// The event's message once somebody on this node made it; not part of the event.
+    /// A node-local cache of the event's add-on message. It is not replicated.
     #[serde(skip)]
     pub rendered: RenderedOnce,
 }
 
-/// A place for a message that several parts of a node need of the same event: made by the first, read by the others.
+/// Caches an event's add-on message, so that a node renders it only once.
 #[derive(Debug, Default)]
 pub struct RenderedOnce {
     message: OnceLock<Option<Arc<Message>>>,
-    /// There would be a message, and nobody to hear it.
+    /// The event has a message, but it was not rendered because there were no subscribers.
     passed_over: OnceLock<()>,
-    /// Which shards had receivers of it when the first asked, a bit each.
+    /// Bit set of the shards that had receivers at the first match.
     shards: OnceLock<u64>,
 }
 
@@ -144,23 +145,23 @@ impl RenderedOnce {
         self.message.get_or_init(make).clone()
     }
 
-    /// Nobody would hear the message, so it need not be made.
+    /// Records that rendering was skipped because the message has no subscribers.
     pub fn pass_over(&self) {
         self.passed_over.get_or_init(|| ());
     }
 
-    /// Whether there is a message, made by somebody already, or one that was passed over.
+    /// Whether the event has a message, either rendered or skipped.
     pub fn is_made(&self) -> bool {
         self.message.get().is_some_and(Option::is_some) || self.passed_over.get().is_some()
     }
 
-    /// Whether a shard may have receivers: one that had none when the first looked has none, for a subscription that came later came behind the
-    /// event.
+    /// Whether a shard may have receivers. Only the first match counts, because any later
+    /// subscription was made after the event.
     pub fn may_concern(&self, shard: u16) -> bool {
         self.shards.get().is_none_or(|shards| u32::from(shard) >= u64::BITS || shards & (1 << shard) != 0)
     }
 
-    /// Notes which shards have receivers, where nobody did before.
+    /// Records the shards that have receivers, unless they are already recorded.
     pub fn concerns(&self, shards: impl Iterator<Item = u16>) {
         self.shards.get_or_init(|| shards.filter(|shard| u32::from(*shard) < u64::BITS).fold(0, |bits, shard| bits | 1 << shard));
     }
@@ -187,7 +188,7 @@ pub enum LifecycleEvent {
     Disconnected { initiator: Initiator, reason_code: Option<u8> },
 }
 
-/// Who ended a connection (seed, Table 10).
+/// The side that ended a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Initiator {
     Client,
@@ -208,7 +209,7 @@ impl Initiator {
     }
 }
 
-/// What is known of a connection; unknown is `None` and stays out of the event (seed, Table 10).
+/// Facts about a connection. Unknown values are `None` and are left out of lifecycle events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionFacts {
     pub client_id: ByteString,
@@ -223,7 +224,8 @@ pub struct ConnectionFacts {
     pub connected_at_ms: u64,
 }
 
-/// Whom the client's certificate names. A pointer where it showed none, since there are very many connections; encoded as its two fields are.
+/// The names in the client's certificate. They are boxed because most connections have none, and
+/// are encoded as two plain fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(from = "Names", into = "Names")]
 pub struct TlsNames(Option<Box<Names>>);
@@ -264,7 +266,7 @@ impl From<TlsNames> for Names {
 mod tests {
     use super::*;
 
-    /// The fields of the facts as they were first stored and sent.
+    /// The released layout of `ConnectionFacts`.
     #[derive(Serialize)]
     struct First {
         client_id: ByteString,

@@ -1,11 +1,13 @@
-//! The namespaces that messages are re-published in, and how they nest (spec/hivemq.md 4.8).
+//! The `$expired`, `$dropped` and `$dead` namespaces in which messages are republished. They can
+//! nest.
 
 use bytestring::ByteString;
 
 #[doc(hidden)]
 pub use crate::compat::is_told_already;
 
-/// A namespace that wraps the topic of another message. `$client-events` is none: nothing is wrapped in it.
+/// A namespace that wraps another message's topic. `$client-events` is not one, because it wraps no
+/// topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Namespace {
     Expired,
@@ -26,7 +28,8 @@ impl Namespace {
         }
     }
 
-    /// The original topic with this namespace before it; `None` where that is longer than a topic may be.
+    /// Prefixes a topic with this namespace. `None` if the result would be too long for a Topic
+    /// Name.
     pub fn wrap(self, topic: &str) -> Option<ByteString> {
         let bytes = self.level().len() + 1 + topic.len();
         (bytes <= TOPIC_BYTES_MAX).then(|| format!("{}/{topic}", self.level()).into())
@@ -37,16 +40,18 @@ impl Namespace {
     }
 }
 
-/// Whether what happens to a message on this topic is told of no further: the namespace is there already.
+/// Whether the topic is already wrapped in the namespace. Such a message is not republished there
+/// again.
 pub fn is_in_namespace(topic: &str, namespace: Namespace) -> bool {
     topic.starts_with('$') && chain(topic).any(|outer| outer == namespace)
 }
 
-/// The namespaces a topic lies in, outermost first: the leading levels only, since `a/$dead/b` is a topic of a client's.
+/// The namespaces that wrap a topic, outermost first. Only leading levels count: `a/$dead/b` is an
+/// ordinary topic.
 pub fn chain(topic: &str) -> impl Iterator<Item = Namespace> + '_ {
     let mut rest = Some(topic);
     std::iter::from_fn(move || {
-        // The last level is never a namespace: something was wrapped.
+        // The last level is never a namespace, because it belongs to the wrapped topic.
         let (level, inner) = rest?.split_once('/')?;
         rest = Some(inner);
         Namespace::of_level(level)

@@ -1,4 +1,5 @@
-//! Any packet of a version, for property tests: only what that version can say, so that it must survive a round trip.
+//! Generates packets for property tests. They use only their version's features, so they must
+//! survive a round trip.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -63,7 +64,7 @@ fn data() -> impl Strategy<Value = Bytes> {
     prop_oneof![4 => vec(any::<u8>(), 0..20), 1 => vec(any::<u8>(), 120..200)].prop_map(Bytes::from)
 }
 
-/// A property: in MQTT 5 there or not, in MQTT 3 not.
+/// An optional property in MQTT 5; always absent in MQTT 3.
 fn property<T: std::fmt::Debug + Clone + 'static>(
     v5: bool,
     value: impl Strategy<Value = T> + 'static,

@@ -1,4 +1,4 @@
-//! The start of a CONNECT, which says what version the rest is in (MQTT 5 section 3.1.2).
+//! The start of a CONNECT, which determines the protocol version (MQTT 5 section 3.1.2).
 
 use super::reader::Reader;
 use super::writer::Sink;
@@ -6,11 +6,11 @@ use super::{DecodeError, v3_1_1, v5};
 use crate::packet::Connect;
 use crate::{Packet, ProtocolVersion, QoS, ReasonCode, topic_name};
 
-/// Bytes of a foreign protocol name kept for the log.
+/// Bytes of an unknown protocol name that are kept for the log.
 const SHOWN_NAME_LEN: usize = 32;
 
-/// Peeks the version of a CONNECT whose later fields may be broken, or not received yet; `packet` starts at the fixed header.
-/// `None` where it is no CONNECT or the version is not supported.
+/// Peeks at the version of a CONNECT that may be malformed or incomplete. `packet` starts at the
+/// fixed header. Returns `None` for another packet type or an unsupported version.
 pub fn connect_version(packet: &[u8]) -> Option<ProtocolVersion> {
     let (first_byte, rest) = packet.split_first()?;
     if first_byte >> 4 != super::fixed_header::CONNECT {
@@ -44,7 +44,7 @@ pub(super) fn read(reader: &mut Reader) -> Result<Packet, DecodeError> {
     Ok(Packet::Connect(Box::new(connect)))
 }
 
-/// Writes what stands before Keep Alive, and Keep Alive.
+/// Writes the protocol name, level, flags and Keep Alive.
 pub(super) fn write_start<S: Sink>(connect: &Connect, out: &mut S) {
     let (name, level) = name_and_level(connect.protocol);
     out.string(name);
@@ -53,7 +53,7 @@ pub(super) fn write_start<S: Sink>(connect: &Connect, out: &mut S) {
     out.u16(connect.keep_alive);
 }
 
-/// Refuses a Will Topic that is no Topic Name.
+/// Refuses a Will Topic that is not a valid Topic Name.
 pub(super) fn check_will_topic(topic: &str) -> Result<(), DecodeError> {
     if topic_name::is_valid(topic) {
         Ok(())

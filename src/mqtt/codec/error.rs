@@ -1,6 +1,6 @@
 use crate::ReasonCode;
 
-/// What is wrong with received bytes; `reason_code` maps each to what the peer is told.
+/// An error in received bytes. `reason_code` gives the code to send to the peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error("malformed packet: {0}")]
@@ -11,8 +11,8 @@ pub enum DecodeError {
     PacketTooLarge { size: usize, max: usize },
     #[error("malformed remaining length")]
     RemainingLength,
-    /// The bytes that carry packets (WebSocket frames) break rules of their own.
-    #[error("what carries the packets is broken")]
+    /// The transport framing, such as a WebSocket frame, is invalid.
+    #[error("invalid transport framing")]
     Carrier,
     /// `name` is cut to 32 bytes.
     #[error("unsupported protocol version (name {name:?}, level {level})")]
@@ -22,7 +22,8 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// The Reason Code for a DISCONNECT or CONNACK; `None` where the connection closes without a packet.
+    /// The Reason Code for a DISCONNECT or CONNACK; `None` where the connection closes without a
+    /// packet.
     pub fn reason_code(&self) -> Option<ReasonCode> {
         match self {
             Self::Malformed(_) => Some(ReasonCode::MalformedPacket),

@@ -24,7 +24,8 @@ pub(super) const AUTH: u8 = 15;
 const REQUEST_FLAGS: u8 = 0b0010;
 const DUP: u8 = 0b1000;
 
-/// Refuses flags other than the reserved ones [MQTT-2.1.3-1]; those of PUBLISH are read by [`publish_flags`].
+/// Refuses flags other than the reserved ones [MQTT-2.1.3-1]; those of PUBLISH are read by
+/// [`publish_flags`].
 pub(super) fn check_flags(packet_type: u8, flags: u8, version: Option<ProtocolVersion>) -> Result<(), DecodeError> {
     let valid = match packet_type {
         PUBLISH => true,
@@ -68,7 +69,8 @@ pub(super) fn first_byte(packet: &Packet) -> u8 {
     }
 }
 
-/// Without a Packet Identifier a PUBLISH goes as QoS 0, whatever it says: the receiver could not read it otherwise.
+/// A PUBLISH without a Packet Identifier is written as QoS 0, because it could not be decoded
+/// otherwise.
 pub(super) fn publish_first_byte(publish: &Publish) -> u8 {
     let qos = if publish.packet_id.is_some() { publish.qos } else { QoS::AtMostOnce };
     // [MQTT-3.3.1-2]

@@ -1,4 +1,4 @@
-//! Bytes that no decent client sends: whatever they are, the answer is a packet or an error.
+//! Decodes arbitrary and corrupted bytes. The result must be a packet or an error, never a panic.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -11,7 +11,7 @@ use super::*;
 const VERSIONS: [Option<ProtocolVersion>; 4] =
     [None, Some(ProtocolVersion::V3_1), Some(ProtocolVersion::V3_1_1), Some(ProtocolVersion::V5)];
 
-/// Reads the buffer as a connection would; whatever decodes must encode to what decodes to the same again.
+/// Reads the buffer as a connection would. Every decoded packet must survive a round trip.
 fn read_all(mut buffer: Bytes) {
     connect_version(&buffer);
     for version in VERSIONS {
@@ -28,7 +28,8 @@ fn read_all(mut buffer: Bytes) {
             assert_eq!(decode(frame, again, Some(spoken)).as_ref(), Ok(&packet));
         }
     }
-    // Also with a frame that is right for the length whatever the bytes say, so that bodies are reached more often.
+    // Also with a frame that is right for the length whatever the bytes say, so that bodies are
+    // reached more often.
     if buffer.len() >= 2 {
         let first_byte = buffer.split_to(1).first().copied().unwrap_or_default();
         let frame = Frame { first_byte, header_len: 1, remaining_len: buffer.len() - 1 };
@@ -75,7 +76,7 @@ fn mutate(bytes: &Bytes, mutations: &[Mutation], keep_length_right: bool) -> Byt
     if !keep_length_right || body.len() < header_len {
         return body.into();
     }
-    // The fixed header is made anew, so that the fault is met inside the packet.
+    // The fixed header is rebuilt, so that the decoder finds the fault inside the packet.
     let content = body.split_off(header_len);
     let mut out = BytesMut::new();
     out.extend_from_slice(&body[..1]);

@@ -1,8 +1,8 @@
-//! Framing and the codecs of the three protocol versions (v3_1_1 serves 3.1 too).
+//! Framing, and the codecs for MQTT 3.1, 3.1.1 and 5.0. The module `v3_1_1` also handles 3.1.
 //!
-//! A packet's size is known and checked before its body is read; nothing is allocated from a length that was not checked.
-//! Both directions of every packet are here: the server decodes what clients send and encodes what servers send, the tests and
-//! the load tool do the opposite.
+//! A packet's size is checked before its body is read, and nothing is allocated from an unchecked
+//! length. Every packet can be both encoded and decoded, because the tests and the load generator
+//! act as clients.
 
 mod connect;
 mod error;
@@ -40,7 +40,8 @@ use fixed_header::{check_flags, first_byte};
 use reader::Reader;
 use writer::{Counter, Sink, VAR_INT_MAX, var_int_len};
 
-/// Bytes of the largest packet the protocol can carry: five of fixed header, and the largest Remaining Length.
+/// Bytes of the largest packet the protocol can carry: five of fixed header, and the largest
+/// Remaining Length.
 pub const MAX_PACKET_SIZE: usize = 268_435_460;
 
 /// The fixed header of one packet.
@@ -64,8 +65,9 @@ impl Frame {
 /// Reads a fixed header from the start of `buffer`: `None` until it is complete.
 ///
 /// # Errors
-/// `RemainingLength` for a fifth length byte [MQTT 5 section 1.5.5] and for a length in more bytes than needed [MQTT-1.5.5-1],
-/// `PacketTooLarge` where the whole packet would be above `max_packet_size`.
+/// `RemainingLength` for a fifth length byte [MQTT 5 section 1.5.5] and for a length in more bytes
+/// than needed [MQTT-1.5.5-1], `PacketTooLarge` where the whole packet would be above
+/// `max_packet_size`.
 pub fn frame(buffer: &[u8], max_packet_size: usize) -> Result<Option<Frame>, DecodeError> {
     let Some((&first_byte, length)) = buffer.split_first() else {
         return Ok(None);
@@ -88,11 +90,12 @@ pub fn frame(buffer: &[u8], max_packet_size: usize) -> Result<Option<Frame>, Dec
     if length.len() >= 4 { Err(DecodeError::RemainingLength) } else { Ok(None) }
 }
 
-/// Decodes one whole packet. `packet` is exactly the bytes of `frame` (fixed header included); slices of it become topic and payload.
-/// `version` is `None` before CONNECT: then only CONNECT decodes, and says the version itself.
+/// Decodes one packet. `packet` holds exactly the bytes of `frame`, including the fixed header; the
+/// topic and payload become slices of it. `version` is `None` before CONNECT, and then only CONNECT
+/// is accepted.
 ///
 /// # Errors
-/// Any [`DecodeError`] but `RemainingLength` and `PacketTooLarge`, which are `frame`'s.
+/// Any [`DecodeError`] except `RemainingLength` and `PacketTooLarge`, which `frame` returns.
 pub fn decode(frame: Frame, mut packet: Bytes, version: Option<ProtocolVersion>) -> Result<Packet, DecodeError> {
     if packet.len() != frame.total_len() {
         return Err(DecodeError::Malformed("packet is not as long as its fixed header says"));
@@ -116,8 +119,9 @@ pub fn decode(frame: Frame, mut packet: Bytes, version: Option<ProtocolVersion>)
     Ok(decoded)
 }
 
-/// Decodes a whole PUBACK, PUBREC, PUBREL or PUBCOMP that has nothing but its Packet Identifier, as nearly all have: it is the same in every
-/// version, and needs no copy of its bytes. `None` for anything else, which is for [`decode`].
+/// Fast path for a PUBACK, PUBREC, PUBREL or PUBCOMP that holds only a Packet Identifier. That form
+/// is the same in every version and needs no copy. Returns `None` for anything else; use [`decode`]
+/// then.
 pub fn decode_bare_ack(packet: &[u8]) -> Option<Packet> {
     let &[first_byte, 2, high, low] = packet else { return None };
     let kind = match first_byte >> 4 {
@@ -131,12 +135,13 @@ pub fn decode_bare_ack(packet: &[u8]) -> Option<Packet> {
     Some(kind(PublishAck::new(PacketId::new(u16::from_be_bytes([high, low]))?, ReasonCode::Success)))
 }
 
-/// Appends the packet to `out`. What the version lacks is left out. The caller has checked lengths (strings up to 65,535 bytes,
-/// a packet up to 268,435,460 bytes); `encoded_len` tells.
+/// Appends the packet to `out`, omitting fields that the version lacks. A CONNECT is written in its
+/// own version.
 ///
-/// A CONNECT is written in its own version. Nothing is appended for a packet that the version does not have (AUTH in MQTT 3, a
-/// CONNACK whose code MQTT 3 answers by closing, see [`v3_return_code`]) and for one above the protocol's largest size. A longer
-/// string is cut, so that no mistake of ours can break the framing.
+/// The caller checks lengths: 65,535 bytes per string, and 268,435,460 per packet (see
+/// `encoded_len`). A longer string is truncated to keep the framing intact. Nothing is appended for
+/// an oversized packet, or for one that the version lacks: AUTH in MQTT 3, or a CONNACK without a
+/// [`v3_return_code`].
 pub fn encode(packet: &Packet, version: ProtocolVersion, out: &mut BytesMut) {
     let version = version_of(packet, version);
     let Some(body_len) = body_len(packet, version) else {
@@ -146,8 +151,8 @@ pub fn encode(packet: &Packet, version: ProtocolVersion, out: &mut BytesMut) {
     write_body(packet, version, out);
 }
 
-/// Appends all of a PUBLISH but its payload, for a writer that hands the shared payload to a vectored write. Returns whether it
-/// did: not for a packet above the protocol's largest size.
+/// Appends a PUBLISH without its payload, for vectored writes of a shared payload. Returns false,
+/// appending nothing, if the packet exceeds the protocol's maximum size.
 pub fn encode_publish_header(publish: &Publish, version: ProtocolVersion, out: &mut BytesMut) -> bool {
     let mut counter = Counter::default();
     write_publish_header(publish, version, &mut counter);

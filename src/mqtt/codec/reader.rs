@@ -1,4 +1,5 @@
-//! Reads the data types of MQTT (MQTT 5 section 1.5) from one packet, without copying strings and binary data.
+//! Reads the data types of MQTT (MQTT 5 section 1.5) from one packet, without copying strings and
+//! binary data.
 
 use bytes::{Buf, Bytes};
 use bytestring::ByteString;
@@ -32,7 +33,7 @@ impl Reader {
         std::mem::take(&mut self.rest)
     }
 
-    /// Refuses bytes that belong to nothing.
+    /// Refuses trailing bytes.
     pub(super) fn finish(&self) -> Result<(), DecodeError> {
         if self.is_empty() { Ok(()) } else { Err(DecodeError::Malformed("bytes after the end of the packet")) }
     }
@@ -75,7 +76,8 @@ impl Reader {
         self.take(usize::from(len))
     }
 
-    /// UTF-8 Encoded String: well-formed, without surrogates [MQTT-1.5.4-1], without U+0000 [MQTT-1.5.4-2].
+    /// UTF-8 Encoded String: well-formed, without surrogates [MQTT-1.5.4-1], without U+0000
+    /// [MQTT-1.5.4-2].
     pub(super) fn string(&mut self) -> Result<ByteString, DecodeError> {
         let bytes = self.binary()?;
         if bytes.contains(&0) {

@@ -53,7 +53,8 @@ proptest! {
         check_round_trip(&packet, ProtocolVersion::V5)?;
     }
 
-    /// The broker keeps one set of types, so what a v5 publisher sent is written for v3 receivers: less of it, never broken.
+    /// The broker keeps one set of types, so what a v5 publisher sent is written for v3 receivers:
+    /// less of it, never broken.
     #[test]
     fn v5_packets_written_for_v3_can_be_read(packet in packet(ProtocolVersion::V5)) {
         let bytes = encoded(&packet, ProtocolVersion::V3_1_1);
@@ -65,7 +66,7 @@ proptest! {
         }
     }
 
-    /// No proper part of a packet may pass for a packet: every cut is refused or, where `frame` sees it, awaited.
+    /// A truncated packet is never accepted: it is refused, or `frame` waits for more.
     #[test]
     fn a_cut_packet_is_awaited(packet in packet(ProtocolVersion::V5), cut in any::<prop::sample::Index>()) {
         let bytes = encoded(&packet, ProtocolVersion::V5);

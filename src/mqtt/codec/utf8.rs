@@ -1,7 +1,8 @@
-/// Whether `text` holds characters that MQTT 5 section 1.5.4 says should not be sent: control characters (U+0001 to U+001F, U+007F to
-/// U+009F) and Unicode non-characters. The decoder lets them pass; the session refuses them where `utf8-validation` says so.
+/// Whether `text` holds characters that MQTT 5 section 1.5.4 discourages: control characters
+/// (U+0001 to U+001F, U+007F to U+009F) and Unicode non-characters. The decoder accepts them; the
+/// session refuses them if `utf8-validation` is on.
 pub fn has_discouraged(text: &str) -> bool {
-    // Printable ASCII is nearly all there is; only other text is looked at character by character.
+    // Fast path: nearly all text is printable ASCII.
     text.bytes().any(|byte| !matches!(byte, 0x20..=0x7E)) && text.chars().any(is_discouraged)
 }
 

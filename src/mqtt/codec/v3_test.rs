@@ -20,7 +20,7 @@ pub(super) fn read(bytes: &Bytes, version: Option<ProtocolVersion>) -> Result<Pa
     decode(frame(bytes, MAX_PACKET_SIZE).unwrap().unwrap(), bytes.clone(), version)
 }
 
-/// What went wrong, without the words for it.
+/// The kind of a decode error, without its text.
 pub(super) fn class(result: &Result<Packet, DecodeError>) -> &'static str {
     match result {
         Ok(_) => "ok",

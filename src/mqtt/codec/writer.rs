@@ -1,7 +1,7 @@
 //! Writes the data types of MQTT (MQTT 5 section 1.5).
 //!
-//! Each packet is written by one function over a [`Sink`]: into [`Counter`] to learn lengths, then into the buffer, so the two
-//! cannot disagree.
+//! Each packet is written by one function over a [`Sink`]: into [`Counter`] to learn lengths, then
+//! into the buffer, so the two cannot disagree.
 
 use bytes::BytesMut;
 
@@ -10,7 +10,7 @@ pub(super) const VAR_INT_MAX: u32 = 268_435_455;
 
 const STRING_LEN_MAX: usize = 65_535;
 
-/// Takes bytes, or only counts them.
+/// Stores or only counts written bytes.
 pub(super) trait Sink {
     fn put(&mut self, bytes: &[u8]);
 

@@ -4,7 +4,8 @@ use bytestring::ByteString;
 use super::QoS;
 use crate::{ReasonCode, UserProperties};
 
-/// CONNACK: the answer to CONNECT (MQTT 5 section 3.2). The MQTT 3 encoder maps `reason_code` to a return code.
+/// CONNACK: the answer to CONNECT (MQTT 5 section 3.2). The MQTT 3 encoder maps `reason_code` to a
+/// return code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Connack {
     pub session_present: bool,
@@ -12,7 +13,8 @@ pub struct Connack {
     pub properties: ConnackProperties,
 }
 
-/// Properties of CONNACK (MQTT 5 section 3.2.2.3); `None` is not sent and means the specification's default.
+/// Properties of CONNACK (MQTT 5 section 3.2.2.3); `None` is not sent and means the specification's
+/// default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConnackProperties {
     pub session_expiry_interval: Option<u32>,

@@ -1,7 +1,7 @@
-//! Control Packets as plain data, one file a packet.
+//! Control Packets as plain data.
 //!
-//! One set of types serves all protocol versions: what a version does not have is empty (MQTT 3 has no properties) and
-//! the codec of that version neither reads nor writes it.
+//! One set of types serves all protocol versions. Fields that a version lacks, such as properties
+//! in MQTT 3, stay empty, and its codec ignores them.
 
 mod auth;
 mod connack;
@@ -40,7 +40,7 @@ impl ProtocolVersion {
         self == Self::V5
     }
 
-    /// The name used in lifecycle events and in the REST API (spec/hivemq.md 4.9).
+    /// The name used in lifecycle events.
     pub fn name(self) -> &'static str {
         match self {
             Self::V3_1 => "MQTTv3_1",
@@ -64,7 +64,7 @@ pub enum QoS {
 }
 
 impl QoS {
-    /// Reads the two bits of a level; 3 is no level.
+    /// Parses a QoS level; `None` for values above 2.
     pub fn from_bits(bits: u8) -> Option<Self> {
         match bits {
             0 => Some(Self::AtMostOnce),

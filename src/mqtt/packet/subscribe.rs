@@ -15,7 +15,8 @@ pub struct Subscribe {
     pub filters: Vec<SubscriptionRequest>,
 }
 
-/// One Topic Filter of a SUBSCRIBE with its options, as the client wrote it (the filter is checked by the session).
+/// One Topic Filter of a SUBSCRIBE with its options, as the client wrote it (the filter is checked
+/// by the session).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SubscriptionRequest {
     pub filter: ByteString,

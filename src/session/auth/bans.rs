@@ -1,4 +1,4 @@
-//! Who is not let in for a while: client ids and addresses, until a time of the wall clock.
+//! Temporary bans of client ids and addresses, which end at a wall clock time.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -9,18 +9,19 @@ use super::unstable::Cause;
 #[doc(hidden)]
 pub use crate::compat::Whom;
 
-/// Bans at a time, and bytes of their names; of more, those that end first are forgotten.
+/// Limit on the number of bans. Above it, or above `BYTES_MAX` bytes of names, the bans that end
+/// first are dropped.
 pub const BANS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Whom a ban keeps out.
+/// The client id or address that a ban applies to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BanTarget {
     ClientId(ByteString),
     Address(ByteString),
 }
 
-/// Since when, until when and why; milliseconds since the epoch.
+/// The period and cause of a ban. Times are milliseconds since the epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ban {
     pub since_ms: u64,
@@ -38,7 +39,7 @@ pub struct Bans {
 }
 
 impl Bans {
-    /// Keeps somebody out; a ban that ends later stays.
+    /// Adds a ban, unless an existing one ends later.
     pub fn add(&mut self, target: BanTarget, ban: Ban) {
         self.forget_ended(ban.since_ms);
         if self.get(&target).is_some_and(|known| known.until_ms >= ban.until_ms) {
@@ -57,14 +58,15 @@ impl Bans {
         }
     }
 
-    /// The ban that keeps a client out, if one does; of two, the one that ends later.
+    /// The active ban on a client id or its address. If both are banned, returns the ban that ends
+    /// later.
     pub fn find(&self, client_id: &str, address: Option<&str>, now_ms: u64) -> Option<Ban> {
         let by_address = address.and_then(|address| self.addresses.get(address));
         let found = [self.client_ids.get(client_id), by_address];
         found.into_iter().flatten().copied().filter(|ban| ban.until_ms > now_ms).max_by_key(|ban| ban.until_ms)
     }
 
-    /// Lets somebody in again; whether anybody kept it out.
+    /// Lifts a ban. Returns whether there was one.
     pub fn remove(&mut self, target: &BanTarget) -> bool {
         let removed = match target {
             BanTarget::ClientId(name) => self.client_ids.remove(name),
@@ -76,7 +78,7 @@ impl Bans {
         true
     }
 
-    /// All that have not ended, those that end first in front.
+    /// All active bans, ordered by end time.
     pub fn list(&self, now_ms: u64) -> Vec<(BanTarget, Ban)> {
         let running = self.by_end.iter().filter(|(until_ms, _)| *until_ms > now_ms);
         running.filter_map(|(_, target)| Some((target.clone(), *self.get(target)?))).collect()
@@ -86,7 +88,7 @@ impl Bans {
         self.by_end.is_empty()
     }
 
-    /// How many have not ended.
+    /// Number of active bans.
     pub fn len(&self, now_ms: u64) -> usize {
         self.by_end.iter().filter(|(until_ms, _)| *until_ms > now_ms).count()
     }

@@ -1,14 +1,16 @@
-//! A client certificate stands for the user it names: the certification authority has proved who that is.
+//! Authenticates a client as the user named in its verified TLS certificate.
 
 use super::file_rbac::{FileRbac, check_names};
 use super::{Answer, Authenticator, CertificateNames, Principal, Refusal, Request, Verdict};
 use crate::config::settings::CertificateName;
 use crate::mqtt::ReasonCode;
 
-/// Lets in who shows a certificate. A client without one, or that proves itself by a password or a method as well, is passed on.
+/// Accepts clients with a certificate. It passes on a client that has none, uses an Authentication
+/// Method, or sends a password that File RBAC can check.
 pub struct ClientCertificate {
     name: CertificateName,
-    /// Where the user's roles are, whatever the listener; without it a certificate allows everything.
+    /// The source of the user's roles, on every listener. Without it, a certificate allows
+    /// everything.
     rbac: Option<FileRbac>,
 }
 
@@ -35,7 +37,8 @@ impl Authenticator for ClientCertificate {
         if request.user_name.as_ref().is_some_and(|claimed| claimed != user) {
             return Answer::refuse(ReasonCode::BadUserNameOrPassword, "the user name is not the certificate's");
         }
-        // `listener-names` says who is asked for a password. A listener that is not among them is no reason to allow everything.
+        // `listener-names` only selects the listeners that require a password. Roles apply on the
+        // other listeners too.
         let Some(rbac) = &self.rbac else {
             return Answer::accept(Principal::unlimited(user.clone()), None);
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Answer, Authenticator, Principal, Refusal, Request};
 use crate::mqtt::ReasonCode;
 
-/// The authenticators of a node, and what happens to whom none decides about.
+/// A node's authenticators, and whether to accept a client that none of them decides on.
 pub struct Chain {
     links: Vec<Box<dyn Authenticator>>,
     allow_undecided: bool,
@@ -16,7 +16,8 @@ impl Chain {
         Self { links, allow_undecided }
     }
 
-    /// Asks; never answers `Pass`. What a computation passes on goes to the next authenticator within the same computation.
+    /// Starts an authentication. It never returns `Pass`: if a computation passes, the remaining
+    /// authenticators run within that computation.
     pub fn begin(self: &Arc<Self>, request: &Arc<Request>, nonce: fn() -> String) -> Answer {
         // [MQTT-4.12.0-1]
         if let Some(method) = &request.method
@@ -27,7 +28,7 @@ impl Chain {
         self.ask(0, request, nonce)
     }
 
-    /// Whether some client proves itself by its user name.
+    /// Whether any authenticator treats the user name as a secret.
     pub fn user_name_is_secret(&self) -> bool {
         self.links.iter().any(|link| link.user_name_is_secret())
     }
@@ -54,7 +55,7 @@ impl Chain {
 }
 
 impl Answer {
-    /// Runs what is left to compute; for whoever is computing already.
+    /// Runs any remaining computations on the current thread.
     fn computed(mut self) -> Self {
         while let Self::Compute(computation) = self {
             self = computation();
@@ -68,7 +69,8 @@ mod tests {
     use super::super::Verdict;
     use super::*;
 
-    /// Says the same to everybody: P passes, C computes and passes, A accepts, D denies, R computes and denies.
+    /// Gives a fixed answer: P passes, C computes and passes, A accepts, D denies, R computes and
+    /// denies.
     struct Says(char);
 
     impl Authenticator for Says {

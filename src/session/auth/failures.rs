@@ -1,18 +1,21 @@
-//! Failed logins, counted for each address and for each user at an address, forgotten at one a second. A client that tries again and again
-//! hears its refusals late, and its passwords are not hashed any more, so that others are served meanwhile (cases.md 99).
+//! Throttles failed logins, per address and per user at an address.
+//!
+//! The counts decay by one per second. After repeated failures, refusals are delayed and the user's
+//! passwords are no longer hashed, so that other clients can still log in.
 
 use std::collections::HashMap;
 
-/// Addresses, and users at them, that are remembered.
+/// Limit on tracked keys.
 pub const ENTRIES_MAX: usize = 20_000;
-/// Failures are forgotten at one in this time.
+/// A count decays by one per this interval.
 const FORGET_MS: u64 = 1_000;
-/// Failures of one user at one address after which it is not looked at what it says.
+/// After this many failures of a user at one address, its credentials are not checked.
 const USER_MAX: u64 = 5;
-/// Failures of an address that are answered at once, and those from which on the wait is longest.
+/// Up to this many failures of an address are answered at once. From the next constant on, the
+/// delay is `WAIT_MAX_MS`.
 const ADDRESS_UNDELAYED_MAX: u64 = 10;
 const ADDRESS_LONGEST_WAIT_FROM: u64 = 100;
-/// Failures of an address that are remembered: that many seconds after the last one all are forgotten.
+/// Cap on an address's count, which therefore reaches 0 within this many seconds.
 const ADDRESS_MAX: u64 = 200;
 const WAIT_MS: u64 = 1_000;
 const WAIT_MAX_MS: u64 = 3_000;
@@ -20,7 +23,7 @@ const WAIT_MAX_MS: u64 = 3_000;
 /// A bounded table of failures. Keys are hashes: of an address, or of an address and a user.
 #[derive(Debug, Default)]
 pub struct Failures {
-    /// When all failures of a key will be forgotten, monotonic ms: the number of failures lies in it.
+    /// The monotonic time in ms at which a key's count reaches 0. The count is derived from it.
     entries: HashMap<u64, u64>,
 }
 
@@ -30,13 +33,13 @@ impl Failures {
         until.saturating_sub(now_ms).div_ceil(FORGET_MS)
     }
 
-    /// Whether what this user at this address says is not to be looked at.
+    /// Whether to refuse this user at this address without checking its credentials.
     pub fn is_blocked(&self, user: u64, now_ms: u64) -> bool {
         self.count(user, now_ms) >= USER_MAX
     }
 
-    /// Notes a failure and tells how long its answer is to wait, milliseconds. `user` is `None` where no user was named, or where what it
-    /// said was not looked at.
+    /// Records a failure and returns the delay for its response in ms. `user` is `None` if no user
+    /// was named or its credentials were not checked.
     pub fn failed(&mut self, address: u64, user: Option<u64>, now_ms: u64) -> u64 {
         self.add(address, ADDRESS_MAX, now_ms);
         if let Some(user) = user {
@@ -49,16 +52,16 @@ impl Failures {
         }
     }
 
-    /// The user has logged in from the address.
+    /// Clears the failures of a user that has logged in from the address.
     pub fn succeeded(&mut self, user: u64) {
         self.entries.remove(&user);
     }
 
-    /// One failure more, up to `max`.
+    /// Increments a count, up to `max`.
     fn add(&mut self, key: u64, max: u64, now_ms: u64) {
         if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&key) {
             self.entries.retain(|_, until| *until > now_ms);
-            // Nobody can be forgotten: the newcomer goes uncounted.
+            // The table is full of live entries, so the new key is not counted.
             if self.entries.len() >= ENTRIES_MAX {
                 return;
             }
@@ -82,7 +85,7 @@ mod tests {
         assert!(failures.is_blocked(1, 0) && failures.is_blocked(1, 999));
         assert!(!failures.is_blocked(2, 0), "another user at the address is");
         assert!(!failures.is_blocked(1, 1_000));
-        // However often it tried meanwhile.
+        // Further attempts do not extend the block.
         for _ in 0..1000 {
             failures.failed(9, Some(1), 1_000);
         }

@@ -1,4 +1,4 @@
-//! User names and passwords, and SCRAM, by the files of HiveMQ's File RBAC extension (spec/hivemq.md 7.4).
+//! Password and SCRAM authentication against files in the format of HiveMQ's File RBAC extension.
 
 use std::sync::Arc;
 
@@ -11,18 +11,18 @@ use super::{Answer, Authenticator, Exchange, Principal, Refusal, Request, Verdic
 use crate::config::rbac::{Credentials, FileRbacSettings, Password, Role, ScramVerifier};
 use crate::mqtt::ReasonCode;
 
-/// The users of the files as they are now; clones share them.
+/// The authenticator, with the currently loaded users. Clones share them.
 #[derive(Clone)]
 pub struct FileRbac(Arc<Inner>);
 
 struct Inner {
     settings: FileRbacSettings,
     users: RwLock<Arc<Users>>,
-    /// Of this process: makes the salts of users nobody has.
+    /// A per-process key that derives decoy salts for unknown users.
     secret: hmac::Key,
 }
 
-/// Users, and how long an ordinary one's password takes.
+/// The users, and the typical hash parameters to imitate for unknown ones.
 struct Users {
     credentials: Credentials,
     iterations: Option<u32>,
@@ -32,7 +32,7 @@ struct Users {
 
 impl Users {
     fn new(credentials: Credentials) -> Self {
-        // The first by name stands for all: the same one after each start.
+        // Use the first user by name, so that the choice is the same after a restart.
         let first = |verifier: fn(&crate::config::rbac::User) -> Option<&ScramVerifier>| {
             let users = credentials.users.iter().filter_map(|(name, user)| Some((name, verifier(user)?)));
             users.min_by_key(|(name, _)| *name).map(|(_, verifier)| verifier.clone())
@@ -55,13 +55,14 @@ impl Users {
 }
 
 impl FileRbac {
-    /// `credentials` is `None` where the file is of no use: every client is refused until there is a better one. `secret` is random.
+    /// Creates the authenticator. `secret` must be random. If `credentials` is `None` because the
+    /// file is invalid, there are no users until `replace` is called.
     pub fn new(settings: FileRbacSettings, credentials: Option<Credentials>, secret: &[u8; 32]) -> Self {
         let users = RwLock::new(Arc::new(Users::new(credentials.unwrap_or_default())));
         Self(Arc::new(Inner { settings, users, secret: hmac::Key::new(hmac::HMAC_SHA512, secret) }))
     }
 
-    /// Puts other users in the place of those there were. Clients that are connected keep what they have.
+    /// Replaces the users. Connected clients keep their permissions.
     pub fn replace(&self, credentials: Credentials) {
         *self.0.users.write() = Arc::new(Users::new(credentials));
     }
@@ -74,12 +75,12 @@ impl FileRbac {
         Arc::clone(&self.0.users.read())
     }
 
-    /// Whether clients of the listener are this one's to judge.
+    /// Whether this authenticator checks the clients of a listener.
     pub fn covers_listener(&self, listener: &str) -> bool {
         self.0.settings.listener_names.as_ref().is_none_or(|names| names.iter().any(|name| name == listener))
     }
 
-    /// What a user may do, who is known to be that user.
+    /// The principal for a user that is already authenticated.
     pub fn principal(&self, user: &ByteString, request: &Request) -> Option<Principal> {
         self.admit(user, &request.client_id)
     }
@@ -119,7 +120,7 @@ impl FileRbac {
             let matches = match &kept {
                 Some(kept) => password::verify(kept, &given),
                 None => {
-                    // It takes as long to be told that there is no such user.
+                    // Spend the same time on an unknown user, so that timing does not reveal names.
                     users.iterations.into_iter().for_each(|iterations| password::dummy_verify(iterations, &given));
                     false
                 }
@@ -133,7 +134,7 @@ impl FileRbac {
     }
 }
 
-/// HiveMQ's words (spec/hivemq.md 7.4).
+/// The text matches HiveMQ's.
 const MISSING: Refusal =
     Refusal { code: ReasonCode::BadUserNameOrPassword, reason: "Authentication failed because username or password are missing" };
 

@@ -1,4 +1,4 @@
-//! The flow of spec/hivemq.md 7.4, row by row.
+//! Tests of File RBAC login: passwords, SCRAM, listeners and certificates.
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
@@ -47,7 +47,7 @@ fn credentials() -> Credentials {
     }
 }
 
-/// Allows nothing: what matters here is who comes in.
+/// Allows nothing, since these tests cover only authentication.
 fn role() -> Arc<Role> {
     Arc::new(Role { id: "r".into(), permissions: Vec::new() })
 }
@@ -104,11 +104,11 @@ fn user_names_and_passwords() {
         let shown = format!("{request:?}");
         assert!(!shown.contains("pw-"), "{shown}");
         assert_eq!(outcome(&rbac(settings()), &request), expected, "{shown}");
-        // Whatever fails is passed on where the file says so.
+        // A failed login passes to the next authenticator if the settings say so.
         let passed = rbac(FileRbacSettings { next_instead_of_fail: true, ..settings() });
         let expected = expected.or(ok("(passed)"));
         assert_eq!(outcome(&passed, &request), expected, "{shown}");
-        // And everything from a listener that is not named.
+        // So does any login on a listener that is not named.
         let other = rbac(FileRbacSettings { listener_names: Some(vec!["tls".to_owned()]), ..settings() });
         assert_eq!(outcome(&other, &request), ok("(passed)"), "{shown}");
     }

@@ -1,8 +1,9 @@
-//! Who a client is and what it may do, decided from what it says: pure, so that whoever asks chooses the thread, the clock and the
-//! random numbers.
+//! Authentication and permissions. The module is pure: the caller supplies the thread, the time and
+//! the random numbers.
 //!
-//! An [`Authenticator`] looks at a [`Request`] and answers. What takes long (a password's hash) it gives back as a computation, to be run
-//! where nobody waits. What takes several steps (SCRAM) continues as an [`Exchange`]. A [`Chain`] asks several in order.
+//! An [`Authenticator`] answers a [`Request`]. It returns slow work, such as password hashing, as a
+//! computation for another thread. A multi-step method such as SCRAM continues as an [`Exchange`].
+//! A [`Chain`] tries several authenticators in order.
 
 pub mod bans;
 pub mod certificate;
@@ -29,7 +30,7 @@ pub use scram::Exchange;
 
 use crate::mqtt::ReasonCode;
 
-/// What a client says of itself, and what its connection shows.
+/// A client's credentials, and facts about its connection.
 #[derive(Clone, Default)]
 pub struct Request {
     pub client_id: ByteString,
@@ -42,12 +43,12 @@ pub struct Request {
     pub listener: Arc<str>,
     /// The names in the client's certificate, where one was verified.
     pub certificate: Option<CertificateNames>,
-    /// The time of asking: wall clock, ms since the epoch.
+    /// The current wall clock time, ms since the epoch.
     pub wall_ms: u64,
 }
 
 impl fmt::Debug for Request {
-    /// Leaves out what the client proves itself by.
+    /// Omits the password and the authentication data.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Request")
             .field("client_id", &self.client_id)
@@ -59,7 +60,7 @@ impl fmt::Debug for Request {
     }
 }
 
-/// The names a certificate gives its owner.
+/// The subject names of a client certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CertificateNames {
     pub common_name: Option<ByteString>,
@@ -67,35 +68,36 @@ pub struct CertificateNames {
     pub subject_alternative_name: Option<ByteString>,
 }
 
-/// Decides about clients.
+/// Authenticates clients.
 pub trait Authenticator: Send + Sync {
-    /// Looks at a request. `nonce` makes random text that nobody has seen: 24 printable ASCII characters without comma.
+    /// Starts an authentication. `nonce` returns 24 fresh random printable ASCII characters,
+    /// without commas.
     fn begin(&self, request: &Request, nonce: &dyn Fn() -> String) -> Answer;
 
-    /// Whether the Authentication Method is served at all.
+    /// Whether this authenticator supports the Authentication Method.
     fn serves(&self, method: &str) -> bool;
 
-    /// Whether clients prove themselves by their user names, so that nobody else may see them.
+    /// Whether the user name carries a credential and must therefore not be shown.
     fn user_name_is_secret(&self) -> bool {
         false
     }
 }
 
-/// What an authenticator has to say.
+/// An authenticator's answer.
 pub enum Answer {
     Decided(Verdict),
-    /// The client is to take another step.
+    /// The client must send another step.
     Challenge {
         data: Option<Bytes>,
         exchange: Exchange,
     },
-    /// The answer takes long to compute.
+    /// The answer needs slow work, which the caller runs on another thread.
     Compute(Computation),
-    /// Somebody else may decide.
+    /// The next authenticator decides.
     Pass,
 }
 
-/// Gives the answer that takes long; never another `Compute`.
+/// Computes a slow answer. It never returns another `Compute`.
 pub type Computation = Box<dyn FnOnce() -> Answer + Send>;
 
 impl fmt::Debug for Answer {
@@ -119,7 +121,7 @@ impl Answer {
     }
 }
 
-/// What becomes of an authentication, as far as the protocol is concerned.
+/// The result of an authentication step, as the protocol machine sees it.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Verdict {
     Accept {
@@ -139,16 +141,16 @@ pub enum Verdict {
 pub struct Refusal {
     /// For CONNACK.
     pub code: ReasonCode,
-    /// For the client; says nothing that helps to guess.
+    /// The Reason String. It must not help an attacker guess credentials.
     pub reason: &'static str,
 }
 
 impl Refusal {
-    /// HiveMQ's words (spec/hivemq.md 7.4), whether there is no such user or the password is another.
+    /// Used for both an unknown user and a wrong password. The text matches HiveMQ's.
     pub const CREDENTIALS: Self =
         Self { code: ReasonCode::NotAuthorized, reason: "Authentication failed because of invalid credentials" };
     pub const METHOD: Self = Self { code: ReasonCode::BadAuthenticationMethod, reason: "authentication method is not supported" };
-    /// So many authentications are under way that no more are begun.
+    /// Too many authentications are in progress.
     pub const BUSY: Self = Self { code: ReasonCode::ServerBusy, reason: "too many clients log in at this moment" };
     /// The same login failed several times within seconds.
     pub const TOO_MANY_FAILURES: Self =

@@ -1,4 +1,4 @@
-//! Passwords and what is kept of them: PBKDF2-HMAC-SHA512 as HiveMQ's File RBAC has it (spec/hivemq.md 7.3), and SCRAM's keys.
+//! Password hashing: PBKDF2-HMAC-SHA512 in the format of HiveMQ's File RBAC, and SCRAM verifiers.
 
 use std::num::NonZeroU32;
 
@@ -13,21 +13,21 @@ use crate::config::rbac::{Hash, Password, ScramVerifier};
 #[doc(hidden)]
 pub use crate::compat::pretend;
 
-/// A longer password is refused before anything is computed from it.
+/// A longer password is refused without being hashed.
 pub const PASSWORD_LEN_MAX: usize = 4096;
 
-/// Whether the password fits; takes as long as its iterations take, and the same time whether it fits or not.
+/// Whether the password matches. The time taken does not depend on the result.
 pub fn verify(kept: &Password, password: &[u8]) -> bool {
     if password.len() > PASSWORD_LEN_MAX {
         return false;
     }
     match kept {
-        // Both sides are hashed, so that the comparison tells neither content nor length.
+        // Hash both sides, so that the comparison leaks neither content nor length.
         Password::Plain(expected) => {
             let key = hmac::Key::new(hmac::HMAC_SHA256, b"compare");
             hmac::verify(&key, password, hmac::sign(&key, expected).as_ref()).is_ok()
         }
-        // A part of a hash would fit too, and be easier to guess.
+        // Reject a truncated hash, which would be easier to match.
         Password::Hashed(Hash { salt, iterations, hash }) => NonZeroU32::new(*iterations)
             .filter(|_| hash.len() == SHA512_OUTPUT_LEN)
             .is_some_and(|n| pbkdf2::verify(pbkdf2::PBKDF2_HMAC_SHA512, n, salt, password, hash).is_ok()),
@@ -35,7 +35,7 @@ pub fn verify(kept: &Password, password: &[u8]) -> bool {
     }
 }
 
-/// Takes the time of a password that does not fit.
+/// Spends the time of a failed verification, to hide that a user does not exist.
 pub fn dummy_verify(iterations: u32, password: &[u8]) {
     let hash = Hash { salt: [0; 32].into(), iterations, hash: [0; SHA512_OUTPUT_LEN].into() };
     std::hint::black_box(verify(&Password::Hashed(hash), password));
@@ -48,7 +48,7 @@ pub fn hash(password: &[u8], salt: &str, iterations: NonZeroU32) -> String {
     format!("{}:{iterations}:{}", STANDARD.encode(salt), STANDARD.encode(hash))
 }
 
-/// What a server keeps of a SCRAM password (RFC 5802 section 3).
+/// Derives the server-side verifier of a SCRAM password (RFC 5802 section 3).
 pub fn scram_verifier(mechanism: Mechanism, password: &[u8], salt: &[u8], iterations: NonZeroU32) -> ScramVerifier {
     let mut salted = vec![0; mechanism.key_len()];
     pbkdf2::derive(mechanism.pbkdf2(), iterations, salt, password, &mut salted);

@@ -1,4 +1,4 @@
-//! Who a client turned out to be, and what it may do (spec/hivemq.md 7.5).
+//! The identity and permissions of an authenticated client.
 
 use std::sync::Arc;
 
@@ -7,67 +7,68 @@ use bytestring::ByteString;
 use crate::config::rbac::{Activity, Permission, Retain, Role, Share, Substitutes};
 use crate::mqtt::{QoS, SubscriptionFilter, topic_filter};
 
-/// A client that was let in. It keeps what it may do until it authenticates again, whatever becomes of the files meanwhile.
+/// An authenticated client. It keeps its permissions until it authenticates again, even if the
+/// files change.
 #[derive(Debug, PartialEq, Eq, Default)]
 pub struct Principal {
     user_name: Option<ByteString>,
     client_id: ByteString,
     /// `None`: everything is allowed.
     roles: Option<Arc<[Arc<Role>]>>,
-    /// Wall clock, ms since the epoch; `None`: what was proved does not expire.
+    /// Wall clock, ms since the epoch; `None` if the credentials never expire.
     expires_at_ms: Option<u64>,
     hides_claimed_name: bool,
 }
 
 impl Principal {
-    /// Nobody in particular, who may do everything.
+    /// An anonymous client without restrictions.
     pub fn anonymous() -> Self {
         Self::default()
     }
 
-    /// A user who may do everything.
+    /// A user without restrictions.
     pub fn unlimited(user_name: ByteString) -> Self {
         Self { user_name: Some(user_name), ..Self::default() }
     }
 
-    /// A user who may do what its roles allow.
+    /// A user restricted to its roles.
     pub fn with_roles(user_name: ByteString, client_id: ByteString, roles: Arc<[Arc<Role>]>) -> Self {
         Self::new(Some(user_name), client_id, Some(roles))
     }
 
-    /// A client who may do what its roles allow, or everything.
+    /// A client restricted to its roles, or unrestricted if `roles` is `None`.
     pub fn new(user_name: Option<ByteString>, client_id: ByteString, roles: Option<Arc<[Arc<Role>]>>) -> Self {
         Self { user_name, client_id, roles, ..Self::default() }
     }
 
-    /// The same, until a moment of the wall clock.
+    /// Sets the expiry, in wall clock ms.
     #[must_use]
     pub fn until(self, expires_at_ms: Option<u64>) -> Self {
         Self { expires_at_ms, ..self }
     }
 
-    /// The same, whose user name in CONNECT nobody is to see.
+    /// Marks the user name in CONNECT as a secret.
     #[must_use]
     pub fn hiding_the_claimed_name(self) -> Self {
         Self { hides_claimed_name: true, ..self }
     }
 
-    /// When it must have proved itself again: wall clock, ms since the epoch.
+    /// When the credentials expire: wall clock, ms since the epoch.
     pub fn expires_at_ms(&self) -> Option<u64> {
         self.expires_at_ms
     }
 
-    /// Whether the user name in CONNECT was what it proved itself by.
+    /// Whether the user name in CONNECT is a secret.
     pub fn hides_claimed_name(&self) -> bool {
         self.hides_claimed_name
     }
 
-    /// The name that was proved; `None` where none was.
+    /// The authenticated user name, if any.
     pub fn user_name(&self) -> Option<&ByteString> {
         self.user_name.as_ref()
     }
 
-    /// Whether nothing is forbidden.
+    /// Whether the client may publish and subscribe to anything.
     pub fn is_unrestricted(&self) -> bool {
         self.roles.is_none()
     }
@@ -86,8 +87,10 @@ impl Principal {
         })
     }
 
-    /// Whether a filter may be subscribed to with the QoS that was asked for. All that the filter matches must be allowed: HiveMQ compares the
-    /// text, so that `a/+` allows `a/#`.
+    /// Whether the client may subscribe to a filter with the requested QoS.
+    ///
+    /// Every topic that the filter matches must be allowed. This is stricter than HiveMQ, which
+    /// compares the text, so that `a/+` allows `a/#`.
     pub fn may_subscribe(&self, asked: &SubscriptionFilter, qos: QoS) -> bool {
         self.any_permission(|permission, filter| {
             permission.activity != Activity::Publish

@@ -1,4 +1,4 @@
-//! Permissions, row by row.
+//! Table tests of publish and subscribe permissions.
 
 use super::*;
 use crate::config::rbac::Template;
@@ -87,7 +87,8 @@ fn activity_qos_retain_and_share_must_fit_too() {
     let qos = |qos| Permission { qos, ..base.clone() };
     let retain = |retain| Permission { retain, ..base.clone() };
     let activity = |activity| Permission { activity, ..base.clone() };
-    // Permission; PUBLISH of QoS 0, 1, 2, retained of QoS 0; SUBSCRIBE with QoS 0, 1, 2, $share/g with QoS 0, $share/h with QoS 0.
+    // Permission; PUBLISH of QoS 0, 1, 2, retained of QoS 0; SUBSCRIBE with QoS 0, 1, 2, $share/g
+    // with QoS 0, $share/h with QoS 0.
     let table = [
         (base.clone(), "1111", "11111"),
         (activity(Activity::Publish), "1111", "00000"),

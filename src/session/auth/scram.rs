@@ -1,10 +1,12 @@
-//! The server's side of SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, 7677) without channel binding.
+//! The server side of SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, 7677), without channel binding.
 //!
-//! The primitives are `ring`'s; the messages are read here: of the crates with a server's side, one draws its random numbers itself, gives
-//! an unknown user another salt at each try and leaves escaped names as they are, the others are not kept up or bring OpenSSL.
+//! `ring` provides the primitives, and this module parses the messages. Of the crates with a server
+//! side, one draws its own random numbers, gives an unknown user a new salt on each attempt and
+//! does not unescape names. The others are unmaintained or need OpenSSL.
 //!
-//! A user nobody knows is challenged like any other, with a salt that is always the same for the name, and fails with the proof: whoever
-//! asks does not learn which names there are. Names and passwords are compared as bytes, without SASLprep.
+//! An unknown user gets a normal challenge with a salt that is stable for the name, and fails only
+//! at the proof. So a client cannot find out which users exist. Names and passwords are compared as
+//! bytes, without SASLprep.
 
 use std::sync::Arc;
 
@@ -21,7 +23,7 @@ use crate::mqtt::ReasonCode;
 #[doc(hidden)]
 pub use crate::compat::made_up;
 
-/// A message of an exchange is no longer than this, bytes.
+/// Maximum length of a SCRAM message in bytes.
 const MESSAGE_LEN_MAX: usize = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +33,7 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// By its name, as an Authentication Method.
+    /// Looks a mechanism up by its Authentication Method name.
     pub fn named(method: &str) -> Option<Self> {
         match method {
             "SCRAM-SHA-256" => Some(Self::Sha256),
@@ -70,15 +72,15 @@ impl Mechanism {
     }
 }
 
-/// Knows the users.
+/// Looks up the users of a SCRAM exchange.
 pub trait Directory: Send + Sync {
-    /// The user's keys, or made-up ones for a name without.
+    /// The user's verifier, or a decoy for an unknown user.
     fn verifier(&self, mechanism: Mechanism, user: &str) -> ScramVerifier;
 
-    /// Who is let in once the proof fits; asked only then.
+    /// Returns the user's principal. It is called only after a valid proof.
     ///
     /// # Errors
-    /// Why nobody is, though the proof fits.
+    /// The reason to refuse the user despite the proof.
     fn admit(&self, user: &ByteString) -> Result<Principal, Refusal>;
 }
 
@@ -94,11 +96,11 @@ enum Awaits {
     ClientFinal(Box<ClientFinal>),
 }
 
-/// What the last message is held against.
+/// The state needed to verify `client-final-message`.
 struct ClientFinal {
     user: ByteString,
     verifier: ScramVerifier,
-    /// What channel binding repeats: the header of the first message.
+    /// The header of the first message, which the channel binding attribute must repeat.
     gs2_header: String,
     nonce: String,
     /// `client-first-message-bare,server-first-message,`
@@ -111,7 +113,8 @@ impl Exchange {
         Self { mechanism, directory, awaits: Awaits::ClientFirst { nonce } }
     }
 
-    /// Takes the client's next message. A client that sends none at first is asked for it.
+    /// Handles the client's next message. If the first one is missing, an empty challenge asks for
+    /// it.
     pub fn step(self, data: Option<&Bytes>) -> Answer {
         let Some(data) = data else {
             return match self.awaits {
@@ -132,7 +135,7 @@ fn malformed() -> Answer {
     Answer::refuse(ReasonCode::NotAuthorized, "authentication data is no message of the method")
 }
 
-/// `client-first-message`: answers with `server-first-message`. `None`: it is none.
+/// Answers `client-first-message` with `server-first-message`. Returns `None` if it is malformed.
 fn first(mechanism: Mechanism, directory: Arc<dyn Directory>, server_nonce: &str, message: &str) -> Option<Answer> {
     let (flag, rest) = message.split_once(',')?;
     if flag.starts_with("p=") {
@@ -143,7 +146,7 @@ fn first(mechanism: Mechanism, directory: Arc<dyn Directory>, server_nonce: &str
     }
     let (authorization, bare) = rest.split_once(',')?;
     let gs2_header = format!("{flag},{authorization},");
-    // An extension that must be understood stands before the name: it is not.
+    // A mandatory extension would precede the name. None is supported, so parsing then fails.
     let mut attributes = bare.split(',');
     let user = name(attributes.next()?.strip_prefix("n=")?)?;
     let client_nonce = attributes.next()?.strip_prefix("r=").filter(|nonce| is_nonce(nonce))?;
@@ -162,7 +165,7 @@ fn first(mechanism: Mechanism, directory: Arc<dyn Directory>, server_nonce: &str
     Some(Answer::Challenge { data: Some(challenge.into()), exchange })
 }
 
-/// `client-final-message`: the proof. `None`: it is none.
+/// Verifies the proof in `client-final-message`. Returns `None` if the message is malformed.
 fn last(mechanism: Mechanism, directory: &dyn Directory, held: &ClientFinal, message: &str) -> Option<Answer> {
     let (without_proof, proof) = message.rsplit_once(",p=")?;
     let mut attributes = without_proof.split(',');
@@ -188,13 +191,13 @@ fn last(mechanism: Mechanism, directory: &dyn Directory, held: &ClientFinal, mes
     })
 }
 
-/// Compares in a time that tells nothing of where two keys differ: `ring` compares so what it has signed.
+/// Compares in constant time, using `ring`'s HMAC verification.
 fn equal(a: &[u8], b: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, b"compare");
     hmac::verify(&key, a, hmac::sign(&key, b).as_ref()).is_ok()
 }
 
-/// A `saslname`: `=2C` is a comma, `=3D` an equals sign, and no other `=` may stand in it.
+/// Decodes a `saslname`: `=2C` is a comma, `=3D` is an equals sign, and any other `=` is invalid.
 fn name(text: &str) -> Option<ByteString> {
     let mut parts = text.split('=');
     let mut name = parts.next()?.to_owned();
@@ -215,12 +218,13 @@ fn is_nonce(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// Keys for a name nobody has: the same at each try, and no proof fits them. `secret` is the process' own.
+/// A verifier for an unknown user. It is the same on every attempt, and no proof matches it.
+/// `secret` is a per-process key.
 pub fn decoy_verifier(mechanism: Mechanism, secret: &hmac::Key, user: &str, like: Option<&ScramVerifier>) -> ScramVerifier {
     const ITERATIONS: u32 = 4096;
     const SALT_LEN: usize = 16;
     let part = |label: &str| hmac::sign(secret, format!("{label}\0{}\0{user}", mechanism.key_len()).as_bytes());
-    // As long as those of the others, or it would show.
+    // Match the salt length of real users, so that the decoy is not recognisable.
     let salt_len = like.map_or(SALT_LEN, |like| like.salt.len());
     let salt: Vec<u8> = part("salt").as_ref().iter().copied().cycle().take(salt_len).collect();
     let key: Vec<u8> = part("key").as_ref().iter().copied().cycle().take(mechanism.key_len()).collect();

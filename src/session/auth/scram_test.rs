@@ -1,4 +1,4 @@
-//! Exchanges: the RFC's own, and what must not be taken for one.
+//! Tests of SCRAM exchanges: the RFC's example, and malformed or forged messages.
 
 use std::num::NonZeroU32;
 
@@ -13,7 +13,7 @@ const CHALLENGE: &str = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=
 const FINAL: &str = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
 const SIGNATURE: &str = "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=";
 
-/// Knows `user` by `pencil`, as the RFC does, and `a,b=c` by the same.
+/// Has the users `user` and `a,b=c`, both with the RFC's password `pencil`.
 struct Known;
 
 impl Directory for Known {

@@ -1,6 +1,8 @@
-//! Clients that do not come to rest: one that connects again and again, and several that have one client id and take its connection over
-//! from each other. Both are seen in the connects of a client id, with the times at which their shard applied them, so that all nodes see the
-//! same.
+//! Detects unstable clients: one that reconnects repeatedly, or several that share a client id and
+//! keep taking it over.
+//!
+//! Detection uses the times at which the shard applied the connects, so all nodes reach the same
+//! result.
 
 use core::net::Ipv4Addr;
 use std::collections::HashMap;
@@ -8,41 +10,41 @@ use std::hash::Hash;
 
 use bytestring::ByteString;
 
-/// Client ids that are remembered; of more, those that connected last.
+/// Limit on tracked client ids. The most recently connected are kept.
 pub const ENTRIES_MAX: usize = 100_000;
-/// Addresses of a client id that are told.
+/// Limit on the addresses reported per client id.
 const ADDRESSES_MAX: usize = 4;
 
-/// What is too much.
+/// Detection thresholds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Counted from a client id's first connect, ms.
+    /// Length of the window in ms, measured from a client id's first connect.
     pub window_ms: u64,
-    /// So many connects within the window are a detection.
+    /// This many connects within the window trigger a detection.
     pub connects: u32,
-    /// So many takeovers within the window are one.
+    /// This many takeovers within the window trigger a detection.
     pub takeovers: u32,
 }
 
-/// What was seen.
+/// The kind of instability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Cause {
-    /// It connects again and again.
+    /// The client reconnects repeatedly.
     Flapping,
-    /// Several take one client id's connection over from each other.
+    /// Several clients share a client id and keep taking it over.
     Fight,
 }
 
-/// A client that does not come to rest.
+/// A detected unstable client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Detection {
     pub cause: Cause,
     pub count: u32,
-    /// Where it came from lately, without repetition.
+    /// The client's recent addresses, without duplicates.
     pub addresses: Vec<ByteString>,
 }
 
-/// The connects of client ids, counted.
+/// Counts connects per client id.
 #[derive(Debug)]
 pub struct Unstable {
     limits: Limits,
@@ -57,7 +59,8 @@ struct Count {
     addresses: Addresses,
 }
 
-/// Where a client came from lately, without repetition. There are as many as client ids, and nearly every client comes from one.
+/// A client's recent addresses, without duplicates. It is optimised for a single IPv4 address, the
+/// usual case.
 #[derive(Debug, Default)]
 #[expect(clippy::box_collection, reason = "a thin pointer keeps the count of a client that comes from one address small")]
 enum Addresses {
@@ -107,8 +110,7 @@ impl Unstable {
         Self { limits, counts: Recent::new(ENTRIES_MAX) }
     }
 
-    /// Counts a connect. `key` is a hash of the client id. After a detection counting begins anew, so that the next one takes as many
-    /// connects again.
+    /// Counts a connect. `key` is a hash of the client id. A detection resets the count.
     pub fn connected(&mut self, key: u64, address: Option<&str>, took_over: bool, at_ms: u64) -> Option<Detection> {
         let count = self.counts.entry(key);
         if count.connects == 0 || at_ms.saturating_sub(count.since_ms) >= self.limits.window_ms {
@@ -131,7 +133,8 @@ impl Unstable {
     }
 }
 
-/// A bounded map that forgets what was not asked for lately: two halves, of which the older goes when the younger is full.
+/// A bounded map that evicts unused keys. It has two generations, and drops the old one when the
+/// young one is full.
 #[derive(Debug)]
 struct Recent<K, V> {
     young: HashMap<K, V>,
@@ -186,7 +189,7 @@ mod tests {
         for n in 0..100 {
             assert_eq!(unstable.connected(1, None, false, n * 4_300), None, "{n}");
         }
-        // The leader's clock may be another's after a change of leaders, and stand still.
+        // After a leader change, the timestamps come from a different clock.
         assert_eq!(unstable.connected(2, None, true, 1_000), None);
         assert_eq!(unstable.connected(2, None, true, 0), None);
     }

@@ -18,10 +18,11 @@ use crate::packet::{
 use crate::{Packet, ProtocolVersion, QoS, ReasonCode, UserProperties, topic_name};
 pub(super) use connect::read_connect;
 
-/// Any failure in a SUBACK (3.1.1 section 3.9.3; 3.1 knows none, and its clients are closed instead by the session).
+/// The only failure code of SUBACK (3.1.1 section 3.9.3). MQTT 3.1 has none, so the session closes
+/// the connection instead.
 const SUBACK_FAILURE: u8 = 0x80;
 
-/// Whether MQTT 3 can say this at all.
+/// Whether the packet can be expressed in MQTT 3.
 pub(super) fn has(packet: &Packet) -> bool {
     match packet {
         Packet::Connack(connack) => v3_return_code(connack.reason_code).is_some(),
@@ -105,8 +106,8 @@ fn read_connack(version: ProtocolVersion, reader: &mut Reader) -> Result<Connack
 
 fn write_connack<S: Sink>(connack: &Connack, version: ProtocolVersion, out: &mut S) {
     // [MQTT-3.2.2-4 of 3.1.1]
-    let told = connack.session_present && version == ProtocolVersion::V3_1_1 && !connack.reason_code.is_error();
-    out.u8(u8::from(told));
+    let session_present = connack.session_present && version == ProtocolVersion::V3_1_1 && !connack.reason_code.is_error();
+    out.u8(u8::from(session_present));
     out.u8(v3_return_code(connack.reason_code).unwrap_or(return_code::NOT_AUTHORIZED));
 }
 
@@ -131,7 +132,7 @@ fn read_subscribe(reader: &mut Reader) -> Result<Subscribe, DecodeError> {
     let mut filters = Vec::new();
     while !reader.is_empty() {
         let filter = reader.string()?;
-        // [MQTT-3.8.3-4 of 3.1.1]: the upper six bits are reserved, and 3 is no QoS.
+        // [MQTT-3.8.3-4 of 3.1.1]: the upper six bits are reserved, and QoS 3 is invalid.
         let qos = QoS::from_bits(reader.u8()?).ok_or(DecodeError::Malformed("requested QoS"))?;
         let options =
             SubscriptionOptions { qos, no_local: false, retain_as_published: false, retain_handling: RetainHandling::Send };

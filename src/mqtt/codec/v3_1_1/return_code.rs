@@ -1,4 +1,4 @@
-//! Connect Return Codes (3.1.1 section 3.2.2.3) and the Reason Codes they stand for (spec/hivemq.md 9.1).
+//! Connect Return Codes (3.1.1 section 3.2.2.3) and the Reason Codes they stand for.
 
 use crate::ReasonCode;
 use crate::codec::DecodeError;
@@ -10,7 +10,8 @@ const SERVER_UNAVAILABLE: u8 = 3;
 const BAD_USER_NAME_OR_PASSWORD: u8 = 4;
 pub(super) const NOT_AUTHORIZED: u8 = 5;
 
-/// The return code that an MQTT 3 CONNACK carries; `None` where the server closes without a CONNACK.
+/// The return code that an MQTT 3 CONNACK carries; `None` where the server closes without a
+/// CONNACK.
 pub fn v3_return_code(code: ReasonCode) -> Option<u8> {
     match code {
         ReasonCode::UnsupportedProtocolVersion => Some(UNACCEPTABLE_PROTOCOL_VERSION),

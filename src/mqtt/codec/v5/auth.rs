@@ -8,7 +8,7 @@ use crate::packet::{Auth, AuthProperties};
 use crate::property::id;
 
 pub(super) fn read(reader: &mut Reader) -> Result<Auth, DecodeError> {
-    // MQTT 5 section 3.15.2.1: nothing means Success without properties.
+    // MQTT 5 section 3.15.2.1: an empty body means Success without properties.
     if reader.is_empty() {
         return Ok(Auth { reason_code: ReasonCode::Success, properties: AuthProperties::default() });
     }

@@ -57,7 +57,7 @@ impl WriteProperties for ConnackProperties {
     fn write<S: Sink>(&self, out: &mut S) {
         out.u32_property(id::SESSION_EXPIRY_INTERVAL, self.session_expiry_interval);
         out.u16_property(id::RECEIVE_MAXIMUM, self.receive_maximum);
-        // QoS 2 is said by leaving the property out [MQTT 5 section 3.2.2.3.4].
+        // An absent property means QoS 2 [MQTT 5 section 3.2.2.3.4].
         out.flag_property(id::MAXIMUM_QOS, self.maximum_qos.filter(|q| *q != QoS::ExactlyOnce).map(|q| q == QoS::AtLeastOnce));
         out.flag_property(id::RETAIN_AVAILABLE, self.retain_available);
         out.u32_property(id::MAXIMUM_PACKET_SIZE, self.maximum_packet_size);

@@ -1,7 +1,8 @@
 //! Reading and writing a list of properties (MQTT 5 section 2.2.2).
 //!
-//! Each packet (and the Will) says which identifiers it has by the arms of its `read_one`; anything else is malformed. A property
-//! given twice is a protocol error, except User Property and, in PUBLISH, Subscription Identifier.
+//! Each packet (and the Will) says which identifiers it has by the arms of its `read_one`; anything
+//! else is malformed. A property given twice is a protocol error, except User Property and, in
+//! PUBLISH, Subscription Identifier.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -12,10 +13,10 @@ use crate::codec::writer::{Counter, Sink, VAR_INT_MAX};
 use crate::property::id;
 use crate::{ReasonCode, UserProperties};
 
-/// Bytes of all User Properties of one list, as encoded (spec/hivemq.md 9.1).
+/// Limit on the encoded size of all User Properties in one list.
 const USER_PROPERTIES_LEN_MAX: usize = 5 * 1024 * 1024;
 
-/// What a packet does with each of its properties.
+/// Decodes the properties of one packet type.
 pub(super) trait ReadProperties: Default {
     /// Reads the value of property `id`, or refuses it with [`not_allowed`].
     fn read_one(&mut self, id: u8, values: &mut Values) -> Result<(), DecodeError>;
@@ -26,7 +27,7 @@ pub(super) trait WriteProperties {
     fn write<S: Sink>(&self, out: &mut S);
 }
 
-/// Reads a Property Length and what it spans.
+/// Reads a Property Length and the properties.
 pub(super) fn read<P: ReadProperties>(reader: &mut Reader) -> Result<P, DecodeError> {
     let mut properties = P::default();
     let len = usize::try_from(reader.var_int()?).unwrap_or(usize::MAX);
@@ -45,7 +46,7 @@ pub(super) fn read<P: ReadProperties>(reader: &mut Reader) -> Result<P, DecodeEr
 pub(super) fn write<P: WriteProperties, S: Sink>(properties: &P, out: &mut S) {
     let mut counter = Counter::default();
     properties.write(&mut counter);
-    // A longer list makes the packet longer than a packet can be, and `encode` writes none of it.
+    // A longer list exceeds the maximum packet size, so `encode` does not write the packet.
     out.var_int(u32::try_from(counter.len()).unwrap_or(VAR_INT_MAX));
     properties.write(out);
 }
@@ -57,12 +58,12 @@ pub(super) fn are_empty<P: WriteProperties>(properties: &P) -> bool {
     counter.len() == 0
 }
 
-/// An identifier that MQTT 5 does not know, or not for this packet [MQTT 5 section 2.2.2.2].
+/// The error for a property that is unknown or not allowed in this packet [MQTT 5 section 2.2.2.2].
 pub(super) fn not_allowed() -> DecodeError {
     DecodeError::Malformed("property is unknown or not allowed in this packet")
 }
 
-/// Reads values into slots that are still empty.
+/// Reads property values, refusing duplicates.
 pub(super) struct Values {
     reader: Reader,
     user_properties_len: usize,
@@ -147,7 +148,7 @@ impl Values {
     }
 }
 
-/// Puts a value where none is yet.
+/// Stores a property's value, refusing a duplicate.
 pub(super) fn fill<T>(slot: &mut Option<T>, value: T) -> Result<(), DecodeError> {
     match slot.replace(value) {
         None => Ok(()),
@@ -225,7 +226,7 @@ impl ReadProperties for AckProperties {
     }
 }
 
-/// The same, lent by the packet that is written.
+/// A borrowed form of `AckProperties`, for writing.
 pub(super) struct AckPropertiesRef<'a> {
     pub(super) reason_string: Option<&'a ByteString>,
     pub(super) user_properties: &'a UserProperties,

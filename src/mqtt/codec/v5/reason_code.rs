@@ -4,7 +4,8 @@ use crate::ReasonCode::{self, *};
 use crate::codec::DecodeError;
 use crate::codec::reader::Reader;
 
-/// Reads a Reason Code: one that MQTT 5 does not know is malformed, one of another packet a protocol error.
+/// Reads a Reason Code. An unknown code is malformed, and a code of another packet type is a
+/// protocol error.
 pub(super) fn read(allowed: fn(ReasonCode) -> bool, reader: &mut Reader) -> Result<ReasonCode, DecodeError> {
     let code = ReasonCode::from_byte(reader.u8()?).ok_or(DecodeError::Malformed("unknown reason code"))?;
     if allowed(code) { Ok(code) } else { Err(DecodeError::Protocol("reason code not allowed in this packet")) }
@@ -117,7 +118,8 @@ pub(super) fn of_disconnect(code: ReasonCode) -> bool {
         )
 }
 
-/// Whether a client may send the code in a DISCONNECT (MQTT 5 table 3-10). The decoder serves both directions; the session asks.
+/// Whether a client may send the code in a DISCONNECT (MQTT 5 table 3-10). The session checks this,
+/// because the decoder handles both directions.
 pub fn disconnect_code_from_client(code: ReasonCode) -> bool {
     matches!(
         code,

@@ -1,5 +1,5 @@
-//! What the claims of a token must be (RFC 7519 section 4.1), once its signature is proved. A claim of the wrong type is never an absent
-//! one.
+//! Validates the claims of a token whose signature is verified (RFC 7519 section 4.1). A claim of
+//! the wrong type is never treated as absent.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::config::rbac::Substitutes;
 use crate::mqtt::ReasonCode;
 use crate::mqtt::codec::has_discouraged;
 
-/// What the issuer may tell a client of its own token.
+/// These reasons can be specific, because the client holds a validly signed token.
 const fn refusal(reason: &'static str) -> Refusal {
     Refusal { code: ReasonCode::NotAuthorized, reason }
 }
@@ -26,12 +26,12 @@ pub(super) const AUDIENCE: Refusal = refusal("Authentication failed because the 
 pub(super) const CLIENT: Refusal = refusal("Authentication failed because the token is for another client");
 pub(super) const USER_NAME: Refusal = refusal("Authentication failed because the user name in the token is not valid");
 
-/// What became of the claims.
+/// The result of valid claims.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Accepted {
-    /// The name that is proved.
+    /// The authenticated user name.
     pub(super) user_name: Option<ByteString>,
-    /// Wall clock, with the leeway; `None`: never.
+    /// Wall clock ms, including the leeway; `None` if the token never expires.
     pub(super) expires_at_ms: Option<u64>,
 }
 
@@ -42,10 +42,10 @@ pub(super) fn find<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a
     claims.get(&first.replace("~1", "/").replace("~0", "~"))?.pointer(rest)
 }
 
-/// Holds the claims against the settings and the client.
+/// Checks the claims against the settings and the client's request.
 ///
 /// # Errors
-/// What the client is refused for.
+/// The reason to refuse the client.
 pub(super) fn check(claims: &Map<String, Value>, settings: &JwtSettings, request: &Request) -> Result<Accepted, Refusal> {
     let expires_at_ms = check_dates(claims, settings, request.wall_ms)?;
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
@@ -70,7 +70,7 @@ pub(super) fn check(claims: &Map<String, Value>, settings: &JwtSettings, request
     Ok(Accepted { user_name: user_name(claims, settings, request)?, expires_at_ms })
 }
 
-/// When the token expires.
+/// Checks the token's validity period and returns its expiry.
 fn check_dates(claims: &Map<String, Value>, settings: &JwtSettings, now_ms: u64) -> Result<Option<u64>, Refusal> {
     let leeway_ms = u64::from(settings.leeway_s) * 1000;
     let date = |name: &str| claims.get(name).map(|value| date_ms(value).ok_or(DATES)).transpose();
@@ -80,7 +80,7 @@ fn check_dates(claims: &Map<String, Value>, settings: &JwtSettings, now_ms: u64)
         Some(at_ms) if at_ms <= now_ms => return Err(EXPIRED),
         _ => {}
     }
-    // One issued in the future is as little in force as one that says so.
+    // A token issued in the future is treated as not yet valid.
     for name in ["nbf", "iat"] {
         if date(name)?.is_some_and(|ms| ms > now_ms.saturating_add(leeway_ms)) {
             return Err(NOT_YET);
@@ -89,7 +89,8 @@ fn check_dates(claims: &Map<String, Value>, settings: &JwtSettings, now_ms: u64)
     Ok(expires_at_ms)
 }
 
-/// A NumericDate: seconds since the epoch, with a fraction or not, as milliseconds. What is out of range is the end of the range.
+/// Converts a NumericDate (seconds since the epoch, possibly fractional) to milliseconds,
+/// saturating.
 fn date_ms(value: &Value) -> Option<u64> {
     if let Some(seconds) = value.as_u64() {
         return Some(seconds.saturating_mul(1000));
@@ -100,7 +101,8 @@ fn date_ms(value: &Value) -> Option<u64> {
     Some(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// The name in the token outweighs the one that was sent. That one counts where the token has none, and a claim was to be equal to it.
+/// The token's user name takes precedence. The name in CONNECT is used only if the token has none
+/// and a claim was verified against it.
 fn user_name(claims: &Map<String, Value>, settings: &JwtSettings, request: &Request) -> Result<Option<ByteString>, Refusal> {
     match find(claims, &settings.user_name_claim) {
         Some(Value::String(name)) if !name.is_empty() && !has_discouraged(name) => Ok(Some(name.as_str().into())),

@@ -1,5 +1,5 @@
-//! Tokens of other programs, forged ones, and what their claims lead to. The keys and tokens of `fixtures/` are OpenSSL's and Python's
-//! (`make.py`), the one of RFC 7515 its own.
+//! Tests of JWT authentication with valid and forged tokens. The keys and tokens in the fixtures
+//! come from OpenSSL and Python (`make.py`), and one from RFC 7515.
 
 use std::path::Path;
 
@@ -38,7 +38,7 @@ fn settings() -> JwtSettings {
     JwtSettings::of(sources())
 }
 
-/// A token of `fixtures/tokens.txt`.
+/// A token from `config/jwt/fixtures/tokens.txt`.
 fn kept(name: &str) -> &'static str {
     TOKENS.lines().find_map(|line| line.split_once(' ').filter(|(found, _)| *found == name)).unwrap().1
 }
@@ -58,7 +58,7 @@ fn token(claims: &Value) -> String {
     signed(&json!({"alg": "HS256", "typ": "JWT"}), claims, SECRET.as_bytes())
 }
 
-/// In force for an hour.
+/// Valid for an hour.
 fn hour(mut claims: Value) -> String {
     claims.as_object_mut().unwrap().insert("exp".to_owned(), json!(NOW_S + 3600));
     token(&claims)
@@ -141,7 +141,7 @@ fn a_set_is_searched_by_the_name_of_the_key_and_as_a_whole_without_one() {
     for (kid, expected) in [(json!("shared"), Ok(())), (json!("rsa-1"), INVALID), (json!("x"), INVALID), (json!(7), INVALID)] {
         assert_eq!(outcome(&keys, &signed(&header(kid.clone()), &claims, SECRET.as_bytes())), expected, "{kid}");
     }
-    // A key without a name takes any.
+    // A key without an id matches any `kid`.
     assert_eq!(outcome(&secret(), &signed(&header(json!("x")), &claims, SECRET.as_bytes())), Ok(()));
 }
 
@@ -154,7 +154,8 @@ fn nobody_signs_with_nothing_or_with_a_public_key() {
         assert_eq!(outcome(&everything, &unsigned), INVALID, "{alg}");
         assert_eq!(outcome(&everything, &signed(&json!({"alg": alg}), &claims, b"")), INVALID, "{alg}");
     }
-    // Algorithm confusion: the public key, in each form in which it is around, as a secret of HS256.
+    // Algorithm confusion: the public key, in each form in which it is around, as a secret of
+    // HS256.
     for file in ["rsa.pem", "p256.pem", "ed25519.pem"] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../config/jwt/fixtures").join(file);
         let pem = std::fs::read(path).unwrap();
@@ -167,7 +168,7 @@ fn nobody_signs_with_nothing_or_with_a_public_key() {
             assert_eq!(outcome(&keys, &signed(&json!({"alg": "HS256"}), &claims, secret)), INVALID, "{file}");
         }
     }
-    // Whatever changes, the signature does not fit any more.
+    // Any change invalidates the signature.
     let good = hour(json!({"sub": "ann"}));
     assert_eq!(outcome(&secret(), &good), Ok(()));
     let parts: Vec<&str> = good.split('.').collect();
@@ -220,13 +221,13 @@ fn what_is_no_token_is_somebody_elses_or_refused_as_such() {
     }
     let nothing = Request { password: None, ..request("") };
     assert_eq!(finish(jwt.fallback().begin(&nothing, &String::new)).map(drop), Err(MISSING));
-    // By the method it is the data that counts.
+    // With an Authentication Method, the token is in the Authentication Data.
     assert!(jwt.serves("JWT") && !jwt.serves("SCRAM-SHA-256") && !Jwt::new(settings(), secret(), None).serves("JWT"));
     let enhanced = Request { method: Some("JWT".into()), data: request(&good).password, ..request("toor") };
     assert!(finish(jwt.begin(&enhanced, &String::new)).is_ok());
     let other = Request { method: Some("X".into()), ..request(&good) };
     assert!(matches!(jwt.begin(&other, &String::new), Answer::Pass));
-    // In the user name, which nobody is to see then.
+    // A token in the user name makes that name a secret.
     let in_name = Jwt::new(JwtSettings { token_from: TokenFrom::UserName, ..settings() }, secret(), None);
     let principal =
         finish(in_name.begin(&Request { user_name: Some(good.as_str().into()), ..request("") }, &String::new)).unwrap();
@@ -249,7 +250,7 @@ fn dates_are_numbers_and_clocks_may_differ_by_the_leeway() {
         (json!({"exp": 1e300}), Ok(())),
         (json!({"exp": u64::MAX}), Ok(())),
         (json!({}), Err(claims::NO_EXPIRY)),
-        // What is no number is not absent.
+        // A date that is not a number is an error, not an absent claim.
         (json!({"exp": (NOW_S + 1).to_string()}), Err(claims::DATES)),
         (json!({"exp": null}), Err(claims::DATES)),
         (json!({"exp": [NOW_S + 1]}), Err(claims::DATES)),
@@ -334,7 +335,7 @@ fn the_user_is_who_the_token_names_and_a_name_nobody_vouches_for_is_none() {
     }
 }
 
-/// A user `ann` with role `reader`; a role `writer` nobody has.
+/// A user `ann` with role `reader`, and an unused role `writer`.
 fn files() -> FileRbac {
     let role = |id: &str, permission: Value| {
         let permissions = claim::permissions(&json!([permission])).unwrap();
@@ -382,7 +383,7 @@ fn what_a_client_may_do_stands_in_its_token_or_in_the_roles_that_it_names() {
         (W::All, None, json!({"permissions": []}), ok("nnnnn nnn")),
         (W::Nothing, Some(files()), json!({"roles": ["writer", "offline_access"]}), ok("nnynn nnn")),
         (W::Nothing, Some(files()), json!({"roles": "reader"}), ok("nnnnn ynn")),
-        // A role nobody knows is not the same as no claim.
+        // An unknown role differs from a missing claim.
         (W::All, Some(files()), json!({"roles": ["unknown"]}), ok("nnnnn nnn")),
         (W::All, None, json!({"roles": ["writer"]}), ok("yyyyy yyy")),
         (W::Nothing, Some(files()), json!({"roles": ["reader"], "permissions": permissions}), ok("ynynn yyn")),

@@ -1,10 +1,12 @@
-//! JSON Web Tokens (RFC 7519): a client is who a signed token says it is, may do what the token says, and for as long as it says.
+//! Authentication with JSON Web Tokens (RFC 7519). A signed token gives a client its identity, its
+//! permissions and their expiry.
 //!
-//! The signatures are `ring`'s; the token is read here. Of the crates that do both, `jsonwebtoken` has left `ring` for two other libraries
-//! of cryptography, either of which would be a second one in this program, reads the clock itself, and its last version on `ring` takes a
-//! claim of the wrong type for an absent one (CVE-2026-25537).
+//! `ring` verifies signatures, and this module parses the token. The `jsonwebtoken` crate would add
+//! a second cryptography library and reads the clock itself. Its last version based on `ring`
+//! treats a claim of the wrong type as absent (CVE-2026-25537).
 //!
-//! What a signature may be follows from the keys, never from the token alone: `none` is no algorithm, and a public key is never a secret.
+//! The configured keys determine the allowed algorithms, never the token alone. `none` is rejected,
+//! and a public key is never used as an HMAC secret.
 
 mod claims;
 mod token;
@@ -37,11 +39,11 @@ pub struct Jwt(Arc<Inner>);
 struct Inner {
     settings: JwtSettings,
     keys: RwLock<Arc<Keys>>,
-    /// Where roles and the users of `FILE_RBAC` are.
+    /// The source of named roles, and of the users for `FILE_RBAC`.
     rbac: Option<FileRbac>,
 }
 
-/// The keys, and whether a signature is looked at in no time.
+/// The keys. `quick` means that all are HMAC secrets, which are cheap enough to verify inline.
 struct Keys {
     keys: Vec<Key>,
     quick: bool,
@@ -54,7 +56,7 @@ impl Keys {
     }
 }
 
-/// Whether a text has the shape of a token: whoever logs it gives it away.
+/// Whether a text looks like a token, and therefore must not be logged.
 pub fn is_token(text: &str) -> bool {
     text.len() <= token::TOKEN_LEN_MAX && text.contains('.') && Token::parse(&Bytes::copy_from_slice(text.as_bytes())).is_some()
 }
@@ -64,7 +66,7 @@ impl Jwt {
         Self(Arc::new(Inner { settings, keys: RwLock::new(Arc::new(Keys::new(keys))), rbac }))
     }
 
-    /// Puts other keys in the place of those there were. Clients that are connected keep what they have.
+    /// Replaces the keys. Connected clients keep their permissions.
     pub fn replace(&self, keys: Vec<Key>) {
         *self.0.keys.write() = Arc::new(Keys::new(keys));
     }
@@ -73,17 +75,18 @@ impl Jwt {
         &self.0.settings
     }
 
-    /// Names of the keys that have one.
+    /// The ids of the keys that have one.
     pub fn key_names(&self) -> Vec<String> {
         self.0.keys.read().keys.iter().filter_map(|key| key.id.clone()).collect()
     }
 
-    /// Refuses who has brought no token, to stand behind all authenticators where no other one asks for passwords.
+    /// An authenticator that refuses clients without a token. It goes last in a chain that has no
+    /// password authenticator.
     pub fn fallback(&self) -> impl Authenticator + use<> {
         Fallback(self.clone())
     }
 
-    /// What is in the token's place.
+    /// The content of the field that should hold the token.
     fn presented(&self, request: &Request) -> Option<Bytes> {
         match (&request.method, self.0.settings.token_from) {
             (Some(_), _) => request.data.clone(),
@@ -92,7 +95,7 @@ impl Jwt {
         }
     }
 
-    /// Takes some 100 microseconds, with a public key.
+    /// Verifies a token. With a public key this takes roughly 100 microseconds.
     fn authenticate(&self, keys: &Keys, token: &Token, request: &Request) -> Answer {
         let Some(claims) = token.claims(&keys.keys, &self.0.settings.algorithms) else {
             return Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS));
@@ -103,7 +106,7 @@ impl Jwt {
         }
     }
 
-    /// Who the client is by claims that are proved.
+    /// Builds the principal from verified claims.
     fn principal(&self, claims: &Map<String, Value>, request: &Request) -> Result<Principal, Refusal> {
         let settings = &self.0.settings;
         let accepted = claims::check(claims, settings, request)?;
@@ -112,7 +115,7 @@ impl Jwt {
         Ok(if settings.token_from == TokenFrom::UserName { principal.hiding_the_claimed_name() } else { principal })
     }
 
-    /// What it may do; `None`: everything.
+    /// The client's roles; `None` allows everything.
     fn roles(
         &self,
         claims: &Map<String, Value>,
@@ -137,7 +140,7 @@ impl Jwt {
             roles.push(Arc::new(Role { id: bytestring::ByteString::new(), permissions }));
         }
         if let Some((rbac, names)) = named {
-            // Issuers put roles of other systems into the same claim.
+            // Ignore unknown roles, because issuers put other systems' roles in the same claim.
             roles.extend(role_names(names)?.into_iter().filter_map(|name| rbac.role(name)));
         }
         Ok(Some(roles.into()))
@@ -159,7 +162,7 @@ impl Authenticator for Jwt {
         }
         let presented = self.presented(request);
         let Some(token) = presented.as_ref().and_then(Token::parse) else {
-            // A password, for somebody else.
+            // Without a method, this may be a password for another authenticator.
             return if request.method.is_some() { refuse_presented(presented.as_ref()) } else { Answer::Pass };
         };
         let keys = Arc::clone(&self.0.keys.read());
@@ -191,7 +194,7 @@ impl Authenticator for Fallback {
     }
 }
 
-/// Refuses what is no token.
+/// Refuses a missing or malformed token.
 fn refuse_presented(presented: Option<&Bytes>) -> Answer {
     let missing = presented.is_none_or(Bytes::is_empty);
     Answer::Decided(Verdict::Refuse(if missing { MISSING } else { MALFORMED }))

@@ -9,13 +9,13 @@ use serde_json::{Map, Value};
 
 use crate::config::jwt::{Algorithm, Key, Material};
 
-/// A longer one is none, bytes.
+/// Maximum length of a token in bytes.
 pub(super) const TOKEN_LEN_MAX: usize = 16 * 1024;
 
-/// A token whose signature nobody has looked at.
+/// A parsed token whose signature is not yet verified.
 pub(super) struct Token {
     header: Map<String, Value>,
-    /// `header.payload`, as they came.
+    /// `header.payload`, exactly as received.
     signed: Bytes,
     /// Where in `signed` the payload begins.
     payload_at: usize,
@@ -23,7 +23,7 @@ pub(super) struct Token {
 }
 
 impl Token {
-    /// `None`: it is something else.
+    /// Returns `None` if the text is not a token.
     pub(super) fn parse(text: &Bytes) -> Option<Self> {
         if text.len() > TOKEN_LEN_MAX {
             return None;
@@ -35,7 +35,7 @@ impl Token {
         }
         let header = object(text.get(..first)?)?;
         let signature = URL_SAFE_NO_PAD.decode(text.get(second + 1..)?).ok()?;
-        // Looked into only once the signature fits.
+        // The payload is decoded only after the signature is verified.
         let payload = text.get(first + 1..second)?;
         if payload.is_empty() || !payload.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')) {
             return None;
@@ -43,9 +43,10 @@ impl Token {
         Some(Self { header, signed: text.slice(..second), payload_at: first + 1, signature })
     }
 
-    /// The claims, where one of the keys has signed them by an algorithm that is its own and allowed.
+    /// Returns the claims if one of the keys signed them, with an algorithm that is allowed and
+    /// matches that key.
     pub(super) fn claims(&self, keys: &[Key], allowed: &[Algorithm]) -> Option<Map<String, Value>> {
-        // RFC 7515 section 4.1.11: what must be understood and is not.
+        // RFC 7515 section 4.1.11: no critical extension is supported.
         if self.header.contains_key("crit") {
             return None;
         }
@@ -89,7 +90,7 @@ fn verify(key: &Material, algorithm: Algorithm, signed: &[u8], signature: &[u8])
         (Material::P256(point), A::Es256) => public(&sig::ECDSA_P256_SHA256_FIXED, point),
         (Material::P384(point), A::Es384) => public(&sig::ECDSA_P384_SHA384_FIXED, point),
         (Material::Ed25519(key), A::EdDsa) => public(&sig::ED25519, key),
-        // A signature of another kind than the key's is none.
+        // The algorithm does not match the key type.
         (Material::Secret(_) | Material::Rsa { .. } | Material::P256(_) | Material::P384(_) | Material::Ed25519(_), _) => false,
     }
 }
