@@ -84,6 +84,7 @@ impl State {
     }
 
     fn create(&mut self, client: &ByteString, command: &ConnectCommand, window: u16) -> Vec<PacketId> {
+        debug_assert!(self.sessions.get(client).is_none(), "the previous session was removed");
         let mut session = Session {
             client: client.clone(),
             connection: Some(command.connection),
@@ -120,6 +121,7 @@ impl State {
             self.cancel_pending_will(client);
         }
         let Some(session) = self.sessions.get_mut(client) else { return Vec::new() };
+        debug_assert!(session.connection.is_none(), "the previous connection was ended");
         self.dirty.mark(RecordKey::Session(client.clone()));
         self.dirty.mark(RecordKey::QueueHead(client.clone()));
         self.due.change(session.expires_at_ms.take(), None, || DueKey::Session(client.clone()));

@@ -119,6 +119,7 @@ impl State {
     pub(super) fn end_connection(&mut self, scope: &mut Scope, client: &ByteString, ending: &Ending) {
         let Some(session) = self.sessions.get_mut(client) else { return };
         let Some(connection) = session.connection.take() else { return };
+        debug_assert!(session.expires_at_ms.is_none(), "a connected session has no expiry time");
         // DISCONNECT cannot extend a session whose expiry interval was 0
         // [MQTT 5 section 3.14.2.2.2].
         if let Some(interval_s) = ending.session_expiry_interval_s
@@ -166,6 +167,7 @@ impl State {
     /// [MQTT-3.1.2-8]. Queued messages are not reported as dropped.
     pub(super) fn remove_session(&mut self, scope: &mut Scope, client: &ByteString) {
         let Some(session) = self.sessions.remove(client) else { return };
+        debug_assert!(session.connection.is_none(), "a connection ends before its session");
         let pending_will = if session.will_due_ms.is_some() { session.will.as_ref() } else { None };
         self.due.change(session.will_due_ms, None, || DueKey::Will(client.clone()));
         self.due.change(session.expires_at_ms, None, || DueKey::Session(client.clone()));
@@ -216,6 +218,7 @@ impl State {
 
     fn forget_connection(&mut self, connection: ConnectionRef) {
         let key = (connection.node, connection.incarnation);
+        debug_assert!(self.connected.contains_key(&key), "every connection is counted");
         if let Some(count) = self.connected.get_mut(&key) {
             *count -= 1;
             if *count == 0 {

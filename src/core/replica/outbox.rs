@@ -71,5 +71,6 @@ impl State {
             self.dirty.gone(RecordKey::Outbox(position));
         }
         while self.to_retain.pop_front_if(|(position, _)| *position <= through).is_some() {}
+        debug_assert!(self.to_retain.len() <= self.outbox.len(), "`to_retain` is a subset of the outbox");
     }
 }

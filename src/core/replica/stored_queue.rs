@@ -86,6 +86,7 @@ impl Queue {
     pub(super) fn take(&mut self, index: usize) -> Option<Slot> {
         let entry = self.entries.remove(index)?;
         self.retained_count -= u32::from(entry.is_retained_origin());
+        debug_assert!(self.retained_count as usize <= self.entries.len(), "only queued entries are counted");
         self.unwatch_entry(&entry);
         // Release the memory of a queue that has shrunk.
         if self.entries.capacity() >= SPARE_MIN && self.entries.len() * 4 <= self.entries.capacity() {
@@ -141,6 +142,7 @@ impl Queue {
 
     /// Shields the first `count` entries from expiry and discarding.
     pub(super) fn shield(&mut self, count: usize) {
+        debug_assert_eq!(self.reserved_seq, 0, "a session's queue has no prefetch window");
         let before = self.shielded().min(self.entries.len());
         self.shielded = u32::try_from(count).unwrap_or(u32::MAX);
         let after = count.min(self.entries.len());
@@ -159,6 +161,7 @@ impl Queue {
     /// Protects exactly the entries up to `through`, including future ones. Only for shared queues,
     /// which do not use `shield`.
     pub(super) fn reserve(&mut self, through: u64) {
+        debug_assert_eq!(self.shielded, 0, "a shared queue has no shielded entries");
         let before = std::mem::replace(&mut self.reserved_seq, through);
         let end = |seq: u64| self.entries.partition_point(|entry| entry.seq() <= seq);
         for entry in self.entries.range(end(before.min(through))..end(before.max(through))) {
