@@ -16,6 +16,7 @@ mod enqueue;
 pub mod event;
 mod expiry;
 #[cfg(any(test, feature = "fuzzing"))]
+#[allow(clippy::cast_possible_truncation, clippy::panic, reason = "test code, also built for the fuzzer")]
 pub mod fuzz;
 mod group;
 pub mod ids;
@@ -54,6 +55,7 @@ mod queue_test;
 mod record_test;
 #[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code))]
+#[allow(clippy::unwrap_used, reason = "test code, also built for the fuzzer")]
 mod testing;
 
 pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
