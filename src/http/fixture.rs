@@ -1,4 +1,4 @@
-//! Health sources for the tests of this room.
+//! Health sources for tests.
 
 use super::health::{ClusterHealth, GroupHealth, HealthSource, ListenerHealth, LoadHealth, MqttHealth, NodeHealth, Waiting};
 
@@ -63,7 +63,7 @@ impl Fixture {
         }
     }
 
-    /// Waits for its cluster.
+    /// A node that is waiting for its cluster.
     pub(super) fn waiting() -> Self {
         let mut fixture = Self::ready();
         fixture.cluster.ready = false;
@@ -76,7 +76,7 @@ impl Fixture {
         Self { draining_since_ms: Some(1_756_377_700_000), ..Self::ready() }
     }
 
-    /// Every text is `text`.
+    /// Sets every text field to `text`.
     pub(super) fn named(text: &str) -> Self {
         let text = || text.to_owned();
         Self {

@@ -1,32 +1,35 @@
-//! What this room asks about the node's health; `broker` hands in what knows.
+//! The node health data that the HTTP endpoints report. The broker supplies it through
+//! [`HealthSource`].
 
 use serde::Serialize;
 
-/// Knows how the node is. Asked at each request: must be quick and must not wait.
+/// Reports the node's health. It is called on every request, so it must be fast and not block.
 pub trait HealthSource: Send + Sync + 'static {
     fn cluster(&self) -> ClusterHealth;
     fn mqtt(&self) -> MqttHealth;
-    /// Since when the node stops or drains, wall clock, ms: it serves what it has, but is not to be given more. `None`: it does not.
+    /// When the node began to stop or drain, in Unix ms. It then still serves its clients, but
+    /// should get no new ones. `None` in normal operation.
     fn draining_since_ms(&self) -> Option<u64>;
     fn load(&self) -> LoadHealth;
 }
 
-/// The way in for MQTT clients.
+/// The health of the MQTT listeners.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MqttHealth {
-    /// The configured listeners, also those that are not bound any more; none before they are.
+    /// The configured listeners, including stopped ones. Empty until they are bound.
     pub listeners: Vec<ListenerHealth>,
     pub waiting: Option<Waiting>,
 }
 
-/// How much the node has to do (spec/hivemq.md 9.10). It makes no node less ready: fewer nodes would have more to do.
+/// The node's overload state. It does not affect readiness, because taking a node out of service
+/// would add load to the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LoadHealth {
     /// 0 to 9.
     pub level: u8,
-    /// What it comes from, in words; `None` at level 0.
+    /// The cause in words, or `None` at level 0.
     pub cause: Option<&'static str>,
-    /// Since when it is this level, wall clock, ms.
+    /// When this level was reached, in Unix ms.
     pub since_ms: u64,
 }
 
@@ -35,20 +38,20 @@ pub struct LoadHealth {
 pub struct ClusterHealth {
     pub node_name: String,
     pub cluster_id: Option<String>,
-    /// The node is a member, has caught up, and every Raft group has a leader in reach.
+    /// The node is a member, has caught up, and can reach a leader of every Raft group.
     pub ready: bool,
-    /// What readiness waits for.
+    /// The condition that blocks readiness.
     pub waiting: Option<Waiting>,
     pub nodes: Vec<NodeHealth>,
     pub groups: Vec<GroupHealth>,
 }
 
-/// Something that is awaited.
+/// A condition that a component is waiting for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Waiting {
-    /// In words.
+    /// The condition in words.
     pub what: String,
-    /// Wall clock, ms since the epoch.
+    /// When the wait began, in Unix ms.
     pub since_ms: u64,
 }
 
@@ -65,7 +68,7 @@ pub struct NodeHealth {
 pub struct GroupHealth {
     /// `meta` or the shard's number.
     pub name: String,
-    /// Name of the leading node.
+    /// The leader's node name.
     pub leader: Option<String>,
     pub term: u64,
     pub last_log_index: u64,
@@ -77,15 +80,15 @@ pub struct GroupHealth {
 /// An MQTT listener.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListenerHealth {
-    /// `tcp-listener-1883`.
+    /// For example `tcp-listener-1883`.
     pub name: String,
     pub bind_address: String,
-    /// The port that is bound, where it is; else the configured one.
+    /// The bound port, or the configured one if the listener is not bound.
     pub port: u16,
     pub running: bool,
 }
 
-/// The status of a component (spec/hivemq.md 6.5). The node has no state between the two that clients would act on.
+/// The status of a component. There is no intermediate state that clients could act on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Status {
@@ -98,12 +101,12 @@ impl Status {
         if up { Self::Up } else { Self::Down }
     }
 
-    /// Up only where both are.
+    /// Up only if both are up.
     pub fn and(self, other: Self) -> Self {
         Self::of(self == Self::Up && other == Self::Up)
     }
 
-    /// The word in the JSON.
+    /// The status as it appears in JSON.
     pub fn text(self) -> &'static str {
         match self {
             Self::Up => "UP",
@@ -117,7 +120,8 @@ pub fn cluster_status(cluster: &ClusterHealth) -> Status {
     Status::of(cluster.ready)
 }
 
-/// The status of the MQTT component: nothing is awaited, every listener runs, and there is one.
+/// The status of the MQTT component. It is up if nothing is pending, there is at least one
+/// listener, and all listeners are running.
 pub fn mqtt_status(mqtt: &MqttHealth) -> Status {
     let MqttHealth { listeners, waiting } = mqtt;
     Status::of(waiting.is_none() && !listeners.is_empty() && listeners.iter().all(|listener| listener.running))

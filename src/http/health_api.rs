@@ -1,5 +1,7 @@
-//! The health API under `/api/v1/health` (spec/hivemq.md 6.5). HiveMQ's JSON is not known; this one has its statuses and codes, and
-//! tells what a node that is not ready waits for and since when.
+//! The health API under `/api/v1/health`.
+//!
+//! It uses HiveMQ's statuses and HTTP codes. HiveMQ's JSON layout is not known, so the body is our
+//! own. For a node that is not ready, it says what the node is waiting for and since when.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +24,7 @@ pub(super) fn configure(routes: &mut ServiceConfig) {
         .service(read_only("/api/v1/health/{component}", component));
 }
 
-/// The component of how much the node has to do.
+/// The name of the overload component.
 const OVERLOAD: &str = "overload-protection";
 
 /// A component, or the node as a whole.
@@ -38,19 +40,19 @@ struct Component<D> {
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct NodeDetails {
-    /// The node stops, or parts with its clients.
+    /// The node is stopping or draining.
     draining: bool,
-    /// Wall clock, ms since the epoch.
+    /// Unix time in ms.
     #[serde(skip_serializing_if = "Option::is_none")]
     draining_since_ms: Option<u64>,
 }
 
-/// What a component waits for.
+/// The condition that a component is waiting for.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct WaitingDetails<'a> {
     waiting_for: &'a str,
-    /// Wall clock, ms since the epoch.
+    /// Unix time in ms.
     waiting_since_ms: u64,
 }
 
@@ -67,7 +69,7 @@ struct LoadDetails {
     level: u8,
     #[serde(skip_serializing_if = "Option::is_none")]
     cause: Option<&'static str>,
-    /// Wall clock, ms since the epoch.
+    /// Unix time in ms.
     since_ms: u64,
 }
 
@@ -76,7 +78,7 @@ struct LoadDetails {
 struct ClusterDetails<'a> {
     node: &'a str,
     cluster_id: Option<&'a str>,
-    /// Nodes that are alive.
+    /// The number of live nodes.
     cluster_size: usize,
     cluster_nodes: Vec<ClusterNode<'a>>,
     groups_without_leader: Vec<&'a str>,
@@ -99,7 +101,7 @@ struct ListenerDetails<'a> {
     is_running: bool,
 }
 
-/// The whole and readiness are one: nothing beyond the cluster and the listeners decides whether clients may come.
+/// Serves both overall health and readiness, which are the same status.
 async fn overall(app: Data<App>) -> impl Responder {
     let source = app.health.as_ref();
     let draining_since_ms = source.draining_since_ms();
@@ -116,7 +118,8 @@ async fn overall(app: Data<App>) -> impl Responder {
     answer(whole.status, &whole)
 }
 
-/// UP as long as the process serves HTTP: a node that waits for its cluster must not be restarted for that.
+/// UP whenever the process serves HTTP, so that a node is not restarted while it waits for its
+/// cluster.
 async fn liveness() -> impl Responder {
     answer(Status::Up, &Component::<()> { status: Status::Up, details: None, components: None })
 }
@@ -136,7 +139,7 @@ async fn component(app: Data<App>, name: Path<String>) -> impl Responder {
     }
 }
 
-/// Whether the node is to be given clients.
+/// Whether the node should get new clients.
 pub(super) fn readiness(source: &dyn HealthSource) -> Status {
     let draining = source.draining_since_ms().is_some();
     health::cluster_status(&source.cluster()).and(health::mqtt_status(&source.mqtt())).and(Status::of(!draining))
@@ -173,13 +176,13 @@ fn mqtt_component(mqtt: &MqttHealth) -> serde_json::Value {
     value(&Component { status: health::mqtt_status(mqtt), details, components: Some(parts.collect()) })
 }
 
-/// UP whatever the level is: see [`LoadHealth`].
+/// UP at every level. See [`LoadHealth`].
 fn load_component(load: &LoadHealth) -> serde_json::Value {
     let LoadHealth { level, cause, since_ms } = load.clone();
     value(&Component { status: Status::Up, details: Some(LoadDetails { level, cause, since_ms }), components: None })
 }
 
-/// These types always make JSON; null is what would show if not.
+/// Serializing these types cannot fail. If it did, the result would be null.
 fn value(part: &impl Serialize) -> serde_json::Value {
     serde_json::to_value(part).unwrap_or_default()
 }

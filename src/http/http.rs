@@ -1,5 +1,7 @@
-//! The HTTP server: `/metrics`, the health API and the status page at `/`, or of these the metrics or health alone. It changes nothing and
-//! tells no secrets, but knows no users either: the configuration decides which address it listens on.
+//! The HTTP server for `/metrics`, the health API and the status page at `/`.
+//!
+//! A listener serves all of them, only metrics, or only health. The server is read-only and exposes
+//! no secrets. It has no authentication, so access depends on the configured bind address.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,26 +19,26 @@ use super::{health_api, status_page};
 use crate::telemetry::metrics::CONTENT_TYPE as METRICS_CONTENT_TYPE;
 use crate::telemetry::{Metrics, Sampled};
 
-/// What the handlers know.
+/// State shared by the handlers.
 pub(super) struct App {
     pub(super) metrics: Arc<Metrics>,
     pub(super) sampled: Arc<dyn Sampled + Send + Sync>,
     pub(super) health: Arc<dyn HealthSource>,
 }
 
-/// What a listener serves.
+/// The endpoints that a listener serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Surface {
     All,
-    /// The health API alone.
+    /// Only the health API.
     Health,
-    /// Metrics alone, at a path and, as HiveMQ's charts and everybody else expect them, at `/` and `/metrics` (spec/hivemq.md 5.3).
+    /// Only metrics: at `path`, at `/metrics`, and at `/`, where HiveMQ's Helm charts scrape.
     Metrics {
         path: String,
     },
 }
 
-/// Why the HTTP server does not run; the operator's to mend.
+/// The HTTP server could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     #[error(
@@ -44,7 +46,7 @@ pub enum HttpError {
         address.ip(), address.port()
     )]
     Bind {
-        /// Of `config.xml`.
+        /// The `config.xml` element that configures the listener.
         element: &'static str,
         address: SocketAddr,
         #[source]
@@ -52,17 +54,17 @@ pub enum HttpError {
     },
 }
 
-/// A running HTTP server. Dropping the handle lets it run on.
+/// A running HTTP server. Dropping the handle does not stop it.
 #[derive(Debug)]
 pub struct HttpHandle {
-    /// Where it listens; tells the port where 0 was asked for.
+    /// The bound address, with the actual port if port 0 was requested.
     pub local_addr: SocketAddr,
     pub surface: Surface,
     server: ServerHandle,
 }
 
 impl HttpHandle {
-    /// Closes the listener, finishes the requests that are being answered (at most a second), ends the server's thread.
+    /// Closes the listener, gives running requests up to a second, and ends the server's thread.
     pub async fn stop(&self) {
         self.server.stop(true).await;
     }
@@ -73,8 +75,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const SHUTDOWN_TIMEOUT_S: u64 = 1;
 const BACKLOG: u32 = 1024;
 
-/// Starts a server on one address, on a thread of its own, so that a scrape never waits for clients nor they for it. Must be called
-/// inside an actix `System`. Connections beyond `connections_max` wait to be accepted.
+/// Starts a server on its own thread, so that scrapes and MQTT clients never wait for each other.
+/// Must be called inside an actix `System`. Connections beyond `connections_max` wait to be
+/// accepted.
 #[allow(clippy::unused_async, reason = "being async it cannot be called outside a runtime, where it would panic")]
 pub async fn serve(
     addr: SocketAddr,
@@ -93,7 +96,8 @@ pub async fn serve(
             .workers(1)
             .backlog(BACKLOG)
             .max_connections(connections_max)
-            // Only a connection's first request has a time limit: those that stop within a second one would keep probes out for good.
+            // Only the first request on a connection has a timeout. With keep-alive, clients that
+            // stall in a second request could lock out probes indefinitely.
             .keep_alive(KeepAlive::Disabled)
             .client_request_timeout(REQUEST_TIMEOUT)
             .shutdown_timeout(SHUTDOWN_TIMEOUT_S)
@@ -111,7 +115,7 @@ pub async fn serve(
     Ok(HttpHandle { local_addr, surface, server: handle })
 }
 
-/// The routes of a surface; what is not among them is 404, other methods are 405.
+/// Adds the routes of a surface. Other paths get 404, and other methods 405.
 pub(super) fn configure(routes: &mut ServiceConfig, surface: &Surface) {
     match surface {
         Surface::All => {
@@ -141,7 +145,8 @@ async fn metrics(app: Data<App>) -> HttpResponse {
     HttpResponse::Ok().insert_header((CONTENT_TYPE, METRICS_CONTENT_TYPE)).body(app.metrics.scrape(app.sampled.as_ref()))
 }
 
-/// The status page for browsers; for everybody else metrics, because HiveMQ's charts scrape `/` (spec/hivemq.md 5.3).
+/// Serves the status page to browsers, and metrics otherwise, because HiveMQ's Helm charts scrape
+/// `/`.
 async fn root(request: HttpRequest, app: Data<App>) -> HttpResponse {
     if !asks_for_html(request.headers()) {
         return metrics(app).await;

@@ -11,7 +11,7 @@ use super::*;
 use crate::fixture::Fixture;
 use crate::{LoadHealth, MqttHealth, Waiting};
 
-/// Sets a gauge when it is asked, so that tests see that it was.
+/// Sets a gauge when sampled, so that tests can detect the sampling.
 struct Nodes;
 
 impl Sampled for Nodes {
@@ -89,7 +89,7 @@ async fn statuses_and_codes_follow_what_is_ready() {
         (unbound(), [false, false, true, false]),
         (without_listener(), [false, false, true, false]),
         (undeclared(), [false, false, true, false]),
-        // Fewer nodes would have more to do.
+        // Overload does not affect readiness.
         (overloaded(), [true, true, true, true]),
         (Fixture::draining(), [false, false, true, true]),
     ];
@@ -100,7 +100,7 @@ async fn statuses_and_codes_follow_what_is_ready() {
             assert_eq!(code, if up { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, "row {row} {path}");
             assert_eq!(body["status"], if up { "UP" } else { "DOWN" }, "row {row} {path}");
         }
-        // A node that is not ready is alive all the same.
+        // A node that is not ready is still live.
         let (code, body) = get_json(fixture, "/api/v1/health/liveness").await;
         assert_eq!((code, body), (StatusCode::OK, serde_json::json!({ "status": "UP" })), "row {row}");
     }

@@ -1,4 +1,4 @@
-//! Ways into the process other than MQTT. Here: one HTTP server for metrics, health and a status page.
+//! The HTTP server for metrics, health and the status page.
 
 #![cfg_attr(
     test,

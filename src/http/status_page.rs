@@ -1,5 +1,5 @@
-//! The status page: one HTML document without script and without anything from elsewhere. Every text that comes from outside this
-//! file goes through [`Escaped`].
+//! The status page: one HTML document without scripts or external resources. All text from outside
+//! this file goes through [`Escaped`].
 
 use std::fmt::{self, Display, Formatter, Write};
 
@@ -138,7 +138,7 @@ fn close_table(page: &mut String) {
     page.push_str("</tbody></table></section>\n");
 }
 
-/// Text as HTML, in content as well as in quoted attributes.
+/// Escapes text for HTML content and quoted attributes.
 struct Escaped<'a>(&'a str);
 
 impl Display for Escaped<'_> {
@@ -169,7 +169,7 @@ impl Display for Badge {
     }
 }
 
-/// A number with its digits in groups of three.
+/// Formats a number with thousands separators.
 struct Grouped(i64);
 
 impl Display for Grouped {
@@ -188,7 +188,7 @@ impl Display for Grouped {
     }
 }
 
-/// A moment, ms since the epoch, as `2025-08-28 10:40:00 UTC`.
+/// Formats Unix ms as `2025-08-28 10:40:00 UTC`.
 fn utc(ms: u64) -> String {
     format!("{} UTC", Utc::of(ms / 1000).for_log())
 }
@@ -207,7 +207,8 @@ mod tests {
         let page = render(&Metrics::new().unwrap(), &fixture);
         assert!(!page.contains("<script"));
         assert!(!page.contains("alert('"));
-        // Node name twice, listener name and address, member name and address, group, leader, voters, cluster id, what is awaited.
+        // Node name twice, listener name and address, member name and address, group, leader,
+        // voters, cluster id, and the awaited condition.
         assert_eq!(page.matches("&lt;script&gt;alert(&#39;&quot;&amp;&#39;)&lt;/script&gt;").count(), 11);
     }
 

@@ -1,7 +1,7 @@
-//! Reads all of a stopped node's data and tells what is damaged. The data itself is not touched.
+//! Reads all data of a stopped node and reports damage, without modifying the data.
 //!
-//! The engine writes wherever it opens, so it opens a second directory: tables, which never change, are there as hard links where the
-//! file system can, everything else as copies.
+//! The engine writes to any directory that it opens, so it opens a scratch copy. Tables are
+//! immutable and are hard-linked where the file system allows. All other files are copied.
 
 use std::fs;
 use std::io;
@@ -17,27 +17,28 @@ use super::stats::Health;
 use super::store::read_mark;
 use super::{Identity, StorageError};
 
-/// Damaged places told of one part; of more their number alone.
+/// Findings listed per log or state. Further ones are only counted.
 const FINDINGS_MAX: usize = 20;
 /// Entries read at a time.
 const ENTRIES: u64 = 64;
 
-/// What was found.
+/// The result of a check.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
-    /// Who the directory belongs to, where that can be read.
+    /// The directory's identity, if it is readable.
     pub identity: Option<Identity>,
-    /// The names of the other members, where the node wrote them down.
+    /// The names of the other members, if the node stored them.
     pub others: Option<Vec<String>>,
-    /// Closed cleanly; else the end of the data is held against the file `flushed`.
+    /// Whether the directory was closed cleanly. If not, the end of the log is checked against the
+    /// file `flushed`.
     pub closed: bool,
     /// By group: `meta`, then the shards.
     pub groups: Vec<GroupReport>,
-    /// What is damaged, file and place first.
+    /// One message per finding, starting with the file and position.
     pub damage: Vec<String>,
 }
 
-/// What one group has.
+/// The contents of one group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct GroupReport {
     /// Readable entries of its log.
@@ -46,8 +47,8 @@ pub struct GroupReport {
     pub records: u64,
 }
 
-/// Checks the directory; an error is one of looking, damage is in the report. `scratch` is where the second directory may be: the first place
-/// that can be written to is taken.
+/// Checks the directory. Damage goes into the report, and an error means that the check could not
+/// run. The scratch copy is made in the first writable directory of `scratch`.
 pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
     let _directory = Directory::inspect_node(path)?;
     let mut report = Report::default();
@@ -102,7 +103,7 @@ fn check_log(logs: &FileLogs, group: u16, found: &mut Findings<'_>) {
         let to = last.min(next + ENTRIES - 1);
         match log.read(next..=to) {
             Ok(read) => entries += read.len() as u64,
-            // One by one, for each that is damaged to be named.
+            // Retry one by one, to name each damaged entry.
             Err(_) => {
                 for index in next..=to {
                     match log.read(index..=index) {
@@ -125,7 +126,7 @@ fn check_state(states: &FileStates, group: u16, found: &mut Findings<'_>) {
     found.report.groups[usize::from(group)].records = records;
 }
 
-/// As the rest of the report has it.
+/// The group's name as the rest of the report prints it.
 fn group_name(group: u16) -> String {
     group.checked_sub(1).map_or_else(|| "meta".to_owned(), |shard| format!("shard {shard}"))
 }
@@ -163,7 +164,7 @@ impl Findings<'_> {
     }
 }
 
-/// The second directory; removed when dropped.
+/// The scratch copy, which is removed on drop.
 struct Copy {
     path: PathBuf,
 }
@@ -198,7 +199,7 @@ impl Drop for Copy {
     }
 }
 
-/// What is not there is for the check to tell.
+/// Copies a folder. A missing source is left for the check to report.
 fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     let entries = match fs::read_dir(from) {

@@ -3,7 +3,8 @@ use bytes::Bytes;
 use super::*;
 use crate::{Mode, Storage};
 
-/// Group 1 has 60 entries, group 2's state 60 records; in tables and closed, or in journals as a crash leaves them.
+/// Writes 60 entries to group 1 and 60 records to group 2. They are in tables after a clean close,
+/// or in journals as after a crash.
 fn filled(path: &Path, in_tables: bool) {
     let running = tempfile::tempdir().unwrap();
     let storage = Storage::open(running.path(), Mode::File, "node-1", 2, 1000).unwrap();
@@ -52,7 +53,7 @@ fn flip(path: &Path, pattern: &[u8]) {
     let mut bytes = fs::read(path).unwrap();
     let at = bytes.windows(pattern.len()).position(|window| window == pattern).unwrap();
     bytes[at] ^= 0x20;
-    // A new file: the old one may be linked.
+    // Write a new file, because the old one may be hard-linked.
     fs::remove_file(path).unwrap();
     fs::write(path, bytes).unwrap();
 }
@@ -92,7 +93,7 @@ fn all_damaged_entries_and_records_of_tables_are_told() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     filled(&data, true);
-    // Through the engine: two values under keys they were not sealed for.
+    // Use the engine to put two values under keys that they were not sealed for.
     let foreign = |database: &str, name: &str, keys: &[&[u8]]| {
         let db = fjall::Database::builder(data.join(database)).open().unwrap();
         let keyspace = db.keyspace(name, Default::default).unwrap();

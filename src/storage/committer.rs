@@ -1,8 +1,11 @@
-//! The one thread that writes the Raft logs of all groups.
+//! The single thread that writes the Raft logs of all groups.
 //!
-//! Groups put what they want to write on one list. The committer takes all there is, writes it as one batch, flushes once, and then tells
-//! everybody in order; meanwhile the list fills again, and for longer where the processor is short (`pacing`). Later operations on a key replace earlier ones within the batch, for the engine
-//! leaves open which of two writes of a key in one batch wins.
+//! Groups add their changes to one list. The committer takes the whole list, writes it as one
+//! batch, flushes once, and notifies the callers in order. Meanwhile the list fills again, for
+//! longer if the CPU is busy (`pacing`).
+//!
+//! Within a batch, a later operation on a key replaces an earlier one, because the engine does not
+//! define which of two writes to a key wins.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -25,14 +28,16 @@ use super::pacing::Pacing;
 use super::record::seal;
 use super::stats::Health;
 
-/// Latest entries kept in memory once they are written, shared evenly by the groups, and the most for one of them. Who replicates keeps what is
-/// being sent decoded (`cluster::raft`), and the engine has in memory what it wrote last: this is for what comes between.
+/// Memory for recent entries that are already written: the total, shared evenly by the groups, and
+/// the limit per group. It can be small, because `cluster::raft` caches the entries being
+/// replicated and the engine caches its latest writes.
 const TAILS_BYTES_MAX: usize = 1024 * 1024;
 const TAIL_BYTES_MAX: usize = 512 * 1024;
-/// A purge can be long: keys written in one batch.
+/// Maximum keys per batch. A long purge is split into several batches.
 const BATCH_KEYS_MAX: usize = 16_384;
 
-/// Keys: `group u16 BE | index u64 BE` for entries; `0xFFFF | kind u8 | group u16 BE` for votes and purge marks; groups stay below 0xFFFF.
+/// An entry's key is `group u16 BE | index u64 BE`. Votes and purge marks use
+/// `0xFFFF | kind u8 | group u16 BE`. Group ids are below 0xFFFF.
 pub(super) type Key = SmallVec<[u8; 10]>;
 
 pub(super) fn entry_key(group: u16, index: u64) -> Key {
@@ -47,7 +52,7 @@ pub(super) fn purged_key(group: u16) -> Key {
     [0xFF, 0xFF, b'p'].into_iter().chain(group.to_be_bytes()).collect()
 }
 
-/// Number of the last batch; written with each, one more each time.
+/// Holds the number of the last batch. Every batch increments it.
 pub(super) const BATCH_NUMBER_KEY: &[u8] = &[0xFF, 0xFF, b'n'];
 
 /// One group, shared by its handles and the committer.
@@ -63,7 +68,7 @@ pub(super) enum Change {
         epoch: u64,
         flushed: Flushed,
     },
-    /// Removes the keys from the last to the first: interrupted, the rest is still contiguous.
+    /// Removes keys from last to first, so that the log stays contiguous if this is interrupted.
     Truncate {
         removed: std::ops::Range<u64>,
         done: Done,
@@ -78,7 +83,7 @@ pub(super) enum Change {
         vote: Bytes,
         done: Done,
     },
-    /// A batch with its number only.
+    /// Forces a batch, even if it holds only the batch number.
     Number {
         done: Done,
     },
@@ -86,7 +91,7 @@ pub(super) enum Change {
 
 pub(super) type Done = SyncSender<Result<(), StorageError>>;
 
-/// Where a blocked caller waits.
+/// A channel on which a caller waits for its change.
 pub(super) fn done() -> (Done, Receiver<Result<(), StorageError>>) {
     sync_channel(1)
 }
@@ -97,37 +102,37 @@ pub(super) struct LogEngine {
     pub(super) keyspace: Keyspace,
 }
 
-/// When a change is to be written.
+/// When a change must be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
     Now,
-    /// With the next that is urgent, and after `SOON` at the latest.
+    /// With the next urgent change, or after `SOON` at the latest.
     Soon,
 }
 
 #[derive(Default)]
 struct Pending {
     changes: Vec<(Arc<Group>, Change)>,
-    /// When the first that is urgent came.
+    /// When the first urgent change arrived.
     since: Option<Instant>,
-    /// When those that are not are to be written.
+    /// The deadline of the non-urgent changes.
     due: Option<Instant>,
     stopped: bool,
 }
 
 impl Pending {
-    /// Until when nothing need be written; `None` where nothing is there at all.
+    /// When the next write is due, or `None` if nothing is pending.
     fn may_rest_until(&self, now: Instant) -> Option<Instant> {
         if self.since.is_some() || self.stopped { Some(now) } else { self.due }
     }
 }
 
-/// What there is to write.
+/// The changes for one write.
 struct Taken {
     changes: Vec<(Arc<Group>, Change)>,
-    /// How long the first that is urgent lay there, where the committer was asleep.
+    /// How long the first urgent change waited, if the committer was asleep.
     late: Option<Duration>,
-    /// `Shared::soon` then.
+    /// `Shared::soon` when the changes were taken.
     soon: u64,
 }
 
@@ -135,12 +140,13 @@ struct Taken {
 pub(super) struct Shared {
     pub(super) dir: PathBuf,
     pub(super) health: Arc<Health>,
-    /// `None` after the close: handles that outlive the storage do not keep the database open.
+    /// `None` after closing, so that handles that outlive the storage do not keep the database
+    /// open.
     pub(super) engine: RwLock<Option<LogEngine>>,
     tail_bytes_max: usize,
     pending: Mutex<Pending>,
     wake: Condvar,
-    /// Changes that were not urgent, and how many of them are flushed.
+    /// The number of non-urgent changes submitted, and the number flushed.
     soon: AtomicU64,
     soon_flushed: AtomicU64,
     #[cfg(test)]
@@ -163,7 +169,8 @@ impl Shared {
         }
     }
 
-    /// Called with the group's lock held, so that the list has the order in which the index changed.
+    /// Call this with the group's lock held, so that changes are listed in the order in which they
+    /// changed the index.
     pub(super) fn submit(&self, group: &Arc<Group>, change: Change, urgency: Urgency) -> Result<(), StorageError> {
         let mut pending = self.pending.lock();
         if pending.stopped {
@@ -190,12 +197,12 @@ impl Shared {
         Ok(())
     }
 
-    /// Whether all changes that were not urgent are flushed.
+    /// Whether all non-urgent changes are flushed.
     pub(super) fn is_all_written(&self) -> bool {
         self.soon_flushed.load(Ordering::Acquire) == self.soon.load(Ordering::Acquire)
     }
 
-    /// Has all written that was submitted, and waits for it.
+    /// Writes all submitted changes and waits for the flush.
     pub(super) fn write_now(&self, group: &Arc<Group>) -> Result<(), StorageError> {
         let (done, wait) = done();
         self.submit(group, Change::Number { done }, Urgency::Now)?;
@@ -212,7 +219,8 @@ impl Shared {
         self.engine.read().clone().ok_or_else(closed)
     }
 
-    /// All there is, once something is to be written; `None` where that takes longer than `patience`. Nothing: stopped.
+    /// Takes all pending changes once a write is due. Returns `None` on timeout. An empty list
+    /// means that the committer was stopped.
     fn take(&self, patience: Option<Duration>) -> Option<Taken> {
         let began = Instant::now();
         let until = patience.map(|patience| began + patience);
@@ -247,7 +255,8 @@ pub(super) fn closed() -> StorageError {
     StorageError::Poisoned("it was closed".into())
 }
 
-/// Body of the thread. Ends when stopped and nothing is pending, and closes the database; returns the number of the last batch.
+/// The committer thread. Once it is stopped and nothing is pending, it closes the database and
+/// returns the number of the last batch.
 pub(super) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark) -> u64 {
     let _close = CloseOnExit(shared);
     let mut pacing = Pacing::default();
@@ -287,7 +296,7 @@ pub(super) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark)
     }
 }
 
-/// However the thread ends, nobody waits for it in vain.
+/// Fails all waiting callers when the thread ends, even by a panic.
 struct CloseOnExit<'a>(&'a Shared);
 
 impl Drop for CloseOnExit<'_> {
@@ -325,7 +334,8 @@ fn write(
                 }
             }
             Change::Purge { removed, through, marker, .. } => {
-                // First: should the removals not get to their end, the next start finishes them.
+                // Write the mark first. If the removals are interrupted, the next start finishes
+                // them.
                 batch.put(purged_key(group.id), &purged_value(*through, marker));
                 for index in removed.clone() {
                     batch.remove(entry_key(group.id, index))?;
@@ -348,14 +358,15 @@ fn finish(group: &Group, change: Change, result: Result<(), StorageError>, tail_
                 tracing::error!(group = group.id, "a flush callback panicked");
             }
         }
-        // A caller that went away does not need to know.
+        // The caller may have gone, which is fine.
         Change::Truncate { done, .. } | Change::Purge { done, .. } | Change::Vote { done, .. } | Change::Number { done } => {
             drop(done.send(result));
         }
     }
 }
 
-/// Writes staged so far. Each batch is flushed before the next is written; `journal_check` relies on it.
+/// Staged writes. Each batch is flushed before the next is written, which `journal_check` relies
+/// on.
 struct Batch<'a> {
     shared: &'a Shared,
     engine: &'a LogEngine,

@@ -1,4 +1,4 @@
-//! The data directory on the file system: created, writable, and used by one process at a time.
+//! Creates the data directory and locks it for one process.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
@@ -8,7 +8,8 @@ use super::{StorageError, file_log, flushed_mark, identity};
 
 const LOCK_FILE: &str = "lock";
 
-/// A directory held by this process. The lock belongs to the open file: it is gone when the process dies, however it dies.
+/// A directory locked by this process. The lock belongs to the open file, so the kernel releases it
+/// however the process ends.
 #[derive(Debug)]
 pub(super) struct Directory {
     path: PathBuf,
@@ -21,7 +22,8 @@ impl Directory {
         let io = |error| StorageError::io(path, error);
         if !path.exists() {
             fs::create_dir_all(path).map_err(io)?;
-            // Else a power cut could take the new directory with all in it. A parent that may not be opened is not ours to flush.
+            // Sync the parent, or a power loss could drop the new directory with its contents. Skip
+            // a parent that cannot be opened.
             let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
             if let Ok(parent) = File::open(parent) {
                 parent.sync_all().map_err(io)?;
@@ -34,21 +36,21 @@ impl Directory {
         Ok(claimed)
     }
 
-    /// Takes the lock of a directory that is there, and writes nothing.
+    /// Locks an existing directory without writing to it.
     pub(super) fn inspect(path: &Path) -> Result<Self, StorageError> {
         let io = |error| StorageError::io(path, error);
         fs::read_dir(path).map_err(io)?;
         let lock_path = path.join(LOCK_FILE);
         let lock = match File::open(&lock_path) {
             Ok(lock) => lock,
-            // Nobody ever ran with it: there is nobody to keep out either.
+            // No node has ever run here, so there is no process to exclude.
             Err(error) if error.kind() == ErrorKind::NotFound => File::open(path).map_err(io)?,
             Err(error) => return Err(io(error)),
         };
         Self::lock(path, lock_path, lock)
     }
 
-    /// Takes the lock of a node's directory that is there, and writes nothing.
+    /// Like `inspect`, but fails if the directory holds no node data.
     pub(super) fn inspect_node(path: &Path) -> Result<Self, StorageError> {
         let directory = Self::inspect(path)?;
         let parts = [identity::FILE_NAME, file_log::DIRECTORY, "state", flushed_mark::FILE_NAME];
@@ -81,8 +83,8 @@ impl Directory {
 }
 
 impl Drop for Directory {
-    /// Given back in so many words: a child process that is between its fork and its exec has the open file too, and closing ours alone would leave
-    /// the directory locked until it is through.
+    /// Unlocks explicitly. A child process between fork and exec shares the open file, so just
+    /// closing it would leave the directory locked until the exec.
     fn drop(&mut self) {
         if let Err(error) = self.lock.unlock() {
             tracing::warn!(path = %self.path.display(), %error, "the lock of the data directory is given back only when the process ends");
@@ -90,7 +92,7 @@ impl Drop for Directory {
     }
 }
 
-/// Writing the pid also shows that the directory can be written.
+/// Writing the pid also proves that the directory is writable.
 fn write_pid(lock: &mut File) -> std::io::Result<()> {
     lock.set_len(0)?;
     lock.seek(SeekFrom::Start(0))?;
@@ -113,7 +115,7 @@ mod tests {
         Directory::claim(dir.path()).unwrap();
     }
 
-    /// As a child process does that was forked and has not yet executed its program.
+    /// A child process holds such a copy between fork and exec.
     #[test]
     fn a_copy_of_the_open_file_in_another_process_does_not_keep_the_directory() {
         let dir = tempfile::tempdir().unwrap();

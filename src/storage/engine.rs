@@ -1,4 +1,5 @@
-//! How the databases are opened: sizes, checks before the engine looks, and errors instead of panics.
+//! Opens and maintains the fjall databases: memory sizes, checks before opening, and conversion of
+//! the engine's panics into errors.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,12 +14,13 @@ use super::journal_check::{self, Proof};
 
 const MIB: u64 = 1024 * 1024;
 
-/// Sizes of one database. An idle node needs little of it: caches and memtables grow with use.
+/// The limits of one database. Caches and memtables grow with use, so an idle node needs little.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sizes {
-    /// Blocks read from tables, for all keyspaces together.
+    /// Cache of table blocks, shared by all keyspaces.
     pub(super) block_cache_bytes: u64,
-    /// Written data of one keyspace kept in memory before it becomes a table. The engine stops writers at five of them.
+    /// Size at which a keyspace's memtable becomes a table. The engine stalls writers at five
+    /// memtables.
     pub(super) memtable_bytes: u64,
     pub(super) open_files_max: usize,
 }
@@ -26,8 +28,8 @@ pub(super) struct Sizes {
 impl Sizes {
     pub(super) const RAFT: Self = Self { block_cache_bytes: 4 * MIB, memtable_bytes: 8 * MIB, open_files_max: 64 };
 
-    /// The memtables of all shards share about 18 MiB: they are what the engine takes most of. Blocks that are not in its cache are mostly in
-    /// the kernel's.
+    /// Memtables dominate the engine's memory, so all shards share about 18 MiB of them. The block
+    /// cache is small because the kernel's page cache covers most misses.
     pub(super) fn state(shards: u16) -> Self {
         let memtable_bytes = (18 * MIB / u64::from(shards.max(1))).clamp(2 * MIB, 8 * MIB);
         Self { block_cache_bytes: 8 * MIB, memtable_bytes, open_files_max: 512 }
@@ -38,37 +40,40 @@ impl Sizes {
     }
 }
 
-/// A journal is closed at 64 MB; behind this much in closed ones the engine writes out the keyspaces that hold them back (its minimum).
+/// The engine seals a journal at 64 MB. When sealed journals exceed this size, it flushes the
+/// keyspaces that still need them. This is the smallest value it accepts.
 const CLOSED_JOURNALS_BYTES: u64 = 64 * MIB;
 
-/// A memtable of fewer bytes is not worth a table.
+/// Smaller memtables are not worth a table.
 const LITTLE_BYTES: u64 = 64 * 1024;
 const WRITTEN_OUT_WITHIN: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(5);
 
-/// Opens or creates the database at `dir`. `initialised`: it was complete before, so nothing may be missing. `closed`: closed cleanly.
+/// Opens or creates the database at `dir`. If `initialised`, it was complete before and nothing may
+/// be missing. `closed` means that it was closed cleanly.
 pub(super) fn open(dir: &Path, sizes: Sizes, proof: Proof, initialised: bool, closed: bool) -> Result<Database, StorageError> {
     if initialised {
         check_complete(dir)?;
         journal_check::check(dir, proof, closed)?;
     } else if dir.exists() {
-        // A first start that did not get to its end: nothing in here was ever acknowledged, and the engine trips over halves.
+        // The first start was interrupted. Nothing here was acknowledged, and the engine cannot
+        // open a half-created database.
         fs::remove_dir_all(dir).map_err(|error| StorageError::io(dir, error))?;
     }
-    // One worker: with two the engine keeps one of them spinning while the other compacts.
+    // One worker: with two, one of them spins while the other compacts.
     let builder = Database::builder(dir)
         .cache_size(sizes.block_cache_bytes)
         .max_journaling_size(CLOSED_JOURNALS_BYTES)
         .max_cached_files(Some(sizes.open_files_max))
         .worker_threads(1);
-    // The engine asserts some of what it reads back.
+    // The engine panics on some kinds of damage.
     match catch_unwind(AssertUnwindSafe(|| builder.open())) {
         Ok(opened) => opened.map_err(|error| StorageError::engine(dir, "open", error)),
         Err(_) => Err(StorageError::damaged(dir, "open", "the engine gave up on its content, see the log")),
     }
 }
 
-/// Opens a keyspace, creates it if it may be new.
+/// Opens a keyspace, or creates it if `may_be_new`.
 pub(super) fn keyspace(db: &Database, dir: &Path, name: &str, sizes: Sizes, may_be_new: bool) -> Result<Keyspace, StorageError> {
     if !may_be_new && !db.keyspace_exists(name) {
         return Err(StorageError::damaged(dir, format!("keyspace {name}"), "it is missing"));
@@ -76,16 +81,17 @@ pub(super) fn keyspace(db: &Database, dir: &Path, name: &str, sizes: Sizes, may_
     db.keyspace(name, || sizes.keyspace()).map_err(|error| StorageError::engine(dir, name, error))
 }
 
-/// Writes the memtable out and merges all tables into as few as possible, without what was deleted or replaced. The engine's own compactions
-/// wait for more to be written: what is deleted last would stay on the disk for as long as it is quiet. The files of what was replaced stay
-/// until `forget_replaced`.
+/// Flushes the memtable and merges all tables, dropping deleted and replaced records. The engine
+/// compacts only after further writes, so an idle database would keep deleted data on disk. The old
+/// files remain until `release_obsolete`.
 pub(super) fn compact(keyspace: &Keyspace) -> Result<(), fjall::Error> {
     keyspace.rotate_memtable_and_wait()?;
     keyspace.major_compact()
 }
 
-/// Writes out the memtables of `keyspaces` that hold more than little, and waits until that is done, for `WRITTEN_OUT_WITHIN` at most: the
-/// engine goes on by itself. What was written out stays in memory until `forget_replaced`.
+/// Flushes the memtables of `keyspaces` that hold at least `MEMTABLE_BYTES_MIN`. Waits at most
+/// `FLUSH_WAIT_MAX`, after which the engine continues in the background. Flushed memtables stay in
+/// memory until `release_obsolete`.
 pub(super) fn write_out<'a>(keyspaces: impl Iterator<Item = &'a Keyspace> + Clone) -> Result<(), fjall::Error> {
     for keyspace in keyspaces.clone() {
         if keyspace.tree.active_memtable().size() >= LITTLE_BYTES {
@@ -99,7 +105,7 @@ pub(super) fn write_out<'a>(keyspaces: impl Iterator<Item = &'a Keyspace> + Clon
     Ok(())
 }
 
-/// Bytes that `keyspace` has in memtables, those included that are written out and not forgotten.
+/// Bytes in the keyspace's memtables, including flushed ones that are not yet released.
 #[cfg(test)]
 pub(super) fn memtable_bytes(keyspace: &Keyspace) -> u64 {
     keyspace.tree.version_memtable_size_sum()
@@ -110,14 +116,15 @@ fn poll() {
     thread::sleep(POLL);
 }
 
-/// Lets go of the tables that compactions replaced and of the memtables that were written out, those of all keyspaces of the database. For
-/// whoever still reads, the engine keeps the version before, and looks for what nobody reads any more only when a memtable is written out: in
-/// a quiet database, never. Something must have been written to `keyspace` since.
+/// Releases compacted tables and flushed memtables in all keyspaces of the database. The engine
+/// keeps old versions for readers and collects them only when a memtable is flushed, which never
+/// happens in an idle database. `keyspace` must have been written to since they became obsolete.
 pub(super) fn forget_replaced(keyspace: &Keyspace) -> Result<(), fjall::Error> {
     keyspace.rotate_memtable_and_wait()
 }
 
-/// The engine takes a directory without its `version` for a new one, and removes a keyspace without its `current`.
+/// Checks for missing files. The engine treats a directory without `version` as new, and deletes a
+/// keyspace without `current`.
 fn check_complete(dir: &Path) -> Result<(), StorageError> {
     let missing = |path: &Path| StorageError::damaged(path, "byte 0", "it is missing");
     let io = |error| StorageError::io(dir, error);

@@ -1,12 +1,12 @@
-//! What can go wrong with the data directory.
+//! Storage errors.
 
 use std::path::{Path, PathBuf};
 
-/// What to do about damage.
+/// The advice appended to every report of damage.
 pub(super) const WAY_OUT: &str =
     " (`troupemq storage check` tells all that is, `troupemq storage recover` has the other nodes fill this one again)";
 
-/// Errors name the file or directory and what to do.
+/// A storage error. The message names the file or directory and, where possible, the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     #[error("cannot use data directory {path}: {source}")]
@@ -47,7 +47,8 @@ impl StorageError {
         Self::Damaged { file: file.to_owned(), offset: offset.into(), what: what.into() }
     }
 
-    /// Maps an error of the engine that came up while `doing` (a place such as `group 3 index 17`) in the database at `dir`.
+    /// Converts an engine error from the database at `dir`. `doing` names the operation or
+    /// position, such as `group 3 index 17`.
     pub(super) fn engine(dir: &Path, doing: &str, error: fjall::Error) -> Self {
         use fjall::{Error, LsmError};
         match error {
@@ -69,7 +70,7 @@ impl StorageError {
     }
 }
 
-/// The room there is where the directory lies, for the engine does not say why it failed.
+/// Describes the free space at `dir`, because the engine does not say why a write failed.
 fn free(dir: &Path) -> String {
     match rustix::fs::statvfs(dir) {
         Ok(found) => format!("{} KiB are free", found.f_bavail.saturating_mul(found.f_frsize) / 1024),

@@ -1,4 +1,4 @@
-//! The logs of all groups in one database, `raft/`, one keyspace.
+//! The Raft logs of all groups, in one keyspace of the database `raft/`.
 
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
@@ -20,13 +20,13 @@ use super::quiet::Quiet;
 use super::record::{VALUE_LEN_MAX, unseal};
 use super::stats::{self, Health};
 
-/// In the data directory.
+/// The database's folder in the data directory.
 pub(super) const DIRECTORY: &str = "raft";
 const KEYSPACE: &str = "log";
-/// Keys removed in one batch when an interrupted purge is finished.
+/// Keys removed per batch when finishing an interrupted purge.
 const LEFTOVER_KEYS_MAX: usize = 16_384;
 
-/// All logs. Dropping or closing it writes what is pending and ends the committer.
+/// The logs of all groups. Closing or dropping writes pending changes and ends the committer.
 pub(super) struct FileLogs {
     shared: Arc<Shared>,
     groups: Vec<Arc<Group>>,
@@ -35,8 +35,8 @@ pub(super) struct FileLogs {
 }
 
 impl FileLogs {
-    /// Opens or creates the logs of groups `0..groups` in `data`. `closed_at`: number of the last batch at the last clean close.
-    /// `marked`: the last one known to be flushed.
+    /// Opens or creates the logs of groups `0..groups` in `data`. `closed_at` is the last batch
+    /// number at the last clean close, and `marked` is the last one known to be flushed.
     pub(super) fn open(
         data: &Path,
         groups: u16,
@@ -71,7 +71,7 @@ impl FileLogs {
         Ok(Self { shared, groups, committer: Mutex::new(Some(committer)), quiet: Mutex::default() })
     }
 
-    /// Index of the first entry of a group and of the last.
+    /// The indexes of a group's first and last entries.
     pub(super) fn bounds(&self, id: u16) -> Option<(u64, u64)> {
         let bounds = self.groups.get(usize::from(id))?.index.read().bounds();
         Some((bounds.start, bounds.last()?))
@@ -90,7 +90,7 @@ impl FileLogs {
         stats::disk_bytes(&self.shared.dir)
     }
 
-    /// Gives back the room of purged entries.
+    /// Reclaims the disk space of purged entries.
     pub(super) fn compact(&self) -> Result<(), StorageError> {
         let failed = |error| StorageError::engine(&self.shared.dir, "compaction", error);
         let keyspace = self.shared.engine()?.keyspace;
@@ -98,7 +98,7 @@ impl FileLogs {
         self.forget_replaced(&keyspace)
     }
 
-    /// Writes out what is in memory after a load, once it ended. To be called at regular times.
+    /// Flushes the memtables once the database is idle. Call it periodically.
     pub(super) fn flush_idle_memtables(&self) -> Result<(), StorageError> {
         let engine = self.shared.engine()?;
         if !self.quiet.lock().look(engine.db.write_buffer_size()) {
@@ -115,18 +115,21 @@ impl FileLogs {
     }
 
     fn forget_replaced(&self, keyspace: &Keyspace) -> Result<(), StorageError> {
-        // Something newer than what was replaced, in the one sequence of batches.
+        // `release_obsolete` needs a newer write. The committer makes it, to keep batches in
+        // sequence.
         let Some(group) = self.groups.first() else { return Ok(()) };
         self.shared.write_now(group)?;
         engine::forget_replaced(keyspace).map_err(|error| StorageError::engine(&self.shared.dir, "memtables", error))
     }
 
-    /// Writes what is pending and closes the database. Returns the number of the last batch, `None` if a write failed.
+    /// Writes pending changes and closes the database. Returns the last batch number, or `None` if
+    /// a write failed.
     pub(super) fn close(&self) -> Option<u64> {
         let committer = self.committer.lock().take()?;
         self.shared.stop();
         if committer.thread().id() == std::thread::current().id() {
-            // A flush callback held the last reference. The thread ends by itself and closes the database.
+            // A flush callback held the last reference. The thread ends by itself and closes the
+            // database.
             return None;
         }
         committer.join().ok().filter(|_| self.shared.health.check().is_ok())
@@ -155,9 +158,9 @@ impl LogStore for FileLog {
     }
 
     fn append_soon(&self, entries: Vec<(u64, Bytes)>, flushed: Flushed) -> Result<(), StorageError> {
-        // A write that fails stops the storage, which everybody notices.
+        // A failed write poisons the storage, so all later calls report it.
         self.append_by(entries, Box::new(|_| {}), Urgency::Soon)?;
-        // No lock is held: the callback may come back in here.
+        // No lock is held, because the callback may re-enter.
         flushed(Ok(()));
         Ok(())
     }
@@ -201,7 +204,7 @@ impl LogStore for FileLog {
                     if (index.epoch(), index.bounds().start) == (epoch, first) {
                         return Err(error);
                     }
-                    // Truncated or purged meanwhile: what is missing was removed.
+                    // A concurrent truncation or purge removed the entries, so try again.
                 }
             }
         }
@@ -243,7 +246,8 @@ impl FileLog {
         self.shared.submit(&self.group, Change::Append { entries, epoch, flushed }, urgency)
     }
 
-    /// Changes the index, hands the change to the committer and waits until it is durable. `None`: nothing to do.
+    /// Updates the index, submits the change and waits until it is durable. `change` returns `None`
+    /// if there is nothing to do.
     fn change(&self, change: impl FnOnce(&mut LogIndex, committer::Done) -> Option<Change>) -> Result<(), StorageError> {
         self.shared.health.check()?;
         let (done, wait) = committer::done();
@@ -256,7 +260,7 @@ impl FileLog {
     }
 }
 
-/// Finds the bounds of a group's log, its vote and purge mark; finishes an interrupted purge.
+/// Loads the bounds, vote and purge mark of a group's log, and finishes an interrupted purge.
 fn find(engine: &LogEngine, dir: &Path, group: u16) -> Result<LogIndex, StorageError> {
     let keyspace = &engine.keyspace;
     let vote = get(keyspace, dir, &vote_key(group), &format!("group {group} vote"))?;
@@ -306,7 +310,7 @@ fn remove_leftovers(engine: &LogEngine, dir: &Path, group: u16, purged: Range<u6
     }
 }
 
-/// Reads entries that must all be there.
+/// Reads a range of entries. A missing entry is an error.
 fn read(keyspace: &Keyspace, dir: &Path, group: u16, range: Range<u64>) -> Result<Vec<(u64, Bytes)>, StorageError> {
     let mut entries = Vec::new();
     let mut expected = range.clone();

@@ -1,9 +1,12 @@
-//! The state of all groups in one database, `state/`.
+//! The state of all groups, in the database `state/`.
 //!
-//! Each group has a keyspace of its own, `meta-g<n>` or `shard-<k>-g<n>`, with its records and, under a reserved key, `applied`; n is
-//! the generation. A snapshot is written to a new generation beside the old one; one flushed record in the keyspace `control` then makes
-//! it the current one, and the old one is deleted. Clearing and refilling one keyspace would leave nothing after a crash, and the
-//! engine's `clear` lets a table that is being written in that moment come back.
+//! Each group has its own keyspace, `meta-g<n>` or `shard-<k>-g<n>`, where n is the generation. It
+//! holds the group's records, and `applied` under a reserved key.
+//!
+//! A snapshot is written to a new generation. One flushed record in the keyspace `control` then
+//! makes that generation current, and the old one is deleted. Clearing and refilling a single
+//! keyspace would lose the state in a crash. The engine's `clear` can also resurrect a table that
+//! is being written at that moment.
 
 mod check;
 mod incoming;
@@ -26,13 +29,15 @@ use super::state::{Changes, Incoming, Reads, StateStore};
 use super::stats::{self, Health};
 
 const CONTROL: &str = "control";
-/// Written after each flush; found behind damage in a journal it shows that the damaged place had been flushed.
+/// Written after each flush. If it appears after damage in a journal, the damaged bytes had been
+/// flushed.
 const FLUSHED_KEY: &[u8] = b"troupemq: flushed before this";
 const RESERVED: &[u8] = &[0xFF; 8];
 const APPLIED_KEY: &[u8] = b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFapplied";
-/// Of a key in a message, bytes.
+/// Bytes of a key that error messages show.
 const KEY_LEN_SHOWN: usize = 64;
-/// Fewer deleted records are not worth a compaction, unless they are large: of so many bytes together, going by the records' mean.
+/// A compaction needs at least this many deleted records, or `DELETED_BYTES_MIN` of them as
+/// estimated from the mean record size.
 const DELETED_MIN: u64 = 64;
 const DELETED_BYTES_MIN: u64 = 1024 * 1024;
 
@@ -45,14 +50,14 @@ struct Shared {
     dir: PathBuf,
     sizes: Sizes,
     health: Arc<Health>,
-    /// `None` after the close.
+    /// `None` after closing.
     engine: RwLock<Option<Engine>>,
-    /// Batches written; what `flush` has to do.
+    /// The number of batches written. `flush` does nothing if it has not changed.
     written: AtomicU64,
     /// Held while flushing.
     flushed: Mutex<Flushed>,
     quiet: Mutex<Quiet>,
-    /// Held while a generation gets its number.
+    /// Held while a new generation number is chosen.
     receiving: Mutex<()>,
     #[cfg(test)]
     fail_next_sync: std::sync::atomic::AtomicBool,
@@ -63,7 +68,7 @@ struct Shared {
 struct Flushed {
     /// `Shared::written` at the last flush.
     written: u64,
-    /// Number of the last flush, counted since the directory was made.
+    /// The number of flushes since the directory was created.
     number: u64,
 }
 
@@ -78,7 +83,7 @@ struct Engine {
 struct Generation {
     number: u64,
     keyspace: Keyspace,
-    /// Records there after the last compaction, or at the start.
+    /// The record count after the last compaction, or at startup.
     kept: Arc<AtomicU64>,
 }
 
@@ -94,7 +99,8 @@ impl FileStates {
         stats::disk_bytes(&self.shared.dir)
     }
 
-    /// Opens or creates the states of groups `0..groups`. `closed_at`: number of the last flush at the last clean close.
+    /// Opens or creates the states of groups `0..groups`. `closed_at` is the last flush number at
+    /// the last clean close.
     pub(super) fn open(
         dir: PathBuf,
         groups: u16,
@@ -139,7 +145,8 @@ impl FileStates {
         (usize::from(id) < groups).then(|| Arc::new(FileState { shared: self.shared.clone(), group: id }) as Arc<dyn StateStore>)
     }
 
-    /// Deletes what an interrupted replace left: its new generation or the old one. It writes, so the directory must count as open.
+    /// Deletes generations left by an interrupted snapshot install. This writes, so the directory
+    /// must already be marked as open.
     pub(super) fn delete_abandoned(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
         let engine = shared.engine()?;
@@ -153,7 +160,7 @@ impl FileStates {
         shared.delete_all(&engine, &abandoned)
     }
 
-    /// Writes out what is in memory after a load, once it ended. To be called at regular times.
+    /// Flushes the memtables once the database is idle. Call it periodically.
     pub(super) fn flush_idle_memtables(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
         let engine = shared.engine()?;
@@ -176,7 +183,7 @@ impl FileStates {
         self.shared.fail_next_sync.store(true, Ordering::SeqCst);
     }
 
-    /// Flushes and closes the database. Returns the number of the last flush, `None` if it failed.
+    /// Flushes and closes the database. Returns the last flush number, or `None` on failure.
     pub(super) fn close(&self) -> Option<u64> {
         let flushed = self.shared.flush().and_then(|()| self.shared.sync());
         self.shared.engine.write().take();
@@ -254,8 +261,9 @@ impl StateStore for FileState {
     fn compact(&self) -> Result<(), StorageError> {
         let (engine, generation) = self.engine()?;
         let deleted = self.deleted().load(Ordering::Relaxed);
-        // Not of those there now: the engine counts each version of a record, and `applied` has one with each write. So a compaction writes no
-        // more than four times what was deleted, and what was written since the last.
+        // Compare with the count after the last compaction. The current count includes every
+        // version of a record, and each write adds a version of `applied`. So a compaction rewrites
+        // at most four times the deleted records, plus those written since the last one.
         let kept = generation.kept.load(Ordering::Relaxed);
         let is_much = deleted >= DELETED_MIN || generation.keyspace.disk_space() / kept.max(1) * deleted >= DELETED_BYTES_MIN;
         if !is_much || deleted < kept.div_ceil(4).max(1) {
@@ -304,7 +312,7 @@ impl Shared {
         StorageError::engine(&self.dir, place, error)
     }
 
-    /// An error stops the storage: the engine may or may not have kept the batch.
+    /// An error poisons the storage, because the engine may or may not have kept the batch.
     fn commit(&self, batch: OwnedWriteBatch, place: &str) -> Result<(), StorageError> {
         self.stop_on_error(batch.commit().map_err(|error| self.engine_error(place, error)))?;
         self.written.fetch_add(1, Ordering::Release);
@@ -328,9 +336,9 @@ impl Shared {
         self.stop_on_error(engine.control.insert(FLUSHED_KEY, mark).map_err(|error| self.engine_error("flush", error)))
     }
 
-    /// Lets go of what compactions and full memtables replaced, in all groups.
+    /// Releases compacted tables and flushed memtables in all groups.
     fn forget_replaced(&self, engine: &Engine) -> Result<(), StorageError> {
-        // The mark of the flush is newer than what was replaced.
+        // Force a flush mark, which is the newer write that the engine needs.
         self.written.fetch_add(1, Ordering::Release);
         self.flush()?;
         engine::forget_replaced(&engine.control).map_err(|error| self.engine_error("memtables", error))
@@ -357,7 +365,7 @@ impl Shared {
             let found = found.map_err(|error| self.engine_error(&place(group, "get"), error))?;
             let Some(found) = found else { return Ok(None) };
             let (whole, value) = self.original(group, &short, &found)?;
-            // By the checksum it cannot be another; a digest of a long key might.
+            // The checksum rules out a different key, except for a collision of long-key digests.
             Ok((whole == key).then(|| value.to_vec()))
         };
         self.stop_on_error(read())
@@ -389,7 +397,7 @@ impl Shared {
         self.stop_on_error(read())
     }
 
-    /// The whole key and the value of what the engine holds under `key`.
+    /// Decodes a stored record into its full key and value.
     fn original<'a>(&self, group: u16, key: &'a [u8], stored: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), StorageError> {
         let value = unseal(key, stored).map_err(|what| self.damaged_record(group, key, what))?;
         long_key::original(key, value).ok_or_else(|| self.damaged_record(group, key, "its long key does not fit".to_owned()))
@@ -424,8 +432,9 @@ impl Shared {
         Ok(())
     }
 
-    /// Deletes generations that are not current. The engine forgets the sequence numbers of deleted keyspaces and would use them again within
-    /// one journal, where only a growing one is sound: a later record in a keyspace that stays holds it up.
+    /// Deletes generations that are not current. The engine forgets a deleted keyspace's sequence
+    /// numbers and could reuse them in the same journal, where they must increase. A later record
+    /// in a surviving keyspace prevents that.
     fn delete_all(&self, engine: &Engine, names: &[String]) -> Result<(), StorageError> {
         self.written.fetch_add(1, Ordering::Release);
         self.flush()?;
@@ -436,7 +445,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Not being able to is no fault of the state: the next start tries again.
+    /// A failure is harmless, because the next start tries again.
     fn delete(&self, db: &Database, keyspace: Keyspace) {
         let name = keyspace.name().to_string();
         if let Err(error) = db.delete_keyspace(keyspace) {
@@ -455,7 +464,8 @@ fn put(batch: &mut OwnedWriteBatch, keyspace: &Keyspace, key: &[u8], value: &[u8
     batch.insert(keyspace, &*stored, sealed);
 }
 
-/// The last change of each key: the engine leaves open which of two in one batch wins. In key order, as they come from the state.
+/// Keeps the last change of each key, because the engine does not define which of two writes in a
+/// batch wins. Changes usually arrive sorted and unique.
 fn last_of_each(mut changes: Changes) -> Changes {
     if changes.is_sorted_by(|(one, _), (next, _)| one < next) {
         return changes;

@@ -1,11 +1,12 @@
-//! The file `flushed`: the number of the last batch of the log that was flushed, kept outside of the log.
+//! The file `flushed`, which stores the number of the last flushed log batch outside the log.
 //!
-//! After a crash a log that ends early looks the same whether the power cut a write short that nobody was told of, or something took away what
-//! a majority was told is here. The first is cut off; with the second the node must not vote as if nothing were missing. This number
-//! tells them apart: it is written after the flush of a batch and before anybody hears of it.
+//! After a crash, a log can end early for two reasons. A power loss may have torn an unacknowledged
+//! write, which can safely be truncated. Or acknowledged entries were lost, and then the node must
+//! not vote as if its log were complete. This number distinguishes the two. It is written after a
+//! batch is flushed and before the batch is acknowledged.
 //!
-//! The write itself is flushed once a second only. So after the end of the process, however sudden, the number is exact; after a power cut it
-//! may lack the last second, never be ahead.
+//! The file itself is synced only once per second. So it is exact after a process crash. After a
+//! power loss it may lag by a second, but it is never ahead.
 
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
@@ -19,13 +20,14 @@ pub(super) const FILE_NAME: &str = "flushed";
 const MAGIC: &str = "troupemq-flushed 1";
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The open file. All of it is one line of fixed length, less than a sector, so a power cut leaves the old or the new one.
+/// The open file. It holds one fixed-length line that is smaller than a sector, so a power loss
+/// leaves either the old or the new line.
 #[derive(Debug)]
 pub(super) struct FlushedMark {
     path: PathBuf,
     file: File,
     synced: Instant,
-    /// Something was written since.
+    /// The file was written after `synced`.
     unsynced: bool,
 }
 
@@ -42,7 +44,7 @@ impl FlushedMark {
         }
     }
 
-    /// Opens or creates the file with this number in it, durably.
+    /// Opens or creates the file and durably writes `number`.
     pub(super) fn create(dir: &Path, number: u64) -> Result<Self, StorageError> {
         let path = dir.join(FILE_NAME);
         let create = || {
@@ -56,14 +58,15 @@ impl FlushedMark {
         Ok(Self { path, file, synced: Instant::now(), unsynced: false })
     }
 
-    /// The batch of this number is flushed. Kept by the system at once, on the disk within a second: by a further batch, or by `sync`, which is due in `sync_due_in`.
+    /// Records that batch `number` is flushed. The write reaches the kernel at once, and the disk
+    /// within a second: through a later call, or through `sync` when `sync_due_in` says so.
     pub(super) fn advance(&mut self, number: u64) -> Result<(), StorageError> {
         self.file.write_all_at(line(number).as_bytes(), 0).map_err(|error| StorageError::io(&self.path, error))?;
         self.unsynced = true;
         if self.synced.elapsed() >= SYNC_INTERVAL { self.sync() } else { Ok(()) }
     }
 
-    /// How long what was written may yet wait; `None` where nothing does.
+    /// The time until `sync` is due, or `None` if the file is synced.
     pub(super) fn sync_due_in(&self) -> Option<Duration> {
         self.unsynced.then(|| SYNC_INTERVAL.saturating_sub(self.synced.elapsed()))
     }
@@ -96,7 +99,7 @@ mod tests {
         let mut mark = FlushedMark::create(dir.path(), 7).unwrap();
         assert_eq!(mark.sync_due_in(), None);
         mark.advance(8).unwrap();
-        // On a slow machine the second may have been over: then it is there.
+        // On a slow machine, `advance` may already have synced.
         if let Some(due) = mark.sync_due_in() {
             assert!(due <= SYNC_INTERVAL);
             mark.sync().unwrap();

@@ -1,4 +1,4 @@
-//! What a disk gives back: sealed values, journals of the engine, records of the replicated state.
+//! Fuzzes the decoders of stored data: record envelopes, engine journals and state records.
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ pub fn stored_record(data: &[u8]) {
     match draw.below(4) {
         0 => envelopes(&mut draw),
         1 => {
-            // A broken batch first, as the caller has found it.
+            // As in production, the input is taken to start with a broken batch.
             for proof in [Proof::Numbered(KEY), Proof::Key(KEY)] {
                 let rest = draw.clone().rest();
                 assert!(proof_within(rest, proof).is_none_or(|at| (1..rest.len()).contains(&at)));
@@ -32,11 +32,11 @@ fn envelopes(draw: &mut Draw<'_>) {
     let at = usize::from(at) % stored.len();
     stored[at] ^= 1 << (bit & 7);
     assert!(unseal(key, &stored).is_err());
-    // As it is, it is an envelope by chance of one in four billion.
+    // Arbitrary bytes are a valid envelope with a chance of one in four billion.
     let _ = unseal(key, value);
 }
 
-/// Records that decode make a state, and that state has the same records again.
+/// A state loaded from arbitrary records must survive a round trip through its own records.
 fn records(draw: &mut Draw<'_>) {
     let mut state = State::new(ShardId(0));
     while !draw.is_done() {

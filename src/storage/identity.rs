@@ -1,4 +1,4 @@
-//! Who the data directory belongs to, and the file that says so.
+//! The identity file, which ties a data directory to one node and cluster.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -8,58 +8,61 @@ use serde::{Deserialize, Serialize};
 
 use super::StorageError;
 
-/// Format of the directory as a whole. A directory of a newer one is refused.
+/// The format version of the whole directory. A newer version is refused.
 pub(super) const FORMAT_VERSION: u32 = 1;
 
 pub(super) const FILE_NAME: &str = "identity";
 const MAGIC: &str = "troupemq-data";
 
-/// Written once, checked at every start (the incarnation grows with each start).
+/// The owner of a data directory. It is checked at every start, which also increases the
+/// incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub node_name: String,
-    /// `None` until the node founded or joined a cluster.
+    /// `None` until the node has bootstrapped or joined a cluster.
     pub cluster_id: Option<String>,
     pub shards: u16,
     /// The incarnation of this start: `max(stored + 1, wall clock ms)`.
     pub incarnation: u64,
-    /// The founder this node promised itself to, before there is a cluster.
+    /// This node's bootstrap vote: the node that it chose to create the cluster.
     pub promised_to: Option<String>,
 }
 
-/// What the file holds: the identity and two facts that keep a loss from going unnoticed.
+/// The contents of the file: the identity, membership state, and markers that reveal data loss.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stored {
     #[serde(flatten)]
     pub(super) identity: Identity,
-    /// Both databases were once complete: from then on a missing part is damage, not a first start.
+    /// Both databases were once complete, so a missing part is damage and not a first start.
     pub(super) initialised: bool,
-    /// The node joined a cluster without data and has no vote until that is made good (`cluster::membership`). Kept, since a crash on the way
-    /// must not give it one.
+    /// The node joined its cluster as an empty replica, and must not vote until it has caught up.
+    /// This is stored so that a crash cannot restore its vote.
     #[serde(default)]
     pub(super) voteless: bool,
-    /// The groups in which that is made good while it is not in others.
+    /// The groups in which an empty replica may already vote again.
     #[serde(default)]
     pub(super) voting: Vec<u16>,
-    /// The names of the other members, as the node knew them last; `None` where a release before wrote this. Those fill it again.
+    /// The last known names of the other members, which can refill this node. `None` if an older
+    /// release wrote the file.
     #[serde(default)]
     pub(super) others: Option<Vec<String>>,
-    /// The node left its cluster for good: the data are of no use any more.
+    /// The node left its cluster permanently, so the data is unusable.
     #[serde(default)]
     pub(super) left: bool,
-    /// How far both databases were at a clean close; `None` while open and after a crash. With it even a neatly cut tail is found.
+    /// The positions of both databases at a clean close, which reveal even a truncation between
+    /// batches. `None` while open and after a crash.
     pub(super) closed_at: Option<ClosedAt>,
-    /// There is a file `flushed`, and it must be there. (Not in directories of the first versions.)
+    /// The file `flushed` must exist. False in directories from the earliest versions.
     #[serde(default)]
     pub(super) marked: bool,
 }
 
-/// Numbers of what was written last.
+/// The last positions written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ClosedAt {
-    /// Batch of the log.
+    /// The log's batch number.
     pub(super) log: u64,
-    /// Flush of the state.
+    /// The state's flush number.
     pub(super) state: u64,
 }
 
@@ -88,7 +91,7 @@ impl IdentityFile {
         self.parse(&text).map(Some)
     }
 
-    /// Durable on return: written beside, flushed, renamed over the old one, directory flushed.
+    /// Replaces the file atomically and durably, by renaming a synced temporary file.
     pub(super) fn write(&self, stored: &Stored) -> Result<(), StorageError> {
         let json = serde_json::to_vec_pretty(stored).map_err(|error| StorageError::Engine(error.to_string()))?;
         let mut text = format!("{MAGIC} {FORMAT_VERSION} {:08x}\n", crc32fast::hash(&json)).into_bytes();

@@ -1,22 +1,30 @@
-//! Reads the engine's journals before the engine does, and tells a torn tail from damage.
+//! Checks the engine's journals before the engine opens them, to distinguish a torn tail from
+//! damage.
 //!
-//! fjall 3 ends its recovery at the first byte it cannot decode and cuts the file there without a word, wherever that is: one flipped
-//! tag in the middle and every later batch is gone. A flipped byte of a key or value makes it refuse the database instead, even
-//! in a last batch that was never flushed and is torn only because the power failed. Both are wrong here, so this file decides first:
+//! fjall 3 ends recovery at the first byte that it cannot decode, and silently truncates the file
+//! there. One flipped tag in the middle loses all later batches. A flipped byte in a key or value
+//! makes it refuse the database instead, even in an unflushed last batch that a power loss tore.
+//! Both are wrong for a Raft log, so this module classifies what follows the last whole batch:
 //!
-//! - Zeros up to the end, or the end itself, after a whole batch: the journal ends here (journals are allocated ahead).
-//! - Something else, and later bytes **prove** that this place had been flushed: damage. The open is refused, file and byte named.
-//! - Something else without such proof: a write the power cut short. The tail is cut off, with a warning, before the engine sees it.
+//! - Zeros or the end of the file: the journal ends here. Journals are preallocated.
+//! - Other bytes, with proof that they had been flushed: damage. Opening fails, and the error names
+//!   the file and offset.
+//! - Other bytes, without such proof: a torn write. The tail is truncated with a warning.
 //!
-//! The sequence number of a batch is outside of the engine's checksum, and a wrong one hides or revives records. It only ever grows, so one
-//! that does not is refused too.
+//! Proof is a later journal file (the engine flushes one before it starts the next), a later batch
+//! that is only written after a flush ([`Proof`]), or a clean close.
 //!
-//! What proves that a place had been flushed: a later journal file (the engine flushes one before it begins the next), a later batch that is written only after
-//! a flush ([`Proof`]), or a clean close.
+//! The engine's checksum does not cover a batch's sequence number, and a wrong one hides or revives
+//! records. So sequence numbers must increase.
 //!
-//! Format of a journal (fjall 3, little endian): batches of `1 | items u32 | seqno u64`, the items, and
-//! `3 | xxh3 of the items u64 | "FJL" 3`. An item is `2 | type u8 | compression u8 | keyspace u64 | key len u16 | value len u32 |
-//! stored len u32 | key | value`, or `4 | keyspace u64`.
+//! A fjall 3 journal is a series of batches, in little endian:
+//!
+//! ```text
+//! batch: 1 | items u32 | seqno u64 | items... | 3 | xxh3 of the items u64 | "FJL" 3
+//! item:  2 | type u8 | compression u8 | keyspace u64 | key len u16 | value len u32
+//!          | stored len u32 | key | value
+//!    or: 4 | keyspace u64
+//! ```
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -37,14 +45,15 @@ const CHUNK: usize = 64 * 1024;
 /// Which later batch in the same file proves that everything before it was flushed.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Proof {
-    /// Any: each batch is flushed before the next is written. Those that write this key number themselves by it, without a gap: the last eight
-    /// bytes of its value, big endian.
+    /// Any batch, because each is flushed before the next is written. Batches that write this key
+    /// are numbered without gaps by the last eight bytes of its value, big endian.
     Numbered(&'static [u8]),
-    /// One that writes this key.
+    /// A batch that writes this key.
     Key(&'static [u8]),
 }
 
-/// Checks all journals of the database at `dir`; cuts a torn tail. `closed` says that the database was closed cleanly.
+/// Checks all journals of the database at `dir`, and truncates a torn tail. `closed` means that the
+/// database was closed cleanly.
 pub(super) fn check(dir: &Path, proof: Proof, closed: bool) -> Result<(), StorageError> {
     let journals = journals(dir).map_err(|error| StorageError::io(dir, error))?;
     let Some((active, sealed)) = journals.split_last() else {
@@ -53,7 +62,7 @@ pub(super) fn check(dir: &Path, proof: Proof, closed: bool) -> Result<(), Storag
     let mut last_seqno = Last::default();
     for (number, path) in sealed {
         check_one(path, proof, true, &mut last_seqno)?;
-        // The engine removes journals from the oldest on.
+        // The engine removes the oldest journals first, so there can be no gap.
         let next = dir.join(format!("{}.jnl", number + 1));
         if !next.is_file() {
             return Err(StorageError::damaged(&next, "byte 0", "it is missing"));
@@ -101,7 +110,7 @@ fn check_one(path: &Path, proof: Proof, flushed: bool, last_seqno: &mut Last) ->
     file.set_len(at).and_then(|()| file.sync_all()).map_err(io)
 }
 
-/// What the batch before was.
+/// The numbers of the previous batch.
 #[derive(Debug, Default)]
 struct Last {
     seqno: Option<u64>,
@@ -109,7 +118,7 @@ struct Last {
 }
 
 impl Last {
-    /// Why this batch cannot follow, if so.
+    /// Advances to `batch`, or returns why it cannot follow the previous one.
     fn follow(&mut self, batch: &Batch) -> Option<&'static str> {
         if Some(batch.seqno) <= self.seqno {
             return Some("the sequence number of this batch, or of the one before, is wrong");
@@ -125,7 +134,8 @@ impl Last {
     }
 }
 
-/// Position after the last of the whole batches the file begins with, and what is wrong with the batch there.
+/// Returns the offset after the leading run of valid batches, and the ordering fault at that
+/// offset, if any.
 fn end_of_whole_batches(file: File, proof: Proof, last: &mut Last) -> io::Result<(u64, BufReader<File>, Option<&'static str>)> {
     let numbered = if let Proof::Numbered(key) = proof { Some(key) } else { None };
     let mut reader = BufReader::with_capacity(CHUNK, file);
@@ -153,7 +163,8 @@ fn only_zeros(reader: &mut impl Read) -> io::Result<bool> {
     }
 }
 
-/// Position in `rest` of a whole batch that is proof. `rest` begins with a broken one.
+/// The offset in `rest` of a whole batch that proves an earlier flush. `rest` starts with a broken
+/// batch.
 pub(super) fn proof_within(rest: &[u8], proof: Proof) -> Option<usize> {
     let key = match proof {
         Proof::Numbered(_) => None,
@@ -178,7 +189,7 @@ struct Batch {
     seqno: u64,
     len: u64,
     has_key: bool,
-    /// The last eight bytes of the value under the key asked for.
+    /// The last eight bytes of the requested key's value.
     number: Option<u64>,
 }
 
@@ -211,7 +222,7 @@ fn try_read_batch(reader: &mut impl Read, wanted: Option<&[u8]>) -> io::Result<B
         let key_len = u64::from(u16::from_le_bytes([k0, k1]));
         let body_len = key_len + u64::from(u32::from_le_bytes([s0, s1, s2, s3]));
         body.clear();
-        // `take` grows the buffer with what is there: a damaged length cannot make it ask for 4 GiB.
+        // `take` grows the buffer only as data is read, so a damaged length cannot allocate 4 GiB.
         ensure(reader.by_ref().take(body_len).read_to_end(&mut body)? as u64 == body_len)?;
         hasher.update(&header);
         hasher.update(&body);
@@ -306,7 +317,7 @@ mod tests {
             bad[at] ^= 0x10;
             let seqno = (at % one).checked_sub(5).is_some_and(|at| at < 8);
             match outcome(&bad, ANY, false) {
-                // The first may be too small and the last too large: they stay the first and the last.
+                // A too small first or too large last sequence number keeps the order.
                 Ok(len) if seqno => assert!((at < one || at >= 2 * one) && len == bytes.len(), "byte {at}"),
                 Ok(len) => assert!(at >= 2 * one && len == 2 * one, "byte {at} len {len}"),
                 Err(error) if seqno => assert!(error.contains("sequence number"), "{at}: {error}"),
@@ -362,7 +373,7 @@ mod tests {
         write("0.jnl", &[11, 12, 13]);
         write("1.jnl", &[14, 15]);
         check(dir.path(), ANY, false).unwrap();
-        // The end of a journal that was closed, cut between two batches.
+        // Truncate a sealed journal between two batches.
         write("0.jnl", &[11, 12]);
         let error = check(dir.path(), ANY, false).unwrap_err().to_string();
         assert!(error.contains("1.jnl is damaged at byte 0") && error.contains("missing"), "{error}");

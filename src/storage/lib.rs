@@ -1,47 +1,52 @@
-//! What a node keeps on disk: the Raft log and votes of all groups, the state of all shards, and who the node is.
+//! A node's persistent data: the Raft logs, votes and state of all groups, and the node's identity.
 //!
-//! Knows bytes, keys and indexes, not Raft and not MQTT. Two modes: `file` (fjall) and `in-memory`.
+//! This crate handles bytes, keys and indexes, and knows neither Raft nor MQTT. It has two modes:
+//! `file` (fjall) and `in-memory`.
 //!
 //! ```text
-//! <data>/lock       pid of the process that holds the directory; the lock is on the open file and dies with the process
-//! <data>/flushed    number of the last flushed batch of the log
-//! <data>/identity   who it belongs to, format version, incarnation, how far the databases were at a clean close
-//! <data>/raft/      log entries and votes of all groups: flushed before anything is reported (`committer`)
-//! <data>/state/     records of all groups, each with its `applied` in one atomic batch: flushed by `StateStore::flush`
+//! <data>/lock       pid of the owning process; the lock is released when the process ends
+//! <data>/flushed    number of the last flushed log batch
+//! <data>/identity   owner, format version, incarnation, database positions at a clean close
+//! <data>/raft/      log entries and votes, flushed before they are acknowledged (`committer`)
+//! <data>/state/     records, each batch atomic with its `applied`; flushed by `StateStore::flush`
 //! ```
 //!
-//! Threads: the committer and one worker of the engine for each database; all end when the `Storage` is dropped, after what is pending was
-//! written. A write or flush that fails stops everything (`stats::Health`): the process must end and start again from the disk.
+//! The crate runs the committer thread and one engine worker per database. They write pending
+//! changes and end when the `Storage` is dropped. A failed write or flush poisons the storage
+//! (`stats::Health`), and the process must restart from the disk.
 //!
-//! # What damage does
+//! # Damage detection
 //!
-//! Found by trying: `storage_test/engine_alone.rs` for the engine by itself, `storage_test/damage.rs` for both together.
+//! `storage_test/engine_alone.rs` tests the engine by itself, and `storage_test/damage.rs` tests it
+//! with this crate's checks. A dash means not tested.
 //!
-//! | what | the engine alone | here |
+//! | Damage | fjall alone | This crate |
 //! |---|---|---|
-//! | journal of the log cut anywhere, after a crash | last whole batch is the end, silently | `Damaged` where a batch was reported that is gone |
-//! | journal of the state cut anywhere, after a crash | the same, silently | replayed from the log; `Damaged` where the log no longer has it |
-//! | journal cut anywhere, after a clean close | the same, silently | `Damaged`, from the numbers in `identity` |
-//! | last batch torn in its middle, after a crash | refuses to open | cut off, with a warning, if it was not reported |
-//! | journal cut between two batches, a later one there | the rest is taken, silently | `Damaged` (the log's batches are numbered) |
-//! | tag or length flipped in a journal's middle | all later batches dropped silently | `Damaged` with file and byte (`journal_check`) |
-//! | key or value flipped in a journal's middle | refuses to open | `Damaged` with file and byte |
-//! | sequence number of a batch flipped | accepts it | `Damaged` with file and byte |
-//! | journal removed | the rest is taken, silently | `Damaged`, but for the last of several after a crash |
-//! | byte of a table flipped | - | `Damaged`, naming group and index or key |
-//! | a keyspace's `current` removed | deletes the keyspace silently | `Damaged`, naming it |
-//! | `version` removed | refuses to open, for another reason | `Damaged`, naming it |
-//! | entry missing between purged and last | - | `Damaged`, naming group and index |
+//! | Log journal truncated, after a crash | silently loses batches | `Damaged` if an acknowledged batch is gone |
+//! | State journal truncated, after a crash | silently loses batches | replays the log; `Damaged` if that is purged |
+//! | Journal truncated, after a clean close | silently loses batches | `Damaged`, by the positions in `identity` |
+//! | Last batch torn, after a crash | refuses to open | truncates with a warning, if unacknowledged |
+//! | Older journal truncated between batches | silently uses the rest | `Damaged`, by the log's batch numbers |
+//! | Tag or length flipped inside a journal | silently drops later batches | `Damaged`, with file and offset |
+//! | Key or value flipped inside a journal | refuses to open | `Damaged`, with file and offset |
+//! | Sequence number flipped | accepts it | `Damaged`, with file and offset |
+//! | Journal removed | silently uses the rest | `Damaged`, except the last of several after a crash |
+//! | Byte flipped in a table | - | `Damaged`, with group and index or key |
+//! | A keyspace's `current` removed | silently deletes the keyspace | `Damaged`, with the file |
+//! | `version` removed | refuses to open, for another reason | `Damaged`, with the file |
+//! | Entry missing between purged and last | - | `Damaged`, with group and index |
 //! | `identity` damaged or removed | - | `Damaged` |
 //!
-//! A dash: not tried without the checks here. A sequence number is found wrong by its neighbours, so one too small in the very first batch
-//! or too large in the very last passes.
+//! These cases are **not** detected:
 //!
-//! The file `flushed` says how far the log was flushed (`flushed_mark`): exactly after the end of a process, at most a second less after a
-//! power cut. So what is **not** found: that a disk lost what it had reported as flushed within the last second before a power cut; and, after
-//! a crash, that the oldest of several journals of the log is gone, until one of its entries is read.
+//! - A too small sequence number in the first batch, or a too large one in the last.
+//! - A disk that loses data it reported as flushed in the last second before a power loss. The file
+//!   `flushed` can lag by that much (`flushed_mark`).
+//! - The loss of the oldest of several log journals after a crash, until one of its entries is
+//!   read.
 //!
-//! `check` reads all of a stopped node's data; `recover` sets it aside, so that the node's peers fill it again.
+//! `check` reads all data of a stopped node. `recover` moves it aside, so that peers can refill the
+//! node.
 
 #![cfg_attr(
     test,

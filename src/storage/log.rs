@@ -1,4 +1,5 @@
-//! The log of one group: its interface. Indexes are contiguous between purged and last.
+//! The interface to one group's Raft log. Indexes are contiguous from the purge mark to the last
+//! entry.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -7,36 +8,42 @@ use bytes::Bytes;
 
 use super::error::StorageError;
 
-/// Called when what was appended is flushed to the disk (or at once `in-memory`). It must not block: a truncate, purge or vote from within
-/// it would wait for the very thread that calls it.
+/// Called when appended entries are durable, or at once in `in-memory` mode. It must not block. A
+/// truncate, purge or vote from inside it would deadlock the committer.
 pub type Flushed = Box<dyn FnOnce(Result<(), StorageError>) + Send>;
 
-/// What `LogStore::append_soon` brings is on the disk after so long.
+/// The longest delay before entries from `LogStore::append_soon` are flushed.
 pub const SOON: Duration = Duration::from_millis(20);
 
-/// A handle on one group's log; cheap to clone. One committer for all groups collects what they append and flushes once.
+/// A handle to one group's log. One committer collects the appends of all groups and flushes them
+/// together.
 ///
-/// `append` does not wait for the disk. `truncate_from`, `purge_through` and `save_vote` **block** until they are durable; async callers use
-/// `spawn_blocking`. All four take effect in the order of the calls. Reads of recent entries come from memory, older ones may touch the disk.
+/// `append` does not wait for the disk. `truncate_from`, `purge_through` and `save_vote` **block**
+/// until they are durable, so async callers use `spawn_blocking`. All four take effect in call
+/// order. Recent entries are read from memory, and older ones may be read from disk.
 pub trait LogStore: Send + Sync {
-    /// Appends entries (index, bytes), in order, contiguous; readable on return, `flushed` is called when durable. Entries that do not
-    /// follow the last one are refused.
+    /// Appends contiguous `(index, bytes)` entries. They are readable on return, and `flushed` is
+    /// called once they are durable. Entries that do not follow the last one are refused.
     fn append(&self, entries: Vec<(u64, Bytes)>, flushed: Flushed) -> Result<(), StorageError>;
-    /// The same for entries that nobody misses once the process is gone: `flushed` may be called before they are on the disk, where they come
-    /// with whatever is appended next, and within `SOON` in any case. So what is on the disk is always a beginning of what was appended.
+    /// Like `append`, for entries that may be lost in a crash. `flushed` may be called before they
+    /// are durable. They are flushed with the next append, or within `SOON`. The disk always holds
+    /// a prefix of the appended entries.
     fn append_soon(&self, entries: Vec<(u64, Bytes)>, flushed: Flushed) -> Result<(), StorageError> {
         self.append(entries, flushed)
     }
-    /// Returns when all that was appended is durable; **blocks** where `append_soon` left something to do.
+    /// Returns once all appended entries are durable. **Blocks** if `append_soon` left some
+    /// unflushed.
     fn flush(&self) -> Result<(), StorageError> {
         Ok(())
     }
     /// Removes entries with index >= `from`, durable on return.
     fn truncate_from(&self, from: u64) -> Result<(), StorageError>;
-    /// Removes entries with index <= `through`, which may lie behind the last; the next append is then `through + 1`. `marker` (opaque) is
-    /// kept as `purged`. Durable on return. Purging less than before changes nothing.
+    /// Removes entries with index <= `through`. If that is beyond the last entry, the next append
+    /// is `through + 1`. The opaque `marker` is then returned by `purged`. Durable on return.
+    /// Purging less than before has no effect.
     fn purge_through(&self, through: u64, marker: Bytes) -> Result<(), StorageError>;
-    /// The entries of `range` there are. One missing between purged and last is `Damaged`.
+    /// The existing entries in `range`. A gap between the purge mark and the last entry is
+    /// `Damaged`.
     fn read(&self, range: RangeInclusive<u64>) -> Result<Vec<(u64, Bytes)>, StorageError>;
     /// Index and bytes of the last entry.
     fn last(&self) -> Result<Option<(u64, Bytes)>, StorageError>;

@@ -1,7 +1,7 @@
-//! What a node keeps in memory of one group's log: where it begins and ends, its vote, and its latest entries.
+//! The in-memory part of one group's log: its bounds, vote and latest entries.
 //!
-//! Both modes use it. The bounds are never searched for on the disk again: a scan there would wade through the tombstones of everything
-//! purged.
+//! Both storage modes use it. The bounds are read from disk only at startup, because that scan
+//! passes over the tombstones of all purged entries.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
@@ -12,28 +12,28 @@ use super::StorageError;
 
 #[derive(Debug, Default)]
 pub(super) struct LogIndex {
-    /// First entry there is, if it is less than `next`.
+    /// Index of the first entry. The log is empty unless this is less than `next`.
     first: u64,
     /// Index of the next append; `None` while nothing was ever appended or purged.
     next: Option<u64>,
     /// The latest entries, up to the last.
     tail: VecDeque<Bytes>,
     tail_bytes: usize,
-    /// Entries before this one are on the disk and may leave the tail.
+    /// Entries below this index are on disk and may be evicted from the tail.
     written: u64,
-    /// Grows with each truncation: tells entries of the same index apart.
+    /// Incremented by each truncation, to distinguish entries with the same index.
     epoch: u64,
     pub(super) purged: Option<Bytes>,
     pub(super) vote: Option<Bytes>,
 }
 
 impl LogIndex {
-    /// A log found on the disk with the entries of `range`.
+    /// A log loaded from disk that holds the entries in `range`.
     pub(super) fn found(range: Range<u64>, purged: Option<Bytes>, vote: Option<Bytes>) -> Self {
         Self { first: range.start, next: Some(range.end), written: range.end, purged, vote, ..Self::default() }
     }
 
-    /// A log without entries and without anything purged.
+    /// An empty log that was never purged.
     pub(super) fn fresh(vote: Option<Bytes>) -> Self {
         Self { vote, ..Self::default() }
     }
@@ -81,7 +81,8 @@ impl LogIndex {
         removed
     }
 
-    /// Removes entries up to `through`; returns their indexes, or `None` if as much was purged before.
+    /// Removes entries up to `through` and returns their indexes, or `None` if they are already
+    /// purged.
     pub(super) fn purge_through(&mut self, through: u64, marker: Bytes) -> Option<Range<u64>> {
         let bounds = self.bounds();
         let end = through.checked_add(1)?;
@@ -98,7 +99,8 @@ impl LogIndex {
         Some(removed)
     }
 
-    /// The entries before `end` are on the disk, if they are of this epoch; the oldest leave the tail until it has at most `tail_bytes_max`.
+    /// Marks the entries below `end` as written, if `epoch` is current. Then evicts the oldest
+    /// written entries until the tail fits `tail_bytes_max`.
     pub(super) fn written(&mut self, epoch: u64, end: u64, tail_bytes_max: usize) {
         if epoch == self.epoch {
             self.written = self.written.max(end);
@@ -109,7 +111,7 @@ impl LogIndex {
         }
     }
 
-    /// The part of `range` that only the disk has, and the entries of the rest.
+    /// Returns the part of `range` that is only on disk, and the entries of the rest.
     pub(super) fn read(&self, range: &RangeInclusive<u64>) -> (Range<u64>, Vec<(u64, Bytes)>) {
         let bounds = self.bounds();
         let from = bounds.start.max(*range.start());

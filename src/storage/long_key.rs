@@ -1,8 +1,9 @@
-//! Keys that are longer than the engine takes.
+//! Encodes keys that exceed the engine's limit.
 //!
-//! A record's key holds names of up to 65,535 bytes each (an MQTT client id and a Topic Filter, say), and the engine's limit is 65,535 for the
-//! whole. A long key is stored as its beginning, a mark, a digest and its last 8 bytes: so records stay in the order that their first bytes and,
-//! among those of one owner, their last 8 (a position in a queue) give. The whole key stands in front of the value.
+//! A record key can hold several names of up to 65,535 bytes each, such as a client id and a Topic
+//! Filter. The engine allows 65,535 bytes in total. A long key is stored as its prefix, a marker, a
+//! digest and its last 8 bytes. Records thus stay ordered by prefix, and one owner's records by
+//! their last 8 bytes (a queue position). The full key is stored in front of the value.
 
 use std::borrow::Cow;
 
@@ -13,10 +14,10 @@ const SHORT_LEN_MAX: usize = 32_768;
 const BEGINNING: usize = 1024;
 const TAIL: usize = 8;
 const DIGEST: usize = 32;
-/// No key has this anywhere: names are UTF-8, and numbers have 12 bytes in a row at most.
+/// No key contains this: names are UTF-8, and numbers span at most 12 consecutive bytes.
 const MARK: [u8; 16] = [0xFF; 16];
 
-/// The key the engine is given, and what stands in front of the value.
+/// Returns the key for the engine, and the bytes to prepend to the value.
 pub(super) fn stored(key: &[u8]) -> (Cow<'_, [u8]>, Vec<u8>) {
     if key.len() <= SHORT_LEN_MAX {
         return (Cow::Borrowed(key), Vec::new());
@@ -28,7 +29,7 @@ pub(super) fn stored(key: &[u8]) -> (Cow<'_, [u8]>, Vec<u8>) {
     (Cow::Owned(stored), [&length, key].concat())
 }
 
-/// The whole key and the value of what the engine holds under `stored`; `None` where they do not belong together.
+/// Recovers the full key and the value from a stored record. Returns `None` if they do not match.
 pub(super) fn original<'a>(stored: &'a [u8], value: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let is_long = stored.len() == BEGINNING + MARK.len() + DIGEST + TAIL
         && stored.get(BEGINNING..BEGINNING + MARK.len()).is_some_and(|mark| mark == MARK);

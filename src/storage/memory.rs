@@ -1,4 +1,5 @@
-//! `in-memory` mode: the same interfaces over maps. Nothing survives the process, so everything is durable at once.
+//! The `in-memory` mode, which implements the storage interfaces with maps. Nothing survives the
+//! process, so every write counts as durable at once.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
@@ -34,7 +35,7 @@ impl Memory {
     }
 }
 
-/// Its tail is the whole log, for nothing is ever reported as written to a disk.
+/// The index's tail holds the whole log, because no entry is ever marked as written.
 struct MemoryLog {
     index: Mutex<LogIndex>,
     health: Arc<Health>,
@@ -44,7 +45,7 @@ impl LogStore for MemoryLog {
     fn append(&self, entries: Vec<(u64, Bytes)>, flushed: Flushed) -> Result<(), StorageError> {
         let bytes = self.index.lock().append(&entries)?;
         self.health.appended(bytes as u64);
-        // No lock is held: the callback may come back in here.
+        // No lock is held, because the callback may re-enter.
         flushed(Ok(()));
         Ok(())
     }
@@ -94,7 +95,7 @@ struct MemoryIncoming {
     records: Arc<Mutex<Records>>,
 }
 
-/// The records of a state that is received.
+/// The records of an incoming snapshot.
 struct MemoryReads(Arc<Mutex<Records>>);
 
 impl Reads for MemoryReads {

@@ -1,26 +1,29 @@
-//! How far flushes of the log are apart when the processor is short.
+//! Spaces out log flushes when the CPU is busy.
 //!
-//! A flush costs two system calls, a write to the disk, and the wake-ups of all that waited for it. While the processor has time to spare, each is begun
-//! as soon as there is something to flush. Where threads wait for the processor, fewer and larger flushes leave it the time to do the rest, and
-//! everybody is served earlier (`benches/cluster`, rate given). The sign of it is how late this thread comes to run.
+//! A flush costs two system calls, a disk write, and a wake-up for each waiter. With spare CPU, a
+//! flush starts as soon as there is something to write. Under CPU contention, fewer and larger
+//! flushes leave more time for other work and lower the latency (`benches/cluster` at a fixed
+//! rate). Contention is measured by how late the committer thread runs after a wake-up.
 
 use std::time::Duration;
 
-/// Flushes are begun at most so far apart. What waits for one waits for half of it more, and where a fleet has a bounded number of handshakes under
-/// way, it comes in no faster than they are answered: with 4 ms a node alone left a quarter of its processor idle in a connect storm.
+/// The longest interval between flushes. It adds half its length to the mean latency, which
+/// throttles clients that limit their concurrent handshakes. At 4 ms, a single node left a quarter
+/// of its CPU idle in a connect storm.
 const INTERVAL_MAX: Duration = Duration::from_millis(2);
-/// Nor farther than so many flushes take: where they are quick there is little to save, and a pause is most of what a client waits for.
+/// The longest interval in flush durations. Fast flushes cost little, and a pause would dominate
+/// the latency.
 const INTERVAL_FLUSHES_MAX: u32 = 3;
-/// So late comes a thread that is woken where the processor is free, and a timer that is due.
+/// The normal delay of a wake-up or timer on an idle CPU.
 const FREE: Duration = Duration::from_micros(100);
-/// The distance is so many times what a wake-up comes late beyond that.
+/// The interval is this multiple of the wake-up delay beyond `IDLE_DELAY`.
 const FACTOR: u32 = 20;
-/// A single observation counts at most as much: one stall is not a shortage.
+/// The cap on one observation, so that a single stall does not look like contention.
 const OBSERVED_MAX: Duration = Duration::from_millis(2);
-/// Of how many observations, about, the mean is kept.
+/// The approximate number of observations in the moving average.
 const MEMORY: u32 = 32;
 
-/// Learns from wake-ups.
+/// Moving averages of the wake-up delay and the flush duration.
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
     late: Duration,
@@ -28,17 +31,17 @@ pub(super) struct Pacing {
 }
 
 impl Pacing {
-    /// The thread ran so long after it was woken, or after its timer was due.
+    /// Records how late the thread ran after a wake-up or timer.
     pub(super) fn woken_late(&mut self, by: Duration) {
         self.late = mean(self.late, by);
     }
 
-    /// A flush took so long.
+    /// Records the duration of a flush.
     pub(super) fn flushed(&mut self, took: Duration) {
         self.flush = mean(self.flush, took);
     }
 
-    /// The least time from the beginning of a flush to that of the next.
+    /// The minimum time between the starts of two flushes.
     pub(super) fn interval(&self) -> Duration {
         (self.late.saturating_sub(FREE) * FACTOR).min(self.flush * INTERVAL_FLUSHES_MAX).min(INTERVAL_MAX)
     }

@@ -1,29 +1,30 @@
-//! When a database rests.
+//! Detects when a database has become idle.
 //!
-//! The engine writes a memtable out when it is full, and keeps the one before it in memory until the next is written out. After a load that leaves
-//! tens of MiB of what is on the disk as well, for as long as nothing is written. So they are written out in a quiet moment, seldom enough that
-//! a load that comes in bursts does not make many small tables.
+//! The engine flushes a memtable when it is full, and keeps the previous one in memory until the
+//! next flush. After a burst of writes, tens of MiB stay in memory until more is written. So
+//! memtables are flushed when the database is idle, but rarely enough that bursty load does not
+//! create many small tables.
 
-/// A database whose buffers grow by less from one look to the next is quiet.
+/// A database is idle if its buffers grew by less than this between two polls.
 const GROWN_BYTES: u64 = 64 * 1024;
-/// Less in memory is not worth a table.
+/// Smaller buffers are not worth a table.
 const WORTH_BYTES: u64 = 1024 * 1024;
-/// At least so many looks between two times.
+/// The minimum number of polls between two flushes.
 const PAUSE_LOOKS: u32 = 20;
 
-/// Looks at one database at regular times.
+/// Tracks the buffer size of one database across periodic polls.
 #[derive(Debug, Default)]
 pub(super) struct Quiet {
-    /// At the last look.
+    /// The size at the last poll.
     buffered_bytes: u64,
     pause: u32,
 }
 
 impl Quiet {
-    /// Whether what the database has in its memtables, `buffered_bytes`, is to be written out now.
+    /// Takes the current size of the memtables, and returns whether to flush them now.
     pub(super) fn look(&mut self, buffered_bytes: u64) -> bool {
         let before = std::mem::replace(&mut self.buffered_bytes, buffered_bytes);
-        // Less than before: a memtable was full a moment ago.
+        // A decrease means that a memtable just filled up, so the database is not idle.
         let is_quiet = buffered_bytes.checked_sub(before).is_some_and(|grown| grown < GROWN_BYTES);
         self.pause = self.pause.saturating_sub(1);
         let is_time = is_quiet && self.pause == 0 && buffered_bytes >= WORTH_BYTES;
@@ -57,7 +58,7 @@ mod tests {
         let mut quiet = Quiet::default();
         let mut written = 0;
         for _ in 0..u64::from(PAUSE_LOOKS) {
-            // A burst, a rest, and what is written out is gone from memory.
+            // A burst, then a pause in which the flush empties the buffers.
             for mib in [0, 4, 4, 4] {
                 written += u32::from(quiet.look(mib * WORTH_BYTES));
             }

@@ -1,15 +1,16 @@
 //! The envelope around every stored value: a format version and a checksum.
 //!
-//! `version u8 | crc32 u32 BE | value`. The checksum covers key, version and value, so a value that turns up under a foreign key
-//! is found too. Released versions do not change; a new layout gets a new number and the old one stays readable.
+//! The layout is `version u8 | crc32 u32 BE | value`. The checksum covers key, version and value,
+//! so it also detects a value under the wrong key. Released versions never change. A new layout
+//! gets a new number, and the old one stays readable.
 
-/// The format written today.
+/// The version that this release writes.
 const VERSION: u8 = 1;
 const HEADER_LEN: usize = 5;
 
-/// Longest key in bytes: far more than the names of a record.
+/// Maximum key length in bytes, far above what a record's names need.
 pub(super) const KEY_LEN_MAX: usize = 1024 * 1024;
-/// Longest value in bytes, less than the engine's 2^32 by the envelope.
+/// Maximum value length in bytes: the engine's limit minus the envelope.
 pub(super) const VALUE_LEN_MAX: usize = u32::MAX as usize - HEADER_LEN;
 
 /// Wraps `value` as it is stored under `key`.
@@ -21,7 +22,7 @@ pub(super) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     stored
 }
 
-/// Unwraps what is stored under `key`. Errors say what is wrong, in words for a `Damaged`.
+/// Unwraps the value stored under `key`. The error is the description for a `Damaged` error.
 pub(super) fn unseal<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], String> {
     let Some((header, value)) = stored.split_first_chunk::<HEADER_LEN>() else {
         return Err(format!("record of {} bytes is too short", stored.len()));

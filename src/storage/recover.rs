@@ -1,8 +1,8 @@
-//! The way back of a node whose data is damaged: what it has is set aside, and its peers fill it again.
+//! Recovers a node with damaged data. The data is moved aside, and peers refill the node.
 //!
-//! The node stays who it is (name, cluster, number of shards), so that it needs no new place in the cluster, and it is marked: a node that
-//! forgot what it had acknowledged must not help elect a leader that never had it. `cluster::membership` gives it its votes back once it
-//! holds what its leaders had committed.
+//! The node keeps its name, cluster and shard count, so it stays a member. It is marked as an empty
+//! replica, because a node that lost acknowledged entries must not help elect a leader that lacks
+//! them. It votes again once it holds what the leaders had committed.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -15,47 +15,50 @@ use super::{Identity, StorageError, flushed_mark};
 #[doc(hidden)]
 pub use crate::compat::Who;
 
-/// What a recovery does, or did.
+/// The plan or result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovery {
-    /// Where the data goes; a folder inside the data directory.
+    /// The folder inside the data directory that receives the old data.
     pub aside: PathBuf,
-    /// Names of what goes there.
+    /// The names of the files and folders that are moved.
     pub moved: Vec<String>,
-    /// Who the node goes on being. `None`: the file that says so cannot be read and goes aside as well.
+    /// The node's identity. `None` if the identity file is unreadable, in which case it is moved
+    /// too.
     pub identity: Option<Identity>,
-    /// Why not.
+    /// Why the identity file is unreadable.
     pub identity_fault: Option<String>,
-    /// The names of the other members, as the node knew them last. `None`: not known.
+    /// The last known names of the other members, or `None` if unknown.
     pub others: Option<Vec<String>>,
 }
 
-/// What becomes of who the node is.
+/// Whether a recovery keeps the node's identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IdentityPolicy {
-    /// It stays in its cluster, whose other nodes fill it again.
+    /// The node stays in its cluster, and its peers refill it.
     Stays,
-    /// It is a new node afterwards.
+    /// The identity is discarded, so the node starts as a new one.
     IsNew,
 }
 
 impl Recovery {
-    /// Nobody could fill the node again: it is a cluster of its own.
+    /// Whether the node is its cluster's only member, so that no peer can refill it.
     pub fn is_alone(&self) -> bool {
         let in_cluster = self.identity.as_ref().is_some_and(|identity| identity.cluster_id.is_some());
         in_cluster && self.others.as_ref().is_some_and(Vec::is_empty)
     }
 }
 
-/// Says what `run` would do, and does nothing. Refuses a directory in use, and one of a newer format.
+/// Returns what `run` would do, without changing anything. Refuses a directory that is in use or
+/// has a newer format.
 pub fn plan(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery, StorageError> {
     let _directory = Directory::inspect_node(path)?;
     Ok(planned(path, policy, now_ms)?.0)
 }
 
-/// Sets the data aside and marks the node. Deletes nothing. Interrupted, it is run again.
+/// Moves the data aside and marks the node as an empty replica. Deletes nothing. It can be run
+/// again after an interruption.
 pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery, StorageError> {
-    // Not to be created here.
+    // Check first, because `claim` would create a missing directory.
     drop(Directory::inspect_node(path)?);
     let _directory = Directory::claim(path)?;
     let (recovery, stored) = planned(path, policy, now_ms)?;
@@ -63,13 +66,13 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
     if !recovery.moved.is_empty() {
         fs::create_dir(&recovery.aside).map_err(io)?;
     }
-    // First the data, then the mark: a directory that says it is empty is emptied at a start.
+    // Move the data before marking the directory as uninitialised, or a start would delete it.
     for name in &recovery.moved {
         fs::rename(path.join(name), recovery.aside.join(name)).map_err(io)?;
     }
     if !recovery.moved.is_empty() {
         if stored.is_some() && policy == IdentityPolicy::Stays {
-            // With it, all that is in there moved back is the directory as it was.
+            // Keep a copy of the identity, so that moving everything back undoes the recovery.
             fs::copy(path.join(FILE_NAME), recovery.aside.join(FILE_NAME)).map_err(io)?;
         }
         File::open(&recovery.aside).and_then(|dir| dir.sync_all()).map_err(io)?;
@@ -77,7 +80,7 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
     File::open(path).and_then(|dir| dir.sync_all()).map_err(io)?;
     if let (Some(stored), IdentityPolicy::Stays) = (stored, policy) {
         let voteless = stored.identity.cluster_id.is_some();
-        // A promise was for the founding of that cluster, and would give it a vote.
+        // Drop the bootstrap vote for this cluster, because it would make the node a voter.
         let promised_to = stored.identity.promised_to.filter(|_| !voteless);
         let identity = Identity { promised_to, ..stored.identity };
         let emptied = Stored {

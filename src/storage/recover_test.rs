@@ -66,7 +66,7 @@ fn a_node_that_has_nobody_to_fill_it_is_known_and_can_begin_anew() {
     }
 }
 
-/// All that was set aside moved back, in a copy, is what it was.
+/// Checks on a copy that moving everything back restores the original directory.
 fn undone(path: &Path, done: &Recovery) {
     let copy = tempfile::tempdir().unwrap();
     for name in ["raft", "state", "flushed", "identity"] {
@@ -82,7 +82,7 @@ fn undone(path: &Path, done: &Recovery) {
 fn interrupted_anywhere_it_is_run_again_and_nothing_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path());
-    // As far as the first of its moves.
+    // Simulate an interruption after the first move.
     fs::create_dir(dir.path().join("set-aside-1")).unwrap();
     fs::rename(dir.path().join("raft"), dir.path().join("set-aside-1/raft")).unwrap();
     assert!(matches!(open(dir.path()), Err(StorageError::Damaged { .. })));

@@ -1,57 +1,65 @@
-//! The stored state of one group: its interface.
+//! The interface to one group's stored state.
 
 use std::sync::Arc;
 
 use super::error::StorageError;
 
-/// Changed records: key and new value, `None` = deleted.
+/// Changed records as key and new value. `None` deletes the record.
 pub type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-/// Single records of a state.
+/// Point and range reads of a state.
 pub trait Reads: Send + Sync {
-    /// The value of a record; `None` where there is none. What was written when it is called is seen. A record that cannot be read stops the
-    /// storage, as a failed write does: whoever needs it cannot go on without.
+    /// The value of a record, or `None` if it does not exist. All earlier writes are visible. An
+    /// unreadable record poisons the storage like a failed write, because the caller cannot
+    /// continue without it.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError>;
-    /// Visits the records from `first` to `last`, both included, in key order until `visit` returns false; else as `get`. `visit` must not
-    /// come back in here. Keys longer than the engine takes keep their order only among those that differ in their last 8 bytes.
+    /// Visits the records in `first..=last` in key order until `visit` returns false. Visibility
+    /// and errors are as for `get`. `visit` must not re-enter the store. Keys beyond the engine's
+    /// length limit are ordered only among keys that differ in their last 8 bytes.
     fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError>;
 }
 
-/// A handle on one group's state. Everything may block on the disk; `write` does so only when the engine cannot keep up. One writer a group.
+/// A handle to one group's state. Each group has one writer. Any method may block on the disk, but
+/// `write` does so only if the engine falls behind.
 ///
-/// Keys are 1 to 1,048,576 bytes and do not begin with eight 0xFF bytes. A key changed twice in one `write` ends with the last change.
+/// Keys have 1 to 1,048,576 bytes and must not start with eight 0xFF bytes. If one `write` changes
+/// a key twice, the last change wins.
 pub trait StateStore: Reads {
-    /// Writes changed records and `applied` (opaque: log id and membership) in one atomic batch. Not flushed yet.
+    /// Writes changed records and the opaque `applied` (log id and membership) in one atomic batch,
+    /// without flushing.
     fn write(&self, changes: Changes, applied: Vec<u8>) -> Result<(), StorageError>;
-    /// The last written `applied`. After a crash it may be older than what was written, never older than what was flushed. Should it ever be
-    /// behind the purged end of the group's log, the state must come from the peers.
+    /// The last written `applied`. After a crash it may be older, but never older than the last
+    /// flush. If it is below the log's purge mark, the state must come from a peer.
     fn applied(&self) -> Result<Option<Vec<u8>>, StorageError>;
     /// Visits all records in key order, as of the time of the call.
     #[expect(clippy::type_complexity, reason = "a name for the visitor would say less than its type")]
     fn load(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError>;
-    /// Begins to receive a state that is to take the place of this one (a snapshot). Until it does, this one is read and written as before.
+    /// Starts to receive a snapshot. This state stays readable and writable until the snapshot
+    /// replaces it.
     fn receive(&self) -> Result<Box<dyn Incoming>, StorageError>;
-    /// Flushes to the disk everything written so far: the log may be purged behind the `applied` read before this call.
+    /// Flushes all earlier writes. The log may then be purged up to the `applied` that was read
+    /// before this call.
     fn flush(&self) -> Result<(), StorageError>;
-    /// Gives back the room of what was deleted, where that is a good part of what is there. Rewrites the rest, so it may take long; for quiet
-    /// moments.
+    /// Reclaims the space of deleted records if they are a large share of the state. This rewrites
+    /// the other records and can be slow, so call it when idle.
     fn compact(&self) -> Result<(), StorageError> {
         Ok(())
     }
 }
 
-/// A whole state on its way into the place of a group's present one. Memory holds what one `write` brings. Everything blocks on the disk, the
-/// drop too: it deletes what did not become current, or what was current before.
+/// A snapshot that is being received. Only the records of one `write` are held in memory. Every
+/// method blocks on the disk, and so does the drop, which deletes the unused snapshot or the
+/// replaced state.
 pub trait Incoming: Send {
-    /// Writes the next records, in any order; not flushed.
+    /// Writes more records, in any order, without flushing.
     fn write(&mut self, records: Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), StorageError>;
-    /// Reads of what was written, until it is made current.
+    /// A reader of the records written so far, valid until `make_current`.
     fn reads(&self) -> Arc<dyn Reads>;
     /// Visits all records written, in key order.
     #[expect(clippy::type_complexity, reason = "a name for the visitor would say less than its type")]
     fn load(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError>;
-    /// Flushes what was written, so that little is left for `make_current`.
+    /// Flushes the records written so far, which shortens `make_current`.
     fn flush(&self) -> Result<(), StorageError>;
-    /// Makes it the group's state, with `applied`; durable on return. Interrupted anywhere it is as if it had not begun.
+    /// Atomically makes this the group's state, with `applied`. Durable on return.
     fn make_current(&mut self, applied: Vec<u8>) -> Result<(), StorageError>;
 }

@@ -1,4 +1,4 @@
-//! Counters of the storage and the flag that stops it.
+//! Storage statistics, and the poison flag that stops the storage after a failure.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use super::StorageError;
 use crate::telemetry::histogram::{Histogram, SECONDS};
 
-/// Plain numbers for metrics, as of one moment.
+/// A snapshot of the storage's counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct StorageStats {
-    /// Flushes of the Raft log since the start (one serves many groups).
+    /// Flushes of the Raft log since the start. One flush serves all groups.
     pub flushes: u64,
     /// Time spent in them, in seconds.
     pub flush_seconds_total: f64,
@@ -22,14 +22,15 @@ pub struct StorageStats {
     pub last_flush_us: u64,
     /// Bytes of entries appended to all logs, without keys and envelopes.
     pub log_bytes_appended: u64,
-    /// A write or flush failed; nothing is accepted any more.
+    /// A write or flush failed, and the storage refuses all operations.
     pub poisoned: bool,
 }
 
-/// What the files of a folder take on the disk, bytes. The engine is not asked, since its answer may wait for a flush that hangs.
+/// The disk usage of a folder in bytes. It does not ask the engine, which may be blocked in a
+/// hanging flush.
 pub(super) fn disk_bytes(folder: &Path) -> u64 {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    // A file that is gone meanwhile takes nothing.
+    // A file that was deleted meanwhile counts as 0.
     let bytes = entries.map(|entry| match entry.metadata() {
         Ok(found) if found.is_dir() => disk_bytes(&entry.path()),
         Ok(found) => found.blocks() * BLOCK_BYTES,
@@ -38,7 +39,7 @@ pub(super) fn disk_bytes(folder: &Path) -> u64 {
     bytes.sum()
 }
 
-/// Of `MetadataExt::blocks`.
+/// The unit of `MetadataExt::blocks`.
 const BLOCK_BYTES: u64 = 512;
 
 /// Shared by the log, the state and their handles.
@@ -78,8 +79,8 @@ impl Health {
         self.log_bytes_appended.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Refuses everything from now on. The first reason is kept. A failed fsync may have thrown the written pages away, so trying again
-    /// could report success for lost data.
+    /// Refuses all further operations, and keeps the first reason. A failed fsync may have
+    /// discarded dirty pages, so a retry could report success for lost data.
     pub(super) fn poison(&self, reason: &StorageError) {
         if self.poison.set(reason.to_string()).is_ok() {
             tracing::error!(%reason, "storage stops: the data directory cannot be written, or not be read");
@@ -90,7 +91,7 @@ impl Health {
         self.poison.get().map_or(Ok(()), |reason| Err(StorageError::Poisoned(reason.clone())))
     }
 
-    /// How long flushes took.
+    /// Flush durations.
     pub(super) fn flush_seconds(&self) -> Histogram {
         self.flush_seconds.lock().clone()
     }

@@ -1,4 +1,4 @@
-//! The storage as its users see it, in both modes where both make sense, and what damage does to it.
+//! Tests of the public storage API in both modes, and of damage detection.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -77,9 +77,10 @@ fn copy_directory(from: &Path, to: &Path) {
     for file in files(from) {
         let target = to.join(file.strip_prefix(from).unwrap());
         fs::create_dir_all(target.parent().unwrap()).unwrap();
-        // Tables may be deleted by the engine between listing and copying; tests that copy a running database keep it small.
+        // The engine may delete tables between listing and copying, so tests that copy a running
+        // database keep it small.
         let mut bytes = fs::read(&file).unwrap();
-        // Journals are allocated ahead, 64 MiB of zeros; a little of it does as well and is faster.
+        // Journals are preallocated with 64 MiB of zeros. Copying a few of them is enough.
         let zeros = bytes.rchunks(4096).take_while(|chunk| **chunk == [0; 4096]).count();
         bytes.truncate(bytes.len() - zeros.saturating_sub(1) * 4096);
         fs::write(target, bytes).unwrap();
@@ -185,7 +186,7 @@ fn a_node_that_was_in_no_cluster_takes_another_number_of_shards() {
             append(&storage.log(1).unwrap(), entries(0..3)).unwrap();
         }
     }
-    // Now there is something.
+    // Now the log has data.
     assert!(matches!(open(SHARDS + 1), Err(StorageError::WrongOwner { .. })));
     assert_eq!(all(&open(SHARDS).unwrap().log(1).unwrap()), entries(0..3));
 

@@ -1,4 +1,4 @@
-//! The data directory as a whole.
+//! `Storage`, the handle to a whole data directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,10 +22,10 @@ pub enum Mode {
     InMemory,
 }
 
-/// What a simulated node keeps its data on.
+/// The disk of a simulated node.
 #[cfg(feature = "sim")]
 pub trait SimulatedDisk: Send + Sync {
-    /// What was written last.
+    /// The identity that was written last.
     fn identity(&self) -> Option<Vec<u8>>;
     /// Durable on return.
     fn write_identity(&self, identity: Vec<u8>) -> Result<(), StorageError>;
@@ -33,8 +33,8 @@ pub trait SimulatedDisk: Send + Sync {
     fn state(&self, group: u16) -> Option<Arc<dyn StateStore>>;
 }
 
-/// An open data directory. Dropping it writes what is pending, ends its threads and releases the directory; handles that outlive it refuse
-/// everything.
+/// An open data directory. Dropping it writes pending changes, ends its threads and unlocks the
+/// directory. Handles that outlive it return errors.
 pub struct Storage {
     identity: Mutex<Stored>,
     health: Arc<Health>,
@@ -48,12 +48,12 @@ enum Backend {
     Simulated(Arc<dyn SimulatedDisk>),
 }
 
-/// How many shards a node is to have.
+/// The number of shards that a node expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShardCount {
-    /// Data with another number are refused.
+    /// Data with a different shard count is refused.
     Exactly(u16),
-    /// As many as the data have; so many where there are none.
+    /// The stored shard count, or this one for a new directory.
     StoredOr(u16),
 }
 
@@ -75,13 +75,14 @@ struct Files {
     logs: FileLogs,
     states: FileStates,
     identity: IdentityFile,
-    /// Last: the lock is given back when all else is closed.
+    /// Declared last, so that the lock is released after everything else is closed.
     _directory: Directory,
 }
 
 impl Storage {
-    /// Opens or creates the directory for a node of that name; `now_ms` seeds the incarnation. Refuses a directory of another node, of
-    /// another shard count (unless the node never was in a cluster), of a newer format, or in use. `in-memory` does not touch `path`.
+    /// Opens or creates the directory for the named node. `now_ms` seeds the incarnation. Refuses a
+    /// directory that is in use, has a newer format, belongs to another node, or has another shard
+    /// count (unless the node never joined a cluster). `in-memory` mode does not touch `path`.
     pub fn open(
         path: &Path,
         mode: Mode,
@@ -107,7 +108,7 @@ impl Storage {
         Ok(Self { identity: Mutex::new(identity), health, backend })
     }
 
-    /// Opens what a simulated node left on its disk, or an empty one.
+    /// Opens the disk of a simulated node, which may be empty.
     #[cfg(feature = "sim")]
     pub fn simulated(disk: Arc<dyn SimulatedDisk>, node_name: &str, shards: u16, now_ms: u64) -> Result<Self, StorageError> {
         let stored = disk.identity().and_then(|json| serde_json::from_slice(&json).ok());
@@ -121,8 +122,9 @@ impl Storage {
         self.identity.lock().identity.clone()
     }
 
-    /// Durable on return. A cluster id, once set, cannot be changed. A node joins, and has no vote yet, unless the cluster is the one `founded`
-    /// by whom it promised itself to; else that promise is void.
+    /// Stores the cluster id, which cannot be changed later. Durable on return. `founded` means
+    /// that the node this one voted for bootstrapped the cluster. Otherwise the bootstrap vote is
+    /// discarded, and this node joins as an empty replica.
     pub fn set_cluster_id(&self, cluster_id: &str, founded: bool) -> Result<(), StorageError> {
         self.change_stored(|stored, path| match &stored.identity.cluster_id {
             Some(found) if found != cluster_id => Err(wrong_owner(path, "cluster", found, cluster_id)),
@@ -139,18 +141,18 @@ impl Storage {
         })
     }
 
-    /// Whether the node came into its cluster without data, and that is not made good yet.
+    /// Whether the node joined its cluster without data and may not yet vote in all groups.
     pub fn is_empty_replica(&self) -> bool {
         self.identity.lock().voteless
     }
 
-    /// Whether the node has its vote in a group: it was there before, or what it lost is made good in this one.
+    /// Whether the node may vote in a group: it is not an empty replica, or has caught up there.
     pub fn votes_in(&self, group: u16) -> bool {
         let stored = self.identity.lock();
         !stored.voteless || stored.voting.contains(&group)
     }
 
-    /// Durable on return.
+    /// Sets or clears the empty replica mark for all groups. Durable on return.
     pub fn set_empty_replica(&self, voteless: bool) -> Result<(), StorageError> {
         self.change_stored(|stored, _| {
             stored.voteless = voteless;
@@ -159,7 +161,7 @@ impl Storage {
         })
     }
 
-    /// The groups in which a node that came without data has its vote again. Durable on return.
+    /// Sets the groups in which an empty replica may vote again. Durable on return.
     pub fn set_voting(&self, groups: Vec<u16>) -> Result<(), StorageError> {
         self.change_stored(|stored, _| {
             stored.voting = groups;
@@ -167,12 +169,12 @@ impl Storage {
         })
     }
 
-    /// The other members' names, as they were stored last.
+    /// The last stored names of the other members.
     pub fn peer_names(&self) -> Option<Vec<String>> {
         self.identity.lock().others.clone()
     }
 
-    /// Durable on return.
+    /// Stores the names of the other members. Durable on return.
     pub fn set_peer_names(&self, names: Vec<String>) -> Result<(), StorageError> {
         self.change_stored(|stored, _| {
             stored.others = Some(names);
@@ -180,7 +182,8 @@ impl Storage {
         })
     }
 
-    /// The node left its cluster: the directory is refused from now on. Durable on return.
+    /// Records that the node left its cluster, so the directory cannot be opened again. Durable on
+    /// return.
     pub fn set_left(&self) -> Result<(), StorageError> {
         self.change_stored(|stored, _| {
             stored.left = true;
@@ -188,12 +191,12 @@ impl Storage {
         })
     }
 
-    /// Whether what was stored is there after a restart.
+    /// Whether stored data survives a restart.
     pub fn is_on_disk(&self) -> bool {
         !matches!(self.backend, Backend::Memory(_))
     }
 
-    /// Durable on return.
+    /// Stores the node that this one chose to bootstrap the cluster. Durable on return.
     pub fn set_bootstrap_vote(&self, founder: Option<&str>) -> Result<(), StorageError> {
         self.change_identity(|identity, _| {
             identity.promised_to = founder.map(str::to_owned);
@@ -201,7 +204,7 @@ impl Storage {
         })
     }
 
-    /// A newer incarnation for a process that was declared dead while it lives. Durable on return.
+    /// Starts a new incarnation for a running node that was declared dead. Durable on return.
     pub fn renew_incarnation(&self, now_ms: u64) -> Result<u64, StorageError> {
         self.change_identity(|identity, _| {
             identity.incarnation = next_incarnation(identity, now_ms);
@@ -230,7 +233,7 @@ impl Storage {
         state.ok_or_else(|| no_group(group))
     }
 
-    /// Gives back the room of purged log entries on the disk. May take a while; for quiet moments.
+    /// Reclaims the disk space of purged log entries. This can be slow, so call it when idle.
     pub fn compact_logs(&self) -> Result<(), StorageError> {
         match &self.backend {
             Backend::Memory(_) => Ok(()),
@@ -240,7 +243,8 @@ impl Storage {
         }
     }
 
-    /// Writes out what the engine keeps in memory after a load, once it ended. To be called twice a second; may block on the disk.
+    /// Flushes the memtables of idle databases to free memory. Call it twice per second. May block
+    /// on the disk.
     pub fn flush_idle_memtables(&self) -> Result<(), StorageError> {
         match &self.backend {
             Backend::Memory(_) => Ok(()),
@@ -260,12 +264,13 @@ impl Storage {
         }
     }
 
-    /// How long flushes of the log took, seconds.
+    /// Durations of log flushes, in seconds.
     pub fn flush_seconds(&self) -> Histogram {
         self.health.flush_seconds()
     }
 
-    /// Bytes on the disk that the logs and the states take, with what was not given back yet; 0 where there is no disk.
+    /// Disk usage of the logs and of the states in bytes, including space not yet reclaimed. Both
+    /// are 0 without a disk.
     pub fn disk_bytes(&self) -> (u64, u64) {
         match &self.backend {
             Backend::Memory(_) => (0, 0),
@@ -275,7 +280,7 @@ impl Storage {
         }
     }
 
-    /// Takes nothing any more: what should be here is not.
+    /// Poisons the storage, because the caller found that required data is missing.
     pub fn stop(&self, why: String) {
         self.health.poison(&StorageError::Engine(why));
     }
@@ -387,8 +392,8 @@ impl Drop for Storage {
 }
 
 impl Storage {
-    /// Writes what is pending and notes that the directory was closed cleanly. Handles refuse everything from now on. The drop does the same, but
-    /// a process that ends does not drop what its threads hold.
+    /// Writes pending changes and records a clean close. Handles return errors afterwards. Dropping
+    /// does the same, but an exiting process does not drop values that its threads hold.
     pub fn close(&self) {
         let Backend::File(files) = &self.backend else { return };
         let (log, state) = (files.logs.close(), files.states.close());
@@ -401,7 +406,7 @@ impl Storage {
     }
 }
 
-/// How far the log was flushed, where that must be written.
+/// Reads the file `flushed`, which must exist.
 pub(super) fn read_mark(path: &Path) -> Result<Option<u64>, StorageError> {
     let missing = || StorageError::damaged(&path.join(flushed_mark::FILE_NAME), "byte 0", "it is missing");
     FlushedMark::read(path)?.ok_or_else(missing).map(Some)
@@ -422,8 +427,9 @@ fn next_incarnation(identity: &Identity, now_ms: u64) -> u64 {
     identity.incarnation.saturating_add(1).max(now_ms)
 }
 
-/// A node that was in no cluster, and promised itself to nobody, has nothing in any shard: it takes another number of them. So one that was refused
-/// for its number can do as it was told.
+/// Adopts a new shard count if the node has neither joined a cluster nor cast a bootstrap vote,
+/// because its shards are then empty. A node that was refused for its shard count can thus restart
+/// with the right one.
 fn with_shards(stored: Stored, shards: ShardCount, path: &Path, file: &IdentityFile) -> Result<Stored, StorageError> {
     let Identity { node_name, cluster_id, shards: found, incarnation, promised_to } = &stored.identity;
     let ShardCount::Exactly(wanted) = shards else { return Ok(stored) };
@@ -431,10 +437,10 @@ fn with_shards(stored: Stored, shards: ShardCount, path: &Path, file: &IdentityF
         return Ok(stored);
     }
     if stored.marked && read_mark(path)? != Some(0) {
-        // Something was written all the same.
+        // The log is not empty after all.
         return Ok(stored);
     }
-    // Not initialised: the databases are made anew.
+    // The new identity is uninitialised, so the databases are recreated.
     let anew = new_identity(node_name, wanted, *incarnation);
     file.write(&anew)?;
     tracing::info!(from = found, to = wanted, "a node that was in no cluster yet has another number of shards");

@@ -1,4 +1,4 @@
-//! The counters of the MQTT Add-ons (spec/hivemq.md 4.10), a closed list.
+//! The counters of the MQTT add-ons.
 
 macro_rules! addon_counters {
     ($($(#[$doc:meta])* $variant:ident = $name:literal;)*) => {
@@ -10,8 +10,8 @@ macro_rules! addon_counters {
             /// All counters, in the order of their discriminants.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// The dotted name, exact; note the oddities: `expired-messages` has no `.count`, and dead messages of `$expired` are
-            /// under `expired.topic.dead`.
+            /// The exact dotted name in HiveMQ. Two are irregular: `expired-messages` has no
+            /// `.count`, and dead messages of `$expired` are under `expired.topic.dead`.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$variant => concat!("com.hivemq.messages.", $name),)* }
             }
@@ -25,7 +25,7 @@ addon_counters! {
     /// Copies queued to receivers of a `$expired` topic.
     ExpiredTopicEnqueued = "expired.topic.enqueued.count";
     ExpiredTopicDropped = "expired.topic.dropped.count";
-    /// Messages that expired although `$expired` had had them already: nothing is published.
+    /// Messages that expired with `$expired` already in their topic. They are not republished.
     ExpiredTopicExpired = "expired.topic.expired.count";
     ExpiredTopicDead = "expired.topic.dead.count";
     /// Every dropped message, once per receiver, whether or not the add-on is on.
@@ -39,11 +39,11 @@ addon_counters! {
     /// Every dead message, whether or not the add-on is on.
     Dead = "dead.count";
     DeadTopicEnqueued = "dead.topic.enqueued.count";
-    /// Messages that were dead more than once: nothing is published.
+    /// Dead messages with `$dead` already in their topic. They are not republished.
     DeadTopicDead = "dead.topic.dead.count";
     DeadTopicDropped = "dead.topic.dropped.count";
     DeadTopicExpired = "dead.topic.expired.count";
     LifecyclePublished = "client-lifecycle-topic.published.count";
-    /// Events whose topic would be no valid Topic Name or too long.
+    /// Events whose topic would be too long or not a valid Topic Name.
     LifecycleSkipped = "client-lifecycle-topic.skipped.count";
 }

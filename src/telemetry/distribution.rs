@@ -1,4 +1,4 @@
-//! A histogram whose numbers come from elsewhere, as a whole ([`Tally`]).
+//! Exposes a [`Histogram`] that is maintained elsewhere as a Prometheus histogram.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use prometheus::proto::{self, Bucket, LabelPair, Metric, MetricFamily, MetricTyp
 
 use super::histogram::Histogram;
 
-/// Stands where there is no label.
+/// The map key of a histogram without a label.
 const NO_LABEL: &str = "";
 const NO_LABELS: &[&str] = &[NO_LABEL];
 
@@ -21,13 +21,14 @@ pub struct Distribution(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     desc: Desc,
-    /// Its values come from a closed set.
+    /// The label's name. Its values come from a fixed set.
     label: Option<&'static str>,
     shown: Mutex<BTreeMap<&'static str, Histogram>>,
 }
 
 impl Distribution {
-    /// Registers `troupemq_<name>`, empty for each of `values` of the label, so that all series are there from the start.
+    /// Registers `troupemq_<name>` with an empty histogram for each label value, so that all series
+    /// exist from the start.
     pub(super) fn register(
         registry: &Registry,
         (name, help): (&str, &str),
@@ -43,12 +44,12 @@ impl Distribution {
         Ok(distribution)
     }
 
-    /// Shows other numbers from now on.
+    /// Replaces the histogram.
     pub fn set(&self, histogram: Histogram) {
         self.set_for(NO_LABEL, histogram);
     }
 
-    /// The same for one value of the label.
+    /// Replaces the histogram of one label value.
     pub fn set_for(&self, value: &'static str, histogram: Histogram) {
         self.0.shown.lock().insert(value, histogram);
     }

@@ -1,23 +1,23 @@
-//! Distributions counted where they arise, without a registry and without Prometheus' types: plain numbers that are shown as a histogram
-//! when somebody looks (`distribution`).
+//! A plain histogram that needs no registry and no Prometheus types. The `distribution` module
+//! exports it at scrape time.
 
-/// Upper bounds of durations, seconds: from what a flush takes on a good disk to a fail-over that went wrong.
+/// Bucket bounds for durations in seconds, from a fast flush to a very slow failover.
 pub const SECONDS: &[f64] = &[0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
 
-/// Upper bounds of lengths of queues, messages.
+/// Bucket bounds for queue lengths in messages.
 pub const MESSAGES: &[f64] = &[0.0, 1.0, 10.0, 50.0, 100.0, 250.0, 500.0, 800.0, 1_000.0, 10_000.0, 100_000.0, 1_000_000.0];
 
-/// How often a value was within each bound.
+/// Counts observations per bucket.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Histogram {
     bounds: &'static [f64],
-    /// One for each bound, and one for what is above all of them; each value is in one.
+    /// One non-cumulative count per bound, and one for values above all bounds.
     counts: Vec<u64>,
     sum: f64,
 }
 
 impl Histogram {
-    /// `bounds` rise, and each is part of what it bounds.
+    /// `bounds` are inclusive upper bounds in ascending order.
     pub fn new(bounds: &'static [f64]) -> Self {
         Self { bounds, counts: vec![0; bounds.len() + 1], sum: 0.0 }
     }
@@ -30,7 +30,7 @@ impl Histogram {
         }
     }
 
-    /// Adds another one with the same bounds.
+    /// Merges a histogram with the same bounds into this one.
     pub fn add(&mut self, other: &Self) {
         debug_assert_eq!(self.bounds, other.bounds, "they count different things");
         self.counts.iter_mut().zip(&other.counts).for_each(|(count, more)| *count += more);
@@ -45,7 +45,7 @@ impl Histogram {
         self.sum
     }
 
-    /// Each bound with the number of values up to it.
+    /// Each bound with the number of values at or below it.
     pub fn cumulative(&self) -> impl Iterator<Item = (f64, u64)> {
         let mut sum = 0;
         self.bounds.iter().zip(&self.counts).map(move |(bound, count)| {

@@ -1,5 +1,6 @@
-//! Metrics and log output. Open to every room from `storage` on; nothing here is a global: a node makes one [`Metrics`] and hands
-//! it around.
+//! Metrics, logging and the event log.
+//!
+//! There is no global registry. Each node creates one [`Metrics`] and passes it around.
 
 #![cfg_attr(
     test,

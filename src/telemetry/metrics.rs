@@ -17,20 +17,21 @@ use super::system::SystemMetrics;
 use crate::mqtt::{Packet, ReasonCode};
 use crate::signal::{DropReason, Initiator};
 
-/// All metrics of one node. Made once, shared as `Arc`; moving a counter takes no lock.
+/// All metrics of one node, shared through an `Arc`. Updating a counter takes no lock.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    /// Numbers with HiveMQ's names.
+    /// Metrics under HiveMQ's names.
     pub hivemq: HiveMqMetrics,
-    /// The project's own.
+    /// General `troupemq_*` metrics.
     pub own: NativeMetrics,
-    /// Of them, those of threads, disk and links.
+    /// `troupemq_*` metrics of threads, disk, queues and peer links.
     pub vitals: NodeMetrics,
     packets: PacketCounts,
-    /// Bytes of clients, at `READ` and `WRITTEN`.
+    /// Client traffic in bytes, indexed by `READ` and `WRITTEN`.
     transferred: PerThread<2>,
-    /// Held while what the threads counted is added up: of two scrapes at once, the slower must not set a counter back.
+    /// Held while per-thread counts are summed, so that the slower of two concurrent scrapes cannot
+    /// move a counter backwards.
     summing: Mutex<()>,
     addon: Vec<IntGauge>,
     process: ProcessMetrics,
@@ -38,19 +39,19 @@ pub struct Metrics {
     recent: RecentMetrics,
 }
 
-/// The metrics could not be set up: two have one name, or a name is not valid. Ours to mend.
+/// A metric name is invalid or registered twice. This is a bug in the broker.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot register a metric: {0}")]
 pub struct MetricsError(#[from] prometheus::Error);
 
-/// Something that knows values which are only read when somebody looks.
+/// A source of values that are read only at scrape time.
 pub trait Sampled {
-    /// Sets the gauges it knows. Called at each scrape; must be quick and must not wait.
+    /// Updates this source's gauges. Called on every scrape, so it must be fast and not block.
     fn sample(&self, metrics: &Metrics);
 }
 
 impl Metrics {
-    /// Registers every metric in a registry of its own, so that a test may run several nodes in one process.
+    /// Registers all metrics in a new registry, so that several nodes can share a process.
     pub fn new() -> Result<Self, MetricsError> {
         let registry = Registry::new();
         let addon = AddonCounter::ALL
@@ -94,7 +95,7 @@ impl Metrics {
         }
     }
 
-    /// Counts `count` packets written to clients; for fan-out that shares encoded bytes.
+    /// Counts `count` packets written to clients, for fan-out that shares encoded bytes.
     pub fn sent_many(&self, kind: OutgoingPacket, count: usize) {
         self.packets.sent(kind, count);
     }
@@ -107,23 +108,23 @@ impl Metrics {
         self.packets.sent_count(kind)
     }
 
-    /// The size of a packet that was read from a client.
+    /// Records the size of a packet read from a client.
     pub fn received_bytes(&self, is_publish: bool, bytes: usize) {
         self.recent.received(is_publish, bytes);
     }
 
-    /// The size of a packet that is written to a client.
+    /// Records the size of a packet written to a client.
     pub fn sent_bytes(&self, is_publish: bool, bytes: usize) {
         self.recent.sent(is_publish, bytes);
     }
 
-    /// To be called several times a second, for what is told of the last seconds and minutes.
+    /// Advances the sliding-window metrics. Call it several times per second.
     pub fn tick(&self, mono_ms: u64) {
         let [read, written] = [READ, WRITTEN].map(|way| self.transferred.signed_sum(way));
         self.recent.tick(mono_ms, read, written, self.hivemq.connections_current.get());
     }
 
-    /// Retained messages of the shards that this node leads, at a look.
+    /// Records the number and size of retained messages in the shards that this node leads.
     #[expect(clippy::cast_precision_loss, reason = "bytes of memory, far below 2^53")]
     pub fn observe_retained(&self, count: usize, bytes: usize) {
         self.hivemq.retained_current.set(clamp(count));
@@ -134,7 +135,7 @@ impl Metrics {
         }
     }
 
-    /// How long groups had no leader, seconds.
+    /// Sets how long Raft groups were without a leader, in seconds.
     pub fn set_failovers(&self, durations: Histogram) {
         self.recent.set_failovers(&durations);
         self.vitals.set_failovers(durations);
@@ -146,12 +147,13 @@ impl Metrics {
         self.transferred.add(WRITTEN, written_bytes);
     }
 
-    /// A CONNECT was accepted. Sockets that never came so far are not counted.
+    /// Counts a connection whose CONNECT was accepted.
     pub fn connection_opened(&self) {
         self.hivemq.connections_current.inc();
     }
 
-    /// A connection counted by [`Self::connection_opened`] ended. Graceful = the client sent DISCONNECT.
+    /// Counts the end of a connection that [`Self::connection_opened`] counted. It is graceful if
+    /// the client sent DISCONNECT.
     pub fn connection_closed(&self, initiator: Initiator, reason_code: Option<ReasonCode>) {
         self.hivemq.connections_current.dec();
         self.hivemq.connections_closed_total.inc();
@@ -166,32 +168,32 @@ impl Metrics {
         }
     }
 
-    /// Moves the counter of a drop reason, and only that: `addon::record` moves it together with `dropped.count`.
+    /// Increments only the drop reason's counter. `addon::record` also increments `dropped.count`.
     pub fn dropped_because(&self, reason: DropReason) {
         if let Some(counter) = self.hivemq.drop_reason(reason) {
             counter.inc();
         }
     }
 
-    /// Moves a counter of the add-ons.
+    /// Adds to an add-on counter.
     pub fn addon(&self, counter: AddonCounter, count: usize) {
         if let Some(gauge) = self.addon.get(counter as usize) {
             gauge.add(clamp(count));
         }
     }
 
-    /// The value of a counter of the add-ons.
+    /// The value of an add-on counter.
     pub fn addon_count(&self, counter: AddonCounter) -> i64 {
         self.addon.get(counter as usize).map_or(0, IntGauge::get)
     }
 
-    /// Samples and encodes: what `/metrics` answers.
+    /// Samples and encodes the response to `/metrics`.
     pub fn scrape(&self, sampled: &dyn Sampled) -> String {
         sampled.sample(self);
         self.encode()
     }
 
-    /// The text exposition format 0.0.4 of everything as it stands.
+    /// Encodes the current values in text exposition format 0.0.4.
     pub fn encode(&self) -> String {
         self.sum_up();
         self.process.sample();

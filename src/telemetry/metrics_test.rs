@@ -67,7 +67,7 @@ fn every_name_that_dashboards_ask_for_is_there_from_the_start() {
         .chain(others.iter().map(|name| (*name).to_owned()));
     for name in names {
         assert_eq!(value(&text, &format!("com_hivemq_{name}")), Some(0.0), "{name}");
-        // What ends as a counter's name does, and is HiveMQ's gauge, has no type: promtool would complain.
+        // HiveMQ gauges with a counter suffix are untyped, because promtool would reject them.
         let kind = if name.ends_with("_count") || name.ends_with("_total") { "untyped" } else { "gauge" };
         assert!(text.contains(&format!("# TYPE com_hivemq_{name} {kind}\n")), "{name}");
     }
@@ -92,7 +92,7 @@ fn packets_are_counted_by_type_and_in_total() {
     metrics.received(&Packet::Pingreq);
     metrics.sent(&Packet::Pingresp);
     metrics.sent_many(OutgoingPacket::Publish, 64);
-    // What a peer cannot send in that direction moves nothing.
+    // A packet that is invalid in this direction is not counted.
     metrics.received(&Packet::Pingresp);
     metrics.sent(&Packet::Pingreq);
     let text = metrics.encode();

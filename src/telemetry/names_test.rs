@@ -1,11 +1,12 @@
-//! Each name that HiveMQ's metrics are known by (spec/hivemq.md 5.1 and 5.2) is served, or docs/monitoring.md says why not.
+//! Checks that every known HiveMQ metric is served, or that docs/monitoring.md explains why not.
 
 use super::naming::prometheus_name;
 use super::{AddonCounter, Metrics};
 
 const GUIDE: &str = include_str!("../../docs/monitoring.md");
 
-/// Below `com.hivemq.`; words in braces are one after the other. A name that ends in `*` stands for those that nobody wrote down.
+/// Names below `com.hivemq.`. Braces list alternatives. A trailing `*` stands for undocumented
+/// names.
 const NAMES: &[&str] = &[
     "messages.incoming.{auth,connect,connect.mqtt3,connect.mqtt5,disconnect,pingreq,puback,pubcomp,publish,pubrec,pubrel,subscribe,total,unsubscribe}.count",
     "messages.outgoing.{auth,connack,disconnect,pingresp,puback,pubcomp,publish,pubrec,pubrel,suback,total,unsuback}.count",
@@ -57,7 +58,7 @@ fn names() -> Vec<String> {
     names
 }
 
-/// The first column of the table of those that are not served.
+/// The first column of the guide's table of metrics that are not served.
 fn left_out() -> Vec<&'static str> {
     let (_, table) = GUIDE.split_once("| Not served | Why |\n").expect("the table of what is not served");
     let rows = table.lines().skip(1).take_while(|line| line.starts_with('|'));

@@ -1,16 +1,17 @@
-//! How HiveMQ's dotted metric names look in Prometheus (spec/hivemq.md 5.3).
+//! Maps HiveMQ's dotted metric names to Prometheus names and types.
 
 use prometheus::{Gauge, IntCounter, IntGauge, Opts, Registry};
 
-/// What a metric is in HiveMQ's own (Dropwizard) terms. Both are gauges to Prometheus, or have no type ([`untype_reserved`]); the HELP text
-/// tells them apart.
+/// A metric's Dropwizard type in HiveMQ. Prometheus sees both as gauges, or as untyped
+/// ([`untype_reserved`]). Only the HELP text differs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Counter,
     Gauge,
 }
 
-/// The name with every character outside `[a-zA-Z0-9:_]` replaced by `_`, and `_` before a leading digit.
+/// The name with every character outside `[a-zA-Z0-9:_]` replaced by `_`, and `_` before a leading
+/// digit.
 pub(super) fn prometheus_name(dotted: &str) -> String {
     let mut name = String::with_capacity(dotted.len() + 1);
     if dotted.starts_with(|c: char| c.is_ascii_digit()) {
@@ -20,7 +21,7 @@ pub(super) fn prometheus_name(dotted: &str) -> String {
     name
 }
 
-/// Registers one metric of HiveMQ's under its dotted name.
+/// Registers a HiveMQ metric by its dotted name.
 pub(super) fn register(registry: &Registry, kind: Kind, dotted: &str) -> Result<IntGauge, prometheus::Error> {
     let help = format!("Generated from Dropwizard metric import (metric={dotted}, type=com.codahale.metrics.{kind:?})");
     let gauge = IntGauge::with_opts(Opts::new(prometheus_name(dotted), help))?;
@@ -28,7 +29,7 @@ pub(super) fn register(registry: &Registry, kind: Kind, dotted: &str) -> Result<
     Ok(gauge)
 }
 
-/// The same for a gauge with a fraction.
+/// Registers a floating-point HiveMQ gauge.
 pub(super) fn register_float(registry: &Registry, dotted: &str) -> Result<Gauge, prometheus::Error> {
     let help = format!("Generated from Dropwizard metric import (metric={dotted}, type=com.codahale.metrics.Gauge)");
     let gauge = Gauge::with_opts(Opts::new(prometheus_name(dotted), help))?;
@@ -36,7 +37,7 @@ pub(super) fn register_float(registry: &Registry, dotted: &str) -> Result<Gauge,
     Ok(gauge)
 }
 
-/// Registers a meter of HiveMQ's: of all that it measures Prometheus is shown the count.
+/// Registers a HiveMQ meter. Only its count is exported.
 pub(super) fn register_meter(registry: &Registry, dotted: &str) -> Result<IntCounter, prometheus::Error> {
     let help = format!("Generated from Dropwizard metric import (metric={dotted}, type=com.codahale.metrics.Meter)");
     let counter = IntCounter::with_opts(Opts::new(prometheus_name(dotted) + "_total", help))?;
@@ -44,11 +45,11 @@ pub(super) fn register_meter(registry: &Registry, dotted: &str) -> Result<IntCou
     Ok(counter)
 }
 
-/// Endings that Prometheus keeps for counters, histograms and summaries.
+/// Suffixes that Prometheus reserves for counters, histograms and summaries.
 const RESERVED: [&str; 4] = ["_total", "_count", "_sum", "_bucket"];
 
-/// Gives the gauges whose names, which are HiveMQ's, end as those of counters and histograms do no type. HiveMQ calls them gauges, which
-/// `promtool check metrics` finds fault with; a server keeps the same samples either way.
+/// Marks HiveMQ gauges whose names have a reserved suffix as `untyped`. `promtool check metrics`
+/// rejects them as gauges, and a server stores the same samples either way.
 pub(super) fn untype_reserved(text: &str) -> String {
     let mut untyped = String::with_capacity(text.len() + 1024);
     for line in text.split_inclusive('\n') {

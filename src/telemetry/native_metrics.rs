@@ -1,4 +1,5 @@
-//! Metrics that HiveMQ has no name for: `troupemq_*`, by Prometheus' own conventions.
+//! Metrics without a HiveMQ equivalent. They are named `troupemq_*` and follow Prometheus
+//! conventions.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use prometheus::{Counter, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts
 
 use crate::mqtt::ReasonCode;
 
-/// Why a command to a shard had no outcome, as a label.
+/// The `cause` label of a failed shard command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SubmitFailure {
     Unavailable,
@@ -28,7 +29,7 @@ impl SubmitFailure {
     }
 }
 
-/// Why a client did not come in, as a label.
+/// The `cause` label of a refused login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LoginFailure {
     NotAuthorized,
@@ -57,7 +58,7 @@ impl LoginFailure {
         Self::AnotherUser,
     ];
 
-    /// By the code that CONNACK says.
+    /// Maps a CONNACK reason code to its label.
     pub fn of(code: ReasonCode) -> Self {
         match code {
             ReasonCode::BadUserNameOrPassword => Self::BadUserNameOrPassword,
@@ -86,10 +87,10 @@ impl LoginFailure {
     }
 }
 
-/// Why a client does not come to rest, as a label.
+/// The `cause` labels of `troupemq_unstable_clients_total`.
 const UNSTABLE: [&str; 2] = ["flapping", "fight"];
 
-/// What one Raft group looks like from this node when it is sampled.
+/// A sample of one Raft group, as seen by this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RaftGroupSample {
     /// `meta` or the shard's number.
@@ -100,56 +101,56 @@ pub struct RaftGroupSample {
     pub is_leader: bool,
     pub term: u64,
     pub last_log_index: u64,
-    /// `None` where the node does not know it.
+    /// `None` if this node does not know it.
     pub committed_index: Option<u64>,
     pub applied_index: u64,
     pub snapshot_index: u64,
-    /// Committed entries, as far as this node knows, that its replica has not applied.
+    /// Entries that this node knows to be committed but has not applied.
     pub lag: u64,
-    /// How often this node met another leader than before.
+    /// Leader changes that this node has seen.
     pub leader_changes: u64,
 }
 
-/// The node's own metrics.
+/// The general `troupemq_*` metrics.
 #[derive(Debug)]
 pub struct NativeMetrics {
     storage_flushes_total: IntCounter,
     storage_flush_seconds_total: Counter,
-    /// 1 when the data directory cannot be written any more.
+    /// 1 once the data directory can no longer be written.
     pub storage_poisoned: IntGauge,
     pub outbox_events_untaken: IntGauge,
     /// 1 while readiness is UP.
     pub ready: IntGauge,
-    /// 1 while the node parts with its clients and takes none.
+    /// 1 while the node disconnects its clients and refuses new ones.
     pub draining: IntGauge,
-    /// Messages for another node that its link did not take.
+    /// Messages to a peer that its link refused.
     pub peer_messages_lost_total: IntCounter,
-    /// Re-published messages given up because their topic would exceed 65,535 bytes.
+    /// Messages not republished because their topic would exceed 65,535 bytes.
     pub addon_topics_too_long_total: IntCounter,
-    /// Re-published messages that no shard stored in time: their persistent receivers miss them.
+    /// Republished messages that were not stored in time, so persistent receivers miss them.
     pub addon_messages_not_stored_total: IntCounter,
     addon_signals_lost_total: IntCounter,
     peers_left_out_total: IntCounter,
-    /// Connections that waited unread for their turn, since their listener let in its rate.
+    /// Connections delayed by their listener's connect rate limit.
     pub connects_held_total: IntCounter,
-    /// Connections closed before they were connected, since their listener let in its rate and more were waiting than can be let in in time,
-    /// or open files ran short.
+    /// Connections closed before CONNECT, because the rate limit would have delayed them too long
+    /// or file descriptors ran short.
     pub connects_refused_total: IntCounter,
-    /// TLS handshakes of clients that came to nothing, but those whose connection broke or whose time ran out.
+    /// Failed client TLS handshakes, excluding network errors and timeouts.
     pub tls_handshakes_failed_total: IntCounter,
-    /// Bytes held for packets of which not all has come.
+    /// Bytes buffered for partly received packets.
     pub incomplete_packet_bytes: IntGauge,
-    /// Subscriptions removed from sessions because their clients may not have them any more.
+    /// Subscriptions removed because their client is no longer authorized.
     pub subscriptions_withdrawn_total: IntCounter,
-    /// Client ids and addresses that this node keeps out.
+    /// Client ids and addresses that are banned on this node.
     pub bans: IntGauge,
     /// Lines of the event log that were not written.
     pub event_log_lines_lost_total: IntCounter,
     /// Queues of sessions and shared subscriptions at 80 % of their limit or above.
     pub queues_nearly_full: IntGauge,
-    /// Bytes of queued messages kept in memory although they are on disk.
+    /// Bytes of queued messages that are on disk and also cached in memory.
     pub queue_memory_bytes: IntGauge,
-    /// Of the shards this node leads.
+    /// Bytes of retained messages in the shards that this node leads.
     pub retained_bytes: IntGauge,
     submit_failures_total: IntCounterVec,
     login_failures_total: IntCounterVec,
@@ -163,7 +164,7 @@ pub struct NativeMetrics {
     raft_snapshot_index: IntGaugeVec,
     raft_lag: IntGaugeVec,
     raft_leader_changes_total: IntCounterVec,
-    /// Labels that have series.
+    /// Group labels that currently have series.
     raft_groups: Mutex<BTreeSet<String>>,
 }
 
@@ -296,7 +297,7 @@ impl NativeMetrics {
         Ok(metrics)
     }
 
-    /// Counts a client that does not come to rest; `fights`: several have one client id.
+    /// Counts a flapping client. `fights` means that several clients share one client id.
     pub fn unstable_client(&self, fights: bool) {
         let [flapping, fight] = UNSTABLE;
         self.unstable_clients_total.with_label_values(&[if fights { fight } else { flapping }]).inc();
@@ -307,13 +308,13 @@ impl NativeMetrics {
         self.login_failures_total.with_label_values(&[failure.label()]).inc();
     }
 
-    /// Brings the counters of flushes up to what the storage counted.
+    /// Raises the flush counters to the storage's totals.
     pub fn set_flushes(&self, flushes: u64, seconds: f64) {
         self.storage_flushes_total.inc_by(flushes.saturating_sub(self.storage_flushes_total.get()));
         self.storage_flush_seconds_total.inc_by((seconds - self.storage_flush_seconds_total.get()).max(0.0));
     }
 
-    /// Brings the counter of nodes left out up to what the cluster counted.
+    /// Raises the counter of peers that were not waited for to the cluster's total.
     pub fn set_peers_left_out(&self, total: u64) {
         self.peers_left_out_total.inc_by(total.saturating_sub(self.peers_left_out_total.get()));
     }
@@ -322,18 +323,18 @@ impl NativeMetrics {
         self.addon_signals_lost_total.inc_by(total.saturating_sub(self.addon_signals_lost_total.get()));
     }
 
-    /// Counts a command that had no outcome.
+    /// Counts a failed shard command.
     pub fn submit_failed(&self, failure: SubmitFailure) {
         self.submit_failures_total.with_label_values(&[failure.label()]).inc();
     }
 
-    /// Replaces what is known of the Raft groups; groups that are gone leave no series behind.
+    /// Replaces the Raft group samples, and removes the series of groups that no longer exist.
     pub fn set_raft_groups(&self, groups: &[RaftGroupSample]) {
-        // Series are removed one by one, not reset: a scrape by somebody else at this moment must not find them missing.
+        // Remove series one by one. After a reset, a concurrent scrape would miss the others.
         let mut known = self.raft_groups.lock();
         for gone in known.iter().filter(|known| groups.iter().all(|sample| sample.group != **known)) {
             for gauge in self.raft_gauges() {
-                // Fails only where the group never had this series.
+                // This fails only if the group never had the series.
                 let _absent = gauge.remove_label_values(&[gone.as_str()]);
             }
             let _absent = self.raft_leader_changes_total.remove_label_values(&[gone.as_str()]);

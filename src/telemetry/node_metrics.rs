@@ -1,4 +1,4 @@
-//! The project's own metrics of what keeps a node going: its threads, its disk, its links to other nodes, and how long nobody led.
+//! `troupemq_*` metrics of a node's threads, disk, queues, peer links and failovers.
 
 use std::collections::BTreeSet;
 
@@ -9,24 +9,24 @@ use super::distribution::Distribution;
 use super::histogram::{Histogram, MESSAGES, SECONDS};
 use super::native_metrics::{added, counter};
 
-/// One dialed connection to another node, as it is when it is sampled.
+/// A sample of one outgoing connection to a peer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerLinkSample {
-    /// The other node's name.
+    /// The peer's name.
     pub peer: String,
     /// `consensus` or `messages`.
     pub class: &'static str,
     pub up: bool,
-    /// Up, and by TLS.
+    /// The link is up and uses TLS.
     pub encrypted: bool,
     /// Since the start of this process.
     pub connects: u64,
     pub sent_bytes: u64,
-    /// Bytes that wait to be written.
+    /// Bytes waiting to be written.
     pub queue_bytes: u64,
 }
 
-/// Sizes of what is on the disk, bytes.
+/// A sample of disk usage, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskSample {
     pub log_bytes: u64,
@@ -34,10 +34,10 @@ pub struct DiskSample {
     pub log_bytes_appended: u64,
 }
 
-/// See the head of the file.
+/// The metrics of a node's threads, disk, queues, peer links and failovers.
 #[derive(Debug)]
 pub struct NodeMetrics {
-    /// By arbiter: how late a timer fires.
+    /// Timer delay, per arbiter.
     pub loop_lag: HistogramVec,
     flushes: Distribution,
     log_bytes: IntGauge,
@@ -50,11 +50,11 @@ pub struct NodeMetrics {
     link_queue_bytes: IntGaugeVec,
     link_connects_total: IntCounterVec,
     link_sent_bytes_total: IntCounterVec,
-    /// Labels that have series.
+    /// Label pairs that currently have series.
     links: Mutex<BTreeSet<(String, &'static str)>>,
 }
 
-/// The two kinds of queues that are replicated.
+/// The kinds of replicated queues.
 const QUEUES: [&str; 2] = ["session", "shared"];
 
 impl NodeMetrics {
@@ -141,7 +141,7 @@ impl NodeMetrics {
         self.failovers.set(durations);
     }
 
-    /// Lengths of the queues of sessions and of shared subscriptions.
+    /// Sets the queue lengths of sessions and of shared subscriptions.
     pub fn set_queues(&self, sessions: Histogram, shared: Histogram) {
         for (kind, histogram) in QUEUES.into_iter().zip([sessions, shared]) {
             self.queues.set_for(kind, histogram);
@@ -154,14 +154,14 @@ impl NodeMetrics {
         self.log_bytes_appended_total.inc_by(sample.log_bytes_appended.saturating_sub(self.log_bytes_appended_total.get()));
     }
 
-    /// Replaces what is known of the links; those to nodes that are gone leave no series behind.
+    /// Replaces the link samples, and removes the series of links that no longer exist.
     pub fn set_links(&self, samples: &[PeerLinkSample]) {
-        // One by one, as with the Raft groups: somebody else may be looking.
+        // Remove series one by one. After a reset, a concurrent scrape would miss the others.
         let mut known = self.links.lock();
         let now: BTreeSet<_> = samples.iter().map(|sample| (sample.peer.clone(), sample.class)).collect();
         for (peer, class) in known.difference(&now) {
             let labels = [peer.as_str(), class];
-            // They fail only where there is no such series.
+            // These fail only if the series does not exist.
             let _absent = self.link_up.remove_label_values(&labels);
             let _absent = self.link_encrypted.remove_label_values(&labels);
             let _absent = self.link_queue_bytes.remove_label_values(&labels);

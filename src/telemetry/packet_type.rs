@@ -1,4 +1,4 @@
-//! Control Packets by direction, as the packet counters name them (spec/hivemq.md 5.2): two closed lists.
+//! Counters of MQTT control packets by type and direction, under HiveMQ's names.
 
 use prometheus::{IntCounter, IntGauge, Registry};
 
@@ -13,7 +13,7 @@ macro_rules! packets {
         pub enum $name { $($variant,)* }
 
         impl $name {
-            /// All of them, in the order of their discriminants.
+            /// All variants, in the order of their discriminants.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// The dotted metric name.
@@ -25,7 +25,8 @@ macro_rules! packets {
 }
 
 packets! {
-    /// Packets that clients send. CONNECT is counted by protocol version; `incoming.connect.count` is the sum.
+    /// Packets that clients send. CONNECT is counted by protocol version; `incoming.connect.count`
+    /// is the sum.
     IncomingPacket, "incoming":
     Auth = "auth",
     ConnectMqtt3 = "connect.mqtt3",
@@ -58,7 +59,7 @@ packets! {
 }
 
 impl IncomingPacket {
-    /// The counter of a packet; `None` for what only a server sends.
+    /// The packet's counter, or `None` for a packet that only servers send.
     pub fn of(packet: &Packet) -> Option<Self> {
         Some(match packet {
             Packet::Connect(connect) if connect.protocol.is_v5() => Self::ConnectMqtt5,
@@ -79,7 +80,7 @@ impl IncomingPacket {
 }
 
 impl OutgoingPacket {
-    /// The counter of a packet; `None` for what only a client sends.
+    /// The packet's counter, or `None` for a packet that only clients send.
     pub fn of(packet: &Packet) -> Option<Self> {
         Some(match packet {
             Packet::Connack(_) => Self::Connack,
@@ -98,7 +99,7 @@ impl OutgoingPacket {
     }
 }
 
-/// Counts of packets in both directions. Each thread counts its own; the gauges are set when they are read.
+/// Packet counts in both directions. Threads count separately, and a scrape sets the gauges.
 #[derive(Debug)]
 pub(super) struct PacketCounts {
     received: PerThread<{ IncomingPacket::ALL.len() }>,
@@ -108,7 +109,7 @@ pub(super) struct PacketCounts {
     incoming_total: IntGauge,
     outgoing: Vec<IntGauge>,
     outgoing_total: IntGauge,
-    /// What counts up beside a gauge of the same number.
+    /// Gauges that HiveMQ also exports as meters, each with its counter.
     meters: Vec<(IntGauge, IntCounter)>,
 }
 
@@ -154,7 +155,7 @@ impl PacketCounts {
         self.sent.signed_sum(packet as usize)
     }
 
-    /// Brings the gauges up to date; for one thread at a time.
+    /// Updates the gauges. Must not run concurrently.
     pub(super) fn sum_up(&self) {
         for (gauge, packet) in self.incoming.iter().zip(IncomingPacket::ALL) {
             gauge.set(self.received_count(*packet));

@@ -1,11 +1,13 @@
-//! Counters for what happens with every packet. One that all arbiters add to travels between their cores with each addition; here each thread
-//! has its own, and who reads adds them up.
+//! Per-thread counters for per-packet events.
+//!
+//! A shared counter would move its cache line between cores on every update. Here each thread has
+//! its own counters, and readers sum them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use thread_local::ThreadLocal;
 
-/// `N` counters that only go up. What a thread counted stays when it ends.
+/// `N` monotonic counters. A thread's counts remain after it exits.
 #[derive(Debug, Default)]
 pub(super) struct PerThread<const N: usize>(ThreadLocal<Counts<N>>);
 
@@ -15,7 +17,7 @@ pub(super) struct PerThread<const N: usize>(ThreadLocal<Counts<N>>);
 struct Counts<const N: usize>([AtomicU64; N]);
 
 impl<const N: usize> PerThread<N> {
-    /// Adds to the counter at `index`; nothing where there is none.
+    /// Adds to the counter at `index`. An index out of range is ignored.
     #[inline]
     pub(super) fn add(&self, index: usize, count: usize) {
         let Counts(own) = self.0.get().unwrap_or_else(|| self.begin());
@@ -25,12 +27,12 @@ impl<const N: usize> PerThread<N> {
         }
     }
 
-    /// What all threads counted at `index`.
+    /// The sum over all threads at `index`.
     pub(super) fn sum(&self, index: usize) -> u64 {
         self.0.iter().filter_map(|Counts(counts)| counts.get(index)).map(|counter| counter.load(Ordering::Relaxed)).sum()
     }
 
-    /// The same as a gauge holds it.
+    /// The sum as a gauge value, saturating.
     pub(super) fn signed_sum(&self, index: usize) -> i64 {
         i64::try_from(self.sum(index)).unwrap_or(i64::MAX)
     }

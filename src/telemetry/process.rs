@@ -1,5 +1,5 @@
-//! What the operating system says of this process, under the names every Prometheus client library uses. Linux only: elsewhere the
-//! series stay at 0.
+//! What the operating system says of this process, under the names every Prometheus client library
+//! uses. Linux only: elsewhere the series stay at 0.
 
 use prometheus::{IntGauge, Registry};
 

@@ -1,11 +1,11 @@
-//! Warnings from hot paths: one line an interval, with the number of those left out.
+//! Rate limiting for warnings on hot paths: one line per interval, with the number suppressed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Lets one event an interval through and counts the others. Cheap and never blocks; may be a `static`.
+/// Admits one event per interval and counts the rest. It never blocks, and can be a `static`.
 #[derive(Debug)]
 pub struct RateLimited {
     interval: Duration,
@@ -18,9 +18,9 @@ impl RateLimited {
         Self { interval, suppressed: AtomicU64::new(0), last: Mutex::new(None) }
     }
 
-    /// `Some(n)` where the event may be logged, `n` being the number suppressed since the last one that was.
+    /// Returns `Some(n)` if the event may be logged. `n` events were suppressed since the last one.
     pub fn admit(&self, now: Instant) -> Option<u64> {
-        // Whoever finds the lock taken meets another event of the same instant: it counts as suppressed.
+        // If the lock is taken, another event is being handled right now, so suppress this one.
         let admitted = self.last.try_lock().is_some_and(|mut last| {
             let due = last.is_none_or(|last| now.saturating_duration_since(last) >= self.interval);
             if due {
@@ -36,7 +36,8 @@ impl RateLimited {
     }
 }
 
-/// `warn_limited!(limit, field = value, .., "text")`: a `tracing::warn!` through a [`RateLimited`], with a field `suppressed`.
+/// `warn_limited!(limit, field = value, .., "text")`: a `tracing::warn!` through a [`RateLimited`],
+/// with a field `suppressed`.
 #[macro_export]
 macro_rules! warn_limited {
     ($limit:expr, $($event:tt)+) => {

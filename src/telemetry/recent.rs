@@ -1,5 +1,5 @@
-//! What HiveMQ tells of the last seconds and minutes: bytes of the last 5 s, sizes of packets, numbers of connections, and how long changes of
-//! leadership took.
+//! HiveMQ's sliding-window metrics: traffic of the last 5 s, packet sizes, connection counts,
+//! retained message sizes and failover durations.
 
 use std::collections::VecDeque;
 
@@ -10,13 +10,13 @@ use super::histogram::Histogram;
 use super::naming::{self, Kind};
 use super::summary::{Looks, Sizes, Summary, Values};
 
-/// Bytes are told of so long.
+/// Window of the `networking.bytes.*.current` gauges.
 const CURRENT_MS: u64 = 5_000;
 const SECOND_MS: u64 = 1_000;
-/// Between two looks at the number of connections; the last 30 make five minutes.
+/// Interval between samples of the connection count. The last 30 cover five minutes.
 const LOOK_MS: u64 = 10_000;
 
-/// See the head of the file.
+/// The sliding-window metrics of one node.
 #[derive(Debug)]
 pub(super) struct RecentMetrics {
     incoming: Direction,
@@ -29,7 +29,7 @@ pub(super) struct RecentMetrics {
     seen: Mutex<Seen>,
 }
 
-/// Packets of one direction: PUBLISH, and all others.
+/// Packet sizes in one direction, for PUBLISH and for all other packets.
 #[derive(Debug)]
 struct Direction {
     publishes: Sizes,
@@ -40,7 +40,7 @@ struct Direction {
 
 #[derive(Debug, Default)]
 struct Seen {
-    /// Of each second of the last five, and the one before: when, bytes read and bytes written since the start.
+    /// Time, total bytes read and total bytes written, sampled once per second over the window.
     transferred: VecDeque<(u64, i64, i64)>,
     looked_ms: Option<u64>,
     connections: Looks,
@@ -96,13 +96,14 @@ impl RecentMetrics {
         self.outgoing.count(is_publish, bytes);
     }
 
-    /// To be called several times a second: bytes read and written since the start, and connections as they are now.
+    /// Takes the total bytes read and written and the current connection count. Call it several
+    /// times per second.
     #[expect(clippy::cast_precision_loss, reason = "connections of a node")]
     pub(super) fn tick(&self, mono_ms: u64, read: i64, written: i64, connections: i64) {
         let mut seen = self.seen.lock();
         if seen.transferred.back().is_none_or(|(at_ms, ..)| mono_ms.saturating_sub(*at_ms) >= SECOND_MS) {
             seen.transferred.push_back((mono_ms, read, written));
-            // One that is as old as what is told, and none before.
+            // Keep exactly one sample that is at least as old as the window.
             while seen.transferred.get(1).is_some_and(|(at_ms, ..)| mono_ms.saturating_sub(*at_ms) >= CURRENT_MS) {
                 seen.transferred.pop_front();
             }
@@ -120,7 +121,7 @@ impl RecentMetrics {
         self.outgoing.tick(mono_ms);
     }
 
-    /// Bytes of a retained message in the mean, at a look.
+    /// Records a sample of the mean size of a retained message.
     pub(super) fn observe_retained(&self, bytes: f64) {
         self.seen.lock().retained.see(bytes);
     }
@@ -129,7 +130,7 @@ impl RecentMetrics {
         self.topology_change.set(Values::of_histogram(seconds));
     }
 
-    /// Brings what is shown up to date.
+    /// Updates the exported summaries.
     pub(super) fn show(&self) {
         self.incoming.show();
         self.outgoing.show();

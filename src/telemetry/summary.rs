@@ -1,5 +1,7 @@
-//! What HiveMQ calls a histogram or a timer: a summary to Prometheus, with HiveMQ's quantiles (spec/hivemq.md 5.3). The quantiles are of the last minutes, as
-//! HiveMQ's are; the count is of all values since the start.
+//! HiveMQ's histograms and timers, exported as Prometheus summaries with HiveMQ's quantiles.
+//!
+//! As in HiveMQ, quantiles cover the last few minutes, and the count covers all values since the
+//! start. The prometheus crate has no summary type.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -15,21 +17,21 @@ use super::per_thread::PerThread;
 
 const QUANTILES: [f64; 6] = [0.5, 0.75, 0.95, 0.98, 0.99, 0.999];
 
-/// What a summary shows.
+/// The values of a summary.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Values {
-    /// In the order of [`QUANTILES`]; none where there was no value.
+    /// In the order of [`QUANTILES`]. `None` if there were no observations.
     quantiles: Option<[f64; QUANTILES.len()]>,
     count: u64,
     sum: f64,
 }
 
-/// One summary of the registry; its values are set when somebody looks.
+/// A registered summary. Its values are set at scrape time.
 #[derive(Debug, Clone)]
 pub(super) struct Summary(Arc<(Desc, Mutex<Values>)>);
 
 impl Summary {
-    /// `kind` is HiveMQ's: Histogram or Timer.
+    /// `kind` is the Dropwizard type: `Histogram` or `Timer`.
     pub(super) fn register(registry: &Registry, dotted: &str, kind: &str) -> Result<Self, prometheus::Error> {
         let help = format!("Generated from Dropwizard metric import (metric={dotted}, type=com.codahale.metrics.{kind})");
         let desc = Desc::new(naming::prometheus_name(dotted), help, Vec::new(), HashMap::new())?;
@@ -74,7 +76,7 @@ impl Collector for Summary {
 }
 
 impl Values {
-    /// Of values and how often each came, in rising order.
+    /// Computes quantiles from `(value, occurrences)` pairs in ascending order.
     fn of(counted: &[(f64, u64)], count: u64, sum: f64) -> Self {
         let total: u64 = counted.iter().map(|(_, times)| times).sum();
         let at = |place: f64| {
@@ -88,7 +90,7 @@ impl Values {
         Self { quantiles: (total > 0).then(|| QUANTILES.map(at)), count, sum }
     }
 
-    /// Of all values since the start, each taken for the bound that it does not pass.
+    /// Computes quantiles over a whole histogram, taking each value as its bucket's upper bound.
     pub(super) fn of_histogram(histogram: &Histogram) -> Self {
         let mut below = 0;
         let mut counted: Vec<(f64, u64)> = Vec::new();
@@ -102,16 +104,16 @@ impl Values {
     }
 }
 
-/// Below this each size has a place of its own; above, eight places between a power of two and the next.
+/// Sizes below this have one bucket each. Above it, each power of two has eight buckets.
 const EXACT: usize = 16;
 const PER_POWER: usize = 8;
 /// Packets are smaller than 2^29 bytes.
 const PLACES: usize = EXACT + (29 - 4) * PER_POWER;
-/// Earlier counts that are kept, one a minute: quantiles are of the last five.
+/// Number of per-minute snapshots that are kept, so quantiles cover the last five minutes.
 const KEPT: usize = 5;
 const KEEP_MS: u64 = 60_000;
 
-/// Sizes of packets.
+/// A log-linear histogram of packet sizes.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
     places: PerThread<PLACES>,
@@ -131,7 +133,7 @@ impl Sizes {
         self.bytes.add(0, bytes);
     }
 
-    /// To be called now and then, with the time that has passed.
+    /// Takes a snapshot of the counts once per minute. Call it regularly.
     pub(super) fn tick(&self, mono_ms: u64) {
         let mut earlier = self.earlier.lock();
         if mono_ms.saturating_sub(earlier.kept_ms) < KEEP_MS {
@@ -148,12 +150,12 @@ impl Sizes {
         (0..PLACES).map(|place| self.places.sum(place)).collect()
     }
 
-    /// Of these and, where there are others, those together.
+    /// The summary of these sizes, merged with `others` if given.
     pub(super) fn values(&self, others: Option<&Self>) -> Values {
         let mut recent = vec![0; PLACES];
         let (mut count, mut bytes) = (0, 0);
         for sizes in std::iter::once(self).chain(others) {
-            // Before the counts are read: `tick` must not keep later ones meanwhile.
+            // Lock before reading the counts, so that `tick` cannot store a newer snapshot.
             let earlier = sizes.earlier.lock();
             let now = sizes.counts();
             count += now.iter().sum::<u64>();
@@ -177,7 +179,7 @@ fn place(bytes: usize) -> usize {
     (EXACT + (power - 4) * PER_POWER + eighth).min(PLACES - 1)
 }
 
-/// The middle of what a place stands for: off by a sixteenth at most.
+/// The midpoint of a bucket. The error is at most one sixteenth.
 #[expect(clippy::cast_precision_loss, reason = "sizes of packets")]
 fn size(place: usize) -> f64 {
     if place < EXACT {
@@ -188,10 +190,10 @@ fn size(place: usize) -> f64 {
     (width * (PER_POWER + eighth) as u64) as f64 + (width - 1) as f64 / 2.0
 }
 
-/// Values that are looked at now and then.
+/// Number of samples in the window.
 const LOOKS: usize = 30;
 
-/// The last values of something that is looked at.
+/// The latest samples of a periodically sampled value.
 #[derive(Debug, Default)]
 pub(super) struct Looks {
     last: VecDeque<f64>,

@@ -1,4 +1,5 @@
-//! The machine that the node runs on, under HiveMQ's names, read when somebody looks. Linux only: elsewhere the series stay at 0.
+//! The machine that the node runs on, under HiveMQ's names, read when somebody looks. Linux only:
+//! elsewhere the series stay at 0.
 
 use std::fs;
 
@@ -77,7 +78,8 @@ pub(super) fn bytes_of(text: &str, name: &str) -> Option<i64> {
     kib.checked_mul(1024)
 }
 
-/// The first line of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq, steal; the two that follow are in the first two already.
+/// The first line of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq, steal; the two
+/// that follow are in the first two already.
 fn processors(stat: &str) -> Option<Processors> {
     let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
     let ticks: Vec<u64> = line.split_whitespace().take(8).map_while(|number| number.parse().ok()).collect();

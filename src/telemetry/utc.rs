@@ -1,6 +1,6 @@
-//! Moments as dates of the UTC calendar.
+//! Formats Unix times as UTC dates.
 
-/// A moment, to the second.
+/// A UTC date and time, to the second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Utc {
     pub year: u64,
@@ -15,7 +15,8 @@ impl Utc {
     /// Seconds since the epoch.
     pub fn of(seconds: u64) -> Self {
         let (days, second) = (seconds / 86_400, seconds % 86_400);
-        // Years that begin in March, in eras of 400 (Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms").
+        // Years that begin in March, in eras of 400 (Howard Hinnant, "chrono-Compatible Low-Level
+        // Date Algorithms").
         let shifted = days + 719_468;
         let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
         let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;

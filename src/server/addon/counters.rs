@@ -1,7 +1,8 @@
-//! Which topic counters an event of a message in a namespace moves (spec/hivemq.md 4.8, 4.10).
+//! Selects the per-namespace counters for an event on an add-on message.
 //!
-//! Two things count: the outermost namespace, because the message is one of its topic; and, where the event's own namespace is
-//! somewhere in the chain, that namespace, because the event is the one whose re-publication is suppressed.
+//! The event counts for the topic's outermost namespace. If the event's own namespace occurs
+//! further inside the topic, republishing is suppressed, and the event counts for that namespace
+//! too.
 
 use super::render::Count;
 use crate::mqtt::Message;
@@ -9,8 +10,8 @@ use crate::signal::DropReason;
 use crate::signal::namespace::{Namespace, chain};
 use crate::telemetry::AddonCounter;
 
-/// Copies of `message` were queued to `receivers` queues; `None` where its topic is in no namespace. Callers count this themselves,
-/// once per routed message; everything else comes with `render`.
+/// The count for queuing `message` to `receivers` queues, or `None` if its topic is in no add-on
+/// namespace. Callers apply it once per routed message. All other counts come from `render`.
 pub fn on_enqueued(message: &Message, receivers: usize) -> Option<Count> {
     let counter = match chain(&message.topic).next()? {
         Namespace::Expired => AddonCounter::ExpiredTopicEnqueued,
@@ -30,8 +31,8 @@ pub(super) fn on_expired(message: &Message) -> Vec<Count> {
     })
 }
 
-/// A copy of `message` was dropped. The counters of `$expired` and `$dropped` are for drops due to queue limits (seed, Tables 3 and
-/// 5); the one of `$dead` is for all (Table 7).
+/// A copy of `message` was dropped. As in HiveMQ, the counters of `$expired` and `$dropped` cover
+/// only drops caused by queue limits, and the counter of `$dead` covers all drops.
 pub(super) fn on_dropped(message: &Message, reason: DropReason) -> Vec<Count> {
     let queue_limit = match reason {
         DropReason::ClientMessageQueueFull | DropReason::Qos0MemoryExceeded => true,
@@ -49,7 +50,7 @@ pub(super) fn on_dropped(message: &Message, reason: DropReason) -> Vec<Count> {
     })
 }
 
-/// Nothing matched a message to this topic.
+/// No subscription matched a message on this topic.
 pub(super) fn on_dead(topic: &str) -> Vec<Count> {
     affected(topic, Namespace::Dead, |namespace| {
         Some(match namespace {

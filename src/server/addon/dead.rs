@@ -1,4 +1,4 @@
-//! `$dead/<topic>`: messages that no subscription matched (spec/hivemq.md 4.4).
+//! `$dead/<topic>`: messages that no subscription matched.
 
 use super::counters;
 use super::render::{Count, Property, Rendered, rendered, republish, timestamp};
@@ -17,15 +17,15 @@ pub(super) fn render(dead: &Dead, settings: &AddonSettings, now_ms: u64) -> Rend
     rendered(outcome, counts, None)
 }
 
-/// With or without a message.
+/// The counts that apply whether or not a message is published.
 pub(super) fn counts(topic: &str) -> Vec<Count> {
     let mut counts = vec![Count::one(AddonCounter::Dead)];
     counts.extend(counters::on_dead(topic));
     counts
 }
 
-/// A message that nobody subscribes to, nor to what would be told of it in `$dead`, which is thus dead as well: what `render` and `record` count of
-/// both, without making either; of so many messages that count alike.
+/// Counts `times` dead messages whose `$dead` messages have no subscriber either, and so are dead
+/// too. The result equals that of `render` and `record` for both, without building the messages.
 pub(super) fn record_unheard(metrics: &Metrics, topic: &str, times: usize, settings: &AddonSettings) {
     let record = |topic: &str| {
         counts(topic).into_iter().for_each(|count| metrics.addon(count.counter, count.by * times));
@@ -47,7 +47,7 @@ fn properties(dead: &Dead) -> Vec<Property> {
             properties.push(("hmq-dead-origin", "client".into()));
             properties.push(("hmq-dead-client", id.clone()));
         }
-        // Another add-on's message counts as an extension's.
+        // A message from another add-on counts as coming from an extension.
         Origin::Extension => properties.push(("hmq-dead-origin", "extension".into())),
         Origin::Broker => properties.push(("hmq-dead-origin", "broker".into())),
     }

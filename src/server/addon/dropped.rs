@@ -1,4 +1,4 @@
-//! `$dropped/<topic>`: one message for each receiver that missed a message (spec/hivemq.md 4.3).
+//! `$dropped/<topic>`: one message for each receiver that missed a message.
 
 use super::counters;
 use super::render::{Count, Property, Rendered, rendered, republish, timestamp};
@@ -17,14 +17,14 @@ pub(super) fn render(dropped: &Dropped, settings: &AddonSettings, now_ms: u64) -
     rendered(outcome, counts, Some(created(&dropped.receiver)))
 }
 
-/// Those that move with or without a message.
+/// The counts that apply whether or not a message is published.
 fn counts(dropped: &Dropped) -> Vec<Count> {
     let mut counts = vec![Count::one(AddonCounter::Dropped)];
     counts.extend(counters::on_dropped(&dropped.message, dropped.reason));
     counts
 }
 
-/// What `render` counts where it makes a message.
+/// The counts that `render` returns when it produces a message.
 pub(super) fn counts_with_message(dropped: &Dropped) -> Vec<Count> {
     let mut counts = counts(dropped);
     counts.push(Count::one(created(&dropped.receiver)));
@@ -66,7 +66,8 @@ fn properties(dropped: &Dropped) -> Vec<Property> {
     properties
 }
 
-/// Client and shared subscription are both present for QoS 0 with the reasons Internal Error and Not Writable (seed, Table 4).
+/// HiveMQ names both the client and the shared subscription only for QoS 0 messages dropped with
+/// Internal Error or Not Writable.
 fn names_member(dropped: &Dropped) -> bool {
     dropped.qos == QoS::AtMostOnce && matches!(dropped.reason, DropReason::InternalError | DropReason::Qos0ChannelNotWritable)
 }

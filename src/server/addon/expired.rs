@@ -1,4 +1,4 @@
-//! `$expired/<topic>`: one message for each receiver for whom a message expired (spec/hivemq.md 4.2).
+//! `$expired/<topic>`: one message for each receiver whose copy of a message expired.
 
 use super::counters;
 use super::render::{Count, Property, Rendered, rendered, republish, timestamp};
@@ -16,7 +16,7 @@ pub(super) fn render(expired: &Expired, settings: &AddonSettings, now_ms: u64) -
     rendered(outcome, counts, None)
 }
 
-/// With or without a message.
+/// The counts that apply whether or not a message is published.
 pub(super) fn counts(expired: &Expired) -> Vec<Count> {
     let mut counts = vec![Count::one(AddonCounter::Expired)];
     counts.extend(counters::on_expired(&expired.message));
@@ -26,7 +26,7 @@ pub(super) fn counts(expired: &Expired) -> Vec<Count> {
 fn properties(expired: &Expired) -> [Property; 3] {
     let (origin, receiver) = match &expired.receiver {
         Receiver::Client(id) => ("client", ("hmq-exp-client", id.clone())),
-        // The client is named for origin `client` only (seed, Table 2), whatever member was chosen.
+        // HiveMQ names the client only for origin `client`, even if a member was chosen.
         Receiver::SharedSubscription(full) | Receiver::SharedSubscriptionMember { shared_subscription: full, .. } => {
             ("shared subscription", ("hmq-exp-shared-subscription", full.clone()))
         }

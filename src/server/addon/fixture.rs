@@ -1,4 +1,4 @@
-//! What the tests of this room share.
+//! Fixtures for the add-on tests.
 
 use bytes::Bytes;
 
@@ -52,7 +52,7 @@ pub(super) fn message(topic: &str) -> Message {
     }
 }
 
-/// The connection of the seed's examples.
+/// The connection from the examples in HiveMQ's documentation.
 pub(super) fn facts() -> ConnectionFacts {
     ConnectionFacts {
         client_id: "sensor-42".into(),

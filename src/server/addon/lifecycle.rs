@@ -1,4 +1,4 @@
-//! `$client-events/all/<identifier type>/<identifier value>`: a client connected or disconnected (spec/hivemq.md 4.9).
+//! `$client-events/all/<identifier type>/<identifier value>`: a client connected or disconnected.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -22,7 +22,7 @@ pub(super) fn render(event: &Lifecycle, settings: &AddonSettings, now_ms: u64) -
         skipped: Some(Skipped::LifecycleTopic),
     };
     let Some(topic) = valid_topic(event, settings) else { return skipped };
-    // Strings and numbers always make JSON; were it not so, the event would be counted like one without a topic.
+    // Serializing strings and numbers cannot fail. If it did, the event would count as skipped.
     let Ok(payload) = serde_json::to_vec(&Payload::of(event)) else {
         return skipped;
     };
@@ -33,17 +33,18 @@ pub(super) fn render(event: &Lifecycle, settings: &AddonSettings, now_ms: u64) -
     }
 }
 
-/// The topic of the message that `render` makes of an event; `None` where it makes none.
+/// The topic of the message that `render` would produce, or `None` if it would produce none.
 pub(super) fn topic_to_publish(event: &Lifecycle, settings: &AddonSettings) -> Option<ByteString> {
     if triggered(&event.event, &settings.lifecycle) { valid_topic(event, settings) } else { None }
 }
 
-/// The topic of some client; those of all ordinary ones count alike.
+/// A representative topic. All ordinary events affect the counters in the same way.
 pub(super) const ORDINARY_TOPIC: &str = "$client-events/all/client-id/a";
-/// Of an identifier that makes a topic however many of its characters are encoded, also of one that has the room for a namespace.
+/// An identifier up to this length fits a topic even if every character is percent-encoded and a
+/// namespace is prepended.
 const ORDINARY_BYTES_MAX: usize = TOPIC_BYTES_MAX / 4;
 
-/// Whether `topic_to_publish` gives a topic, where that is plain without making it.
+/// Whether `topic_to_publish` certainly returns a topic, decided without building it.
 pub(super) fn is_ordinary(event: &Lifecycle, settings: &AddonSettings) -> bool {
     let (_, identifier) = identifier(&event.facts, settings.lifecycle.identifier_username);
     identifier.len() <= ORDINARY_BYTES_MAX && !identifier.contains('\0') && triggered(&event.event, &settings.lifecycle)
@@ -73,13 +74,13 @@ fn topic(facts: &ConnectionFacts, by_username: bool) -> ByteString {
 fn identifier(facts: &ConnectionFacts, by_username: bool) -> (&'static str, &str) {
     match facts.username.as_deref() {
         Some(username) if by_username => ("username", username),
-        // A client without username is identified by its client id, whatever is configured.
+        // A client without a username is always identified by its client id.
         _ => ("client-id", &*facts.client_id),
     }
 }
 
-/// Encodes the four characters that a topic level cannot hold or that would make decoding ambiguous, and no others. In a single
-/// pass, so that `%` is never encoded twice.
+/// Encodes only the four characters that a topic level cannot contain or that would make decoding
+/// ambiguous. A single pass ensures that `%` is never encoded twice.
 fn percent_encoded(identifier: &str) -> String {
     let mut encoded = String::with_capacity(identifier.len());
     for c in identifier.chars() {
@@ -94,7 +95,7 @@ fn percent_encoded(identifier: &str) -> String {
     encoded
 }
 
-/// The user properties of CONNECT go with the connect event, unchanged; a disconnect event has none.
+/// A connect event carries the user properties of CONNECT unchanged. A disconnect event has none.
 fn user_properties(event: &LifecycleEvent) -> UserProperties {
     match event {
         LifecycleEvent::Connected { user_properties } => user_properties.clone(),
@@ -119,7 +120,7 @@ fn message(topic: ByteString, payload: Bytes, user_properties: UserProperties, s
     }
 }
 
-/// The JSON object (seed, Table 10): keys exact and in the table's order, unknown fields left out.
+/// The JSON payload, with HiveMQ's exact keys in its documented order. Unknown values are omitted.
 #[derive(Serialize)]
 struct Payload<'a> {
     #[serde(rename = "Event type")]
@@ -160,7 +161,7 @@ impl<'a> Payload<'a> {
         let (event_type, initiator, reason_code, elapsed_ms) = match &event.event {
             LifecycleEvent::Connected { .. } => ("CONNECTED", None, None, None),
             LifecycleEvent::Disconnected { initiator, reason_code } => {
-                // Wall clocks of two nodes may disagree: never less than 0.
+                // The wall clocks of two nodes may disagree, so clamp at 0.
                 let elapsed_ms = event.at_ms.saturating_sub(facts.connected_at_ms);
                 ("DISCONNECTED", Some(initiator.text()), *reason_code, Some(elapsed_ms))
             }

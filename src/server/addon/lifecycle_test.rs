@@ -203,7 +203,7 @@ fn only_the_chosen_triggers_publish() {
     }
 }
 
-/// The topic of what nobody hears.
+/// The topic of an event that has no subscriber.
 fn passed_over(signal: &Signal, settings: &AddonSettings) -> Option<ByteString> {
     let Signal::Lifecycle(event) = signal else { panic!("no lifecycle event: {signal:?}") };
     topic_to_publish(event, settings)
@@ -225,7 +225,7 @@ fn an_identifier_that_makes_no_topic_name_is_skipped_and_counted() {
         ("nul\0".to_owned(), false),
         ("x".repeat(65_535 - prefix), true),
         ("x".repeat(65_536 - prefix), false),
-        // Encoding makes three bytes of each.
+        // Each character is encoded as three bytes.
         ("/".repeat(21_836), false),
         ("/".repeat(21_835), true),
     ];

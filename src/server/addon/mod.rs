@@ -1,9 +1,13 @@
-//! The MQTT Add-ons as pure functions: a signal goes in, the message to publish and the counters to move come out.
+//! The MQTT add-ons. Pure functions turn a signal into a message to publish and counter increments.
 //!
-//! A re-published message is an ordinary message from there on (matched, queued, expired, dropped), with two rules for the caller:
-//! its RETAIN flag is the original's, kept for subscriptions with Retain As Published, but a message whose origin is
-//! `Origin::Extension` or `Origin::Broker` is never stored as a retained message; and it has no publisher, so No Local does not
-//! apply to it. Loops are cut here: a namespace stands at most once in a topic (`namespace`).
+//! A republished message is matched, queued, expired and dropped like any other, with two rules for
+//! the caller:
+//!
+//! - It keeps the original's RETAIN flag for subscriptions with Retain As Published. But a message
+//!   from `Origin::Extension` or `Origin::Broker` is never stored as a retained message.
+//! - It has no publisher, so No Local does not apply.
+//!
+//! A namespace occurs at most once in a topic, which prevents loops.
 
 mod compat;
 mod counters;

@@ -1,4 +1,4 @@
-//! From a signal to the message of an add-on.
+//! Turns a signal into an add-on message and counter increments.
 
 use std::sync::Arc;
 
@@ -11,14 +11,15 @@ use crate::signal::Signal;
 use crate::signal::namespace::{Namespace, chain};
 use crate::telemetry::{AddonCounter, Metrics};
 
-/// What an add-on makes of a signal.
+/// The result of rendering a signal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rendered {
-    /// To be published; `None` where the add-on is off, the namespace is in the topic already, or `skipped` says why.
+    /// The message to publish. `None` if the add-on is off, the topic already contains the
+    /// namespace, or `skipped` is set.
     pub message: Option<Message>,
-    /// Counters to move, whether or not there is a message.
+    /// Counter increments, which apply even if there is no message.
     pub counts: Vec<Count>,
-    /// Why a message that was due could not be made; worth a rate-limited log line.
+    /// Why a due message could not be built. It is worth a rate-limited log line.
     pub skipped: Option<Skipped>,
 }
 
@@ -35,17 +36,18 @@ impl Count {
     }
 }
 
-/// Why a message was not made.
+/// Why a message could not be built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Skipped {
-    /// With the namespace the topic would exceed 65,535 bytes.
+    /// With the namespace prepended, the topic would exceed 65,535 bytes.
     TopicTooLong,
-    /// A lifecycle event whose identifier makes no Topic Name; it is counted as skipped.
+    /// A lifecycle event's identifier does not form a valid Topic Name. It counts as skipped.
     LifecycleTopic,
 }
 
-/// Renders a signal. To be called for every signal, also with all add-ons off: the counts of what expired, was dropped or is dead
-/// move anyway. `now_ms` (wall clock) becomes the new message's arrival.
+/// Renders a signal. Call it for every signal, even with all add-ons off, because expired, dropped
+/// and dead messages are always counted. `now_ms` (wall clock) becomes the new message's arrival
+/// time.
 pub fn render(signal: &Signal, settings: &AddonSettings, now_ms: u64) -> Rendered {
     match signal {
         Signal::Expired(expired) => expired::render(expired, settings, now_ms),
@@ -55,12 +57,13 @@ pub fn render(signal: &Signal, settings: &AddonSettings, now_ms: u64) -> Rendere
     }
 }
 
-/// Renders that no subscription matched `message`, an ordinary or an add-on message, at `now_ms` (wall clock).
+/// Renders the signal that no subscription matched `message` at `now_ms` (wall clock). The message
+/// may itself be an add-on message.
 pub fn dead(message: &Arc<Message>, now_ms: u64, settings: &AddonSettings) -> Rendered {
     super::dead::render(&crate::signal::Dead { message: message.clone(), at_ms: now_ms }, settings, now_ms)
 }
 
-/// What `render` counts of a signal where it makes a message, without making it again.
+/// The counts that `render` returns when it produces a message, without building the message.
 fn counts_with_message(signal: &Signal) -> Vec<Count> {
     match signal {
         Signal::Expired(expired) => expired::counts(expired),
@@ -70,13 +73,14 @@ fn counts_with_message(signal: &Signal) -> Vec<Count> {
     }
 }
 
-/// `record` for a signal whose message was made before.
+/// Like `record`, for a signal whose message was already rendered.
 pub fn record_rendered(metrics: &Metrics, signal: &Signal) {
     record(metrics, signal, &Rendered { message: None, counts: counts_with_message(signal), skipped: None });
 }
 
-/// Moves every metric that belongs to a signal: the counts of its rendering, the counter of the drop reason,
-/// `publish.without-matching-subscribers`, and that of topics too long. Once in the cluster for each signal.
+/// Updates all metrics for a signal: the rendered counts, the drop reason's counter,
+/// `publish.without-matching-subscribers`, and the counter of overlong topics. Call it once per
+/// signal across the cluster.
 pub fn record(metrics: &Metrics, signal: &Signal, rendered: &Rendered) {
     for count in &rendered.counts {
         metrics.addon(count.counter, count.by);
@@ -94,8 +98,8 @@ pub fn record(metrics: &Metrics, signal: &Signal, rendered: &Rendered) {
 /// A user property that an add-on adds.
 pub(super) type Property = (&'static str, ByteString);
 
-/// Re-publishes `original` in a namespace, with `properties` after its own user properties. What is kept and what is not:
-/// spec/hivemq.md 4.5.
+/// Republishes `original` in a namespace, with `properties` appended to its user properties. The
+/// topic, QoS, expiry, arrival time and origin are replaced. All other fields are kept.
 pub(super) fn republish(
     namespace: Namespace,
     original: &Message,
@@ -104,7 +108,7 @@ pub(super) fn republish(
     settings: &AddonSettings,
     now_ms: u64,
 ) -> Result<Option<Message>, Skipped> {
-    // "The same message can not expire more than once": a namespace stands once in a topic.
+    // A namespace occurs at most once in a topic, so a message cannot, say, expire twice.
     if chain(&original.topic).any(|passed| passed == namespace) {
         return Ok(None);
     }
@@ -127,7 +131,7 @@ pub(super) fn republish(
     }))
 }
 
-/// Puts the parts together; `created` is counted where there is a message.
+/// Assembles the result. `created` is counted only if there is a message.
 pub(super) fn rendered(
     outcome: Result<Option<Message>, Skipped>,
     mut counts: Vec<Count>,

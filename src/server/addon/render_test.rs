@@ -1,4 +1,5 @@
-//! Behaviour stated by the seed and by spec/hivemq.md 4, sentence by sentence. Lifecycle events have a file of their own.
+//! Tests of the documented behaviour of HiveMQ's add-ons. Lifecycle events are tested in
+//! `lifecycle_test.rs`.
 
 use bytes::Bytes;
 
@@ -252,7 +253,7 @@ fn an_addon_message_that_is_dead_has_the_origin_extension() {
         let made = dead(&first, NOW_MS, &all_on()).message.unwrap();
         assert_eq!(made.topic, format!("$dead/{prefix}/a").as_str());
         assert_eq!(properties(&made).last(), Some(&("hmq-dead-origin", "extension")));
-        // What the first add-on said is still there, before what the second says.
+        // The first add-on's properties are kept, ahead of the second's.
         assert_eq!(properties(&made)[..first.user_properties.len()], properties(&first)[..]);
     }
 }
@@ -312,8 +313,8 @@ fn what_is_not_published_again_is_counted() {
     }
 }
 
-/// "The total number of dead messages the broker detects" (seed, Table 7): a message is dead "as soon as the HiveMQ broker detects that a message is
-/// without subscribers", and one of `$dead` can be "dead more than once".
+/// HiveMQ counts "the total number of dead messages the broker detects". A message is dead as soon
+/// as it has no subscribers, and a `$dead` message can be "dead more than once".
 #[test]
 fn a_dead_message_that_is_dead_again_is_one_more_of_the_total() {
     let counted_of = |settings: &AddonSettings| {
@@ -356,7 +357,7 @@ fn with_an_addon_off_nothing_is_published_and_only_the_base_counter_moves() {
         let rendered = render(&signal, &all_off(), NOW_MS);
         assert_eq!(rendered, Rendered { message: None, counts: vec![Count::one(base)], skipped: None });
     }
-    // Each switch is its own.
+    // The switches are independent.
     let only_dead = AddonSettings { dead: true, ..all_off() };
     let made = each_event("a").map(|(signal, _)| render(&signal, &only_dead, NOW_MS).message.is_some());
     assert_eq!(made, [false, false, true]);
@@ -412,7 +413,7 @@ fn recording_moves_all_metrics_of_a_signal() {
     assert_eq!(metrics.own.addon_topics_too_long_total.get(), 1);
 }
 
-/// Every metric that a message or a topic can move.
+/// Every metric that a message or a topic can affect.
 fn counted(metrics: &Metrics) -> Vec<String> {
     let text = metrics.encode();
     let moved =
@@ -420,7 +421,8 @@ fn counted(metrics: &Metrics) -> Vec<String> {
     moved.filter(|line| !line.starts_with('#') && !line.ends_with(" 0")).map(str::to_owned).collect()
 }
 
-/// Counting without rendering anew must come to the same, or a counter depends on who listens.
+/// Counting without rendering must give the same result. Otherwise the counters would depend on the
+/// subscribers.
 #[test]
 fn what_is_counted_without_rendering_is_what_rendering_counts() {
     let connected = LifecycleEvent::Connected { user_properties: Vec::new() };

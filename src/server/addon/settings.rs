@@ -1,4 +1,4 @@
-//! What the add-ons need of the configuration.
+//! The configuration that the add-ons use.
 
 use crate::config::settings::{self, LifecycleSettings};
 
@@ -9,7 +9,8 @@ pub struct AddonSettings {
     pub dropped: bool,
     pub dead: bool,
     pub lifecycle: LifecycleSettings,
-    /// The configured maximum Message Expiry Interval, seconds: the only expiry that add-on messages have. `None` = none.
+    /// The configured maximum Message Expiry Interval in seconds, which is the only expiry of
+    /// add-on messages. `None` means that they never expire.
     pub message_expiry_max_s: Option<u32>,
 }
 

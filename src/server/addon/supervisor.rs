@@ -1,8 +1,10 @@
-//! The add-on Supervisor actor: hears every signal of its node, has it rendered and publishes what comes out.
+//! The add-on supervisor actor. It receives every signal on its node, renders it and publishes the
+//! result.
 //!
-//! Signals of this node alone (drops of queues in memory, dead messages) are published to the cluster. Outbox events stand in every
-//! node's log: each node hands them to its own clients that no replicated queue serves, and the takers of the shards do the rest
-//! (actor::outbox_taker); so every receiver gets them once.
+//! Node-local signals (drops from in-memory queues, dead messages) are published to the cluster.
+//! Outbox events are in every node's log. Each node delivers those to its own clients that no
+//! replicated queue serves, and the shards' outbox consumers serve the replicated queues. So every
+//! receiver gets each event once.
 
 use std::sync::Arc;
 
@@ -26,7 +28,7 @@ use crate::telemetry::{EventLog, Metrics};
 #[doc(hidden)]
 pub use super::compat::SupervisorMail;
 
-/// The add-ons as the actors see them.
+/// Implements the actors' `Renderer` interface with the add-ons.
 pub struct AddonRenderer {
     settings: AddonSettings,
     metrics: Arc<Metrics>,
@@ -38,7 +40,7 @@ impl AddonRenderer {
         Self { settings, metrics, events: EventLog::default() }
     }
 
-    /// Has dropped messages written.
+    /// Also records dropped messages in the event log.
     #[must_use]
     pub fn with_events(mut self, events: EventLog) -> Self {
         self.events = events;
@@ -63,7 +65,7 @@ impl Renderer for AddonRenderer {
         rendered.message.map(Arc::new)
     }
 
-    /// The takers of all shards and the supervisor ask: rendered for the first of them.
+    /// All outbox consumers and the supervisor call this. The first call renders and caches.
     fn render_outbox(&self, event: &OutboxEvent, now_ms: u64) -> Option<Arc<Message>> {
         let make = || self.render(&signal_of(event)?, now_ms, false);
         match event {
@@ -71,7 +73,7 @@ impl Renderer for AddonRenderer {
             OutboxEvent::Dropped(dropped) => dropped.rendered.get_or_make(make),
             OutboxEvent::Expired(expired) => expired.rendered.get_or_make(make),
             OutboxEvent::Lifecycle(lifecycle) => lifecycle.rendered.get_or_make(make),
-            // Stands in the member's replicated queue.
+            // These messages are in the member's replicated queue.
             OutboxEvent::Assigned { .. } | OutboxEvent::AssignedFrom { .. } | OutboxEvent::Returned { .. } => None,
         }
     }
@@ -140,13 +142,13 @@ impl Renderer for AddonRenderer {
     }
 }
 
-/// What an event tells the add-ons.
+/// The signal that corresponds to an outbox event, if any.
 fn signal_of(event: &OutboxEvent) -> Option<Signal> {
     match event {
         OutboxEvent::Dropped(dropped) => Some(Signal::Dropped(dropped.clone())),
         OutboxEvent::Expired(expired) => Some(Signal::Expired(expired.clone())),
         OutboxEvent::Lifecycle(lifecycle) => Some(Signal::Lifecycle(Box::new(lifecycle.clone()))),
-        // A message, or one that stands in a member's replicated queue.
+        // These carry a message to publish, or one in a member's replicated queue.
         OutboxEvent::Publish { .. }
         | OutboxEvent::Assigned { .. }
         | OutboxEvent::AssignedFrom { .. }
@@ -154,7 +156,7 @@ fn signal_of(event: &OutboxEvent) -> Option<Signal> {
     }
 }
 
-/// The actor.
+/// The add-on supervisor actor.
 pub struct Supervisor {
     _essential: Essential,
     client: InternalClient,
@@ -164,7 +166,7 @@ pub struct Supervisor {
     batch: Vec<BusItem>,
 }
 
-/// The way to the supervisor.
+/// The sending side of the supervisor's inbox.
 pub struct SupervisorMailbox {
     mail: Mail<BusItem>,
     crowding: Arc<Crowding>,
@@ -185,7 +187,7 @@ impl BusListener for SupervisorMailbox {
 }
 
 impl Supervisor {
-    /// Starts the supervisor on the arbiter it is called on.
+    /// Starts the supervisor on the current arbiter.
     pub fn start_for(client: InternalClient, renderer: Arc<dyn Renderer>) -> SupervisorMailbox {
         let (inbox, crowding) = (Arc::new(Inbox::default()), Arc::new(Crowding::new(PENDING_MAX - 1)));
         let supervisor = Self {
@@ -211,7 +213,7 @@ impl Supervisor {
                 }
             }
             BusItem::Outbox { event } => {
-                // A Will is for any topic, the rest for those of add-ons.
+                // A published message can have any topic. All other events use add-on topics.
                 let may_be_heard = matches!(*event, OutboxEvent::Publish { .. }) || self.client.is_heard();
                 if may_be_heard && let Some(message) = self.renderer.render_outbox(&event, now_ms) {
                     self.client.deliver_local(&message);
@@ -220,7 +222,8 @@ impl Supervisor {
         }
     }
 
-    /// The signal counts as waiting until its message is stored: a shard that is slow bounds what waits for it.
+    /// The signal stays pending until its message is stored, which bounds the backlog behind a slow
+    /// shard.
     fn wait(&self, stored: Stored, signal: Signal) {
         let client = self.client.clone();
         actix_rt::spawn(async move {
@@ -273,12 +276,12 @@ mod tests {
             facts: Arc::new(ConnectionFacts { client_id: client_id.into(), username: None, ..facts() }),
             rendered: RenderedOnce::default(),
         };
-        // Plain ones, one that must be looked at, and two that make no topic.
+        // Two ordinary ids, one that needs the full check, and two that form no valid topic.
         let events = [client("a"), client("b/+"), client(&"c".repeat(40_000)), client(&"/".repeat(30_000)), client("\0")];
         let count = |way: &dyn Fn(&AddonRenderer)| {
             let metrics = Arc::new(Metrics::new().unwrap());
             way(&AddonRenderer::new(all_on(), Arc::clone(&metrics)));
-            // Others tell of the machine.
+            // Leave out the metrics that describe the machine.
             let counters = ["_messages_", "_publish_", "_topics_"];
             let text = metrics.encode();
             text.lines().filter(|line| counters.iter().any(|part| line.contains(part))).map(str::to_owned).collect::<Vec<_>>()

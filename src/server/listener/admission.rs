@@ -1,5 +1,7 @@
-//! Connect overload protection (spec/hivemq.md 9.10): a connection beyond the listener's rate waits unread for its turn, and is turned away at
-//! once where its turn would come too late. A client that was turned away may hear why, as far as that costs little.
+//! Connect overload protection.
+//!
+//! A connection beyond the listener's rate waits without being read. If the wait would be too long,
+//! it is refused at once, with a CONNACK if that is cheap.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,48 +20,48 @@ use crate::mqtt::{Packet, ProtocolVersion, ReasonCode};
 use crate::telemetry::RateLimited;
 use crate::telemetry::native_metrics::NativeMetrics;
 
-/// How long a connection waits for its turn at most.
+/// The longest time that a connection is delayed.
 const HOLD_MAX: Duration = Duration::from_secs(5);
-/// Connections of a listener that wait at a time, each with a socket and less than a kilobyte.
+/// Maximum number of delayed connections per listener. Each holds a socket and less than 1 KB.
 const HELD_MAX: usize = 10_000;
-/// Connections of a listener that are told why at a time; others are closed without a word.
+/// Maximum number of concurrent CONNACK refusals per listener. Further connections are just closed.
 const TOLD_MAX: usize = 512;
-/// How long the CONNECT of a client that is turned away is waited for, and how long and how much is read behind the answer, so that the
-/// client gets it and not a reset.
+/// How long to wait for a refused client's CONNECT. After the CONNACK, input is drained within the
+/// `LINGER` limits, so that the client gets the CONNACK and not a reset.
 const TELL_MAX: Duration = Duration::from_secs(1);
 const LINGER: Duration = Duration::from_millis(300);
 const LINGER_BYTES_MAX: u64 = 64 * 1024;
-/// Of a CONNECT, enough to know its version.
+/// Enough bytes of a CONNECT to determine its protocol version.
 const VERSION_BYTES: usize = 16;
 
 static BEYOND: RateLimited = RateLimited::new(Duration::from_secs(10));
 
-/// The protection of one listener.
+/// The admission control of one listener.
 #[derive(Debug)]
 pub(super) struct Admission {
     listener: String,
-    /// `None`: off.
+    /// `None` if the protection is off.
     rate: Option<ConnectRate>,
     started: Instant,
     held: Arc<AtomicUsize>,
     told: Arc<AtomicUsize>,
 }
 
-/// What is to become of a connection.
+/// The decision on a new connection.
 pub(super) enum Admitted {
     Now,
     Later(Held),
-    /// With the right to be told, where there is one.
+    /// Refused. Holds a `Refusal` if there is capacity to send a CONNACK.
     Never(Option<Refusal>),
 }
 
-/// A connection that waits.
+/// A delayed connection.
 pub(super) struct Held {
     wait: Duration,
     _place: Place,
 }
 
-/// A connection that is told why it is closed.
+/// A permit to send a CONNACK to a refused connection.
 pub(super) struct Refusal {
     _place: Place,
 }
@@ -94,7 +96,7 @@ impl Admission {
 }
 
 impl Held {
-    /// Waits for the connection's turn; false where the listener stops before.
+    /// Waits out the delay. Returns false if the listener stops first.
     pub(super) async fn wait(self, stop: &CancellationToken) -> bool {
         tokio::select! {
             () = actix_rt::time::sleep(self.wait) => true,
@@ -104,7 +106,8 @@ impl Held {
 }
 
 impl Refusal {
-    /// Answers a CONNECT of MQTT 5 with 0x9F. MQTT 3 has no code for it; what comes over TLS or WebSocket is closed before that costs more.
+    /// Answers an MQTT 5 CONNECT with 0x9F. MQTT 3 has no such code. TLS and WebSocket connections
+    /// do not get here, because their handshakes would cost too much.
     pub(super) async fn tell(self, mut stream: TcpStream) {
         let answered = actix_rt::time::timeout(TELL_MAX, answer(&mut stream)).await;
         if matches!(answered, Ok(Ok(true))) {
@@ -117,7 +120,7 @@ impl Refusal {
     }
 }
 
-/// Whether the peer was sent an answer.
+/// Returns whether a CONNACK was sent.
 async fn answer(stream: &mut TcpStream) -> std::io::Result<bool> {
     let mut bytes = Vec::with_capacity(VERSION_BYTES);
     while codec::connect_version(&bytes).is_none() {
@@ -140,7 +143,7 @@ async fn answer(stream: &mut TcpStream) -> std::io::Result<bool> {
     Ok(true)
 }
 
-/// One of a limited number of places, given back when dropped.
+/// One of a limited number of permits, released on drop.
 struct Place(Arc<AtomicUsize>);
 
 impl Place {
@@ -192,7 +195,7 @@ mod tests {
         assert!(Place::take(&taken, 3).is_some());
     }
 
-    /// (what the client sends, whether it is answered)
+    /// The bytes that the client sends, and whether it gets a CONNACK.
     const BEGINNINGS: &[(&[u8], bool)] = &[
         (&[0x10, 0x0F, 0, 4, b'M', b'Q', b'T', b'T', 5, 2, 0, 0, 0, 0, 2, b'm', b'5'], true),
         (&[0x10, 0x80, 0x80, 0x80, 0x01, 0, 4, b'M', b'Q', b'T', b'T', 5], true),

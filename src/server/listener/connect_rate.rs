@@ -1,19 +1,21 @@
-//! The token bucket of `connect-overload-protection`: one for a listener, shared by the accept loops of all arbiters. Pure.
+//! The token bucket of `connect-overload-protection`. A listener has one, shared by its accept
+//! loops on all arbiters. This module is pure.
 //!
-//! Its whole state is one number, the time at which it will be full again, so that taking a token is one atomic exchange. Tokens are taken
-//! ahead of time: whoever may wait long enough learns when its own will be there, and nobody has to be told or to look again.
+//! The only state is the time at which the bucket will be full again, so taking a token is one
+//! atomic update. Tokens can be reserved in advance. The caller learns how long to wait, and needs
+//! neither a wake-up nor polling.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::config::settings::ConnectOverload;
 
-/// The bucket; full at first.
+/// A token bucket that starts full.
 #[derive(Debug)]
 pub(super) struct ConnectRate {
-    /// Between two tokens.
+    /// Time between two tokens.
     interval_ns: u64,
-    /// Until an empty bucket is full.
+    /// Time to fill an empty bucket.
     capacity_ns: u64,
     full_at_ns: AtomicU64,
 }
@@ -21,12 +23,13 @@ pub(super) struct ConnectRate {
 impl ConnectRate {
     pub(super) fn new(limit: ConnectOverload) -> Self {
         let interval_ns = nanos(1.0 / limit.rate);
-        // Rounding must not make a token that is never there.
+        // The bucket must hold at least one token despite rounding.
         let capacity_ns = nanos(limit.burst / limit.rate).max(interval_ns);
         Self { interval_ns, capacity_ns, full_at_ns: AtomicU64::new(0) }
     }
 
-    /// Takes the next token if it is there within `patience`; tells how long that is. `now` counts from any fixed moment.
+    /// Reserves the next token if it is available within `wait_max`, and returns the wait. `now` is
+    /// measured from any fixed instant.
     pub(super) fn take(&self, now: Duration, patience: Duration) -> Option<Duration> {
         let (now, patience) = (whole_nanos(now), whole_nanos(patience));
         let mut wait = None;
@@ -40,7 +43,7 @@ impl ConnectRate {
     }
 }
 
-/// Too long a time counts as the longest there is.
+/// Converts seconds to nanoseconds, saturating at `u64::MAX / 2`.
 fn nanos(seconds: f64) -> u64 {
     Duration::try_from_secs_f64(seconds).map_or(u64::MAX / 2, whole_nanos)
 }
@@ -99,7 +102,7 @@ mod tests {
         let waits: Vec<_> = (0..8).map(|_| bucket.take(ms(50), ms(45))).collect();
         let expected = [Some(0), Some(0), Some(10), Some(20), Some(30), Some(40), None, None];
         assert_eq!(waits, expected.map(|wait| wait.map(ms)));
-        // Who was refused took nothing.
+        // The refused calls took no token.
         assert_eq!(bucket.take(ms(60), ms(45)), Some(ms(40)));
     }
 

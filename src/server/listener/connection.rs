@@ -1,4 +1,5 @@
-//! From an accepted socket to a transport: PROXY header, TLS handshake, WebSocket upgrade, as the listener has them.
+//! Turns an accepted socket into a transport. Depending on the listener, this takes a PROXY header,
+//! a TLS handshake and a WebSocket upgrade.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,16 +16,16 @@ use super::{proxy, tls};
 use crate::actor::Transport;
 use crate::actor::transport::{Accepted, ListenerName, PeerCertificate};
 
-/// What a listener does with a connection before MQTT begins.
+/// The steps that a listener performs on a connection before MQTT begins.
 #[derive(Debug)]
 pub struct Endpoint {
     pub listener: Arc<ListenerName>,
     pub proxy_protocol: bool,
     pub tls: Option<Arc<tls::Acceptor>>,
     pub web_socket: Option<websocket::Endpoint>,
-    /// Where clients connect to, if that is one address: it need not be asked for with each connection.
+    /// The local address, unless it is a wildcard. This saves a system call per connection.
     pub address: Option<SocketAddr>,
-    /// For a PROXY header and for a WebSocket upgrade, each.
+    /// The timeout for the PROXY header, and separately for the WebSocket upgrade.
     pub idle_timeout: Duration,
 }
 
@@ -35,29 +36,29 @@ pub struct Opened {
 }
 
 impl Endpoint {
-    /// Whether a connection is ready at once.
+    /// Whether connections need no steps before MQTT.
     pub fn is_plain(&self) -> bool {
         !self.proxy_protocol && self.tls.is_none() && self.web_socket.is_none()
     }
 
-    /// A plain connection.
+    /// Opens a connection that needs no steps.
     pub fn open_plain(&self, stream: TcpStream, peer: SocketAddr) -> Opened {
         let accepted = self.accepted(&stream, peer);
         let socket = Socket::Plain(PrefixedStream::new(Bytes::new(), stream));
         Opened { transport: Box::new(StreamTransport::new(socket)), accepted }
     }
 
-    /// Takes a connection through all steps. `None`: a proxy's own connection, which is for nothing but to see that it can be made.
+    /// Performs all steps. Returns `None` for a proxy's health check connection.
     ///
     /// # Errors
-    /// Why the connection cannot be used: the peer's fault, or the network's.
+    /// The peer violated a protocol, a step timed out, or the network failed.
     pub async fn open(&self, mut stream: TcpStream, peer: SocketAddr) -> io::Result<Option<Opened>> {
         let mut accepted = self.accepted(&stream, peer);
         let mut ahead = Bytes::new();
         if self.proxy_protocol {
             match within(self.idle_timeout, proxy::read(&mut stream)).await? {
                 proxy::Preamble::Absent(read) => ahead = read,
-                // A health check: the proxy has seen what it wanted. Nothing is said and nothing logged (cases.md 94).
+                // A proxy's health check is closed without a reply or a log line.
                 proxy::Preamble::Header(header) if header.local => return Ok(None),
                 proxy::Preamble::Header(header) => believe(&mut accepted, header),
             }
@@ -68,7 +69,7 @@ impl Endpoint {
             Some(tls) => {
                 let (stream, certificate) = tls.accept(stream).await.map_err(|error| refused(error, accepted.peer()))?;
                 accepted.secure = true;
-                // What the client showed to the broker itself outweighs what a proxy says.
+                // A certificate presented to the broker overrides the proxy's information.
                 if let Some(certificate) = certificate {
                     accepted.certificate = Some(Box::new(certificate));
                 }
@@ -100,7 +101,7 @@ impl Endpoint {
     }
 }
 
-/// A TLS handshake that one side refused; whose it was, by what a proxy says where one is believed.
+/// A TLS handshake that one side rejected. `peer` comes from the PROXY header if there was one.
 #[derive(Debug, thiserror::Error)]
 #[error("TLS handshake failed: {error}")]
 pub struct HandshakeFailed {
@@ -108,7 +109,7 @@ pub struct HandshakeFailed {
     error: io::Error,
 }
 
-/// Tells what TLS refuses from a network that fails.
+/// Wraps TLS protocol errors in `HandshakeFailed`, to distinguish them from network errors.
 fn refused(error: io::Error, peer: Option<SocketAddr>) -> io::Error {
     match error.get_ref() {
         Some(inner) if inner.is::<rustls::Error>() => io::Error::new(error.kind(), HandshakeFailed { peer, error }),
@@ -116,7 +117,8 @@ fn refused(error: io::Error, peer: Option<SocketAddr>) -> io::Error {
     }
 }
 
-/// Puts what the proxy says in the place of what the socket shows. The node's own address stays: it is the one that was connected to.
+/// Overrides the peer's details with those of the PROXY header. The local address is kept, because
+/// it identifies this node.
 fn believe(accepted: &mut Accepted, header: proxy::Header) {
     if header.source.is_some() {
         accepted.set_peer(header.source);
@@ -130,7 +132,7 @@ fn believe(accepted: &mut Accepted, header: proxy::Header) {
     }
 }
 
-/// Runs a step within its time.
+/// Runs a step with a timeout.
 pub(super) async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     match actix_rt::time::timeout(limit, step).await {
         Ok(outcome) => outcome,

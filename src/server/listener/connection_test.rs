@@ -19,7 +19,7 @@ const V2_TLS: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x19\xC0\x00\x02\x01\x0A
     \x20\x00\x0A\x03\x00\x00\x00\x00\x22\x00\x02cn";
 const PROXIED: &str = "192.0.2.1:49152";
 
-/// A listener of one kind, of each of the four.
+/// A listener of one of the four kinds.
 struct Rig {
     endpoint: Endpoint,
     ca: Ca,
@@ -52,7 +52,7 @@ impl Rig {
         Self { endpoint, ca, secure, web }
     }
 
-    /// Opens one connection; what a client does with its socket runs meanwhile.
+    /// Opens one connection while the client side runs concurrently.
     async fn open<F: Future<Output = T>, T>(&self, client: impl FnOnce(TcpStream) -> F) -> (io::Result<Option<Opened>>, T) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -64,7 +64,7 @@ impl Rig {
         tokio::join!(serve, call)
     }
 
-    /// Goes the client's way to the point where MQTT begins.
+    /// Performs the client's steps up to the start of MQTT.
     async fn begin(&self, stream: TcpStream) -> Box<dyn Both> {
         let stream: Box<dyn Both> = if self.secure {
             Box::new(connector(&self.ca, None, &[]).connect(name(), stream).await.unwrap())

@@ -1,5 +1,7 @@
-//! Sockets that clients connect to: TCP and WebSocket, each in plain text or over TLS, each with or without a PROXY header. An accept loop
-//! on every arbiter (SO_REUSEPORT), so that a connect storm is spread by the kernel and no connection changes threads.
+//! MQTT listeners: TCP and WebSocket, each with optional TLS and PROXY protocol.
+//!
+//! Every arbiter runs an accept loop on its own `SO_REUSEPORT` socket. The kernel therefore spreads
+//! a connect storm, and no connection changes threads.
 
 mod admission;
 mod compat;
@@ -33,13 +35,13 @@ use connection::{Endpoint, HandshakeFailed, Opened};
 use open_files::FileBudget;
 use tls::reload::{self, Reloader};
 
-/// Time of each step before MQTT where the configuration sets no limit.
+/// The timeout of each step before MQTT if the configuration sets none.
 const STEP_MAX: Duration = Duration::from_secs(60);
 
 static NO_FILES: RateLimited = RateLimited::new(Duration::from_secs(5));
 static HANDSHAKE: RateLimited = RateLimited::new(Duration::from_secs(5));
 
-/// Why a listener does not listen.
+/// A listener could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenerError {
     #[error("listener {name} cannot listen on {address}: {source}; is another program using the port?")]
@@ -57,7 +59,7 @@ pub enum ListenerError {
     },
 }
 
-/// A listener that is bound; its accept loops run until `stop`.
+/// A bound listener. Its accept loops run until `stop` is called.
 #[derive(Debug, Clone)]
 pub struct Bound {
     pub name: String,
@@ -67,7 +69,7 @@ pub struct Bound {
 }
 
 impl Bound {
-    /// Stops accepting; connections live on.
+    /// Stops accepting. Existing connections stay open.
     pub fn stop(&self) {
         self.stop.cancel();
     }
@@ -77,11 +79,11 @@ impl Bound {
     }
 }
 
-/// Binds a listener once for each arbiter and starts its accept loops there. `local` finds the arbiter's own state. To be called where
-/// tasks can be spawned: one watches the files of TLS.
+/// Binds one socket per arbiter and starts an accept loop on each. `local` returns the current
+/// arbiter's state. Must be called inside a runtime, because it spawns the TLS file watcher.
 ///
 /// # Errors
-/// A port that is in use, or TLS files that cannot be used.
+/// The port is in use, or the TLS files are unusable.
 pub fn start(
     settings: &ListenerSettings,
     arbiters: &[ArbiterHandle],
@@ -126,7 +128,7 @@ pub fn start(
     Ok(Bound { name: settings.name.clone(), kind, address, stop })
 }
 
-/// Reads keys and certificates, and has them watched until the listener stops.
+/// Loads the keys and certificates, and watches their files until the listener stops.
 fn start_tls(settings: &ListenerSettings, stop: &CancellationToken) -> Result<Option<Arc<tls::Acceptor>>, ListenerError> {
     let Some(tls) = &settings.tls else { return Ok(None) };
     let name = settings.name.clone();
@@ -137,7 +139,7 @@ fn start_tls(settings: &ListenerSettings, stop: &CancellationToken) -> Result<Op
     Ok(Some(current))
 }
 
-/// 0 is off in the configuration (spec/hivemq.md 1.6), and a step has to end some day.
+/// A configured timeout of 0 means off, but every step must end eventually.
 fn limit(ms: u64) -> Duration {
     if ms == 0 { STEP_MAX } else { Duration::from_millis(ms) }
 }
@@ -188,7 +190,7 @@ fn open(local: Rc<Local>, endpoint: Arc<Endpoint>, stream: TcpStream, peer: Sock
         let opened = endpoint.open_plain(stream, peer);
         return begin(local, opened);
     }
-    // The steps take as long as the peer likes; others are accepted meanwhile.
+    // The peer controls how long the steps take, so they must not block the accept loop.
     actix_rt::spawn(async move {
         match endpoint.open(stream, peer).await {
             Ok(Some(opened)) => begin(local, opened),

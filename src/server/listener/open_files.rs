@@ -1,4 +1,4 @@
-//! Room for connections among the open files of the process.
+//! Divides the process's file descriptors among MQTT clients, HTTP clients, storage and peers.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -9,21 +9,25 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 #[doc(hidden)]
 pub use super::compat::{Shares, make_room};
 
-/// Descriptors that the table has from the start, at 8 bytes of the kernel's memory each. Containers often allow a billion.
+/// Maximum preallocated size of the descriptor table, at 8 bytes of kernel memory per entry.
+/// Containers often allow a billion descriptors.
 const TABLE_MAX: i32 = 256 * 1024;
-/// What the storage keeps open at the most (576 tables) and some for peers; of a small limit one part in so many.
+/// Descriptors reserved for storage (at most 576 tables) and peers. A small limit reserves only
+/// `1 / RESERVED_PART` of its descriptors.
 const RESERVED_MAX: i32 = 704;
 const RESERVED_PART: i32 = 4;
-/// Connections of one HTTP listener: one part in so many, within these bounds; of a small limit no more than one part in the last.
+/// Each HTTP listener gets `1 / HTTP_PART` of the limit, clamped to `HTTP_MIN..=HTTP_MAX`, but
+/// never more than `1 / HTTP_PART_MAX`.
 const HTTP_PART: i32 = 256;
 const HTTP_MIN: i32 = 64;
 const HTTP_MAX: i32 = 4096;
 const HTTP_PART_MAX: i32 = 16;
-/// What a node needs to start and to serve a few clients: so many, and more for each arbiter (its reactor and listening sockets).
+/// Descriptors needed to start and serve a few clients. Each arbiter needs `NEEDED_BY_ARBITER`
+/// more, for its reactor and listening sockets.
 const NEEDED: usize = 128;
 const NEEDED_BY_ARBITER: usize = 8;
 
-/// The limit leaves no room to work in.
+/// The open file limit is too low to run a node.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the process may have {allowed} open files; a node needs {needed} to start, and one more for each client: raise the hard limit (`ulimit -Hn`)"
@@ -33,20 +37,23 @@ pub struct TooFewFiles {
     needed: usize,
 }
 
-/// How many open files those get who come from the network: a storage that cannot open its next file stops the node.
+/// Limits the descriptors that network clients can use, because the node stops if storage cannot
+/// open a file.
 ///
-/// What MQTT clients do not get are the highest descriptors. The system hands out the lowest that is free, so a socket's number tells that all
-/// others are taken, whoever has them.
+/// The highest descriptors are withheld from MQTT clients. The kernel always assigns the lowest
+/// free descriptor, so a socket's number shows that all lower ones are in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileBudget {
     first_reserved: RawFd,
-    /// Of each HTTP listener; more wait to be accepted.
+    /// The limit per HTTP listener. Further connections wait to be accepted.
     pub http_connections_max: usize,
 }
 
 impl FileBudget {
+    /// Computes the budget from this process's soft limit.
+    ///
     /// # Errors
-    /// The limit of this process is too low for a node.
+    /// The limit is too low for a node.
     pub fn of_this_process(arbiters: usize, http_listeners: usize) -> Result<Self, TooFewFiles> {
         Self::of(allowed(), arbiters, http_listeners)
     }
@@ -63,7 +70,7 @@ impl FileBudget {
         Ok(Self { first_reserved, http_connections_max: count(http_each) })
     }
 
-    /// Whether an MQTT client's socket has a descriptor that is kept for others.
+    /// Whether an MQTT client's socket got a reserved descriptor.
     pub(super) fn is_reserved(self, socket: &impl AsRawFd) -> bool {
         socket.as_raw_fd() >= self.first_reserved
     }
@@ -74,13 +81,15 @@ pub(super) fn allowed() -> i32 {
     getrlimit(Resource::Nofile).current.and_then(|limit| i32::try_from(limit).ok()).unwrap_or(i32::MAX)
 }
 
-/// Raises the soft limit of open files to the hard one, and grows the kernel's table of descriptors.
+/// Raises the soft limit of open files to the hard limit, and preallocates the kernel's descriptor
+/// table.
 ///
-/// Linux doubles that table when it is full, and in a process with threads waits for an RCU grace period each time: every thread that accepts
-/// would stand still for 10 to 20 ms, nine times in the first storm of 19,000 clients.
+/// Linux doubles that table when it is full, and a multithreaded process waits for an RCU grace
+/// period each time. Every accepting thread would stall for 10 to 20 ms, nine times during the
+/// first 19,000 connections.
 ///
 /// # Errors
-/// What the system refuses. The process can go on, with the limit and the table that it has.
+/// The kernel refused. The process can continue with its current limit and table.
 pub fn raise_limit() -> io::Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });

@@ -12,17 +12,20 @@ use tokio_util::sync::CancellationToken;
 
 /// Connections that wait in the kernel to be accepted.
 const BACKLOG: i32 = 4096;
-/// Pause after an accept that failed for want of file descriptors or memory.
+/// Pause after a failed accept, usually caused by a lack of file descriptors or memory.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Accepts in one pass over an arbiter's tasks. A message takes three passes, and each holds the work of the connections accepted in the ones
-/// before: in a storm the rest is to wait in the kernel, not in front of clients that are in.
+/// Accepts per scheduler pass of an arbiter. A message takes three passes, and each pass includes
+/// the work of recently accepted connections. In a connect storm, the excess should wait in the
+/// kernel and not delay connected clients.
 const PASS_ACCEPTS: u128 = 32;
-/// Where passes are long for other reasons, one for so much of their time: busy clients do not keep new ones out.
+/// If passes are long for other reasons, one accept is allowed per this much pass time, so that
+/// busy clients cannot starve new ones.
 const ACCEPT_EVERY: Duration = Duration::from_micros(500);
 
-/// Binds `count` sockets to one address; port 0 becomes the same free port for all.
+/// Binds `count` sockets to one address. With port 0, all get the same free port.
 pub fn bind_shared(address: SocketAddr, count: usize) -> io::Result<Vec<StdListener>> {
-    // SO_REUSEPORT would also let a second broker of the same user share the port unnoticed: an exclusive bind tells first.
+    // SO_REUSEPORT would let a second broker of the same user share the port unnoticed. An
+    // exclusive bind detects that first.
     let probe = socket(address, false)?;
     let bound = probe.local_addr()?.as_socket().unwrap_or(address);
     drop(probe);
@@ -38,18 +41,18 @@ fn socket(address: SocketAddr, share: bool) -> io::Result<Socket> {
     }
     socket.bind(&address.into())?;
     if share {
-        // Accepted sockets have it from the listening one: a system call less for each.
+        // Accepted sockets inherit this, which saves a system call per connection.
         socket.set_tcp_nodelay(true)?;
         socket.listen(BACKLOG)?;
         socket.set_nonblocking(true)?;
     } else {
-        // Listening is what finds another listener with SO_REUSEADDR on the same port.
+        // With SO_REUSEADDR, a conflict on the port may only show when listening.
         socket.listen(1)?;
     }
     Ok(socket)
 }
 
-/// Accepts until stopped and hands each connection on.
+/// Accepts connections and passes each to `handle`, until `stop` is cancelled.
 pub async fn accept_loop<F, Fut>(socket: StdListener, stop: CancellationToken, handle: F)
 where
     F: Fn(TcpStream, SocketAddr) -> Fut,
@@ -94,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    /// The clock stands still: passes take no time.
+    /// The clock is paused, so passes take no time.
     #[tokio::test(start_paused = true)]
     async fn others_have_a_turn_between_the_accepts_of_a_full_backlog() {
         const CLIENTS: usize = 100;

@@ -1,4 +1,5 @@
-//! The socket of a connection: plain or TLS, with the bytes that were read from it to find out whether a PROXY header comes.
+//! The socket of a connection, plain or TLS. It replays the bytes that were read to check for a
+//! PROXY header.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -15,19 +16,19 @@ use crate::actor::Transport;
 #[doc(hidden)]
 pub use super::compat::Replay;
 
-/// A TCP connection, some bytes of which have been read already.
+/// A TCP stream that first returns a prefix that was already read from it.
 #[derive(Debug)]
 pub struct PrefixedStream {
-    /// `None`, as a rule.
+    /// Usually `None`.
     ahead: Option<Box<Bytes>>,
     stream: TcpStream,
-    /// Bytes came since it was last asked.
+    /// Bytes arrived since this flag was last taken.
     heard: bool,
 }
 
-/// A socket that tells what came.
+/// A socket that reports activity by its peer.
 pub(super) trait Heard {
-    /// Whether bytes came since the last time.
+    /// Whether bytes arrived since the last call.
     fn take_heard(&mut self) -> bool;
     /// Whether the reactor has seen the peer close.
     fn is_closed_by_peer(&self) -> bool {
@@ -86,7 +87,7 @@ impl AsyncWrite for PrefixedStream {
     }
 }
 
-/// A connection's bytes as MQTT or WebSocket sees them.
+/// The byte stream below MQTT or WebSocket.
 #[derive(Debug)]
 pub enum Socket {
     Plain(PrefixedStream),
@@ -154,7 +155,7 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// MQTT straight over the socket.
+/// MQTT directly over the socket.
 pub struct StreamTransport {
     socket: Socket,
 }

@@ -1,4 +1,4 @@
-//! Reading everything to see whether it can be read.
+//! Reads every state record to find damage.
 
 use fjall::Readable;
 
@@ -6,7 +6,8 @@ use super::{FileStates, RESERVED, long_key, place, unseal};
 use crate::StorageError;
 
 impl FileStates {
-    /// Reads all records of a group; tells each that is damaged. Ends early where the engine cannot go on. Returns the number of records.
+    /// Reads all records of a group, reports each damaged one, and returns the number of readable
+    /// ones. Stops early if the engine cannot continue.
     pub(crate) fn check(&self, group: u16, found: &mut dyn FnMut(StorageError)) -> u64 {
         let shared = &self.shared;
         let engine = match shared.engine() {

@@ -1,6 +1,7 @@
-//! A state that is being received: a generation of its own beside the group's current one.
+//! Receives a snapshot into a new generation, next to the group's current one.
 //!
-//! Handles of the engine are not kept between calls: one that outlived the storage would keep the database open.
+//! Engine handles are not kept between calls, because one that outlived the storage would keep the
+//! database open.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ pub(super) struct FileIncoming {
     shared: Arc<Shared>,
     group: u16,
     number: u64,
-    /// The generation to be deleted at the end: this one, until it has become the current one.
+    /// The generation to delete on drop: this one, or the previous one once this one is current.
     obsolete: String,
 }
 
@@ -25,7 +26,7 @@ impl FileIncoming {
         let engine = shared.engine()?;
         let mut number = current(&engine, group)?.number + 1;
         {
-            // One at a time, so that no two take the same number.
+            // The lock keeps two snapshots from choosing the same number.
             let _held = shared.receiving.lock();
             while engine.db.keyspace_exists(&keyspace_name(group, number)) {
                 number += 1;
@@ -108,7 +109,7 @@ impl Incoming for FileIncoming {
 
 impl Drop for FileIncoming {
     fn drop(&mut self) {
-        // Where it cannot be deleted now, the next start does.
+        // If this fails, the next start deletes the generation.
         let deleted =
             self.shared.engine().and_then(|engine| self.shared.delete_all(&engine, &[std::mem::take(&mut self.obsolete)]));
         if let Err(error) = deleted {

@@ -12,7 +12,7 @@ fn filled(dir: &Path) {
     state.flush().unwrap();
 }
 
-/// Whether everything put by `filled` is there. `Err`: refused.
+/// Whether all data from `filled` is present. `Err` means that the directory was refused.
 fn look(dir: &Path) -> Result<bool, StorageError> {
     let storage = try_open(dir)?;
     let (log, state) = (storage.log(1)?, storage.state(2)?);
@@ -49,7 +49,8 @@ fn journal(dir: &Path) -> (PathBuf, usize) {
     (path, len)
 }
 
-/// The last batch was reported, and the file `flushed` says so; were it not, the power would have cut the write of that batch short.
+/// The file `flushed` shows that the last batch was acknowledged. Otherwise its loss would be a
+/// torn write.
 #[test]
 fn after_a_crash_a_cut_journal_tail_is_refused_where_it_was_reported_and_cut_off_where_it_was_not() {
     let dir = tempfile::tempdir().unwrap();
@@ -96,7 +97,7 @@ fn after_a_crash_damage_before_the_last_batch_is_refused_with_file_and_place_nam
     let (whole, bad) = (dir.path().join("whole"), dir.path().join("bad"));
     crashed(&whole);
     let (_, len) = journal(&whole);
-    // Nineteen is prime to the length of a batch: all kinds of bytes are hit.
+    // Nineteen is coprime to the batch length, so every kind of byte is hit.
     for at in (0..len - 150).step_by(19 * 7) {
         copy_directory(&whole, &bad);
         flip(&journal(&bad).0, at);
@@ -177,7 +178,7 @@ fn a_damaged_table_is_reported_with_group_and_index() {
     assert!(error.to_string().contains("/raft is damaged at group 1 index 2"), "{error}");
 }
 
-/// Whoever needs the record cannot go on without: nothing is written any more.
+/// An unreadable record poisons the storage, because the caller cannot continue without it.
 #[test]
 fn a_damaged_record_that_is_read_is_reported_with_its_key_and_stops_the_storage() {
     type Read = fn(&Arc<dyn StateStore>) -> Result<(), StorageError>;
@@ -261,7 +262,7 @@ fn a_missing_a_foreign_and_a_changed_entry_are_reported_with_their_index() {
 
 const CHILD: &str = "TROUPEMQ_STORAGE_TEST_CHILD";
 
-/// Not a test by itself: what the next one kills.
+/// The child process that the next test kills.
 #[test]
 fn child_that_appends_until_it_is_killed() {
     let Some(dir) = std::env::var_os(CHILD) else { return };
@@ -311,7 +312,7 @@ fn a_killed_process_loses_nothing_it_reported() {
     }
 }
 
-/// Every file, several places each: an error, or all is there (the place did not matter); never less than all.
+/// Damages every file in several places. Each case must either fail or return all data.
 #[test]
 fn no_flipped_byte_in_a_closed_directory_loses_anything_silently() {
     let dir = tempfile::tempdir().unwrap();

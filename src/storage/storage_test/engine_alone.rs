@@ -1,11 +1,12 @@
-//! What the engine does with damage by itself: the reason for `journal_check`, and the second column of the table in `storage`.
-//! Should a newer engine do better, these tests say so.
+//! How the engine alone handles damage. This justifies `journal_check` and the second column of the
+//! table in the crate's documentation. These tests fail if a newer engine behaves better.
 
 use super::*;
 
 const KEYS: u8 = 20;
 
-/// A copy of a running database with one flushed batch a key; the journal's bytes and where its batches begin.
+/// Copies a running database that has one flushed batch per key. Returns the journal's path, bytes
+/// and batch offsets.
 fn running(to: &Path) -> (PathBuf, Vec<u8>, Vec<usize>) {
     let dir = tempfile::tempdir().unwrap();
     let db = fjall::Database::builder(dir.path()).worker_threads(1).open().unwrap();
@@ -24,7 +25,7 @@ fn running(to: &Path) -> (PathBuf, Vec<u8>, Vec<usize>) {
     (path, bytes, starts)
 }
 
-/// Keys found, or that it did not open.
+/// The number of keys found, or `None` if the database does not open.
 fn keys(dir: &Path) -> Option<usize> {
     let open = || fjall::Database::builder(dir).worker_threads(1).open();
     let db = std::panic::catch_unwind(open).ok()?.ok()?;
@@ -34,7 +35,7 @@ fn keys(dir: &Path) -> Option<usize> {
 #[test]
 fn what_the_engine_alone_does_with_a_damaged_journal() {
     let middle = 10;
-    // Where in a batch, which batch, what is left of 20 keys.
+    // Offset in the batch, the batch, and how many of the 20 keys remain.
     let cases = [
         ("tag of the batch", 0, middle, Some(middle)),
         ("sequence number", 5, middle, Some(20)),

@@ -28,7 +28,7 @@ fn what_nobody_misses_is_told_at_once_and_written_before_anything_that_follows()
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     let (log, other) = (storage.log(1).unwrap(), storage.log(2).unwrap());
-    // A copy of the directory has what a kill would leave.
+    // A copy of the directory is what a kill would leave.
     let left = |expected: u64| {
         let copy = tempfile::tempdir().unwrap();
         copy_directory(dir.path(), copy.path());
@@ -42,24 +42,24 @@ fn what_nobody_misses_is_told_at_once_and_written_before_anything_that_follows()
         assert!(matches!(told.try_recv(), Ok(Ok(()))), "told when the call returns");
         assert_eq!(log.last().unwrap(), Some((index, entry(index))));
     };
-    // With what another group has flushed.
+    // Flushed along with another group's append.
     append_soon(1);
     append(&other, entries(0..1)).unwrap();
     left(2);
-    // Where somebody asks for it.
+    // Flushed on request.
     append_soon(2);
     log.flush().unwrap();
     left(3);
     let flushes = storage.stats().flushes;
     log.flush().unwrap();
     assert_eq!(storage.stats().flushes, flushes, "there was nothing to flush");
-    // By itself.
+    // Flushed by the timer.
     append_soon(3);
     while storage.stats().flushes == flushes {
         std::thread::yield_now();
     }
     left(4);
-    // With the last.
+    // Flushed on close.
     append_soon(4);
     drop((log, other));
     drop(storage);

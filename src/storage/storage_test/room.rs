@@ -1,13 +1,13 @@
-//! The room of what was deleted is given back, also when nothing is written afterwards.
+//! Tests that the space of deleted data is reclaimed, even if nothing is written afterwards.
 
 use super::*;
 
 const VALUES: u64 = 300;
 const VALUE_BYTES: usize = 32 * 1024;
-/// What a table of nothing, or of a few marks, takes with its neighbours.
+/// The most disk space that nearly empty tables take.
 const EMPTY_MAX: u64 = 256 * 1024;
 
-/// Nothing that compression would make small.
+/// Incompressible bytes.
 fn noise(seed: u64) -> Vec<u8> {
     let mut state = seed;
     let mut next = || {
@@ -29,7 +29,7 @@ fn a_log_that_was_purged_gives_its_tables_back_in_one_compaction() {
     for index in 0..VALUES {
         append(&log, vec![(index, Bytes::from(noise(index)))]).unwrap();
     }
-    // Readers leave their marks in the engine.
+    // Readers make the engine keep old versions.
     assert_eq!(log.read(0..=10).unwrap().len(), 11);
     storage.compact_logs().unwrap();
     assert!(tables_bytes(dir.path(), "raft") >= VALUES * VALUE_BYTES as u64);
@@ -87,7 +87,7 @@ fn a_few_large_records_are_worth_a_compaction_and_a_few_small_ones_are_not() {
         for number in 0..VALUES {
             state.write(vec![(key(number), Some(value.clone()))], b"written".to_vec()).unwrap();
         }
-        // What is left of that is in one table.
+        // The remaining records are in one table.
         let before = delete(60..VALUES);
         let after = delete(20..60);
         assert_eq!(before.saturating_sub(after) > 30 * value.len() as u64, worth, "{before} {after}");
@@ -104,7 +104,7 @@ fn what_a_load_left_in_memory_is_written_out_once_it_ended() {
     for number in 0..LEFT {
         append(&log, vec![(number, Bytes::from(noise(number)))]).unwrap();
         state.write(vec![(key(number), Some(noise(number)))], b"written".to_vec()).unwrap();
-        // Not so often that the load looks like a rest.
+        // Poll rarely, so that the load does not look idle.
         if number % 3 == 0 {
             storage.flush_idle_memtables().unwrap();
         }

@@ -80,7 +80,7 @@ fn records_are_found_by_key_and_by_range_as_they_are_now() {
     });
 }
 
-/// The names of an owner may be longer than the engine takes for a key.
+/// An owner's names may exceed the engine's key limit.
 #[test]
 fn entries_of_an_owner_with_a_long_name_are_found_by_key_and_by_range() {
     both_modes(|storage| {
@@ -129,7 +129,7 @@ fn a_replace_that_is_interrupted_has_not_begun() {
     let state = storage.state(1).unwrap();
     state.write(vec![(b"old".to_vec(), Some(b"1".to_vec()))], b"before".to_vec()).unwrap();
     state.flush().unwrap();
-    // A copy of the directory in the middle of the new records is what a crash there leaves.
+    // A copy of the directory, taken halfway through the snapshot, is what a crash would leave.
     let mut new = (0..5000u32).map(|key| {
         if key == 4000 {
             copy_directory(dir.path(), &copies.path().join("middle"));
@@ -167,7 +167,7 @@ fn keys_are_refused_or_come_back_as_they_were() {
         assert!(state.write(vec![(key.clone(), Some(vec![1]))], vec![]).is_err());
         assert!(replace(&state, &mut [(key, vec![1])].into_iter(), vec![]).is_err());
     }
-    // Two names of 65,535 bytes: more than the engine takes for a key.
+    // Two names of 65,535 bytes exceed the engine's key limit.
     for key in [vec![0xFF; 7], vec![7; 65_535], vec![7; 65_536], vec![7; 131_080]] {
         state.write(vec![(key.clone(), Some(vec![1]))], vec![]).unwrap();
         assert_eq!(records(&state), vec![(key.clone(), vec![1])]);

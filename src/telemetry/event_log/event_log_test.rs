@@ -1,4 +1,4 @@
-//! What becomes of lines when files and disks do not behave.
+//! Tests of the event log's ordering and rotation, and of failing files and disks.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -33,7 +33,7 @@ fn lines_are_written_in_order_and_behind_those_of_an_earlier_start() {
     let folder = tempfile::tempdir().unwrap();
     let inside = folder.path().join("home/log");
     fs::create_dir_all(&inside).unwrap();
-    // Its machine lost power in the middle of a line.
+    // Simulate a power loss in the middle of a line.
     fs::write(inside.join("event.log"), "half a li").unwrap();
     let log =
         EventLog::start(EventLogFiles { file_bytes_max: 1_000_000, ..settings(&inside) }, counter(), clock, |_| false).unwrap();
@@ -110,7 +110,7 @@ fn what_cannot_be_written_is_counted_and_told_once_it_can() {
 #[test]
 fn a_disk_that_hangs_costs_lines_and_nobody_waits() {
     let folder = tempfile::tempdir().unwrap();
-    // Nobody reads: the write never ends.
+    // Writes to a FIFO that is never read block forever.
     let fifo = folder.path().join("event.log");
     let made = std::process::Command::new("mkfifo").arg(&fifo).status();
     assert!(made.is_ok_and(|status| status.success()));

@@ -1,4 +1,5 @@
-//! The files of the event log: one that grows, and a bounded number put aside before it, `event-1.log` the newest.
+//! Writes and rotates the event log's files: `event.log` and a bounded number of older files, of
+//! which `event-1.log` is the newest.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -15,7 +16,7 @@ pub(super) struct Files {
 struct Current {
     file: File,
     len: u64,
-    /// Tells whether the file at the path is still this one.
+    /// Device and inode, to detect that the file was moved or removed.
     id: (u64, u64),
 }
 
@@ -32,14 +33,14 @@ impl Files {
         self.settings.folder.join(format!("event-{number}.log"))
     }
 
-    /// Writes whole lines. A file that was removed or moved away meanwhile is made anew.
+    /// Appends whole lines. Creates the file again if it was moved or removed.
     ///
     /// # Errors
-    /// They are not written, or in part; what is written next begins a line of its own.
+    /// The lines may be written partly or not at all. The next write starts on a new line.
     pub(super) fn append(&mut self, text: &[u8]) -> io::Result<()> {
         let appended = self.try_append(text);
         if appended.is_err() {
-            // Opened again the next time, and looked at for half a line.
+            // The next write reopens the file and terminates a partial last line.
             self.current = None;
         }
         appended
@@ -83,7 +84,7 @@ impl Files {
         Ok(Current { file, len, id: (metadata.dev(), metadata.ino()) })
     }
 
-    /// Makes room: the oldest file goes, the others move on by one.
+    /// Shifts each file to the next number, overwriting the oldest.
     fn put_aside(&self) -> io::Result<()> {
         for number in (1..self.settings.kept_max).rev() {
             rename_if_there(&self.aside(number), &self.aside(number + 1))?;

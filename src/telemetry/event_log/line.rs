@@ -1,7 +1,8 @@
-//! Events as lines, by HiveMQ's formats where it has one.
+//! Formats events as log lines, in HiveMQ's format where HiveMQ has the event.
 //!
-//! What a client chose (its id, its user name, a topic, a reason) cannot make a line of its own: control characters, line separators and marks
-//! that turn the direction of text are written as `\u{..}`, a backslash twice, and long texts are cut.
+//! Client-supplied text (client id, user name, topic, reason) cannot forge a line. Control
+//! characters, line separators and bidirectional marks are written as `\u{..}`, backslashes are
+//! doubled, and long texts are truncated.
 
 use std::cell::RefCell;
 use std::fmt::Write;
@@ -10,60 +11,59 @@ use crate::mqtt::ReasonCode;
 use crate::signal::{DropReason, Receiver};
 use crate::utc::Utc;
 
-/// Characters of one field.
+/// Longer fields are truncated.
 const FIELD_CHARS_MAX: usize = 1_024;
 const UNKNOWN: &str = "UNKNOWN";
 const TOO_LARGE: &str = "Maximum packet size exceeded";
 
 thread_local! {
-    /// The second last written, and its text: many lines have the same.
+    /// The last timestamp in seconds and its text, cached because many lines share it.
     static SECOND: RefCell<(u64, String)> = const { RefCell::new((0, String::new())) };
 }
 
-/// Whether a text proves who somebody is, so that it may not be read.
+/// Returns whether a text is a credential, which must not be logged.
 pub type IsSecret = fn(&str) -> bool;
 
-/// A connection's client.
+/// Identifies the client of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientInfo<'a> {
     pub client_id: Option<&'a str>,
     pub ip: Option<&'a str>,
 }
 
-/// Something that happened.
+/// An entry of the event log.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event<'a> {
     /// `event.client-connected`
     Connected { who: ClientInfo<'a>, clean_start: bool, session_expiry_s: u32 },
-    /// `event.client-disconnected`: the client said DISCONNECT, and perhaps why.
+    /// `event.client-disconnected`: the client sent DISCONNECT, optionally with a reason.
     Left { who: ClientInfo<'a>, reason: Option<&'a str> },
-    /// `event.client-disconnected`: the connection ended without a word.
+    /// `event.client-disconnected`: the connection ended without DISCONNECT.
     Lost { who: ClientInfo<'a>, listener: &'a str, port: u16 },
     /// `event.client-disconnected`: the broker ended the connection.
     Closed { who: ClientInfo<'a>, reason: &'a str },
     /// `event.message-dropped`
     Dropped { receiver: &'a Receiver, topic: &'a str, qos: u8, reason: DropReason },
-    /// `event.message-dropped`: a packet that is no PUBLISH.
+    /// `event.message-dropped`: a packet other than PUBLISH.
     PacketDropped { client_id: Option<&'a str>, packet: &'a str, size_bytes: usize, max_bytes: u32 },
     /// `event.client-session-expired`
     SessionExpired { client_id: &'a str, at_ms: u64 },
     /// `event.authentication`
     Auth { who: ClientInfo<'a>, received: bool, code: ReasonCode },
-    /// Our own: a client is not let in.
+    /// Not in HiveMQ: authentication failed.
     LoginFailed { who: ClientInfo<'a>, user_name: Option<&'a str>, reason: &'a str },
-    /// Our own: a session that is resumed has subscriptions its client may not have any more.
+    /// Not in HiveMQ: subscriptions were removed because the client is no longer authorized.
     SubscriptionsWithdrawn { who: ClientInfo<'a>, filters: &'a [String], more: usize },
-    /// Our own: a client connects too often; `takeovers`: because several have one client id.
+    /// Not in HiveMQ: a client is flapping. `takeovers` means that several clients share the id.
     Unstable { client_id: &'a str, ips: &'a [&'a str], count: u32, seconds: u64, takeovers: bool, banned_s: Option<u64> },
-    /// Our own: the log could not keep up, or not be written.
+    /// Not in HiveMQ: lines were lost because the buffer was full or a write failed.
     LinesLost { count: u64 },
 }
 
-/// Appends the line of an event.
-///
-/// A text that `is_secret` is not written, whoever chose it to be what.
+/// Appends the line for an event. A client-supplied field that matches `is_secret` is written as
+/// `UNKNOWN`.
 pub(super) fn write(out: &mut String, now_ms: u64, is_secret: IsSecret, event: &Event<'_>) {
-    // Writing to a string cannot fail. HiveMQ: `%-24(%d)- %msg%n`.
+    // Writing to a string cannot fail. HiveMQ's log pattern is `%-24(%d)- %msg%n`.
     SECOND.with_borrow_mut(|(second, text)| {
         if text.is_empty() || *second != now_ms / 1000 {
             *second = now_ms / 1000;
@@ -190,10 +190,10 @@ impl Line<'_> {
         }
     }
 
-    /// What somebody else chose.
+    /// Appends untrusted text, escaped and truncated.
     fn field(&mut self, text: Option<&str>) {
         let Some(text) = text.filter(|text| !(self.is_secret)(text)) else { return self.raw(UNKNOWN) };
-        // As nearly all are: these need no look at each character.
+        // Fast path: printable ASCII needs no escaping.
         if text.len() <= FIELD_CHARS_MAX && text.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'\\') {
             return self.raw(text);
         }
@@ -210,13 +210,14 @@ impl Line<'_> {
     }
 }
 
-/// Control characters, separators of lines and paragraphs, and what turns the direction of the text around it.
+/// Matches control characters, line and paragraph separators, and bidirectional marks.
 fn breaks_lines(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{2028}' | '\u{2029}' | '\u{200E}' | '\u{200F}' | '\u{202A}'..='\u{202E}' | '\u{2066}'..='\u{2069}' | '\u{FEFF}')
 }
 
-/// HiveMQ's words, which are not those of `hmq-drop-reason` (spec/hivemq.md 2.1). Sizes are not known here.
+/// HiveMQ's wording for the event log, which differs from `hmq-drop-reason`. Message sizes are not
+/// available here.
 fn why(reason: DropReason, receiver: &Receiver) -> &'static str {
     match (reason, receiver) {
         (DropReason::ClientMessageQueueFull, Receiver::SharedSubscription(_) | Receiver::SharedSubscriptionMember { .. }) => {
@@ -230,7 +231,7 @@ fn why(reason: DropReason, receiver: &Receiver) -> &'static str {
             "Extension prevented onward delivery"
         }
         (DropReason::InternalError, _) => "Internal error",
-        // Our own.
+        // Not in HiveMQ.
         (DropReason::RetainedMessageLimitReached, _) => "The retained message limit is reached",
     }
 }
@@ -242,7 +243,7 @@ fn receiving(receiver: &Receiver) -> (&'static str, &str) {
         Receiver::SharedSubscription(full) | Receiver::SharedSubscriptionMember { shared_subscription: full, .. } => {
             ("shared subscription group", full.strip_prefix("$share/").unwrap_or(full))
         }
-        // Our own.
+        // Not in HiveMQ.
         Receiver::Consumer(consumer) => ("consumer", consumer),
     }
 }

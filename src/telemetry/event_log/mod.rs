@@ -1,7 +1,8 @@
-//! `event.log`: what happened to clients and their messages, a line each, in HiveMQ's words (spec/hivemq.md 9.9).
+//! `event.log`: one line per client or message event, in HiveMQ's format.
 //!
-//! Whoever has something to tell makes the line and hands it to one thread, which writes what gathers. The way there is bounded: what finds it
-//! full is counted, and the log itself says how many lines are missing. Nothing waits for the disk.
+//! The caller formats the line and appends it to a bounded buffer, which one thread writes in
+//! batches. Callers never wait for the disk. Lines that do not fit are counted, and the log reports
+//! how many are missing.
 
 mod files;
 mod line;
@@ -24,26 +25,26 @@ pub use line::{ClientInfo, Event, IsSecret};
 #[doc(hidden)]
 pub use crate::compat::Who;
 
-/// Bytes of lines that may wait to be written.
+/// Capacity of the buffer of unwritten lines.
 const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Lines gather so long before they are written, or until there are so many bytes of them: a write and a waking of the thread for each
-/// line were a tenth of what a connection cost.
+/// A batch is written after this delay or at `BATCH_BYTES`. One write and one wake-up per line
+/// would add about a tenth to the CPU cost of a connection.
 const GATHER: Duration = Duration::from_millis(20);
 const GATHER_BYTES: usize = 256 * 1024;
 
 static CANNOT_WRITE: RateLimited = RateLimited::new(Duration::from_secs(60));
 
-/// Where the log is, and how large it gets.
+/// Location and rotation limits of the event log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventLogFiles {
     pub folder: PathBuf,
-    /// A file that would become larger is put aside, bytes.
+    /// The file is rotated before it exceeds this size.
     pub file_bytes_max: u64,
-    /// Files put aside that are kept.
+    /// Number of rotated files to keep.
     pub kept_max: usize,
 }
 
-/// The way to the log; clones share it. Without a thread behind it, nothing is written.
+/// A cloneable handle to the event log. The default value discards all events.
 #[derive(Debug, Clone, Default)]
 pub struct EventLog(Option<Arc<Way>>);
 
@@ -61,20 +62,20 @@ type Clock = fn() -> u64;
 #[derive(Debug, Default)]
 struct Shared {
     waiting: Mutex<Waiting>,
-    /// There is something in `waiting` that there was not before.
+    /// Notified when `pending` changes.
     changed: Condvar,
 }
 
-/// What the thread has to do.
+/// Work for the writer thread.
 #[derive(Debug, Default)]
 struct Waiting {
     text: String,
     lines: u64,
-    /// Lines lost that the log does not tell of yet.
+    /// Lost lines that the log has not reported yet.
     lost: u64,
-    /// Each is dropped when all that is in `text` now is written.
+    /// Each sender is dropped once the current `text` is written.
     flushes: Vec<SyncSender<()>>,
-    /// Nobody will add to it.
+    /// The last handle was dropped.
     closed: bool,
 }
 
@@ -85,10 +86,11 @@ impl Waiting {
 }
 
 impl EventLog {
-    /// Starts the thread that writes. What `is_secret` is not written. A folder that cannot be written is said in the log of the program, again and again, and costs lines only.
+    /// Starts the writer thread. Text that matches `is_secret` is never written. If the folder is
+    /// not writable, lines are lost and a warning is logged at most once a minute.
     ///
     /// # Errors
-    /// There is no thread to be had.
+    /// The thread cannot be spawned.
     pub fn start(files: EventLogFiles, lost_total: IntCounter, clock: Clock, is_secret: IsSecret) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let way = Way { shared: Arc::clone(&shared), lost_total: lost_total.clone(), clock, is_secret };
@@ -98,12 +100,12 @@ impl EventLog {
         Ok(Self(Some(Arc::new(way))))
     }
 
-    /// Whether anything comes of telling.
+    /// Whether events are written.
     pub fn is_on(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Has an event written; never waits for the disk.
+    /// Queues an event for writing. Never waits for the disk.
     pub fn record(&self, event: &Event<'_>) {
         let Some(way) = &self.0 else { return };
         let mut line = String::with_capacity(192);
@@ -124,7 +126,7 @@ impl EventLog {
         }
     }
 
-    /// Waits until all that was told is written, `allowed` at most. Blocks.
+    /// Blocks until all queued events are written, for at most `allowed`.
     pub fn flush(&self, allowed: Duration) {
         let Some(way) = &self.0 else { return };
         let (done, wait) = sync_channel(0);
@@ -141,7 +143,7 @@ impl Drop for Way {
     }
 }
 
-/// The thread: ends with the last way to it.
+/// The writer thread. Ends when the last handle is dropped.
 fn write_all(shared: &Shared, mut files: Files, lost_total: &IntCounter, clock: Clock) {
     let mut spare = String::new();
     loop {
@@ -166,7 +168,7 @@ fn write_all(shared: &Shared, mut files: Files, lost_total: &IntCounter, clock: 
     }
 }
 
-/// Waits for lines, and a little more for others; `spare` is an empty text to gather the next in.
+/// Waits for the next batch of lines. `spare` is the empty buffer for the batch after it.
 fn take(shared: &Shared, spare: String) -> Waiting {
     let mut waiting = shared.waiting.lock();
     while waiting.text.is_empty() && !waiting.is_urgent() {

@@ -1,57 +1,61 @@
-//! PROXY protocol headers, versions 1 and 2, of <https://www.haproxy.org/download/3.2/doc/proxy-protocol.txt>. Pure: it looks at the bytes
-//! read so far and says how many more surely belong to the header, so that nothing behind a header is ever read.
+//! Parses PROXY protocol headers, versions 1 and 2, as specified in
+//! <https://www.haproxy.org/download/3.2/doc/proxy-protocol.txt>.
+//!
+//! The parser is pure. It reports how many more bytes certainly belong to the header, so the caller
+//! never reads past it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use bytestring::ByteString;
 
 const V1_PREFIX: &[u8] = b"PROXY ";
-/// `PROXY UNKNOWN` with its line end, bytes.
+/// Length of `PROXY UNKNOWN` and its line ending.
 const V1_LEN_MIN: usize = 15;
-/// The longest line the specification has, with its end, bytes.
+/// Length of the longest line that the specification allows, with its line ending.
 const V1_LEN_MAX: usize = 107;
 const V2_SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 const V2_FIXED_LEN: usize = 16;
-/// Addresses and TLVs accepted, bytes. The length field could say four times as much; a client's certificate fits.
+/// Limit for addresses and TLVs. It is a quarter of what the length field allows, and enough for a
+/// client certificate.
 const V2_BODY_LEN_MAX: usize = 16 * 1024;
 
 const TLV_CRC32C: u8 = 0x03;
 const TLV_SSL: u8 = 0x20;
 const SSL_COMMON_NAME: u8 = 0x22;
-/// Bit of the SSL TLV: the client came over TLS.
+/// Flag in the SSL TLV: the client connected over TLS.
 const CLIENT_SSL: u8 = 0x01;
 
-/// What became of the bytes.
+/// The result of parsing the bytes read so far.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// At least so many more bytes belong to the header, if there is one.
+    /// If there is a header, at least this many more bytes belong to it.
     More(usize),
     /// There is no header.
     Absent,
-    /// Exactly the bytes given.
+    /// The bytes are exactly one header.
     Header(Header),
 }
 
-/// What a proxy says.
+/// The contents of a PROXY header.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Header {
-    /// The proxy connects for itself, as for a health check.
+    /// The proxy connected on its own behalf, for example for a health check.
     pub local: bool,
-    /// The client's address; `None` where the proxy does not know or the client came by no IP socket.
+    /// The client's address. `None` if the proxy does not know it or the client did not use IP.
     pub source: Option<SocketAddr>,
     pub destination: Option<SocketAddr>,
-    /// The client came to the proxy over TLS.
+    /// Set if the client connected to the proxy over TLS.
     pub tls: Option<ProxyTls>,
 }
 
 /// TLS between the client and the proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProxyTls {
-    /// Of the client's certificate, where it showed one and the proxy has verified it.
+    /// The common name of the client's certificate, if the proxy verified one.
     pub common_name: Option<ByteString>,
 }
 
-/// Why a header is none; the proxy's fault, or that of somebody who plays one.
+/// The peer sent an invalid PROXY header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     #[error("a PROXY line is longer than {V1_LEN_MAX} bytes")]
@@ -68,7 +72,7 @@ pub enum HeaderError {
     Checksum,
 }
 
-/// Looks at all bytes read so far.
+/// Parses all bytes read so far.
 pub(super) fn parse(bytes: &[u8]) -> Result<Step, HeaderError> {
     if bytes.len() < V2_SIGNATURE.len() {
         let begins = |with: &[u8]| bytes.iter().zip(with).all(|(a, b)| a == b);
@@ -93,7 +97,7 @@ fn version_1(bytes: &[u8]) -> Result<Step, HeaderError> {
         if bytes.len() + ending > V1_LEN_MAX {
             return Err(HeaderError::LineTooLong);
         }
-        // A line feed that ends nothing cannot be part of a line.
+        // A line cannot contain a bare line feed.
         if bytes.contains(&b'\n') {
             return Err(HeaderError::Line);
         }
@@ -102,7 +106,7 @@ fn version_1(bytes: &[u8]) -> Result<Step, HeaderError> {
     let line = str::from_utf8(line).map_err(|_| HeaderError::Line)?;
     let mut words = line.split(' ').skip(1);
     let v4 = match words.next() {
-        // What follows is to be ignored.
+        // The specification says to ignore the rest of the line.
         Some("UNKNOWN") => return Ok(Step::Header(Header::default())),
         Some("TCP4") => true,
         Some("TCP6") => false,
@@ -142,7 +146,7 @@ fn version_2(bytes: &[u8]) -> Result<Step, HeaderError> {
     let mut rest = Fields(body);
     let mut header = Header { local, ..Header::default() };
     match family {
-        // Whatever is behind it is to be skipped.
+        // The specification says to skip the rest of the header.
         _ if local => return Ok(Step::Header(header)),
         0x00 => return Ok(Step::Header(header)),
         // Over TCP or UDP.
@@ -168,7 +172,7 @@ fn ssl(value: &[u8]) -> Result<Option<ProxyTls>, HeaderError> {
     let verified = fields.array::<4>()? == [0; 4];
     let mut tls = ProxyTls::default();
     while let Some((kind, value)) = fields.tlv()? {
-        // A certificate that did not stand the proxy's check says nothing about the client.
+        // Ignore a certificate that failed the proxy's verification.
         if kind == SSL_COMMON_NAME && verified {
             tls.common_name = str::from_utf8(value).ok().map(ByteString::from);
         }
@@ -176,7 +180,8 @@ fn ssl(value: &[u8]) -> Result<Option<ProxyTls>, HeaderError> {
     Ok((client & CLIENT_SSL != 0).then_some(tls))
 }
 
-/// CRC32c over the header with the checksum's own bytes as zero. The field lies inside the header, so its place tells where.
+/// Verifies the CRC32c of the header, with the checksum field taken as zero. `field` is a subslice
+/// of `header`, so its address gives its offset.
 fn is_intact(header: &[u8], field: &[u8]) -> bool {
     let Ok(stated) = <[u8; 4]>::try_from(field) else { return false };
     let start = (field.as_ptr() as usize).saturating_sub(header.as_ptr() as usize);
@@ -192,7 +197,7 @@ fn crc32c(bytes: impl Iterator<Item = u8>) -> u32 {
     })
 }
 
-/// Reads from the front.
+/// A cursor over the fields of a header.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -213,7 +218,7 @@ impl<'a> Fields<'a> {
         Ok((address(source, source_port), address(destination, destination_port)))
     }
 
-    /// Type and value; `None` at the end.
+    /// The next type and value, or `None` at the end.
     fn tlv(&mut self) -> Result<Option<(u8, &'a [u8])>, HeaderError> {
         if self.0.is_empty() {
             return Ok(None);

@@ -35,7 +35,7 @@ fn v4_header() -> Header {
     addresses("192.0.2.1:49152", "10.0.0.1:1883")
 }
 
-/// Reads as the listener does: no more than is asked for.
+/// Reads like the listener: never more than the parser asks for.
 fn read(stream: &[u8], step_max: usize) -> (Result<Step, HeaderError>, usize) {
     let mut have = 0;
     loop {

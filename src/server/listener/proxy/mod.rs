@@ -1,4 +1,5 @@
-//! The PROXY protocol: what a proxy in front of the broker says of the client, where a listener is set to believe it.
+//! The PROXY protocol, by which a proxy passes on the client's address and TLS details. It is used
+//! only on listeners that enable it.
 
 mod header;
 
@@ -13,18 +14,20 @@ use header::{Step, parse};
 #[doc(hidden)]
 pub use super::compat::Beginning;
 
-/// How a connection begins.
+/// The start of a connection.
 #[derive(Debug)]
 pub enum Preamble {
     Header(Header),
-    /// No header; what was read to find that out belongs to what follows.
+    /// There is no header. The bytes already read belong to the next protocol.
     Absent(Bytes),
 }
 
-/// Reads a header and not one byte more. It waits as long as the peer likes; bytes held are bounded by the longest header allowed.
+/// Reads a header, and never past its end. Memory is bounded by the longest allowed header. The
+/// caller must apply a timeout.
 ///
 /// # Errors
-/// The socket's, `UnexpectedEof` where the peer closed first, `InvalidData` for a header that is none.
+/// A socket error, `UnexpectedEof` if the peer closed early, or `InvalidData` for an invalid
+/// header.
 pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Preamble> {
     let mut bytes = Vec::new();
     loop {

@@ -1,4 +1,4 @@
-//! What a client's certificate says of the client.
+//! Extracts a client's identity from its certificate.
 
 use bytestring::ByteString;
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -6,7 +6,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::actor::transport::PeerCertificate;
 use crate::config::tls::names;
 
-/// Reads subject and alternative names of a certificate that was verified. What cannot be read counts as not there.
+/// Reads the common name and alternative names of a verified certificate. Unparsable parts are
+/// treated as absent.
 pub(super) fn facts(der: &[u8]) -> PeerCertificate {
     let Ok((_, certificate)) = X509Certificate::from_der(der) else { return PeerCertificate::default() };
     let common_name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok()).map(ByteString::from);

@@ -1,4 +1,5 @@
-//! TLS of a listener: handshakes on the arbiter that accepted the connection, with what `reload` last found in the files.
+//! TLS for listeners. A handshake runs on the arbiter that accepted the connection, with the
+//! configuration that `reload` loaded last.
 
 mod certificate;
 pub mod reload;
@@ -21,10 +22,11 @@ use crate::actor::transport::PeerCertificate;
 #[doc(hidden)]
 pub use super::compat::Current;
 
-/// Handshakes under way on one arbiter, each with some ten kilobytes of buffers. More wait, within their time limit. A client that has not
-/// sent a byte yet does not count.
+/// Concurrent handshakes per arbiter, each with tens of kilobytes of buffers. Further ones wait,
+/// within their timeout. A client counts only once it has sent a byte.
 const HANDSHAKES_MAX: usize = 1024;
-/// After a failed handshake, how long and how much is read and thrown away, so that the peer gets the alert and not a reset.
+/// Limits for draining input after a failed handshake, so that the peer gets the alert and not a
+/// reset.
 const LINGER: Duration = Duration::from_millis(300);
 const LINGER_BYTES_MAX: u64 = 64 * 1024;
 
@@ -32,7 +34,7 @@ thread_local! {
     static HANDSHAKES: Arc<Semaphore> = Arc::new(Semaphore::new(HANDSHAKES_MAX));
 }
 
-/// What new handshakes are served with; connections keep what they began with.
+/// Accepts TLS connections with a replaceable configuration. Existing connections keep theirs.
 #[derive(Debug)]
 pub struct Acceptor {
     config: RwLock<Arc<ServerConfig>>,
@@ -48,10 +50,10 @@ impl Acceptor {
         *self.config.write() = Arc::new(config);
     }
 
-    /// Shakes hands; gives the client's certificate, where it showed one.
+    /// Performs the handshake, and returns the client's certificate if it presented one.
     ///
     /// # Errors
-    /// The socket's, `InvalidData` for what TLS refuses, `TimedOut`.
+    /// A socket error, `InvalidData` for a TLS error, or `TimedOut`.
     pub async fn accept(&self, stream: PrefixedStream) -> io::Result<(TlsStream<PrefixedStream>, Option<PeerCertificate>)> {
         let stream = within(self.handshake_timeout, self.shake_hands(stream)).await?;
         let (_, session) = stream.get_ref();
@@ -73,7 +75,7 @@ impl Acceptor {
     }
 }
 
-/// The alert is written; closing with unread bytes would make it a reset.
+/// Drains input after an alert. Closing with unread bytes would reset the connection.
 async fn linger(mut stream: PrefixedStream) {
     let read = async {
         stream.shutdown().await?;

@@ -1,4 +1,4 @@
-//! Looks whether keys, certificates or revocation lists have changed, and serves new handshakes with them.
+//! Polls keys, certificates and revocation lists for changes, and applies them to new handshakes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,22 +10,22 @@ use super::Acceptor;
 use crate::config::settings::{ClientAuthentication, TlsSettings};
 use crate::config::tls::{self, Files, Resumption, TlsError};
 
-/// spec/hivemq.md 1.4.
+/// The interval between checks, as in HiveMQ.
 pub const PERIOD: Duration = Duration::from_secs(10);
 
-/// The files of a `tls` block as they were last seen.
+/// Tracks the files of a `tls` block.
 pub struct Reloader {
     settings: Arc<TlsSettings>,
     resumption: Resumption,
-    /// A fingerprint of the content, or why there was none.
+    /// The last fingerprint of their content, or the last read error.
     seen: Result<u128, TlsError>,
 }
 
 impl Reloader {
-    /// Reads the files for the start. Blocks.
+    /// Loads the initial configuration. Blocks.
     ///
     /// # Errors
-    /// Files that cannot be served with.
+    /// The files are unreadable or invalid.
     pub fn start(settings: Arc<TlsSettings>) -> Result<(Self, ServerConfig), TlsError> {
         let files = Files::read(&settings)?;
         let resumption = Resumption::new();
@@ -33,7 +33,8 @@ impl Reloader {
         Ok((Self { settings, resumption, seen: Ok(files.fingerprint()) }, config))
     }
 
-    /// `None` where nothing has changed since the last call; each change gives its outcome once. Blocks.
+    /// Returns `None` if nothing changed since the last call, so each change is reported once.
+    /// Blocks.
     pub fn check(&mut self) -> Option<Result<ServerConfig, TlsError>> {
         let files = Files::read(&self.settings);
         let seen = files.as_ref().map(Files::fingerprint).map_err(Clone::clone);
@@ -46,7 +47,8 @@ impl Reloader {
 
     fn build(&mut self, files: &Files) -> Result<ServerConfig, TlsError> {
         let material = files.parse(&self.settings)?;
-        // A resumed session shows no certificate: one that has just been revoked must not come in by an old ticket.
+        // A resumed session presents no certificate. Discard old tickets, so that a client whose
+        // certificate was just revoked cannot resume.
         let resumption = match self.settings.client_authentication {
             ClientAuthentication::None => self.resumption.clone(),
             ClientAuthentication::Optional | ClientAuthentication::Required => Resumption::new(),
@@ -57,14 +59,15 @@ impl Reloader {
     }
 }
 
-/// Checks every `period` until the listener stops. A file that cannot be used is logged once; what was served before goes on.
+/// Checks every `period` until the listener stops. An unusable file is logged once, and the
+/// previous configuration stays in use.
 pub async fn watch(listener: String, mut reloader: Reloader, current: Arc<Acceptor>, period: Duration, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = actix_rt::time::sleep(period) => {}
             () = stop.cancelled() => return,
         }
-        // Reading files and stretching passwords would hold up the thread.
+        // File reads and key derivation would block the arbiter.
         let checked = actix_rt::task::spawn_blocking(move || {
             let outcome = reloader.check();
             (reloader, outcome)

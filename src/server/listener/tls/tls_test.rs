@@ -21,7 +21,7 @@ pub(in crate::listener) fn name() -> ServerName<'static> {
     "localhost".try_into().unwrap()
 }
 
-/// A client that trusts in a CA; it keeps sessions over its connections.
+/// A client that trusts one CA and resumes sessions across its connections.
 pub(in crate::listener) fn connector(
     ca: &Ca,
     identity: Option<&Identity>,
@@ -155,7 +155,7 @@ async fn a_certificate_tells_its_common_name_and_its_dns_and_ip_names() {
         let found = certificate.subject_alternative_names.unwrap();
         assert_eq!(found.iter().map(|name| &**name).collect::<Vec<_>>(), expected);
     }
-    // Whatever bytes stand for a certificate, reading them does no harm.
+    // Parsing arbitrary bytes as a certificate does not panic.
     let der = rig.ca.client(Some("x"), &["a.example"], 1).certificate.der().to_vec();
     for end in 0..der.len() {
         assert_eq!(certificate::facts(&der[..end]), PeerCertificate::default());
@@ -200,7 +200,7 @@ async fn new_handshakes_get_a_changed_certificate_and_old_connections_go_on() {
     old_client.flush().await.unwrap();
     assert_eq!(old_server.read_u8().await.unwrap(), b'y');
 
-    // Half a change, and no file at all: told once each, and what was served goes on.
+    // A partial change and a missing file are each reported once. The old configuration stays.
     put(rig.directory.path(), "server.pem", renewed.certificate.pem());
     assert!(reloader.check().unwrap().is_err());
     assert!(reloader.check().is_none());
@@ -253,7 +253,7 @@ async fn the_watch_takes_up_changes_and_ends_with_its_listener() {
         actix_rt::spawn(watch("l".to_owned(), reloader, Arc::clone(&current), Duration::from_millis(20), stop.clone()));
     let renewed = rig.ca.server();
     put(rig.directory.path(), "server.pem", renewed.pem());
-    // Each time another client: one that resumes its session sees no certificate.
+    // Use a new client each time, because a resumed session sees no certificate.
     let client = || connector(&rig.ca, None, &[]);
     let found = actix_rt::time::timeout(Duration::from_secs(20), async {
         while certificate_of(&connect(&current, &client()).await.1) != *renewed.certificate.der() {

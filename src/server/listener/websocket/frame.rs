@@ -1,12 +1,13 @@
-//! WebSocket frames of a client (RFC 6455 5), decoded in place. Pure.
+//! Decodes a client's WebSocket frames in place (RFC 6455 5). This module is pure.
 //!
-//! Why not tungstenite's: it keeps a message until it is whole and reserves the length that a frame's header claims, so that a few bytes of
-//! a stranger would cost the broker a packet's maximum of memory. MQTT does not care for the borders of messages: here the payload is
-//! handed on as it comes, and nothing is kept but a header or a control frame that is not complete.
+//! tungstenite buffers whole messages and allocates the length that a frame header claims. A few
+//! unauthenticated bytes could then reserve the maximum packet size. MQTT ignores message
+//! boundaries, so this decoder streams the payload and buffers only an incomplete header or control
+//! frame.
 
-/// Payload of a control frame at most (RFC 6455 5.5), bytes.
+/// Maximum payload of a control frame (RFC 6455 5.5).
 const CONTROL_LEN_MAX: u64 = 125;
-/// Two bytes, a length of eight, a mask of four.
+/// Two fixed bytes, up to eight for the length, and four for the mask.
 const HEADER_LEN_MAX: usize = 14;
 
 const FIN: u8 = 0x80;
@@ -20,15 +21,15 @@ pub(super) const CLOSE: u8 = 0x8;
 pub(super) const PING: u8 = 0x9;
 pub(super) const PONG: u8 = 0xA;
 
-/// A frame that is for the connection, not for MQTT.
+/// A control frame that the transport must handle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Control {
     Ping(Vec<u8>),
-    /// With the status code, where there is one. Nothing after it counts.
+    /// Holds the status code, if any. Later frames are ignored.
     Close(Option<u16>),
 }
 
-/// What the connection ends for.
+/// A protocol violation that closes the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
     #[error("a text frame carries no MQTT")]
@@ -60,15 +61,15 @@ impl FrameError {
     }
 }
 
-/// Where in the stream of frames the next byte belongs.
+/// The decoder's position in the stream of frames.
 #[derive(Debug, Default)]
 pub(super) struct Decoder {
     header: [u8; HEADER_LEN_MAX],
     header_len: usize,
-    /// The frame whose payload is coming.
+    /// The frame whose payload is being read.
     payload: Option<Payload>,
     control: Vec<u8>,
-    /// A message's last fragment has not come.
+    /// A fragmented message is incomplete.
     in_message: bool,
     closed: bool,
     failed: Option<FrameError>,
@@ -78,13 +79,14 @@ pub(super) struct Decoder {
 struct Payload {
     opcode: u8,
     remaining: u64,
-    /// Turned so that its first byte is for the next one to come.
+    /// Rotated so that its first byte applies to the next payload byte.
     mask: [u8; 4],
 }
 
 impl Decoder {
-    /// Decodes bytes as they came from the socket: payload of MQTT is moved to the front, and its length returned; control frames are
-    /// appended to `control`. What came before an error counts; the error is in `failed` then, and nothing is decoded any more.
+    /// Decodes bytes from the socket. Moves the MQTT payload to the front of `bytes` and returns
+    /// its length, and appends control frames to `control`. On an error, the data before it is
+    /// still returned, `failed` reports the error, and decoding stops.
     pub(super) fn decode(&mut self, bytes: &mut [u8], control: &mut Vec<Control>) -> usize {
         let mut to = 0;
         if self.failed.is_none() {
@@ -93,7 +95,7 @@ impl Decoder {
         to
     }
 
-    /// Why no more frames are decoded.
+    /// The error that stopped decoding.
     pub(super) fn failed(&self) -> Option<FrameError> {
         self.failed
     }
@@ -103,7 +105,7 @@ impl Decoder {
         while from < bytes.len() && !self.closed {
             let Some(mut payload) = self.payload else {
                 from += self.take_header(bytes.get(from..).unwrap_or_default())?;
-                // A frame may have no payload at all.
+                // A frame may have an empty payload.
                 self.finish_frame(control)?;
                 continue;
             };
@@ -126,7 +128,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// Takes bytes of a header; returns how many.
+    /// Consumes header bytes, and returns their number.
     fn take_header(&mut self, bytes: &[u8]) -> Result<usize, FrameError> {
         for (n, byte) in bytes.iter().enumerate() {
             if let Some(slot) = self.header.get_mut(self.header_len) {
@@ -239,7 +241,7 @@ fn unmask(bytes: &mut [u8], mask: [u8; 4]) {
     }
 }
 
-/// Appends a frame of the server, in one piece and without a mask.
+/// Appends an unfragmented, unmasked server frame.
 pub(super) fn encode(opcode: u8, payload: &[u8], out: &mut Vec<u8>) {
     out.push(FIN | opcode);
     match (u8::try_from(payload.len()), u16::try_from(payload.len())) {

@@ -1,4 +1,4 @@
-//! Frames of a client in any pieces.
+//! Fuzzes the frame decoder with arbitrarily split input.
 
 use super::frame::{self, BINARY, CLOSE, Control, Decoder, FrameError, PING, PONG};
 use troupemq_core::draw::Draw;
@@ -15,7 +15,7 @@ pub fn websocket(data: &[u8]) {
     }
 }
 
-/// What a stream of frames came to.
+/// The result of decoding a stream of frames.
 #[derive(Debug, PartialEq)]
 struct Reading {
     payload: Vec<u8>,
@@ -23,7 +23,7 @@ struct Reading {
     error: Option<FrameError>,
 }
 
-/// Decodes in pieces of up to eight bytes, by `chunks`; 0 = in one.
+/// Decodes in pieces of up to eight bytes, chosen by `chunks`. 0 decodes in one piece.
 fn read(stream: &[u8], mut chunks: u32) -> Reading {
     let mut decoder = Decoder::default();
     let mut reading = Reading { payload: Vec::new(), control: Vec::new(), error: None };
@@ -42,7 +42,7 @@ fn read(stream: &[u8], mut chunks: u32) -> Reading {
     for control in &reading.control {
         assert!(!matches!(control, Control::Ping(payload) if payload.len() > CONTROL_LEN_MAX));
     }
-    // Nothing counts behind a close frame.
+    // Frames after a close frame are ignored.
     let closes = reading.control.iter().filter(|control| matches!(control, Control::Close(_))).count();
     assert!(
         closes <= 1 && (closes == 0 || (reading.error.is_none() && matches!(reading.control.last(), Some(Control::Close(_)))))
@@ -89,7 +89,7 @@ fn what_is_sent_arrives(draw: &mut Draw<'_>) {
     assert_eq!(read(&stream, 0), sent);
     assert_eq!(read(&stream, chunks), sent);
 
-    // And back: frames of the server are what they say.
+    // Server frames must state their payload's length.
     let mut out = Vec::new();
     frame::encode(BINARY, &sent.payload, &mut out);
     let header_len = out.len() - sent.payload.len();
@@ -103,7 +103,7 @@ fn what_is_sent_arrives(draw: &mut Draw<'_>) {
     assert!(out[0] == 0x80 | BINARY && (len == sent.payload.len() || sent.payload.len() > 0xFFFF));
 }
 
-/// Appends a frame of a client; with `wide` its length takes more bytes than it needs.
+/// Appends a client frame. With `wide`, the length uses a longer encoding than necessary.
 fn put(first: u8, payload: &[u8], mask: [u8; 4], wide: bool, out: &mut Vec<u8>) {
     out.push(first);
     match u8::try_from(payload.len()) {

@@ -1,4 +1,5 @@
-//! MQTT over WebSocket (MQTT 5 section 6): tungstenite upgrades, `transport` carries; packets may be split and joined over binary frames.
+//! MQTT over WebSocket (MQTT 5 section 6). tungstenite handles the upgrade, and `transport` the
+//! frames. Packet boundaries need not match frame boundaries.
 
 mod frame;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -17,26 +18,26 @@ use tokio_tungstenite::tungstenite::http::{
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{accept_hdr_async_with_config, tungstenite};
 
-/// After a handshake that was refused, how long and how much is read and thrown away.
+/// Limits for draining input after a refused handshake.
 const LINGER: Duration = Duration::from_millis(300);
 const LINGER_BYTES_MAX: u64 = 64 * 1024;
 /// Length of a `Sec-WebSocket-Key`: 16 bytes in base64.
 const KEY_LEN: usize = 24;
 
-/// What a WebSocket listener answers to.
+/// The path and subprotocols that a WebSocket listener accepts.
 #[derive(Debug)]
 pub struct Endpoint {
-    /// Matched exactly (spec/hivemq.md 1.3).
+    /// Matched exactly.
     pub path: String,
     pub subprotocols: Vec<String>,
 }
 
-/// Answers the HTTP request and gives the stream back; no byte behind the request has been read.
+/// Performs the upgrade and returns the stream. No byte after the request has been read.
 ///
 /// # Errors
-/// The socket's, or `InvalidData` for a request that was refused.
+/// A socket error, or `InvalidData` if the request was refused.
 pub async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, endpoint: &Endpoint) -> io::Result<S> {
-    // Its buffers are gone with it.
+    // The library's WebSocket is dropped after the handshake, so it needs no buffers.
     let config = WebSocketConfig::default().read_buffer_size(0).write_buffer_size(0);
     #[expect(clippy::result_large_err, reason = "the callback's signature is the library's")]
     let check = |request: &Request, response: Response| answer(request, response, endpoint);
@@ -44,7 +45,7 @@ pub async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, endpoint:
         Ok(()) => Ok(stream),
         Err(tungstenite::Error::Io(error)) => Err(error),
         Err(error) => {
-            // The library answers what `answer` refuses, and nothing else.
+            // The library sends a response only for requests that `answer` refuses.
             if !matches!(error, tungstenite::Error::Http(_)) {
                 let _ = refuse(&mut stream, &error).await;
             }
@@ -53,8 +54,9 @@ pub async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, endpoint:
     }
 }
 
-/// Answers what is no opening handshake (RFC 6455 4.2.1), or one of another version (4.4). What the peer still sends is read and thrown away,
-/// since closing with unread bytes would reset the connection, and the answer be lost.
+/// Responds to an invalid opening handshake (RFC 6455 4.2.1) or an unsupported version (4.4). It
+/// then drains input, because closing with unread bytes would reset the connection and lose the
+/// response.
 async fn refuse<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, error: &tungstenite::Error) -> io::Result<()> {
     use tungstenite::error::ProtocolError::{MissingSecWebSocketVersionHeader, MissingUpgradeWebSocketHeader};
     let status = match error {
@@ -74,7 +76,7 @@ async fn refuse<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, error: &tungs
     Ok(())
 }
 
-/// Checks path and sub-protocols; names the chosen one [MQTT-6.0.0-4].
+/// Checks the path and subprotocols, and names the chosen subprotocol [MQTT-6.0.0-4].
 #[expect(clippy::result_large_err, reason = "the signature is the library's")]
 fn answer(request: &Request, mut response: Response, endpoint: &Endpoint) -> Result<Response, ErrorResponse> {
     // RFC 6455 4.2.1

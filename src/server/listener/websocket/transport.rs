@@ -11,22 +11,22 @@ use crate::actor::Transport;
 use crate::actor::transport::BadFrame;
 use crate::listener::stream::Heard;
 
-/// Payload put into one frame at most, bytes.
+/// Maximum payload of an outgoing frame.
 const FRAME_BYTES_MAX: usize = 64 * 1024;
-/// Reads in a row that bring no payload (pings, empty frames) before others get their turn.
+/// Consecutive reads without payload (pings, empty frames) before yielding to other tasks.
 const READS_MAX: usize = 4;
-/// Status code of a connection that has served its purpose.
+/// The status code for a normal closure.
 const STATUS_NORMAL: u16 = 1000;
 
 pub(in crate::listener) struct WebSocketTransport<S> {
     socket: S,
     decoder: Decoder,
-    /// Frames that are not written yet: one with payload at most.
+    /// Unwritten frames, of which at most one carries payload.
     out: Vec<u8>,
     written: usize,
-    /// The answer to the last ping; older ones need none (RFC 6455 5.5.3).
+    /// The reply to the latest ping. Older pings need none (RFC 6455 5.5.3).
     pong: Option<Vec<u8>>,
-    /// The client's close frame, or its end, has come.
+    /// The client sent a close frame or closed the stream.
     read_closed: bool,
     close_sent: bool,
 }
@@ -44,7 +44,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocketTransport<S> {
         }
     }
 
-    /// Writes the frames that wait.
+    /// Writes the pending frames.
     fn drain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             while let Some(rest) = self.out.get(self.written..).filter(|rest| !rest.is_empty()) {
@@ -84,13 +84,13 @@ impl<S: AsyncRead + AsyncWrite + Heard + Unpin> Transport for WebSocketTransport
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         for _ in 0..READS_MAX {
             if let Some(error) = self.decoder.failed() {
-                // What came before it was handed on and may be answered until now.
+                // Close only now, so that the data before the error could still be answered.
                 self.queue_close(Some(error.status()));
                 let _ = self.poll_flush(cx);
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, BadFrame(error.to_string()))));
             }
             if self.read_closed {
-                // The answer to the client's close frame leaves first.
+                // Send the reply to the client's close frame first.
                 return match self.poll_flush(cx) {
                     Poll::Pending => Poll::Pending,
                     Poll::Ready(_) => Poll::Ready(Ok(0)),
@@ -98,7 +98,7 @@ impl<S: AsyncRead + AsyncWrite + Heard + Unpin> Transport for WebSocketTransport
             }
             let mut read = ReadBuf::new(buffer);
             match Pin::new(&mut self.socket).poll_read(cx, &mut read) {
-                // What is in whole frames tells for itself: a ping is no sign of life of the MQTT client.
+                // Reset the flag: a WebSocket ping must not count as MQTT activity.
                 Poll::Ready(Ok(())) => _ = self.socket.take_heard(),
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Pending => return Poll::Pending,
@@ -113,7 +113,7 @@ impl<S: AsyncRead + AsyncWrite + Heard + Unpin> Transport for WebSocketTransport
             for frame in control {
                 self.on_control(frame);
             }
-            // What cannot be written now goes with the next write; an error shows there, too.
+            // The next write sends any remainder and reports any error.
             let _ = self.poll_flush(cx);
             if count > 0 {
                 return Poll::Ready(Ok(count));

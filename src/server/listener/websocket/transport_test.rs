@@ -15,7 +15,7 @@ fn client_frame(first: u8, payload: &[u8]) -> Vec<u8> {
     [&[first, 0x80 | u8::try_from(payload.len()).unwrap(), 0, 0, 0, 0][..], payload].concat()
 }
 
-/// Has whole bytes only.
+/// A plain stream has no partial records to report.
 impl Heard for DuplexStream {
     fn take_heard(&mut self) -> bool {
         false
