@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::directory::Directory;
-use super::error::WAY_OUT;
+use super::error::DAMAGE_ADVICE;
 use super::file_log::{self, FileLogs};
 use super::file_state::FileStates;
 use super::identity::{FILE_NAME, IdentityFile};
@@ -59,7 +59,7 @@ pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
             return Ok(report);
         }
         Err(error @ StorageError::Damaged { .. }) => {
-            report.damage.push(error.to_string().replace(WAY_OUT, ""));
+            report.damage.push(error.to_string().replace(DAMAGE_ADVICE, ""));
             return Ok(report);
         }
         Err(error) => return Err(error),
@@ -71,7 +71,7 @@ pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
         // Nothing was ever written.
         return Ok(report);
     }
-    let copy = Copy::make(path, scratch)?;
+    let copy = ScratchCopy::make(path, scratch)?;
     let groups = stored.identity.shards + 1;
     report.groups = vec![GroupReport::default(); usize::from(groups)];
     let mut found = Findings { report: &mut report, copy: &copy, original: path };
@@ -145,7 +145,7 @@ impl Faults {
 
 struct Findings<'a> {
     report: &'a mut Report,
-    copy: &'a Copy,
+    copy: &'a ScratchCopy,
     original: &'a Path,
 }
 
@@ -153,7 +153,7 @@ impl Findings<'_> {
     fn add(&mut self, error: &StorageError) {
         let text = error.to_string();
         let text = text.replace(&*self.copy.path.to_string_lossy(), &self.original.to_string_lossy());
-        self.report.damage.push(text.replace(WAY_OUT, ""));
+        self.report.damage.push(text.replace(DAMAGE_ADVICE, ""));
     }
 
     fn add_all(&mut self, what: &str, faults: Faults) {
@@ -165,15 +165,15 @@ impl Findings<'_> {
 }
 
 /// The scratch copy, which is removed on drop.
-struct Copy {
+struct ScratchCopy {
     path: PathBuf,
 }
 
-impl Copy {
-    fn make(of: &Path, places: &[PathBuf]) -> Result<Self, StorageError> {
+impl ScratchCopy {
+    fn make(of: &Path, candidates: &[PathBuf]) -> Result<Self, StorageError> {
         let name = format!(".troupemq-check-{}", std::process::id());
         let mut failed = io::Error::from(io::ErrorKind::NotFound);
-        for place in places {
+        for place in candidates {
             let path = place.join(&name);
             match fs::create_dir(&path) {
                 Ok(()) => {
@@ -187,11 +187,11 @@ impl Copy {
                 Err(error) => failed = error,
             }
         }
-        Err(StorageError::io(places.last().map_or(of, PathBuf::as_path), failed))
+        Err(StorageError::io(candidates.last().map_or(of, PathBuf::as_path), failed))
     }
 }
 
-impl Drop for Copy {
+impl Drop for ScratchCopy {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.path) {
             tracing::warn!(path = %self.path.display(), %error, "the copy that was checked is not removed");

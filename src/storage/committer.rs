@@ -122,7 +122,7 @@ struct Pending {
 
 impl Pending {
     /// When the next write is due, or `None` if nothing is pending.
-    fn may_rest_until(&self, now: Instant) -> Option<Instant> {
+    fn next_due(&self, now: Instant) -> Option<Instant> {
         if self.since.is_some() || self.stopped { Some(now) } else { self.due }
     }
 }
@@ -131,7 +131,7 @@ impl Pending {
 struct Taken {
     changes: Vec<(Arc<Group>, Change)>,
     /// How long the first urgent change waited, if the committer was asleep.
-    late: Option<Duration>,
+    wake_delay: Option<Duration>,
     /// `Shared::soon` when the changes were taken.
     soon: u64,
 }
@@ -221,14 +221,14 @@ impl Shared {
 
     /// Takes all pending changes once a write is due. Returns `None` on timeout. An empty list
     /// means that the committer was stopped.
-    fn take(&self, patience: Option<Duration>) -> Option<Taken> {
+    fn take(&self, timeout: Option<Duration>) -> Option<Taken> {
         let began = Instant::now();
-        let until = patience.map(|patience| began + patience);
+        let until = timeout.map(|timeout| began + timeout);
         let mut pending = self.pending.lock();
         let mut slept = false;
         let mut now = began;
         loop {
-            let due = pending.may_rest_until(now);
+            let due = pending.next_due(now);
             if due.is_some_and(|due| due <= now) {
                 break;
             }
@@ -245,7 +245,7 @@ impl Shared {
         let since = pending.since.take().filter(|_| slept);
         Some(Taken {
             changes: std::mem::take(&mut pending.changes),
-            late: since.map(|since| since.elapsed()),
+            wake_delay: since.map(|since| since.elapsed()),
             soon: self.soon.load(Ordering::Acquire),
         })
     }
@@ -267,9 +267,9 @@ pub(super) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark)
             let asleep = Instant::now();
             #[expect(clippy::disallowed_methods, reason = "time is what it waits for")]
             std::thread::sleep(pause);
-            pacing.woken_late(asleep.elapsed().saturating_sub(pause));
+            pacing.observe_wake_delay(asleep.elapsed().saturating_sub(pause));
         }
-        let Some(Taken { changes, late, soon }) = shared.take(mark.sync_due_in()) else {
+        let Some(Taken { changes, wake_delay, soon }) = shared.take(mark.sync_due_in()) else {
             if let Err(error) = mark.sync() {
                 shared.health.poison(&error);
                 return batch_number;
@@ -279,7 +279,7 @@ pub(super) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark)
         if changes.is_empty() {
             return batch_number;
         }
-        late.into_iter().for_each(|late| pacing.woken_late(late));
+        wake_delay.into_iter().for_each(|wake_delay| pacing.observe_wake_delay(wake_delay));
         began = Instant::now();
         let result = shared.engine().and_then(|engine| write(shared, &engine, &changes, &mut batch_number, &mut mark));
         pacing.flushed(began.elapsed());

@@ -45,8 +45,8 @@ impl Sizes {
 const CLOSED_JOURNALS_BYTES: u64 = 64 * MIB;
 
 /// Smaller memtables are not worth a table.
-const LITTLE_BYTES: u64 = 64 * 1024;
-const WRITTEN_OUT_WITHIN: Duration = Duration::from_secs(2);
+const MEMTABLE_BYTES_MIN: u64 = 64 * 1024;
+const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(5);
 
 /// Opens or creates the database at `dir`. If `initialised`, it was complete before and nothing may
@@ -92,14 +92,14 @@ pub(super) fn compact(keyspace: &Keyspace) -> Result<(), fjall::Error> {
 /// Flushes the memtables of `keyspaces` that hold at least `MEMTABLE_BYTES_MIN`. Waits at most
 /// `FLUSH_WAIT_MAX`, after which the engine continues in the background. Flushed memtables stay in
 /// memory until `release_obsolete`.
-pub(super) fn write_out<'a>(keyspaces: impl Iterator<Item = &'a Keyspace> + Clone) -> Result<(), fjall::Error> {
+pub(super) fn flush_memtables<'a>(keyspaces: impl Iterator<Item = &'a Keyspace> + Clone) -> Result<(), fjall::Error> {
     for keyspace in keyspaces.clone() {
-        if keyspace.tree.active_memtable().size() >= LITTLE_BYTES {
+        if keyspace.tree.active_memtable().size() >= MEMTABLE_BYTES_MIN {
             keyspace.rotate_memtable()?;
         }
     }
     let began = Instant::now();
-    while keyspaces.clone().any(|keyspace| keyspace.sealed_memtable_count() > 0) && began.elapsed() < WRITTEN_OUT_WITHIN {
+    while keyspaces.clone().any(|keyspace| keyspace.sealed_memtable_count() > 0) && began.elapsed() < FLUSH_WAIT_MAX {
         poll();
     }
     Ok(())
@@ -119,7 +119,7 @@ fn poll() {
 /// Releases compacted tables and flushed memtables in all keyspaces of the database. The engine
 /// keeps old versions for readers and collects them only when a memtable is flushed, which never
 /// happens in an idle database. `keyspace` must have been written to since they became obsolete.
-pub(super) fn forget_replaced(keyspace: &Keyspace) -> Result<(), fjall::Error> {
+pub(super) fn release_obsolete(keyspace: &Keyspace) -> Result<(), fjall::Error> {
     keyspace.rotate_memtable_and_wait()
 }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// The advice appended to every report of damage.
-pub(super) const WAY_OUT: &str =
+pub(super) const DAMAGE_ADVICE: &str =
     " (`troupemq storage check` tells all that is, `troupemq storage recover` has the other nodes fill this one again)";
 
 /// A storage error. The message names the file or directory and, where possible, the remedy.
@@ -30,7 +30,7 @@ pub enum StorageError {
     NotANode { path: PathBuf },
     #[error("data directory {path} is used by process {pid} (pid file {lock}); stop it or use another --data directory")]
     Locked { path: PathBuf, lock: PathBuf, pid: String },
-    #[error("{file} is damaged at {offset}: {what}{WAY_OUT}")]
+    #[error("{file} is damaged at {offset}: {what}{DAMAGE_ADVICE}")]
     Damaged { file: PathBuf, offset: String, what: String },
     #[error("storage stopped after a failed write: {0}")]
     Poisoned(String),

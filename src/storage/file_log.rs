@@ -13,10 +13,10 @@ use super::StorageError;
 use super::committer::{self, BATCH_NUMBER_KEY, Change, Group, LogEngine, Shared, Urgency, entry_key, purged_key, vote_key};
 use super::engine::{self, Sizes};
 use super::flushed_mark::FlushedMark;
+use super::idle::IdleDetector;
 use super::journal_check::Proof;
 use super::log::{Flushed, LogStore};
 use super::log_index::LogIndex;
-use super::quiet::Quiet;
 use super::record::{VALUE_LEN_MAX, unseal};
 use super::stats::{self, Health};
 
@@ -31,7 +31,7 @@ pub(super) struct FileLogs {
     shared: Arc<Shared>,
     groups: Vec<Arc<Group>>,
     committer: Mutex<Option<JoinHandle<u64>>>,
-    quiet: Mutex<Quiet>,
+    idle: Mutex<IdleDetector>,
 }
 
 impl FileLogs {
@@ -60,7 +60,7 @@ impl FileLogs {
         }
         let mark = FlushedMark::create(data, batch_number)?;
         let groups = (0..groups)
-            .map(|id| Ok(Arc::new(Group { id, index: RwLock::new(find(&engine, &dir, id)?) })))
+            .map(|id| Ok(Arc::new(Group { id, index: RwLock::new(load_index(&engine, &dir, id)?) })))
             .collect::<Result<Vec<_>, StorageError>>()?;
         let shared = Arc::new(Shared::new(dir.clone(), groups.len(), health, engine));
         let committer = {
@@ -68,7 +68,7 @@ impl FileLogs {
             let thread = std::thread::Builder::new().name("raft-log".into());
             thread.spawn(move || committer::run(&shared, batch_number, mark)).map_err(|error| StorageError::io(&dir, error))?
         };
-        Ok(Self { shared, groups, committer: Mutex::new(Some(committer)), quiet: Mutex::default() })
+        Ok(Self { shared, groups, committer: Mutex::new(Some(committer)), idle: Mutex::default() })
     }
 
     /// The indexes of a group's first and last entries.
@@ -95,18 +95,18 @@ impl FileLogs {
         let failed = |error| StorageError::engine(&self.shared.dir, "compaction", error);
         let keyspace = self.shared.engine()?.keyspace;
         engine::compact(&keyspace).map_err(failed)?;
-        self.forget_replaced(&keyspace)
+        self.release_obsolete(&keyspace)
     }
 
     /// Flushes the memtables once the database is idle. Call it periodically.
     pub(super) fn flush_idle_memtables(&self) -> Result<(), StorageError> {
         let engine = self.shared.engine()?;
-        if !self.quiet.lock().look(engine.db.write_buffer_size()) {
+        if !self.idle.lock().poll(engine.db.write_buffer_size()) {
             return Ok(());
         }
-        let written_out = engine::write_out(std::iter::once(&engine.keyspace));
-        written_out.map_err(|error| StorageError::engine(&self.shared.dir, "memtables", error))?;
-        self.forget_replaced(&engine.keyspace)
+        let flushed = engine::flush_memtables(std::iter::once(&engine.keyspace));
+        flushed.map_err(|error| StorageError::engine(&self.shared.dir, "memtables", error))?;
+        self.release_obsolete(&engine.keyspace)
     }
 
     #[cfg(test)]
@@ -114,12 +114,12 @@ impl FileLogs {
         self.shared.engine().map_or(0, |engine| engine::memtable_bytes(&engine.keyspace))
     }
 
-    fn forget_replaced(&self, keyspace: &Keyspace) -> Result<(), StorageError> {
+    fn release_obsolete(&self, keyspace: &Keyspace) -> Result<(), StorageError> {
         // `release_obsolete` needs a newer write. The committer makes it, to keep batches in
         // sequence.
         let Some(group) = self.groups.first() else { return Ok(()) };
         self.shared.write_now(group)?;
-        engine::forget_replaced(keyspace).map_err(|error| StorageError::engine(&self.shared.dir, "memtables", error))
+        engine::release_obsolete(keyspace).map_err(|error| StorageError::engine(&self.shared.dir, "memtables", error))
     }
 
     /// Writes pending changes and closes the database. Returns the last batch number, or `None` if
@@ -261,7 +261,7 @@ impl FileLog {
 }
 
 /// Loads the bounds, vote and purge mark of a group's log, and finishes an interrupted purge.
-fn find(engine: &LogEngine, dir: &Path, group: u16) -> Result<LogIndex, StorageError> {
+fn load_index(engine: &LogEngine, dir: &Path, group: u16) -> Result<LogIndex, StorageError> {
     let keyspace = &engine.keyspace;
     let vote = get(keyspace, dir, &vote_key(group), &format!("group {group} vote"))?;
     let place = format!("group {group} purge mark");

@@ -21,9 +21,9 @@ use parking_lot::{Mutex, RwLock};
 use super::StorageError;
 use super::committer::closed;
 use super::engine::{self, Sizes};
+use super::idle::IdleDetector;
 use super::journal_check::Proof;
 use super::long_key;
-use super::quiet::Quiet;
 use super::record::{KEY_LEN_MAX, VALUE_LEN_MAX, seal, unseal};
 use super::state::{Changes, Incoming, Reads, StateStore};
 use super::stats::{self, Health};
@@ -56,7 +56,7 @@ struct Shared {
     written: AtomicU64,
     /// Held while flushing.
     flushed: Mutex<Flushed>,
-    quiet: Mutex<Quiet>,
+    idle: Mutex<IdleDetector>,
     /// Held while a new generation number is chosen.
     receiving: Mutex<()>,
     #[cfg(test)]
@@ -132,7 +132,7 @@ impl FileStates {
             engine: RwLock::new(Some(Engine { db, control, groups: Arc::new(groups) })),
             written: AtomicU64::new(0),
             flushed: Mutex::new(Flushed { written: 0, number: flushes }),
-            quiet: Mutex::default(),
+            idle: Mutex::default(),
             receiving: Mutex::default(),
             #[cfg(test)]
             fail_next_sync: false.into(),
@@ -164,12 +164,12 @@ impl FileStates {
     pub(super) fn flush_idle_memtables(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
         let engine = shared.engine()?;
-        if !shared.quiet.lock().look(engine.db.write_buffer_size()) {
+        if !shared.idle.lock().poll(engine.db.write_buffer_size()) {
             return Ok(());
         }
         let failed = |error| shared.engine_error("memtables", error);
-        engine::write_out(engine.groups.iter().map(|group| &group.keyspace)).map_err(failed)?;
-        shared.forget_replaced(&engine)
+        engine::flush_memtables(engine.groups.iter().map(|group| &group.keyspace)).map_err(failed)?;
+        shared.release_obsolete(&engine)
     }
 
     #[cfg(test)]
@@ -265,15 +265,16 @@ impl StateStore for FileState {
         // version of a record, and each write adds a version of `applied`. So a compaction rewrites
         // at most four times the deleted records, plus those written since the last one.
         let kept = generation.kept.load(Ordering::Relaxed);
-        let is_much = deleted >= DELETED_MIN || generation.keyspace.disk_space() / kept.max(1) * deleted >= DELETED_BYTES_MIN;
-        if !is_much || deleted < kept.div_ceil(4).max(1) {
+        let is_worthwhile =
+            deleted >= DELETED_MIN || generation.keyspace.disk_space() / kept.max(1) * deleted >= DELETED_BYTES_MIN;
+        if !is_worthwhile || deleted < kept.div_ceil(4).max(1) {
             return Ok(());
         }
         let failed = |error| self.shared.engine_error(&self.place("compaction"), error);
         engine::compact(&generation.keyspace).map_err(failed)?;
         self.deleted().fetch_sub(deleted, Ordering::Relaxed);
         generation.kept.store(generation.keyspace.approximate_len() as u64, Ordering::Relaxed);
-        self.shared.forget_replaced(&engine)
+        self.shared.release_obsolete(&engine)
     }
 }
 
@@ -337,11 +338,11 @@ impl Shared {
     }
 
     /// Releases compacted tables and flushed memtables in all groups.
-    fn forget_replaced(&self, engine: &Engine) -> Result<(), StorageError> {
+    fn release_obsolete(&self, engine: &Engine) -> Result<(), StorageError> {
         // Force a flush mark, which is the newer write that the engine needs.
         self.written.fetch_add(1, Ordering::Release);
         self.flush()?;
-        engine::forget_replaced(&engine.control).map_err(|error| self.engine_error("memtables", error))
+        engine::release_obsolete(&engine.control).map_err(|error| self.engine_error("memtables", error))
     }
 
     fn sync(&self) -> Result<(), StorageError> {

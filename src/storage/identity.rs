@@ -37,8 +37,8 @@ pub(super) struct Stored {
     pub(super) initialised: bool,
     /// The node joined its cluster as an empty replica, and must not vote until it has caught up.
     /// This is stored so that a crash cannot restore its vote.
-    #[serde(default)]
-    pub(super) voteless: bool,
+    #[serde(default, rename = "voteless")]
+    pub(super) empty_replica: bool,
     /// The groups in which an empty replica may already vote again.
     #[serde(default)]
     pub(super) voting: Vec<u16>,
@@ -146,7 +146,7 @@ mod tests {
         Stored {
             identity,
             initialised: true,
-            voteless: true,
+            empty_replica: true,
             voting: vec![0, 3],
             others: Some(vec!["node-2".into()]),
             left: false,
@@ -162,6 +162,17 @@ mod tests {
         assert_eq!(file.read().unwrap(), None);
         file.write(&stored()).unwrap();
         assert_eq!(file.read().unwrap(), Some(stored()));
+    }
+
+    #[test]
+    fn the_json_keys_are_the_released_ones() {
+        let released = serde_json::json!({
+            "node_name": "node-1", "cluster_id": "c", "shards": 16, "incarnation": 1_700_000_000_000_u64, "promised_to": null,
+            "initialised": true, "voteless": true, "voting": [0, 3], "others": ["node-2"], "left": false,
+            "closed_at": { "log": 7, "state": 3 }, "marked": true,
+        });
+        assert_eq!(serde_json::to_value(stored()).unwrap(), released);
+        assert_eq!(serde_json::from_value::<Stored>(released).unwrap(), stored());
     }
 
     #[test]

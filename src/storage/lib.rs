@@ -67,13 +67,13 @@ mod flushed_mark;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzz;
 pub mod identity;
+mod idle;
 mod journal_check;
 pub mod log;
 mod log_index;
 mod long_key;
 mod memory;
 mod pacing;
-mod quiet;
 mod record;
 pub mod recover;
 pub mod state;

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 /// Keys up to this length are stored as they are.
 const SHORT_LEN_MAX: usize = 32_768;
-const BEGINNING: usize = 1024;
+const PREFIX: usize = 1024;
 const TAIL: usize = 8;
 const DIGEST: usize = 32;
 /// No key contains this: names are UTF-8, and numbers span at most 12 consecutive bytes.
@@ -23,16 +23,16 @@ pub(super) fn stored(key: &[u8]) -> (Cow<'_, [u8]>, Vec<u8>) {
         return (Cow::Borrowed(key), Vec::new());
     }
     let (head, tail) = key.split_at(key.len() - TAIL);
-    let beginning = head.get(..BEGINNING).unwrap_or(head);
-    let stored = [beginning, &MARK, &Sha256::digest(head), tail].concat();
+    let prefix = head.get(..PREFIX).unwrap_or(head);
+    let stored = [prefix, &MARK, &Sha256::digest(head), tail].concat();
     let length = u32::try_from(key.len()).unwrap_or(u32::MAX).to_be_bytes();
     (Cow::Owned(stored), [&length, key].concat())
 }
 
 /// Recovers the full key and the value from a stored record. Returns `None` if they do not match.
 pub(super) fn original<'a>(stored: &'a [u8], value: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let is_long = stored.len() == BEGINNING + MARK.len() + DIGEST + TAIL
-        && stored.get(BEGINNING..BEGINNING + MARK.len()).is_some_and(|mark| mark == MARK);
+    let is_long = stored.len() == PREFIX + MARK.len() + DIGEST + TAIL
+        && stored.get(PREFIX..PREFIX + MARK.len()).is_some_and(|mark| mark == MARK);
     if !is_long {
         return Some((stored, value));
     }

@@ -15,25 +15,25 @@ const INTERVAL_MAX: Duration = Duration::from_millis(2);
 /// the latency.
 const INTERVAL_FLUSHES_MAX: u32 = 3;
 /// The normal delay of a wake-up or timer on an idle CPU.
-const FREE: Duration = Duration::from_micros(100);
+const IDLE_DELAY: Duration = Duration::from_micros(100);
 /// The interval is this multiple of the wake-up delay beyond `IDLE_DELAY`.
 const FACTOR: u32 = 20;
 /// The cap on one observation, so that a single stall does not look like contention.
 const OBSERVED_MAX: Duration = Duration::from_millis(2);
 /// The approximate number of observations in the moving average.
-const MEMORY: u32 = 32;
+const WINDOW: u32 = 32;
 
 /// Moving averages of the wake-up delay and the flush duration.
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
-    late: Duration,
+    wake_delay: Duration,
     flush: Duration,
 }
 
 impl Pacing {
     /// Records how late the thread ran after a wake-up or timer.
-    pub(super) fn woken_late(&mut self, by: Duration) {
-        self.late = mean(self.late, by);
+    pub(super) fn observe_wake_delay(&mut self, by: Duration) {
+        self.wake_delay = mean(self.wake_delay, by);
     }
 
     /// Records the duration of a flush.
@@ -43,29 +43,29 @@ impl Pacing {
 
     /// The minimum time between the starts of two flushes.
     pub(super) fn interval(&self) -> Duration {
-        (self.late.saturating_sub(FREE) * FACTOR).min(self.flush * INTERVAL_FLUSHES_MAX).min(INTERVAL_MAX)
+        (self.wake_delay.saturating_sub(IDLE_DELAY) * FACTOR).min(self.flush * INTERVAL_FLUSHES_MAX).min(INTERVAL_MAX)
     }
 }
 
 fn mean(before: Duration, observed: Duration) -> Duration {
-    (before * (MEMORY - 1) + observed.min(OBSERVED_MAX)) / MEMORY
+    (before * (WINDOW - 1) + observed.min(OBSERVED_MAX)) / WINDOW
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn paced(times: usize, late: Duration) -> Pacing {
+    fn paced(times: usize, wake_delay: Duration) -> Pacing {
         let mut pacing = Pacing { flush: INTERVAL_MAX, ..Pacing::default() };
         for _ in 0..times {
-            pacing.woken_late(late);
+            pacing.observe_wake_delay(wake_delay);
         }
         pacing
     }
 
     #[test]
     fn with_a_free_processor_nothing_waits() {
-        assert_eq!(paced(10_000, FREE).interval(), Duration::ZERO);
+        assert_eq!(paced(10_000, IDLE_DELAY).interval(), Duration::ZERO);
     }
 
     #[test]
@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(pacing.interval(), INTERVAL_MAX);
         let mut count = 0;
         while !pacing.interval().is_zero() {
-            pacing.woken_late(FREE / 2);
+            pacing.observe_wake_delay(IDLE_DELAY / 2);
             count += 1;
         }
         assert!(count < 200, "{count}");
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_little_shortage_moves_them_apart_a_little() {
-        let interval = paced(1000, FREE + FREE / 2).interval();
+        let interval = paced(1000, IDLE_DELAY + IDLE_DELAY / 2).interval();
         assert!(interval > INTERVAL_MAX / 3 && interval < INTERVAL_MAX, "{interval:?}");
     }
 

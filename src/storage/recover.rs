@@ -79,21 +79,21 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
     }
     File::open(path).and_then(|dir| dir.sync_all()).map_err(io)?;
     if let (Some(stored), IdentityPolicy::Stays) = (stored, policy) {
-        let voteless = stored.identity.cluster_id.is_some();
+        let empty_replica = stored.identity.cluster_id.is_some();
         // Drop the bootstrap vote for this cluster, because it would make the node a voter.
-        let promised_to = stored.identity.promised_to.filter(|_| !voteless);
+        let promised_to = stored.identity.promised_to.filter(|_| !empty_replica);
         let identity = Identity { promised_to, ..stored.identity };
-        let emptied = Stored {
+        let empty = Stored {
             identity,
             initialised: false,
-            voteless,
+            empty_replica,
             voting: Vec::new(),
             others: stored.others,
             left: stored.left,
             closed_at: None,
             marked: false,
         };
-        IdentityFile::in_directory(path).write(&emptied)?;
+        IdentityFile::in_directory(path).write(&empty)?;
     }
     Ok(recovery)
 }

@@ -125,14 +125,14 @@ impl Storage {
     /// Stores the cluster id, which cannot be changed later. Durable on return. `founded` means
     /// that the node this one voted for bootstrapped the cluster. Otherwise the bootstrap vote is
     /// discarded, and this node joins as an empty replica.
-    pub fn set_cluster_id(&self, cluster_id: &str, founded: bool) -> Result<(), StorageError> {
+    pub fn set_cluster_id(&self, cluster_id: &str, bootstrapped: bool) -> Result<(), StorageError> {
         self.change_stored(|stored, path| match &stored.identity.cluster_id {
             Some(found) if found != cluster_id => Err(wrong_owner(path, "cluster", found, cluster_id)),
             Some(_) => Ok(()),
             None => {
                 stored.identity.cluster_id = Some(cluster_id.to_owned());
-                stored.voteless = !(founded && stored.identity.promised_to.is_some());
-                if stored.voteless {
+                stored.empty_replica = !(bootstrapped && stored.identity.promised_to.is_some());
+                if stored.empty_replica {
                     stored.voting.clear();
                     stored.identity.promised_to = None;
                 }
@@ -143,19 +143,19 @@ impl Storage {
 
     /// Whether the node joined its cluster without data and may not yet vote in all groups.
     pub fn is_empty_replica(&self) -> bool {
-        self.identity.lock().voteless
+        self.identity.lock().empty_replica
     }
 
     /// Whether the node may vote in a group: it is not an empty replica, or has caught up there.
     pub fn votes_in(&self, group: u16) -> bool {
         let stored = self.identity.lock();
-        !stored.voteless || stored.voting.contains(&group)
+        !stored.empty_replica || stored.voting.contains(&group)
     }
 
     /// Sets or clears the empty replica mark for all groups. Durable on return.
-    pub fn set_empty_replica(&self, voteless: bool) -> Result<(), StorageError> {
+    pub fn set_empty_replica(&self, empty_replica: bool) -> Result<(), StorageError> {
         self.change_stored(|stored, _| {
-            stored.voteless = voteless;
+            stored.empty_replica = empty_replica;
             stored.voting.clear();
             Ok(())
         })
@@ -197,9 +197,9 @@ impl Storage {
     }
 
     /// Stores the node that this one chose to bootstrap the cluster. Durable on return.
-    pub fn set_bootstrap_vote(&self, founder: Option<&str>) -> Result<(), StorageError> {
+    pub fn set_bootstrap_vote(&self, candidate: Option<&str>) -> Result<(), StorageError> {
         self.change_identity(|identity, _| {
-            identity.promised_to = founder.map(str::to_owned);
+            identity.promised_to = candidate.map(str::to_owned);
             Ok(())
         })
     }
@@ -420,7 +420,7 @@ fn write_simulated(disk: &dyn SimulatedDisk, stored: &Stored) -> Result<(), Stor
 fn new_identity(node_name: &str, shards: u16, incarnation: u64) -> Stored {
     let identity = Identity { node_name: node_name.to_owned(), cluster_id: None, shards, incarnation, promised_to: None };
     let (voting, others) = (Vec::new(), None);
-    Stored { identity, initialised: false, voteless: false, voting, others, left: false, closed_at: None, marked: false }
+    Stored { identity, initialised: false, empty_replica: false, voting, others, left: false, closed_at: None, marked: false }
 }
 
 fn next_incarnation(identity: &Identity, now_ms: u64) -> u64 {
@@ -441,10 +441,10 @@ fn with_shards(stored: Stored, shards: ShardCount, path: &Path, file: &IdentityF
         return Ok(stored);
     }
     // The new identity is uninitialised, so the databases are recreated.
-    let anew = new_identity(node_name, wanted, *incarnation);
-    file.write(&anew)?;
+    let fresh = new_identity(node_name, wanted, *incarnation);
+    file.write(&fresh)?;
     tracing::info!(from = found, to = wanted, "a node that was in no cluster yet has another number of shards");
-    Ok(anew)
+    Ok(fresh)
 }
 
 fn check_owner(path: &Path, found: &Identity, node_name: &str, shards: ShardCount) -> Result<(), StorageError> {

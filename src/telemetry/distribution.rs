@@ -23,7 +23,7 @@ struct Inner {
     desc: Desc,
     /// The label's name. Its values come from a fixed set.
     label: Option<&'static str>,
-    shown: Mutex<BTreeMap<&'static str, Histogram>>,
+    histograms: Mutex<BTreeMap<&'static str, Histogram>>,
 }
 
 impl Distribution {
@@ -38,8 +38,9 @@ impl Distribution {
         let labels = label.iter().map(|(label, _)| (*label).to_owned()).collect();
         let desc = Desc::new(format!("troupemq_{name}"), help.to_owned(), labels, HashMap::new())?;
         let values = label.map_or(NO_LABELS, |(_, values)| values);
-        let shown = values.iter().map(|value| (*value, Histogram::new(bounds))).collect();
-        let distribution = Self(Arc::new(Inner { desc, label: label.map(|(label, _)| label), shown: Mutex::new(shown) }));
+        let histograms = values.iter().map(|value| (*value, Histogram::new(bounds))).collect();
+        let distribution =
+            Self(Arc::new(Inner { desc, label: label.map(|(label, _)| label), histograms: Mutex::new(histograms) }));
         registry.register(Box::new(distribution.clone()))?;
         Ok(distribution)
     }
@@ -51,7 +52,7 @@ impl Distribution {
 
     /// Replaces the histogram of one label value.
     pub fn set_for(&self, value: &'static str, histogram: Histogram) {
-        self.0.shown.lock().insert(value, histogram);
+        self.0.histograms.lock().insert(value, histogram);
     }
 }
 
@@ -61,9 +62,9 @@ impl Collector for Distribution {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let Inner { desc, label, shown } = self.0.as_ref();
-        let shown = shown.lock();
-        let metrics = shown.iter().map(|(value, histogram)| {
+        let Inner { desc, label, histograms } = self.0.as_ref();
+        let histograms = histograms.lock();
+        let metrics = histograms.iter().map(|(value, histogram)| {
             let mut metric = Metric::default();
             let pair = label.map(|label| {
                 let mut pair = LabelPair::default();

@@ -23,8 +23,8 @@ impl Histogram {
     }
 
     pub fn observe(&mut self, value: f64) {
-        let place = self.bounds.partition_point(|bound| *bound < value);
-        if let Some(count) = self.counts.get_mut(place) {
+        let bucket = self.bounds.partition_point(|bound| *bound < value);
+        if let Some(count) = self.counts.get_mut(bucket) {
             *count += 1;
             self.sum += value;
         }

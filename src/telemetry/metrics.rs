@@ -120,7 +120,7 @@ impl Metrics {
 
     /// Advances the sliding-window metrics. Call it several times per second.
     pub fn tick(&self, mono_ms: u64) {
-        let [read, written] = [READ, WRITTEN].map(|way| self.transferred.signed_sum(way));
+        let [read, written] = [READ, WRITTEN].map(|direction| self.transferred.signed_sum(direction));
         self.recent.tick(mono_ms, read, written, self.hivemq.connections_current.get());
     }
 
@@ -198,7 +198,7 @@ impl Metrics {
         self.sum_up();
         self.process.sample();
         self.system.sample();
-        self.recent.show();
+        self.recent.update();
         let mut text = String::with_capacity(ENCODED_BYTES_TYPICAL);
         if let Err(error) = TextEncoder::new().encode_utf8(&self.registry.gather(), &mut text) {
             tracing::error!(%error, "metrics are incomplete");

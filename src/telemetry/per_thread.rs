@@ -20,8 +20,8 @@ impl<const N: usize> PerThread<N> {
     /// Adds to the counter at `index`. An index out of range is ignored.
     #[inline]
     pub(super) fn add(&self, index: usize, count: usize) {
-        let Counts(own) = self.0.get().unwrap_or_else(|| self.begin());
-        if let Some(counter) = own.get(index) {
+        let Counts(local) = self.0.get().unwrap_or_else(|| self.init_local());
+        if let Some(counter) = local.get(index) {
             // No other thread writes it.
             counter.store(counter.load(Ordering::Relaxed).wrapping_add(count as u64), Ordering::Relaxed);
         }
@@ -38,7 +38,7 @@ impl<const N: usize> PerThread<N> {
     }
 
     #[cold]
-    fn begin(&self) -> &Counts<N> {
+    fn init_local(&self) -> &Counts<N> {
         self.0.get_or(|| Counts([const { AtomicU64::new(0) }; N]))
     }
 }

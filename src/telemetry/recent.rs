@@ -8,13 +8,13 @@ use prometheus::{IntGauge, Registry};
 
 use super::histogram::Histogram;
 use super::naming::{self, Kind};
-use super::summary::{Looks, Sizes, Summary, Values};
+use super::summary::{Samples, Sizes, Summary, Values};
 
 /// Window of the `networking.bytes.*.current` gauges.
 const CURRENT_MS: u64 = 5_000;
 const SECOND_MS: u64 = 1_000;
 /// Interval between samples of the connection count. The last 30 cover five minutes.
-const LOOK_MS: u64 = 10_000;
+const SAMPLE_MS: u64 = 10_000;
 
 /// The sliding-window metrics of one node.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(super) struct RecentMetrics {
     connections_mean: Summary,
     retained_mean: Summary,
     topology_change: Summary,
-    seen: Mutex<Seen>,
+    history: Mutex<History>,
 }
 
 /// Packet sizes in one direction, for PUBLISH and for all other packets.
@@ -39,12 +39,12 @@ struct Direction {
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct History {
     /// Time, total bytes read and total bytes written, sampled once per second over the window.
     transferred: VecDeque<(u64, i64, i64)>,
-    looked_ms: Option<u64>,
-    connections: Looks,
-    retained: Looks,
+    sampled_ms: Option<u64>,
+    connections: Samples,
+    retained: Samples,
 }
 
 impl Direction {
@@ -67,7 +67,7 @@ impl Direction {
         self.others.tick(mono_ms);
     }
 
-    fn show(&self) {
+    fn update(&self) {
         self.publish_bytes.set(self.publishes.values(None));
         self.total_bytes.set(self.publishes.values(Some(&self.others)));
     }
@@ -84,7 +84,7 @@ impl RecentMetrics {
             connections_mean: Summary::register(registry, "com.hivemq.networking.connections.mean", "Histogram")?,
             retained_mean: Summary::register(registry, "com.hivemq.messages.retained.mean", "Histogram")?,
             topology_change: Summary::register(registry, "com.hivemq.cluster.topology-change.time", "Timer")?,
-            seen: Mutex::default(),
+            history: Mutex::default(),
         })
     }
 
@@ -100,30 +100,30 @@ impl RecentMetrics {
     /// times per second.
     #[expect(clippy::cast_precision_loss, reason = "connections of a node")]
     pub(super) fn tick(&self, mono_ms: u64, read: i64, written: i64, connections: i64) {
-        let mut seen = self.seen.lock();
-        if seen.transferred.back().is_none_or(|(at_ms, ..)| mono_ms.saturating_sub(*at_ms) >= SECOND_MS) {
-            seen.transferred.push_back((mono_ms, read, written));
+        let mut history = self.history.lock();
+        if history.transferred.back().is_none_or(|(at_ms, ..)| mono_ms.saturating_sub(*at_ms) >= SECOND_MS) {
+            history.transferred.push_back((mono_ms, read, written));
             // Keep exactly one sample that is at least as old as the window.
-            while seen.transferred.get(1).is_some_and(|(at_ms, ..)| mono_ms.saturating_sub(*at_ms) >= CURRENT_MS) {
-                seen.transferred.pop_front();
+            while history.transferred.get(1).is_some_and(|(at_ms, ..)| mono_ms.saturating_sub(*at_ms) >= CURRENT_MS) {
+                history.transferred.pop_front();
             }
-            if let Some((_, read_before, written_before)) = seen.transferred.front() {
+            if let Some((_, read_before, written_before)) = history.transferred.front() {
                 self.read_current.set(read - read_before);
                 self.written_current.set(written - written_before);
             }
         }
-        if seen.looked_ms.is_none_or(|at_ms| mono_ms.saturating_sub(at_ms) >= LOOK_MS) {
-            seen.looked_ms = Some(mono_ms);
-            seen.connections.see(connections as f64);
+        if history.sampled_ms.is_none_or(|at_ms| mono_ms.saturating_sub(at_ms) >= SAMPLE_MS) {
+            history.sampled_ms = Some(mono_ms);
+            history.connections.observe(connections as f64);
         }
-        drop(seen);
+        drop(history);
         self.incoming.tick(mono_ms);
         self.outgoing.tick(mono_ms);
     }
 
     /// Records a sample of the mean size of a retained message.
     pub(super) fn observe_retained(&self, bytes: f64) {
-        self.seen.lock().retained.see(bytes);
+        self.history.lock().retained.observe(bytes);
     }
 
     pub(super) fn set_failovers(&self, seconds: &Histogram) {
@@ -131,12 +131,12 @@ impl RecentMetrics {
     }
 
     /// Updates the exported summaries.
-    pub(super) fn show(&self) {
-        self.incoming.show();
-        self.outgoing.show();
-        let seen = self.seen.lock();
-        self.connections_mean.set(seen.connections.values());
-        self.retained_mean.set(seen.retained.values());
+    pub(super) fn update(&self) {
+        self.incoming.update();
+        self.outgoing.update();
+        let history = self.history.lock();
+        self.connections_mean.set(history.connections.values());
+        self.retained_mean.set(history.retained.values());
     }
 }
 

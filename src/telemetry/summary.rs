@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prometheus::Registry;
 use prometheus::core::{Collector, Desc};
-use prometheus::proto::{Metric, MetricFamily, MetricType, Quantile, Summary as Shown};
+use prometheus::proto::{Metric, MetricFamily, MetricType, Quantile, Summary as ProtoSummary};
 
 use super::histogram::Histogram;
 use super::naming;
@@ -53,19 +53,19 @@ impl Collector for Summary {
     fn collect(&self) -> Vec<MetricFamily> {
         let (desc, values) = self.0.as_ref();
         let values = values.lock();
-        let mut shown = Shown::default();
-        shown.set_sample_count(values.count);
-        shown.set_sample_sum(values.sum);
-        let quantile = |(place, value): (&f64, f64)| {
+        let mut summary = ProtoSummary::default();
+        summary.set_sample_count(values.count);
+        summary.set_sample_sum(values.sum);
+        let quantile = |(rank, value): (&f64, f64)| {
             let mut quantile = Quantile::default();
-            quantile.set_quantile(*place);
+            quantile.set_quantile(*rank);
             quantile.set_value(value);
             quantile
         };
         let of = values.quantiles.unwrap_or_default();
-        shown.set_quantile(QUANTILES.iter().zip(of).map(quantile).collect());
+        summary.set_quantile(QUANTILES.iter().zip(of).map(quantile).collect());
         let mut metric = Metric::default();
-        metric.set_summary(shown);
+        metric.set_summary(summary);
         let mut family = MetricFamily::default();
         family.set_name(desc.fq_name.clone());
         family.set_help(desc.help.clone());
@@ -79,11 +79,11 @@ impl Values {
     /// Computes quantiles from `(value, occurrences)` pairs in ascending order.
     fn of(counted: &[(f64, u64)], count: u64, sum: f64) -> Self {
         let total: u64 = counted.iter().map(|(_, times)| times).sum();
-        let at = |place: f64| {
+        let at = |rank: f64| {
             let mut seen = 0;
             let reached = counted.iter().find(|(_, times)| {
                 seen += times;
-                as_float(seen) >= place * as_float(total)
+                as_float(seen) >= rank * as_float(total)
             });
             reached.map_or(0.0, |(value, _)| *value)
         };
@@ -108,103 +108,103 @@ impl Values {
 const EXACT: usize = 16;
 const PER_POWER: usize = 8;
 /// Packets are smaller than 2^29 bytes.
-const PLACES: usize = EXACT + (29 - 4) * PER_POWER;
+const BUCKETS: usize = EXACT + (29 - 4) * PER_POWER;
 /// Number of per-minute snapshots that are kept, so quantiles cover the last five minutes.
-const KEPT: usize = 5;
-const KEEP_MS: u64 = 60_000;
+const SNAPSHOTS_MAX: usize = 5;
+const SNAPSHOT_MS: u64 = 60_000;
 
 /// A log-linear histogram of packet sizes.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
-    places: PerThread<PLACES>,
+    buckets: PerThread<BUCKETS>,
     bytes: PerThread<1>,
-    earlier: Mutex<Earlier>,
+    snapshots: Mutex<Snapshots>,
 }
 
 #[derive(Debug, Default)]
-struct Earlier {
-    kept_ms: u64,
+struct Snapshots {
+    taken_ms: u64,
     counts: VecDeque<Vec<u64>>,
 }
 
 impl Sizes {
     pub(super) fn count(&self, bytes: usize) {
-        self.places.add(place(bytes), 1);
+        self.buckets.add(bucket(bytes), 1);
         self.bytes.add(0, bytes);
     }
 
     /// Takes a snapshot of the counts once per minute. Call it regularly.
     pub(super) fn tick(&self, mono_ms: u64) {
-        let mut earlier = self.earlier.lock();
-        if mono_ms.saturating_sub(earlier.kept_ms) < KEEP_MS {
+        let mut snapshots = self.snapshots.lock();
+        if mono_ms.saturating_sub(snapshots.taken_ms) < SNAPSHOT_MS {
             return;
         }
-        earlier.kept_ms = mono_ms;
-        earlier.counts.push_back(self.counts());
-        if earlier.counts.len() > KEPT {
-            earlier.counts.pop_front();
+        snapshots.taken_ms = mono_ms;
+        snapshots.counts.push_back(self.counts());
+        if snapshots.counts.len() > SNAPSHOTS_MAX {
+            snapshots.counts.pop_front();
         }
     }
 
     fn counts(&self) -> Vec<u64> {
-        (0..PLACES).map(|place| self.places.sum(place)).collect()
+        (0..BUCKETS).map(|bucket| self.buckets.sum(bucket)).collect()
     }
 
     /// The summary of these sizes, merged with `others` if given.
     pub(super) fn values(&self, others: Option<&Self>) -> Values {
-        let mut recent = vec![0; PLACES];
+        let mut recent = vec![0; BUCKETS];
         let (mut count, mut bytes) = (0, 0);
         for sizes in std::iter::once(self).chain(others) {
             // Lock before reading the counts, so that `tick` cannot store a newer snapshot.
-            let earlier = sizes.earlier.lock();
+            let snapshots = sizes.snapshots.lock();
             let now = sizes.counts();
             count += now.iter().sum::<u64>();
             bytes += sizes.bytes.sum(0);
-            let before = earlier.counts.front();
+            let before = snapshots.counts.front();
             for (index, (recent, now)) in recent.iter_mut().zip(now).enumerate() {
                 *recent += now - before.and_then(|before| before.get(index)).copied().unwrap_or(0);
             }
         }
-        let counted: Vec<(f64, u64)> = recent.into_iter().enumerate().map(|(place, times)| (size(place), times)).collect();
+        let counted: Vec<(f64, u64)> = recent.into_iter().enumerate().map(|(bucket, times)| (size(bucket), times)).collect();
         Values::of(&counted, count, as_float(bytes))
     }
 }
 
-fn place(bytes: usize) -> usize {
+fn bucket(bytes: usize) -> usize {
     if bytes < EXACT {
         return bytes;
     }
     let power = bytes.ilog2() as usize;
     let eighth = (bytes >> (power - 3)) - PER_POWER;
-    (EXACT + (power - 4) * PER_POWER + eighth).min(PLACES - 1)
+    (EXACT + (power - 4) * PER_POWER + eighth).min(BUCKETS - 1)
 }
 
 /// The midpoint of a bucket. The error is at most one sixteenth.
 #[expect(clippy::cast_precision_loss, reason = "sizes of packets")]
-fn size(place: usize) -> f64 {
-    if place < EXACT {
-        return place as f64;
+fn size(bucket: usize) -> f64 {
+    if bucket < EXACT {
+        return bucket as f64;
     }
-    let (power, eighth) = (4 + (place - EXACT) / PER_POWER, (place - EXACT) % PER_POWER);
+    let (power, eighth) = (4 + (bucket - EXACT) / PER_POWER, (bucket - EXACT) % PER_POWER);
     let width = 1_u64 << (power - 3);
     (width * (PER_POWER + eighth) as u64) as f64 + (width - 1) as f64 / 2.0
 }
 
 /// Number of samples in the window.
-const LOOKS: usize = 30;
+const SAMPLES_MAX: usize = 30;
 
 /// The latest samples of a periodically sampled value.
 #[derive(Debug, Default)]
-pub(super) struct Looks {
+pub(super) struct Samples {
     last: VecDeque<f64>,
     count: u64,
     sum: f64,
 }
 
-impl Looks {
-    pub(super) fn see(&mut self, value: f64) {
+impl Samples {
+    pub(super) fn observe(&mut self, value: f64) {
         self.last.push_back(value);
-        if self.last.len() > LOOKS {
+        if self.last.len() > SAMPLES_MAX {
             self.last.pop_front();
         }
         self.count += 1;
@@ -232,11 +232,11 @@ mod tests {
     #[test]
     fn a_size_is_told_to_a_sixteenth() {
         for bytes in (0..4096).chain([65_535, 1_000_000, 268_435_460]) {
-            let told = size(place(bytes));
-            let off = (told - as_float(bytes as u64)).abs();
-            assert!(off <= as_float(bytes as u64) / 16.0, "{bytes}: {told}");
+            let estimate = size(bucket(bytes));
+            let off = (estimate - as_float(bytes as u64)).abs();
+            assert!(off <= as_float(bytes as u64) / 16.0, "{bytes}: {estimate}");
         }
-        assert!(place(usize::MAX) < PLACES);
+        assert!(bucket(usize::MAX) < BUCKETS);
     }
 
     #[test]
@@ -250,7 +250,7 @@ mod tests {
         others.count(5);
         assert_eq!(sizes.values(Some(&others)).count, 102);
         for minute in 1..=6 {
-            sizes.tick(minute * KEEP_MS);
+            sizes.tick(minute * SNAPSHOT_MS);
         }
         sizes.count(9);
         let values = sizes.values(None);
@@ -260,9 +260,9 @@ mod tests {
 
     #[test]
     fn looks_and_tallies_have_their_quantiles() {
-        let mut looks = Looks::default();
-        (0..130).for_each(|value| looks.see(f64::from(value)));
-        let values = looks.values();
+        let mut samples = Samples::default();
+        (0..130).for_each(|value| samples.observe(f64::from(value)));
+        let values = samples.values();
         assert_eq!((values.count, values.quantiles.map(|of| (of[0], of[5]))), (130, Some((114.0, 129.0))));
         let mut histogram = Histogram::new(SECONDS);
         [0.2, 0.2, 0.2, 99.0].into_iter().for_each(|seconds| histogram.observe(seconds));

@@ -26,7 +26,7 @@ pub(super) fn counts(topic: &str) -> Vec<Count> {
 
 /// Counts `times` dead messages whose `$dead` messages have no subscriber either, and so are dead
 /// too. The result equals that of `render` and `record` for both, without building the messages.
-pub(super) fn record_unheard(metrics: &Metrics, topic: &str, times: usize, settings: &AddonSettings) {
+pub(super) fn record_without_subscribers(metrics: &Metrics, topic: &str, times: usize, settings: &AddonSettings) {
     let record = |topic: &str| {
         counts(topic).into_iter().for_each(|count| metrics.addon(count.counter, count.by * times));
         metrics.hivemq.without_matching_subscribers.add(i64::try_from(times).unwrap_or(i64::MAX));
@@ -34,7 +34,7 @@ pub(super) fn record_unheard(metrics: &Metrics, topic: &str, times: usize, setti
     record(topic);
     if settings.dead && !chain(topic).any(|passed| passed == Namespace::Dead) {
         match Namespace::Dead.wrap(topic) {
-            Some(told) => record(&told),
+            Some(dead_topic) => record(&dead_topic),
             None => metrics.own.addon_topics_too_long_total.inc_by(times as u64),
         }
     }

@@ -12,7 +12,7 @@ use actix::{Actor, Context};
 use bytestring::ByteString;
 
 use super::settings::AddonSettings;
-use super::{AddonCounter, dead::record_unheard, lifecycle, on_enqueued, record, record_rendered, render};
+use super::{AddonCounter, dead::record_without_subscribers, lifecycle, on_enqueued, record, record_rendered, render};
 use crate::actor::essential::Essential;
 use crate::actor::inbox::{Attends, Crowding, Inbox, Mail, attend};
 use crate::actor::publish::Stored;
@@ -110,7 +110,7 @@ impl Renderer for AddonRenderer {
     }
 
     fn count_unheard(&self, topic: &ByteString) {
-        record_unheard(&self.metrics, topic, 1, &self.settings);
+        record_without_subscribers(&self.metrics, topic, 1, &self.settings);
     }
 
     fn count_unheard_lifecycle(&self, events: &mut dyn Iterator<Item = &Lifecycle>) {
@@ -127,7 +127,7 @@ impl Renderer for AddonRenderer {
         }
         if ordinary > 0 {
             self.metrics.addon(AddonCounter::LifecyclePublished, ordinary);
-            record_unheard(&self.metrics, lifecycle::ORDINARY_TOPIC, ordinary, &self.settings);
+            record_without_subscribers(&self.metrics, lifecycle::ORDINARY_TOPIC, ordinary, &self.settings);
         }
     }
 
@@ -214,8 +214,8 @@ impl Supervisor {
             }
             BusItem::Outbox { event } => {
                 // A published message can have any topic. All other events use add-on topics.
-                let may_be_heard = matches!(*event, OutboxEvent::Publish { .. }) || self.client.is_heard();
-                if may_be_heard && let Some(message) = self.renderer.render_outbox(&event, now_ms) {
+                let may_have_subscribers = matches!(*event, OutboxEvent::Publish { .. }) || self.client.is_heard();
+                if may_have_subscribers && let Some(message) = self.renderer.render_outbox(&event, now_ms) {
                     self.client.deliver_local(&message);
                 }
             }

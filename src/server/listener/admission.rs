@@ -21,20 +21,20 @@ use crate::telemetry::RateLimited;
 use crate::telemetry::native_metrics::NativeMetrics;
 
 /// The longest time that a connection is delayed.
-const HOLD_MAX: Duration = Duration::from_secs(5);
+const DELAY_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of delayed connections per listener. Each holds a socket and less than 1 KB.
-const HELD_MAX: usize = 10_000;
+const DELAYED_MAX: usize = 10_000;
 /// Maximum number of concurrent CONNACK refusals per listener. Further connections are just closed.
-const TOLD_MAX: usize = 512;
+const REFUSALS_MAX: usize = 512;
 /// How long to wait for a refused client's CONNECT. After the CONNACK, input is drained within the
 /// `LINGER` limits, so that the client gets the CONNACK and not a reset.
-const TELL_MAX: Duration = Duration::from_secs(1);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 const LINGER: Duration = Duration::from_millis(300);
 const LINGER_BYTES_MAX: u64 = 64 * 1024;
 /// Enough bytes of a CONNECT to determine its protocol version.
 const VERSION_BYTES: usize = 16;
 
-static BEYOND: RateLimited = RateLimited::new(Duration::from_secs(10));
+static OVER_RATE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 /// The admission control of one listener.
 #[derive(Debug)]
@@ -43,59 +43,59 @@ pub(super) struct Admission {
     /// `None` if the protection is off.
     rate: Option<ConnectRate>,
     started: Instant,
-    held: Arc<AtomicUsize>,
-    told: Arc<AtomicUsize>,
+    delayed: Arc<AtomicUsize>,
+    refusals: Arc<AtomicUsize>,
 }
 
 /// The decision on a new connection.
 pub(super) enum Admitted {
     Now,
-    Later(Held),
+    Later(Delayed),
     /// Refused. Holds a `Refusal` if there is capacity to send a CONNACK.
     Never(Option<Refusal>),
 }
 
 /// A delayed connection.
-pub(super) struct Held {
+pub(super) struct Delayed {
     wait: Duration,
-    _place: Place,
+    _permit: Permit,
 }
 
 /// A permit to send a CONNACK to a refused connection.
 pub(super) struct Refusal {
-    _place: Place,
+    _permit: Permit,
 }
 
 impl Admission {
     pub(super) fn new(listener: String, limit: Option<ConnectOverload>) -> Self {
-        let (held, told) = (Arc::default(), Arc::default());
-        Self { listener, rate: limit.map(ConnectRate::new), started: Instant::now(), held, told }
+        let (delayed, refusals) = (Arc::default(), Arc::default());
+        Self { listener, rate: limit.map(ConnectRate::new), started: Instant::now(), delayed, refusals }
     }
 
     /// Decides on a connection that was just accepted.
     pub(super) fn admit(&self, metrics: &NativeMetrics) -> Admitted {
         let Some(rate) = &self.rate else { return Admitted::Now };
-        let place = Place::take(&self.held, HELD_MAX);
-        let patience = if place.is_some() { HOLD_MAX } else { Duration::ZERO };
-        match (rate.take(self.started.elapsed(), patience), place) {
+        let permit = Permit::take(&self.delayed, DELAYED_MAX);
+        let wait_max = if permit.is_some() { DELAY_MAX } else { Duration::ZERO };
+        match (rate.take(self.started.elapsed(), wait_max), permit) {
             (Some(Duration::ZERO), _) => Admitted::Now,
-            (Some(wait), Some(place)) => {
+            (Some(wait), Some(permit)) => {
                 metrics.connects_held_total.inc();
                 let listener = &self.listener;
-                crate::warn_limited!(BEYOND, listener, "connections wait for connect-overload-protection/connect-rate");
-                Admitted::Later(Held { wait, _place: place })
+                crate::warn_limited!(OVER_RATE, listener, "connections wait for connect-overload-protection/connect-rate");
+                Admitted::Later(Delayed { wait, _permit: permit })
             }
             _ => {
                 metrics.connects_refused_total.inc();
                 let listener = &self.listener;
-                crate::warn_limited!(BEYOND, listener, "connections are closed for connect-overload-protection/connect-rate");
-                Admitted::Never(Place::take(&self.told, TOLD_MAX).map(|place| Refusal { _place: place }))
+                crate::warn_limited!(OVER_RATE, listener, "connections are closed for connect-overload-protection/connect-rate");
+                Admitted::Never(Permit::take(&self.refusals, REFUSALS_MAX).map(|permit| Refusal { _permit: permit }))
             }
         }
     }
 }
 
-impl Held {
+impl Delayed {
     /// Waits out the delay. Returns false if the listener stops first.
     pub(super) async fn wait(self, stop: &CancellationToken) -> bool {
         tokio::select! {
@@ -108,8 +108,8 @@ impl Held {
 impl Refusal {
     /// Answers an MQTT 5 CONNECT with 0x9F. MQTT 3 has no such code. TLS and WebSocket connections
     /// do not get here, because their handshakes would cost too much.
-    pub(super) async fn tell(self, mut stream: TcpStream) {
-        let answered = actix_rt::time::timeout(TELL_MAX, answer(&mut stream)).await;
+    pub(super) async fn send(self, mut stream: TcpStream) {
+        let answered = actix_rt::time::timeout(REFUSAL_TIMEOUT, answer(&mut stream)).await;
         if matches!(answered, Ok(Ok(true))) {
             let read = async {
                 stream.shutdown().await?;
@@ -124,8 +124,8 @@ impl Refusal {
 async fn answer(stream: &mut TcpStream) -> std::io::Result<bool> {
     let mut bytes = Vec::with_capacity(VERSION_BYTES);
     while codec::connect_version(&bytes).is_none() {
-        let room = VERSION_BYTES.saturating_sub(bytes.len()) as u64;
-        if (&mut *stream).take(room).read_buf(&mut bytes).await? == 0 {
+        let remaining = VERSION_BYTES.saturating_sub(bytes.len()) as u64;
+        if (&mut *stream).take(remaining).read_buf(&mut bytes).await? == 0 {
             return Ok(false);
         }
     }
@@ -144,16 +144,16 @@ async fn answer(stream: &mut TcpStream) -> std::io::Result<bool> {
 }
 
 /// One of a limited number of permits, released on drop.
-struct Place(Arc<AtomicUsize>);
+struct Permit(Arc<AtomicUsize>);
 
-impl Place {
+impl Permit {
     fn take(taken: &Arc<AtomicUsize>, max: usize) -> Option<Self> {
-        let place = Self(Arc::clone(taken));
-        (taken.fetch_add(1, Ordering::Relaxed) < max).then_some(place)
+        let permit = Self(Arc::clone(taken));
+        (taken.fetch_add(1, Ordering::Relaxed) < max).then_some(permit)
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -174,9 +174,9 @@ mod tests {
         assert_eq!(of(&outcomes, |o| matches!(o, Admitted::Later(_))), 5);
         assert_eq!(of(&outcomes, |o| matches!(o, Admitted::Never(Some(_)))), 4);
         assert_eq!((metrics.own.connects_held_total.get(), metrics.own.connects_refused_total.get()), (5, 4));
-        assert_eq!((admission.held.load(Ordering::Relaxed), admission.told.load(Ordering::Relaxed)), (5, 4));
+        assert_eq!((admission.delayed.load(Ordering::Relaxed), admission.refusals.load(Ordering::Relaxed)), (5, 4));
         outcomes.clear();
-        assert_eq!((admission.held.load(Ordering::Relaxed), admission.told.load(Ordering::Relaxed)), (0, 0));
+        assert_eq!((admission.delayed.load(Ordering::Relaxed), admission.refusals.load(Ordering::Relaxed)), (0, 0));
     }
 
     #[test]
@@ -189,14 +189,14 @@ mod tests {
     #[test]
     fn places_are_limited() {
         let taken = Arc::default();
-        let places: Vec<_> = (0..5).map(|_| Place::take(&taken, 3)).collect();
-        assert_eq!(places.iter().filter(|place| place.is_some()).count(), 3);
-        drop(places);
-        assert!(Place::take(&taken, 3).is_some());
+        let permits: Vec<_> = (0..5).map(|_| Permit::take(&taken, 3)).collect();
+        assert_eq!(permits.iter().filter(|permit| permit.is_some()).count(), 3);
+        drop(permits);
+        assert!(Permit::take(&taken, 3).is_some());
     }
 
     /// The bytes that the client sends, and whether it gets a CONNACK.
-    const BEGINNINGS: &[(&[u8], bool)] = &[
+    const PREFIXES: &[(&[u8], bool)] = &[
         (&[0x10, 0x0F, 0, 4, b'M', b'Q', b'T', b'T', 5, 2, 0, 0, 0, 0, 2, b'm', b'5'], true),
         (&[0x10, 0x80, 0x80, 0x80, 0x01, 0, 4, b'M', b'Q', b'T', b'T', 5], true),
         (&[0x10, 0x0E, 0, 4, b'M', b'Q', b'T', b'T', 4, 2, 0, 0, 0, 2, b'm', b'3'], false),
@@ -208,21 +208,21 @@ mod tests {
     #[actix_rt::test]
     async fn a_client_of_mqtt_5_is_told_connection_rate_exceeded() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        for (beginning, answered) in BEGINNINGS {
+        for (prefix, answered) in PREFIXES {
             let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (server, _) = listener.accept().await.unwrap();
             let taken = Arc::default();
-            let refusal = Refusal { _place: Place::take(&taken, 1).unwrap() };
+            let refusal = Refusal { _permit: Permit::take(&taken, 1).unwrap() };
             let talk = async {
-                client.write_all(beginning).await.unwrap();
+                client.write_all(prefix).await.unwrap();
                 client.shutdown().await.unwrap();
                 let mut answer = Vec::new();
                 _ = client.read_to_end(&mut answer).await;
                 answer
             };
-            let (answer, ()) = tokio::join!(talk, refusal.tell(server));
+            let (answer, ()) = tokio::join!(talk, refusal.send(server));
             let expected: &[u8] = if *answered { &[0x20, 3, 0, 0x9F, 0] } else { &[] };
-            assert_eq!(answer, expected, "{beginning:?}");
+            assert_eq!(answer, expected, "{prefix:?}");
             assert_eq!(taken.load(Ordering::Relaxed), 0);
         }
     }

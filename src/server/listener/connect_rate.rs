@@ -30,13 +30,13 @@ impl ConnectRate {
 
     /// Reserves the next token if it is available within `wait_max`, and returns the wait. `now` is
     /// measured from any fixed instant.
-    pub(super) fn take(&self, now: Duration, patience: Duration) -> Option<Duration> {
-        let (now, patience) = (whole_nanos(now), whole_nanos(patience));
+    pub(super) fn take(&self, now: Duration, wait_max: Duration) -> Option<Duration> {
+        let (now, wait_max) = (whole_nanos(now), whole_nanos(wait_max));
         let mut wait = None;
         _ = self.full_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |full_at| {
             let full_at = full_at.max(now).saturating_add(self.interval_ns);
             let wait_ns = full_at.saturating_sub(self.capacity_ns).saturating_sub(now);
-            wait = (wait_ns <= patience).then(|| Duration::from_nanos(wait_ns));
+            wait = (wait_ns <= wait_max).then(|| Duration::from_nanos(wait_ns));
             wait.map(|_| full_at)
         });
         wait

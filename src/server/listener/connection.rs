@@ -54,20 +54,21 @@ impl Endpoint {
     /// The peer violated a protocol, a step timed out, or the network failed.
     pub async fn open(&self, mut stream: TcpStream, peer: SocketAddr) -> io::Result<Option<Opened>> {
         let mut accepted = self.accepted(&stream, peer);
-        let mut ahead = Bytes::new();
+        let mut prefix = Bytes::new();
         if self.proxy_protocol {
-            match within(self.idle_timeout, proxy::read(&mut stream)).await? {
-                proxy::Preamble::Absent(read) => ahead = read,
+            match with_timeout(self.idle_timeout, proxy::read(&mut stream)).await? {
+                proxy::Preamble::Absent(read) => prefix = read,
                 // A proxy's health check is closed without a reply or a log line.
                 proxy::Preamble::Header(header) if header.local => return Ok(None),
-                proxy::Preamble::Header(header) => believe(&mut accepted, header),
+                proxy::Preamble::Header(header) => apply_proxy_header(&mut accepted, header),
             }
         }
-        let stream = PrefixedStream::new(ahead, stream);
+        let stream = PrefixedStream::new(prefix, stream);
         let socket = match &self.tls {
             None => Socket::Plain(stream),
             Some(tls) => {
-                let (stream, certificate) = tls.accept(stream).await.map_err(|error| refused(error, accepted.peer()))?;
+                let (stream, certificate) =
+                    tls.accept(stream).await.map_err(|error| classify_tls_error(error, accepted.peer()))?;
                 accepted.secure = true;
                 // A certificate presented to the broker overrides the proxy's information.
                 if let Some(certificate) = certificate {
@@ -79,7 +80,7 @@ impl Endpoint {
         let transport: Box<dyn Transport> = match &self.web_socket {
             None => Box::new(StreamTransport::new(socket)),
             Some(endpoint) => {
-                let socket = within(self.idle_timeout, websocket::upgrade(socket, endpoint)).await?;
+                let socket = with_timeout(self.idle_timeout, websocket::upgrade(socket, endpoint)).await?;
                 Box::new(WebSocketTransport::new(socket))
             }
         };
@@ -110,7 +111,7 @@ pub struct HandshakeFailed {
 }
 
 /// Wraps TLS protocol errors in `HandshakeFailed`, to distinguish them from network errors.
-fn refused(error: io::Error, peer: Option<SocketAddr>) -> io::Error {
+fn classify_tls_error(error: io::Error, peer: Option<SocketAddr>) -> io::Error {
     match error.get_ref() {
         Some(inner) if inner.is::<rustls::Error>() => io::Error::new(error.kind(), HandshakeFailed { peer, error }),
         _ => error,
@@ -119,7 +120,7 @@ fn refused(error: io::Error, peer: Option<SocketAddr>) -> io::Error {
 
 /// Overrides the peer's details with those of the PROXY header. The local address is kept, because
 /// it identifies this node.
-fn believe(accepted: &mut Accepted, header: proxy::Header) {
+fn apply_proxy_header(accepted: &mut Accepted, header: proxy::Header) {
     if header.source.is_some() {
         accepted.set_peer(header.source);
     }
@@ -133,7 +134,7 @@ fn believe(accepted: &mut Accepted, header: proxy::Header) {
 }
 
 /// Runs a step with a timeout.
-pub(super) async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(super) async fn with_timeout<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     match actix_rt::time::timeout(limit, step).await {
         Ok(outcome) => outcome,
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "took too long")),

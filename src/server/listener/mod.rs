@@ -166,17 +166,17 @@ async fn accept(
         let (local, endpoint) = (Rc::clone(&local), Arc::clone(&endpoint));
         match admission.admit(&local.node().metrics.own) {
             Admitted::Now => open(local, endpoint, stream, peer),
-            Admitted::Later(held) => {
+            Admitted::Later(delayed) => {
                 let stop = stop.clone();
                 actix_rt::spawn(async move {
-                    if held.wait(&stop).await {
+                    if delayed.wait(&stop).await {
                         open(local, endpoint, stream, peer);
                     }
                 });
             }
             Admitted::Never(refusal) => {
                 if let Some(refusal) = refusal.filter(|_| endpoint.is_plain()) {
-                    actix_rt::spawn(refusal.tell(stream));
+                    actix_rt::spawn(refusal.send(stream));
                 }
             }
         }

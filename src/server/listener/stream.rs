@@ -20,14 +20,14 @@ pub use super::compat::Replay;
 #[derive(Debug)]
 pub struct PrefixedStream {
     /// Usually `None`.
-    ahead: Option<Box<Bytes>>,
+    prefix: Option<Box<Bytes>>,
     stream: TcpStream,
     /// Bytes arrived since this flag was last taken.
-    heard: bool,
+    received: bool,
 }
 
 /// A socket that reports activity by its peer.
-pub(super) trait Heard {
+pub(super) trait PeerActivity {
     /// Whether bytes arrived since the last call.
     fn take_heard(&mut self) -> bool;
     /// Whether the reactor has seen the peer close.
@@ -37,29 +37,29 @@ pub(super) trait Heard {
 }
 
 impl PrefixedStream {
-    pub fn new(ahead: Bytes, stream: TcpStream) -> Self {
-        Self { ahead: (!ahead.is_empty()).then(|| Box::new(ahead)), stream, heard: false }
+    pub fn new(prefix: Bytes, stream: TcpStream) -> Self {
+        Self { prefix: (!prefix.is_empty()).then(|| Box::new(prefix)), stream, received: false }
     }
 
     /// Waits for the first byte without reading it.
     pub async fn readable(&self) -> io::Result<()> {
-        if self.ahead.is_none() { self.stream.readable().await } else { Ok(()) }
+        if self.prefix.is_none() { self.stream.readable().await } else { Ok(()) }
     }
 }
 
 impl AsyncRead for PrefixedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Some(ahead) = &mut self.ahead else {
+        let Some(prefix) = &mut self.prefix else {
             let before = buffer.filled().len();
             let outcome = Pin::new(&mut self.stream).poll_read(cx, buffer);
-            self.heard |= buffer.filled().len() > before;
+            self.received |= buffer.filled().len() > before;
             return outcome;
         };
-        let count = ahead.len().min(buffer.remaining());
-        buffer.put_slice(ahead.get(..count).unwrap_or_default());
-        ahead.advance(count);
-        if ahead.is_empty() {
-            self.ahead = None;
+        let count = prefix.len().min(buffer.remaining());
+        buffer.put_slice(prefix.get(..count).unwrap_or_default());
+        prefix.advance(count);
+        if prefix.is_empty() {
+            self.prefix = None;
         }
         Poll::Ready(Ok(()))
     }
@@ -103,13 +103,13 @@ impl AsyncRead for Socket {
     }
 }
 
-impl Heard for Socket {
+impl PeerActivity for Socket {
     fn take_heard(&mut self) -> bool {
         let stream = match self {
             Self::Plain(stream) => stream,
             Self::Tls(stream) => stream.get_mut().0,
         };
-        std::mem::take(&mut stream.heard)
+        std::mem::take(&mut stream.received)
     }
 
     fn is_closed_by_peer(&self) -> bool {

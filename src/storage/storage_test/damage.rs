@@ -13,7 +13,7 @@ fn filled(dir: &Path) {
 }
 
 /// Whether all data from `filled` is present. `Err` means that the directory was refused.
-fn look(dir: &Path) -> Result<bool, StorageError> {
+fn is_complete(dir: &Path) -> Result<bool, StorageError> {
     let storage = try_open(dir)?;
     let (log, state) = (storage.log(1)?, storage.state(2)?);
     let mut found = 0;
@@ -85,7 +85,7 @@ fn a_directory_without_a_mark_is_taken_and_gets_one() {
     let stored = file.read().unwrap().unwrap();
     file.write(&identity::Stored { marked: false, ..stored }).unwrap();
     fs::remove_file(dir.path().join("flushed")).unwrap();
-    assert!(look(dir.path()).unwrap());
+    assert!(is_complete(dir.path()).unwrap());
     fs::remove_file(dir.path().join("flushed")).unwrap();
     let error = try_open(dir.path()).err().unwrap().to_string();
     assert!(error.contains("flushed is damaged") && error.contains("missing"), "{error}");
@@ -114,7 +114,7 @@ fn a_closed_directory_with_a_cut_or_damaged_journal_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (whole, bad) = (dir.path().join("whole"), dir.path().join("bad"));
     filled(&whole);
-    assert!(look(&whole).unwrap());
+    assert!(is_complete(&whole).unwrap());
     for (database, part) in [("raft", 0), ("raft", 3), ("raft", 10), ("state", 0), ("state", 5), ("state", 10)] {
         copy_directory(&whole, &bad);
         let path = bad.join(database).join("0.jnl");
@@ -122,7 +122,7 @@ fn a_closed_directory_with_a_cut_or_damaged_journal_is_refused() {
         let keep = len * part / 10;
         fs::File::options().write(true).open(path).unwrap().set_len(keep as u64).unwrap();
         for _ in 0..2 {
-            let error = look(&bad).unwrap_err();
+            let error = is_complete(&bad).unwrap_err();
             assert!(matches!(error, StorageError::Damaged { .. }), "{database} {keep}: {error}");
         }
         fs::remove_dir_all(&bad).unwrap();
@@ -319,7 +319,7 @@ fn no_flipped_byte_in_a_closed_directory_loses_anything_silently() {
     let (whole, bad) = (dir.path().join("whole"), dir.path().join("bad"));
     filled(&whole);
     to_tables(&whole);
-    assert!(look(&whole).unwrap());
+    assert!(is_complete(&whole).unwrap());
     let (mut refused, mut harmless) = (0, Vec::new());
     for file in files(&whole) {
         let name = file.strip_prefix(&whole).unwrap();
@@ -328,7 +328,7 @@ fn no_flipped_byte_in_a_closed_directory_loses_anything_silently() {
         for at in (0..len).step_by((len / places).max(1)) {
             copy_directory(&whole, &bad);
             flip(&bad.join(name), at);
-            match look(&bad) {
+            match is_complete(&bad) {
                 Err(_) => refused += 1,
                 Ok(true) => harmless.push(format!("{} {at}", name.display())),
                 Ok(false) => panic!("{} byte {at} of {len}: something is missing", name.display()),
@@ -349,7 +349,7 @@ fn no_missing_file_in_a_closed_directory_loses_anything_silently() {
         let name = file.strip_prefix(&whole).unwrap();
         copy_directory(&whole, &bad);
         fs::remove_file(bad.join(name)).unwrap();
-        if let Ok(false) = look(&bad) {
+        if let Ok(false) = is_complete(&bad) {
             panic!("{} removed: something is missing", name.display());
         }
         fs::remove_dir_all(&bad).unwrap();

@@ -120,14 +120,14 @@ fn a_disk_that_hangs_costs_lines_and_nobody_waits() {
     let log = EventLog::start(files, lost.clone(), clock, |_| false).unwrap();
     let began = std::time::Instant::now();
     let long = "x".repeat(1_000);
-    for _ in 0..WAITING_BYTES_MAX * 2 / long.len() {
+    for _ in 0..PENDING_BYTES_MAX * 2 / long.len() {
         record(&log, &long);
     }
     log.flush(Duration::from_millis(1));
     assert!(lost.get() > 0);
     assert!(began.elapsed() < LONG);
-    let waiting = log.0.as_ref().unwrap().shared.waiting.lock().text.len();
-    assert!(waiting <= WAITING_BYTES_MAX, "{waiting}");
+    let pending = log.0.as_ref().unwrap().shared.pending.lock().text.len();
+    assert!(pending <= PENDING_BYTES_MAX, "{pending}");
     drop(hold);
 }
 

@@ -29,7 +29,7 @@ impl Files {
         self.settings.folder.join("event.log")
     }
 
-    fn aside(&self, number: usize) -> PathBuf {
+    fn rotated(&self, number: usize) -> PathBuf {
         self.settings.folder.join(format!("event-{number}.log"))
     }
 
@@ -58,7 +58,7 @@ impl Files {
         let added = u64::try_from(text.len()).unwrap_or(u64::MAX);
         if current.len > 0 && current.len.saturating_add(added) > self.settings.file_bytes_max {
             drop(current);
-            self.put_aside()?;
+            self.rotate()?;
             current = self.open()?;
         }
         current.file.write_all(text)?;
@@ -85,15 +85,15 @@ impl Files {
     }
 
     /// Shifts each file to the next number, overwriting the oldest.
-    fn put_aside(&self) -> io::Result<()> {
+    fn rotate(&self) -> io::Result<()> {
         for number in (1..self.settings.kept_max).rev() {
-            rename_if_there(&self.aside(number), &self.aside(number + 1))?;
+            rename_if_exists(&self.rotated(number), &self.rotated(number + 1))?;
         }
-        rename_if_there(&self.path(), &self.aside(1))
+        rename_if_exists(&self.path(), &self.rotated(1))
     }
 }
 
-fn rename_if_there(from: &PathBuf, to: &PathBuf) -> io::Result<()> {
+fn rename_if_exists(from: &PathBuf, to: &PathBuf) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         renamed => renamed,

@@ -75,11 +75,11 @@ pub(super) fn write(out: &mut String, now_ms: u64, is_secret: IsSecret, event: &
     let mut out = Line { text: out, is_secret };
     match event {
         Event::Connected { who, clean_start, session_expiry_s } => {
-            out.who(who);
+            out.client(who);
             out.put(format_args!(", Clean Start: {clean_start}, Session Expiry: {session_expiry_s} connected."));
         }
         Event::Left { who, reason } => {
-            out.who(who);
+            out.client(who);
             out.raw(" disconnected gracefully.");
             if let Some(reason) = reason {
                 out.raw(" Reason given by client: ");
@@ -87,22 +87,22 @@ pub(super) fn write(out: &mut String, now_ms: u64, is_secret: IsSecret, event: &
             }
         }
         Event::Lost { who, listener, port } => {
-            out.who(who);
+            out.client(who);
             out.put(format_args!(" disconnected ungracefully from {listener} on port: {port}."));
         }
         Event::Closed { who, reason } => {
-            out.who(who);
+            out.client(who);
             out.raw(" was disconnected. reason: ");
             out.field(Some(reason));
             out.raw(".");
         }
         Event::Dropped { receiver, topic, qos, reason } => {
-            let (kind, name) = receiving(receiver);
+            let (kind, name) = receiver_name(receiver);
             out.put(format_args!("Outgoing publish message was dropped. Receiving {kind}: "));
             out.field(Some(name));
             out.raw(", topic: ");
             out.field(Some(topic));
-            out.put(format_args!(", qos: {qos}, reason: {}.", why(*reason, receiver)));
+            out.put(format_args!(", qos: {qos}, reason: {}.", drop_reason(*reason, receiver)));
         }
         Event::PacketDropped { client_id, packet, size_bytes, max_bytes } => {
             out.raw("Outgoing MQTT packet was dropped. Receiving client: ");
@@ -119,11 +119,11 @@ pub(super) fn write(out: &mut String, now_ms: u64, is_secret: IsSecret, event: &
         }
         Event::Auth { who, received, code } => {
             out.raw(if *received { "Received AUTH from " } else { "Sent AUTH to " });
-            out.who(who);
+            out.client(who);
             out.put(format_args!(", reason code: {}.", auth_code(*code)));
         }
         Event::LoginFailed { who, user_name, reason } => {
-            out.who(who);
+            out.client(who);
             out.raw(", Username: ");
             out.field(*user_name);
             out.raw(" failed to authenticate. reason: ");
@@ -131,7 +131,7 @@ pub(super) fn write(out: &mut String, now_ms: u64, is_secret: IsSecret, event: &
             out.raw(".");
         }
         Event::SubscriptionsWithdrawn { who, filters, more } => {
-            out.who(who);
+            out.client(who);
             out.raw(" may not have these subscriptions of its session any more, they are removed: ");
             out.list(filters.iter().map(String::as_str));
             if *more > 0 {
@@ -170,7 +170,7 @@ impl Line<'_> {
         self.text.push_str(text);
     }
 
-    fn who(&mut self, who: &ClientInfo<'_>) {
+    fn client(&mut self, who: &ClientInfo<'_>) {
         self.raw("Client ID: ");
         self.field(who.client_id);
         self.raw(", IP: ");
@@ -203,7 +203,7 @@ impl Line<'_> {
             }
             match c {
                 '\\' => self.raw("\\\\"),
-                c if breaks_lines(c) => self.put(format_args!("{}", c.escape_unicode())),
+                c if needs_escape(c) => self.put(format_args!("{}", c.escape_unicode())),
                 c => self.text.push(c),
             }
         }
@@ -211,14 +211,14 @@ impl Line<'_> {
 }
 
 /// Matches control characters, line and paragraph separators, and bidirectional marks.
-fn breaks_lines(c: char) -> bool {
+fn needs_escape(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{2028}' | '\u{2029}' | '\u{200E}' | '\u{200F}' | '\u{202A}'..='\u{202E}' | '\u{2066}'..='\u{2069}' | '\u{FEFF}')
 }
 
 /// HiveMQ's wording for the event log, which differs from `hmq-drop-reason`. Message sizes are not
 /// available here.
-fn why(reason: DropReason, receiver: &Receiver) -> &'static str {
+fn drop_reason(reason: DropReason, receiver: &Receiver) -> &'static str {
     match (reason, receiver) {
         (DropReason::ClientMessageQueueFull, Receiver::SharedSubscription(_) | Receiver::SharedSubscriptionMember { .. }) => {
             "The shared subscription message queue is full"
@@ -237,7 +237,7 @@ fn why(reason: DropReason, receiver: &Receiver) -> &'static str {
 }
 
 /// HiveMQ names a shared subscription without `$share/`.
-fn receiving(receiver: &Receiver) -> (&'static str, &str) {
+fn receiver_name(receiver: &Receiver) -> (&'static str, &str) {
     match receiver {
         Receiver::Client(client) => ("client", client),
         Receiver::SharedSubscription(full) | Receiver::SharedSubscriptionMember { shared_subscription: full, .. } => {
@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn lines_are_hivemqs() {
         let who = ClientInfo { client_id: Some("c"), ip: Some("192.0.2.1") };
-        let nobody = ClientInfo { client_id: None, ip: None };
+        let unknown = ClientInfo { client_id: None, ip: None };
         let (client, group) = (Receiver::Client("c".into()), Receiver::SharedSubscription("$share/g/a/#".into()));
         let member = Receiver::SharedSubscriptionMember { shared_subscription: "$share/g/a".into(), client: "c".into() };
         let consumer = Receiver::Consumer("k".into());
@@ -288,7 +288,7 @@ mod tests {
                 "Client ID: c, IP: 192.0.2.1 disconnected gracefully. Reason given by client: lunch",
             ),
             (
-                Event::Lost { who: nobody, listener: "TCP Listener", port: 1883 },
+                Event::Lost { who: unknown, listener: "TCP Listener", port: 1883 },
                 "Client ID: UNKNOWN, IP: UNKNOWN disconnected ungracefully from TCP Listener on port: 1883.",
             ),
             (

@@ -26,11 +26,11 @@ pub use line::{ClientInfo, Event, IsSecret};
 pub use crate::compat::Who;
 
 /// Capacity of the buffer of unwritten lines.
-const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
+const PENDING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A batch is written after this delay or at `BATCH_BYTES`. One write and one wake-up per line
 /// would add about a tenth to the CPU cost of a connection.
-const GATHER: Duration = Duration::from_millis(20);
-const GATHER_BYTES: usize = 256 * 1024;
+const BATCH_DELAY: Duration = Duration::from_millis(20);
+const BATCH_BYTES: usize = 256 * 1024;
 
 static CANNOT_WRITE: RateLimited = RateLimited::new(Duration::from_secs(60));
 
@@ -46,10 +46,10 @@ pub struct EventLogFiles {
 
 /// A cloneable handle to the event log. The default value discards all events.
 #[derive(Debug, Clone, Default)]
-pub struct EventLog(Option<Arc<Way>>);
+pub struct EventLog(Option<Arc<Handle>>);
 
 #[derive(Debug)]
-struct Way {
+struct Handle {
     shared: Arc<Shared>,
     lost_total: IntCounter,
     clock: Clock,
@@ -61,14 +61,14 @@ type Clock = fn() -> u64;
 
 #[derive(Debug, Default)]
 struct Shared {
-    waiting: Mutex<Waiting>,
+    pending: Mutex<Pending>,
     /// Notified when `pending` changes.
     changed: Condvar,
 }
 
 /// Work for the writer thread.
 #[derive(Debug, Default)]
-struct Waiting {
+struct Pending {
     text: String,
     lines: u64,
     /// Lost lines that the log has not reported yet.
@@ -79,9 +79,9 @@ struct Waiting {
     closed: bool,
 }
 
-impl Waiting {
+impl Pending {
     fn is_urgent(&self) -> bool {
-        self.text.len() >= GATHER_BYTES || !self.flushes.is_empty() || self.closed
+        self.text.len() >= BATCH_BYTES || !self.flushes.is_empty() || self.closed
     }
 }
 
@@ -93,11 +93,11 @@ impl EventLog {
     /// The thread cannot be spawned.
     pub fn start(files: EventLogFiles, lost_total: IntCounter, clock: Clock, is_secret: IsSecret) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
-        let way = Way { shared: Arc::clone(&shared), lost_total: lost_total.clone(), clock, is_secret };
+        let handle = Handle { shared: Arc::clone(&shared), lost_total: lost_total.clone(), clock, is_secret };
         thread::Builder::new()
             .name("event-log".to_owned())
             .spawn(move || write_all(&shared, Files::new(files), &lost_total, clock))?;
-        Ok(Self(Some(Arc::new(way))))
+        Ok(Self(Some(Arc::new(handle))))
     }
 
     /// Whether events are written.
@@ -107,38 +107,38 @@ impl EventLog {
 
     /// Queues an event for writing. Never waits for the disk.
     pub fn record(&self, event: &Event<'_>) {
-        let Some(way) = &self.0 else { return };
+        let Some(handle) = &self.0 else { return };
         let mut line = String::with_capacity(192);
-        line::write(&mut line, (way.clock)(), way.is_secret, event);
-        let mut waiting = way.shared.waiting.lock();
-        if waiting.text.len() + line.len() > WAITING_BYTES_MAX {
-            waiting.lost += 1;
-            way.lost_total.inc();
+        line::write(&mut line, (handle.clock)(), handle.is_secret, event);
+        let mut pending = handle.shared.pending.lock();
+        if pending.text.len() + line.len() > PENDING_BYTES_MAX {
+            pending.lost += 1;
+            handle.lost_total.inc();
             return;
         }
-        let before = waiting.text.len();
-        waiting.text.push_str(&line);
-        waiting.lines += 1;
-        let is_first = before == 0 || (before < GATHER_BYTES && waiting.text.len() >= GATHER_BYTES);
-        drop(waiting);
-        if is_first {
-            way.shared.changed.notify_one();
+        let before = pending.text.len();
+        pending.text.push_str(&line);
+        pending.lines += 1;
+        let should_wake = before == 0 || (before < BATCH_BYTES && pending.text.len() >= BATCH_BYTES);
+        drop(pending);
+        if should_wake {
+            handle.shared.changed.notify_one();
         }
     }
 
     /// Blocks until all queued events are written, for at most `allowed`.
     pub fn flush(&self, allowed: Duration) {
-        let Some(way) = &self.0 else { return };
+        let Some(handle) = &self.0 else { return };
         let (done, wait) = sync_channel(0);
-        way.shared.waiting.lock().flushes.push(done);
-        way.shared.changed.notify_one();
+        handle.shared.pending.lock().flushes.push(done);
+        handle.shared.changed.notify_one();
         _ = wait.recv_timeout(allowed);
     }
 }
 
-impl Drop for Way {
+impl Drop for Handle {
     fn drop(&mut self) {
-        self.shared.waiting.lock().closed = true;
+        self.shared.pending.lock().closed = true;
         self.shared.changed.notify_one();
     }
 }
@@ -148,14 +148,14 @@ fn write_all(shared: &Shared, mut files: Files, lost_total: &IntCounter, clock: 
     let mut spare = String::new();
     loop {
         let mut taken = take(shared, spare);
-        let told = mem::take(&mut taken.lost);
-        if told > 0 {
+        let unreported = mem::take(&mut taken.lost);
+        if unreported > 0 {
             let mut line = String::new();
-            line::write(&mut line, clock(), |_| false, &Event::LinesLost { count: told });
+            line::write(&mut line, clock(), |_| false, &Event::LinesLost { count: unreported });
             taken.text.insert_str(0, &line);
         }
         if let Err(error) = files.append(taken.text.as_bytes()) {
-            shared.waiting.lock().lost += told + taken.lines;
+            shared.pending.lock().lost += unreported + taken.lines;
             lost_total.inc_by(taken.lines);
             crate::warn_limited!(CANNOT_WRITE, path = %files.path().display(), %error, "the event log cannot be written; its lines are lost");
         }
@@ -163,22 +163,22 @@ fn write_all(shared: &Shared, mut files: Files, lost_total: &IntCounter, clock: 
             return;
         }
         taken.text.clear();
-        taken.text.shrink_to(GATHER_BYTES);
+        taken.text.shrink_to(BATCH_BYTES);
         spare = taken.text;
     }
 }
 
 /// Waits for the next batch of lines. `spare` is the empty buffer for the batch after it.
-fn take(shared: &Shared, spare: String) -> Waiting {
-    let mut waiting = shared.waiting.lock();
-    while waiting.text.is_empty() && !waiting.is_urgent() {
-        shared.changed.wait(&mut waiting);
+fn take(shared: &Shared, spare: String) -> Pending {
+    let mut pending = shared.pending.lock();
+    while pending.text.is_empty() && !pending.is_urgent() {
+        shared.changed.wait(&mut pending);
     }
-    if !waiting.is_urgent() {
-        _ = shared.changed.wait_while_for(&mut waiting, |waiting| !waiting.is_urgent(), GATHER);
+    if !pending.is_urgent() {
+        _ = shared.changed.wait_while_for(&mut pending, |pending| !pending.is_urgent(), BATCH_DELAY);
     }
-    let closed = waiting.closed;
-    mem::replace(&mut *waiting, Waiting { text: spare, closed, ..Waiting::default() })
+    let closed = pending.closed;
+    mem::replace(&mut *pending, Pending { text: spare, closed, ..Pending::default() })
 }
 
 #[cfg(test)]

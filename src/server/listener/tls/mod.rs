@@ -15,7 +15,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 
-use super::connection::within;
+use super::connection::with_timeout;
 use super::stream::PrefixedStream;
 use crate::actor::transport::PeerCertificate;
 
@@ -55,13 +55,13 @@ impl Acceptor {
     /// # Errors
     /// A socket error, `InvalidData` for a TLS error, or `TimedOut`.
     pub async fn accept(&self, stream: PrefixedStream) -> io::Result<(TlsStream<PrefixedStream>, Option<PeerCertificate>)> {
-        let stream = within(self.handshake_timeout, self.shake_hands(stream)).await?;
+        let stream = with_timeout(self.handshake_timeout, self.handshake(stream)).await?;
         let (_, session) = stream.get_ref();
-        let certificate = session.peer_certificates().and_then(|chain| chain.first()).map(|own| certificate::facts(own));
+        let certificate = session.peer_certificates().and_then(|chain| chain.first()).map(|leaf| certificate::facts(leaf));
         Ok((stream, certificate))
     }
 
-    async fn shake_hands(&self, stream: PrefixedStream) -> io::Result<TlsStream<PrefixedStream>> {
+    async fn handshake(&self, stream: PrefixedStream) -> io::Result<TlsStream<PrefixedStream>> {
         stream.readable().await?;
         let _permit = HANDSHAKES.with(Arc::clone).acquire_owned().await.map_err(io::Error::other)?;
         let config = Arc::clone(&self.config.read());

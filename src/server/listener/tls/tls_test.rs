@@ -304,5 +304,5 @@ async fn handshakes_above_the_limit_wait_within_their_time() {
     let ((accepted, _), ()) = tokio::join!(connect(&patient, &client), release);
     assert!(accepted.is_ok());
     let free = HANDSHAKES.with(|handshakes| handshakes.available_permits());
-    assert_eq!(free, HANDSHAKES_MAX, "a handshake that is over takes no room");
+    assert_eq!(free, HANDSHAKES_MAX, "a finished handshake releases its permit");
 }

@@ -136,7 +136,7 @@ impl Decoder {
             }
             self.header_len += 1;
             if self.header_len == 2 {
-                self.check_beginning()?;
+                self.check_fixed_header()?;
             }
             if self.header_len >= 2 && self.header_len == self.header_len_wanted() {
                 self.begin_payload()?;
@@ -154,7 +154,7 @@ impl Decoder {
         }
     }
 
-    fn check_beginning(&self) -> Result<(), FrameError> {
+    fn check_fixed_header(&self) -> Result<(), FrameError> {
         let [first, second, ..] = self.header;
         if first & RESERVED != 0 {
             return Err(FrameError::Reserved);

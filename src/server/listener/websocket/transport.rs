@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::frame::{self, Control, Decoder};
 use crate::actor::Transport;
 use crate::actor::transport::BadFrame;
-use crate::listener::stream::Heard;
+use crate::listener::stream::PeerActivity;
 
 /// Maximum payload of an outgoing frame.
 const FRAME_BYTES_MAX: usize = 64 * 1024;
@@ -80,7 +80,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocketTransport<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Heard + Unpin> Transport for WebSocketTransport<S> {
+impl<S: AsyncRead + AsyncWrite + PeerActivity + Unpin> Transport for WebSocketTransport<S> {
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         for _ in 0..READS_MAX {
             if let Some(error) = self.decoder.failed() {
@@ -103,13 +103,13 @@ impl<S: AsyncRead + AsyncWrite + Heard + Unpin> Transport for WebSocketTransport
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Pending => return Poll::Pending,
             }
-            let came = read.filled_mut();
-            if came.is_empty() {
+            let received = read.filled_mut();
+            if received.is_empty() {
                 self.read_closed = true;
                 return Poll::Ready(Ok(0));
             }
             let mut control = Vec::new();
-            let count = self.decoder.decode(came, &mut control);
+            let count = self.decoder.decode(received, &mut control);
             for frame in control {
                 self.on_control(frame);
             }

@@ -16,13 +16,13 @@ fn client_frame(first: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 /// A plain stream has no partial records to report.
-impl Heard for DuplexStream {
+impl PeerActivity for DuplexStream {
     fn take_heard(&mut self) -> bool {
         false
     }
 }
 
-async fn read<S: AsyncRead + AsyncWrite + Heard + Unpin>(transport: &mut WebSocketTransport<S>) -> io::Result<Vec<u8>> {
+async fn read<S: AsyncRead + AsyncWrite + PeerActivity + Unpin>(transport: &mut WebSocketTransport<S>) -> io::Result<Vec<u8>> {
     let mut buffer = [0; 64];
     let count = poll_fn(|cx| transport.poll_read(cx, &mut buffer)).await?;
     Ok(buffer[..count].to_vec())

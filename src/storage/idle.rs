@@ -6,32 +6,32 @@
 //! create many small tables.
 
 /// A database is idle if its buffers grew by less than this between two polls.
-const GROWN_BYTES: u64 = 64 * 1024;
+const GROWTH_BYTES_MAX: u64 = 64 * 1024;
 /// Smaller buffers are not worth a table.
-const WORTH_BYTES: u64 = 1024 * 1024;
+const FLUSH_BYTES_MIN: u64 = 1024 * 1024;
 /// The minimum number of polls between two flushes.
-const PAUSE_LOOKS: u32 = 20;
+const PAUSE_POLLS: u32 = 20;
 
 /// Tracks the buffer size of one database across periodic polls.
 #[derive(Debug, Default)]
-pub(super) struct Quiet {
+pub(super) struct IdleDetector {
     /// The size at the last poll.
     buffered_bytes: u64,
     pause: u32,
 }
 
-impl Quiet {
+impl IdleDetector {
     /// Takes the current size of the memtables, and returns whether to flush them now.
-    pub(super) fn look(&mut self, buffered_bytes: u64) -> bool {
+    pub(super) fn poll(&mut self, buffered_bytes: u64) -> bool {
         let before = std::mem::replace(&mut self.buffered_bytes, buffered_bytes);
         // A decrease means that a memtable just filled up, so the database is not idle.
-        let is_quiet = buffered_bytes.checked_sub(before).is_some_and(|grown| grown < GROWN_BYTES);
+        let is_idle = buffered_bytes.checked_sub(before).is_some_and(|grown| grown < GROWTH_BYTES_MAX);
         self.pause = self.pause.saturating_sub(1);
-        let is_time = is_quiet && self.pause == 0 && buffered_bytes >= WORTH_BYTES;
-        if is_time {
-            self.pause = PAUSE_LOOKS;
+        let should_flush = is_idle && self.pause == 0 && buffered_bytes >= FLUSH_BYTES_MIN;
+        if should_flush {
+            self.pause = PAUSE_POLLS;
         }
-        is_time
+        should_flush
     }
 }
 
@@ -41,28 +41,28 @@ mod tests {
 
     #[test]
     fn what_a_load_left_is_written_out_once_it_ended() {
-        let mut quiet = Quiet::default();
-        let looks = [2, 4, 1, 3, 3, 3, 3].map(|mib| quiet.look(mib * WORTH_BYTES));
-        assert_eq!(looks, [false, false, false, false, true, false, false]);
+        let mut idle = IdleDetector::default();
+        let polls = [2, 4, 1, 3, 3, 3, 3].map(|mib| idle.poll(mib * FLUSH_BYTES_MIN));
+        assert_eq!(polls, [false, false, false, false, true, false, false]);
     }
 
     #[test]
     fn little_is_left_alone_and_a_trickle_is_no_load() {
-        let mut quiet = Quiet::default();
-        assert!((0..10).all(|_| !quiet.look(WORTH_BYTES - 1)));
-        assert!(quiet.look(WORTH_BYTES + GROWN_BYTES / 2));
+        let mut idle = IdleDetector::default();
+        assert!((0..10).all(|_| !idle.poll(FLUSH_BYTES_MIN - 1)));
+        assert!(idle.poll(FLUSH_BYTES_MIN + GROWTH_BYTES_MAX / 2));
     }
 
     #[test]
     fn bursts_do_not_make_a_table_each() {
-        let mut quiet = Quiet::default();
+        let mut idle = IdleDetector::default();
         let mut written = 0;
-        for _ in 0..u64::from(PAUSE_LOOKS) {
+        for _ in 0..u64::from(PAUSE_POLLS) {
             // A burst, then a pause in which the flush empties the buffers.
             for mib in [0, 4, 4, 4] {
-                written += u32::from(quiet.look(mib * WORTH_BYTES));
+                written += u32::from(idle.poll(mib * FLUSH_BYTES_MIN));
             }
         }
-        assert_eq!(written, 4, "of {PAUSE_LOOKS} bursts");
+        assert_eq!(written, 4, "of {PAUSE_POLLS} bursts");
     }
 }
