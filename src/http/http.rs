@@ -42,7 +42,8 @@ pub enum Surface {
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     #[error(
-        "cannot listen for HTTP on address {} port {}, as <{element}> says: {source}; give it another port, or stop what uses this one",
+        "cannot listen for HTTP on address {} port {}, configured in <{element}>: {source}; use another port, \
+         or stop the program that uses this one",
         address.ip(), address.port()
     )]
     Bind {
@@ -78,7 +79,7 @@ const BACKLOG: u32 = 1024;
 /// Starts a server on its own thread, so that scrapes and MQTT clients never wait for each other.
 /// Must be called inside an actix `System`. Connections beyond `connections_max` wait to be
 /// accepted.
-#[allow(clippy::unused_async, reason = "being async it cannot be called outside a runtime, where it would panic")]
+#[allow(clippy::unused_async, reason = "async prevents a call outside a runtime, which would panic")]
 pub async fn serve(
     addr: SocketAddr,
     element: &'static str,
@@ -109,7 +110,7 @@ pub async fn serve(
     let handle = server.handle();
     actix_web::rt::spawn(async move {
         if let Err(error) = server.await {
-            tracing::error!(%local_addr, %error, "http server ended");
+            tracing::error!(%local_addr, %error, "the HTTP server failed");
         }
     });
     Ok(HttpHandle { local_addr, surface, server: handle })

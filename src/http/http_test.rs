@@ -1,3 +1,5 @@
+//! Tests of the HTTP routes and the server.
+
 use std::net::{Ipv4Addr, TcpListener};
 
 use actix_web::body::MessageBody;
@@ -259,7 +261,7 @@ async fn an_address_in_use_is_named() {
     let taken = TcpListener::bind(loopback(0)).unwrap();
     let port = taken.local_addr().unwrap().port();
     let error = serve_on(port).await.unwrap_err();
-    let wanted = format!("cannot listen for HTTP on address 127.0.0.1 port {port}, as <http> says: ");
+    let wanted = format!("cannot listen for HTTP on address 127.0.0.1 port {port}, configured in <http>: ");
     assert!(error.to_string().starts_with(&wanted) && error.to_string().contains("another port"), "{error}");
     assert!(std::error::Error::source(&error).is_some());
 }

@@ -49,7 +49,7 @@ fn write_readiness(page: &mut String, cluster: &ClusterHealth, health: &dyn Heal
     };
     write!(page, "<p>{} {words}", Badge(status))?;
     if let Some(waiting) = cluster.waiting.as_ref().or(health.mqtt().waiting.as_ref()) {
-        write!(page, ": waits for {} since {}", Escaped(&waiting.what), utc(waiting.since_ms))?;
+        write!(page, ": waiting for {} since {}", Escaped(&waiting.what), utc(waiting.since_ms))?;
     }
     page.push_str("</p>");
     let load = health.load();
@@ -227,7 +227,7 @@ mod tests {
         let metrics = Metrics::new().unwrap();
         assert!(render(&metrics, &Fixture::ready()).contains("Ready for clients"));
         let waiting = render(&metrics, &Fixture::waiting());
-        assert!(waiting.contains("Not ready: waits for a majority of 3 nodes since 2025-08-28 10:40:00 UTC"), "{waiting}");
+        assert!(waiting.contains("Not ready: waiting for a majority of 3 nodes since 2025-08-28 10:40:00 UTC"), "{waiting}");
         assert!(render(&metrics, &Fixture::draining()).contains("Shutting down"));
     }
 

@@ -159,7 +159,7 @@ impl Findings<'_> {
     fn add_all(&mut self, what: &str, faults: Faults) {
         faults.first.iter().for_each(|error| self.add(error));
         if faults.more > 0 {
-            self.report.damage.push(format!("{what}: {} more places", faults.more));
+            self.report.damage.push(format!("{what}: {} more errors", faults.more));
         }
     }
 }
@@ -194,7 +194,7 @@ impl ScratchCopy {
 impl Drop for ScratchCopy {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.path) {
-            tracing::warn!(path = %self.path.display(), %error, "the copy that was checked is not removed");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove the scratch copy of the data directory");
         }
     }
 }

@@ -1,3 +1,5 @@
+//! Tests of the offline check on intact and damaged directories.
+
 use bytes::Bytes;
 
 use super::*;

@@ -265,7 +265,7 @@ pub(super) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark)
         let pause = pacing.interval().saturating_sub(began.elapsed());
         if !pause.is_zero() {
             let asleep = Instant::now();
-            #[expect(clippy::disallowed_methods, reason = "time is what it waits for")]
+            #[expect(clippy::disallowed_methods, reason = "the pause between flushes is a fixed time")]
             std::thread::sleep(pause);
             pacing.observe_wake_delay(asleep.elapsed().saturating_sub(pause));
         }
@@ -303,7 +303,7 @@ impl Drop for CloseOnExit<'_> {
     fn drop(&mut self) {
         let Self(shared) = self;
         if std::thread::panicking() {
-            shared.health.poison(&StorageError::Engine("the thread that writes the logs panicked".into()));
+            shared.health.poison(&StorageError::Engine("the log writer thread panicked".into()));
         }
         shared.stop();
         for (group, change) in shared.take(None).map(|taken| taken.changes).unwrap_or_default() {

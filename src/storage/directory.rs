@@ -87,7 +87,7 @@ impl Drop for Directory {
     /// closing it would leave the directory locked until the exec.
     fn drop(&mut self) {
         if let Err(error) = self.lock.unlock() {
-            tracing::warn!(path = %self.path.display(), %error, "the lock of the data directory is given back only when the process ends");
+            tracing::warn!(path = %self.path.display(), %error, "cannot unlock the data directory; it stays locked until the process exits");
         }
     }
 }

@@ -69,7 +69,7 @@ pub(super) fn open(dir: &Path, sizes: Sizes, proof: Proof, initialised: bool, cl
     // The engine panics on some kinds of damage.
     match catch_unwind(AssertUnwindSafe(|| builder.open())) {
         Ok(opened) => opened.map_err(|error| StorageError::engine(dir, "open", error)),
-        Err(_) => Err(StorageError::damaged(dir, "open", "the engine gave up on its content, see the log")),
+        Err(_) => Err(StorageError::damaged(dir, "open", "the storage engine panicked while reading it, see the log")),
     }
 }
 
@@ -111,7 +111,7 @@ pub(super) fn memtable_bytes(keyspace: &Keyspace) -> u64 {
     keyspace.tree.version_memtable_size_sum()
 }
 
-#[expect(clippy::disallowed_methods, reason = "the engine tells nobody when a memtable is written out")]
+#[expect(clippy::disallowed_methods, reason = "the engine has no notification for a finished memtable flush")]
 fn poll() {
     thread::sleep(POLL);
 }

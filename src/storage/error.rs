@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 /// The advice appended to every report of damage.
 pub(super) const DAMAGE_ADVICE: &str =
-    " (`troupemq storage check` tells all that is, `troupemq storage recover` has the other nodes fill this one again)";
+    " (run `troupemq storage check` to list all damage, and `troupemq storage recover` to refill this node from its peers)";
 
 /// A storage error. The message names the file or directory and, where possible, the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -15,18 +15,18 @@ pub enum StorageError {
         #[source]
         source: std::io::Error,
     },
-    #[error("data directory {path} has format version {found}, this program reads up to {known}; start the newer program")]
+    #[error("data directory {path} has format version {found}, but this release reads up to {known}; run a newer release")]
     NewerFormat { path: PathBuf, found: u32, known: u32 },
     #[error(
         "data directory {path} belongs to {found}, not to {expected}; use another --data directory or restore the configuration"
     )]
     WrongOwner { path: PathBuf, found: String, expected: String },
     #[error(
-        "node {node} left cluster {cluster} for good, and its data directory {path} with it; to join anew, or to found another cluster, start \
-         the node with an empty --data directory"
+        "node {node} left cluster {cluster} permanently, so its data directory {path} cannot be used; to rejoin \
+         or to create a new cluster, start the node with an empty --data directory"
     )]
     Left { path: PathBuf, node: String, cluster: String },
-    #[error("{path} is no data directory of a node: there is nothing of one in it; name the right one with --data")]
+    #[error("{path} is not a node's data directory; pass the correct one with --data")]
     NotANode { path: PathBuf },
     #[error("data directory {path} is used by process {pid} (pid file {lock}); stop it or use another --data directory")]
     Locked { path: PathBuf, lock: PathBuf, pid: String },
@@ -55,16 +55,16 @@ impl StorageError {
             Error::Io(source) | Error::Storage(LsmError::Io(source)) => Self::io(dir, source),
             Error::Locked => Self::Locked { path: dir.to_owned(), lock: dir.join("lock"), pid: "unknown".into() },
             Error::Poisoned => Self::Poisoned(format!(
-                "{}: {doing}: an earlier write failed in the background (is there room on the disk? {})",
+                "{}: {doing}: an earlier write failed in the background (the disk may be full: {})",
                 dir.display(),
                 free(dir)
             )),
             Error::Storage(what) => Self::damaged(dir, doing, what.to_string()),
             Error::JournalRecovery(what) => Self::damaged(dir, doing, what.to_string()),
             Error::Unrecoverable => Self::damaged(dir, doing, "the engine cannot recover it"),
-            Error::InvalidTrailer => Self::damaged(dir, doing, "a batch of a journal has no end"),
-            Error::InvalidTag(_) => Self::damaged(dir, doing, "an entry of a journal is of no known kind"),
-            Error::InvalidVersion(_) => Self::damaged(dir, doing, "the engine's format version is missing, or none it knows"),
+            Error::InvalidTrailer => Self::damaged(dir, doing, "a journal batch has no end marker"),
+            Error::InvalidTag(_) => Self::damaged(dir, doing, "a journal entry has an unknown type"),
+            Error::InvalidVersion(_) => Self::damaged(dir, doing, "the engine's format version is missing or unknown"),
             other => Self::Engine(format!("{}: {doing}: {other:?}", dir.display())),
         }
     }

@@ -339,7 +339,7 @@ fn get(keyspace: &Keyspace, dir: &Path, key: &[u8], place: &str) -> Result<Optio
 
 fn index_of(dir: &Path, group: u16, key: &[u8]) -> Result<u64, StorageError> {
     let index = key.strip_prefix(&group.to_be_bytes()).and_then(|index| index.try_into().ok());
-    index.map(u64::from_be_bytes).ok_or_else(|| StorageError::damaged(dir, format!("group {group}"), "a key is not an entry's"))
+    index.map(u64::from_be_bytes).ok_or_else(|| StorageError::damaged(dir, format!("group {group}"), "invalid log entry key"))
 }
 
 /// Splits `number u64 BE | rest`.

@@ -113,7 +113,7 @@ impl FileStates {
         let control = engine::keyspace(&db, &dir, CONTROL, sizes, !initialised)?;
         let flushes = number(&control, &dir, FLUSHED_KEY, "number of the last flush")?.unwrap_or(0);
         if let Some(closed_at) = closed_at.filter(|closed_at| *closed_at > flushes) {
-            let what = format!("what came after it is missing: flushed up to {closed_at}");
+            let what = format!("later data is missing: the state was flushed up to {closed_at}");
             return Err(StorageError::damaged(&dir, format!("flush {flushes}"), what));
         }
         let groups = (0..groups)
@@ -156,7 +156,7 @@ impl FileStates {
         if abandoned.is_empty() {
             return Ok(());
         }
-        tracing::info!(?abandoned, "deletes what an interrupted snapshot left");
+        tracing::info!(?abandoned, "deleting the remains of an interrupted snapshot");
         shared.delete_all(&engine, &abandoned)
     }
 
@@ -401,11 +401,12 @@ impl Shared {
     /// Decodes a stored record into its full key and value.
     fn original<'a>(&self, group: u16, key: &'a [u8], stored: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), StorageError> {
         let value = unseal(key, stored).map_err(|what| self.damaged_record(group, key, what))?;
-        long_key::original(key, value).ok_or_else(|| self.damaged_record(group, key, "its long key does not fit".to_owned()))
+        long_key::original(key, value)
+            .ok_or_else(|| self.damaged_record(group, key, "its long key does not match the stored digest".to_owned()))
     }
 
     /// Visits the records of a keyspace in key order.
-    #[expect(clippy::type_complexity, reason = "a name for the visitor would say less than its type")]
+    #[expect(clippy::type_complexity, reason = "a type alias for the visitor would be less clear")]
     fn load(
         &self,
         group: u16,
@@ -480,8 +481,8 @@ fn last_of_each(mut changes: Changes) -> Changes {
 fn check_record(key: &[u8], value: &[u8]) -> Result<(), StorageError> {
     let fault = match key {
         [] => "has an empty key",
-        _ if key.len() > KEY_LEN_MAX => "has too long a key",
-        _ if value.len() > VALUE_LEN_MAX => "has too long a value",
+        _ if key.len() > KEY_LEN_MAX => "has a key that is too long",
+        _ if value.len() > VALUE_LEN_MAX => "has a value that is too long",
         _ if key.starts_with(RESERVED) => "has a reserved key",
         _ => return Ok(()),
     };

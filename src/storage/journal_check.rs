@@ -57,7 +57,7 @@ pub(super) enum Proof {
 pub(super) fn check(dir: &Path, proof: Proof, closed: bool) -> Result<(), StorageError> {
     let journals = journals(dir).map_err(|error| StorageError::io(dir, error))?;
     let Some((active, sealed)) = journals.split_last() else {
-        return Err(StorageError::damaged(dir, "journal", "there is none"));
+        return Err(StorageError::damaged(dir, "journal", "no journal file exists"));
     };
     let mut last_seqno = Last::default();
     for (number, path) in sealed {
@@ -96,16 +96,18 @@ fn check_one(path: &Path, proof: Proof, flushed: bool, last_seqno: &mut Last) ->
     }
     let refuse = |what: &str| StorageError::damaged(path, format!("byte {at}"), what);
     if flushed {
-        return Err(refuse("a batch is not readable although all of this journal had been flushed"));
+        return Err(refuse("a batch is unreadable, although the whole journal had been flushed"));
     }
     reader.seek(SeekFrom::Start(at)).map_err(io)?;
     let mut rest = Vec::new();
     reader.read_to_end(&mut rest).map_err(io)?;
     if let Some(later) = proof_within(&rest, proof) {
         let later = at + later as u64;
-        return Err(refuse(&format!("a batch is not readable, the one at byte {later} shows that it had been flushed")));
+        return Err(refuse(&format!(
+            "a batch is unreadable, although the batch at byte {later} proves that it had been flushed"
+        )));
     }
-    tracing::warn!(file = %path.display(), at, "journal ends in an incomplete write, which was never acknowledged: cut off");
+    tracing::warn!(file = %path.display(), at, "truncating an incomplete, unacknowledged write at the end of the journal");
     let file = OpenOptions::new().write(true).open(path).map_err(io)?;
     file.set_len(at).and_then(|()| file.sync_all()).map_err(io)
 }

@@ -52,7 +52,7 @@ impl LogIndex {
         let next = self.next.unwrap_or(*first);
         for ((index, _), expected) in entries.iter().zip(next..) {
             if *index != expected {
-                return Err(StorageError::Engine(format!("append of entry {index} where {expected} is next")));
+                return Err(StorageError::Engine(format!("cannot append entry {index}: the next index is {expected}")));
             }
         }
         if self.next.is_none() {

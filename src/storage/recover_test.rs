@@ -1,3 +1,5 @@
+//! Tests of moving damaged data aside.
+
 use super::*;
 use crate::{Mode, Storage};
 

@@ -32,7 +32,7 @@ pub trait StateStore: Reads {
     /// flush. If it is below the log's purge mark, the state must come from a peer.
     fn applied(&self) -> Result<Option<Vec<u8>>, StorageError>;
     /// Visits all records in key order, as of the time of the call.
-    #[expect(clippy::type_complexity, reason = "a name for the visitor would say less than its type")]
+    #[expect(clippy::type_complexity, reason = "a type alias for the visitor would be less clear")]
     fn load(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError>;
     /// Starts to receive a snapshot. This state stays readable and writable until the snapshot
     /// replaces it.
@@ -56,7 +56,7 @@ pub trait Incoming: Send {
     /// A reader of the records written so far, valid until `make_current`.
     fn reads(&self) -> Arc<dyn Reads>;
     /// Visits all records written, in key order.
-    #[expect(clippy::type_complexity, reason = "a name for the visitor would say less than its type")]
+    #[expect(clippy::type_complexity, reason = "a type alias for the visitor would be less clear")]
     fn load(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError>;
     /// Flushes the records written so far, which shortens `make_current`.
     fn flush(&self) -> Result<(), StorageError>;

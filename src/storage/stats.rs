@@ -83,7 +83,7 @@ impl Health {
     /// discarded dirty pages, so a retry could report success for lost data.
     pub(super) fn poison(&self, reason: &StorageError) {
         if self.poison.set(reason.to_string()).is_ok() {
-            tracing::error!(%reason, "storage stops: the data directory cannot be written, or not be read");
+            tracing::error!(%reason, "storage stopped: cannot read or write the data directory");
         }
     }
 

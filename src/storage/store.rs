@@ -364,7 +364,7 @@ impl Files {
                 stored
             }
             None if directory.raft().exists() || directory.state().exists() => {
-                return Err(StorageError::damaged(file.path(), "byte 0", "it is missing beside stored data"));
+                return Err(StorageError::damaged(file.path(), "byte 0", "it is missing, but the directory contains data"));
             }
             None => {
                 let stored = new_identity(node_name, shards.of_new_data(), 0);
@@ -401,7 +401,7 @@ impl Storage {
         let mut stored = self.identity.lock();
         stored.closed_at = Some(ClosedAt { log, state });
         if let Err(error) = files.identity.write(&stored) {
-            tracing::warn!(%error, "the next start cannot tell that the storage was closed cleanly");
+            tracing::warn!(%error, "cannot record the clean close; the next start will treat it as a crash");
         }
     }
 }
@@ -443,7 +443,7 @@ fn with_shards(stored: Stored, shards: ShardCount, path: &Path, file: &IdentityF
     // The new identity is uninitialised, so the databases are recreated.
     let fresh = new_identity(node_name, wanted, *incarnation);
     file.write(&fresh)?;
-    tracing::info!(from = found, to = wanted, "a node that was in no cluster yet has another number of shards");
+    tracing::info!(from = found, to = wanted, "changed the shard count of a node that has not joined a cluster");
     Ok(fresh)
 }
 

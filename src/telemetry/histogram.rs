@@ -32,7 +32,7 @@ impl Histogram {
 
     /// Merges a histogram with the same bounds into this one.
     pub fn add(&mut self, other: &Self) {
-        debug_assert_eq!(self.bounds, other.bounds, "they count different things");
+        debug_assert_eq!(self.bounds, other.bounds, "the histograms have different bounds");
         self.counts.iter_mut().zip(&other.counts).for_each(|(count, more)| *count += more);
         self.sum += other.sum;
     }

@@ -201,7 +201,7 @@ impl Metrics {
         self.recent.update();
         let mut text = String::with_capacity(ENCODED_BYTES_TYPICAL);
         if let Err(error) = TextEncoder::new().encode_utf8(&self.registry.gather(), &mut text) {
-            tracing::error!(%error, "metrics are incomplete");
+            tracing::error!(%error, "cannot encode all metrics");
         }
         naming::untype_reserved(&text)
     }

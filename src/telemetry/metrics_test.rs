@@ -1,3 +1,5 @@
+//! Tests of metric names, types and counting.
+
 use super::*;
 use crate::mqtt::ProtocolVersion;
 use crate::mqtt::packet::{Connect, ConnectProperties};

@@ -172,10 +172,13 @@ impl NativeMetrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
         let build = IntGaugeVec::new(Opts::new("troupemq_build_info", "Always 1; the version is the label."), &["version"])?;
         added(registry, build)?.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1);
-        let failures = Opts::new("troupemq_submit_failures_total", "Commands to a shard that had no outcome, by cause.");
-        let logins = Opts::new("troupemq_login_failures_total", "Clients that authentication refused, by cause.");
-        let unstable =
-            Opts::new("troupemq_unstable_clients_total", "Times a client connected too often, or took over too often, by cause.");
+        let failures =
+            Opts::new("troupemq_submit_failures_total", "Shard commands that failed or whose outcome is unknown, by cause.");
+        let logins = Opts::new("troupemq_login_failures_total", "Refused logins, by cause.");
+        let unstable = Opts::new(
+            "troupemq_unstable_clients_total",
+            "Flapping clients detected, by cause: reconnects (flapping) or takeovers (fight).",
+        );
         let metrics = Self {
             unstable_clients_total: added(registry, IntCounterVec::new(unstable, &["cause"])?)?,
             login_failures_total: added(registry, IntCounterVec::new(logins, &["cause"])?)?,
@@ -186,37 +189,36 @@ impl NativeMetrics {
             )?,
             storage_poisoned: added(
                 registry,
-                IntGauge::new("troupemq_storage_poisoned", "Whether writing to the data directory failed for good.")?,
+                IntGauge::new("troupemq_storage_poisoned", "Whether storage has stopped after an I/O error.")?,
             )?,
             queues_nearly_full: added(
                 registry,
-                IntGauge::new("troupemq_queues_nearly_full", "Queues that hold 80 % of what they may hold, or more.")?,
+                IntGauge::new("troupemq_queues_nearly_full", "Queues at or above 80 % of their limit.")?,
             )?,
             queue_memory_bytes: added(
                 registry,
-                IntGauge::new("troupemq_queue_memory_bytes", "Queued messages kept in memory although they are on disk.")?,
+                IntGauge::new(
+                    "troupemq_queue_memory_bytes",
+                    "Bytes of queued messages that are on disk and also cached in memory.",
+                )?,
             )?,
             outbox_events_untaken: added(
                 registry,
                 IntGauge::new(
                     "troupemq_outbox_events_untaken",
-                    "Lifecycle events, dropped and expired messages not handed on to all shards.",
+                    "Outbox events, such as lifecycle events and dropped messages, not yet consumed by all shards.",
                 )?,
             )?,
             ready: added(registry, IntGauge::new("troupemq_ready", "Whether the node is ready for clients.")?)?,
             draining: added(
                 registry,
-                IntGauge::new("troupemq_draining", "Whether the node parts with its clients and leads nothing.")?,
+                IntGauge::new("troupemq_draining", "Whether the node is draining its clients and Raft leadership.")?,
             )?,
-            peer_messages_lost_total: counter(
-                registry,
-                "peer_messages_lost_total",
-                "Messages a link to another node did not take.",
-            )?,
+            peer_messages_lost_total: counter(registry, "peer_messages_lost_total", "Messages to a peer that its link refused.")?,
             addon_topics_too_long_total: counter(
                 registry,
                 "addon_topics_too_long_total",
-                "Messages not re-published because the topic would be too long.",
+                "Add-on messages not published because the topic would be too long.",
             )?,
             addon_messages_not_stored_total: counter(
                 registry,
@@ -226,60 +228,52 @@ impl NativeMetrics {
             addon_signals_lost_total: counter(
                 registry,
                 "addon_signals_lost_total",
-                "Dropped, expired and dead messages that add-on topics miss because too many waited.",
+                "Dropped, expired and dead messages missing from add-on topics because the backlog was full.",
             )?,
             peers_left_out_total: counter(
                 registry,
                 "peers_left_out_total",
-                "Times a node that did not say what it has applied was not waited for before acknowledgements.",
+                "Times this node stopped waiting for a peer that did not report its applied index.",
             )?,
-            connects_held_total: counter(
-                registry,
-                "connects_held_total",
-                "Connections that waited unread for connect-overload-protection.",
-            )?,
+            connects_held_total: counter(registry, "connects_held_total", "Connections delayed by connect-overload-protection.")?,
             connects_refused_total: counter(
                 registry,
                 "connects_refused_total",
-                "Connections closed by connect-overload-protection, or for want of open files.",
+                "Connections closed by connect-overload-protection or because of the open file limit.",
             )?,
             tls_handshakes_failed_total: counter(
                 registry,
                 "tls_handshakes_failed_total",
-                "TLS handshakes that a client or the node refused: certificates, versions, what is no TLS.",
+                "Client TLS handshakes that failed because of a certificate, a version or non-TLS input.",
             )?,
             subscriptions_withdrawn_total: counter(
                 registry,
                 "subscriptions_withdrawn_total",
-                "Subscriptions removed from sessions because their clients may not have them any more.",
+                "Subscriptions removed because their client is no longer authorized.",
             )?,
-            bans: added(registry, IntGauge::new("troupemq_bans", "Client ids and addresses that this node keeps out.")?)?,
-            event_log_lines_lost_total: counter(
-                registry,
-                "event_log_lines_lost_total",
-                "Events that are missing in the event log.",
-            )?,
+            bans: added(registry, IntGauge::new("troupemq_bans", "Client ids and addresses banned on this node.")?)?,
+            event_log_lines_lost_total: counter(registry, "event_log_lines_lost_total", "Events missing from the event log.")?,
             retained_bytes: added(
                 registry,
                 IntGauge::new("troupemq_retained_bytes", "Bytes of retained messages in the shards that this node leads.")?,
             )?,
             incomplete_packet_bytes: added(
                 registry,
-                IntGauge::new("troupemq_incomplete_packet_bytes", "Memory held for packets of which not all has come.")?,
+                IntGauge::new("troupemq_incomplete_packet_bytes", "Bytes buffered for partly received packets.")?,
             )?,
             submit_failures_total: added(registry, IntCounterVec::new(failures, &["cause"])?)?,
             raft_has_leader: by_group(registry, "has_leader", "Whether the node knows a leader of the Raft group.")?,
             raft_is_leader: by_group(registry, "is_leader", "Whether the node leads the Raft group.")?,
             raft_term: by_group(registry, "term", "Current term of the Raft group.")?,
             raft_last_log_index: by_group(registry, "last_log_index", "Index of the last entry in the node's log.")?,
-            raft_committed_index: by_group(registry, "committed_index", "Index of the last entry known as committed.")?,
+            raft_committed_index: by_group(registry, "committed_index", "Index of the last entry known to be committed.")?,
             raft_applied_index: by_group(registry, "applied_index", "Index of the last entry applied on the node.")?,
-            raft_snapshot_index: by_group(registry, "snapshot_index", "Index the node's last snapshot reaches to.")?,
+            raft_snapshot_index: by_group(registry, "snapshot_index", "Index of the last entry in the node's latest snapshot.")?,
             raft_lag: by_group(registry, "lag_entries", "Committed entries that the node has not applied.")?,
             raft_leader_changes_total: added(
                 registry,
                 IntCounterVec::new(
-                    Opts::new("troupemq_raft_leader_changes_total", "Times the Raft group's leader was another one than before."),
+                    Opts::new("troupemq_raft_leader_changes_total", "Leader changes of the Raft group."),
                     &["group"],
                 )?,
             )?,

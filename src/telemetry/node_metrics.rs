@@ -59,7 +59,7 @@ const QUEUES: [&str; 2] = ["session", "shared"];
 
 impl NodeMetrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let lag = "How late timers fire on each of the node's threads: what waits for a thread waits at least so long.";
+        let lag = "Timer delay on each event loop, a lower bound for the delay of its other tasks.";
         let lag = HistogramOpts::new("troupemq_event_loop_lag_seconds", lag).buckets(SECONDS.to_vec());
         let links = &["peer", "class"];
         let link = |name: &str, help: &str| Opts::new(format!("troupemq_peer_link_{name}"), help);
@@ -67,31 +67,25 @@ impl NodeMetrics {
             loop_lag: added(registry, HistogramVec::new(lag, &["arbiter"])?)?,
             flushes: Distribution::register(
                 registry,
-                ("storage_flush_duration_seconds", "How long flushes of the Raft log take."),
+                ("storage_flush_duration_seconds", "Duration of Raft log flushes."),
                 SECONDS,
                 None,
             )?,
             log_bytes: added(
                 registry,
-                IntGauge::new(
-                    "troupemq_storage_log_bytes",
-                    "Size of the Raft logs on the disk, with what was not given back yet.",
-                )?,
+                IntGauge::new("troupemq_storage_log_bytes", "Disk usage of the Raft logs, including space not yet reclaimed.")?,
             )?,
             state_bytes: added(
                 registry,
-                IntGauge::new(
-                    "troupemq_storage_state_bytes",
-                    "Size of the state on the disk, with what was not given back yet.",
-                )?,
+                IntGauge::new("troupemq_storage_state_bytes", "Disk usage of the state, including space not yet reclaimed.")?,
             )?,
             log_bytes_appended_total: counter(registry, "storage_log_appended_bytes_total", "Bytes written to the Raft logs.")?,
             queues: Distribution::register(
                 registry,
                 (
                     "queue_messages",
-                    "Queues of persistent sessions and of shared subscriptions by the messages in them, in the shards that this node \
-                     leads, as they are now: not a sum over time.",
+                    "Current lengths of session and shared subscription queues in the shards that this node \
+                     leads. Not cumulative over time.",
                 ),
                 MESSAGES,
                 Some(("queue", &QUEUES)),
@@ -100,8 +94,7 @@ impl NodeMetrics {
                 registry,
                 (
                     "raft_failover_seconds",
-                    "How long Raft groups had no leader that this node could follow, from when the last one was heard; planned hand-overs \
-                     too.",
+                    "Time from the last contact with a Raft leader until this node had a new one, including planned transfers.",
                 ),
                 SECONDS,
                 None,
@@ -119,7 +112,7 @@ impl NodeMetrics {
             )?,
             link_queue_bytes: added(
                 registry,
-                IntGaugeVec::new(link("queue_bytes", "Bytes that wait to be written to another node."), links)?,
+                IntGaugeVec::new(link("queue_bytes", "Bytes waiting to be written to another node."), links)?,
             )?,
             link_connects_total: added(
                 registry,

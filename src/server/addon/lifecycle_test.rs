@@ -1,3 +1,5 @@
+//! Tests of the topics, payloads and triggers of lifecycle events.
+
 use std::sync::Arc;
 
 use super::super::fixture::{NOW_MS, all_off, all_on, facts, properties};

@@ -82,13 +82,13 @@ impl Admission {
             (Some(wait), Some(permit)) => {
                 metrics.connects_held_total.inc();
                 let listener = &self.listener;
-                crate::warn_limited!(OVER_RATE, listener, "connections wait for connect-overload-protection/connect-rate");
+                crate::warn_limited!(OVER_RATE, listener, "delaying connections above connect-overload-protection/connect-rate");
                 Admitted::Later(Delayed { wait, _permit: permit })
             }
             _ => {
                 metrics.connects_refused_total.inc();
                 let listener = &self.listener;
-                crate::warn_limited!(OVER_RATE, listener, "connections are closed for connect-overload-protection/connect-rate");
+                crate::warn_limited!(OVER_RATE, listener, "closing connections above connect-overload-protection/connect-rate");
                 Admitted::Never(Permit::take(&self.refusals, REFUSALS_MAX).map(|permit| Refusal { _permit: permit }))
             }
         }

@@ -137,7 +137,7 @@ fn apply_proxy_header(accepted: &mut Accepted, header: proxy::Header) {
 pub(super) async fn with_timeout<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     match actix_rt::time::timeout(limit, step).await {
         Ok(outcome) => outcome,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "took too long")),
+        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "timed out")),
     }
 }
 

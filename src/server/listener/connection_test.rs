@@ -1,3 +1,5 @@
+//! Tests of opening connections on each kind of listener.
+
 use std::future::poll_fn;
 use std::net::SocketAddr;
 

@@ -159,7 +159,7 @@ async fn accept(
             crate::warn_limited!(
                 NO_FILES,
                 limit = open_files::allowed(),
-                "new connections are closed: the node needs the rest of its open files; raise the hard limit (`ulimit -Hn`)"
+                "closing new connections: the remaining open files are reserved for the node; raise the hard limit (`ulimit -Hn`)"
             );
             return ready(());
         }
@@ -199,7 +199,7 @@ fn open(local: Rc<Local>, endpoint: Arc<Endpoint>, stream: TcpStream, peer: Sock
                 Some(failed) => {
                     local.node().metrics.own.tls_handshakes_failed_total.inc();
                     let (listener, address) = (&endpoint.listener.name, failed.peer.unwrap_or(peer));
-                    crate::warn_limited!(HANDSHAKE, %listener, %address, %error, "a client is refused");
+                    crate::warn_limited!(HANDSHAKE, %listener, %address, %error, "refused a client");
                 }
                 None => tracing::debug!(%peer, %error, "a connection ended before MQTT began"),
             },

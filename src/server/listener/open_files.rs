@@ -30,7 +30,8 @@ const NEEDED_BY_ARBITER: usize = 8;
 /// The open file limit is too low to run a node.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the process may have {allowed} open files; a node needs {needed} to start, and one more for each client: raise the hard limit (`ulimit -Hn`)"
+    "the open file limit is {allowed}, but a node needs {needed} to start and one more per client; raise the \
+     hard limit (`ulimit -Hn`)"
 )]
 pub struct TooFewFiles {
     allowed: usize,

@@ -61,7 +61,7 @@ where
     let listener = match TcpListener::from_std(socket) {
         Ok(listener) => listener,
         Err(error) => {
-            tracing::error!(%error, "a listening socket cannot be used");
+            tracing::error!(%error, "cannot register a listening socket");
             return;
         }
     };

@@ -29,7 +29,7 @@ impl FileStates {
             };
             let is_readable = match unseal(&key, &stored) {
                 Ok(value) if key.starts_with(RESERVED) || long_key::original(&key, value).is_some() => Ok(()),
-                Ok(_) => Err("its long key does not fit".to_owned()),
+                Ok(_) => Err("its long key does not match the stored digest".to_owned()),
                 Err(what) => Err(what),
             };
             match is_readable {

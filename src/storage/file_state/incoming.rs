@@ -113,7 +113,7 @@ impl Drop for FileIncoming {
         let deleted =
             self.shared.engine().and_then(|engine| self.shared.delete_all(&engine, &[std::mem::take(&mut self.obsolete)]));
         if let Err(error) = deleted {
-            tracing::debug!(group = self.group, %error, "an obsolete generation is left to the next start");
+            tracing::debug!(group = self.group, %error, "cannot delete an obsolete generation; the next start will retry");
         }
     }
 }

@@ -1,3 +1,5 @@
+//! Tests that damage on disk is detected and located.
+
 use super::*;
 
 /// Group 1 has 60 entries and a vote, group 2's state 60 records; in the journals.

@@ -1,3 +1,5 @@
+//! Tests of the Raft log store.
+
 use super::*;
 
 #[test]

@@ -1,3 +1,5 @@
+//! Tests of the state store.
+
 use super::*;
 
 #[test]

@@ -157,7 +157,7 @@ fn write_all(shared: &Shared, mut files: Files, lost_total: &IntCounter, clock: 
         if let Err(error) = files.append(taken.text.as_bytes()) {
             shared.pending.lock().lost += unreported + taken.lines;
             lost_total.inc_by(taken.lines);
-            crate::warn_limited!(CANNOT_WRITE, path = %files.path().display(), %error, "the event log cannot be written; its lines are lost");
+            crate::warn_limited!(CANNOT_WRITE, path = %files.path().display(), %error, "cannot write the event log; dropping its lines");
         }
         if taken.closed {
             return;

@@ -62,13 +62,13 @@ pub enum HeaderError {
     LineTooLong,
     #[error("a PROXY line is malformed")]
     Line,
-    #[error("a PROXY header has another version than 2, or an unknown command or address family")]
+    #[error("a PROXY header has an unknown version, command or address family")]
     Kind,
     #[error("a PROXY header is longer than {V2_BODY_LEN_MAX} bytes")]
     TooLong,
     #[error("a PROXY header ends inside its addresses or TLVs")]
     Truncated,
-    #[error("a PROXY header does not have the checksum it states")]
+    #[error("a PROXY header has a wrong checksum")]
     Checksum,
 }
 

@@ -1,3 +1,5 @@
+//! Tests of the PROXY header parser.
+
 use proptest::prelude::*;
 
 use super::*;

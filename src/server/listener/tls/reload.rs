@@ -78,10 +78,10 @@ pub async fn watch(listener: String, mut reloader: Reloader, current: Arc<Accept
             None => {}
             Some(Ok(config)) => {
                 current.replace(config);
-                tracing::info!(listener, "TLS files have changed; new handshakes are served with them");
+                tracing::info!(listener, "reloaded the TLS files for new handshakes");
             }
             Some(Err(error)) => {
-                tracing::error!(listener, %error, "changed TLS files cannot be used; those from before are served with");
+                tracing::error!(listener, %error, "cannot load the changed TLS files; keeping the previous ones");
             }
         }
     }

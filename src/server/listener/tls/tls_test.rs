@@ -1,3 +1,5 @@
+//! Tests of TLS handshakes, client certificates and reloading.
+
 use std::fs;
 
 use tempfile::TempDir;

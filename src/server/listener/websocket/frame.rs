@@ -32,21 +32,21 @@ pub(super) enum Control {
 /// A protocol violation that closes the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
-    #[error("a text frame carries no MQTT")]
+    #[error("a WebSocket text frame is not allowed for MQTT")]
     Text,
-    #[error("a WebSocket frame with reserved bits or an unknown opcode")]
+    #[error("a WebSocket frame has reserved bits set or an unknown opcode")]
     Reserved,
-    #[error("a WebSocket frame of a client that is not masked")]
+    #[error("a WebSocket frame from the client is not masked")]
     NotMasked,
-    #[error("a WebSocket control frame in fragments or longer than {CONTROL_LEN_MAX} bytes")]
+    #[error("a WebSocket control frame is fragmented or longer than {CONTROL_LEN_MAX} bytes")]
     BadControl,
-    #[error("a WebSocket fragment without its message, or a message inside another")]
+    #[error("a WebSocket continuation frame is unexpected or missing")]
     Fragmentation,
-    #[error("a WebSocket frame with an impossible length")]
+    #[error("a WebSocket frame has an invalid length")]
     Length,
-    #[error("a WebSocket close frame with half a status code, or one that may not be sent")]
+    #[error("a WebSocket close frame has a truncated or invalid status code")]
     CloseStatus,
-    #[error("a WebSocket close frame whose reason is not UTF-8")]
+    #[error("a WebSocket close frame has a reason that is not UTF-8")]
     CloseReason,
 }
 

@@ -1,3 +1,5 @@
+//! Tests of the WebSocket frame codec.
+
 use proptest::prelude::*;
 
 use super::*;

@@ -95,7 +95,7 @@ fn answer(request: &Request, mut response: Response, endpoint: &Endpoint) -> Res
         .filter(|name| !name.is_empty())
         .collect();
     if offered.is_empty() {
-        return Ok(response); // tolerated: old clients leave it out
+        return Ok(response); // Old clients send no subprotocol.
     }
     let chosen = offered.iter().find(|name| endpoint.subprotocols.iter().any(|known| known == *name));
     match chosen.and_then(|name| HeaderValue::from_str(name).ok()) {

@@ -1,3 +1,5 @@
+//! Tests of the WebSocket transport.
+
 use std::future::poll_fn;
 use std::time::Duration;
 
