@@ -1,52 +1,73 @@
-//! What the operating system says of this process, under the names every Prometheus client library
-//! uses. Linux only: elsewhere the series stay at 0.
+//! Process metrics under the standard names of the Prometheus client libraries.
+//!
+//! The values come from prometheus' `ProcessCollector`, which exists only on Linux. They are copied
+//! into gauges, so that the series exist on every platform (at 0) and keep their last value when
+//! `/proc` cannot be opened, for example at the open file limit.
 
-use prometheus::{IntGauge, Registry};
+use prometheus::{Gauge, Registry};
+#[cfg(target_os = "linux")]
+use prometheus::{core::Collector, process_collector::ProcessCollector};
 
-use super::system::bytes_of;
+use super::native_metrics::added;
+
+/// Name and help text of each exported metric.
+const METRICS: [(&str, &str); 2] = [
+    ("process_resident_memory_bytes", "Resident memory size in bytes."),
+    ("process_open_fds", "Number of open file descriptors."),
+];
 
 /// Memory and open files of the process.
 #[derive(Debug)]
 pub(super) struct ProcessMetrics {
-    resident_memory_bytes: IntGauge,
-    open_fds: IntGauge,
+    gauges: Vec<(&'static str, Gauge)>,
+    #[cfg(target_os = "linux")]
+    collector: ProcessCollector,
 }
 
 impl ProcessMetrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let gauge = |name, help| {
-            let gauge = IntGauge::new(name, help)?;
-            registry.register(Box::new(gauge.clone()))?;
-            Ok::<_, prometheus::Error>(gauge)
-        };
+        let register = |(name, help)| Ok((name, added(registry, Gauge::new(name, help)?)?));
         Ok(Self {
-            resident_memory_bytes: gauge("process_resident_memory_bytes", "Resident memory size in bytes.")?,
-            open_fds: gauge("process_open_fds", "Number of open file descriptors.")?,
+            gauges: METRICS.into_iter().map(register).collect::<Result<_, prometheus::Error>>()?,
+            #[cfg(target_os = "linux")]
+            collector: ProcessCollector::for_self(),
         })
     }
 
-    /// Reads `/proc/self`; what cannot be read keeps its last value.
+    /// Updates the gauges. A value that cannot be read is left unchanged.
     pub(super) fn sample(&self) {
-        if let Some(bytes) =
-            std::fs::read_to_string("/proc/self/status").ok().as_deref().and_then(|status| bytes_of(status, "VmRSS:"))
-        {
-            self.resident_memory_bytes.set(bytes);
-        }
-        if let Ok(entries) = std::fs::read_dir("/proc/self/fd") {
-            self.open_fds.set(i64::try_from(entries.count()).unwrap_or(i64::MAX));
+        #[cfg(target_os = "linux")]
+        let families = self.collector.collect();
+        #[cfg(not(target_os = "linux"))]
+        let families = Vec::<prometheus::proto::MetricFamily>::new();
+        for (name, gauge) in &self.gauges {
+            let family = families.iter().find(|family| family.name() == *name);
+            if let Some(metric) = family.and_then(|family| family.get_metric().first()) {
+                gauge.set(metric.get_gauge().get_value());
+            }
         }
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 
     #[test]
-    fn resident_memory_is_read_from_the_status_text() {
-        let resident_bytes = |status: &str| bytes_of(status, "VmRSS:");
-        assert_eq!(resident_bytes("Name:\tx\nVmRSS:\t    2048 kB\nThreads:\t1\n"), Some(2_097_152));
-        assert_eq!(resident_bytes("Name:\tx\n"), None);
-        assert_eq!(resident_bytes("VmRSS:\tmuch\n"), None);
+    fn resident_memory_and_open_files_are_read_from_proc() {
+        const TOUCHED_BYTES: u32 = 64 * 1024 * 1024;
+        let registry = Registry::new();
+        let metrics = ProcessMetrics::register(&registry).unwrap();
+        let _files: Vec<_> = (0..20).map(|_| tempfile::tempfile().unwrap()).collect();
+        let _memory = std::hint::black_box(vec![1_u8; TOUCHED_BYTES as usize]);
+        metrics.sample();
+
+        let families = registry.gather();
+        let names: Vec<_> = families.iter().map(|family| family.name()).collect();
+        assert_eq!(names, ["process_open_fds", "process_resident_memory_bytes"]);
+        let [open_fds, resident_bytes] = [0, 1].map(|index| families[index].get_metric()[0].get_gauge().get_value());
+        assert!(open_fds >= 20.0, "{open_fds}");
+        // The kernel's count is approximate. KiB or pages would be far below this bound.
+        assert!(resident_bytes >= f64::from(TOUCHED_BYTES / 2), "{resident_bytes}");
     }
 }

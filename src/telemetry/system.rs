@@ -1,14 +1,13 @@
-//! The machine that the node runs on, under HiveMQ's names, read when somebody looks. Linux only:
-//! elsewhere the series stay at 0.
-
-use std::fs;
+//! CPU and memory metrics of the host under HiveMQ's names, read at scrape time.
+//!
+//! They are read from `/proc` on Linux. On other platforms the series stay at 0.
 
 use parking_lot::Mutex;
 use prometheus::{Gauge, IntGauge, Registry};
 
 use super::naming::{self, Kind};
 
-/// Processors and memory of the machine, and the memory that the process uses by itself.
+/// CPU and memory of the host, and the process's anonymous memory in place of HiveMQ's JVM heap.
 #[derive(Debug)]
 pub(super) struct SystemMetrics {
     cpu_percent: Gauge,
@@ -16,15 +15,25 @@ pub(super) struct SystemMetrics {
     memory_available_bytes: IntGauge,
     heap_used_bytes: IntGauge,
     heap_max_bytes: IntGauge,
-    /// Of the look before.
-    processors: Mutex<Processors>,
+    last_cpu: Mutex<CpuTicks>,
 }
 
-/// Ticks since the machine started, of all processors.
+/// Clock ticks since boot, summed over all CPUs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Processors {
+struct CpuTicks {
     busy: u64,
     all: u64,
+}
+
+/// One sample of the operating system's values. Each is `None` if it could not be read.
+#[derive(Debug, Default)]
+struct Reading {
+    cpu: Option<CpuTicks>,
+    total_bytes: Option<u64>,
+    available_bytes: Option<u64>,
+    anonymous_bytes: Option<u64>,
+    /// The container's memory limit.
+    limit_bytes: Option<u64>,
 }
 
 impl SystemMetrics {
@@ -36,83 +45,120 @@ impl SystemMetrics {
             memory_available_bytes: gauge("system.os.global.memory.available")?,
             heap_used_bytes: gauge("jvm.memory.heap.used")?,
             heap_max_bytes: gauge("jvm.memory.heap.max")?,
-            processors: Mutex::default(),
+            last_cpu: Mutex::default(),
         })
     }
 
-    /// Reads `/proc`; what cannot be read keeps its last value.
+    /// Updates the gauges. A value that cannot be read is left unchanged.
     pub(super) fn sample(&self) {
-        if let Some(now) = read("/proc/stat").as_deref().and_then(processors) {
-            let before = std::mem::replace(&mut *self.processors.lock(), now);
+        #[cfg(target_os = "linux")]
+        self.update(&linux::read());
+        #[cfg(not(target_os = "linux"))]
+        self.update(&Reading::default());
+    }
+
+    fn update(&self, reading: &Reading) {
+        if let Some(now) = reading.cpu {
+            let before = std::mem::replace(&mut *self.last_cpu.lock(), now);
             if let Some(percent) = percent(before, now) {
                 self.cpu_percent.set(percent);
             }
         }
-        let memory = read("/proc/meminfo").unwrap_or_default();
-        let total = bytes_of(&memory, "MemTotal:");
-        if let Some(bytes) = total {
-            self.memory_total_bytes.set(bytes);
-        }
-        if let Some(bytes) = bytes_of(&memory, "MemAvailable:") {
-            self.memory_available_bytes.set(bytes);
-        }
-        if let Some(bytes) = read("/proc/self/status").as_deref().and_then(|status| bytes_of(status, "RssAnon:")) {
-            self.heap_used_bytes.set(bytes);
-        }
-        // A container's limit, where there is one below what the machine has.
-        let limit = read("/sys/fs/cgroup/memory.max").and_then(|limit| limit.trim().parse().ok());
-        if let Some(bytes) = limit.into_iter().chain(total).min() {
-            self.heap_max_bytes.set(bytes);
+        for (gauge, bytes) in [
+            (&self.memory_total_bytes, reading.total_bytes),
+            (&self.memory_available_bytes, reading.available_bytes),
+            (&self.heap_used_bytes, reading.anonymous_bytes),
+            (&self.heap_max_bytes, reading.limit_bytes.into_iter().chain(reading.total_bytes).min()),
+        ] {
+            if let Some(bytes) = bytes {
+                gauge.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+            }
         }
     }
 }
 
-fn read(path: &str) -> Option<String> {
-    fs::read_to_string(path).ok()
-}
-
-/// `NAME   12345 kB` of a text, in bytes.
-pub(super) fn bytes_of(text: &str, name: &str) -> Option<i64> {
-    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-    let kib: i64 = line.trim().strip_suffix(" kB")?.trim().parse().ok()?;
-    kib.checked_mul(1024)
-}
-
-/// The first line of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq, steal; the two
-/// that follow are in the first two already.
-fn processors(stat: &str) -> Option<Processors> {
-    let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
-    let ticks: Vec<u64> = line.split_whitespace().take(8).map_while(|number| number.parse().ok()).collect();
-    let all: u64 = ticks.iter().sum();
-    let idle: u64 = ticks.iter().skip(3).take(2).sum();
-    (ticks.len() >= 4).then_some(Processors { busy: all - idle, all })
-}
-
-/// Between two looks.
-#[expect(clippy::cast_precision_loss, reason = "ticks between two looks")]
-fn percent(before: Processors, now: Processors) -> Option<f64> {
+/// CPU usage between two samples.
+#[expect(clippy::cast_precision_loss, reason = "ticks between two samples")]
+fn percent(before: CpuTicks, now: CpuTicks) -> Option<f64> {
     let (busy, all) = (now.busy.checked_sub(before.busy)?, now.all.checked_sub(before.all)?);
     (all > 0).then(|| busy as f64 * 100.0 / all as f64)
+}
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use procfs::process::Process;
+    use procfs::{CpuTime, Current, CurrentSI, KernelStats, Meminfo};
+
+    use super::{CpuTicks, Reading};
+
+    pub(super) fn read() -> Reading {
+        let memory = Meminfo::current().ok();
+        let status = Process::myself().and_then(|process| process.status()).ok();
+        // The file holds `max` if there is no limit. procfs does not cover cgroup files.
+        let limit = std::fs::read_to_string("/sys/fs/cgroup/memory.max").ok();
+        Reading {
+            cpu: KernelStats::current().ok().map(|stats| cpu_ticks(&stats.total)),
+            total_bytes: memory.as_ref().map(|memory| memory.mem_total),
+            available_bytes: memory.and_then(|memory| memory.mem_available),
+            // procfs converts `Meminfo` to bytes, but leaves `Status` in KiB.
+            anonymous_bytes: status.and_then(|status| status.rssanon?.checked_mul(1024)),
+            limit_bytes: limit.and_then(|limit| limit.trim().parse().ok()),
+        }
+    }
+
+    /// Counts I/O wait as idle. Guest time is left out, because `user` and `nice` include it.
+    pub(super) fn cpu_ticks(time: &CpuTime) -> CpuTicks {
+        let optional: u64 = [time.irq, time.softirq, time.steal].into_iter().flatten().sum();
+        let busy = time.user + time.nice + time.system + optional;
+        CpuTicks { busy, all: busy + time.idle + time.iowait.unwrap_or(0) }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    #[cfg(target_os = "linux")]
     #[test]
-    fn processors_are_busy_with_all_but_idling_and_waiting() {
-        let before = processors("cpu  10 0 10 80 0 0 0 0 5 5\ncpu0 1 1 1 1\n").unwrap();
-        assert_eq!(before, Processors { busy: 20, all: 100 });
-        let now = processors("cpu  20 10 10 120 20 10 5 5 5 5\n").unwrap();
+    fn cpus_are_busy_unless_idle_or_waiting_for_io() {
+        use procfs::{FromReadSI, KernelStats};
+
+        let ticks = |cpu: &str| {
+            let stat = format!("{cpu}ctxt 1\nbtime 1\nprocesses 1\n");
+            let stats = KernelStats::from_read(stat.as_bytes(), procfs::current_system_info());
+            stats.ok().map(|stats| linux::cpu_ticks(&stats.total))
+        };
+        let before = ticks("cpu  10 0 10 80 0 0 0 0 5 5\ncpu0 1 1 1 1\n").unwrap();
+        assert_eq!(before, CpuTicks { busy: 20, all: 100 });
+        let now = ticks("cpu  20 10 10 120 20 10 5 5 5 5\n").unwrap();
         assert_eq!(percent(before, now).map(|percent| percent.to_string()), Some("40".to_owned()));
         assert_eq!((percent(now, now), percent(now, before)), (None, None));
-        assert_eq!(processors("cpu  1 2\n"), None);
+        assert_eq!(ticks("cpu  1 2\n"), None);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn memory_is_read_from_proc_in_bytes() {
+        const TOUCHED_BYTES: u64 = 64 * 1024 * 1024;
+        let _memory = std::hint::black_box(vec![1_u8; TOUCHED_BYTES as usize]);
+        let reading = linux::read();
+        let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap();
+        let total_kib: u64 = meminfo.split_whitespace().skip_while(|word| *word != "MemTotal:").nth(1).unwrap().parse().unwrap();
+        let total = total_kib * 1024;
+        assert_eq!(reading.total_bytes, Some(total));
+        assert!((total_kib..=total).contains(&reading.available_bytes.unwrap()), "{reading:?}");
+        assert!((TOUCHED_BYTES / 2..total).contains(&reading.anonymous_bytes.unwrap()), "{reading:?}");
+        assert!(reading.cpu.is_some());
     }
 
     #[test]
-    fn memory_is_read_from_the_texts_of_proc() {
-        let text = "MemTotal:        2048 kB\nMemAvailable:   1 kB\nHugePages_Total:       0\n";
-        assert_eq!((bytes_of(text, "MemTotal:"), bytes_of(text, "MemAvailable:")), (Some(2_097_152), Some(1024)));
-        assert_eq!((bytes_of(text, "HugePages_Total:"), bytes_of(text, "RssAnon:")), (None, None));
+    fn the_heap_limit_is_the_lower_of_container_and_host_and_survives_a_failed_read() {
+        let metrics = SystemMetrics::register(&Registry::new()).unwrap();
+        for (limit_bytes, total_bytes, expected) in
+            [(None, Some(100), 100), (Some(40), Some(100), 40), (None, None, 40), (Some(400), Some(100), 100)]
+        {
+            metrics.update(&Reading { limit_bytes, total_bytes, ..Reading::default() });
+            assert_eq!(metrics.heap_max_bytes.get(), expected);
+        }
     }
 }

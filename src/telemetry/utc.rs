@@ -1,5 +1,7 @@
 //! Formats Unix times as UTC dates.
 
+use time::UtcDateTime;
+
 /// A UTC date and time, to the second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Utc {
@@ -12,20 +14,18 @@ pub struct Utc {
 }
 
 impl Utc {
-    /// Seconds since the epoch.
+    /// Converts seconds since the Unix epoch. Times after the year 9999 saturate.
     pub fn of(seconds: u64) -> Self {
-        let (days, second) = (seconds / 86_400, seconds % 86_400);
-        // Years that begin in March, in eras of 400 (Howard Hinnant, "chrono-Compatible Low-Level
-        // Date Algorithms").
-        let shifted = days + 719_468;
-        let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-        let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let month_from_march = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-        let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-        let year = year_of_era + era * 400 + u64::from(month <= 2);
-        Self { year, month, day, hour: second / 3600, minute: second / 60 % 60, second: second % 60 }
+        let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
+        let time = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
+        Self {
+            year: time.year().unsigned_abs().into(),
+            month: u8::from(time.month()).into(),
+            day: time.day().into(),
+            hour: time.hour().into(),
+            minute: time.minute().into(),
+            second: time.second().into(),
+        }
     }
 
     /// `yyyyMMdd-hh-mm-ss`.
@@ -54,6 +54,7 @@ mod tests {
             (951_868_800, "20000301-00-00-00", "2000-03-01 00:00:00"),
             (1_700_000_000, "20231114-22-13-20", "2023-11-14 22:13:20"),
             (4_107_542_400, "21000301-00-00-00", "2100-03-01 00:00:00"),
+            (u64::MAX, "99991231-23-59-59", "9999-12-31 23:59:59"),
         ];
         for (seconds, file_name, log) in table {
             let utc = Utc::of(seconds);
