@@ -1,5 +1,7 @@
 //! Fuzzes the decoders of stored data: record envelopes, engine journals and state records.
 
+#![allow(clippy::expect_used, reason = "fuzz targets are test code")]
+
 use bytes::Bytes;
 
 use super::journal_check::{Proof, proof_within};

@@ -1,5 +1,7 @@
 //! Fuzzes the frame decoder with arbitrarily split input.
 
+#![allow(clippy::panic, clippy::cast_possible_truncation, reason = "fuzz targets are test code")]
+
 use super::frame::{self, BINARY, CLOSE, Control, Decoder, FrameError, PING, PONG};
 use troupemq_core::draw::Draw;
 
