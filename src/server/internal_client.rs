@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::actor::Node;
+use crate::actor::context::ServerContext;
 use crate::actor::publish::{self, Published, Stored};
 use crate::mqtt::Message;
 use crate::signal::Signal;
@@ -11,11 +11,11 @@ use crate::signal::Signal;
 /// Publishes on behalf of the process.
 #[derive(Clone)]
 pub struct InternalClient {
-    node: Arc<Node>,
+    node: Arc<ServerContext>,
 }
 
 impl InternalClient {
-    pub fn new(node: Arc<Node>) -> Self {
+    pub fn new(node: Arc<ServerContext>) -> Self {
         Self { node }
     }
 
@@ -38,7 +38,7 @@ impl InternalClient {
     }
 
     /// Whether any client of the cluster can hear topics that begin with `$`.
-    pub fn is_heard(&self) -> bool {
+    pub fn has_subscribers(&self) -> bool {
         self.node.routing.has_dollar_filters()
     }
 

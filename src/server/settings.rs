@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::actor::{NodeSettings, Prevented, RetainedLimits, prevented};
+use crate::actor::context::NodeSettings;
+use crate::actor::context::prevented::{self, Prevented};
+use crate::actor::context::state::RetainedLimits;
 use crate::config::Settings;
 use crate::config::settings as config;
 use crate::mqtt::QoS;

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::hub::Local;
-use super::node::Node;
+use crate::actor::context::ServerContext;
+use crate::actor::worker::hub::Local;
 use crate::addon::AddonSettings;
 use crate::addon::supervisor::AddonRenderer;
 use crate::mqtt::{Message, Origin, QoS};
@@ -16,7 +16,7 @@ pub(super) fn local() -> Rc<Local> {
     let metrics = Arc::new(Metrics::new().unwrap());
     let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
     let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)));
-    Local::new(Arc::new(Node::new(crate::settings::node(&settings), metrics, renderer)), 0)
+    Local::new(Arc::new(ServerContext::new(crate::settings::node(&settings), metrics, renderer)), 0)
 }
 
 pub(super) fn message(bytes: usize) -> Arc<Message> {

@@ -1,46 +1,27 @@
-//! Thin actix actors around the pure cores, and what they share on a node.
+//! The actix actors around the pure cores, and the state they share on a node.
 //!
-//! One arbiter a core. A connection lives on one arbiter for life: its Client and its Queue are there, and a Hub hands them what other
-//! arbiters and nodes send. An actor's items wait in an [`inbox::Inbox`] with bounds of our own; actix carries only the wake-up.
+//! There is one arbiter per core. A connection stays on one arbiter, which runs its client actor
+//! and its queue actor. The arbiter's hub passes them messages from other arbiters and nodes.
+//!
+//! The folders are layers, and each imports only from earlier ones: `mailbox`, `flow`, `auth`,
+//! `context`, `publish`, `worker`, `shared`, `client`, `control`.
 
+pub mod auth;
 pub mod client;
-pub mod clock;
-pub mod congestion;
-pub mod credits;
-pub mod declared;
-pub mod detours;
-mod ebb;
-pub mod endings;
-pub mod essential;
-mod fetch;
+mod compat;
+pub mod context;
+pub mod control;
 #[cfg(test)]
 mod fixture;
-pub mod gate;
-pub mod guard;
-pub mod holding;
-pub mod hooks;
-pub mod hub;
-pub mod inbox;
-pub mod loop_lag;
-pub mod node;
-pub mod outbox_taker;
-pub mod overload;
-pub mod parting;
-mod passage;
-pub mod prevented;
+pub mod flow;
+pub mod mailbox;
 pub mod publish;
-pub mod queue;
-pub mod render;
-pub mod retained;
-pub mod retaining;
-pub mod settle;
-pub mod shared_subscription;
-pub mod signal_bus;
-pub mod throttle;
-pub mod timers;
-pub mod transport;
+pub mod shared;
+pub mod worker;
 
-pub use node::{Node, NodeSettings};
-pub use prevented::Prevented;
-pub use retaining::RetainedLimits;
-pub use transport::Transport;
+#[doc(hidden)]
+pub use compat::*;
+pub use context::prevented::Prevented;
+pub use context::state::RetainedLimits;
+pub use context::{NodeSettings, ServerContext};
+pub use mailbox::transport::Transport;

@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
-use super::Client;
 use crate::mqtt::{Delivery, QoS, Source};
 use crate::replica::command::QueueStep;
 use crate::signal::DropReason;
+
+use super::Client;
 
 /// QoS 0 messages that may be put onto sockets which are not writable, of all connections of the node (spec/hivemq.md 2.4), as long as no more
 /// bytes wait for one than may wait in its queue.

@@ -10,6 +10,10 @@ use std::time::Duration;
 
 use actix::Context;
 
+use crate::actor::mailbox::clock;
+use crate::actor::mailbox::messages::{Grant, Identity};
+use crate::actor::publish::{self, Published, retained_limits};
+use crate::actor::shared;
 use crate::cluster::{Lane, SubmitError};
 use crate::mqtt::{Delivery, QoS, ReasonCode, Source, SubscriptionIds};
 use crate::replica::command::{QueueStep, SubscriptionRecord, TakeOver, WillRecord};
@@ -19,12 +23,9 @@ use crate::session::{AckOutcome, Effect, End, Registered, Registration, Subscrip
 use crate::signal::{ConnectionFacts, DropReason, Initiator, Receiver, TlsNames};
 use crate::telemetry::RateLimited;
 
-use super::super::endings::{Claim, NotRegistered, Registering};
-use super::super::hub::Grant;
-use super::super::publish::{self, Published};
-use super::super::retained::{self, Retained};
-use super::super::{clock, endings, retaining, settle, shared_subscription};
-use super::{Client, Identity, recheck, spare};
+use super::deregister::{self, Claim, NotRegistered, Registering};
+use super::retained::{self, Retained};
+use super::{Client, buffers, reauthorize, takeover};
 
 /// What is done with an answer.
 type Continuation = Box<dyn FnOnce(&mut Client, &mut Context<Client>)>;
@@ -61,11 +62,11 @@ impl Client {
     pub(super) fn run_gathering(&mut self, ctx: &mut Context<Self>) {
         loop {
             while !self.effects.is_empty() {
-                let mut running = std::mem::replace(&mut self.effects, spare::effects());
+                let mut running = std::mem::replace(&mut self.effects, buffers::effects());
                 for effect in running.drain(..) {
                     self.run(effect, ctx);
                 }
-                spare::give_back_effects(running);
+                buffers::give_back_effects(running);
             }
             self.deliver_held();
             if self.effects.is_empty() {
@@ -79,7 +80,7 @@ impl Client {
         if let Some(rare) = self.rare.existing() {
             for done in std::mem::take(&mut rare.shared_done).chunk_by(|(one, _), (next, _)| one == next) {
                 let [(group, _), ..] = done else { continue };
-                shared_subscription::report(self.local.node(), group, done.iter().map(|(_, seq)| *seq).collect());
+                shared::report(self.local.node(), group, done.iter().map(|(_, seq)| *seq).collect());
             }
         }
         self.submit_steps(ctx);
@@ -171,7 +172,7 @@ impl Client {
         let window = registration.send_window;
         let (clean_start, expiry_s) = (registration.clean_start, registration.session_expiry_interval_s);
         let command = Arc::new(self.connect_command(registration, &identity));
-        let (connected, minority) = (settle::connect(Arc::clone(&node), identity.shard, command, window), cluster.minority());
+        let (connected, minority) = (takeover::connect(Arc::clone(&node), identity.shard, command, window), cluster.minority());
         let (withdrawn_from, shard, connection) = (cluster.clone(), identity.shard, self.connection);
         let submitted = async move {
             tokio::select! {
@@ -192,9 +193,9 @@ impl Client {
             if !claim.session_present() {
                 return Ok((claim, Vec::new()));
             }
-            let forbidden = recheck::look(&node, &owner, &principal);
+            let forbidden = reauthorize::look(&node, &owner, &principal);
             // Unclaimed, the registration is undone.
-            let withdrawn = recheck::withdraw(node, owner, connection, forbidden).await;
+            let withdrawn = reauthorize::withdraw(node, owner, connection, forbidden).await;
             Ok((claim, withdrawn.map_err(|_| NotRegistered::Refused(ReasonCode::ServerBusy))?))
         };
         self.identity = Some(identity);
@@ -329,7 +330,8 @@ impl Client {
             return;
         }
         let bytes = message.payload.len();
-        let told = self.identity.as_ref().is_some_and(|identity| retaining::can_be_told(identity.facts.protocol, message.qos));
+        let told =
+            self.identity.as_ref().is_some_and(|identity| retained_limits::can_reject(identity.facts.protocol, message.qos));
         let lane = &*self.lane.get_or_insert_with(|| {
             let lane = Arc::new(Lane::default());
             if let Some(waker) = &self.waker {
@@ -410,7 +412,7 @@ impl Client {
         ctx: &mut Context<Self>,
     ) {
         let codes: Vec<ReasonCode> = subscriptions.iter().map(|s| granted(s.options.qos)).collect();
-        let Retained { own, mut replicated } = retained::look(&self.local, identity, subscriptions, existed);
+        let Retained { own, mut replicated } = retained::find(&self.local, identity, subscriptions, existed);
         let Some(first) = replicated.next_window() else {
             self.machine.handle_subscribed(ticket, &codes, self.now, &mut self.effects);
             self.run_effects(ctx);
@@ -503,7 +505,7 @@ impl Client {
                 if let Some(rare) = self.rare.existing() {
                     rare.shared.retain(|(known, at)| at != seq || known != group);
                 }
-                shared_subscription::lose(self.local.node(), group.clone(), *seq, step, self.connection);
+                shared::discard(self.local.node(), group.clone(), *seq, step, self.connection);
             }
         }
     }
@@ -603,7 +605,7 @@ impl Client {
             session_expiry_interval_s: end.session_expiry_interval_s,
             sent_seq: self.sent_seq,
         };
-        endings::propose(Arc::clone(self.local.node()), identity, command, self.connection);
+        deregister::propose(Arc::clone(self.local.node()), identity, command, self.connection);
     }
 }
 

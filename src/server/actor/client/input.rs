@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use actix::Context;
 
-use super::{Client, TURN_PACKETS_MAX, Unsent, effects};
-use crate::mqtt::codec;
-use crate::mqtt::{Packet, ReasonCode};
+use crate::mqtt::{Packet, ReasonCode, codec};
 use crate::telemetry::RateLimited;
+
+use super::{Client, TURN_PACKETS_MAX, Unsent, effects};
 
 static NO_ROOM: RateLimited = RateLimited::new(Duration::from_secs(10));
 

@@ -5,13 +5,15 @@ use std::sync::{Arc, LazyLock};
 use actix::Context;
 use bytestring::ByteString;
 
-use super::Client;
-use crate::actor::gate::{Outcome, Reply, tell_refused};
+use crate::actor::auth::{Outcome, Reply, log_refusal};
+use crate::actor::mailbox::transport::PeerCertificate;
 use crate::auth::{CertificateNames, Principal, Refusal, Request, Verdict};
 use crate::mqtt::{Packet, ReasonCode, topic_name};
 use crate::session::{Effect, Evidence, Stage};
 use crate::telemetry::event_log::{Event, Who};
 use crate::telemetry::own::LoginFailure;
+
+use super::Client;
 
 /// Everybody, on a node without authenticators.
 static ANYBODY: LazyLock<Arc<Principal>> = LazyLock::new(Arc::default);
@@ -40,7 +42,7 @@ impl Client {
         if evidence.stage == Stage::Connect && self.is_kept_out(&evidence.client_id) {
             return;
         }
-        let Some(gate) = self.local.node().gate().cloned() else {
+        let Some(gate) = self.local.node().auth_service().cloned() else {
             // [MQTT-4.12.0-1]
             let verdict = match evidence.method {
                 Some(_) => Verdict::Refuse(Refusal::METHOD),
@@ -74,14 +76,14 @@ impl Client {
     fn is_kept_out(&mut self, client_id: &str) -> bool {
         let node = self.local.node();
         let address = self.accepted.peer_ip.map(|ip| ip.to_canonical().to_string());
-        let Some(reason) = node.guard.keeps_out(client_id, address.as_deref()) else { return false };
+        let Some(reason) = node.guard.ban_reason(client_id, address.as_deref()) else { return false };
         node.metrics.own.login_failed(LoginFailure::Banned);
         self.machine.disconnect(ReasonCode::Banned, &reason, true, self.now, &mut self.effects);
         true
     }
 
     fn request(&self, evidence: Evidence) -> Request {
-        let names = |certificate: &crate::actor::transport::PeerCertificate| CertificateNames {
+        let names = |certificate: &PeerCertificate| CertificateNames {
             common_name: certificate.common_name.clone(),
             subject_alternative_name: certificate.subject_alternative_names.as_ref().and_then(|names| names.first().cloned()),
         };
@@ -125,8 +127,8 @@ impl Client {
     pub(super) fn claim_of(&self, packet: &Packet) -> Option<Claim> {
         match packet {
             Packet::Connect(connect) if connect.will.as_ref().is_some_and(|will| topic_name::is_reserved(&will.topic)) => {
-                let gate = self.local.node().gate();
-                let told = |name: &&ByteString| gate.is_none_or(|gate| gate.may_be_told(name));
+                let gate = self.local.node().auth_service();
+                let told = |name: &&ByteString| gate.is_none_or(|gate| gate.may_log_user_name(name));
                 Some(Claim::ReservedWill(connect.client_id.clone(), connect.username.as_ref().filter(told).cloned()))
             }
             Packet::Auth(_) => Some(Claim::Method),
@@ -181,7 +183,7 @@ impl Client {
         if node.events.is_on() {
             node.events.tell(&Event::LoginFailed { who: Who { client_id: Some(client_id), ip }, user_name, reason });
         }
-        tell_refused(ip, client_id, user_name, reason);
+        log_refusal(ip, client_id, user_name, reason);
     }
 
     fn judge(&mut self, verdict: Verdict) {

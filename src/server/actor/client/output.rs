@@ -2,9 +2,10 @@
 
 use std::task::{Context as TaskContext, Poll};
 
-use super::super::queue::QueueItem;
-use super::Client;
+use crate::actor::worker::queue::QueueItem;
 use crate::mqtt::{Packet, ProtocolVersion};
+
+use super::Client;
 
 /// Unsent bytes above which a socket counts as not writable, and below which it is writable again (spec/hivemq.md 2.4).
 pub(super) const HIGH_WATER_BYTES: usize = 65_536;

@@ -1,0 +1,152 @@
+//! No turn of a client ends with something to do and nobody to wake it.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::io;
+use std::task::{Context as TaskContext, Poll};
+use std::time::Duration;
+
+use actix::Actor;
+
+use crate::actor::fixture::local;
+use crate::actor::mailbox::transport::ListenerName;
+
+use super::*;
+
+/// A socket on which nothing comes, and nothing goes. It tells when it is read.
+struct Silent(Option<oneshot::Sender<()>>);
+
+impl Transport for Silent {
+    fn poll_read(&mut self, _: &mut TaskContext<'_>, _: &mut [u8]) -> Poll<io::Result<usize>> {
+        let _ = self.0.take().map(|read| read.send(()));
+        Poll::Pending
+    }
+
+    fn poll_write(&mut self, _: &mut TaskContext<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
+        Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()))
+    }
+
+    fn poll_flush(&mut self, _: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(&mut self, _: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+fn accepted() -> Accepted {
+    let listener = Arc::new(ListenerName { name: "tcp".into(), kind: "TCP Listener" });
+    Accepted { peer_ip: None, peer_port: 0, local: None, listener_port: 1883, listener, secure: false, certificate: None }
+}
+
+/// An answer that comes while the turn is under way, after its reading: the answer to a CONNECT does where this thread was held up. The client was
+/// not read in that turn and so nothing of its socket wakes it.
+#[test]
+fn a_client_that_may_be_read_again_at_the_end_of_its_turn_has_another() {
+    let read = actix_rt::System::new().block_on(async {
+        let (told, read) = oneshot::channel();
+        let mut client = Client::new(&local(), Box::new(Silent(Some(told))), accepted());
+        // Questions are looked at when a turn begins, and when it ends.
+        client.storing_bytes = STORING_BYTES_MAX + 1;
+        let mut looks = 0;
+        let answer = poll_fn(move |_| {
+            looks += 1;
+            if looks < 2 { Poll::Pending } else { Poll::Ready(()) }
+        });
+        client.defer(answer, |(), client, _| client.storing_bytes = 0);
+        client.start();
+        tokio::time::timeout(Duration::from_secs(10), read).await
+    });
+    assert_eq!(read, Ok(Ok(())));
+}
+
+/// A client that takes nothing is not read, and the write that fails may be the first sign that it has said DISCONNECT.
+#[test]
+fn a_client_is_read_once_more_when_a_write_has_failed() {
+    let read = actix_rt::System::new().block_on(async {
+        let (told, read) = oneshot::channel();
+        let mut client = Client::new(&local(), Box::new(Silent(Some(told))), accepted());
+        client.write(&Packet::Pingresp);
+        client.set_writable(false);
+        client.start();
+        tokio::time::timeout(Duration::from_secs(10), read).await
+    });
+    assert_eq!(read, Ok(Ok(())));
+}
+
+/// A socket whose peer closes when it is told; it counts itself as it is closed.
+struct Leaving {
+    peer: Rc<Peer>,
+    /// Whether the reactor knows of the end before it is read.
+    is_told: bool,
+    closed: Rc<Cell<usize>>,
+}
+
+#[derive(Default)]
+struct Peer {
+    has_closed: Cell<bool>,
+    reader: Cell<Option<Waker>>,
+}
+
+impl Transport for Leaving {
+    fn poll_read(&mut self, cx: &mut TaskContext<'_>, _: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.peer.reader.set(Some(cx.waker().clone()));
+        if self.peer.has_closed.get() { Poll::Ready(Ok(0)) } else { Poll::Pending }
+    }
+
+    fn is_closed_by_peer(&self) -> bool {
+        self.is_told && self.peer.has_closed.get()
+    }
+
+    fn poll_write(&mut self, _: &mut TaskContext<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Poll::Ready(Ok(bytes.len()))
+    }
+
+    fn poll_flush(&mut self, _: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(&mut self, _: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Drop for Leaving {
+    fn drop(&mut self) {
+        self.closed.update(|closed| closed + 1);
+    }
+}
+
+#[test]
+fn a_task_that_is_woken_behind_a_thousand_ends_waits_for_few_of_them_and_all_end() {
+    const FLEET: usize = 1_000;
+    let fleet_goes = async |is_told| {
+        let (local, closed) = (local(), Rc::new(Cell::new(0)));
+        let peers: Vec<Rc<Peer>> = (0..FLEET).map(|_| Rc::default()).collect();
+        for peer in &peers {
+            let socket = Leaving { peer: Rc::clone(peer), is_told, closed: Rc::clone(&closed) };
+            Client::start_for(Rc::clone(&local), Box::new(socket), accepted());
+        }
+        let closed_by_its_turn = || {
+            let closed = Rc::clone(&closed);
+            actix_rt::spawn(async move { closed.get() })
+        };
+        assert_eq!(closed_by_its_turn().await.unwrap(), 0);
+        for peer in &peers {
+            peer.has_closed.set(true);
+            peer.reader.take().unwrap().wake();
+        }
+        let before = closed_by_its_turn().await.unwrap();
+        assert!(before < FLEET / 10, "{before}");
+        let mut passes = 0;
+        while closed_by_its_turn().await.unwrap() < FLEET {
+            passes += 1;
+            assert!(passes < FLEET, "{} have ended", closed.get());
+        }
+        assert_eq!(local.node().connections.load(Ordering::Relaxed), 0);
+    };
+    for is_told in [true, false] {
+        actix_rt::System::new().block_on(fleet_goes(is_told));
+    }
+}

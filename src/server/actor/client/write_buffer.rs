@@ -1,0 +1,152 @@
+//! The bytes that a connection has yet to write.
+//!
+//! Small packets are encoded into one buffer. A large payload is not copied: all its receivers refer to the same bytes, and each writes them
+//! behind a header of its own with one `writev`.
+
+use std::collections::VecDeque;
+use std::io::IoSlice;
+
+use bytes::{Buf, Bytes, BytesMut};
+use smallvec::SmallVec;
+
+use crate::mqtt::{Packet, ProtocolVersion, codec};
+
+use super::buffers;
+
+/// A smaller payload is copied sooner than referred to.
+const SHARED_BYTES_MIN: usize = 4096;
+/// Pieces in one write: as many as there can be before a socket counts as not writable.
+const SLICES_MAX: usize = 32;
+
+/// Takes no memory while it is empty.
+#[derive(Debug, Default)]
+pub(super) struct Unsent {
+    /// What comes before `last`; `None` where no shared payload waits.
+    pieces: Option<Box<Pieces>>,
+    last: BytesMut,
+}
+
+#[derive(Debug, Default)]
+struct Pieces {
+    list: VecDeque<Bytes>,
+    bytes: usize,
+}
+
+impl Unsent {
+    pub(super) fn len(&self) -> usize {
+        self.pieces.as_ref().map_or(0, |pieces| pieces.bytes) + self.last.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Appends a packet; `may_share` says whether the transport writes several pieces as well as one.
+    pub(super) fn push(&mut self, packet: &Packet, version: ProtocolVersion, may_share: impl FnOnce() -> bool) {
+        if self.last.capacity() == 0 {
+            self.last = buffers::output();
+        }
+        match packet {
+            Packet::Publish(publish) if publish.payload.len() >= SHARED_BYTES_MIN && may_share() => {
+                if codec::encode_publish_header(publish, version, &mut self.last) {
+                    let pieces = self.pieces.get_or_insert_default();
+                    pieces.bytes += self.last.len() + publish.payload.len();
+                    pieces.list.extend([self.last.split().freeze(), publish.payload.clone()]);
+                }
+            }
+            _ => codec::encode(packet, version, &mut self.last),
+        }
+    }
+
+    /// All of it, where it is in one piece.
+    pub(super) fn whole(&self) -> Option<&[u8]> {
+        self.pieces.is_none().then_some(&self.last)
+    }
+
+    /// The first pieces, in order.
+    pub(super) fn slices(&self) -> SmallVec<[IoSlice<'_>; SLICES_MAX]> {
+        let pieces = self.pieces.iter().flat_map(|pieces| &pieces.list).map(|piece| &**piece);
+        pieces.chain([&*self.last]).take(SLICES_MAX).map(IoSlice::new).collect()
+    }
+
+    /// So many bytes were written.
+    pub(super) fn advance(&mut self, mut count: usize) {
+        if let Some(pieces) = &mut self.pieces {
+            pieces.bytes = pieces.bytes.saturating_sub(count);
+            while let Some(written) = pieces.list.pop_front_if(|piece| piece.len() <= count) {
+                count -= written.len();
+            }
+            if let Some(begun) = pieces.list.front_mut() {
+                return begun.advance(count);
+            }
+            self.pieces = None;
+        }
+        if count < self.last.len() {
+            self.last.advance(count);
+        } else {
+            buffers::give_back_output(std::mem::take(&mut self.last));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::mqtt::QoS;
+    use crate::mqtt::packet::{Publish, PublishProperties};
+
+    fn publish(payload: Bytes) -> Packet {
+        let (qos, properties) = (QoS::AtMostOnce, PublishProperties::default());
+        Packet::Publish(Box::new(Publish {
+            dup: false,
+            qos,
+            retain: false,
+            topic: "t".into(),
+            packet_id: None,
+            properties,
+            payload,
+        }))
+    }
+
+    /// A socket that takes `max` bytes.
+    fn write(unsent: &mut Unsent, max: usize, socket: &mut Vec<u8>) {
+        let before = socket.len();
+        socket.extend(unsent.slices().iter().flat_map(|slice| slice.iter()).take(max));
+        unsent.advance(socket.len() - before);
+    }
+
+    #[test]
+    fn a_large_payload_is_not_copied_unless_the_transport_needs_it_in_one_piece() {
+        let payload = Bytes::from(vec![7; SHARED_BYTES_MIN]);
+        for may_share in [true, false] {
+            let mut unsent = Unsent::default();
+            unsent.push(&publish(payload.clone()), ProtocolVersion::V5, || may_share);
+            assert_eq!(unsent.slices().iter().any(|slice| slice.as_ptr() == payload.as_ptr()), may_share);
+            assert_eq!(unsent.whole().is_none(), may_share);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(48))]
+
+        #[test]
+        fn the_socket_gets_the_packets_however_little_it_takes_at_a_time(
+            steps in prop::collection::vec((0..2 * SHARED_BYTES_MIN, prop_oneof![0..12_usize, 0..3 * SHARED_BYTES_MIN]), 1..60),
+        ) {
+            let (mut unsent, mut expected, mut socket) = (Unsent::default(), BytesMut::new(), Vec::new());
+            for (size, taken) in steps {
+                let packet = publish((0..=250).cycle().take(size).collect());
+                codec::encode(&packet, ProtocolVersion::V5, &mut expected);
+                unsent.push(&packet, ProtocolVersion::V5, || true);
+                write(&mut unsent, taken, &mut socket);
+                prop_assert_eq!(unsent.len(), expected.len() - socket.len());
+            }
+            while !unsent.is_empty() {
+                write(&mut unsent, usize::MAX, &mut socket);
+            }
+            prop_assert!(socket == expected && unsent.pieces.is_none() && unsent.last.capacity() == 0);
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! State that `ServerContext` holds for the layers above it: the dispatchers of shared
+//! subscriptions, pending takeover flushes, and reservations for retained messages.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use ahash::AHashMap;
+use bytestring::ByteString;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::actor::mailbox::messages::{GroupItem, GroupMailbox};
+use crate::mqtt::GroupId;
+
+use super::ServerContext;
+
+/// Reads of all queues of the node at a time.
+pub(crate) const FETCHES_MAX: usize = 4;
+
+/// The actors of this node, by group.
+#[derive(Default)]
+pub struct Groups {
+    pub(crate) actors: Mutex<AHashMap<GroupId, GroupMailbox>>,
+}
+
+impl Groups {
+    pub fn get(&self, group: &GroupId) -> Option<GroupMailbox> {
+        self.actors.lock().get(group).cloned()
+    }
+
+    pub fn remove(&self, group: &GroupId) {
+        if let Some(mail) = self.actors.lock().remove(group) {
+            mail.post(GroupItem::Stop);
+        }
+    }
+
+    pub fn notify_all(&self) {
+        for mail in self.actors.lock().values() {
+            mail.post(GroupItem::Look);
+        }
+    }
+
+    pub fn notify(&self, groups: &[GroupId]) {
+        for group in groups {
+            if let Some(mail) = self.get(group) {
+                mail.post(GroupItem::Look);
+            }
+        }
+    }
+
+    /// Shared subscriptions of a client, as far as this node has actors at all.
+    pub fn of_client(&self, node: &ServerContext, client: &ByteString) -> Vec<GroupId> {
+        if self.actors.lock().is_empty() {
+            return Vec::new();
+        }
+        node.routing
+            .subscriptions_of(client)
+            .into_iter()
+            .filter_map(|(filter, _, _)| filter.share.map(|share| GroupId { share, filter: filter.filter }))
+            .collect()
+    }
+
+    pub fn member_changed(&self, node: &ServerContext, client: &ByteString) {
+        let groups = self.of_client(node, client);
+        self.notify(&groups);
+    }
+}
+
+/// Questions to other nodes at a time; more CONNECTs go on without.
+const ASKED_MAX: usize = 10_000;
+
+/// Questions to other nodes that are not answered.
+#[derive(Debug, Default)]
+pub struct PendingTakeovers {
+    next: AtomicU64,
+    waiting: Mutex<HashMap<u64, oneshot::Sender<()>>>,
+}
+
+impl PendingTakeovers {
+    pub(crate) fn add(&self) -> Option<(u64, oneshot::Receiver<()>)> {
+        let (sender, receiver) = oneshot::channel();
+        let mut waiting = self.waiting.lock();
+        if waiting.len() >= ASKED_MAX {
+            return None;
+        }
+        let ticket = self.next.fetch_add(1, Ordering::Relaxed);
+        waiting.insert(ticket, sender);
+        Some((ticket, receiver))
+    }
+
+    /// The other node answered, or nobody waits any more.
+    pub fn remove(&self, ticket: u64) {
+        self.waiting.lock().remove(&ticket);
+    }
+}
+
+/// Limits of the whole cluster.
+#[derive(Debug, Clone, Copy)]
+pub struct RetainedLimits {
+    pub messages_max: u64,
+    /// As `Message::size_bytes` counts them.
+    pub bytes_max: u64,
+}
+
+/// What this node has on its way to the shards.
+#[derive(Debug, Default, Clone)]
+pub struct RetainedReservations(Arc<Counts>);
+
+impl RetainedReservations {
+    /// The reserved message count and bytes.
+    pub(crate) fn reserved(&self) -> (usize, usize) {
+        (self.0.messages.load(Ordering::Acquire), self.0.bytes.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn reserve(&self, messages: usize, bytes: usize) -> Reserved {
+        self.0.messages.fetch_add(messages, Ordering::AcqRel);
+        self.0.bytes.fetch_add(bytes, Ordering::AcqRel);
+        Reserved { counts: Arc::clone(&self.0), messages, bytes }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    messages: AtomicUsize,
+    bytes: AtomicUsize,
+}
+
+/// Room for a message on its way; dropped when that is retained, or will not be.
+#[derive(Debug)]
+pub struct Reserved {
+    counts: Arc<Counts>,
+    messages: usize,
+    bytes: usize,
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.counts.messages.fetch_sub(self.messages, Ordering::AcqRel);
+        self.counts.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+    }
+}

@@ -1,0 +1,5 @@
+//! Node-wide control: reactions to cluster events, drain, and the overload level.
+
+pub mod cluster_events;
+pub mod drain;
+pub mod overload;

@@ -1,0 +1,95 @@
+//! How much the node has to do, as HiveMQ tells it: a level from 0 to 9 (spec/hivemq.md 9.10).
+//!
+//! Each resource that can be short has a limit. The level is the number of whole ninths of its limit that the most used one uses, so 9 means that
+//! something is at its limit: clients are not read, commands are refused, or messages are dropped. It rises at once, and falls to what it was at
+//! most meanwhile when it has been lower for [`FALL_MS`].
+//!
+//! | Resource | Limit |
+//! | --- | --- |
+//! | items waiting for one arbiter | 20,000; then clients are not read |
+//! | commands waiting for one shard, or their bytes | those of `cluster::submit`; then they are refused |
+//! | events that outboxes hold | 200,000; then clients are not read |
+//! | signals waiting for the add-ons | 100,000, or 64 MiB; then clients are not read |
+//! | memory for QoS 0 messages | `restrictions/max-qos-0-memory`; then they are dropped |
+//! | memory for incomplete packets | `restrictions/max-incomplete-packet-memory`; then connections are closed |
+//! | lag of an arbiter's event loop | 1 s in the mean of the last second |
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::actor::context::{PRESSED_ITEMS, ServerContext, UNTAKEN_EVENTS_MAX};
+use crate::actor::flow::credits;
+use crate::actor::flow::load::{Meter, Overload, Resource, measure};
+use crate::actor::mailbox::clock;
+use crate::actor::mailbox::messages::HubMailbox;
+use crate::cluster::PeerMessage;
+
+/// Between two looks, as HiveMQ has it.
+const LOOK: Duration = Duration::from_millis(100);
+/// Between words to other nodes, while there is something to say.
+const TELL_MS: u64 = 1_000;
+/// The mean lag of an event loop at which the level is 9.
+const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// Measures until it is aborted.
+pub async fn run(node: Arc<ServerContext>) {
+    let (mut work, mut told) = (Meter::default(), (0, 0));
+    loop {
+        actix_rt::time::sleep(LOOK).await;
+        let now = clock::now();
+        node.metrics.tick(now.mono_ms);
+        let shares = shares(&node, now.mono_ms);
+        let of_work: Vec<_> = shares.iter().copied().filter(|(resource, _)| resource.is_work()).collect();
+        work.step(measure(&of_work), now.mono_ms, now.wall_ms);
+        tell_peers(&node, work.shown.level, now.mono_ms, &mut told);
+        let credits = node.load.credits.update(work.shown.level, now.mono_ms);
+        let (gauges, of) = (&node.metrics.hivemq, |count: u64| i64::try_from(count).unwrap_or(i64::MAX));
+        gauges.credits_per_tick.set(i64::from(credits.per_tick));
+        gauges.credits_clients.set(of(credits.clients));
+        gauges.credits_average.set(of(credits.left));
+        let measured = measure(&shares);
+        let before = node.load.overload().level;
+        if node.load.meter.lock().step(measured, now.mono_ms, now.wall_ms) {
+            let Overload { level, cause, .. } = node.load.overload();
+            let cause = cause.map_or("", Resource::name);
+            if level > before {
+                tracing::warn!(level, before, cause, "the overload level rises");
+            } else {
+                tracing::info!(level, before, cause, "the overload level falls");
+            }
+        }
+    }
+}
+
+/// Tells the other nodes of a level at which clients have credits: at once where it changes, and again while it lasts.
+fn tell_peers(node: &ServerContext, level: u8, mono_ms: u64, (told, told_ms): &mut (u8, u64)) {
+    let level = if level >= credits::LEVEL_MIN { level } else { 0 };
+    let is_old = level > 0 && mono_ms.saturating_sub(*told_ms) >= TELL_MS;
+    if level == *told && !is_old {
+        return;
+    }
+    (*told, *told_ms) = (level, mono_ms);
+    let Some(cluster) = node.cluster() else { return };
+    for peer in cluster.peers() {
+        // One that does not get it hears it again, or goes by its own.
+        let _ = cluster.send(peer, PeerMessage::Load { level });
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "shares of limits far below 2^53")]
+fn shares(node: &ServerContext, mono_ms: u64) -> [(Resource, f64); 7] {
+    let share = |used: usize, max: usize| used as f64 / max.max(1) as f64;
+    let arbiter = node.hubs().iter().map(HubMailbox::pending).max().unwrap_or(0);
+    let cluster = node.cluster();
+    let qos0 = node.qos0_bytes.load(Ordering::Relaxed);
+    [
+        (Resource::Arbiter, share(arbiter, PRESSED_ITEMS)),
+        (Resource::Commands, cluster.map_or(0.0, crate::cluster::Cluster::backlog)),
+        (Resource::Events, share(cluster.map_or(0, crate::cluster::Cluster::untaken_events), UNTAKEN_EVENTS_MAX)),
+        (Resource::Signals, node.signals.fullness()),
+        (Resource::Qos0Memory, share(qos0, node.settings.qos0_total_bytes_max)),
+        (Resource::IncompletePackets, share(node.incomplete.used(), node.settings.incomplete_bytes_max)),
+        (Resource::EventLoop, node.load.lags.worst(mono_ms).as_secs_f64() / LAG_MAX.as_secs_f64()),
+    ]
+}

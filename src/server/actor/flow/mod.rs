@@ -1,0 +1,8 @@
+//! Backpressure: congestion, credits, bandwidth throttling, event-loop lag and the read budget.
+
+pub mod congestion;
+pub mod credits;
+pub mod load;
+pub mod loop_lag;
+pub mod read_budget;
+pub mod throttle;

@@ -1,0 +1,285 @@
+//! Items for an actor: a queue under a short lock, and one wake-up of the actor's task however many items wait.
+//!
+//! actix's own mailbox would take an envelope of the heap and two more passes for each wake-up, and its bound would count wake-ups, of which there
+//! is one at most. An inbox refuses nothing; its sources are held back instead (`Node::is_pressed`, `congestion`, a connection's window,
+//! `signal_bus`). While an actor works on what it took, the next batch gathers here: that is where fan-out gets its batches from.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicIsize, Ordering};
+use std::task::{Context as TaskContext, Poll, Waker};
+
+use actix::fut::ActorFuture;
+use actix::{Actor, AsyncContext, Context};
+use parking_lot::Mutex;
+
+/// Items waiting for one actor. There are as many as connections: a word more, and each takes the allocator's next size.
+#[derive(Debug)]
+pub struct Inbox<T> {
+    waiting: Mutex<Waiting<T>>,
+}
+
+#[derive(Debug)]
+struct Waiting<T> {
+    items: Vec<T>,
+    /// Wakes the actor; `None` until its first turn, in which it looks anyway.
+    task: Option<Waker>,
+}
+
+impl<T> Default for Inbox<T> {
+    fn default() -> Self {
+        Self { waiting: Mutex::new(Waiting { items: Vec::new(), task: None }) }
+    }
+}
+
+impl<T> Inbox<T> {
+    /// Adds an item, and wakes the actor where it is the first: who is woken takes all there is. Tells how many wait.
+    fn push(&self, item: T) -> usize {
+        let (task, count) = {
+            let mut waiting = self.waiting.lock();
+            let Waiting { items, task } = &mut *waiting;
+            if items.capacity() == 0 {
+                // Most connections never have more waiting than this one, and there are many of them.
+                items.reserve_exact(1);
+            }
+            items.push(item);
+            (task.as_ref().filter(|_| items.len() == 1).cloned(), items.len())
+        };
+        if let Some(task) = task {
+            task.wake();
+        }
+        count
+    }
+
+    /// Who is woken from now on. Called in the actor's turn before it looks whether something is there.
+    pub fn register(&self, task: &Waker) {
+        self.waiting.lock().task = Some(task.clone());
+    }
+
+    /// Moves all items into `into`, in order. The next push wakes the actor again.
+    pub fn take(&self, into: &mut Vec<T>) {
+        let items = &mut self.waiting.lock().items;
+        if into.is_empty() {
+            std::mem::swap(items, into);
+        } else {
+            into.append(items);
+        }
+        if items.capacity() > 4096 {
+            items.shrink_to(64);
+        }
+    }
+
+    /// Items waiting.
+    pub fn len(&self) -> usize {
+        self.waiting.lock().items.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+/// Posts items to an actor from any thread.
+#[derive(Debug)]
+pub struct Mailbox<T> {
+    inbox: Arc<Inbox<T>>,
+}
+
+impl<T> Clone for Mailbox<T> {
+    fn clone(&self) -> Self {
+        Self { inbox: Arc::clone(&self.inbox) }
+    }
+}
+
+impl<T> Mailbox<T> {
+    pub fn new(inbox: Arc<Inbox<T>>) -> Self {
+        Self { inbox }
+    }
+
+    /// Adds an item and wakes the actor. An actor that is gone loses its items with its inbox.
+    pub fn post(&self, item: T) {
+        self.inbox.push(item);
+    }
+
+    pub fn len(&self) -> usize {
+        self.inbox.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.inbox.is_empty()
+    }
+}
+
+/// Whether too much waits in any of several inboxes. Every client asks that in every turn: a look into each inbox would take as many locks as
+/// there are cores, each of them last held on another. This is written only when an inbox passes the limit, and when it is emptied after that.
+#[derive(Debug)]
+pub struct InboxPressure {
+    items_max: usize,
+    /// Below zero for a moment where an inbox is emptied before who filled it has said so.
+    crowded: AtomicIsize,
+}
+
+impl InboxPressure {
+    pub fn new(items_max: usize) -> Self {
+        Self { items_max, crowded: AtomicIsize::new(0) }
+    }
+
+    /// In place of `Mail::post`, for all items of that inbox.
+    pub fn post<T>(&self, mail: &Mailbox<T>, item: T) {
+        if mail.inbox.push(item) == self.items_max + 1 {
+            self.crowded.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// In place of `Inbox::take`.
+    pub fn take<T>(&self, inbox: &Inbox<T>, into: &mut Vec<T>) {
+        let before = into.len();
+        inbox.take(into);
+        if into.len() - before > self.items_max {
+            self.crowded.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    pub fn is_any(&self) -> bool {
+        self.crowded.load(Ordering::Relaxed) > 0
+    }
+}
+
+/// An actor that is told things through an inbox.
+pub trait InboxHandler: Actor<Context = Context<Self>> + Unpin {
+    type Item: 'static;
+
+    fn inbox(&self) -> &Arc<Inbox<Self::Item>>;
+
+    /// Takes what is in the inbox.
+    fn on_mail(&mut self, ctx: &mut Context<Self>);
+}
+
+/// From now on the actor is told when something is in its inbox; called once, as it starts.
+pub fn watch_inbox<A: InboxHandler>(ctx: &mut Context<A>) {
+    ctx.spawn(Attending { task: None });
+}
+
+/// Looks into the inbox whenever the actor's task is woken, for as long as the actor lives.
+struct Attending {
+    task: Option<Waker>,
+}
+
+impl<A: InboxHandler> ActorFuture<A> for Attending {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, actor: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
+        if self.task.as_ref().is_none_or(|task| !task.will_wake(cx.waker())) {
+            self.task = Some(cx.waker().clone());
+            actor.inbox().register(cx.waker());
+        }
+        if !actor.inbox().is_empty() {
+            actor.on_mail(ctx);
+        }
+        Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicU32;
+    use std::task::Wake;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Task {
+        woken: AtomicU32,
+    }
+
+    impl Wake for Task {
+        fn wake(self: Arc<Self>) {
+            self.woken.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn an_actor_is_woken_once_for_all_that_came_since_it_looked() {
+        let (mail, task) = (Mailbox::new(Arc::new(Inbox::default())), Arc::new(Task::default()));
+        let woken = || task.woken.load(Ordering::Relaxed);
+        mail.post(0);
+        mail.inbox.register(&Arc::clone(&task).into());
+        assert_eq!((mail.len(), woken()), (1, 0), "in its first turn it looks without being woken");
+        let mut taken = Vec::new();
+        mail.inbox.take(&mut taken);
+        for item in 1..=3 {
+            mail.post(item);
+        }
+        assert_eq!((mail.len(), woken()), (3, 1));
+        mail.inbox.take(&mut taken);
+        assert!(mail.is_empty());
+        mail.post(4);
+        mail.inbox.take(&mut taken);
+        assert_eq!((taken, woken()), (vec![0, 1, 2, 3, 4], 2));
+    }
+
+    #[test]
+    fn inboxes_are_crowded_from_the_first_item_too_many_until_each_of_them_is_emptied() {
+        let crowding = InboxPressure::new(2);
+        let [one, other] = [(); 2].map(|()| Mailbox::new(Arc::new(Inbox::default())));
+        let post = |mail: &Mailbox<()>, count: usize| {
+            (0..count).for_each(|_| crowding.post(mail, ()));
+            crowding.is_any()
+        };
+        let take = |mail: &Mailbox<()>| {
+            crowding.take(&mail.inbox, &mut vec![(); 5]);
+            crowding.is_any()
+        };
+        assert_eq!([post(&one, 2), post(&other, 2), take(&one)], [false; 3]);
+        assert_eq!([post(&other, 1), post(&one, 9), take(&other), take(&other)], [true; 4]);
+        assert_eq!([take(&one), post(&one, 2), post(&one, 1)], [false, false, true]);
+    }
+
+    /// Adds what it is told; ends at 0.
+    struct Sum {
+        inbox: Arc<Inbox<u32>>,
+        sum: u32,
+        done: Option<tokio::sync::oneshot::Sender<u32>>,
+    }
+
+    impl Actor for Sum {
+        type Context = Context<Self>;
+
+        fn started(&mut self, ctx: &mut Self::Context) {
+            watch_inbox(ctx);
+        }
+    }
+
+    impl InboxHandler for Sum {
+        type Item = u32;
+
+        fn inbox(&self) -> &Arc<Inbox<u32>> {
+            &self.inbox
+        }
+
+        fn on_mail(&mut self, _: &mut Self::Context) {
+            let mut batch = Vec::new();
+            self.inbox.take(&mut batch);
+            self.sum += batch.iter().sum::<u32>();
+            if batch.contains(&0) {
+                let _ = self.done.take().map(|done| done.send(self.sum));
+            }
+        }
+    }
+
+    #[test]
+    fn nothing_posted_from_another_thread_waits_for_good() {
+        const ITEMS: u32 = 50_000;
+        let inbox = Arc::new(Inbox::default());
+        let mail = Mailbox::new(Arc::clone(&inbox));
+        let sum = actix_rt::System::new().block_on(async move {
+            let (done, answer) = tokio::sync::oneshot::channel();
+            Sum { inbox, sum: 0, done: Some(done) }.start();
+            let posting = std::thread::spawn(move || (0..=ITEMS).rev().for_each(|item| mail.post(item)));
+            let sum = answer.await;
+            posting.join().unwrap();
+            sum
+        });
+        assert_eq!(sum, Ok(ITEMS * (ITEMS + 1) / 2));
+    }
+}

@@ -1,0 +1,7 @@
+//! Inboxes, the message types of all actors, and the clock and transport interfaces.
+
+pub mod clock;
+pub mod critical;
+pub mod inbox;
+pub mod messages;
+pub mod transport;

@@ -1,0 +1,9 @@
+//! The parts that run on each arbiter: its hub, the queues of its connections, and its timers.
+
+pub(crate) mod close_pacer;
+mod fast_path;
+pub(crate) mod fetch;
+pub mod hub;
+pub mod paused_reads;
+pub mod queue;
+pub mod timers;
