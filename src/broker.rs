@@ -1,8 +1,8 @@
-//! The composition root: builds every part in order and hands out handles; the only file that knows all rooms.
+//! The composition root: starts all parts of a node in order and connects them.
 
 mod admin;
 mod authentication;
-mod census;
+mod session_stats;
 mod health;
 mod sample;
 pub(crate) mod settings;
@@ -38,11 +38,11 @@ use crate::replica::ShardId;
 use crate::storage::{Mode, ShardCount, Storage, StorageError};
 use crate::telemetry::{Metrics, MetricsError};
 
-/// An arbiter index fits into the lowest byte of a connection's number.
+/// An arbiter index must fit into the lowest byte of a connection number.
 const ARBITERS_MAX: usize = 64;
 const POLL: Duration = Duration::from_millis(20);
 
-/// Why the broker does not start; the operator's to mend.
+/// Why the broker failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum BrokerError {
     #[error("{0}")]
@@ -59,12 +59,12 @@ pub enum BrokerError {
     OpenFiles(#[from] TooFewFiles),
     #[error("cannot start threads: {0}")]
     Runtime(#[source] std::io::Error),
-    #[error("a part of the broker stopped while it started")]
+    #[error("a broker component stopped during startup")]
     Stopped,
 }
 
 thread_local! {
-    /// What the actors of this arbiter share.
+    /// State shared by the actors of this arbiter.
     static LOCAL: RefCell<Option<Rc<Local>>> = const { RefCell::new(None) };
 }
 
@@ -83,23 +83,23 @@ pub struct Broker {
     http: Vec<HttpHandle>,
     health: Arc<health::NodeHealth>,
     shutdown: settings::Shutdown,
-    /// `None` where its socket cannot be opened.
+    /// `None` if the socket could not be opened.
     admin: Option<AdminHandle>,
-    /// Whether the node left its cluster for good.
+    /// Whether the node has left its cluster permanently.
     left: tokio::sync::watch::Receiver<bool>,
-    /// Looks whether the credentials have changed.
+    /// Reloads the credentials when they change.
     credentials: Option<actix_rt::task::JoinHandle<()>>,
-    /// Looks whether the keys of tokens have changed.
+    /// Reloads the JWT keys when they change.
     keys: Option<actix_rt::task::JoinHandle<()>>,
-    /// Looks after declared shared subscriptions.
+    /// Maintains the declared shared subscriptions.
     declared: actix_rt::task::JoinHandle<()>,
-    /// Measures how much the node has to do.
+    /// Measures the overload level.
     overload: actix_rt::task::JoinHandle<()>,
 }
 
 impl Broker {
-    /// Starts everything. Listeners are bound when it returns, and refuse clients until the node is ready. To be called inside an
-    /// actix `System`.
+    /// Starts the node. On return the listeners are bound, but they refuse clients until the node
+    /// is ready. Must be called inside an actix `System`.
     pub async fn start(settings: &Settings, data: &Path) -> Result<Self, BrokerError> {
         let files = Shares::of_this_process(arbiter_count(), settings.http.len())?;
         let storage = Arc::new(open_storage(settings, data)?);
@@ -127,7 +127,7 @@ impl Broker {
         let starting = Cluster::start(settings::cluster(settings, shards), Arc::clone(&storage), Arc::clone(&hooks));
         let cluster = runtime.spawn(starting).await??;
         node.connect_cluster(cluster.clone());
-        // What the shards told before the node knew its cluster.
+        // Repeat the leadership events that fired before the cluster handle was connected.
         for shard in (0..cluster.shards()).map(ShardId) {
             hooks.leadership(shard, cluster.leads(shard));
         }
@@ -179,12 +179,12 @@ impl Broker {
         }
     }
 
-    /// The MQTT listeners as they are bound.
+    /// The bound MQTT listeners.
     pub fn listeners(&self) -> &[Bound] {
         &self.listeners
     }
 
-    /// The HTTP listeners as they are bound.
+    /// The bound HTTP listeners.
     pub fn http(&self) -> &[HttpHandle] {
         &self.http
     }
@@ -193,7 +193,8 @@ impl Broker {
         &self.cluster
     }
 
-    /// Resolves when the node has left its cluster for good, as an operator wanted: the process is to end.
+    /// Resolves when the node has left its cluster on an operator's request. The process should
+    /// then exit.
     pub async fn left(&self) {
         let mut left = self.left.clone();
         if left.wait_for(|left| *left).await.is_err() {
@@ -201,28 +202,28 @@ impl Broker {
         }
     }
 
-    /// Why the broker cannot go on, if so: the disk failed.
+    /// The fatal error that requires the broker to stop, such as a disk failure.
     pub fn failure(&self) -> Option<String> {
-        let poisoned = || self.storage.stats().poisoned.then(|| "the data directory cannot be written any more".to_owned());
+        let poisoned = || self.storage.stats().poisoned.then(|| "the data directory is no longer writable".to_owned());
         self.cluster.failure().or_else(poisoned)
     }
 }
 
-/// A node without its socket serves clients as well as any: it is said, and it runs on.
+/// Opens the admin socket. A failure is only logged, because the node can serve clients without it.
 async fn open_admin(
     runtime: &ClusterRuntime,
     data: PathBuf,
     handler: Arc<admin::NodeAdmin>,
 ) -> Result<Option<AdminHandle>, BrokerError> {
     let opened = runtime.spawn(async move {
-        // With persistence in memory nothing else makes it.
+        // With in-memory persistence, the directory may not exist yet.
         std::fs::create_dir_all(&data)?;
         crate::admin::serve(&data, handler)
     });
     Ok(match opened.await? {
         Ok(handle) => Some(handle),
         Err(error) => {
-            tracing::warn!(%error, "no admin socket in the data directory: `troupemq cluster` cannot reach this node");
+            tracing::warn!(%error, "cannot open the admin socket in the data directory; `troupemq cluster` cannot reach this node");
             None
         }
     })
@@ -241,11 +242,11 @@ fn arbiter_count() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).clamp(1, ARBITERS_MAX)
 }
 
-/// Consensus and storage run beside the arbiters, so that a busy client never delays a heartbeat.
+/// A separate runtime for consensus and storage, so that a busy client never delays a heartbeat.
 struct ClusterRuntime(Option<tokio::runtime::Runtime>);
 
 impl ClusterRuntime {
-    /// Runs a future there; the handle resolves wherever it is awaited.
+    /// Runs a future on this runtime. The result can be awaited on any runtime.
     fn spawn<F>(&self, future: F) -> impl Future<Output = Result<F::Output, BrokerError>> + use<F>
     where
         F: Future + Send + 'static,
@@ -280,7 +281,7 @@ fn cluster_runtime() -> Result<ClusterRuntime, BrokerError> {
     Ok(ClusterRuntime(Some(runtime)))
 }
 
-/// How late timers are on each arbiter, and on the threads of the cluster, which are one to whoever waits for them.
+/// Measures event-loop lag on each arbiter, and on the cluster runtime as a whole.
 fn watch_loops(node: &Node, arbiters: &[ArbiterHandle], runtime: &ClusterRuntime) {
     for (number, arbiter) in arbiters.iter().enumerate() {
         arbiter.spawn(node.load.lags.watch(&number.to_string(), &node.metrics));
@@ -312,7 +313,7 @@ async fn start_takers(node: &Arc<Node>, arbiters: &[ArbiterHandle], shards: u16)
     Ok(takers)
 }
 
-/// Runs a function on an arbiter and brings back what it made.
+/// Runs a function on an arbiter and returns its result.
 async fn on_arbiter<T: Send + 'static>(
     arbiters: &[ArbiterHandle],
     number: usize,
@@ -324,7 +325,7 @@ async fn on_arbiter<T: Send + 'static>(
     receiver.await.map_err(|_| BrokerError::Stopped)
 }
 
-/// The address a person on this machine would type.
+/// Replaces an unspecified IP address with loopback, so that a local client can connect to it.
 pub fn reachable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(std::net::Ipv4Addr::LOCALHOST),

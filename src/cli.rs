@@ -1,4 +1,4 @@
-//! The command line: arguments, and the commands that are not the broker itself.
+//! The command line: argument definitions, and all commands except `start`.
 
 pub mod bench;
 pub mod cluster;
@@ -22,12 +22,13 @@ use crate::auth::password;
 use crate::auth::scram::Mechanism;
 use crate::config::{self, ConfigErrors, Diagnostic};
 
-/// Exit status when the configuration or the command line is refused.
+/// Exit status for an invalid configuration or command line.
 pub const EXIT_CONFIG: u8 = 2;
 
 /// A clustered MQTT broker.
 ///
-/// Speaks MQTT 3.1, 3.1.1 and 5.0 and reads HiveMQ's config.xml. One program for one node and for a cluster.
+/// Supports MQTT 3.1, 3.1.1 and 5.0 and reads HiveMQ's config.xml. The same program runs a single
+/// node or a cluster member.
 #[derive(Debug, Clone, PartialEq, Eq, Parser)]
 #[command(name = "troupemq", version, after_long_help = EXAMPLES, subcommand_required = true, arg_required_else_help = true)]
 pub struct Cli {
@@ -37,27 +38,27 @@ pub struct Cli {
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum Command {
-    /// Start a node; it runs until SIGINT (Ctrl-C) or SIGTERM
+    /// Start a node and run until SIGINT (Ctrl-C) or SIGTERM
     #[command(after_long_help = START_EXAMPLES)]
     Start(StartArgs),
-    /// Look at the data of a node that is stopped, or give it up for its peers to fill the node again
+    /// Check or recover the data directory of a stopped node
     #[command(subcommand)]
     Storage(storage::StorageCommand),
-    /// Ask or tell a node that runs on this machine about its cluster
+    /// Inspect or manage the cluster through a local node
     Cluster(cluster::ClusterArgs),
-    /// Show whom a node that runs on this machine keeps out, and let them in again
+    /// List or remove client bans on the local node
     Ban(node::BanArgs),
     /// Show the fullest queues
     Queues(node::QueuesArgs),
-    /// Ask a node by HTTP whether it is ready for clients, or runs at all: for health checks of containers
+    /// Check a node's readiness or liveness over HTTP, for container health checks
     Health(health::HealthArgs),
-    /// Work with configuration files
+    /// Check a configuration file or print the configuration reference
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Work with the passwords of clients
+    /// Hash client passwords
     #[command(subcommand)]
     Password(PasswordCommand),
-    /// Put an MQTT server under load, any server, and judge what it makes of it
+    /// Load-test any MQTT broker and verify its deliveries
     Bench(Box<bench::BenchArgs>),
     /// Print the version
     Version,
@@ -65,51 +66,54 @@ pub enum Command {
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct StartArgs {
-    /// The config.xml to run with
+    /// Path of config.xml
     ///
-    /// Without it, one node starts that this machine alone can reach: MQTT on 127.0.0.1:1883, WebSocket on 127.0.0.1:8000/mqtt, metrics
-    /// and health on 127.0.0.1:8080, all add-on topics on.
+    /// Without it, a single node starts on the loopback interface: MQTT on 127.0.0.1:1883,
+    /// WebSocket on 127.0.0.1:8000/mqtt, and metrics and health on 127.0.0.1:8080. All add-on
+    /// topics are enabled.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// Where sessions, queued messages and the replication log are kept
+    /// Directory for sessions, queued messages and the replication log
     ///
-    /// Made if it does not exist. Each node needs a directory of its own.
+    /// It is created if it does not exist. Each node needs its own directory.
     #[arg(long, value_name = "DIR", default_value = "./data")]
     pub data: PathBuf,
 
-    /// What to log: a level, or a filter by module
+    /// Log level, or a per-module filter
     ///
-    /// A level is one of error, warn, info, debug, trace and off. A filter names modules with levels, separated by commas, such as
-    /// info,troupemq::cluster=debug.
+    /// The levels are error, warn, info, debug, trace and off. A filter is a comma-separated list
+    /// of modules and levels, such as info,troupemq::cluster=debug.
     #[arg(long, value_name = "LEVEL", default_value = "info", value_parser = log_filter)]
     pub log: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum ConfigCommand {
-    /// Check a config.xml and print the settings it gives
+    /// Check a config.xml and print the effective settings
     ///
-    /// Errors and warnings go to standard error, each with file, line and element. The exit status is 0 when a node would start with the
-    /// file, warnings or not, and 2 when it would not. Placeholders such as ${NAME} take their values from the environment, as in a start.
+    /// Errors and warnings go to standard error, each with its file, line and element. The exit
+    /// status is 0 if a node would start with the file, even with warnings, and 2 otherwise.
+    /// Placeholders such as ${NAME} take their values from the environment, as they do at startup.
     #[command(after_long_help = CHECK_EXAMPLES)]
     Check {
         /// The config.xml to check
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Print a reference of all that can be configured, as Markdown
+    /// Print the configuration reference as Markdown
     ///
-    /// Elements of config.xml and of the files beside it, variables of the environment and the command line, each with type, range, default and
-    /// meaning: what docs/configuration.md says, of this version.
+    /// Lists the elements of config.xml and related files, the environment variables and the
+    /// command line, each with its type, range, default and meaning. This is docs/configuration.md
+    /// for this version.
     Reference,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum PasswordCommand {
-    /// Print what credentials.xml keeps of a password
+    /// Print a password hash for credentials.xml
     ///
-    /// Reads the password from standard input up to the end of the line, and asks for it where that is a terminal. The password itself is
+    /// Reads one line from standard input, and prompts for it on a terminal. The password itself is
     /// neither printed nor stored.
     #[command(after_long_help = HASH_EXAMPLES)]
     Hash(HashArgs),
@@ -117,57 +121,57 @@ pub enum PasswordCommand {
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct HashArgs {
-    /// Print what <scram-sha-256> holds, for clients that log in by the authentication method SCRAM-SHA-256
+    /// Print the value for <scram-sha-256>, for clients that authenticate with SCRAM-SHA-256
     #[arg(long)]
     pub scram_sha_256: bool,
 
-    /// Print what <scram-sha-512> holds, for clients that log in by the authentication method SCRAM-SHA-512
+    /// Print the value for <scram-sha-512>, for clients that authenticate with SCRAM-SHA-512
     #[arg(long, conflicts_with = "scram_sha_256")]
     pub scram_sha_512: bool,
 
-    /// How often the password is hashed: more keep longer against whom has stolen the file
+    /// Hash iterations; higher values slow down cracking of a stolen file
     ///
-    /// A <password> is hashed so often at each login, by the broker: 10,000 take some milliseconds of a core. SCRAM costs the client that time,
-    /// not the broker; 4,096 is the least its specification allows.
+    /// For a <password>, the broker repeats them at every login, and 10,000 take a few milliseconds
+    /// of CPU time. With SCRAM the client does that work instead. SCRAM requires at least 4,096.
     #[arg(long, value_name = "NUMBER", default_value_t = ITERATIONS, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub iterations: u32,
 }
 
-/// HiveMQ's tool has 100, which is no more than a nuisance to whom has stolen the file.
+/// HiveMQ's tool defaults to 100, which barely slows down cracking of a stolen file.
 const ITERATIONS: u32 = 10_000;
 /// RFC 7677 section 4.
 const SCRAM_ITERATIONS_MIN: u32 = 4096;
-/// Letters and digits of a salt (spec/hivemq.md 7.3), and bytes of SCRAM's.
+/// Length of a password salt in alphanumeric characters, and of a SCRAM salt in bytes.
 const SALT_LEN: usize = 32;
 const SCRAM_SALT_LEN: usize = 16;
 
 const HASH_EXAMPLES: &str = "\
 Examples:
   troupemq password hash
-      Asks for a password and prints it for <password>
+      Prompt for a password and print its hash for <password>
   troupemq password hash < password.txt
   printf %s \"$PASSWORD\" | troupemq password hash --scram-sha-256
 
-What is printed goes into extensions/hivemq-file-rbac-extension/conf/credentials.xml:
+Put the output into extensions/hivemq-file-rbac-extension/conf/credentials.xml:
   <user><name>ann</name><password>PRINTED</password><roles><id>devices</id></roles></user>
   <user><name>bob</name><scram-sha-256>PRINTED</scram-sha-256><roles><id>devices</id></roles></user>
 
-Exit status: 0 done, 1 failed, 2 the command line is wrong.";
+Exit status: 0 success, 1 failure, 2 usage error.";
 
 const EXAMPLES: &str = "\
 Examples:
   troupemq start
-      One node on this machine, data in ./data
+      Start a single local node with its data in ./data
   troupemq start --config config/cluster/node1.xml --data data-cluster/node1
-      The first of three nodes
+      Start the first of three nodes
   troupemq config check config.xml
-      Check a file before a start
+      Check a configuration file
   troupemq cluster status --data data-cluster/node1
-      How the first node sees the cluster
+      Show the cluster as the first node sees it
   troupemq bench pubsub --pairs 100 --qos 1
-      How many messages a second the server on this machine takes
+      Measure the message rate of the local broker
 
-Exit status: 0 done, 1 failed, 2 the configuration or the command line is wrong.";
+Exit status: 0 success, 1 failure, 2 configuration or usage error.";
 
 const START_EXAMPLES: &str = "\
 Examples:
@@ -176,7 +180,7 @@ Examples:
   troupemq start --log debug
   troupemq start --log warn,troupemq::cluster=debug
 
-Three nodes on this machine, each in a terminal of its own:
+Three nodes on this machine, each in its own terminal:
   troupemq start --config config/cluster/node1.xml --data data-cluster/node1
   troupemq start --config config/cluster/node2.xml --data data-cluster/node2
   troupemq start --config config/cluster/node3.xml --data data-cluster/node3";
@@ -186,17 +190,19 @@ Examples:
   troupemq config check config.xml
   NODE_ADDR=10.0.0.1 troupemq config check config.xml";
 
-/// Reads the arguments of the process. After `--help`, `--version` or an error it prints and exits, an error with status 2.
+/// Parses the process arguments. For `--help`, `--version` or a usage error, prints a message and
+/// exits. A usage error has exit status 2.
 pub fn parse() -> Cli {
     Cli::parse()
 }
 
-/// Checks a configuration file: prints the effective settings to standard output, errors and warnings to standard error.
+/// Checks a configuration file. Prints the effective settings to standard output, and errors and
+/// warnings to standard error.
 pub fn run_config_check(path: &Path) -> ExitCode {
     ExitCode::from(config_check(path, &config::process_env, &mut io::stdout(), &mut io::stderr()))
 }
 
-/// Gives the exit status.
+/// Returns the exit status.
 fn config_check(path: &Path, env: &dyn Fn(&str) -> Option<String>, out: &mut impl Write, err: &mut impl Write) -> u8 {
     match config::load(path, env) {
         Ok(loaded) => {
@@ -212,7 +218,7 @@ fn config_check(path: &Path, env: &dyn Fn(&str) -> Option<String>, out: &mut imp
     }
 }
 
-/// Reads a password and prints what is kept of it.
+/// Reads a password and prints its hash.
 pub fn run_password_hash(arguments: &HashArgs) -> ExitCode {
     let mut input = io::stdin().lock();
     let hidden = if input.is_terminal() {
@@ -238,7 +244,7 @@ pub fn run_password_hash(arguments: &HashArgs) -> ExitCode {
     }
 }
 
-/// Has the terminal not show what is typed; gives what it was set to before.
+/// Turns off terminal echo and returns the previous settings.
 fn hide_typing() -> Option<termios::Termios> {
     let before = termios::tcgetattr(io::stdin()).ok()?;
     let mut hidden = before.clone();
@@ -255,12 +261,12 @@ fn password_hash(arguments: &HashArgs, input: &mut impl Read) -> Result<String, 
     let line = line.strip_suffix(b"\n").unwrap_or(&line);
     let password = line.strip_suffix(b"\r").unwrap_or(line);
     if password.is_empty() || password.len() > password::PASSWORD_LEN_MAX {
-        return Err(format!("a password has 1 to {} bytes", password::PASSWORD_LEN_MAX));
+        return Err(format!("the password must be 1 to {} bytes long", password::PASSWORD_LEN_MAX));
     }
     let iterations = NonZeroU32::new(arguments.iterations).unwrap_or(NonZeroU32::MIN);
     if (arguments.scram_sha_256 || arguments.scram_sha_512) && arguments.iterations < SCRAM_ITERATIONS_MIN {
         return Err(format!(
-            "SCRAM needs {SCRAM_ITERATIONS_MIN} iterations or more (RFC 7677); give --iterations a larger number"
+            "SCRAM requires at least {SCRAM_ITERATIONS_MIN} iterations (RFC 7677); increase --iterations"
         ));
     }
     let mechanism = match (arguments.scram_sha_256, arguments.scram_sha_512) {
@@ -274,21 +280,21 @@ fn password_hash(arguments: &HashArgs, input: &mut impl Read) -> Result<String, 
     };
     if !password.iter().all(|byte| (0x20..0x7F).contains(byte)) {
         return Err(
-            "for SCRAM a password of printable ASCII is needed: clients do not agree on how others are prepared".to_owned()
+            "SCRAM passwords must be printable ASCII, because clients normalise other characters differently".to_owned()
         );
     }
     let salt: [u8; SCRAM_SALT_LEN] = rand::random();
     Ok(password::scram_text(&password::scram_verifier(mechanism, password, &salt, iterations)))
 }
 
-/// Prints to standard error why a configuration is refused, and gives the exit status for it.
+/// Prints the problems of an invalid configuration to standard error and returns the exit status.
 pub fn report_config_errors(errors: &ConfigErrors) -> ExitCode {
     print_diagnostics(&errors.warnings);
     print_diagnostics(&errors.errors);
     ExitCode::from(EXIT_CONFIG)
 }
 
-/// Prints findings to standard error, a line each: `warning: FILE:LINE: <element/path>: message`.
+/// Prints one line per diagnostic to standard error: `warning: FILE:LINE: <element/path>: message`.
 pub fn print_diagnostics(diagnostics: &[Diagnostic]) {
     write_diagnostics(&mut io::stderr(), diagnostics);
 }
@@ -305,20 +311,20 @@ pub fn run_version() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Writes a line. A reader that has gone, such as `head`, is no reason to fail.
+/// Writes a line and ignores errors, so that a closed pipe (as with `| head`) is not a failure.
 fn write_line(to: &mut impl Write, line: impl Display) {
     _ = writeln!(to, "{line}");
 }
 
-/// Accepts what the log takes as a filter, so that a mistake shows before anything starts.
+/// Validates a log filter, so that a mistake is reported before anything starts.
 fn log_filter(text: &str) -> Result<String, String> {
-    const HINT: &str = "write a level such as info, or a filter such as info,troupemq::cluster=debug";
-    // To the filter, a word alone is a module of any name: `inof` would silence the log.
+    const HINT: &str = "use a level such as info, or a filter such as info,troupemq::cluster=debug";
+    // `EnvFilter` treats a bare word as a module name, so the typo `inof` would silence the log.
     let unknown = text
         .split(',')
         .find(|part| !part.contains('=') && (part.trim().is_empty() || part.trim().parse::<LevelFilter>().is_err()));
     if let Some(word) = unknown.filter(|_| !text.contains('[')) {
-        return Err(format!("{:?} is no level; {HINT}", word.trim()));
+        return Err(format!("{:?} is not a log level; {HINT}", word.trim()));
     }
     EnvFilter::builder().parse(text).map_err(|error| format!("{error}; {HINT}"))?;
     Ok(text.to_owned())

@@ -1,4 +1,4 @@
-//! The `troupemq` program: arguments, configuration, start, signal, stop.
+//! The `troupemq` binary: parses the command line, starts the broker and stops it on a signal.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -48,7 +48,7 @@ fn start(arguments: &StartArgs) -> ExitCode {
         tracing::warn!("{warning}");
     }
     if let Err(error) = open_files::make_room() {
-        tracing::warn!(%error, "cannot make room for open files: see that `ulimit -n` allows one for each client");
+        tracing::warn!(%error, "cannot raise the open file limit; make sure `ulimit -n` allows one file per client");
     }
     actix_rt::System::new().block_on(run(&loaded, &arguments.data))
 }
@@ -56,7 +56,7 @@ fn start(arguments: &StartArgs) -> ExitCode {
 async fn run(loaded: &Loaded, data: &Path) -> ExitCode {
     let began = Instant::now();
     let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt())) else {
-        return fail("cannot listen for signals");
+        return fail("cannot install signal handlers");
     };
     let broker = match Broker::start(&loaded.settings, data).await {
         Ok(broker) => broker,
@@ -89,8 +89,8 @@ async fn run(loaded: &Loaded, data: &Path) -> ExitCode {
         }
     }
     tracing::info!("stopping");
-    let haste = CancellationToken::new();
-    let stopping = broker.stop(haste.clone());
+    let fast = CancellationToken::new();
+    let stopping = broker.stop(fast.clone());
     tokio::pin!(stopping);
     loop {
         tokio::select! {
@@ -98,14 +98,14 @@ async fn run(loaded: &Loaded, data: &Path) -> ExitCode {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        tracing::warn!("told again to stop: in haste");
-        haste.cancel();
+        tracing::warn!("received another stop signal; stopping quickly");
+        fast.cancel();
     }
     tracing::info!("stopped");
     ExitCode::SUCCESS
 }
 
-#[expect(clippy::print_stdout, reason = "what a person who starts the program wants to see")]
+#[expect(clippy::print_stdout, reason = "the start banner is for the terminal, not the log")]
 fn announce(broker: &Broker, settings: &Settings, began: Instant) {
     let status = broker.cluster().status();
     let ms = began.elapsed().as_millis();
@@ -129,7 +129,7 @@ fn announce(broker: &Broker, settings: &Settings, began: Instant) {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "before or without a log")]
+#[expect(clippy::print_stderr, reason = "logging may not be set up yet")]
 fn fail(message: &str) -> ExitCode {
     eprintln!("troupemq: {message}");
     ExitCode::from(EXIT_CONFIG)

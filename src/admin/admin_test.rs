@@ -65,13 +65,13 @@ fn open(directory: &Path) -> AdminHandle {
     serve(directory, Arc::new(Echo)).unwrap()
 }
 
-/// Asks on another thread, as another process would.
+/// Sends a command from another thread, as a separate process would.
 async fn ask(directory: &Path, command: Command) -> (Result<Answer, CallError>, Vec<String>) {
     let directory = directory.to_owned();
     let asked = move || {
-        let mut told = Vec::new();
-        let answer = call(&directory, command, |text| told.push(text.to_owned()));
-        (answer, told)
+        let mut progress_lines = Vec::new();
+        let answer = call(&directory, command, |text| progress_lines.push(text.to_owned()));
+        (answer, progress_lines)
     };
     tokio::task::spawn_blocking(asked).await.unwrap()
 }
@@ -84,10 +84,10 @@ async fn commands_are_answered_with_progress_results_and_errors() {
     assert!(matches!(status, Ok(Answer::Status(report)) if report.node == "n1"));
     let (left, _) = ask(directory.path(), Command::Leave).await;
     assert!(matches!(left, Err(CallError::Failed(error)) if error == "no majority"));
-    let (forgot, told) = ask(directory.path(), Command::Forget { node: "n2".to_owned() }).await;
+    let (forgot, progress_lines) = ask(directory.path(), Command::Forget { node: "n2".to_owned() }).await;
     assert!(matches!(forgot, Ok(Answer::Text(text)) if text == "done"));
-    assert_eq!(told[0], "forgets n2");
-    assert_eq!(told[1].len(), 4096, "a long line is cut");
+    assert_eq!(progress_lines[0], "forgets n2");
+    assert_eq!(progress_lines[1].len(), 4096, "a long line is cut");
     let (moved, _) = ask(directory.path(), Command::TransferLeadership { to: None, group: Some("meta".to_owned()) }).await;
     assert!(matches!(moved, Ok(Answer::Text(text)) if text == "None Some(\"meta\")"));
 }
@@ -120,9 +120,9 @@ async fn errors_say_what_to_do() {
     let error = |result: Result<Answer, CallError>| result.unwrap_err().to_string();
     let missing = ask(&directory.path().join("none"), Command::Status).await.0;
     assert!(error(missing).starts_with("there is no directory"));
-    assert!(error(ask(directory.path(), Command::Status).await.0).starts_with("no node runs with"));
+    assert!(error(ask(directory.path(), Command::Status).await.0).starts_with("no node is running with"));
     drop(std::os::unix::net::UnixListener::bind(directory.path().join("admin.sock")).unwrap());
-    assert!(error(ask(directory.path(), Command::Status).await.0).starts_with("no node runs with"));
+    assert!(error(ask(directory.path(), Command::Status).await.0).starts_with("no node is running with"));
 }
 
 #[tokio::test]
@@ -137,7 +137,7 @@ async fn what_is_not_understood_is_answered_and_ends_nothing() {
         ("{\"version\":1,\"command\":\"forget\"}\n", "does not understand the command"),
         ("hello\n", "is not JSON"),
         ("\n", "is not JSON"),
-        ("unfinished", "has no end"),
+        ("unfinished", "is incomplete"),
     ] {
         let path = directory.path().join("admin.sock");
         let asked = move || {

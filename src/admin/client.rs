@@ -1,4 +1,4 @@
-//! The side of `troupemq cluster ..`.
+//! The client side of the admin socket, used by the command line.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use super::protocol::{Answer, Command, LINE_BYTES_MAX, Line, Request, VERSION};
 use super::socket;
 
-/// Why a command has no answer; each says what to do.
+/// Why a command failed. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    #[error("there is no directory {}; name the data directory of a node that runs on this machine with --data", path.display())]
+    #[error("there is no directory {}; set --data to the data directory of a node running on this machine", path.display())]
     NoDirectory { path: PathBuf },
     #[error(
-        "no node runs with the data directory {}; start it, or name the directory of one that runs on this machine with --data",
+        "no node is running with the data directory {}; start it, or set --data to the directory of a node running on this machine",
         path.display()
     )]
     NotRunning { path: PathBuf },
-    #[error("this user may not open {}; run the command as the user that the node runs as, or as root", path.display())]
+    #[error("no permission to open {}; run the command as the node's user or as root", path.display())]
     Permission { path: PathBuf },
     #[error("cannot reach the node at {}: {source}", path.display())]
     Io {
@@ -24,15 +24,16 @@ pub enum CallError {
         #[source]
         source: io::Error,
     },
-    #[error("the node answers something else than this program expects ({0}); use the troupemq program that it was started with")]
+    #[error("unexpected response from the node ({0}); use the troupemq binary that the node was started with")]
     Protocol(String),
-    #[error("the node ended before the command was done; see its log, start it, and ask again")]
+    #[error("the node stopped before the command finished; check its log, start it, and run the command again")]
     Ended,
     #[error("{0}")]
     Failed(String),
 }
 
-/// Has the node of a data directory carry a command out; waits as long as that takes. `progress` gets a line now and then.
+/// Runs a command on the node that uses `directory`, and waits without a timeout. `progress`
+/// receives each progress line.
 pub fn call(directory: &Path, command: Command, mut progress: impl FnMut(&str)) -> Result<Answer, CallError> {
     let path = directory.join(socket::FILE_NAME);
     let failed = |source: io::Error| io_error(directory, &path, source);
@@ -57,7 +58,7 @@ pub fn call(directory: &Path, command: Command, mut progress: impl FnMut(&str)) 
 
 fn io_error(directory: &Path, path: &Path, source: io::Error) -> CallError {
     let kind = source.kind();
-    // Of a directory that may not be entered nobody can say what is in it.
+    // Without permission to enter the directory, it is unknown whether the socket exists.
     let there = std::fs::metadata(directory);
     match (kind, there) {
         (io::ErrorKind::PermissionDenied, _) => CallError::Permission { path: path.to_owned() },

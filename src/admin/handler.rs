@@ -1,4 +1,4 @@
-//! What this room asks of the node; `broker` hands in what does it.
+//! The `Handler` trait, which `broker` implements, and progress reporting for commands.
 
 use std::time::{Duration, Instant};
 
@@ -9,29 +9,30 @@ use tokio::sync::mpsc;
 use super::protocol::{Answer, Command, TEXT_BYTES_MAX};
 use super::report::StatusReport;
 
-/// What a command came to: what to tell the operator, or why not and what to do.
+/// The result of a command: a message for the operator, or an error that says what to do.
 pub type Outcome = Result<String, String>;
 
-/// Carries the commands out. Each method may be called again, and while an earlier call is under way.
+/// Executes admin commands. Calls may be repeated and may overlap.
 pub trait Handler: Send + Sync + 'static {
-    /// Must be quick and must not wait.
+    /// Must return quickly, without blocking.
     fn status(&self) -> StatusReport;
-    /// Resolves when the node has no clients and leads nothing that another could lead.
+    /// Resolves when the node has no clients and leads no group that another node could lead.
     fn drain(&self, progress: Progress) -> BoxFuture<'_, Outcome>;
     fn undrain(&self) -> Outcome;
-    /// Asks all nodes; they go on by themselves.
+    /// Notifies all nodes and returns without waiting for them.
     fn rebalance(&self) -> Outcome;
-    /// Resolves when the node is no member any more; the process ends soon after.
+    /// Resolves when the node is no longer a member. The process exits soon after.
     fn leave(&self, progress: Progress) -> BoxFuture<'_, Outcome>;
     fn forget(&self, node: String, progress: Progress) -> BoxFuture<'_, Outcome>;
     fn transfer_leadership(&self, to: Option<String>, group: Option<String>, progress: Progress) -> BoxFuture<'_, Outcome>;
     fn accept_loss(&self) -> Outcome;
     fn bans(&self) -> Outcome;
+    /// Removes the ban of a client id, an address, or both.
     fn pardon(&self, client_id: Option<String>, address: Option<String>) -> Outcome;
     fn queues(&self, top: usize) -> Outcome;
 }
 
-/// Carries one command out.
+/// Executes one command.
 pub async fn run(handler: &dyn Handler, command: Command, progress: Progress) -> Result<Answer, String> {
     let outcome = match command {
         Command::Status => return Ok(Answer::Status(Box::new(handler.status()))),
@@ -49,11 +50,11 @@ pub async fn run(handler: &dyn Handler, command: Command, progress: Progress) ->
     outcome.map(Answer::Text)
 }
 
-/// Tells whoever asked how far the command is.
+/// Reports a command's progress to the admin client.
 #[derive(Debug, Clone)]
 pub struct Progress(mpsc::Sender<String>);
 
-/// Lines that wait for a client that does not read; more are left out.
+/// Maximum lines buffered for a slow client. Further lines are dropped.
 const WAITING_MAX: usize = 256;
 
 impl Progress {
@@ -62,28 +63,30 @@ impl Progress {
         (Self(sender), receiver)
     }
 
-    /// Never waits: a line is left out where the client reads none, or has gone. A long text is cut.
+    /// Sends a progress line without blocking. The line is dropped if the client is slow or gone,
+    /// and truncated if it is too long.
     pub fn tell(&self, text: impl Into<String>) {
         let mut text = text.into();
         if text.len() > TEXT_BYTES_MAX {
             text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         }
-        tracing::info!(progress = text, "command");
+        tracing::info!(progress = text, "admin command progress");
         let _ = self.0.try_send(text);
     }
 
-    /// For loops that look again and again: gives what tells a text when it differs from the one told last, or that one is some seconds old.
+    /// Returns a reporter for polling loops. It sends a text only if the text has changed or was
+    /// last sent at least `REPEAT_INTERVAL` ago.
     pub fn changes(self) -> impl Fn(String) + Send + Sync {
-        let told: Mutex<Option<(String, Instant)>> = Mutex::default();
+        let last_sent: Mutex<Option<(String, Instant)>> = Mutex::default();
         move |text| {
-            let mut told = told.lock();
-            if told.as_ref().is_none_or(|(last, at)| *last != text || at.elapsed() >= REMIND) {
+            let mut last_sent = last_sent.lock();
+            if last_sent.as_ref().is_none_or(|(last, at)| *last != text || at.elapsed() >= REPEAT_INTERVAL) {
                 self.tell(text.clone());
-                *told = Some((text, Instant::now()));
+                *last_sent = Some((text, Instant::now()));
             }
         }
     }
 }
 
-/// The same is told again after so long.
-const REMIND: Duration = Duration::from_secs(5);
+/// Interval at which an unchanged progress line is repeated.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(5);

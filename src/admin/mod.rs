@@ -1,4 +1,5 @@
-//! The way by which `troupemq cluster ..` talks to a running node: a Unix socket in its data directory.
+//! The admin socket: a Unix socket in the data directory through which the command line controls
+//! a running node.
 //!
 //! ```text
 //! client                               node
@@ -7,10 +8,11 @@
 //!                                     <- {"kind":"done",..}\n | {"kind":"failed","error":".."}\n   then the node closes
 //! ```
 //!
-//! Who may open the socket may administer the node: it has mode 0600, and a directory of its own around it. One request per connection. A
-//! client that goes away ends nothing: what it asked for goes on, and may be asked for again.
+//! Anyone who can open the socket can administer the node, so it has mode 0600. A connection
+//! carries one request. A command continues if its client disconnects, and can be repeated.
 //!
-//! A command is a variant of `Command`, a method of `Handler` and an arm of `handler::run`; what the node does for it is `broker`'s.
+//! Each command has a `Command` variant, a `Handler` method and an arm in `handler::run`.
+//! `broker::admin` implements the handler.
 
 pub mod client;
 pub mod handler;

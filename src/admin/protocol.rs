@@ -1,19 +1,20 @@
-//! What goes over the socket: one line of JSON asks, lines of JSON answer.
+//! The wire format: one JSON line as the request, and JSON lines as the response.
 
 use serde::{Deserialize, Serialize};
 
 use super::report::StatusReport;
 
-/// Version of the protocol; both sides are the same program as a rule, of different releases at worst.
+/// The protocol version. Client and node are usually the same binary, but may be different
+/// releases.
 pub const VERSION: u16 = 1;
-/// A longer request is refused, bytes.
+/// Maximum request size in bytes.
 pub const REQUEST_BYTES_MAX: u64 = 64 * 1024;
-/// A longer answer is not read, bytes.
+/// Maximum size of a response line in bytes.
 pub const LINE_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// A longer text of a progress line is cut, bytes.
+/// Progress text is truncated to this many bytes.
 pub const TEXT_BYTES_MAX: usize = 4 * 1024;
 
-/// What a client asks.
+/// A client's request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     pub version: u16,
@@ -21,44 +22,45 @@ pub struct Request {
     pub command: Command,
 }
 
-/// The commands. Each can be asked for again: what is done already is not done twice.
+/// The admin commands. Each can safely be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "command", rename_all = "kebab-case")]
 pub enum Command {
-    /// How the node sees the cluster; answered at once.
+    /// Returns this node's view of the cluster immediately.
     Status,
-    /// This node parts with its clients, takes none and leads nothing, until `Undrain` or its end.
+    /// Disconnects clients, refuses new ones and gives up leadership, until `Undrain` or a restart.
     Drain,
     Undrain,
-    /// Nodes with more clients than their share part with the excess.
+    /// Makes nodes with more than their share of clients disconnect the excess.
     Rebalance,
-    /// This node leaves the cluster for good, and ends.
+    /// Removes this node from the cluster permanently and stops it.
     Leave,
-    /// A dead member, by name, is one no more.
+    /// Removes a dead member by name.
     Forget {
         node: String,
     },
-    /// Another node leads: `group` (`meta` or the shard's number), or all groups that this node leads; `to`, or the voter least behind.
+    /// Transfers leadership of `group` (`meta` or a shard number; by default all groups this node
+    /// leads) to `to` (by default the most up-to-date voter).
     TransferLeadership {
         to: Option<String>,
         group: Option<String>,
     },
-    /// Whom this node keeps out.
+    /// Lists this node's bans.
     Bans,
-    /// This node lets somebody in again: a client id, an address, or both.
+    /// Removes this node's ban of a client id, an address, or both.
     Pardon {
         client_id: Option<String>,
         address: Option<String>,
     },
-    /// The fullest queues of sessions and shared subscriptions.
+    /// Lists the fullest queues of sessions and shared subscriptions.
     Queues {
         top: usize,
     },
-    /// Replicas of this node that came without data vote as they are.
+    /// Lets this node's empty replicas vote without being refilled.
     AcceptLoss,
 }
 
-/// A line of the answer. `Done` or `Failed` is the last one.
+/// One line of the response. The last line is `Done` or `Failed`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Line {
@@ -69,13 +71,13 @@ pub enum Line {
         #[serde(flatten)]
         answer: Answer,
     },
-    /// What is missing, and what to do.
+    /// The error says what failed and what to do.
     Failed {
         error: String,
     },
 }
 
-/// What a command that was carried out answers.
+/// The result of a successful command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer {

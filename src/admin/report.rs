@@ -1,4 +1,4 @@
-//! What `troupemq cluster status` shows: plain data, also what `--json` prints.
+//! The data behind `troupemq cluster status`. Field names are the keys of its `--json` output.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,67 +6,67 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StatusReport {
-    /// Name of the node that answers.
+    /// Name of the responding node.
     pub node: String,
-    /// Version of its program.
+    /// The node's TroupeMQ version.
     pub version: String,
-    /// `None` until the node founded or found a cluster.
+    /// `None` until the node has bootstrapped or joined a cluster.
     pub cluster_id: Option<String>,
-    /// Clients may come.
+    /// Whether the node accepts clients.
     pub ready: bool,
-    /// What readiness waits for.
+    /// The condition that keeps the node from being ready.
     pub waiting_for: Option<Waiting>,
     pub members: Vec<MemberReport>,
     pub groups: Vec<GroupReport>,
-    /// What an operator should know of: settings that differ between nodes, and the like.
+    /// Warnings for the operator, such as settings that differ between nodes.
     pub warnings: Vec<String>,
 }
 
-/// Something that is awaited.
+/// A condition that the node is waiting for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Waiting {
     pub what: String,
-    /// Wall clock, ms since the epoch.
+    /// Start of the wait, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// Until the report was made, ms.
+    /// Length of the wait at the time of the report, in milliseconds.
     pub for_ms: u64,
 }
 
-/// A member, by what `meta` says and what this node sees of it.
+/// A cluster member, according to `meta` and this node's links.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemberReport {
     pub name: String,
     pub address: String,
     pub incarnation: u64,
-    /// By `meta`.
+    /// Whether `meta` records the member as alive.
     pub alive: bool,
-    /// There is a link to it, or it is the node that answers.
+    /// Whether this node has a link to the member, or is the member.
     pub connected: bool,
-    /// It serves what it has and is not to be given more.
+    /// Whether the member is draining and must not be given more work.
     pub draining: bool,
-    /// What it last said of itself; `None` where it said nothing yet.
+    /// The member's last reported TroupeMQ version, if any.
     pub version: Option<String>,
-    /// Versions of the protocol between nodes it speaks, lowest and highest.
+    /// The lowest and highest node protocol versions that the member supports.
     pub protocol: Option<(u16, u16)>,
 }
 
-/// A Raft group, by this node's replica.
+/// A Raft group, according to this node's replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupReport {
     /// `meta` or the shard's number.
     pub name: String,
-    /// Name of the leader in reach.
+    /// Name of the leader, if it is reachable.
     pub leader: Option<String>,
     pub term: u64,
     pub voters: Vec<String>,
     pub learners: Vec<String>,
     pub last_log_index: u64,
     pub applied_index: u64,
-    /// Entries committed, as far as this node knows, and not applied here.
+    /// Entries that this node knows to be committed but has not applied.
     pub lag: u64,
-    /// A change of its members is under way: what `voters` says is not agreed on yet.
+    /// Whether a membership change is in progress, so that `voters` is not yet committed.
     pub changing: bool,
 }

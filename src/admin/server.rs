@@ -1,4 +1,4 @@
-//! The node's side of the socket.
+//! The server side of the admin socket.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,16 +15,17 @@ use super::handler::{self, Handler, Progress};
 use super::protocol::{Line, REQUEST_BYTES_MAX, Request, VERSION};
 use super::socket;
 
-/// Connections at a time; more wait to be accepted.
+/// Maximum concurrent connections. Further ones wait to be accepted.
 const CONNECTIONS_MAX: u32 = 16;
-/// A client has so long for its request, and to take a line.
+/// Time limit for a client to send its request, and to read each line.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// How long the end of the process waits for answers under way.
+/// How long shutdown waits for pending responses.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The open socket. Dropped, it takes no more requests and its file is removed; commands under way go on.
+/// The open socket. Dropping it stops accepting requests and removes the socket file. Running
+/// commands continue.
 pub struct AdminHandle {
     accepting: JoinHandle<()>,
     directory: PathBuf,
@@ -32,7 +33,7 @@ pub struct AdminHandle {
 }
 
 impl AdminHandle {
-    /// Takes no more requests, and waits a moment for the answers to those it has.
+    /// Stops accepting requests and waits briefly for pending responses.
     pub async fn finish(self) {
         self.accepting.abort();
         let _ = timeout(FINISH_TIMEOUT, self.connections.acquire_many(CONNECTIONS_MAX)).await;
@@ -46,7 +47,8 @@ impl Drop for AdminHandle {
     }
 }
 
-/// Opens the socket in a directory that this process holds. To be called inside a runtime, which the commands run on.
+/// Opens the socket in a directory that this process owns. Must be called inside a tokio runtime,
+/// which then runs the commands.
 pub fn serve(directory: &Path, handler: Arc<dyn Handler>) -> io::Result<AdminHandle> {
     let listener = socket::bind(directory)?;
     listener.set_nonblocking(true)?;
@@ -64,13 +66,13 @@ async fn accept(listener: UnixListener, handler: Arc<dyn Handler>, connections: 
                 let handler = Arc::clone(&handler);
                 tokio::spawn(async move {
                     if let Err(error) = answer(stream, handler).await {
-                        tracing::debug!(%error, "a client of the admin socket went away");
+                        tracing::debug!(%error, "admin client disconnected");
                     }
                     drop(permit);
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept at the admin socket");
+                tracing::warn!(%error, "cannot accept a connection on the admin socket");
                 tokio::time::sleep(ACCEPT_RETRY).await;
             }
         }
@@ -82,39 +84,39 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
     let mut line = Vec::new();
     let mut read = BufReader::new(read).take(REQUEST_BYTES_MAX);
     timeout(CLIENT_TIMEOUT, read.read_until(b'\n', &mut line)).await??;
-    let command = match understand(&line) {
+    let command = match parse_request(&line) {
         Ok(request) => request.command,
         Err(error) => return send(&mut write, &Line::Failed { error }).await,
     };
-    let (progress, mut told) = Progress::new();
-    // On its own: it is not to end half-way because the client did.
+    let (progress, mut progress_lines) = Progress::new();
+    // A separate task, so that a client disconnect does not cancel the command.
     let running = tokio::spawn(async move { handler::run(handler.as_ref(), command, progress).await });
-    while let Some(text) = told.recv().await {
+    while let Some(text) = progress_lines.recv().await {
         send(&mut write, &Line::Progress { text }).await?;
     }
     let last = match running.await {
         Ok(Ok(answer)) => Line::Done { answer },
         Ok(Err(error)) => Line::Failed { error },
-        Err(error) => Line::Failed { error: format!("the command ended early ({error}); see the log of the node") },
+        Err(error) => Line::Failed { error: format!("the command was aborted ({error}); see the node's log") },
     };
     send(&mut write, &last).await
 }
 
-fn understand(line: &[u8]) -> Result<Request, String> {
+fn parse_request(line: &[u8]) -> Result<Request, String> {
     if line.last() != Some(&b'\n') {
-        return Err(format!("the request is longer than {REQUEST_BYTES_MAX} bytes, or has no end"));
+        return Err(format!("the request is incomplete or longer than {REQUEST_BYTES_MAX} bytes"));
     }
     let value: serde_json::Value = serde_json::from_slice(line).map_err(|error| format!("the request is not JSON: {error}"))?;
     let version = value.get("version").and_then(serde_json::Value::as_u64);
     if version != Some(u64::from(VERSION)) {
         return Err(format!(
-            "the node speaks version {VERSION} of the admin protocol; use the troupemq program that the node was started with ({})",
+            "the node speaks version {VERSION} of the admin protocol; use the troupemq binary that the node was started with ({})",
             env!("CARGO_PKG_VERSION")
         ));
     }
     serde_json::from_value(value).map_err(|error| {
         format!(
-            "the node does not understand the command ({error}); use the troupemq program that it was started with ({})",
+            "the node does not understand the command ({error}); use the troupemq binary that it was started with ({})",
             env!("CARGO_PKG_VERSION")
         )
     })

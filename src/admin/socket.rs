@@ -1,4 +1,4 @@
-//! The socket's file: where it is, who may open it, and what to do about one that was left behind.
+//! The socket file: its location, its permissions, and the removal of a stale one.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -10,15 +10,16 @@ use std::path::{Path, PathBuf};
 
 use socket2::{Domain, SockAddr, Socket, Type};
 
-/// In the data directory.
+/// Name of the socket file in the data directory.
 pub const FILE_NAME: &str = "admin.sock";
-/// Only the user that the node runs as, and root.
+/// Allows only the node's user and root.
 const MODE: u32 = 0o600;
-/// A socket's path may have so many bytes: `sun_path` without its last zero.
+/// Maximum length of a socket path: `sun_path` without its terminating zero.
 const PATH_BYTES_MAX: usize = 107;
 const BACKLOG: i32 = 16;
 
-/// The socket's address; a directory with a long path is named by a file descriptor, which is to stay open while the address is used.
+/// The socket's address. If the path is too long, it goes through a descriptor of the directory,
+/// which must stay open while the address is in use.
 struct Address {
     path: PathBuf,
     _directory: Option<File>,
@@ -36,8 +37,8 @@ impl Address {
     }
 }
 
-/// Binds the socket. One that nobody answers at was left behind by a process that was killed, and is replaced; `AddrInUse` where somebody
-/// does.
+/// Binds the socket, replacing a stale file left by a killed process. Fails with `AddrInUse` if
+/// another process is listening.
 pub fn bind(directory: &Path) -> io::Result<UnixListener> {
     let address = Address::within(directory)?;
     match UnixStream::connect(&address.path) {
@@ -45,12 +46,12 @@ pub fn bind(directory: &Path) -> io::Result<UnixListener> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(_) => fs::remove_file(&address.path)?,
     }
-    // The mode is set before the file is there: nobody can be faster.
+    // Set the mode before `bind` creates the file, so that no other user can connect in between.
     let socket = File::from(OwnedFd::from(Socket::new(Domain::UNIX, Type::STREAM, None)?));
     socket.set_permissions(Permissions::from_mode(MODE))?;
     let socket = Socket::from(OwnedFd::from(socket));
     socket.bind(&SockAddr::unix(&address.path)?)?;
-    // Where the first does nothing, this does it.
+    // For systems where the mode of an unbound socket has no effect.
     fs::set_permissions(&address.path, Permissions::from_mode(MODE))?;
     socket.listen(BACKLOG)?;
     Ok(OwnedFd::from(socket).into())
@@ -60,7 +61,7 @@ pub fn connect(directory: &Path) -> io::Result<UnixStream> {
     UnixStream::connect(Address::within(directory)?.path)
 }
 
-/// Removes the file of a socket that is closed.
+/// Removes the file of a closed socket.
 pub fn remove(directory: &Path) {
     let _ = fs::remove_file(directory.join(FILE_NAME));
 }

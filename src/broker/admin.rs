@@ -1,4 +1,4 @@
-//! What the commands of the admin socket do.
+//! The node's implementation of the admin commands.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use crate::replica::ShardId;
 use super::POLL;
 use super::health::NodeHealth;
 
-/// Clients of a node that leaves get this long.
+/// Time allowed for disconnecting clients when the node leaves the cluster.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// What a list shows at most: an answer has a bound.
+/// Maximum entries in a listing, which bounds the response size.
 const BANS_LISTED_MAX: usize = 1_000;
 const QUEUES_LISTED_MAX: usize = 1_000;
 
@@ -34,18 +34,18 @@ pub(super) struct NodeAdmin {
     node: Arc<Node>,
     cluster: Cluster,
     health: Arc<NodeHealth>,
-    /// One at a time.
+    /// Allows one `leave` at a time.
     leaving: tokio::sync::Mutex<()>,
     left: watch::Sender<bool>,
 }
 
 impl NodeAdmin {
-    /// `left` is told when the node is no member any more.
+    /// `left` is set once the node is no longer a member.
     pub(super) fn new(node: Arc<Node>, cluster: Cluster, health: Arc<NodeHealth>, left: watch::Sender<bool>) -> Self {
         Self { node, cluster, health, leaving: tokio::sync::Mutex::default(), left }
     }
 
-    /// As for a restart; what takes longer is closed with the node.
+    /// Disconnects clients as for a restart. Any that remain after `DRAIN` are closed at shutdown.
     async fn close_clients(&self) {
         self.health.set_draining();
         self.health.stop_listeners();
@@ -53,7 +53,7 @@ impl NodeAdmin {
         let parting =
             tokio::time::timeout(DRAIN, parting::part_with(&self.node, Parting::All, until.checked_sub(DRAIN / 2), || true));
         if parting.await.is_err() {
-            tracing::warn!("some clients did not leave in time");
+            tracing::warn!("some clients did not disconnect in time");
         }
         while self.node.connections.load(Ordering::Relaxed) > 0 && Instant::now() < until {
             tokio::time::sleep(POLL).await;
@@ -115,30 +115,30 @@ impl Handler for NodeAdmin {
     fn undrain(&self) -> Outcome {
         self.cluster.set_draining(false);
         self.health.end_drain();
-        Ok("takes clients again; `cluster rebalance` has the other nodes part with what they have beyond their share".to_owned())
+        Ok("the node accepts clients again; run `troupemq cluster rebalance` to move clients from busier nodes".to_owned())
     }
 
     fn rebalance(&self) -> Outcome {
         let before = self.clients_by_name();
         self.cluster.rebalance();
-        Ok(format!("nodes with more clients than their share part with the excess; clients now: {before}"))
+        Ok(format!("nodes with more than their share of clients are disconnecting the excess; clients now: {before}"))
     }
 
     fn leave(&self, progress: Progress) -> BoxFuture<'_, Outcome> {
         async move {
-            let told = progress.changes();
-            let Ok(_alone) = self.leaving.try_lock() else { return Err("this node is on its way out already".to_owned()) };
-            // Before anything is changed.
+            let report = progress.changes();
+            let Ok(_alone) = self.leaving.try_lock() else { return Err("this node is already leaving".to_owned()) };
+            // Check before changing anything.
             self.cluster.check_leave().await.map_err(|error| error.to_string())?;
-            told("closes listeners and clients".to_owned());
+            report("closing listeners and clients".to_owned());
             self.close_clients().await;
-            self.cluster.leave(&told).await.map_err(|error| error.to_string())?;
+            self.cluster.leave(&report).await.map_err(|error| error.to_string())?;
             self.left.send_replace(true);
             let name = self.cluster.status().node_name;
             let left = self.cluster.members_left();
             Ok(format!(
-                "{name} left the cluster and ends now; {left}. Its data directory is of no use any more: to have it join anew, start it with an \
-                 empty one."
+                "{name} left the cluster and is stopping; {left}. Its data directory is no longer usable: to rejoin, start the node \
+                 with an empty one."
             ))
         }
         .boxed()
@@ -147,14 +147,15 @@ impl Handler for NodeAdmin {
     fn forget(&self, node: String, progress: Progress) -> BoxFuture<'_, Outcome> {
         async move {
             match self.cluster.remove_member(node_id(&node), progress.changes()).await {
-                Ok(()) => Ok(format!("{node} is no member any more; {}", self.cluster.members_left())),
-                // A script must see that a name is wrong; whoever asks twice sees what there is.
+                Ok(()) => Ok(format!("{node} is no longer a member; {}", self.cluster.members_left())),
+                // An error, so that a script notices a wrong name. The member list helps after a
+                // repeated command.
                 Err(RemoveError::NotAMember) => {
                     let mut known: Vec<String> = self.cluster.members().into_iter().map(|member| member.name).collect();
                     known.sort_unstable();
-                    Err(format!("{} is not a member; there are: {}", node.escape_debug(), known.join(", ")))
+                    Err(format!("{} is not a member; the members are: {}", node.escape_debug(), known.join(", ")))
                 }
-                Err(error) => Err(format!("{node} is not forgotten: {error}")),
+                Err(error) => Err(format!("cannot remove {node}: {error}")),
             }
         }
         .boxed()
@@ -162,8 +163,8 @@ impl Handler for NodeAdmin {
 
     fn transfer_leadership(&self, to: Option<String>, group: Option<String>, progress: Progress) -> BoxFuture<'_, Outcome> {
         async move {
-            let told = progress.changes();
-            self.cluster.transfer_leadership(to.as_deref(), group.as_deref(), told).await
+            let report = progress.changes();
+            self.cluster.transfer_leadership(to.as_deref(), group.as_deref(), report).await
         }
         .boxed()
     }
@@ -171,7 +172,7 @@ impl Handler for NodeAdmin {
     fn bans(&self) -> Outcome {
         let bans = self.node.guard.bans();
         if bans.is_empty() {
-            return Ok("nobody is banned on this node".to_owned());
+            return Ok("no bans on this node".to_owned());
         }
         let now_ms = wall_ms();
         let mut text = String::new();
@@ -182,7 +183,7 @@ impl Handler for NodeAdmin {
             };
             let why = match ban.cause {
                 Cause::Flapping => "connected too often",
-                Cause::Fight => "was fought over",
+                Cause::Fight => "was taken over too often",
             };
             let left_s = ban.until_ms.saturating_sub(now_ms).div_ceil(1000);
             // Writing to a string cannot fail.
@@ -201,8 +202,8 @@ impl Handler for NodeAdmin {
             found |= self.node.guard.pardon(whom);
         }
         match found {
-            true => Ok("this node lets it in again; other nodes keep bans of their own".to_owned()),
-            false => Err("this node has no such ban; `troupemq ban list` shows those there are".to_owned()),
+            true => Ok("ban removed on this node; other nodes keep their own bans".to_owned()),
+            false => Err("this node has no such ban; run `troupemq ban list` to see its bans".to_owned()),
         }
     }
 
@@ -246,66 +247,67 @@ impl Handler for NodeAdmin {
     }
 
     fn accept_loss(&self) -> Outcome {
-        told_of_loss(&self.cluster.accept_loss(), || self.cluster.in_reach())
+        describe_loss(&self.cluster.accept_loss(), || self.cluster.in_reach())
     }
 }
 
-/// What an operator is told of data given up, and what to do where that alone is no way on.
-fn told_of_loss(loss: &Loss, in_reach: impl FnOnce() -> String) -> Outcome {
+/// Describes the result of `accept-loss`, with next steps if the cluster still cannot continue.
+fn describe_loss(loss: &Loss, in_reach: impl FnOnce() -> String) -> Outcome {
     let groups = |names: &[String]| counted(names.len(), "group", &names.join(", "));
     let Loss { accepted, led, waiting, hopeless } = loss;
     if !accepted.is_empty() {
-        let mut said = format!("this node votes from now on as it is, in {}", groups(accepted));
+        let mut message = format!("data loss accepted: this node now votes in {}", groups(accepted));
         if !hopeless.is_empty() {
-            said += &format!("; who votes in {} nobody in reach can tell", groups(hopeless));
+            message += &format!("; no reachable node knows the voters of {}", groups(hopeless));
         }
-        return Ok(said);
+        return Ok(message);
     }
     if !hopeless.is_empty() {
         return Err(format!(
-            "nothing was done: neither this node nor one in reach knows who votes in {}, so nothing can go on from here. (A node that started a \
-             moment ago may not have heard yet: ask again.) Start a node that still has its data. What `storage recover` set aside counts as such: \
-             stop the node and move all in the folder set-aside-.. of its data directory back. Where no node has any, stop all, give each \
-             `troupemq storage recover --lose-all --yes`, and start them together: they found a new, empty cluster.",
+            "nothing was done: no reachable node knows the voters of {}, so the cluster cannot continue from this node. If this node \
+             has only just started, run the command again. Otherwise start a node that still has its data. To restore data that \
+             `storage recover` set aside, stop the node and move the contents of its set-aside-* folder back into the data \
+             directory. If no node has data, stop all nodes, run `troupemq storage recover --lose-all --yes` on each, and start \
+             them together to bootstrap a new, empty cluster.",
             groups(hopeless)
         ));
     }
     if !led.is_empty() {
-        return Err(format!("refused: {} with a leader in reach, which fills this node", groups(led)));
+        return Err(format!("refused: {} can be refilled from a reachable leader", groups(led)));
     }
     if !waiting.is_empty() {
         return Err(format!(
-            "there is nothing to give up here: this node has its votes in all groups; no leader in reach of {}: {}. A node whose `status` says \
-             that it came without data may give up what only lost disks held",
+            "no loss to accept here: this node already votes in all groups; no reachable leader of {}: {}. Run accept-loss on a \
+             node whose `status` says that it started without data",
             groups(waiting),
             in_reach()
         ));
     }
-    Ok("nothing to do: this node has its votes in all groups".to_owned())
+    Ok("nothing to do: this node already votes in all groups".to_owned())
 }
 
-/// `group meta`, or `groups meta, 0`: one thing, or several.
+/// Formats `group meta` or `groups meta, 0`.
 fn counted(count: usize, what: &str, text: &str) -> String {
     format!("{what}{} {text}", if count == 1 { "" } else { "s" })
 }
 
-/// Between looks at how many clients are left.
-const LOOK: Duration = Duration::from_millis(250);
+/// Interval at which a drain checks the number of remaining clients.
+const DRAIN_POLL: Duration = Duration::from_millis(250);
 
-/// A drain waits so long for a majority that went away.
-const ALONE_MAX: Duration = Duration::from_secs(10);
+/// How long a drain waits for a lost majority to return.
+const NO_MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 
-const ALONE: &str = "this node reaches no majority of the members, so nobody can take over what it leads: start the other nodes.";
+const NO_MAJORITY: &str = "this node reaches no majority of the members, so it cannot hand over leadership; start the other nodes.";
 
-/// Whether a drain can come to its end, and leaves somebody to serve clients. A cluster of one node may drain: nobody expects it to serve
-/// meanwhile.
+/// Checks that a drain can finish and that another node can serve the clients. A single-node
+/// cluster may always drain.
 fn check_drain(hears_majority: bool, members: &[MemberStatus], own: u64) -> Result<(), String> {
     if !hears_majority {
-        return Err(format!("{ALONE} Nothing was done."));
+        return Err(format!("{NO_MAJORITY} Nothing was done."));
     }
     let mut others = members.iter().filter(|member| member.id != own).peekable();
     if others.peek().is_some() && !others.any(|member| member.alive && member.connected && !member.draining) {
-        return Err("no node would take clients: all others drain or are away; `cluster undrain` one of them, or start it. Nothing was done."
+        return Err("no node would take clients: all others are draining or down; run `cluster undrain` on one, or start one. Nothing was done."
             .to_owned());
     }
     Ok(())
@@ -321,26 +323,26 @@ impl NodeAdmin {
         }
         let mut handed_over = std::pin::pin!(self.cluster.hand_over());
         let mut leads = true;
-        let told = progress.changes();
-        let mut heard = Instant::now();
+        let report = progress.changes();
+        let mut majority_seen = Instant::now();
         loop {
-            // Not every connection: those that try again are refused again and again.
+            // Counts accepted clients, not sockets, because refused clients keep reconnecting.
             let clients = self.node.metrics.hivemq.connections_current.get();
             if clients == 0 && !leads {
-                return Ok("drained: it has no clients and leads nothing that another could lead; `cluster undrain` ends that"
+                return Ok("drained: the node has no clients and has handed over all leadership it can; run `cluster undrain` to resume"
                     .to_owned());
             }
             if !self.cluster.is_draining() {
                 return Err("the drain was ended by `cluster undrain`".to_owned());
             }
             if self.cluster.hears_majority() {
-                heard = Instant::now();
-            } else if heard.elapsed() >= ALONE_MAX {
-                return Err(format!("{ALONE} It goes on draining; `cluster undrain` ends that."));
+                majority_seen = Instant::now();
+            } else if majority_seen.elapsed() >= NO_MAJORITY_TIMEOUT {
+                return Err(format!("{NO_MAJORITY} The node keeps draining until `cluster undrain`."));
             }
-            told(format!("clients left: {clients}, groups led: {}", self.cluster.led().len()));
+            report(format!("clients left: {clients}, groups led: {}", self.cluster.led().len()));
             tokio::select! {
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(DRAIN_POLL) => {}
                 () = &mut handed_over, if leads => leads = false,
             }
         }
@@ -383,15 +385,15 @@ mod tests {
         };
         for (loss, done, expected) in [
             (loss(&[], &[], &[], &[]), true, "nothing to do"),
-            (loss(&["meta", "0"], &["1"], &["2"], &[]), true, "as it is, in groups meta, 0"),
-            (loss(&["meta"], &[], &[], &["0"]), true, "who votes in group 0 nobody"),
+            (loss(&["meta", "0"], &["1"], &["2"], &[]), true, "now votes in groups meta, 0"),
+            (loss(&["meta"], &[], &[], &["0"]), true, "knows the voters of group 0"),
             (loss(&[], &["1"], &[], &["meta"]), false, "--lose-all"),
             (loss(&[], &["1"], &["2"], &[]), false, "refused: group 1"),
             (loss(&[], &[], &["2"], &[]), false, "of group 2: 1 of 3"),
         ] {
-            let said = told_of_loss(&loss, || "1 of 3".to_owned());
-            assert_eq!(said.is_ok(), done, "{loss:?}: {said:?}");
-            let (Ok(text) | Err(text)) = said;
+            let message = describe_loss(&loss, || "1 of 3".to_owned());
+            assert_eq!(message.is_ok(), done, "{loss:?}: {message:?}");
+            let (Ok(text) | Err(text)) = message;
             assert!(text.contains(expected), "{loss:?}: {text}");
         }
     }
@@ -407,8 +409,8 @@ mod tests {
             (true, vec![member(1, false), member(2, true), away(3)], "no node would take clients"),
             (false, vec![member(1, false), away(2), away(3)], "no majority"),
         ] {
-            let said = check_drain(hears, &members, 1).err().unwrap_or_default();
-            assert!(said.contains(expected) && said.is_empty() == expected.is_empty(), "{members:?}: {said}");
+            let message = check_drain(hears, &members, 1).err().unwrap_or_default();
+            assert!(message.contains(expected) && message.is_empty() == expected.is_empty(), "{members:?}: {message}");
         }
     }
 }

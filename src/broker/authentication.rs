@@ -1,4 +1,4 @@
-//! From the configuration to the authenticators of a node.
+//! Builds a node's authenticators from the configuration.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::auth::{Authenticator, Chain};
 use crate::config::settings::SecuritySettings;
 use crate::telemetry::{EventLog, Metrics};
 
-/// What decides which clients come in; empty where nobody does.
+/// The authentication service and its reloaders. All are `None` if authentication is off.
 #[derive(Default)]
 pub(super) struct Authentication {
     pub(super) gate: Option<Arc<Gate>>,
@@ -18,7 +18,8 @@ pub(super) struct Authentication {
     pub(super) keys: Option<KeyWatch>,
 }
 
-/// A token is looked at before a certificate, and that before the files of passwords: who shows one means it.
+/// Builds the chain in the order JWT, client certificate, File RBAC. A token comes first because a
+/// client that presents one intends to use it.
 pub(super) fn build(security: &SecuritySettings, metrics: &Arc<Metrics>, events: &EventLog) -> std::io::Result<Authentication> {
     let settings = &security.authentication;
     if settings.is_off() {

@@ -1,4 +1,4 @@
-//! What the HTTP edge is told of the node's health.
+//! Supplies the node's health to the HTTP server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,7 +16,7 @@ pub(super) struct NodeHealth {
     cluster: Cluster,
     listeners: RwLock<Vec<Bound>>,
     draining: AtomicBool,
-    /// When the node began to drain, or to stop, wall clock; 0 = it does not.
+    /// Wall-clock time at which a drain or shutdown began, or 0 if none has.
     draining_since_ms: AtomicU64,
     started_ms: u64,
 }
@@ -41,13 +41,13 @@ impl NodeHealth {
         self.listeners.read().iter().for_each(Bound::stop);
     }
 
-    /// The node stops.
+    /// Marks the node as shutting down.
     pub(super) fn set_draining(&self) {
         self.draining.store(true, Ordering::Relaxed);
         self.begin_drain();
     }
 
-    /// The node drains because an operator wants it to.
+    /// Records the start of a drain.
     pub(super) fn begin_drain(&self) {
         let now_ms = clock::wall_ms();
         let _began_before = self.draining_since_ms.compare_exchange(0, now_ms, Ordering::Relaxed, Ordering::Relaxed);
@@ -111,7 +111,7 @@ impl HealthSource for NodeHealth {
         let what = if listeners.is_empty() {
             Some("its listeners to be bound")
         } else if !self.node.has_declared.load(Ordering::Acquire) {
-            Some("the shared subscriptions that it declares to be in force")
+            Some("its declared shared subscriptions to take effect")
         } else {
             None
         };

@@ -1,11 +1,11 @@
-//! Gauges that are read when somebody looks.
+//! Gauges that are computed on each metrics scrape.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
-use super::census::{Census, Counted};
+use super::session_stats::{SessionStats, SessionCounts};
 use crate::actor::{Node, clock};
 use crate::replica::{ShardId, State};
 use crate::storage::Storage;
@@ -14,10 +14,10 @@ use crate::telemetry::{DiskSample, Metrics, RaftGroupSample, Sampled};
 pub(super) struct Sampler {
     node: Arc<Node>,
     storage: Arc<Storage>,
-    census: Mutex<Census>,
+    session_stats: Mutex<SessionStats>,
 }
 
-/// Sums over the shards this node leads: nodes added up give the cluster's number.
+/// Sums over the shards that this node leads. Adding up all nodes gives the cluster total.
 #[derive(Default)]
 struct Sums {
     sessions: usize,
@@ -30,11 +30,11 @@ struct Sums {
 
 impl Sampler {
     pub(super) fn new(node: Arc<Node>, storage: Arc<Storage>) -> Self {
-        Self { node, storage, census: Mutex::default() }
+        Self { node, storage, session_stats: Mutex::default() }
     }
 
-    fn sums(&self) -> (Sums, Counted) {
-        let (mut sums, mut counted) = (Sums::default(), Counted::default());
+    fn sums(&self) -> (Sums, SessionCounts) {
+        let (mut sums, mut counted) = (Sums::default(), SessionCounts::default());
         let Some(cluster) = self.node.cluster() else { return (sums, counted) };
         let led: Vec<ShardId> = (0..cluster.shards()).map(ShardId).filter(|shard| cluster.leads(*shard)).collect();
         for shard in &led {
@@ -42,8 +42,8 @@ impl Sampler {
         }
         let now_ms = clock::now().mono_ms;
         let size = |shard| cluster.read(shard, State::session_count).unwrap_or(0);
-        let count = |shard| cluster.read(shard, Counted::of).unwrap_or_default();
-        counted.add_all(self.census.lock().look(&led, now_ms, size, count));
+        let count = |shard| cluster.read(shard, SessionCounts::of).unwrap_or_default();
+        counted.add_all(self.session_stats.lock().sample(&led, now_ms, size, count));
         (sums, counted)
     }
 

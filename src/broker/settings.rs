@@ -1,4 +1,4 @@
-//! From the configuration's settings to those of the rooms.
+//! Converts the configuration into the settings of each component.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use crate::config::settings as config;
 use crate::edge::Surface;
 use crate::telemetry::{EventLog, EventLogFiles, Metrics};
 
-/// What an HTTP listener serves, and the element of `config.xml` that has it.
+/// Returns the `config.xml` element of an HTTP listener and the routes it serves.
 pub(super) fn surface(http: &config::HttpListenerSettings) -> (&'static str, Surface) {
     match http.kind {
         config::HttpListenerKind::Http => ("http", Surface::All),
@@ -28,7 +28,7 @@ pub(super) fn surface(http: &config::HttpListenerSettings) -> (&'static str, Sur
     }
 }
 
-/// Below the data directory: nodes that share a machine have one each.
+/// Inside the data directory, so that nodes on one machine have separate logs.
 const LOG_FOLDER: &str = "log";
 
 pub(super) fn event_log(log: &config::EventLogSettings, data: &Path, metrics: &Metrics) -> io::Result<EventLog> {
@@ -53,7 +53,7 @@ pub(super) fn guard(security: &config::SecuritySettings) -> Guard {
     })
 }
 
-/// Times of the end of a node.
+/// Shutdown timing.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Shutdown {
     pub(super) delay: Duration,

@@ -1,5 +1,6 @@
-//! The end of a node, in good order: not ready, no new clients, leadership to others, clients parted with at a rate, goodbye to the cluster,
-//! everything on the disk. It does not leave the cluster.
+//! Graceful shutdown. The node reports not ready, stops accepting clients, hands over leadership,
+//! disconnects clients at a limited rate, notifies its peers and flushes its data. It stays a
+//! cluster member.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -14,42 +15,43 @@ use crate::cluster::handle::{GOODBYE, HAND_OVER};
 use crate::mqtt::ReasonCode;
 use crate::replica::ShardId;
 
-/// Kept of the time for what follows the parting with clients; of a short time a third.
+/// Time reserved for the stages after disconnecting clients, up to a third of the shutdown timeout.
 const RESERVE: Duration = Duration::from_secs(4);
-/// In haste, the whole may take so long.
-const HASTE: Duration = Duration::from_secs(3);
-/// Clients that did not leave in time get this long to be told.
-const LAST_WORD: Duration = Duration::from_millis(500);
-/// The event log may take so long to write what it was told.
-const LAST_LINES: Duration = Duration::from_millis(500);
-/// What connections left to be stored is waited for so long.
-const SETTLE: Duration = Duration::from_secs(1);
+/// Time limit of a fast shutdown.
+const FAST_STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time allowed for sending DISCONNECT to the clients that remain.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time allowed for flushing the event log.
+const EVENT_LOG_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time allowed for storing the commands of closed connections.
+const PENDING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is done in this order; for the log.
+/// The shutdown stages in order, as named in the log.
 const STAGES: [&str; 7] = [
-    "the delay before clients are parted with",
-    "handing leadership over",
-    "parting with clients",
-    "storing the ends of connections",
-    "the goodbye to the other nodes",
+    "the shutdown delay",
+    "handing over leadership",
+    "disconnecting clients",
+    "storing disconnects",
+    "notifying peers",
     "flushing",
     "closing HTTP",
 ];
 
 impl Broker {
-    /// Stops within the configured time. `haste`: no delay, no rate, and 3 s at most.
-    pub async fn stop(self, haste: CancellationToken) {
+    /// Stops within the configured timeout. Cancelling `fast` skips the delay and the rate limit,
+    /// and allows at most 3 s more.
+    pub async fn stop(self, fast: CancellationToken) {
         let allowed = self.shutdown.timeout;
         let until = Instant::now() + allowed;
         let stage = AtomicUsize::new(0);
         let in_time = async {
             tokio::select! {
                 () = sleep(allowed) => {}
-                () = async { haste.cancelled().await; sleep(HASTE).await } => {}
+                () = async { fast.cancelled().await; sleep(FAST_STOP_TIMEOUT).await } => {}
             }
         };
         let stopped = tokio::select! {
-            () = self.stop_in_order(&haste, until, &stage) => true,
+            () = self.stop_in_order(&fast, until, &stage) => true,
             () = in_time => false,
         };
         if stopped {
@@ -57,7 +59,7 @@ impl Broker {
                 admin.finish().await;
             }
             let events = self.node.events.clone();
-            _ = actix_rt::task::spawn_blocking(move || events.flush(LAST_LINES)).await;
+            _ = actix_rt::task::spawn_blocking(move || events.flush(EVENT_LOG_TIMEOUT)).await;
             return;
         }
         tracing::warn!(
@@ -65,45 +67,45 @@ impl Broker {
             clients = self.node.connections.load(Ordering::Relaxed),
             leads = ?self.cluster.led(),
             commands_not_stored = self.pending(),
-            "the time to stop is over: what is unfinished is left; nothing acknowledged is lost by that"
+            "shutdown timed out; exiting with work unfinished, but no acknowledged data is lost"
         );
     }
 
-    async fn stop_in_order(&self, haste: &CancellationToken, until: Instant, stage: &AtomicUsize) {
+    async fn stop_in_order(&self, fast: &CancellationToken, until: Instant, stage: &AtomicUsize) {
         let begins = |number| stage.store(number, Ordering::Relaxed);
-        let hasty = |what: Duration| async move {
+        let sleep_unless_fast = |what: Duration| async move {
             tokio::select! {
                 () = sleep(what) => {}
-                () = haste.cancelled() => {}
+                () = fast.cancelled() => {}
             }
         };
         let reserve = RESERVE.min(self.shutdown.timeout / 3);
         self.health.set_draining();
         self.cluster.begin_stop();
-        hasty(self.shutdown.delay).await;
+        sleep_unless_fast(self.shutdown.delay).await;
         for listener in &self.listeners {
             listener.stop();
         }
         begins(1);
-        // First, so that what clients still send is stored without a change of leader in between.
+        // Before disconnecting clients, so that no leader change interrupts their last commands.
         self.in_cluster(HAND_OVER.min(reserve), |cluster| async move { cluster.hand_over().await }).await;
         begins(2);
         let parting = until.checked_sub(reserve);
-        let parted = async {
+        let disconnected = async {
             parting::part_with(&self.node, Whom::All, parting, || true).await;
         };
         tokio::select! {
-            () = parted => {}
-            () = hasty(parting.map_or(Duration::ZERO, |by| by.saturating_duration_since(Instant::now()))) => {}
+            () = disconnected => {}
+            () = sleep_unless_fast(parting.map_or(Duration::ZERO, |by| by.saturating_duration_since(Instant::now()))) => {}
         }
         if self.node.connections.load(Ordering::Relaxed) > 0 {
             for hub in self.node.hubs() {
                 hub.post(HubItem::CloseAll { reason_code: ReasonCode::ServerShuttingDown, tell_shard: true });
             }
-            self.wait(LAST_WORD, || self.node.connections.load(Ordering::Relaxed) == 0).await;
+            self.wait(DISCONNECT_TIMEOUT, || self.node.connections.load(Ordering::Relaxed) == 0).await;
         }
         begins(3);
-        self.wait(SETTLE.min(reserve), || self.pending() == 0).await;
+        self.wait(PENDING_TIMEOUT.min(reserve), || self.pending() == 0).await;
         begins(4);
         self.in_cluster(GOODBYE.min(reserve), |cluster| async move { cluster.say_goodbye().await }).await;
         begins(5);
@@ -119,7 +121,7 @@ impl Broker {
         for arbiter in &self.arbiters {
             arbiter.stop();
         }
-        // Beside this thread: a disk that hangs must not hold up the end of the time allowed.
+        // On another thread, so that a hung disk cannot block the shutdown timeout.
         let storage = std::sync::Arc::clone(&self.storage);
         if let Err(error) = actix_rt::task::spawn_blocking(move || storage.close()).await {
             tracing::warn!(%error, "the storage was not closed cleanly");

@@ -1,4 +1,4 @@
-//! `troupemq bench ..`: a load tool for any MQTT server.
+//! `troupemq bench`: the command line of the load generator.
 
 mod help;
 mod scenes;
@@ -18,7 +18,8 @@ use crate::mqtt::ProtocolVersion;
 use scenes::{ConnectArgs, FailoverArgs, FanInArgs, FanOutArgs, OfflineArgs, PubsubArgs, RetainedArgs, SharedArgs};
 use values::{Milliseconds, duration, version};
 
-/// Exit status where the server lost, doubled or disordered what it must not, or the scene failed.
+/// Exit status if the scene failed, or the broker lost, duplicated or reordered messages in
+/// violation of their QoS.
 const EXIT_FAULT: u8 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
@@ -30,132 +31,138 @@ pub struct BenchArgs {
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum BenchCommand {
-    /// Clients connect and stay: connects per second, and the time from SYN to CONNACK
+    /// Measure the connect rate and the time from SYN to CONNACK
     #[command(after_long_help = help::CONNECT)]
     Connect(ConnectArgs),
-    /// Pairs of a publisher and a subscriber: messages per second and latency
+    /// Measure message rate and latency between publisher-subscriber pairs
     #[command(after_long_help = help::PUBSUB)]
     Pubsub(PubsubArgs),
-    /// Few publishers, many subscribers that get every message
+    /// Measure delivery from a few publishers to many subscribers
     #[command(after_long_help = help::FANOUT)]
     Fanout(FanOutArgs),
-    /// Many publishers, few subscribers that get every message
+    /// Measure delivery from many publishers to a few subscribers
     #[command(after_long_help = help::FANIN)]
     Fanin(FanInArgs),
-    /// Members of a shared subscription that share what is published
+    /// Measure delivery to the members of a shared subscription
     #[command(after_long_help = help::SHARED)]
     Shared(SharedArgs),
-    /// Retained messages, and new subscribers that get all of them
+    /// Measure delivery of retained messages to new subscribers
     #[command(after_long_help = help::RETAINED)]
     Retained(RetainedArgs),
-    /// Sessions that are away while messages are queued for them: how fast they are queued and drained
+    /// Measure how fast messages are queued for offline sessions and delivered on reconnect
     #[command(after_long_help = help::OFFLINE)]
     Offline(OfflineArgs),
-    /// Pairs over several servers, one of which somebody ends meanwhile: how long clients are not served
+    /// Measure the service gap while you stop one of several servers
     #[command(after_long_help = help::FAILOVER)]
     Failover(FailoverArgs),
 }
 
-/// What all scenes have.
+/// Options common to all scenes.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ServerArgs {
-    /// Servers, which clients take in turn; the port is 1883 if none is given, 8883 with --tls, 8000 with --ws, 8443 with both
+    /// Servers, assigned to clients round-robin; the default port is 1883, or 8883 with --tls, 8000
+    /// with --ws, 8443 with both
     #[arg(value_name = "HOST[:PORT]", default_value = "127.0.0.1", value_delimiter = ',')]
     pub servers: Vec<String>,
 
-    /// Version of MQTT: 5 or 3.1.1
+    /// MQTT version: 5 or 3.1.1
     #[arg(long, value_name = "VERSION", default_value = "5", value_parser = version, help_heading = "Connection")]
     pub mqtt: ProtocolVersion,
 
-    /// User name of all clients
+    /// User name for all clients
     #[arg(long, value_name = "NAME", help_heading = "Connection")]
     pub user: Option<String>,
 
-    /// Password of all clients
+    /// Password for all clients
     #[arg(long, value_name = "PASSWORD", help_heading = "Connection")]
     pub password: Option<String>,
 
-    /// What client identifiers begin with; without it each run has its own
+    /// Client id prefix; by default unique to each run
     #[arg(long, value_name = "PREFIX", help_heading = "Connection")]
     pub client_id: Option<String>,
 
-    /// Keep Alive, seconds; clients that send nothing ping at half of it; 0: none
+    /// Keep Alive in seconds, or 0 for none; idle clients ping after half of it
     #[arg(long, value_name = "SECONDS", help_heading = "Connection")]
     pub keep_alive: Option<u16>,
 
-    /// From the first SYN to the CONNACK at most, seconds (or 500ms, 2m); 20 if not given, for clients of failover that come back 2
+    /// Time limit from the first SYN to CONNACK, in seconds or with a unit (500ms, 2m); default 20,
+    /// or 2 for reconnects in failover
     #[arg(long, value_name = "TIME", value_parser = duration, help_heading = "Connection")]
     pub connect_timeout: Option<Duration>,
 
-    /// Local addresses that clients connect from, in turn: 127.0.0.1..127.0.0.4, or a list with commas
+    /// Local source addresses, used round-robin: a range such as 127.0.0.1..127.0.0.4, or a
+    /// comma-separated list
     ///
-    /// One address has some 28,000 ports for each server. Without it the system chooses.
+    /// Each address has about 28,000 ports per server. By default the operating system chooses the
+    /// address.
     #[arg(long, value_name = "ADDRESSES", help_heading = "Connection")]
     pub source: Option<String>,
 
-    /// WebSocket, with this path
+    /// Connect over WebSocket, using this path
     #[arg(long, value_name = "PATH", help_heading = "Connection")]
     pub ws: Option<String>,
 
-    /// TLS
+    /// Connect over TLS
     #[arg(long, help_heading = "TLS")]
     pub tls: bool,
 
-    /// PEM file of the authorities whose certificates are believed; without it those of the system
+    /// PEM file of trusted CA certificates; defaults to the system's
     #[arg(long, value_name = "FILE", requires = "tls", help_heading = "TLS")]
     pub ca_file: Option<PathBuf>,
 
-    /// Believe any certificate
+    /// Do not verify the server's certificate
     #[arg(long, requires = "tls", conflicts_with = "ca_file", help_heading = "TLS")]
     pub insecure: bool,
 
-    /// PEM file of the certificate that all clients show
+    /// PEM file of the client certificate for all clients
     #[arg(long, value_name = "FILE", requires_all = ["tls", "key"], help_heading = "TLS")]
     pub cert: Option<PathBuf>,
 
-    /// PEM file of its private key
+    /// PEM file of the client certificate's private key
     #[arg(long, value_name = "FILE", requires_all = ["tls", "cert"], help_heading = "TLS")]
     pub key: Option<PathBuf>,
 
-    /// The name the server's certificate must have, if not HOST
+    /// Expected name in the server's certificate; defaults to HOST
     #[arg(long, value_name = "NAME", requires = "tls", help_heading = "TLS")]
     pub server_name: Option<String>,
 
-    /// Clients share session tickets, as those that come back do (for connect each is there once before); otherwise each makes a full handshake
+    /// Resume TLS sessions from shared tickets instead of making full handshakes; in the connect
+    /// scene, each client first connects once to get a ticket
     #[arg(long, requires = "tls", help_heading = "TLS")]
     pub tls_resume: bool,
 
-    /// Threads of this tool; without it one for each processor, up to 4
+    /// Worker threads; defaults to one per CPU, at most 4
     #[arg(long, value_name = "NUMBER", help_heading = "Tool")]
     pub threads: Option<usize>,
 
-    /// Write the result as JSON to a file, or with - to standard output (the table goes to standard error then)
+    /// Write the result as JSON to a file, or to standard output with - (the table then goes to
+    /// standard error)
     #[arg(long, value_name = "FILE", help_heading = "Tool")]
     pub json: Option<PathBuf>,
 
-    /// Length of a part of the series in the JSON, milliseconds
+    /// Interval of the time series in the JSON output, in milliseconds
     #[arg(long, value_name = "MS", default_value = "1000", help_heading = "Tool")]
     pub interval: Milliseconds,
 
-    /// No progress on standard error
+    /// Do not print progress to standard error
     #[arg(long, short, help_heading = "Tool")]
     pub quiet: bool,
 }
 
-/// Plays the scene; gives the exit status.
+/// Runs the scene and returns the exit status.
 pub fn run(arguments: &BenchArgs) -> ExitCode {
     ExitCode::from(bench(&arguments.scene, &mut io::stdout(), &mut io::stderr()))
 }
 
 fn bench(command: &BenchCommand, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let (servers, prepared) = prepare(command);
-    let played = prepared.and_then(|plan| {
-        // Before the load: it would be a pity afterwards.
+    let result = prepared.and_then(|plan| {
+        // Open the file first, so that a bad path does not waste a run.
         let json = servers.json.as_deref().map(Json::open).transpose()?;
         Ok((load::run(&plan, &mut Nobody)?, json))
     });
-    match played {
-        Ok((outcome, json)) => tell(&outcome, json, out, err),
+    match result {
+        Ok((outcome, json)) => print_outcome(&outcome, json, out, err),
         Err(failure) => {
             write_line(err, format_args!("troupemq: {failure}"));
             if matches!(failure, Failure::Plan(_)) { EXIT_CONFIG } else { EXIT_FAULT }
@@ -163,7 +170,7 @@ fn bench(command: &BenchCommand, out: &mut impl Write, err: &mut impl Write) -> 
     }
 }
 
-fn tell(outcome: &Outcome, json: Option<Json>, out: &mut impl Write, err: &mut impl Write) -> u8 {
+fn print_outcome(outcome: &Outcome, json: Option<Json>, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let table = outcome.table();
     let written = match json {
         None => {
@@ -187,7 +194,7 @@ fn tell(outcome: &Outcome, json: Option<Json>, out: &mut impl Write, err: &mut i
     if outcome.is_fine() { 0 } else { EXIT_FAULT }
 }
 
-/// Where JSON goes.
+/// Destination of the JSON output.
 enum Json {
     Output,
     File(File),
@@ -203,7 +210,7 @@ impl Json {
     }
 }
 
-/// The servers, and the plan that the command line asks for.
+/// Returns the server options and the plan for a command.
 fn prepare(command: &BenchCommand) -> (&ServerArgs, Result<Plan, Failure>) {
     let (servers, topic, handshakes, scene) = match command {
         BenchCommand::Connect(arguments) => (&arguments.server, None, None, Scene::Connect(arguments.plan())),
@@ -238,7 +245,7 @@ fn prepare(command: &BenchCommand) -> (&ServerArgs, Result<Plan, Failure>) {
 }
 
 impl ServerArgs {
-    /// `is_failover`: a server that says nothing is to be noticed soon.
+    /// With `is_failover`, the default timeouts are short, to detect a silent server quickly.
     fn target(&self, is_failover: bool) -> Result<TargetPlan, Failure> {
         let default = TargetPlan::default();
         let tls = self.tls.then(|| TlsPlan {
@@ -251,7 +258,7 @@ impl ServerArgs {
         let sources = self.source.as_deref().map(load::parse_sources).transpose()?;
         let path = self.ws.as_deref().map(|path| if path.starts_with('/') { path.to_owned() } else { format!("/{path}") });
         if path.as_deref().is_some_and(|path| path.contains(|c: char| c.is_whitespace() || c.is_control())) {
-            return Err(Failure::Plan("the path of --ws has no spaces".into()));
+            return Err(Failure::Plan("the --ws path must not contain whitespace or control characters".into()));
         }
         Ok(TargetPlan {
             servers: self.servers.clone(),

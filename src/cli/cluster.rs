@@ -1,4 +1,4 @@
-//! `troupemq cluster ..`: asks a running node by its admin socket, and prints what it answers.
+//! `troupemq cluster`: sends a command to a node's admin socket and prints the response.
 
 use std::fmt::Write as _;
 use std::io;
@@ -15,7 +15,7 @@ use super::{EXIT_CONFIG, write_line};
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(after_long_help = EXAMPLES)]
 pub struct ClusterArgs {
-    /// The data directory of a node that runs on this machine
+    /// Data directory of a node running on this machine
     #[arg(long, global = true, value_name = "DIR", default_value = "./data")]
     pub data: PathBuf,
 
@@ -25,76 +25,82 @@ pub struct ClusterArgs {
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum ClusterCommand {
-    /// Show members, groups and what readiness waits for
+    /// Show members, Raft groups and readiness
     ///
-    /// The exit status is 0 when the node is ready for clients, 1 when it is not, and 2 when it does not answer.
+    /// The exit status is 0 if the node is ready for clients, 1 if it is not, and 2 if it does not
+    /// respond.
     Status {
         /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
     },
-    /// Have the node part with its clients, take no others and lead nothing
+    /// Move clients and leadership off this node
     ///
-    /// For work on the node or its machine. It is not ready, refuses CONNECT (0x88, or 0x9C where a server reference is set for that), and
-    /// its clients are asked to leave at shutdown/clients-per-second; it goes on replicating and voting. Waits until that is done. Ends with
-    /// `undrain` or a restart.
+    /// Use this before maintenance. The node reports not ready, refuses CONNECT (with 0x88, or 0x9C
+    /// if a server reference is configured), and disconnects its clients at the rate of
+    /// shutdown/clients-per-second. It still replicates and votes. The command waits until the node
+    /// is drained. The drain lasts until `undrain` or a restart.
     #[command(
-        after_long_help = "Examples:\n  troupemq cluster drain --data /var/lib/troupemq\n\nExit status: 0 drained, 1 refused, or it cannot come to its end (the reason is told)."
+        after_long_help = "Examples:\n  troupemq cluster drain --data /var/lib/troupemq\n\nExit status: 0 drained, 1 refused or unable to finish (the reason is printed)."
     )]
     Drain,
-    /// End a drain: the node takes clients and leads again
+    /// End a drain, so that the node accepts clients and leadership again
     Undrain,
-    /// Have nodes with more clients than their share part with the excess
+    /// Disconnect excess clients from nodes that have more than their share
     ///
-    /// All nodes that are alive and not draining, each at shutdown/clients-per-second. Where those clients go is up to them, or to the load
-    /// balancer.
+    /// Applies to all live nodes that are not draining, each at the rate of
+    /// shutdown/clients-per-second. The clients or the load balancer choose where to reconnect.
     Rebalance,
-    /// Take the node out of its cluster for good, and end it
+    /// Remove this node from the cluster permanently and stop it
     ///
-    /// Its clients are closed as in a restart, it hands leadership over, and it counts for no majority any more. Refused where those who stay
-    /// would have no majority. A node that is only stopped stays a member: this is not for a restart. Its data directory is of no use
-    /// afterwards; to join anew, start it with an empty one.
+    /// The node closes its clients as for a restart, hands over leadership, and no longer counts
+    /// towards a majority. The command is refused if the remaining nodes would have no majority. Do
+    /// not use it for a restart: a stopped node stays a member. The data directory is unusable
+    /// afterwards; to rejoin, start the node with an empty one.
     #[command(
-        after_long_help = "Examples:\n  troupemq cluster leave --data /var/lib/troupemq\n\nExit status: 0 it left and ends, 1 refused or not finished: give it again."
+        after_long_help = "Examples:\n  troupemq cluster leave --data /var/lib/troupemq\n\nExit status: 0 the node left and is stopping, 1 refused or unfinished (run the command again)."
     )]
     Leave,
-    /// Take a dead member out of the cluster, by name
+    /// Remove a dead member from the cluster
     ///
-    /// For a node that will not come back under its name: until then it counts for majorities. Refused while the node is alive. A node with a new,
-    /// empty disk need not be forgotten: it joins again under its name.
+    /// Use this for a node that will not return under the same name. Until it is removed, it counts
+    /// towards the size of a majority. The command is refused while the node is alive. A node with
+    /// a new, empty disk does not need this: it rejoins under its name.
     #[command(
-        after_long_help = "Examples:\n  troupemq cluster forget node3\n\nExit status: 0 it is no member any more, 1 there is no such member, it is alive, or not finished: give it again."
+        after_long_help = "Examples:\n  troupemq cluster forget node3\n\nExit status: 0 removed, 1 no such member, the member is alive, or unfinished (run the command again)."
     )]
     Forget {
-        /// The name of the member, as `status` shows it
+        /// Member name, as shown by `status`
         #[arg(value_name = "NODE")]
         node: String,
     },
-    /// Give up what only lost disks held, so that the nodes that are left go on
+    /// Accept the loss of data on lost disks, so that the remaining nodes can continue
     ///
-    /// To be told to nodes that lost their data, when `status` shows that they wait for a leader and the nodes that had one are lost for good. A
-    /// node that comes back without data has no vote until the others have filled it again; where too many lost their data that never happens by
-    /// itself. With this, it votes as it is: messages, sessions and subscriptions that were acknowledged and are on no disk any more are lost.
+    /// Run this on nodes that lost their data, if `status` shows that they are waiting for a leader
+    /// and the nodes that had the data are gone permanently. A node without data cannot vote until
+    /// its peers have refilled it, which never happens if too many nodes lost their data. This
+    /// command lets it vote anyway. Acknowledged messages, sessions and subscriptions that no
+    /// remaining disk holds are lost.
     #[command(
-        after_long_help = "Examples:\n  troupemq cluster accept-loss --yes --data /var/lib/troupemq\n\nExit status: 0 done, or nothing to do, 1 nothing was given up, and the cluster does not go on: what to do is told."
+        after_long_help = "Examples:\n  troupemq cluster accept-loss --yes --data /var/lib/troupemq\n\nExit status: 0 success or nothing to do, 1 nothing was changed (the next step is printed)."
     )]
     AcceptLoss {
-        /// Without it nothing is done
+        /// Confirm the data loss (required)
         #[arg(long, required = true)]
         yes: bool,
     },
-    /// Have other nodes lead
+    /// Transfer Raft leadership to other nodes
     ///
-    /// Without options, all groups that this node leads. The cluster leaves the leadership where it was put for ten minutes; then it
-    /// spreads it again.
+    /// Without options, transfers all groups that this node leads. Automatic leader balancing
+    /// resumes after ten minutes.
     #[command(
-        after_long_help = "Examples:\n  troupemq cluster transfer-leadership\n  troupemq cluster transfer-leadership --to node2 --group meta\n\nExit status: 0 other nodes lead (or there was nothing to hand over), 1 not done: the reason is told."
+        after_long_help = "Examples:\n  troupemq cluster transfer-leadership\n  troupemq cluster transfer-leadership --to node2 --group meta\n\nExit status: 0 transferred or nothing to transfer, 1 failure (the reason is printed)."
     )]
     TransferLeadership {
-        /// The node that is to lead; without it the voter that is the least behind
+        /// The new leader; defaults to the most up-to-date voter
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
-        /// The group: meta, or the number of a shard; whichever node leads it
+        /// The group to transfer, whichever node leads it: meta or a shard number
         #[arg(long, value_name = "GROUP")]
         group: Option<String>,
     },
@@ -108,16 +114,16 @@ Examples:
   troupemq cluster forget node3
   troupemq cluster leave --data /var/lib/troupemq
 
-A command that did not come to its end can be given again.
+It is safe to repeat a command that did not finish.
 
-Exit status: 0 done, 1 failed (status: not ready), 2 the command line is wrong (status: no answer).";
+Exit status: 0 success, 1 failure (for status: not ready), 2 usage error (for status: no response).";
 
-/// Runs a command; progress goes to standard error.
+/// Runs a command. Progress goes to standard error.
 pub fn run(arguments: ClusterArgs) -> ExitCode {
     let json = arguments.command == ClusterCommand::Status { json: true };
-    let asks = matches!(arguments.command, ClusterCommand::Status { .. });
-    let told = |text: &str| write_line(&mut io::stderr(), text);
-    match admin::call(&arguments.data, command(arguments.command), told) {
+    let is_status = matches!(arguments.command, ClusterCommand::Status { .. });
+    let print_progress = |text: &str| write_line(&mut io::stderr(), text);
+    match admin::call(&arguments.data, command(arguments.command), print_progress) {
         Ok(Answer::Status(report)) => {
             let text = if json { serde_json::to_string_pretty(&report).unwrap_or_default() } else { table(&report) };
             write_line(&mut io::stdout(), text.trim_end());
@@ -129,7 +135,7 @@ pub fn run(arguments: ClusterArgs) -> ExitCode {
         }
         Err(error) => {
             write_line(&mut io::stderr(), format_args!("troupemq: {error}"));
-            if asks { ExitCode::from(EXIT_CONFIG) } else { ExitCode::FAILURE }
+            if is_status { ExitCode::from(EXIT_CONFIG) } else { ExitCode::FAILURE }
         }
     }
 }
@@ -147,14 +153,14 @@ fn command(command: ClusterCommand) -> admin::Command {
     }
 }
 
-/// What a person reads.
+/// Formats the report as text tables.
 fn table(report: &StatusReport) -> String {
     let mut out = String::new();
     let id = report.cluster_id.as_deref().unwrap_or("none yet");
     _ = writeln!(out, "node     {} (TroupeMQ {})\ncluster  {id}", report.node, report.version);
     match &report.waiting_for {
         _ if report.ready => out.push_str("ready    yes\n"),
-        Some(waiting) => _ = writeln!(out, "ready    no, for {} s: waits for {}", waiting.for_ms / 1000, waiting.what),
+        Some(waiting) => _ = writeln!(out, "ready    no, for {} s: waiting for {}", waiting.for_ms / 1000, waiting.what),
         None => out.push_str("ready    no\n"),
     }
     report.warnings.iter().for_each(|warning| _ = writeln!(out, "warning  {warning}"));
@@ -190,8 +196,8 @@ fn state(member: &MemberReport) -> &'static str {
     match (member.alive, member.connected, member.draining) {
         (true, true, true) => "draining",
         (true, true, false) => "alive",
-        (true, false, _) => "out of reach",
-        (false, true, _) => "coming up",
+        (true, false, _) => "unreachable",
+        (false, true, _) => "starting",
         (false, false, _) => "dead",
     }
 }
@@ -280,7 +286,7 @@ mod tests {
         let text = table(&report);
         for line in [
             "cluster  none yet",
-            "ready    no, for 61 s: waits for a leader of group 0",
+            "ready    no, for 61 s: waiting for a leader of group 0",
             "warning  settings differ",
             "node1          node1:7000          alive  1.2.3    2..3      0",
             "a-longer-name  a-longer-name:7000  dead   -        -         0",

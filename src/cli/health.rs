@@ -1,4 +1,4 @@
-//! `troupemq health`: asks a node's health API, as a probe does that has no other program to ask with.
+//! `troupemq health`: queries a node's health API, for containers that have no HTTP client.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -13,19 +13,20 @@ use super::write_line;
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(after_long_help = EXAMPLES)]
 pub struct HealthArgs {
-    /// Where the node serves HTTP
+    /// Base URL of the node's HTTP listener
     ///
-    /// The `http` element of config.xml; http:// and a host, with a port or without.
+    /// The address of the `http` element in config.xml, as http://HOST or http://HOST:PORT.
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080", value_parser = base)]
     pub url: Base,
 
-    /// Ask whether the node runs, not whether it is ready for clients
+    /// Check liveness instead of readiness
     ///
-    /// A node that waits for its cluster runs. A container or pod is to be restarted for this one only.
+    /// A node that is waiting for its cluster is live but not ready. Restart a container or pod
+    /// only when the liveness check fails.
     #[arg(long)]
     pub liveness: bool,
 
-    /// How long to wait for the answer, seconds
+    /// Time to wait for the response, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=300))]
     pub timeout: u16,
 }
@@ -40,19 +41,19 @@ pub struct Base {
 const EXAMPLES: &str = "\
 Examples:
   troupemq health
-      UP, or DOWN and what the node waits for
+      Print UP, or DOWN and the reason
   troupemq health --liveness
   troupemq health --url http://node2:8080
 
-Exit status: 0 up, 1 down or no answer, 2 the command line is wrong.";
+Exit status: 0 up, 1 down or no response, 2 usage error.";
 
-/// More than any answer has, bytes.
+/// Maximum response size in bytes.
 const ANSWER_MAX: u64 = 1 << 20;
-/// That of HTTP.
+/// The default HTTP port.
 const PORT: u16 = 80;
 
 pub fn run(arguments: &HealthArgs) -> ExitCode {
-    match ask(arguments) {
+    match query(arguments) {
         Ok(verdict) => {
             write_line(&mut io::stdout(), &verdict.text);
             if verdict.up { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -60,7 +61,7 @@ pub fn run(arguments: &HealthArgs) -> ExitCode {
         Err(error) => {
             let Base { host, port } = &arguments.url;
             let message = format!(
-                "troupemq: no word of its health from {host}:{port}: {error}; is the node running, with <http> on that address?"
+                "troupemq: health check of {host}:{port} failed: {error}; check that the node is running and has <http> on that address"
             );
             write_line(&mut io::stderr(), message);
             ExitCode::FAILURE
@@ -70,17 +71,17 @@ pub fn run(arguments: &HealthArgs) -> ExitCode {
 
 struct Verdict {
     up: bool,
-    /// `UP`, or `DOWN: ` and why.
+    /// `UP`, or `DOWN: ` followed by the reasons.
     text: String,
 }
 
 fn base(text: &str) -> Result<Base, String> {
-    let hint = "allowed: http:// and a host, such as http://127.0.0.1:8080";
+    let hint = "expected http://HOST[:PORT], such as http://127.0.0.1:8080";
     let authority = text.strip_prefix("http://").map(|rest| rest.strip_suffix('/').unwrap_or(rest)).unwrap_or_default();
     let (host, port) = match authority.rsplit_once(':') {
         // The last colon of an IPv6 address is inside its brackets.
         Some((host, port)) if !port.ends_with(']') => {
-            (host, port.parse::<u16>().map_err(|_| format!("{port:?} is no port; {hint}"))?)
+            (host, port.parse::<u16>().map_err(|_| format!("{port:?} is not a port number; {hint}"))?)
         }
         _ => (authority, PORT),
     };
@@ -91,11 +92,11 @@ fn base(text: &str) -> Result<Base, String> {
     Ok(Base { host: host.to_owned(), port })
 }
 
-fn ask(arguments: &HealthArgs) -> io::Result<Verdict> {
+fn query(arguments: &HealthArgs) -> io::Result<Verdict> {
     let Base { host, port } = &arguments.url;
     let timeout = Duration::from_secs(arguments.timeout.into());
     let deadline = Instant::now() + timeout;
-    let mut refused = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut refused = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
     for address in (host.as_str(), *port).to_socket_addrs()? {
         let answer = left(deadline).and_then(|left| TcpStream::connect_timeout(&address, left)).and_then(|stream| {
             let path = if arguments.liveness { "liveness" } else { "readiness" };
@@ -114,7 +115,8 @@ fn left(deadline: Instant) -> io::Result<Duration> {
     if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(left) }
 }
 
-/// The answer with its head. HTTP/1.0: the server closes behind it, and sends it in one piece.
+/// Returns the response including its headers. With HTTP/1.0, the server does not use chunked
+/// encoding and closes the connection at the end.
 fn get(mut stream: TcpStream, path: &str, host: &str, deadline: Instant) -> io::Result<Vec<u8>> {
     stream.set_write_timeout(Some(left(deadline)?))?;
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
@@ -126,47 +128,47 @@ fn get(mut stream: TcpStream, path: &str, host: &str, deadline: Instant) -> io::
         match stream.read(&mut part) {
             Ok(0) => return Ok(answer),
             Ok(count) => answer.extend_from_slice(part.get(..count).unwrap_or_default()),
-            // What a socket says when its time is over.
+            // A read timeout is reported as `WouldBlock`.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(io::ErrorKind::TimedOut.into()),
             Err(error) => return Err(error),
         }
         if answer.len() as u64 > ANSWER_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the answer has no end"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the response is too large"));
         }
     }
 }
 
 fn verdict(answer: &[u8]) -> io::Result<Verdict> {
-    let strange = || io::Error::new(io::ErrorKind::InvalidData, "the answer is not that of a health API");
-    let answer = str::from_utf8(answer).map_err(|_| strange())?;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(strange)?;
-    let code = head.split(' ').nth(1).and_then(|code| code.parse::<u16>().ok()).ok_or_else(strange)?;
-    let body: Value = serde_json::from_str(body).map_err(|_| strange())?;
+    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "the response is not from a health API");
+    let answer = str::from_utf8(answer).map_err(|_| invalid())?;
+    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(invalid)?;
+    let code = head.split(' ').nth(1).and_then(|code| code.parse::<u16>().ok()).ok_or_else(invalid)?;
+    let body: Value = serde_json::from_str(body).map_err(|_| invalid())?;
     match (code, body.get("status").and_then(Value::as_str)) {
         (200, Some("UP")) => Ok(Verdict { up: true, text: "UP".to_owned() }),
         (503, Some("DOWN")) => Ok(Verdict { up: false, text: format!("DOWN: {}", reasons(&body)) }),
-        _ => Err(strange()),
+        _ => Err(invalid()),
     }
 }
 
-/// What keeps the node from being ready, in words.
+/// Describes why the node is not ready.
 fn reasons(body: &Value) -> String {
     let mut reasons = Vec::new();
     if body.pointer("/details/draining").and_then(Value::as_bool) == Some(true) {
-        reasons.push("the node parts with its clients".to_owned());
+        reasons.push("the node is draining".to_owned());
     }
     if let Some(waiting) = body.pointer("/components/cluster/details/waiting-for").and_then(Value::as_str) {
-        reasons.push(format!("waits for {waiting}"));
+        reasons.push(format!("waiting for {waiting}"));
     }
     if let Some(waiting) = body.pointer("/components/mqtt/details/waiting-for").and_then(Value::as_str) {
-        reasons.push(format!("waits for {waiting}"));
+        reasons.push(format!("waiting for {waiting}"));
     }
     let listeners = body.pointer("/components/mqtt/components").and_then(Value::as_object);
     let down = |part: &Value| part.get("status").and_then(Value::as_str) == Some("DOWN");
     reasons.extend(
-        listeners.into_iter().flatten().filter(|(_, part)| down(part)).map(|(name, _)| format!("{name} does not listen")),
+        listeners.into_iter().flatten().filter(|(_, part)| down(part)).map(|(name, _)| format!("{name} is not listening")),
     );
-    if reasons.is_empty() { "it does not say why".to_owned() } else { reasons.join("; ") }
+    if reasons.is_empty() { "no reason given".to_owned() } else { reasons.join("; ") }
 }
 
 #[cfg(test)]
@@ -180,7 +182,8 @@ mod tests {
         HealthArgs { url: base(url).unwrap(), liveness, timeout: 1 }
     }
 
-    /// A server that answers one request with this; gives its URL, and then the request.
+    /// Starts a server that answers one request. Returns its URL and a handle that yields the
+    /// request.
     fn server(answer: String) -> (String, thread::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -230,13 +233,13 @@ mod tests {
         let draining = r#"{"status":"DOWN","details":{"draining":true}}"#;
         let cases = [
             ("200 OK", r#"{"status":"UP"}"#, true, "UP"),
-            ("503 Service Unavailable", waiting, false, "DOWN: waits for a majority; tcp-listener-1883 does not listen"),
-            ("503 Service Unavailable", draining, false, "DOWN: the node parts with its clients"),
-            ("503 Service Unavailable", r#"{"status":"DOWN"}"#, false, "DOWN: it does not say why"),
+            ("503 Service Unavailable", waiting, false, "DOWN: waiting for a majority; tcp-listener-1883 is not listening"),
+            ("503 Service Unavailable", draining, false, "DOWN: the node is draining"),
+            ("503 Service Unavailable", r#"{"status":"DOWN"}"#, false, "DOWN: no reason given"),
         ];
         for (status, body, up, text) in cases {
             let (url, served) = server(format!("HTTP/1.1 {status}\r\ncontent-type: application/json\r\n\r\n{body}"));
-            let verdict = ask(&arguments(&url, !up)).unwrap();
+            let verdict = query(&arguments(&url, !up)).unwrap();
             assert_eq!((verdict.up, verdict.text.as_str()), (up, text));
             let path = if up { "readiness" } else { "liveness" };
             assert!(served.join().unwrap().starts_with(&format!("GET /api/v1/health/{path} HTTP/1.0\r\n")));
@@ -252,13 +255,13 @@ mod tests {
             "HTTP/1.1 200 OK\r\n\r\n{\"status\":\"DOWN\"}",
         ] {
             let (url, served) = server(answer.to_owned());
-            assert!(ask(&arguments(&url, false)).is_err(), "{answer}");
+            assert!(query(&arguments(&url, false)).is_err(), "{answer}");
             served.join().unwrap();
         }
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", silent.local_addr().unwrap());
-        assert_eq!(ask(&arguments(&url, false)).err().unwrap().kind(), io::ErrorKind::TimedOut);
+        assert_eq!(query(&arguments(&url, false)).err().unwrap().kind(), io::ErrorKind::TimedOut);
         drop(silent);
-        assert_eq!(ask(&arguments(&url, false)).err().unwrap().kind(), io::ErrorKind::ConnectionRefused);
+        assert_eq!(query(&arguments(&url, false)).err().unwrap().kind(), io::ErrorKind::ConnectionRefused);
     }
 }

@@ -1,4 +1,4 @@
-//! `troupemq ban ..` and `troupemq queues`: ask a running node by its admin socket.
+//! `troupemq ban` and `troupemq queues`, which use a running node's admin socket.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::admin::{self, Answer};
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(after_long_help = BAN_EXAMPLES)]
 pub struct BanArgs {
-    /// The data directory of a node that runs on this machine
+    /// Data directory of a node running on this machine
     #[arg(long, global = true, value_name = "DIR", default_value = "./data")]
     pub data: PathBuf,
 
@@ -22,17 +22,17 @@ pub struct BanArgs {
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum BanCommand {
-    /// Show whom the node keeps out, why, and for how long
+    /// List the node's bans, with their cause and remaining time
     List,
-    /// Let somebody in again
+    /// Remove a ban
     ///
-    /// On this node: each node keeps bans of its own, and comes to them by the same connects.
+    /// Affects only this node. Each node keeps its own bans, based on the same connection events.
     #[command(group = clap::ArgGroup::new("whom").args(["client_id", "address"]).required(true).multiple(true))]
     Remove {
-        /// The client id that is banned
+        /// The banned client id
         #[arg(long, value_name = "ID")]
         client_id: Option<String>,
-        /// The address that is banned
+        /// The banned address
         #[arg(long, value_name = "ADDRESS")]
         address: Option<String>,
     },
@@ -41,11 +41,11 @@ pub enum BanCommand {
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(after_long_help = QUEUES_EXAMPLES)]
 pub struct QueuesArgs {
-    /// The data directory of a node that runs on this machine
+    /// Data directory of a node running on this machine
     #[arg(long, value_name = "DIR", default_value = "./data")]
     pub data: PathBuf,
 
-    /// How many queues to show, the fullest first; no more than 1000
+    /// Number of queues to show, fullest first; at most 1000
     #[arg(long, value_name = "NUMBER", default_value_t = 20)]
     pub top: usize,
 }
@@ -55,24 +55,24 @@ Examples:
   troupemq ban list --data /var/lib/troupemq
   troupemq ban remove --client-id pump-7
 
-Whom security/unstable-clients/ban of config.xml keeps out. A ban ends by itself, and with the node.
+Bans are configured by security/unstable-clients/ban in config.xml. A ban ends when it expires or the node stops.
 
-Exit status: 0 done, 1 there is no such ban, or the node does not answer, 2 the command line is wrong.";
+Exit status: 0 success, 1 no such ban or no response from the node, 2 usage error.";
 
 const QUEUES_EXAMPLES: &str = "\
 Examples:
   troupemq queues --data /var/lib/troupemq --top 5
 
-Shows sessions by client id and shared subscriptions as $share/name/filter, of the whole cluster, with what they hold and may hold.
+Shows the length and limit of queues in the whole cluster. Sessions appear by client id, shared subscriptions as $share/name/filter.
 
-Exit status: 0 done, 1 the node does not answer, 2 the command line is wrong.";
+Exit status: 0 success, 1 no response from the node, 2 usage error.";
 
 pub fn run_ban(arguments: BanArgs) -> ExitCode {
-    ask(&arguments.data, ban_command(arguments.command))
+    query(&arguments.data, ban_command(arguments.command))
 }
 
 pub fn run_queues(arguments: &QueuesArgs) -> ExitCode {
-    ask(&arguments.data, admin::Command::Queues { top: arguments.top })
+    query(&arguments.data, admin::Command::Queues { top: arguments.top })
 }
 
 fn ban_command(command: BanCommand) -> admin::Command {
@@ -82,14 +82,14 @@ fn ban_command(command: BanCommand) -> admin::Command {
     }
 }
 
-fn ask(data: &Path, command: admin::Command) -> ExitCode {
+fn query(data: &Path, command: admin::Command) -> ExitCode {
     match admin::call(data, command, |text| write_line(&mut io::stderr(), text)) {
         Ok(Answer::Text(text)) => {
             write_line(&mut io::stdout(), text);
             ExitCode::SUCCESS
         }
         Ok(Answer::Status(_)) => {
-            write_line(&mut io::stderr(), "troupemq: the node answered something else");
+            write_line(&mut io::stderr(), "troupemq: unexpected response from the node");
             ExitCode::FAILURE
         }
         Err(error) => {

@@ -1,4 +1,4 @@
-//! `troupemq storage`: the data of a node that is stopped.
+//! `troupemq storage`: checks or recovers the data directory of a stopped node.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -11,25 +11,27 @@ use crate::storage::recover::{self, Recovery, Who};
 
 use super::write_line;
 
-/// Exit status of `check` where something is damaged, and of `recover` where nothing was done.
+/// Exit status if `check` finds damage, or if `recover` changes nothing.
 const EXIT_DAMAGED: u8 = 1;
-/// Exit status where the directory cannot be looked at: not there, in use, not permitted.
+/// Exit status if the directory is missing, in use or not accessible.
 const EXIT_UNUSABLE: u8 = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum StorageCommand {
-    /// Read all data of a stopped node and tell what is damaged
+    /// Check all data of a stopped node for damage
     ///
-    /// Checks every journal, log entry and record against its checksum, and the end of the log against what was reported as flushed. Changes
-    /// nothing. Needs room for a copy of the journals beside the directory, or in the system's temporary directory.
+    /// Verifies the checksum of every journal, log entry and record, and that the log reaches the
+    /// last flushed position. Changes nothing. Needs space for a copy of the journals, next to the
+    /// data directory or in the system's temporary directory.
     #[command(after_long_help = CHECK_EXAMPLES)]
     Check(DataArgs),
-    /// Set the data of a stopped node aside, so that the other nodes fill it again
+    /// Set a stopped node's data aside, so that its peers refill it
     ///
-    /// For a node that refuses its start because its data is damaged. The data is moved into a folder inside the directory and never deleted. The
-    /// node stays who it is; when it is started it gets everything from the other nodes, and has no vote until it has. One node at a time: wait until
-    /// `troupemq cluster status` shows it as a voter again before another one. A cluster of one node has nobody to fill it: refused without
-    /// --lose-all.
+    /// Use this if a node refuses to start because its data is damaged. The data is moved to a
+    /// folder inside the data directory and is never deleted. The node keeps its identity. After
+    /// its next start it copies all data from its peers, and cannot vote until that is done.
+    /// Recover one node at a time: wait until `troupemq cluster status` shows it as a voter again.
+    /// A single-node cluster has no peers, so it requires --lose-all.
     #[command(after_long_help = RECOVER_EXAMPLES)]
     Recover(RecoverArgs),
 }
@@ -46,14 +48,14 @@ pub struct RecoverArgs {
     #[command(flatten)]
     pub data: DataArgs,
 
-    /// Do it; without this it is only said what would be done
+    /// Make the changes; without this, only print what would be done
     #[arg(long)]
     pub yes: bool,
 
-    /// Give up all the node held, and who it is: it starts as a new, empty one
+    /// Give up the node's identity as well as its data, so that it starts as a new, empty node
     ///
-    /// For a cluster of one node, or where every node of a cluster lost its data. (A node that is not the only one joins its cluster again and is
-    /// filled.)
+    /// Use this for a single-node cluster, or if every node of a cluster lost its data. If the node
+    /// has peers, it rejoins their cluster and is refilled.
     #[arg(long)]
     pub lose_all: bool,
 }
@@ -62,17 +64,17 @@ const CHECK_EXAMPLES: &str = "\
 Examples:
   troupemq storage check --data /var/lib/troupemq
 
-Exit status: 0 nothing is damaged, 1 something is, 2 the directory cannot be checked (not there, not a node's, in use, not permitted).";
+Exit status: 0 no damage, 1 damage found, 2 the directory is missing, in use, not accessible or not a data directory.";
 
 const RECOVER_EXAMPLES: &str = "\
 Examples:
   troupemq storage recover --data /var/lib/troupemq
-      Says what would be done
+      Print what would be done
   troupemq storage recover --data /var/lib/troupemq --yes
 
-Exit status: 0 done, 1 not done (--yes was not given, or --lose-all where nobody could fill the node), 2 the directory cannot be used (not there, not a node's, in use, not permitted).";
+Exit status: 0 success, 1 nothing was done (--yes is missing, or --lose-all is missing for a node without peers), 2 the directory is missing, in use, not accessible or not a data directory.";
 
-/// Runs the command; gives the exit status.
+/// Runs the command and returns the exit status.
 pub fn run(command: &StorageCommand) -> ExitCode {
     let (mut out, mut err) = (io::stdout(), io::stderr());
     ExitCode::from(match command {
@@ -86,14 +88,14 @@ fn check(data: &Path, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let places: Vec<PathBuf> = beside.into_iter().chain([std::env::temp_dir()]).collect();
     match check::run(data, &places) {
         Ok(report) => {
-            tell_report(&report, out);
+            print_report(&report, out);
             if report.damage.is_empty() { 0 } else { EXIT_DAMAGED }
         }
         Err(error) => unusable(&error.to_string(), err),
     }
 }
 
-fn tell_report(report: &Report, out: &mut impl Write) {
+fn print_report(report: &Report, out: &mut impl Write) {
     if let Some(identity) = &report.identity {
         let cluster = identity.cluster_id.as_deref().unwrap_or("no cluster yet");
         write_line(out, format_args!("node {}, cluster {cluster}", identity.node_name));
@@ -110,8 +112,8 @@ fn tell_report(report: &Report, out: &mut impl Write) {
         out,
         match report.damage.len() {
             0 => "nothing is damaged".to_owned(),
-            1 => "1 damaged place".to_owned(),
-            places => format!("{places} damaged places"),
+            1 => "1 problem found".to_owned(),
+            places => format!("{places} problems found"),
         },
     );
     if report.damage.is_empty() {
@@ -119,29 +121,29 @@ fn tell_report(report: &Report, out: &mut impl Write) {
     }
     match report.others.as_deref() {
         Some([]) => {
-            write_line(out, "this node is its whole cluster: nobody can fill it again; restore the directory from a backup")
+            write_line(out, "this is a single-node cluster, so no peer can refill it; restore the directory from a backup")
         }
         Some(others) => write_line(
             out,
-            format_args!("the other nodes ({}) fill this one again after `troupemq storage recover`", others.join(", ")),
+            format_args!("run `troupemq storage recover` to refill this node from its peers ({})", others.join(", ")),
         ),
-        None => write_line(out, "the other nodes, if there are any, fill this one again after `troupemq storage recover`"),
+        None => write_line(out, "if this node has peers, run `troupemq storage recover` to refill it from them"),
     }
 }
 
 fn recover(arguments: &RecoverArgs, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let RecoverArgs { data: DataArgs { data }, yes, lose_all } = arguments;
     let who = if *lose_all { Who::IsNew } else { Who::Stays };
-    #[expect(clippy::disallowed_methods, reason = "no node runs here whose clock it could be")]
+    #[expect(clippy::disallowed_methods, reason = "an offline command has no node clock")]
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now_ms = now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(0));
     match recover::plan(data, who, now_ms) {
         Ok(planned) if planned.is_alone() && !lose_all => {
-            write_line(err, ALONE);
+            write_line(err, SINGLE_NODE);
             return EXIT_DAMAGED;
         }
         Ok(planned) if !yes => {
-            tell_recovery(&planned, *yes, who, out);
+            print_recovery(&planned, *yes, who, out);
             return EXIT_DAMAGED;
         }
         Ok(_) => {}
@@ -149,17 +151,17 @@ fn recover(arguments: &RecoverArgs, out: &mut impl Write, err: &mut impl Write) 
     }
     match recover::run(data, who, now_ms) {
         Ok(recovery) => {
-            tell_recovery(&recovery, *yes, who, out);
+            print_recovery(&recovery, *yes, who, out);
             0
         }
         Err(error) => unusable(&error.to_string(), err),
     }
 }
 
-const ALONE: &str = "troupemq: nothing was done: this node is its whole cluster, so nobody can fill it again; restore the directory from a backup \
-                     if there is one. With --lose-all all it holds is given up (moved aside), and it starts as a new, empty node.";
+const SINGLE_NODE: &str = "troupemq: nothing was done: this is a single-node cluster, so no peer can refill it. Restore the directory \
+    from a backup, or use --lose-all to set all data aside and start as a new, empty node.";
 
-fn tell_recovery(recovery: &Recovery, done: bool, who: Who, out: &mut impl Write) {
+fn print_recovery(recovery: &Recovery, done: bool, who: Who, out: &mut impl Write) {
     let Recovery { aside, moved, identity, identity_fault, others } = recovery;
     let (moves, stays) = if done { ("moved", "stays") } else { ("would move", "would stay") };
     match moved.as_slice() {
@@ -167,7 +169,7 @@ fn tell_recovery(recovery: &Recovery, done: bool, who: Who, out: &mut impl Write
         moved => write_line(
             out,
             format_args!(
-                "{moves} {} to {} (to undo that before the node is started, move all in it back)",
+                "{moves} {} to {} (to undo, move the contents back before starting the node)",
                 moved.join(", "),
                 aside.display()
             ),
@@ -175,19 +177,19 @@ fn tell_recovery(recovery: &Recovery, done: bool, who: Who, out: &mut impl Write
     }
     match identity {
         Some(_) if who == Who::IsNew => {
-            write_line(out, "the node starts as with an empty directory, with the name its configuration says")
+            write_line(out, "the node starts as a new, empty node with its configured name")
         }
         Some(identity) => match &identity.cluster_id {
             Some(cluster) => {
                 let fill = match others {
-                    Some(others) => format!("the other nodes ({}) fill it", others.join(", ")),
-                    // Data of a release before.
-                    None => "the other nodes fill it (if there are none, all is lost)".to_owned(),
+                    Some(others) => format!("its peers ({}) refill it", others.join(", ")),
+                    // Older releases did not record the peers.
+                    None => "its peers refill it (without peers, all data is lost)".to_owned(),
                 };
                 write_line(
                     out,
                     format_args!(
-                        "the node {stays} {} of cluster {cluster}; {fill} when it is started, and it has no vote until then",
+                        "the node {stays} {} of cluster {cluster}; after its next start {fill}, and it cannot vote until then",
                         identity.node_name
                     ),
                 );
@@ -199,15 +201,15 @@ fn tell_recovery(recovery: &Recovery, done: bool, who: Who, out: &mut impl Write
             write_line(
                 out,
                 format_args!(
-                    "who the node is cannot be read ({fault}): it starts as with an empty directory, with the name its configuration says"
+                    "cannot read the node's identity ({fault}); it starts as a new, empty node with its configured name"
                 ),
             );
         }
     }
     match (done, who) {
         (true, _) => {}
-        (false, Who::Stays) => write_line(out, "nothing was done: only where other nodes hold the data, say --yes"),
-        (false, Who::IsNew) => write_line(out, "nothing was done: to give up all this node holds, say --yes"),
+        (false, Who::Stays) => write_line(out, "nothing was done: make sure that other nodes hold the data, then add --yes"),
+        (false, Who::IsNew) => write_line(out, "nothing was done: to give up all data of this node, add --yes"),
     }
 }
 
@@ -234,22 +236,22 @@ mod tests {
                 storage.set_cluster_id("c1", true).unwrap();
                 storage.set_others(others).unwrap();
             }
-            let told = |yes, lose_all| {
+            let run_recover = |yes, lose_all| {
                 let (mut out, mut err) = (Vec::new(), Vec::new());
                 let status = recover(&arguments(dir.path(), yes, lose_all), &mut out, &mut err);
                 (status, String::from_utf8([out, err].concat()).unwrap())
             };
             let has_data = || dir.path().join("raft").exists();
-            let (status, said) = told(true, false);
+            let (status, output) = run_recover(true, false);
             if alone {
-                assert!(status == EXIT_DAMAGED && said.contains("--lose-all") && has_data(), "{status} {said}");
-                let (status, said) = told(false, true);
-                assert!(status == EXIT_DAMAGED && said.contains("say --yes") && has_data(), "{status} {said}");
-                let (status, said) = told(true, true);
-                assert!(status == 0 && said.contains("as with an empty directory") && !has_data(), "{status} {said}");
+                assert!(status == EXIT_DAMAGED && output.contains("--lose-all") && has_data(), "{status} {output}");
+                let (status, output) = run_recover(false, true);
+                assert!(status == EXIT_DAMAGED && output.contains("add --yes") && has_data(), "{status} {output}");
+                let (status, output) = run_recover(true, true);
+                assert!(status == 0 && output.contains("as a new, empty node") && !has_data(), "{status} {output}");
                 assert!(!dir.path().join("identity").exists());
             } else {
-                assert!(status == 0 && said.contains("(b, c) fill it") && !has_data(), "{status} {said}");
+                assert!(status == 0 && output.contains("(b, c) refill it") && !has_data(), "{status} {output}");
             }
         }
     }
@@ -283,15 +285,15 @@ mod tests {
     fn without_yes_nothing_is_done() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("raft")).unwrap();
-        let told = |yes| {
+        let run_recover = |yes| {
             let mut out = Vec::new();
             let status = recover(&arguments(dir.path(), yes, false), &mut out, &mut Vec::new());
             (status, String::from_utf8(out).unwrap())
         };
-        let (status, out) = told(false);
+        let (status, out) = run_recover(false);
         assert!(status == EXIT_DAMAGED && out.contains("would move raft") && out.contains("--yes"), "{status} {out}");
         assert!(dir.path().join("raft").is_dir());
-        let (status, out) = told(true);
+        let (status, out) = run_recover(true);
         assert!(status == 0 && out.starts_with("moved raft to "), "{status} {out}");
         assert!(!dir.path().join("raft").exists());
     }

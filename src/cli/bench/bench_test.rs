@@ -77,21 +77,21 @@ fn what_does_not_go_together_is_refused_with_a_hint() {
 
 #[test]
 fn a_scene_that_cannot_begin_says_why() {
-    let told = |arguments: &[&str]| {
+    let run_bench = |arguments: &[&str]| {
         let cli = Cli::try_parse_from(["troupemq", "bench"].iter().chain(arguments)).unwrap();
         let Command::Bench(arguments) = cli.command else { panic!() };
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let status = bench(&arguments.scene, &mut out, &mut err);
         (status, String::from_utf8([out, err].concat()).unwrap())
     };
-    let (status, said) = told(&["connect", "127.0.0.1:x", "-q"]);
-    assert!(status == 2 && said.contains("HOST:PORT"), "{status} {said}");
-    let (status, said) = told(&["connect", "--json", "/nowhere/x.json", "-q"]);
-    assert!(status == 2 && said.contains("/nowhere/x.json"), "{status} {said}");
-    let (status, said) = told(&["connect", "--tls", "--ca-file", "/nowhere/ca.pem", "-q"]);
-    assert!(status == 2 && said.contains("/nowhere/ca.pem"), "{status} {said}");
-    // A port that nobody listens on.
+    let (status, output) = run_bench(&["connect", "127.0.0.1:x", "-q"]);
+    assert!(status == 2 && output.contains("HOST:PORT"), "{status} {output}");
+    let (status, output) = run_bench(&["connect", "--json", "/nowhere/x.json", "-q"]);
+    assert!(status == 2 && output.contains("/nowhere/x.json"), "{status} {output}");
+    let (status, output) = run_bench(&["connect", "--tls", "--ca-file", "/nowhere/ca.pem", "-q"]);
+    assert!(status == 2 && output.contains("/nowhere/ca.pem"), "{status} {output}");
+    // A port without a listener.
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let (status, said) = told(&["pubsub", &format!("127.0.0.1:{port}"), "--pairs", "1", "-q"]);
-    assert!(status == 1 && said.contains("refused") && said.contains(&port.to_string()), "{status} {said}");
+    let (status, output) = run_bench(&["pubsub", &format!("127.0.0.1:{port}"), "--pairs", "1", "-q"]);
+    assert!(status == 1 && output.contains("refused") && output.contains(&port.to_string()), "{status} {output}");
 }

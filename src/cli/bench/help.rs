@@ -1,4 +1,4 @@
-//! Examples for each scene.
+//! Examples and notes for the `--help` of each scene.
 
 pub const BENCH: &str = "\
 Examples:
@@ -6,96 +6,91 @@ Examples:
   troupemq bench pubsub broker.example:1883 --pairs 100 --qos 1 --duration 30
   troupemq bench pubsub --rate 5000 --json result.json
 
-Any MQTT server will do. Latencies begin when a message was to be sent, so that a server that stops shows; what is measured begins after a
-warm-up. Ctrl-C ends a scene with what there is so far. `troupemq bench SCENE --help` has the options of a scene.
+Works with any MQTT server. Latency counts from a message's scheduled send time, so it includes server stalls. Measurement starts after a
+warm-up. Ctrl-C ends a scene and prints the results so far. `troupemq bench SCENE --help` lists a scene's options.
 
-Exit status: 0 fine, 1 messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
-line is wrong.";
+Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";
 
 pub const CONNECT: &str = "\
 Examples:
   troupemq bench connect --clients 19000 --source 127.0.0.1..127.0.0.8
-      As fast as 96 handshakes under way allow
+      Connect as fast as possible, with 96 concurrent handshakes
   troupemq bench connect --clients 5000 --rate 1000 --session-expiry 3600 --hold 1m
-      1,000 a second with sessions that are kept an hour; then one minute in which none may be lost
+      Connect 1,000 clients per second with one-hour sessions, then check that all stay connected for a minute
   troupemq bench connect --clients 2000 --burst --tls --insecure
   troupemq bench connect --clients 15000 --rate 10000 --retry 500ms --source 127.0.0.1..127.0.0.8
-      A fleet whose clients come back until the server lets them in
+      Simulate a fleet of clients that retry until the server accepts them
   troupemq bench connect --clients 5000 --interval 50 --json storm.json
-      With rate and p99 of every 50 ms
+      Record the rate and p99 for every 50 ms
 
-Units: connects per second; milliseconds from the first SYN (with --rate: from when it was due) to the CONNACK.
-Exit status: 0 fine, 1 a client was not let in or was lost, 2 the command line is wrong.";
+Units: connects per second; milliseconds from the first SYN (with --rate: from the scheduled time) to CONNACK.
+Exit status: 0 success, 1 a client could not connect or lost its connection, 2 usage error.";
 
 pub const PUBSUB: &str = "\
 Examples:
   troupemq bench pubsub --pairs 500 --qos 1 --in-flight 16 --duration 30
-      Closed loop: as much as the server takes; with --until-received no faster than subscribers get it, so that no queue overflows
+      Closed loop: publish as fast as the server acknowledges; add --until-received to wait for subscribers, so that no queue overflows
   troupemq bench pubsub --pairs 500 --qos 1 --rate 5000
-      Open loop: the latency at 5,000 messages a second
+      Open loop: measure the latency at 5,000 messages per second
   troupemq bench pubsub broker.example --mqtt 3.1.1 --tls --ca-file ca.pem --user ann --password secret
   troupemq bench pubsub broker.example:8000 --ws /mqtt --qos 0
 
-Units: messages per second; milliseconds from when a message was to be sent until it is received, and until it is acknowledged.
-Exit status: 0 fine, 1 messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
-line is wrong.";
+Units: messages per second; milliseconds from a message's scheduled send time to its receipt, and to its acknowledgement.
+Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";
 
 pub const FANOUT: &str = "\
 Examples:
   troupemq bench fanout --subscribers 1000 --qos 0
   troupemq bench fanout --subscribers 1000 --qos 1 --rate 50
 
-Units: messages received per second by all subscribers together (--rate is what is published); milliseconds.
-Exit status: 0 fine, 1 messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
-line is wrong.";
+Units: messages received per second by all subscribers together (--rate is the publish rate); milliseconds.
+Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";
 
 pub const FANIN: &str = "\
 Examples:
   troupemq bench fanin --publishers 1000 --qos 1 --rate 10000
-      A server queues only so much for one subscriber; in a closed loop it may have to drop what is beyond
+      Use a fixed rate, because a closed loop can overflow the subscriber's queue in the server
   troupemq bench fanin --publishers 1000 --in-flight 1 --until-received
-      Unless messages are in flight until they are received
+      Use a closed loop that waits for the subscriber, so that its queue cannot overflow
 
 Units: messages per second; milliseconds.
-Exit status: 0 fine, 1 messages were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed, 2 the command
-line is wrong.";
+Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";
 
 pub const SHARED: &str = "\
 Examples:
   troupemq bench shared --publishers 100 --members 10 --qos 1
   troupemq bench shared --members 10 --qos 2 --rate 5000
 
-Each message must come to one member: with QoS 1 at least once, with QoS 2 once. Order is not judged.
+Each message must reach a member: at least once with QoS 1, exactly once with QoS 2. Order is not checked.
 Units: messages per second; milliseconds.
-Exit status: 0 fine, 1 messages were lost, or messages doubled (QoS 0 and 2), or the scene failed, 2 the command line is wrong.";
+Exit status: 0 success, 1 messages were lost or duplicated (QoS 0 and 2), or the scene failed, 2 usage error.";
 
 pub const RETAINED: &str = "\
 Examples:
   troupemq bench retained --messages 100000 --qos 1
   troupemq bench retained --messages 10000 --subscribers 10 --filter '#'
   troupemq bench retained --messages 1000 --topic house --keep
-      Leaves house/0000000 to house/0000999 with the server; without --keep they are removed
+      Leave house/0000000 to house/0000999 on the server; without --keep they are removed
 
 Units: messages per second, from the SUBSCRIBE to the last message of all subscribers.
-Exit status: 0 fine, 1 messages were lost or doubled (QoS 0 and 2), or the scene failed, 2 the command line is wrong.";
+Exit status: 0 success, 1 messages were lost or duplicated (QoS 0 and 2), or the scene failed, 2 usage error.";
 
 pub const OFFLINE: &str = "\
 Examples:
   troupemq bench offline --sessions 100 --messages 1000
   troupemq bench offline --sessions 1000 --messages 100 --qos 2 --in-flight 100
 
-The server must be set to queue as many messages for a session, or it loses what it acknowledged and the exit status is 1.
-Units: messages per second, acknowledged while the sessions are away, and received from when they begin to come back.
-Exit status: 0 fine, 1 messages were lost, doubled (QoS 2) or out of order, or the scene failed, 2 the command line is wrong.";
+The server's queue limit per session must be at least --messages. Otherwise it drops acknowledged messages, and the exit status is 1.
+Units: messages per second, acknowledged while the sessions are offline, and received after the first reconnect.
+Exit status: 0 success, 1 messages were lost, duplicated (QoS 2) or out of order, or the scene failed, 2 usage error.";
 
 pub const FAILOVER: &str = "\
 Examples:
   troupemq bench failover 10.0.0.1,10.0.0.2,10.0.0.3 --pairs 100 --rate 1000 --duration 60
-      Meanwhile somebody ends a server: each client goes on at the next one
+      Stop a server during the run; its clients reconnect to the next one
   troupemq bench failover 10.0.0.1,10.0.0.2 --qos 2 --keep-alive 4
-      A server that is silent is given up after the Keep Alive
+      Clients abandon a silent server after the Keep Alive
 
-Units: milliseconds; the gaps are the longest time each client was without an acknowledgement or a message, with --rate meaningful from the
-time between two of its messages on.
-Exit status: 0 fine, 1 messages or kept sessions were lost, or messages doubled (QoS 0 and 2) or out of order, or the scene failed,
-2 the command line is wrong.";
+Units: milliseconds; a gap is the longest time a client went without an acknowledgement or a message. With --rate, only gaps longer than the
+interval between a client's messages are meaningful.
+Exit status: 0 success, 1 persistent sessions were lost, messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";

@@ -9,10 +9,10 @@ use super::{BenchCommand, ServerArgs};
 use crate::load::{ConnectPace, ConnectPlan, FlowPlan, OfflinePlan, RetainedPlan, Shape};
 use crate::mqtt::QoS;
 
-/// Messages in flight of a publisher without --in-flight, in a closed loop and in an open one.
+/// Defaults of `--in-flight` for a closed loop and an open loop.
 const IN_FLIGHT_CLOSED: u16 = 16;
 const IN_FLIGHT_OPEN: u16 = 1000;
-/// Long enough for a client of `failover` to come back.
+/// Long enough for a `failover` client to reconnect.
 const FAILOVER_EXPIRY_S: u32 = 600;
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
@@ -21,40 +21,40 @@ pub struct ConnectArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
-    /// Clients that connect
+    /// Number of clients
     #[arg(long, value_name = "NUMBER", default_value_t = 1000)]
     pub clients: usize,
 
-    /// Closed loop: so many handshakes under way at any time (96 without --rate and --burst)
+    /// Closed loop: number of concurrent handshakes; 96 unless --rate or --burst is given
     #[arg(long, value_name = "NUMBER")]
     pub handshakes: Option<usize>,
 
-    /// Open loop: so many clients begin to connect each second, whether the server keeps up or not
+    /// Open loop: connections started per second, whether or not the server keeps up
     #[arg(long, value_name = "PER-SECOND")]
     pub rate: Option<PerSecond>,
 
-    /// All at once
+    /// Start all connections at once
     #[arg(long)]
     pub burst: bool,
 
-    /// Sessions begin and end with their connections; as without --session-expiry
+    /// Use sessions that end with their connections (the default)
     #[arg(long, conflicts_with = "session_expiry")]
     pub clean: bool,
 
-    /// Sessions outlive their connections by so many seconds (MQTT 3.1.1: until they end)
+    /// Use persistent sessions with this expiry in seconds (MQTT 3.1.1 sessions do not expire)
     #[arg(long, value_name = "SECONDS")]
     pub session_expiry: Option<u32>,
 
-    /// How long all stay connected, seconds (or 500ms, 2m)
+    /// Time to stay connected, in seconds or with a unit (500ms, 2m)
     #[arg(long, value_name = "TIME", default_value = "5", value_parser = duration)]
     pub hold: Duration,
 
-    /// Leave the sessions with the server; a second run with the same --client-id finds them
+    /// Leave the sessions on the server, so that a run with the same --client-id resumes them
     #[arg(long, requires = "session_expiry")]
     pub keep: bool,
 
-    /// Clients that are not let in for now (connection refused, closed, or a CONNACK that says busy) come back after so long, or up to half as
-    /// long again, until they are: 500ms, 2 (seconds). Times count from the first try
+    /// Retry after this delay, plus up to 50% jitter, if the connection is refused or closed or the
+    /// server is busy; in seconds or with a unit (500ms). Latency counts from the first attempt
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub retry: Option<Duration>,
 }
@@ -77,34 +77,37 @@ impl ConnectArgs {
     }
 }
 
-/// Options of scenes in which messages flow for a time.
+/// Options of the scenes that publish for a fixed time.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct FlowArgs {
-    /// Quality of Service of messages and subscriptions: 0, 1 or 2
+    /// QoS of messages and subscriptions: 0, 1 or 2
     #[arg(long, value_name = "QOS", default_value = "1", value_parser = qos)]
     pub qos: QoS,
 
-    /// Payload of a message, bytes; 24 or more: it carries sender, number and time
+    /// Payload size in bytes; at least 24, to hold the sender, sequence number and timestamp
     #[arg(long, value_name = "BYTES", default_value_t = 64)]
     pub payload: usize,
 
-    /// Open loop: messages a second of all publishers together; without it each sends on as its window allows (closed loop)
+    /// Open loop: total messages per second of all publishers; without it, each publishes as fast
+    /// as --in-flight allows (closed loop)
     #[arg(long, value_name = "PER-SECOND")]
     pub rate: Option<PerSecond>,
 
-    /// Messages of a publisher that are not acknowledged (QoS 0: not received); 16, with --rate 1000
+    /// Maximum unacknowledged messages per publisher (QoS 0: not yet received); default 16, or 1000
+    /// with --rate
     #[arg(long, value_name = "NUMBER")]
     pub in_flight: Option<u16>,
 
-    /// Closed loop: a message is in flight until all its subscribers have it, so that no more wait in the server than are in flight (QoS 0: always)
+    /// Closed loop: count a message as in flight until all its subscribers have received it, which
+    /// bounds the server's queues (always on for QoS 0)
     #[arg(long, conflicts_with = "rate")]
     pub until_received: bool,
 
-    /// Sessions begin and end with their connections; as without --session-expiry
+    /// Use sessions that end with their connections (the default, except in failover)
     #[arg(long, conflicts_with = "session_expiry")]
     pub clean: bool,
 
-    /// Sessions outlive their connections by so many seconds (failover: 600 if not given)
+    /// Use persistent sessions with this expiry in seconds (failover defaults to 600)
     #[arg(long, value_name = "SECONDS")]
     pub session_expiry: Option<u32>,
 
@@ -112,23 +115,24 @@ pub struct FlowArgs {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
     pub receive_maximum: Option<u16>,
 
-    /// Load before anything is measured, seconds (or 500ms, 2m)
+    /// Warm-up time before measuring, in seconds or with a unit (500ms, 2m)
     #[arg(long, value_name = "TIME", default_value = "2", value_parser = duration)]
     pub warm_up: Duration,
 
-    /// How long it is measured, seconds (or 500ms, 2m)
+    /// Measurement time, in seconds or with a unit (500ms, 2m)
     #[arg(long, value_name = "TIME", default_value = "10", value_parser = duration)]
     pub duration: Duration,
 
-    /// What has not come when nothing has moved for so long afterwards counts as lost, seconds
+    /// After publishing ends, count missing messages as lost once nothing has arrived for this many
+    /// seconds
     #[arg(long, value_name = "TIME", default_value = "5", value_parser = duration)]
     pub drain: Duration,
 
-    /// Connections being opened at any time before the load
+    /// Concurrent handshakes while clients connect before the run
     #[arg(long, value_name = "NUMBER", default_value_t = 96)]
     pub handshakes: usize,
 
-    /// What topics begin with; without it each run has its own
+    /// Topic prefix; by default unique to each run
     #[arg(long, value_name = "PREFIX")]
     pub topic: Option<String>,
 }
@@ -174,7 +178,7 @@ pub struct PubsubArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
-    /// Pairs of a publisher and a subscriber, each with a topic of its own
+    /// Number of publisher-subscriber pairs, each with its own topic
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     pub pairs: usize,
 
@@ -187,11 +191,11 @@ pub struct FanOutArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
-    /// Subscribers, each of which gets every message
+    /// Number of subscribers; each receives every message
     #[arg(long, value_name = "NUMBER", default_value_t = 1000)]
     pub subscribers: usize,
 
-    /// Publishers
+    /// Number of publishers
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     pub publishers: usize,
 
@@ -204,11 +208,11 @@ pub struct FanInArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
-    /// Publishers, each with a topic of its own
+    /// Number of publishers, each with its own topic
     #[arg(long, value_name = "NUMBER", default_value_t = 1000)]
     pub publishers: usize,
 
-    /// Subscribers, each of which gets every message
+    /// Number of subscribers; each receives every message
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     pub subscribers: usize,
 
@@ -221,11 +225,11 @@ pub struct SharedArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
-    /// Publishers, each with a topic of its own
+    /// Number of publishers, each with its own topic
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     pub publishers: usize,
 
-    /// Members of the shared subscription
+    /// Number of members in the shared subscription
     #[arg(long, value_name = "NUMBER", default_value_t = 10)]
     pub members: usize,
 
@@ -238,7 +242,7 @@ pub struct FailoverArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
-    /// Pairs of a publisher and a subscriber, at different servers
+    /// Number of publisher-subscriber pairs; the two clients of a pair use different servers
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     pub pairs: usize,
 
@@ -251,27 +255,27 @@ pub struct RetainedArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
-    /// Retained messages, each with a topic of its own
+    /// Number of retained messages, each with its own topic
     #[arg(long, value_name = "NUMBER", default_value_t = 100_000)]
     pub messages: usize,
 
-    /// Who publishes them
+    /// Number of publishers
     #[arg(long, value_name = "NUMBER", default_value_t = 10)]
     pub publishers: usize,
 
-    /// New subscribers, each of which gets all of them
+    /// Number of new subscribers; each receives all retained messages
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     pub subscribers: usize,
 
-    /// Quality of Service of the subscriptions: 0, 1 or 2 (messages are published with 1)
+    /// QoS of the subscriptions: 0, 1 or 2 (messages are published with QoS 1)
     #[arg(long, value_name = "QOS", default_value = "1", value_parser = qos)]
     pub qos: QoS,
 
-    /// Payload of a message, bytes; 24 or more
+    /// Payload size in bytes; at least 24
     #[arg(long, value_name = "BYTES", default_value_t = 64)]
     pub payload: usize,
 
-    /// Messages of a publisher that are not acknowledged
+    /// Maximum unacknowledged messages per publisher
     #[arg(long, value_name = "NUMBER", default_value_t = IN_FLIGHT_CLOSED)]
     pub in_flight: u16,
 
@@ -279,19 +283,19 @@ pub struct RetainedArgs {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
     pub receive_maximum: Option<u16>,
 
-    /// What topics begin with; without it each run has its own
+    /// Topic prefix; by default unique to each run
     #[arg(long, value_name = "PREFIX")]
     pub topic: Option<String>,
 
-    /// The subscribers' filter, such as #; without it PREFIX/#
+    /// Topic filter of the subscribers, such as #; defaults to PREFIX/#
     #[arg(long, value_name = "FILTER")]
     pub filter: Option<String>,
 
-    /// Leave the messages with the server
+    /// Leave the retained messages on the server
     #[arg(long)]
     pub keep: bool,
 
-    /// What has not come when nothing has moved for so long counts as lost, seconds
+    /// Count missing messages as lost once nothing has arrived for this many seconds
     #[arg(long, value_name = "TIME", default_value = "10", value_parser = duration)]
     pub drain: Duration,
 }
@@ -318,27 +322,27 @@ pub struct OfflineArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
-    /// Sessions that are away, each with a topic of its own
+    /// Number of offline sessions, each with its own topic
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     pub sessions: usize,
 
-    /// Messages for each session; the server must be set to queue so many
+    /// Messages per session; the server's queue limit must allow this many
     #[arg(long, value_name = "NUMBER", default_value_t = 1000)]
     pub messages: usize,
 
-    /// Who publishes them
+    /// Number of publishers
     #[arg(long, value_name = "NUMBER", default_value_t = 10)]
     pub publishers: usize,
 
-    /// Quality of Service of messages and subscriptions: 1 or 2
+    /// QoS of messages and subscriptions: 1 or 2
     #[arg(long, value_name = "QOS", default_value = "1", value_parser = qos)]
     pub qos: QoS,
 
-    /// Payload of a message, bytes; 24 or more
+    /// Payload size in bytes; at least 24
     #[arg(long, value_name = "BYTES", default_value_t = 64)]
     pub payload: usize,
 
-    /// Messages of a publisher that are not acknowledged
+    /// Maximum unacknowledged messages per publisher
     #[arg(long, value_name = "NUMBER", default_value_t = IN_FLIGHT_CLOSED)]
     pub in_flight: u16,
 
@@ -346,15 +350,15 @@ pub struct OfflineArgs {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
     pub receive_maximum: Option<u16>,
 
-    /// What topics begin with; without it each run has its own
+    /// Topic prefix; by default unique to each run
     #[arg(long, value_name = "PREFIX")]
     pub topic: Option<String>,
 
-    /// Connections being opened at any time
+    /// Number of concurrent handshakes
     #[arg(long, value_name = "NUMBER", default_value_t = 96)]
     pub handshakes: usize,
 
-    /// What has not come when nothing has moved for so long counts as lost, seconds
+    /// Count missing messages as lost once nothing has arrived for this many seconds
     #[arg(long, value_name = "TIME", default_value = "10", value_parser = duration)]
     pub drain: Duration,
 }

@@ -1,8 +1,9 @@
-//! What is known only of whoever goes through all sessions: lengths of queues, wills, persistent sessions.
+//! Statistics that need a scan of all sessions: queue lengths, wills and persistent sessions.
 //!
-//! There may be a million sessions, and while one counts them nothing is applied to their shard: so a look counts [`BUDGET`] sessions, of the
-//! shards that were counted longest ago, and takes the numbers of the others from an earlier look. A shard with more than that is counted at
-//! most once in [`LARGE_MS`]. While a node has fewer, as most do, every look sees everything as it is.
+//! A shard applies no commands during a scan and may hold a million sessions. So each sample scans
+//! at most [`BUDGET`] sessions, starting with the shards scanned longest ago, and reuses earlier
+//! counts for the rest. A shard above the budget is scanned at most once per [`LARGE_MS`]. On a
+//! node with fewer sessions than the budget, every sample is current.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +11,14 @@ use crate::replica::{ShardId, State};
 use crate::telemetry::Tally;
 use crate::telemetry::tally::MESSAGES;
 
-/// Sessions counted in one look: about 2 ms.
+/// Sessions scanned per sample, which takes about 2 ms.
 const BUDGET: usize = 50_000;
-/// Between two counts of a shard that alone has more.
+/// Minimum time between scans of a shard that exceeds the budget on its own.
 const LARGE_MS: u64 = 10_000;
 
-/// What was counted.
+/// The result of a scan.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Counted {
+pub(super) struct SessionCounts {
     pub(super) persistent: usize,
     pub(super) wills: usize,
     pub(super) nearly_full: usize,
@@ -26,13 +27,13 @@ pub(super) struct Counted {
     pub(super) groups: Tally,
 }
 
-impl Default for Counted {
+impl Default for SessionCounts {
     fn default() -> Self {
         Self { persistent: 0, wills: 0, nearly_full: 0, sessions: Tally::new(MESSAGES), groups: Tally::new(MESSAGES) }
     }
 }
 
-impl Counted {
+impl SessionCounts {
     #[expect(clippy::cast_precision_loss, reason = "lengths of queues, far below 2^53")]
     pub(super) fn of(state: &State) -> Self {
         let mut counted = Self::default();
@@ -62,21 +63,22 @@ impl Counted {
     }
 }
 
-/// The last counts of the shards that this node leads.
+/// The latest counts for the shards that this node leads.
 #[derive(Debug, Default)]
-pub(super) struct Census {
-    counts: BTreeMap<ShardId, (u64, Counted)>,
+pub(super) struct SessionStats {
+    counts: BTreeMap<ShardId, (u64, SessionCounts)>,
 }
 
-impl Census {
-    /// Looks at the shards that are led now; `size` tells how many sessions one has, `count` counts it.
-    pub(super) fn look(
+impl SessionStats {
+    /// Refreshes and returns the counts of the shards in `led`. `size` returns a shard's number of
+    /// sessions, and `count` scans it.
+    pub(super) fn sample(
         &mut self,
         led: &[ShardId],
         now_ms: u64,
         size: impl Fn(ShardId) -> usize,
-        count: impl Fn(ShardId) -> Counted,
-    ) -> impl Iterator<Item = &Counted> {
+        count: impl Fn(ShardId) -> SessionCounts,
+    ) -> impl Iterator<Item = &SessionCounts> {
         self.counts.retain(|shard, _| led.contains(shard));
         let counted_ms = |shard: &ShardId| self.counts.get(shard).map(|(at_ms, _)| *at_ms);
         let mut oldest_first: Vec<(Option<u64>, ShardId)> = led.iter().map(|shard| (counted_ms(shard), *shard)).collect();
@@ -87,7 +89,7 @@ impl Census {
             let is_large = sessions > BUDGET;
             let is_due = counted_ms.is_none_or(|at_ms| now_ms.saturating_sub(at_ms) >= LARGE_MS);
             let affordable = if is_large { is_due && left == BUDGET } else { sessions <= left };
-            // The first look at a shard has nothing to show yet.
+            // A shard without earlier counts is always scanned.
             if affordable || counted_ms.is_none() {
                 left = left.saturating_sub(sessions);
                 self.counts.insert(shard, (now_ms, count(shard)));
@@ -103,17 +105,17 @@ mod tests {
 
     use super::*;
 
-    /// Looks, and tells which shards were counted.
-    fn looked(census: &mut Census, sizes: &[(u16, usize)], now_ms: u64) -> Vec<u16> {
+    /// Takes a sample and returns the shards that were scanned.
+    fn scanned(session_stats: &mut SessionStats, sizes: &[(u16, usize)], now_ms: u64) -> Vec<u16> {
         let led: Vec<ShardId> = sizes.iter().map(|(shard, _)| ShardId(*shard)).collect();
         let size = |of: ShardId| sizes.iter().find(|(shard, _)| *shard == of.0).map_or(0, |(_, size)| *size);
         let seen = RefCell::new(Vec::new());
         let count = |shard: ShardId| {
             seen.borrow_mut().push(shard.0);
-            Counted { persistent: size(shard), ..Counted::default() }
+            SessionCounts { persistent: size(shard), ..SessionCounts::default() }
         };
-        let mut sum = Counted::default();
-        sum.add_all(census.look(&led, now_ms, size, count));
+        let mut sum = SessionCounts::default();
+        sum.add_all(session_stats.sample(&led, now_ms, size, count));
         assert_eq!(sum.persistent, sizes.iter().map(|(_, size)| size).sum::<usize>(), "nothing is missing");
         let mut seen = seen.into_inner();
         seen.sort_unstable();
@@ -122,29 +124,29 @@ mod tests {
 
     #[test]
     fn few_sessions_are_counted_at_each_look() {
-        let mut census = Census::default();
+        let mut session_stats = SessionStats::default();
         for now_ms in [0, 1, 2] {
-            assert_eq!(looked(&mut census, &[(0, 10), (1, 20), (2, BUDGET - 30)], now_ms), [0, 1, 2]);
+            assert_eq!(scanned(&mut session_stats, &[(0, 10), (1, 20), (2, BUDGET - 30)], now_ms), [0, 1, 2]);
         }
     }
 
     #[test]
     fn many_sessions_are_counted_in_turns() {
-        let mut census = Census::default();
+        let mut session_stats = SessionStats::default();
         let sizes = [(0, BUDGET / 2), (1, BUDGET / 2), (2, BUDGET / 2)];
-        assert_eq!(looked(&mut census, &sizes, 0), [0, 1, 2], "the first time");
-        assert_eq!(looked(&mut census, &sizes, 1), [0, 1]);
-        assert_eq!(looked(&mut census, &sizes, 2), [0, 2]);
-        assert_eq!(looked(&mut census, &sizes, 3), [0, 1]);
+        assert_eq!(scanned(&mut session_stats, &sizes, 0), [0, 1, 2], "the first time");
+        assert_eq!(scanned(&mut session_stats, &sizes, 1), [0, 1]);
+        assert_eq!(scanned(&mut session_stats, &sizes, 2), [0, 2]);
+        assert_eq!(scanned(&mut session_stats, &sizes, 3), [0, 1]);
     }
 
     #[test]
     fn a_large_shard_is_counted_now_and_then_and_one_at_a_time() {
-        let mut census = Census::default();
+        let mut session_stats = SessionStats::default();
         let sizes = [(0, BUDGET * 4), (1, BUDGET * 4), (2, 1)];
-        assert_eq!(looked(&mut census, &sizes, 0), [0, 1, 2], "the first time");
-        assert_eq!(looked(&mut census, &sizes, LARGE_MS - 1), [2]);
-        let (first, second) = (looked(&mut census, &sizes, LARGE_MS), looked(&mut census, &sizes, LARGE_MS + 1));
+        assert_eq!(scanned(&mut session_stats, &sizes, 0), [0, 1, 2], "the first time");
+        assert_eq!(scanned(&mut session_stats, &sizes, LARGE_MS - 1), [2]);
+        let (first, second) = (scanned(&mut session_stats, &sizes, LARGE_MS), scanned(&mut session_stats, &sizes, LARGE_MS + 1));
         let large: Vec<u16> = first.iter().chain(&second).copied().filter(|shard| *shard < 2).collect();
         assert_eq!(large, [0, 1], "{first:?} {second:?}");
         assert!(first.iter().filter(|shard| **shard < 2).count() == 1);
@@ -152,9 +154,9 @@ mod tests {
 
     #[test]
     fn a_shard_that_is_not_led_any_more_is_forgotten() {
-        let mut census = Census::default();
-        looked(&mut census, &[(0, 10), (1, 20)], 0);
-        assert_eq!(looked(&mut census, &[(1, 20)], 1), [1]);
-        assert_eq!(census.counts.len(), 1);
+        let mut session_stats = SessionStats::default();
+        scanned(&mut session_stats, &[(0, 10), (1, 20)], 0);
+        assert_eq!(scanned(&mut session_stats, &[(1, 20)], 1), [1]);
+        assert_eq!(session_stats.counts.len(), 1);
     }
 }
