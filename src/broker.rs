@@ -2,9 +2,9 @@
 
 mod admin;
 mod authentication;
-mod session_stats;
 mod health;
 mod sample;
+mod session_stats;
 pub(crate) mod settings;
 mod stop;
 

@@ -265,9 +265,7 @@ fn password_hash(arguments: &HashArgs, input: &mut impl Read) -> Result<String, 
     }
     let iterations = NonZeroU32::new(arguments.iterations).unwrap_or(NonZeroU32::MIN);
     if (arguments.scram_sha_256 || arguments.scram_sha_512) && arguments.iterations < SCRAM_ITERATIONS_MIN {
-        return Err(format!(
-            "SCRAM requires at least {SCRAM_ITERATIONS_MIN} iterations (RFC 7677); increase --iterations"
-        ));
+        return Err(format!("SCRAM requires at least {SCRAM_ITERATIONS_MIN} iterations (RFC 7677); increase --iterations"));
     }
     let mechanism = match (arguments.scram_sha_256, arguments.scram_sha_512) {
         (true, _) => Mechanism::Sha256,
@@ -279,9 +277,7 @@ fn password_hash(arguments: &HashArgs, input: &mut impl Read) -> Result<String, 
         }
     };
     if !password.iter().all(|byte| (0x20..0x7F).contains(byte)) {
-        return Err(
-            "SCRAM passwords must be printable ASCII, because clients normalise other characters differently".to_owned()
-        );
+        return Err("SCRAM passwords must be printable ASCII, because clients normalise other characters differently".to_owned());
     }
     let salt: [u8; SCRAM_SALT_LEN] = rand::random();
     Ok(password::scram_text(&password::scram_verifier(mechanism, password, &salt, iterations)))

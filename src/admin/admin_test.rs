@@ -1,3 +1,5 @@
+//! Tests of the admin socket with a mock handler.
+
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;

@@ -297,7 +297,8 @@ const DRAIN_POLL: Duration = Duration::from_millis(250);
 /// How long a drain waits for a lost majority to return.
 const NO_MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 
-const NO_MAJORITY: &str = "this node reaches no majority of the members, so it cannot hand over leadership; start the other nodes.";
+const NO_MAJORITY: &str =
+    "this node reaches no majority of the members, so it cannot hand over leadership; start the other nodes.";
 
 /// Checks that a drain can finish and that another node can serve the clients. A single-node
 /// cluster may always drain.
@@ -329,8 +330,10 @@ impl NodeAdmin {
             // Counts accepted clients, not sockets, because refused clients keep reconnecting.
             let clients = self.node.metrics.hivemq.connections_current.get();
             if clients == 0 && !leads {
-                return Ok("drained: the node has no clients and has handed over all leadership it can; run `cluster undrain` to resume"
-                    .to_owned());
+                return Ok(
+                    "drained: the node has no clients and has handed over all leadership it can; run `cluster undrain` to resume"
+                        .to_owned(),
+                );
             }
             if !self.cluster.is_draining() {
                 return Err("the drain was ended by `cluster undrain`".to_owned());

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
-use super::session_stats::{SessionStats, SessionCounts};
+use super::session_stats::{SessionCounts, SessionStats};
 use crate::actor::{Node, clock};
 use crate::replica::{ShardId, State};
 use crate::storage::Storage;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::{EXIT_CONFIG, write_line};
-use crate::load::{self, Common, Failure, Nobody, Outcome, Plan, Scene, TargetPlan, TlsPlan};
+use crate::load::{self, Common, Failure, NoObserver, Outcome, Plan, Scene, TargetPlan, TlsPlan};
 use crate::mqtt::ProtocolVersion;
 use scenes::{ConnectArgs, FailoverArgs, FanInArgs, FanOutArgs, OfflineArgs, PubsubArgs, RetainedArgs, SharedArgs};
 use values::{Milliseconds, duration, version};
@@ -159,7 +159,7 @@ fn bench(command: &BenchCommand, out: &mut impl Write, err: &mut impl Write) -> 
     let result = prepared.and_then(|plan| {
         // Open the file first, so that a bad path does not waste a run.
         let json = servers.json.as_deref().map(Json::open).transpose()?;
-        Ok((load::run(&plan, &mut Nobody)?, json))
+        Ok((load::run(&plan, &mut NoObserver)?, json))
     });
     match result {
         Ok((outcome, json)) => print_outcome(&outcome, json, out, err),

@@ -176,9 +176,7 @@ fn print_recovery(recovery: &Recovery, done: bool, who: Who, out: &mut impl Writ
         ),
     }
     match identity {
-        Some(_) if who == Who::IsNew => {
-            write_line(out, "the node starts as a new, empty node with its configured name")
-        }
+        Some(_) if who == Who::IsNew => write_line(out, "the node starts as a new, empty node with its configured name"),
         Some(identity) => match &identity.cluster_id {
             Some(cluster) => {
                 let fill = match others {

@@ -1,4 +1,4 @@
-//! One client: the way to an accepted connection, and what it says before the load begins and after it ends.
+//! A simple MQTT client, used to connect and subscribe before a run and to disconnect after it.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -21,25 +21,26 @@ use crate::mqtt::packet::{
 };
 use crate::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, UserProperties, codec};
 
-/// A server that does not answer SUBSCRIBE for so long is given up.
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-const PORTS: &str = "; one local address has some 28,000 ports for each server: give more with --source";
-/// For a server to close the connection after a DISCONNECT.
+/// Time limit for a SUBACK.
+const SUBACK_WITHIN: Duration = Duration::from_secs(20);
+const PORTS: &str = "; each local address has about 28,000 ports per server, so add addresses with --source";
+/// Time allowed for the server to close the connection after a DISCONNECT.
 const CLOSE_WITHIN: Duration = Duration::from_secs(5);
 
-/// What a client asks for in its CONNECT.
+/// The session options of a CONNECT.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
     pub clean_start: bool,
-    /// Seconds that the session outlives the connection; MQTT 3 only knows 0 (ends with it) and more.
+    /// Session Expiry Interval in seconds. MQTT 3 only distinguishes zero from non-zero.
     pub expiry_s: u32,
     pub receive_maximum: Option<u16>,
 }
 
 impl Session {
-    /// Begins and ends with the connection.
+    /// A session that ends with its connection.
     pub const CLEAN: Self = Self { clean_start: true, expiry_s: 0, receive_maximum: None };
 
+    /// A persistent session that expires `expiry_s` seconds after its connection ends.
     pub fn kept(expiry_s: u32) -> Self {
         Self { clean_start: false, expiry_s, receive_maximum: None }
     }
@@ -50,17 +51,18 @@ pub struct Client {
     pub stream: Stream,
     pub inbox: Inbox,
     pub version: ProtocolVersion,
-    /// Whether the server had a session for it.
+    /// The Session Present flag of the CONNACK.
     pub session_present: bool,
-    /// PUBLISH packets above QoS 0 the server takes unacknowledged.
+    /// The server's Receive Maximum.
     pub receive_maximum: u16,
 }
 
 impl Client {
-    /// Connects the client of this number and waits for the CONNACK, as long as the target says.
+    /// Connects and waits for the CONNACK, within the target's connect timeout. `number` selects
+    /// the server and the source address.
     ///
     /// # Errors
-    /// `Unreachable`, `Refused`, `Timeout`; or of the connection.
+    /// `Unreachable`, `Refused`, `Timeout`, or a connection error.
     pub async fn open(target: &Target, number: usize, id: &str, session: &Session) -> Result<Self, Failure> {
         Self::open_within(target.connect_timeout, target, number, id, session).await
     }
@@ -77,7 +79,7 @@ impl Client {
     }
 
     async fn opened(target: &Target, number: usize, id: &str, session: &Session) -> Result<Self, Failure> {
-        let server = target.server(number).ok_or_else(|| Failure::Plan("no server is named".into()))?;
+        let server = target.server(number).ok_or_else(|| Failure::Plan("no server given".into()))?;
         let address = server.address;
         let unreachable = |error: std::io::Error| {
             let hint = if error.kind() == ErrorKind::AddrNotAvailable { PORTS } else { "" };
@@ -86,13 +88,13 @@ impl Client {
         let socket =
             if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(Failure::local("open a socket"))?;
         if let Some(source) = target.source(number) {
-            socket.bind(SocketAddr::from((source, 0))).map_err(Failure::local("take a local address"))?;
+            socket.bind(SocketAddr::from((source, 0))).map_err(Failure::local("bind a local address"))?;
         }
         let stream = socket.connect(address).await.map_err(unreachable)?;
         stream.set_nodelay(true).map_err(unreachable)?;
-        // Closing resets: no port of ours is left in TIME_WAIT for the next round.
+        // Close with a reset, so that no local port is still in TIME_WAIT during the next run.
         SockRef::from(&stream).set_linger(Some(Duration::ZERO)).map_err(unreachable)?;
-        let stream = dress(target, server, stream).await?;
+        let stream = upgrade(target, server, stream).await?;
         let mut client = Self {
             stream,
             inbox: Inbox::for_handshake(),
@@ -102,7 +104,7 @@ impl Client {
         };
         client.send(&connect(target, id, session)).await?;
         match client.next_packet().await? {
-            Packet::Connack(connack) => client.settle(&connack, address)?,
+            Packet::Connack(connack) => client.accept_connack(&connack, address)?,
             other => return Err(unexpected("CONNACK", &other)),
         }
         Ok(client)
@@ -110,8 +112,8 @@ impl Client {
 
     /// Subscribes to one filter, without its retained messages, and waits for the SUBACK.
     pub async fn subscribe(&mut self, filter: &str, qos: QoS) -> Result<(), Failure> {
-        let answered = timeout(ANSWER_WITHIN, async {
-            self.ask_to_subscribe(filter, qos, RetainHandling::DoNotSend).await?;
+        let answered = timeout(SUBACK_WITHIN, async {
+            self.send_subscribe(filter, qos, RetainHandling::DoNotSend).await?;
             self.next_packet().await
         });
         match answered.await.map_err(|_| no_suback())?? {
@@ -123,8 +125,8 @@ impl Client {
         }
     }
 
-    /// Sends a SUBSCRIBE, and leaves the SUBACK to whoever reads.
-    pub(super) async fn ask_to_subscribe(
+    /// Sends a SUBSCRIBE without waiting for the SUBACK.
+    pub(super) async fn send_subscribe(
         &mut self,
         filter: &str,
         qos: QoS,
@@ -140,12 +142,12 @@ impl Client {
         self.send(&Packet::Subscribe(Box::new(subscribe))).await
     }
 
-    /// Sends a PUBLISH of QoS 1; does not wait.
+    /// Sends a QoS 1 PUBLISH without waiting for the PUBACK.
     pub async fn publish(&mut self, topic: &str, packet_id: NonZeroU16, payload: &[u8]) -> Result<(), Failure> {
         self.send(&publish(topic, QoS::AtLeastOnce, packet_id, payload)).await
     }
 
-    /// The next message, acknowledged where it asks for it (QoS 1); other packets are passed over.
+    /// Returns the next message's payload and sends a PUBACK if it needs one. Skips other packets.
     pub async fn message(&mut self) -> Result<Bytes, Failure> {
         loop {
             if let Packet::Publish(publish) = self.next_packet().await? {
@@ -158,26 +160,26 @@ impl Client {
         }
     }
 
-    /// Says good-bye and waits until the server has closed: what was sent before is taken in then.
+    /// Sends DISCONNECT and waits for the server to close, which shows that it has read everything.
     pub async fn disconnect(self) -> Result<(), Failure> {
-        self.part(None).await
+        self.disconnect_with(None).await
     }
 
-    /// Says good-bye; `expiry_s` says anew how long the session is kept (MQTT 5).
-    pub(super) async fn part(mut self, expiry_s: Option<u32>) -> Result<(), Failure> {
+    /// Sends DISCONNECT. In MQTT 5, `expiry_s` replaces the Session Expiry Interval.
+    pub(super) async fn disconnect_with(mut self, expiry_s: Option<u32>) -> Result<(), Failure> {
         let properties =
             DisconnectProperties { session_expiry_interval: expiry_s.filter(|_| self.version.is_v5()), ..Default::default() };
         let disconnect = Packet::Disconnect(Box::new(Disconnect { reason_code: ReasonCode::Success, properties }));
-        let parted = timeout(CLOSE_WITHIN, async {
+        let disconnected = timeout(CLOSE_WITHIN, async {
             self.send(&disconnect).await?;
             while self.next_packet().await.is_ok() {}
             Ok(())
         });
-        // A server that leaves it to us to close is none the worse for it.
-        parted.await.unwrap_or(Ok(()))
+        // It is not an error if the server waits for the client to close.
+        disconnected.await.unwrap_or(Ok(()))
     }
 
-    /// Whether TLS went on with an earlier session: no full handshake.
+    /// Whether TLS resumed an earlier session.
     pub(super) fn is_resumed(&self) -> bool {
         self.stream.is_resumed()
     }
@@ -200,7 +202,7 @@ impl Client {
         }
     }
 
-    fn settle(&mut self, connack: &Connack, address: SocketAddr) -> Result<(), Failure> {
+    fn accept_connack(&mut self, connack: &Connack, address: SocketAddr) -> Result<(), Failure> {
         if connack.reason_code != ReasonCode::Success {
             let reason = connack.properties.reason_string.as_ref().map_or(String::new(), |reason| format!(" ({reason})"));
             return Err(Failure::Refused { address: address.to_string(), code: connack.reason_code, reason });
@@ -211,8 +213,8 @@ impl Client {
     }
 }
 
-/// TLS and WebSocket over the connection, where they are wanted.
-async fn dress(target: &Target, server: &Server, stream: TcpStream) -> Result<Stream, Failure> {
+/// Performs the TLS and WebSocket handshakes that the target requires.
+async fn upgrade(target: &Target, server: &Server, stream: TcpStream) -> Result<Stream, Failure> {
     let socket = match &target.tls {
         None => Socket::Plain(stream),
         Some(tls) => {
@@ -226,8 +228,9 @@ async fn dress(target: &Target, server: &Server, stream: TcpStream) -> Result<St
     Ok(match &target.websocket {
         None => Stream::Direct(socket),
         Some(path) => {
-            let host = format!("{}:{}", server.host, server.address.port());
-            Stream::WebSocket(Box::new(WebSocket::upgrade(socket, &host, path).await?))
+            let host = if server.host.contains(':') { format!("[{}]", server.host) } else { server.host.clone() };
+            let authority = format!("{host}:{}", server.address.port());
+            Stream::WebSocket(Box::new(Box::pin(WebSocket::upgrade(socket, &authority, path)).await?))
         }
     })
 }
@@ -250,7 +253,7 @@ fn connect(target: &Target, id: &str, session: &Session) -> Packet {
     }))
 }
 
-/// A PUBLISH as packets go.
+/// Builds a PUBLISH without properties.
 pub fn publish(topic: &str, qos: QoS, packet_id: NonZeroU16, payload: &[u8]) -> Packet {
     Packet::Publish(Box::new(Publish {
         dup: false,
@@ -270,7 +273,7 @@ pub fn encode(packet: &Packet, version: ProtocolVersion) -> BytesMut {
 }
 
 fn no_suback() -> Failure {
-    Failure::Timeout { what: "SUBACK", ms: ANSWER_WITHIN.as_millis() }
+    Failure::Timeout { what: "SUBACK", ms: SUBACK_WITHIN.as_millis() }
 }
 
 fn unexpected(expected: &str, packet: &Packet) -> Failure {

@@ -1,4 +1,4 @@
-//! The time of a run, as all its threads see it, and when measuring begins and ends.
+//! The clock that all threads of a run share, and the bounds of the measurement window.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -16,7 +16,7 @@ impl Clock {
         Self { origin: Instant::now(), begin_ns: AtomicU64::new(u64::MAX), end_ns: AtomicU64::new(u64::MAX) }
     }
 
-    /// Since the run began.
+    /// Nanoseconds since the run began.
     pub(super) fn now_ns(&self) -> u64 {
         nanos(self.origin.elapsed())
     }
@@ -27,15 +27,15 @@ impl Clock {
         now
     }
 
-    /// Ends measuring, if it began; once.
+    /// Ends the measurement window. Later calls return the same time.
     pub(super) fn end(&self) -> u64 {
         let now = self.now_ns();
         _ = self.end_ns.compare_exchange(u64::MAX, now, Ordering::AcqRel, Ordering::Relaxed);
         self.end_ns.load(Ordering::Acquire)
     }
 
-    /// Whether what began at this time counts. It does also where it ends after the end of measuring: leaving the slowest out would be
-    /// coordinated omission.
+    /// Whether an operation that started at `ns` is measured. It counts even if it completes after
+    /// the window, because leaving out the slowest operations would be coordinated omission.
     pub(super) fn counts(&self, ns: u64) -> bool {
         ns >= self.begin_ns.load(Ordering::Acquire) && ns < self.end_ns.load(Ordering::Acquire)
     }

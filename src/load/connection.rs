@@ -1,4 +1,5 @@
-//! A connection under load: whole packets out of a read buffer that the thread lends, writes gathered. An idle connection owns no buffer.
+//! A connection under load. It parses packets in place in the thread's read buffer and batches
+//! writes, so an idle connection owns no read buffer.
 
 use std::task::{Context, Poll, ready};
 
@@ -9,20 +10,20 @@ use super::stream::Stream;
 use crate::mqtt::ProtocolVersion;
 use crate::mqtt::codec::{self, Frame};
 
-/// Gathered at most before it is written, bytes (and one message more).
+/// Bytes to batch before a write. The last message may exceed this.
 pub(super) const OUT_BYTES: usize = 64 * 1024;
-/// What a read finds room for at least.
+/// Minimum free space for a read.
 const READ_BYTES_MIN: usize = 16 * 1024;
-/// A thread's read buffer.
+/// Size of a thread's read buffer.
 pub(super) const SCRATCH_BYTES: usize = 128 * 1024;
 
 pub(super) struct Connection {
     stream: Stream,
     version: ProtocolVersion,
-    /// What is read and not taken.
+    /// Bytes that were read but not yet handled.
     rest: Vec<u8>,
-    /// The rest may hold whole packets.
-    unlooked: bool,
+    /// Whether `rest` may contain complete packets.
+    unparsed: bool,
     pub(super) out: Vec<u8>,
     written: usize,
 }
@@ -30,7 +31,7 @@ pub(super) struct Connection {
 impl From<Client> for Connection {
     fn from(client: Client) -> Self {
         let rest = client.inbox.into_rest();
-        Self { stream: client.stream, version: client.version, unlooked: !rest.is_empty(), rest, out: Vec::new(), written: 0 }
+        Self { stream: client.stream, version: client.version, unparsed: !rest.is_empty(), rest, out: Vec::new(), written: 0 }
     }
 }
 
@@ -49,27 +50,28 @@ impl Connection {
         self.version
     }
 
-    /// Reads once, behind what is left; returns how much of `scratch` is filled.
+    /// Copies the leftover bytes into `scratch` and reads once after them. Returns the filled
+    /// length.
     ///
     /// # Errors
-    /// `Closed` where the server has closed.
+    /// `Closed` if the server has closed the connection.
     pub(super) fn poll_fill(&mut self, cx: &mut Context<'_>, scratch: &mut Vec<u8>) -> Poll<Result<usize, Failure>> {
         let left = self.rest.len();
         if scratch.len() < left + READ_BYTES_MIN {
             scratch.resize((left + READ_BYTES_MIN).max(2 * left).max(SCRATCH_BYTES), 0);
         }
-        let (front, room) = scratch.split_at_mut(left);
+        let (front, free) = scratch.split_at_mut(left);
         front.copy_from_slice(&self.rest);
-        if std::mem::take(&mut self.unlooked) {
+        if std::mem::take(&mut self.unparsed) {
             return Poll::Ready(Ok(left));
         }
-        match ready!(self.stream.poll_read(cx, room))? {
+        match ready!(self.stream.poll_read(cx, free))? {
             0 => Poll::Ready(Err(Failure::Closed(None))),
             count => Poll::Ready(Ok(left + count)),
         }
     }
 
-    /// Hands out the whole packets of what `poll_fill` filled, and keeps what is left.
+    /// Passes each complete packet in `filled` to `take`, and keeps the remainder.
     pub(super) fn take_packets(
         &mut self,
         filled: &[u8],
@@ -92,7 +94,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Writes what is gathered. Ready: all has left.
+    /// Writes the batched output. Ready once all of it is written.
     pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failure>> {
         while let Some(rest) = self.out.get(self.written..).filter(|rest| !rest.is_empty()) {
             self.written += ready!(self.stream.poll_write(cx, rest))?;

@@ -1,4 +1,4 @@
-//! What the threads count and whoever conducts them reads while they work.
+//! Counters that the workers update and the coordinator reads during a run.
 
 use std::fs;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -7,36 +7,36 @@ use parking_lot::Mutex;
 
 use super::latency::Latency;
 
-/// Of one thread, in cache lines of their own.
+/// One worker's counters, aligned to avoid false sharing.
 #[repr(align(128))]
 pub(super) struct Counters {
     thread_id: AtomicU32,
     pub(super) sent: AtomicU64,
-    /// Acknowledged to the publisher; at QoS 0: sent.
+    /// Messages acknowledged to the publisher. A QoS 0 message counts when it is sent.
     pub(super) acked: AtomicU64,
     pub(super) refused: AtomicU64,
-    /// Messages that had not come before.
+    /// Messages received, without duplicates.
     pub(super) received: AtomicU64,
-    /// Accepted by the server, ever.
+    /// Connections accepted by the server so far.
     pub(super) connected: AtomicU64,
-    /// Not let in.
+    /// Clients that could not connect.
     pub(super) failed: AtomicU64,
-    /// Connections that ended against our will.
+    /// Connections that ended unexpectedly.
     pub(super) lost: AtomicU64,
-    /// Connections that we ended.
-    pub(super) parted: AtomicU64,
+    /// Connections that the client closed.
+    pub(super) disconnected: AtomicU64,
     pub(super) last_acked_ns: AtomicU64,
     pub(super) last_received_ns: AtomicU64,
     pub(super) times: Mutex<Pending>,
 }
 
-/// Times since they were last taken.
+/// Latencies recorded since the last `take_times`.
 pub(super) struct Pending {
-    /// From sending (or when it was to be sent) to receiving; in `connect` from SYN to CONNACK.
+    /// From the scheduled send time to receipt. In the `connect` scene, from SYN to CONNACK.
     pub(super) latency: Latency,
-    /// From sending (or when it was to be sent) to the last acknowledgement.
+    /// From the scheduled send time to the final acknowledgement.
     pub(super) acknowledged: Latency,
-    /// How late the open loop itself was.
+    /// How far the open loop was behind its schedule.
     pub(super) lag: Latency,
 }
 
@@ -57,15 +57,15 @@ impl Counters {
             connected: AtomicU64::new(0),
             failed: AtomicU64::new(0),
             lost: AtomicU64::new(0),
-            parted: AtomicU64::new(0),
+            disconnected: AtomicU64::new(0),
             last_acked_ns: AtomicU64::new(0),
             last_received_ns: AtomicU64::new(0),
             times: Mutex::new(Pending::new()),
         }
     }
 
-    /// To be called by the thread itself.
-    pub(super) fn belong_to_this_thread(&self) {
+    /// Records the calling thread's id for `cpu_ns`.
+    pub(super) fn bind_to_current_thread(&self) {
         let id = rustix::thread::gettid().as_raw_nonzero().get();
         self.thread_id.store(u32::try_from(id).unwrap_or(0), Ordering::Relaxed);
     }
@@ -74,7 +74,7 @@ impl Counters {
         std::mem::replace(&mut *self.times.lock(), Pending::new())
     }
 
-    /// CPU time of the thread; `None` where the system does not tell.
+    /// CPU time of the thread, if the system reports it.
     pub(super) fn cpu_ns(&self) -> Option<u64> {
         let id = self.thread_id.load(Ordering::Relaxed);
         fs::read_to_string(format!("/proc/self/task/{id}/schedstat")).ok()?.split(' ').next()?.parse().ok()
@@ -97,7 +97,7 @@ pub(super) struct Totals {
     pub(super) connected: u64,
     pub(super) failed: u64,
     pub(super) lost: u64,
-    pub(super) parted: u64,
+    pub(super) disconnected: u64,
     pub(super) last_acked_ns: u64,
     pub(super) last_received_ns: u64,
 }
@@ -113,14 +113,14 @@ impl Totals {
             connected: sum.connected + get(&thread.connected),
             failed: sum.failed + get(&thread.failed),
             lost: sum.lost + get(&thread.lost),
-            parted: sum.parted + get(&thread.parted),
+            disconnected: sum.disconnected + get(&thread.disconnected),
             last_acked_ns: sum.last_acked_ns.max(get(&thread.last_acked_ns)),
             last_received_ns: sum.last_received_ns.max(get(&thread.last_received_ns)),
         })
     }
 
-    /// Sent, and neither acknowledged nor refused.
-    pub(super) fn under_way(&self) -> u64 {
+    /// Messages sent and neither acknowledged nor refused.
+    pub(super) fn outstanding(&self) -> u64 {
         self.sent.saturating_sub(self.acked + self.refused)
     }
 }

@@ -1,4 +1,4 @@
-//! What a client has read and not yet taken.
+//! The read buffer of a [`Client`](crate::Client).
 
 use std::io;
 
@@ -8,7 +8,7 @@ use crate::mqtt::codec::{self, Frame, MAX_PACKET_SIZE};
 
 const HANDSHAKE_BYTES: usize = 256;
 
-/// A read buffer that hands out whole packets in place.
+/// A read buffer that yields complete packets without copying.
 pub struct Inbox {
     buffer: Vec<u8>,
     start: usize,
@@ -16,19 +16,19 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    /// Small: a client that stays idle keeps no more.
+    /// Creates a small buffer, so that an idle client uses little memory.
     pub fn for_handshake() -> Self {
         Self { buffer: vec![0; HANDSHAKE_BYTES], start: 0, end: 0 }
     }
 
-    /// Makes room for many packets in one read.
+    /// Grows the buffer, so that one read can hold many packets.
     pub fn grow_to(&mut self, bytes: usize) {
         if self.buffer.len() < bytes {
             self.buffer.resize(bytes, 0);
         }
     }
 
-    /// The next whole packet, fixed header included; `None` until more is read.
+    /// Returns the next complete packet with its fixed header, or `None` if more bytes are needed.
     pub fn take(&mut self) -> Result<Option<(Frame, &[u8])>, Failure> {
         let unread = &self.buffer[self.start..self.end];
         match codec::frame(unread, MAX_PACKET_SIZE)? {
@@ -41,10 +41,10 @@ impl Inbox {
         }
     }
 
-    /// Waits for bytes. What is left of a packet moves to the front first.
+    /// Moves any partial packet to the front of the buffer, then waits for more bytes.
     ///
     /// # Errors
-    /// `UnexpectedEof` when the server has closed.
+    /// `UnexpectedEof` if the server has closed the connection.
     pub async fn fill(&mut self, stream: &mut Stream) -> io::Result<()> {
         self.buffer.copy_within(self.start..self.end, 0);
         self.end -= self.start;
@@ -61,7 +61,7 @@ impl Inbox {
         }
     }
 
-    /// What is read and not taken.
+    /// Returns the bytes that were read but not taken.
     pub(super) fn into_rest(self) -> Vec<u8> {
         self.buffer[self.start..self.end].to_vec()
     }

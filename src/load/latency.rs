@@ -1,22 +1,22 @@
-//! Histograms of times.
+//! Latency histograms.
 
 use hdrhistogram::Histogram;
 
 use super::units::millis;
 
-/// What is below or above counts as this.
+/// Values are clamped to this range.
 const LOWEST_NS: u64 = 1_000;
 const HIGHEST_NS: u64 = 600_000_000_000;
-/// Decimal digits kept of each time.
+/// Significant decimal digits of each value.
 const DIGITS: u8 = 3;
 
-/// Times in nanoseconds, from 1 microsecond to 10 minutes, in three digits.
+/// A histogram of nanosecond values from 1 microsecond to 10 minutes.
 #[derive(Default)]
 pub(super) struct Latency {
     histogram: Option<Histogram<u64>>,
 }
 
-/// What a table shows of a histogram; milliseconds.
+/// Summary statistics of a histogram, in milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Times {
     pub count: u64,
@@ -30,7 +30,7 @@ pub struct Times {
 }
 
 impl Latency {
-    /// Takes memory with the first time recorded.
+    /// Allocates nothing until the first value is recorded.
     pub(super) const fn new() -> Self {
         Self { histogram: None }
     }

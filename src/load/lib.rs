@@ -1,13 +1,13 @@
-//! A load tool for MQTT servers: many clients on few threads, against any server, and a judge of what the server makes of it. It stands on its
-//! own; of the broker it uses the codec only.
+//! The load generator behind `troupemq bench`. It runs many clients on a few threads against any
+//! MQTT server, and verifies the deliveries. It shares only the codec with the broker.
 //!
-//! Each thread has a runtime of its own and its clients for life; a client is never touched by two threads. `scene` has what is
-//! played, one file for each kind; a *conductor* (`crew`) gives orders to the threads, and reads what they count. A client under load is a
-//! *machine* (`publisher`, `subscriber`) over a `connection`, run by `drive`: packets are read in place out of a buffer that the thread lends,
-//! and written gathered.
+//! Each worker thread has its own runtime, and a client stays on one thread. `scene` has one file
+//! per kind of test. A scene steps the workers of a `WorkerPool` through its phases and reads their
+//! counters. A client under load is a state machine (`publisher` or `subscriber`) that `drive` runs
+//! over a `connection`.
 //!
-//! Latencies are measured from the moment a message was *to be* sent, and of all messages that were to be sent while it was measured,
-//! however late they come (no coordinated omission).
+//! Latency counts from a message's scheduled send time. It includes every message scheduled within
+//! the measurement window, however late it arrives, so there is no coordinated omission.
 
 #![cfg_attr(
     test,
@@ -18,14 +18,13 @@ use troupemq_mqtt as mqtt;
 
 mod client;
 mod clock;
+mod compat;
 mod connection;
+mod control;
 mod counters;
-mod crew;
 mod drive;
 mod failure;
-mod gate;
 mod inbox;
-mod judge;
 mod latency;
 mod limits;
 mod numbering;
@@ -35,7 +34,7 @@ mod progress;
 mod publisher;
 mod report;
 mod scene;
-mod silence;
+mod service_gap;
 mod source;
 mod stamp;
 mod stream;
@@ -45,14 +44,17 @@ mod thread;
 mod tickets;
 mod tls;
 mod units;
+mod verifier;
 mod websocket;
 mod window;
+mod worker_pool;
 
 pub use client::{Client, Session, encode, publish};
+pub use compat::*;
 pub use failure::Failure;
 pub use inbox::Inbox;
 pub use latency::Times;
-pub use limits::make_room;
+pub use limits::raise_file_limit;
 pub use plan::{Common, ConnectPace, ConnectPlan, FlowPlan, OfflinePlan, Plan, RetainedPlan, Scene, Shape};
 pub use report::{BUSY_MAX, Figure, LAG_P99_MS_MAX, Outcome, Slice, ToolUse};
 pub use source::parse as parse_sources;
@@ -61,50 +63,50 @@ pub use target::{Target, TargetPlan};
 pub use tls::TlsPlan;
 pub use units::show;
 
-/// A moment of a scene that somebody may want to look at the server in.
+/// A point in a scene at which an [`Observer`] can inspect the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
-    /// Everybody who is to be there before the load is there.
+    /// Setup is complete, and the load has not started.
     Ready,
     /// Measuring begins.
     Begin,
     /// Measuring has ended.
     End,
-    /// All retained or queued messages are with the server, and no client of ours is (in `offline`).
+    /// The server holds all retained or queued messages. In `offline`, no client is connected.
     Filled,
-    /// All clients of `connect` are there.
+    /// All clients of `connect` have finished connecting.
     Connected,
-    /// They have stayed as long as they were to.
+    /// The hold time of `connect` has passed.
     Held,
-    /// All that was queued has come.
+    /// Delivery of the queued messages has ended.
     Drained,
 }
 
-/// Is told when a scene comes to a mark; the load waits until it is done.
+/// Receives each [`Mark`] of a scene. The scene does not advance until the call returns.
 pub trait Observer {
     /// # Errors
-    /// End the scene.
+    /// An error ends the scene.
     fn at(&mut self, mark: Mark) -> Result<(), Failure>;
 }
 
-/// Looks away.
-pub struct Nobody;
+/// An observer that does nothing.
+pub struct NoObserver;
 
-impl Observer for Nobody {
+impl Observer for NoObserver {
     fn at(&mut self, _: Mark) -> Result<(), Failure> {
         Ok(())
     }
 }
 
-/// Plays the scene; Ctrl-C ends it with what there is so far.
+/// Runs the scene. Ctrl-C ends it early with the results so far.
 ///
 /// # Errors
-/// Where it cannot begin: `Plan`, `Files`, `Local`. What goes wrong later is in the outcome.
+/// `Plan`, `Files` or `Local` if the scene cannot start. Later failures are part of the outcome.
 pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
     plan.check()?;
-    make_room(plan.clients())?;
+    raise_file_limit(plan.clients())?;
     let target = Target::find(&plan.target)?;
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::local("start a runtime"))?;
-    runtime.block_on(scene::play(plan, target, observer))
+    runtime.block_on(scene::run(plan, target, observer))
 }

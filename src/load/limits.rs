@@ -1,30 +1,32 @@
-//! How many files this process may open: every client is one.
+//! Raises the open file limit, since each client needs one descriptor.
 
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::Failure;
 
-/// Files a process needs beside its connections.
+/// Descriptors needed in addition to the connections.
 const SPARE: u64 = 100;
 
-/// Makes room for so many clients: raises the soft limit up to the hard one where it must, also for processes started afterwards.
+/// Raises the soft limit to the hard limit if `clients` connections need it. Child processes
+/// inherit the new limit.
 ///
 /// # Errors
-/// `Files` where the hard limit is too low.
-pub fn make_room(clients: usize) -> Result<(), Failure> {
+/// `Files` if the hard limit is too low.
+pub fn raise_file_limit(clients: usize) -> Result<(), Failure> {
     let needed = SPARE.saturating_add(clients as u64);
     let limit = getrlimit(Resource::Nofile);
     if let Some(wanted) = wanted(needed, limit.current, limit.maximum)? {
         setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum: limit.maximum })
             .map_err(|error| Failure::Local { what: "raise the limit of open files", reason: error.to_string() })?;
     }
-    // Linux stops a process with threads for some 10 ms whenever its table of descriptors grows, which would count as the server's time.
+    // Grow the descriptor table now. Linux pauses a multi-threaded process for about 10 ms each
+    // time the table grows, which would be measured as server latency.
     drop(i32::try_from(needed - 1).map(|last| fcntl_dupfd_cloexec(std::io::stderr(), last)));
     Ok(())
 }
 
-/// The soft limit to be set, if one is. No limit is `None`.
+/// Returns the soft limit to set, if it must change. In the arguments, `None` means unlimited.
 fn wanted(needed: u64, soft: Option<u64>, hard: Option<u64>) -> Result<Option<u64>, Failure> {
     match (soft, hard) {
         (None, _) => Ok(None),

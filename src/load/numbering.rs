@@ -1,17 +1,18 @@
-//! Which topic a publisher's message goes to, and what it is called there.
+//! Assigns a topic, a stream and a sequence number to each message of a publisher.
 
-/// How a publisher counts. A *stream* is what keeps its order: its messages are numbered from 0.
+/// A publisher's numbering scheme. A *stream* is a sequence of messages numbered from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Numbering {
     /// One topic, one stream.
     One { stream: u32, topic: u32 },
-    /// Streams `first`, `first + step` and so on, `count` of them, in turn; each has the topic of its number.
-    Turns { first: u32, step: u32, count: u32 },
-    /// One stream; each message has a topic of its own: `first`, `first + step` and so on.
+    /// Round-robin over `count` streams: `first`, `first + step` and so on. Each stream uses the
+    /// topic with its number.
+    RoundRobin { first: u32, step: u32, count: u32 },
+    /// One stream, with a new topic for each message: `first`, `first + step` and so on.
     Topics { stream: u32, first: u32, step: u32 },
 }
 
-/// A message's place.
+/// The topic, stream and sequence number of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) topic: u32,
@@ -20,11 +21,11 @@ pub(super) struct Place {
 }
 
 impl Numbering {
-    /// Of the publisher's message of this number, counted from 0.
+    /// Returns the position of the publisher's message `number`, counted from 0.
     pub(super) fn place(self, number: u64) -> Place {
         match self {
             Self::One { stream, topic } => Place { topic, stream, sequence: number },
-            Self::Turns { first, step, count } => {
+            Self::RoundRobin { first, step, count } => {
                 let count = u64::from(count.max(1));
                 let stream = first + step * u32::try_from(number % count).unwrap_or(0);
                 Place { topic: stream, stream, sequence: number / count }
@@ -37,7 +38,7 @@ impl Numbering {
     }
 }
 
-/// How many of `all`, dealt out in turn to `parts`, this part gets.
+/// How many of `all` items go to `part` when they are distributed round-robin over `parts`.
 pub(super) fn share(all: usize, parts: usize, part: usize) -> usize {
     let parts = parts.max(1);
     all / parts + usize::from(part < all % parts)
@@ -51,7 +52,7 @@ mod tests {
 
     #[test]
     fn turns_number_every_stream_without_gaps() {
-        let numbering = Numbering::Turns { first: 1, step: 2, count: 3 };
+        let numbering = Numbering::RoundRobin { first: 1, step: 2, count: 3 };
         let mut streams: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
         for place in (0..9).map(|number| numbering.place(number)) {
             assert_eq!(place.topic, place.stream);

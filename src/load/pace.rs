@@ -1,6 +1,6 @@
-//! The open loop: when each message is due, and waking its publisher then.
+//! The open loop: computes when each message is due and wakes its publisher.
 //!
-//! tokio's timers go by milliseconds, which is more than a message takes; a `timerfd` goes by nanoseconds.
+//! It uses a `timerfd`, because tokio's millisecond timers are coarser than a message's latency.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -13,15 +13,15 @@ use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, 
 use tokio::io::unix::AsyncFd;
 
 use super::Failure;
-use super::gate::Gate;
+use super::control::Control;
 use super::latency::Latency;
 use super::thread::Thread;
 use super::units::whole;
 
-/// Wake-ups are no closer than this; what falls between goes with the next.
+/// Minimum interval between wake-ups. Messages due in between go with the next one.
 const STEP_MIN_NS: u64 = 20_000;
 
-/// Times of one publisher's messages.
+/// The send times of one publisher's messages.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Schedule {
     pub(super) start_ns: u64,
@@ -30,7 +30,8 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Of the publisher at this place among all; together they publish `per_second`, evenly.
+    /// The schedule of publisher number `place`. Together, the publishers send `per_second` evenly
+    /// spaced messages.
     pub(super) fn new(per_second: f64, publishers: usize, place: usize) -> Self {
         let interval_ns = 1e9 / per_second * publishers as f64;
         Self { start_ns: 0, first_ns: interval_ns / publishers.max(1) as f64 * place as f64, interval_ns }
@@ -47,17 +48,17 @@ impl Schedule {
     }
 }
 
-/// Sleeps to the microsecond.
-pub(super) struct Metronome {
+/// A timer with microsecond precision.
+pub(super) struct PreciseTimer {
     timer: AsyncFd<OwnedFd>,
 }
 
-impl Metronome {
+impl PreciseTimer {
     pub(super) fn new() -> Result<Self, Failure> {
-        let failed = |reason: String| Failure::Local { what: "make a timer", reason };
+        let failed = |reason: String| Failure::Local { what: "create a timer", reason };
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC);
         let timer = timer.map_err(|error| failed(error.to_string()))?;
-        #[allow(deprecated, reason = "its successor is unsafe, for types that do not keep their descriptor: an OwnedFd does")]
+        #[allow(deprecated, reason = "the replacement is unsafe; the hazard does not apply to an OwnedFd")]
         let timer = AsyncFd::new(timer).map_err(|error| failed(error.to_string()))?;
         Ok(Self { timer })
     }
@@ -81,38 +82,39 @@ impl Metronome {
 
 /// A publisher of the open loop.
 pub(super) struct Paced {
-    pub(super) gate: Arc<Gate>,
+    pub(super) control: Arc<Control>,
     pub(super) schedule: Schedule,
 }
 
-/// Wakes publishers when their messages are due, while the thread goes, and records how late it was itself.
+/// Wakes publishers when their messages are due, until the thread stops publishing. Records its own
+/// lag.
 pub(super) async fn keep_pace(thread: Rc<Thread>, mut publishers: Vec<Paced>) -> Result<(), Failure> {
-    let metronome = Metronome::new()?;
+    let timer = PreciseTimer::new()?;
     publishers.sort_by(|one, other| one.schedule.first_ns.total_cmp(&other.schedule.first_ns));
     let lags = RefCell::new(Latency::new());
     let count = publishers.len() as u64;
     let due = |number: u64| {
         let place = usize::try_from(number % count.max(1)).unwrap_or(0);
-        publishers.get(place).map(|publisher| (publisher.schedule.due_ns(number / count), &publisher.gate))
+        publishers.get(place).map(|publisher| (publisher.schedule.due_ns(number / count), &publisher.control))
     };
     let mut number = 0;
-    while thread.is_going() {
+    while thread.is_publishing() {
         let Some((next_ns, _)) = due(number) else { return Ok(()) };
         let now = thread.clock.now_ns();
         if next_ns > now {
-            metronome.sleep((next_ns - now).max(STEP_MIN_NS)).await;
+            timer.sleep((next_ns - now).max(STEP_MIN_NS)).await;
         }
         let now = thread.clock.now_ns();
-        while let Some((due_ns, gate)) = due(number).filter(|(due_ns, _)| *due_ns <= now) {
+        while let Some((due_ns, control)) = due(number).filter(|(due_ns, _)| *due_ns <= now) {
             if thread.clock.counts(due_ns) {
                 lags.borrow_mut().record(now - due_ns);
             }
-            gate.wake();
+            control.wake();
             number += 1;
         }
         let lags = lags.replace(Latency::new());
         thread.counters.times.lock().lag.add(lags);
-        // Even where everything is late, the publishers get their turn.
+        // Let the publishers run even if the loop is behind schedule.
         tokio::task::yield_now().await;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! What is to be done: plain data, checked before anything starts.
+//! The description of a run, validated before anything starts.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use super::stamp::{STAMP_BYTES, TOPICS_MAX};
 use super::target::TargetPlan;
 use crate::mqtt::QoS;
 
-/// Largest payload, bytes: what a PUBLISH can carry beside a long topic.
+/// Largest payload in bytes that fits into a PUBLISH with a long topic.
 const PAYLOAD_BYTES_MAX: usize = 268_000_000;
 const CLIENTS_MAX: usize = 10_000_000;
 const THREADS_MAX: usize = 256;
 
-/// A scene, whom it plays before, and how the tool goes about it.
+/// A scene, the servers to run it against, and general options.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub target: TargetPlan,
@@ -23,15 +23,15 @@ pub struct Plan {
 #[derive(Debug, Clone)]
 pub struct Common {
     pub threads: usize,
-    /// Connections being opened at any time, over all threads (the scene `connect` has its own).
+    /// Concurrent handshakes across all threads. The `connect` scene has its own setting.
     pub handshakes: usize,
-    /// A line a second on standard error.
+    /// Whether to print a progress line to standard error each second.
     pub progress: bool,
-    /// Length of a part of the series.
+    /// Interval of the time series.
     pub slice: Duration,
-    /// What client identifiers begin with; without it each run has its own.
+    /// Client id prefix; by default unique to each run.
     pub client_id: Option<String>,
-    /// What topics begin with; without it each run has its own.
+    /// Topic prefix; by default unique to each run.
     pub topic: Option<String>,
 }
 
@@ -56,26 +56,27 @@ pub enum Scene {
     Offline(OfflinePlan),
 }
 
-/// Clients that connect and stay.
+/// Clients that connect and stay connected.
 #[derive(Debug, Clone)]
 pub struct ConnectPlan {
     pub clients: usize,
     pub pace: ConnectPace,
-    /// Seconds that sessions outlive their connections; 0: clean.
+    /// Session expiry in seconds, or 0 for clean sessions.
     pub session_expiry_s: u32,
-    /// How long all stay connected.
+    /// How long the clients stay connected.
     pub hold: Duration,
-    /// Leaves the sessions with the server.
+    /// Leaves the sessions on the server.
     pub keep: bool,
-    /// A client that is not let in comes back after so long, or up to half as long again, until it is; without it that client has failed.
+    /// Delay between connection attempts after a transient failure, plus up to 50% jitter. With
+    /// `None`, a client tries only once.
     pub retry: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum ConnectPace {
-    /// Closed loop: so many under way at any time.
+    /// Closed loop: the number of concurrent handshakes.
     Handshakes(usize),
-    /// Open loop: so many a second, however the server keeps up.
+    /// Open loop: connections per second, whether or not the server keeps up.
     Rate(f64),
     /// All at once.
     Burst,
@@ -87,21 +88,24 @@ pub struct FlowPlan {
     pub shape: Shape,
     pub qos: QoS,
     pub payload_bytes: usize,
-    /// Messages a second of all publishers (open loop); without it each sends on as its window allows (closed loop).
+    /// Total messages per second (open loop). With `None`, each publisher sends as fast as its
+    /// window allows (closed loop).
     pub rate: Option<f64>,
-    /// Messages of a publisher that are not acknowledged (QoS 0 in the closed loop: not received).
+    /// Maximum unacknowledged messages per publisher. For QoS 0 in a closed loop, maximum messages
+    /// not yet received.
     pub in_flight: u16,
-    /// Closed loop: a message is in flight until all its subscribers have it, whatever the QoS, so that no more wait in the server than are in flight.
+    /// In a closed loop, counts a message of any QoS as in flight until all its subscribers have
+    /// received it, which bounds the server's queues.
     pub until_received: bool,
-    /// Seconds that sessions outlive their connections; 0: clean.
+    /// Session expiry in seconds, or 0 for clean sessions.
     pub session_expiry_s: u32,
-    /// Of subscribers; without it they take 65,535.
+    /// Receive Maximum of the subscribers; 65,535 by default.
     pub receive_maximum: Option<u16>,
     pub warm_up: Duration,
     pub duration: Duration,
-    /// How long nothing may move before what has not come counts as lost.
+    /// Missing messages count as lost after this long without progress.
     pub drain: Duration,
-    /// Clients that lose their connection go on at the next server.
+    /// Clients that lose their connection reconnect to the next server.
     pub failover: bool,
 }
 
@@ -111,7 +115,7 @@ pub enum Shape {
     Pairs {
         pairs: usize,
     },
-    /// All subscribers get what all publishers publish.
+    /// Every subscriber receives every publisher's messages.
     FanOut {
         publishers: usize,
         subscribers: usize,
@@ -120,7 +124,7 @@ pub enum Shape {
         publishers: usize,
         subscribers: usize,
     },
-    /// The members of one shared subscription share what is published.
+    /// Each message goes to one member of a shared subscription.
     Shared {
         publishers: usize,
         members: usize,
@@ -143,7 +147,7 @@ impl Shape {
         }
     }
 
-    /// How many get each message.
+    /// The number of subscribers that receive each message.
     pub fn copies(self) -> usize {
         match self {
             Self::Pairs { .. } | Self::Shared { .. } => 1,
@@ -158,26 +162,26 @@ pub struct RetainedPlan {
     pub messages: usize,
     pub publishers: usize,
     pub subscribers: usize,
-    /// Of the subscriptions; messages are published with QoS 1.
+    /// QoS of the subscriptions. Messages are published with QoS 1.
     pub qos: QoS,
     pub payload_bytes: usize,
     pub in_flight: u16,
-    /// The subscribers' filter, without it all topics of this run.
+    /// The subscribers' filter; by default all topics of this run.
     pub filter: Option<String>,
     pub receive_maximum: Option<u16>,
-    /// Leaves the messages with the server.
+    /// Leaves the retained messages on the server.
     pub keep: bool,
     pub drain: Duration,
 }
 
-/// Sessions that are away while messages come for them.
+/// Messages that are queued for offline sessions and delivered on reconnect.
 #[derive(Debug, Clone)]
 pub struct OfflinePlan {
     pub sessions: usize,
-    /// For each session.
+    /// Messages per session.
     pub messages: usize,
     pub publishers: usize,
-    /// 1 or 2: nobody keeps QoS 0.
+    /// 1 or 2, because servers need not queue QoS 0 messages.
     pub qos: QoS,
     pub payload_bytes: usize,
     pub in_flight: u16,
@@ -187,18 +191,18 @@ pub struct OfflinePlan {
 
 impl Plan {
     /// # Errors
-    /// `Plan`, saying what does not fit together.
+    /// `Plan`, naming the invalid or conflicting options.
     pub fn check(&self) -> Result<(), Failure> {
         let Common { threads, handshakes, slice, .. } = &self.common;
         in_range("threads", *threads, THREADS_MAX)?;
         in_range("handshakes", *handshakes, CLIENTS_MAX)?;
         if *slice < Duration::from_millis(10) {
-            return wrong("a slice of the series has 10 ms or more");
+            return invalid("the interval of the time series must be at least 10 ms");
         }
         if let Some(topic) = &self.common.topic
             && (topic.is_empty() || topic.contains(['+', '#', '\0']) || topic.len() > 60_000)
         {
-            return wrong("topics begin with a name of 1 to 60,000 bytes without + and #");
+            return invalid("the topic prefix must be 1 to 60,000 bytes long and must not contain +, # or NUL");
         }
         in_range("clients", self.clients(), CLIENTS_MAX)?;
         match &self.scene {
@@ -209,7 +213,7 @@ impl Plan {
         }
     }
 
-    /// Connections at the same time, at most.
+    /// The maximum number of simultaneous connections.
     pub fn clients(&self) -> usize {
         match &self.scene {
             Scene::Connect(plan) => plan.clients,
@@ -235,7 +239,7 @@ impl Plan {
         }
     }
 
-    /// Of the messages; 0 where there are none.
+    /// The payload size, or 0 if the scene sends no messages.
     pub(super) fn payload_bytes(&self) -> usize {
         match &self.scene {
             Scene::Connect(_) => 0,
@@ -257,7 +261,7 @@ impl ConnectPlan {
 }
 
 impl FlowPlan {
-    /// Of QoS 0 nothing else tells that a message is not in flight any more.
+    /// Whether receipts by subscribers free the window. QoS 0 has no acknowledgement to do that.
     pub(super) fn waits_for_receipts(&self) -> bool {
         self.rate.is_none() && (self.until_received || self.qos == QoS::AtMostOnce)
     }
@@ -269,13 +273,13 @@ impl FlowPlan {
         is_window(self.in_flight)?;
         self.rate.map_or(Ok(()), is_rate)?;
         if self.duration.is_zero() {
-            return wrong("nothing can be measured in no time: give --duration");
+            return invalid("--duration must be more than 0");
         }
         if self.until_received && self.rate.is_some() {
-            return wrong("an open loop waits for nothing: --until-received does not go with --rate");
+            return invalid("--until-received cannot be used with --rate");
         }
         if self.failover && self.session_expiry_s == 0 && self.qos != QoS::AtMostOnce {
-            return wrong("failover of clean sessions loses messages by definition: give --session-expiry, or --qos 0");
+            return invalid("clean sessions lose messages in a failover; use --session-expiry or --qos 0");
         }
         Ok(())
     }
@@ -294,25 +298,25 @@ impl RetainedPlan {
 impl OfflinePlan {
     fn check(&self) -> Result<(), Failure> {
         in_range("sessions", self.sessions, TOPICS_MAX)?;
-        in_range("messages of a session", self.messages, 1_000_000_000)?;
+        in_range("messages per session", self.messages, 1_000_000_000)?;
         in_range("publishers", self.publishers, self.sessions)?;
         is_payload(self.payload_bytes)?;
         is_window(self.in_flight)?;
         if self.qos == QoS::AtMostOnce {
-            return wrong("servers may drop QoS 0 for sessions that are away: give --qos 1 or 2");
+            return invalid("servers may drop QoS 0 messages for offline sessions; use --qos 1 or 2");
         }
         Ok(())
     }
 }
 
 fn in_range(what: &str, number: usize, max: usize) -> Result<(), Failure> {
-    if (1..=max).contains(&number) { Ok(()) } else { wrong(&format!("{what}: {number} is not between 1 and {max}")) }
+    if (1..=max).contains(&number) { Ok(()) } else { invalid(&format!("{what}: {number} is not between 1 and {max}")) }
 }
 
 fn is_payload(bytes: usize) -> Result<(), Failure> {
     if bytes < STAMP_BYTES {
-        return wrong(&format!(
-            "a payload has {STAMP_BYTES} bytes or more: who sent it, its number, and when it was to be sent (for the latency); {bytes} are too few"
+        return invalid(&format!(
+            "the payload must be {STAMP_BYTES} bytes or more to hold the sender, sequence number and timestamp; got {bytes}"
         ));
     }
     in_range("payload bytes", bytes, PAYLOAD_BYTES_MAX)
@@ -326,11 +330,11 @@ fn is_rate(rate: f64) -> Result<(), Failure> {
     if rate.is_finite() && (0.001..=1e9).contains(&rate) {
         Ok(())
     } else {
-        wrong(&format!("{rate} is no rate: more than 0 a second"))
+        invalid(&format!("invalid rate {rate}: expected 0.001 to 1000000000 per second"))
     }
 }
 
-fn wrong<T>(what: &str) -> Result<T, Failure> {
+fn invalid<T>(what: &str) -> Result<T, Failure> {
     Err(Failure::Plan(what.to_owned()))
 }
 
@@ -365,8 +369,8 @@ mod tests {
         let table = [
             (FlowPlan { payload_bytes: 23, ..flow() }, "24 bytes or more"),
             (FlowPlan { in_flight: 0, ..flow() }, "in flight"),
-            (FlowPlan { rate: Some(0.0), ..flow() }, "no rate"),
-            (FlowPlan { rate: Some(f64::NAN), ..flow() }, "no rate"),
+            (FlowPlan { rate: Some(0.0), ..flow() }, "invalid rate"),
+            (FlowPlan { rate: Some(f64::NAN), ..flow() }, "invalid rate"),
             (FlowPlan { duration: Duration::ZERO, ..flow() }, "--duration"),
             (FlowPlan { until_received: true, rate: Some(1.0), ..flow() }, "--until-received"),
             (FlowPlan { failover: true, ..flow() }, "--session-expiry"),

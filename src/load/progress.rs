@@ -1,11 +1,11 @@
-//! What a person sees while it runs: a line a second on standard error, rewritten where that is a terminal.
+//! Prints a progress line to standard error each second. On a terminal, it overwrites the last one.
 
 use std::io::{self, IsTerminal, Write};
 
 use super::report::Slice;
 use super::units::{nanos, show};
 
-/// Between two lines.
+/// Interval between lines.
 const EVERY: std::time::Duration = std::time::Duration::from_secs(1);
 
 pub(super) struct Progress {
@@ -32,7 +32,7 @@ impl Progress {
         self.last_ns = now_ns;
         self.has_line = true;
         let line = line(self.doing, slice, now_ns);
-        // Nobody may be reading any more.
+        // Standard error may be a closed pipe.
         _ = if self.is_terminal { write!(io::stderr(), "\r\x1b[K{line}") } else { writeln!(io::stderr(), "{line}") };
     }
 

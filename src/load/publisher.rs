@@ -1,5 +1,5 @@
-//! The sending machine: publishes in a closed loop (as its window allows) or an open one (as its schedule says), and takes
-//! acknowledgements.
+//! The publisher's state machine. It sends as its window allows (closed loop) or on a schedule
+//! (open loop), and handles acknowledgements.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -7,15 +7,15 @@ use std::sync::atomic::Ordering;
 
 use super::Failure;
 use super::connection::OUT_BYTES;
+use super::control::Control;
 use super::counters::add;
 use super::drive::Machine;
-use super::gate::Gate;
-use super::judge::Sent;
 use super::numbering::Numbering;
 use super::pace::Schedule;
-use super::silence::Silence;
+use super::service_gap::ServiceGap;
 use super::stamp::{Message, Template, read_acknowledgement};
 use super::thread::Thread;
+use super::verifier::Sent;
 use super::window::{Stage, Window};
 use crate::mqtt::QoS;
 use crate::mqtt::codec::Frame;
@@ -24,38 +24,38 @@ const PUBACK: u8 = 4;
 const PUBREC: u8 = 5;
 const PUBCOMP: u8 = 7;
 const PUBREL_HEADER: [u8; 2] = [0x62, 2];
-/// Refused messages remembered at most; more would count as lost.
+/// Maximum refused messages to remember. Further ones count as lost.
 const REFUSED_MAX: usize = 1_000_000;
 
 pub(super) struct Publisher {
     pub(super) qos: QoS,
     pub(super) numbering: Numbering,
-    pub(super) gate: Arc<Gate>,
-    /// Open loop, if there is one.
+    pub(super) control: Arc<Control>,
+    /// The schedule of an open loop.
     pub(super) schedule: Option<Schedule>,
-    /// Messages to publish at most.
+    /// Maximum number of messages to publish.
     pub(super) limit: u64,
     /// How many subscribers get each message.
     pub(super) copies: u64,
-    /// In the closed loop a message is in flight until all have received it.
+    /// In a closed loop, a message stays in flight until all its subscribers have received it.
     pub(super) until_received: bool,
-    pub(super) silence: Silence,
-    /// Sessions that should have been there and were not.
+    pub(super) service_gap: ServiceGap,
+    /// Reconnects at which the server had lost the session.
     pub(super) sessions_lost: u64,
     template: Template,
     window: Window,
-    /// In the closed loop until received: messages not received.
+    /// With `until_received`, the maximum number of messages not yet received.
     window_max: u64,
     written_off: u64,
     /// The number of the next message.
     next: u64,
-    /// What the new connection has to hear again.
+    /// Packet identifiers to resend after a reconnect.
     again: VecDeque<u16>,
     refused: Vec<u64>,
     counted: Counted,
 }
 
-/// Since the last settling.
+/// Counts since the last `finish_read`.
 #[derive(Default)]
 struct Counted {
     acked: u64,
@@ -63,16 +63,16 @@ struct Counted {
 }
 
 impl Publisher {
-    pub(super) fn new(qos: QoS, numbering: Numbering, template: Template, window: u16, gate: Arc<Gate>) -> Self {
+    pub(super) fn new(qos: QoS, numbering: Numbering, template: Template, window: u16, control: Arc<Control>) -> Self {
         Self {
             qos,
             numbering,
-            gate,
+            control,
             schedule: None,
             limit: u64::MAX,
             copies: 1,
             until_received: qos == QoS::AtMostOnce,
-            silence: Silence::default(),
+            service_gap: ServiceGap::default(),
             sessions_lost: 0,
             template,
             window: Window::new(window),
@@ -85,18 +85,18 @@ impl Publisher {
         }
     }
 
-    /// What the server lets it have in flight.
+    /// Limits the window to the server's Receive Maximum.
     pub(super) fn narrow(&mut self, receive_maximum: u16) {
         self.window.narrow(receive_maximum);
     }
 
-    /// Adds what was sent to its streams.
+    /// Adds this publisher's sent and unacknowledged messages to `streams`.
     pub(super) fn report(&self, streams: &mut HashMap<u32, Sent>) {
         match self.numbering {
             Numbering::One { stream, .. } | Numbering::Topics { stream, .. } => {
                 streams.entry(stream).or_default().count += self.next
             }
-            Numbering::Turns { .. } => {
+            Numbering::RoundRobin { .. } => {
                 for number in self.next.saturating_sub(u64::from(u32::MAX))..self.next {
                     let place = self.numbering.place(number);
                     let sent = streams.entry(place.stream).or_default();
@@ -105,25 +105,25 @@ impl Publisher {
             }
         }
         let published = |id: &u16| self.window.slot(*id).is_some_and(|slot| slot.stage == Stage::Published);
-        let under_way = self.window.under_way().into_iter().filter(published).filter_map(|id| self.window.slot(id));
-        for number in under_way.map(|slot| slot.number).chain(self.refused.iter().copied()) {
+        let outstanding = self.window.outstanding().into_iter().filter(published).filter_map(|id| self.window.slot(id));
+        for number in outstanding.map(|slot| slot.number).chain(self.refused.iter().copied()) {
             let place = self.numbering.place(number);
             streams.entry(place.stream).or_default().uncertain.insert(place.sequence);
         }
     }
 
-    /// How many messages may go now.
+    /// The number of messages that may be sent now.
     fn allowed(&mut self, now_ns: u64) -> u64 {
         let left = self.limit.saturating_sub(self.next);
         match &self.schedule {
             Some(schedule) => left.min(schedule.due_count(now_ns).saturating_sub(self.next)),
             None if self.until_received => {
-                let under_way = (self.next * self.copies).saturating_sub(self.gate.received() + self.written_off);
-                if self.gate.take_write_off() && under_way > 0 {
-                    self.written_off += under_way;
+                let outstanding = (self.next * self.copies).saturating_sub(self.control.received() + self.written_off);
+                if self.control.take_write_off() && outstanding > 0 {
+                    self.written_off += outstanding;
                     return left.min(self.window_max);
                 }
-                left.min((self.window_max * self.copies).saturating_sub(under_way) / self.copies.max(1))
+                left.min((self.window_max * self.copies).saturating_sub(outstanding) / self.copies.max(1))
             }
             None => left,
         }
@@ -149,7 +149,7 @@ impl Publisher {
 
     fn end(&mut self, thread: &Thread, id: u16, code: u8, now_ns: u64) -> Result<(), Failure> {
         let Some(slot) = self.window.end(id) else {
-            return Err(Failure::Protocol(format!("an acknowledgement of {id}, which is not under way")));
+            return Err(Failure::Protocol(format!("unexpected acknowledgement: packet identifier {id} is not in flight")));
         };
         if code >= 0x80 && slot.stage == Stage::Published {
             self.counted.refused += 1;
@@ -174,7 +174,7 @@ fn release(id: u16, out: &mut Vec<u8>) {
 impl Machine for Publisher {
     fn produce(&mut self, thread: &Thread, now_ns: u64, out: &mut Vec<u8>) {
         self.send_again(out);
-        if !thread.is_going() || !self.again.is_empty() {
+        if !thread.is_publishing() || !self.again.is_empty() {
             return;
         }
         let mut allowed = self.allowed(now_ns);
@@ -203,29 +203,36 @@ impl Machine for Publisher {
     fn handle(&mut self, thread: &Thread, frame: Frame, packet: &[u8], now_ns: u64, out: &mut Vec<u8>) -> Result<(), Failure> {
         let (id, code) = match frame.first_byte >> 4 {
             PUBACK | PUBREC | PUBCOMP => read_acknowledgement(frame, packet)?,
-            other => return Err(Failure::Protocol(format!("a packet of type {other} for a publisher of {:?}", self.qos))),
+            other => {
+                return Err(Failure::Protocol(format!(
+                    "unexpected packet of type {other} for a publisher with QoS {:?}",
+                    self.qos
+                )));
+            }
         };
         match (frame.first_byte >> 4, self.qos) {
             (PUBACK, QoS::AtLeastOnce) | (PUBCOMP, QoS::ExactlyOnce) => self.end(thread, id, code, now_ns),
             (PUBREC, QoS::ExactlyOnce) if code >= 0x80 => self.end(thread, id, code, now_ns),
             (PUBREC, QoS::ExactlyOnce) => {
                 if !self.window.release(id) {
-                    return Err(Failure::Protocol(format!("PUBREC of {id}, which is not under way")));
+                    return Err(Failure::Protocol(format!("unexpected PUBREC: packet identifier {id} is not in flight")));
                 }
                 release(id, out);
                 Ok(())
             }
-            (other, qos) => Err(Failure::Protocol(format!("an acknowledgement of type {other} for a publisher of {qos:?}"))),
+            (other, qos) => {
+                Err(Failure::Protocol(format!("unexpected acknowledgement of type {other} for a publisher with QoS {qos:?}")))
+            }
         }
     }
 
-    fn settle(&mut self, thread: &Thread, now_ns: u64) {
+    fn finish_read(&mut self, thread: &Thread, now_ns: u64) {
         let Counted { acked, refused } = std::mem::take(&mut self.counted);
         add(&thread.counters.refused, refused);
         if acked > 0 {
             add(&thread.counters.acked, acked);
             thread.counters.last_acked_ns.fetch_max(now_ns, Ordering::Relaxed);
-            self.silence.progress(&thread.clock, now_ns);
+            self.service_gap.progress(&thread.clock, now_ns);
         }
         let mut latencies = thread.latencies.borrow_mut();
         if !latencies.is_empty() {
@@ -237,7 +244,7 @@ impl Machine for Publisher {
     fn resume(&mut self, session_present: bool, receive_maximum: u16) {
         self.sessions_lost += u64::from(!session_present);
         self.window.narrow(receive_maximum);
-        self.again = self.window.under_way().into();
+        self.again = self.window.outstanding().into();
     }
 }
 

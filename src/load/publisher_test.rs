@@ -1,3 +1,5 @@
+//! Tests of the publisher: window, schedule and resending.
+
 use std::rc::Rc;
 
 use super::*;
@@ -10,13 +12,13 @@ use crate::thread::Phase;
 
 fn thread() -> Rc<Thread> {
     let thread = Thread::new(0, 1, 7, 0, 1000, Arc::new(Clock::new()), Arc::new(Counters::new()));
-    thread.enter(Phase::Going);
+    thread.enter(Phase::Publishing);
     Rc::new(thread)
 }
 
 fn publisher(qos: QoS, window: u16) -> Publisher {
     let template = Template::new(ProtocolVersion::V5, qos, false, "t", 24, 7);
-    Publisher::new(qos, Numbering::One { stream: 3, topic: 3 }, template, window, Arc::new(Gate::default()))
+    Publisher::new(qos, Numbering::One { stream: 3, topic: 3 }, template, window, Arc::new(Control::default()))
 }
 
 /// Sequence numbers and DUP flags of what was sent; PUBRELs as `None`.
@@ -33,7 +35,7 @@ fn sent(out: &mut Vec<u8>) -> Vec<Option<(u64, bool)>> {
 
 fn handle(publisher: &mut Publisher, thread: &Thread, packet: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
     publisher.handle(thread, codec::frame(packet, 100).unwrap().unwrap(), packet, 50, out)?;
-    publisher.settle(thread, 50);
+    publisher.finish_read(thread, 50);
     Ok(())
 }
 
@@ -54,7 +56,7 @@ fn the_closed_loop_sends_on_as_acknowledgements_come() {
     handle(&mut publisher, &thread, &[0x40, 2, 0, 2], &mut out).unwrap();
     publisher.produce(&thread, 12, &mut out);
     assert_eq!(sent(&mut out), [Some((2, false))]);
-    // Refused, and not acknowledged: nobody promised anything.
+    // Refused and unacknowledged messages need not be delivered.
     handle(&mut publisher, &thread, &[0x40, 3, 0, 1, 0x97], &mut out).unwrap();
     assert_eq!(report(&publisher), Sent { count: 3, uncertain: [0, 2].into() });
     assert!(handle(&mut publisher, &thread, &[0x40, 2, 0, 1], &mut out).is_err());
@@ -72,7 +74,7 @@ fn qos_2_is_certain_with_pubrec_and_ends_with_pubcomp() {
     assert_eq!(out, [0x62, 2, 0, 1]);
     assert_eq!(report(&publisher).uncertain, [1].into());
     out.clear();
-    // A new connection of the same session hears again what is open, in order.
+    // After a reconnect, unfinished exchanges are resent in order.
     publisher.resume(true, 100);
     publisher.produce(&thread, 12, &mut out);
     assert_eq!(sent(&mut out), [None, Some((1, true))]);
@@ -108,13 +110,13 @@ fn qos_0_in_the_closed_loop_waits_for_all_receivers_and_writes_off_what_does_not
     publisher.copies = 3;
     publisher.produce(&thread, 1, &mut out);
     assert_eq!(sent(&mut out).len(), 2);
-    (0..2).for_each(|_| publisher.gate.add_received());
+    (0..2).for_each(|_| publisher.control.add_received());
     publisher.produce(&thread, 2, &mut out);
     assert!(out.is_empty());
-    publisher.gate.add_received();
+    publisher.control.add_received();
     publisher.produce(&thread, 3, &mut out);
     assert_eq!(sent(&mut out).len(), 1);
-    (0..3).for_each(|_| publisher.gate.beat(0));
+    (0..3).for_each(|_| publisher.control.tick(0));
     publisher.produce(&thread, 4, &mut out);
     assert_eq!(sent(&mut out).len(), 2);
 }

@@ -1,4 +1,5 @@
-//! The result: figures and times, what was wrong, and whether the tool itself was too slow. As a table and as JSON.
+//! The result of a run as a table or JSON: figures, latencies, faults, and whether the load
+//! generator was the bottleneck.
 
 use std::fmt::Write;
 
@@ -7,69 +8,69 @@ use serde_json::{Map, Value, json};
 use super::latency::Times;
 use super::units::show;
 
-/// From this part of a thread's time on the tool itself may be what was measured.
+/// Thread utilisation at which the load generator may be the bottleneck.
 pub const BUSY_MAX: f64 = 0.9;
-/// An open loop that is later than this at p99 is none; milliseconds.
+/// Scheduling lag at p99, in milliseconds, above which an open loop is not keeping its rate.
 pub const LAG_P99_MS_MAX: f64 = 10.0;
 
-/// One number.
+/// One measured value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Figure {
-    /// Stable, for programs.
+    /// The stable key in the JSON output.
     pub key: &'static str,
     pub label: &'static str,
     pub unit: &'static str,
     pub value: f64,
 }
 
-/// A part of the run, for a plot.
+/// One interval of the time series. Rates are per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Slice {
-    /// Its end, since the run began.
+    /// End of the interval, since the start of the run.
     pub at_ms: f64,
-    /// Belongs to what is measured.
+    /// Whether the interval ended within the measurement window.
     pub measured: bool,
     pub connects: f64,
     pub sent: f64,
     pub acknowledged: f64,
     pub received: f64,
-    /// Connections at its end.
+    /// Open connections at the end of the interval.
     pub connected: u64,
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub max_ms: f64,
 }
 
-/// The tool's own part in it.
+/// The load generator's own utilisation.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct ToolUse {
     pub threads: usize,
-    /// The largest part of the measured time that one thread was busy, 0 to 1.
+    /// Utilisation of the busiest thread while measuring, from 0 to 1.
     pub busiest: Option<f64>,
-    /// How late the open loop was at p99, milliseconds; `None` for closed loops.
+    /// Scheduling lag of the open loop at p99, in milliseconds. `None` for a closed loop.
     pub lag_p99_ms: Option<f64>,
 }
 
-/// What came of a scene.
+/// The result of a scene.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
     pub scene: &'static str,
-    /// What was asked for.
+    /// The options of the run.
     pub settings: Map<String, Value>,
     pub figures: Vec<Figure>,
-    /// By key and label.
+    /// Latency summaries, each with its key and label.
     pub times: Vec<(&'static str, &'static str, Times)>,
     pub series: Vec<Slice>,
-    /// What must not be: the exit status is 1 where there is any.
+    /// Failures and violated guarantees. Any entry makes the exit status 1.
     pub faults: Vec<String>,
-    /// What a reader should know.
+    /// Hints for interpreting the result.
     pub notes: Vec<String>,
     pub interrupted: bool,
     pub tool: ToolUse,
 }
 
 impl ToolUse {
-    /// Why the figures may be the tool's and not the server's.
+    /// Explains why the load generator may have limited the figures, if it may have.
     pub fn bottleneck(&self) -> Option<String> {
         let busy = self.busiest.filter(|busy| *busy >= BUSY_MAX);
         let late = self.lag_p99_ms.filter(|lag| *lag > LAG_P99_MS_MAX);
@@ -89,12 +90,12 @@ impl Outcome {
         self.faults.is_empty()
     }
 
-    /// The figure of that key.
+    /// Looks up a figure by key.
     pub fn figure(&self, key: &str) -> Option<f64> {
         self.figures.iter().find(|figure| figure.key == key).map(|figure| figure.value)
     }
 
-    /// The times of that key.
+    /// Looks up a latency summary by key.
     pub fn times(&self, key: &str) -> Option<Times> {
         self.times.iter().find(|(of, _, _)| *of == key).map(|(_, _, times)| *times)
     }
@@ -109,7 +110,7 @@ impl Outcome {
         }
     }
 
-    /// For people.
+    /// Formats the result as a text table.
     pub fn table(&self) -> String {
         let mut text = format!("{}{}\n", self.scene, if self.interrupted { " (interrupted)" } else { "" });
         let width = self
@@ -149,7 +150,7 @@ impl Outcome {
         text
     }
 
-    /// For programs.
+    /// Formats the result as JSON.
     pub fn json(&self) -> Value {
         let figures: Map<String, Value> =
             self.figures.iter().map(|figure| (figure.key.to_owned(), json!(figure.value))).collect();

@@ -1,5 +1,5 @@
-//! What a message carries to be known by: the run, its stream, its number in the stream, and when it was to be sent. And the PUBLISH
-//! around it, encoded once.
+//! The stamp that identifies each message (run, stream, sequence number and scheduled send time),
+//! and a pre-encoded PUBLISH that carries it.
 
 use bytes::{Bytes, BytesMut};
 
@@ -8,11 +8,11 @@ use crate::mqtt::codec::{self, Frame};
 use crate::mqtt::packet::{Publish, PublishProperties};
 use crate::mqtt::{Packet, ProtocolVersion, QoS};
 
-/// Bytes of a stamp, and so of the smallest payload.
+/// Size of a stamp, which is the minimum payload size.
 pub const STAMP_BYTES: usize = 24;
-/// Digits that every topic ends with.
+/// Number of digits at the end of every topic.
 pub(super) const TOPIC_DIGITS: usize = 7;
-/// Topics of one run at most.
+/// Maximum number of topics in a run.
 pub(super) const TOPICS_MAX: usize = 10_000_000;
 
 const DUP: u8 = 0b1000;
@@ -20,12 +20,12 @@ const DUP: u8 = 0b1000;
 /// The first bytes of each payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
-    /// The run: what is left of another is not counted.
+    /// Identifies the run, so that leftovers from another run are not counted.
     pub(super) run: u32,
     pub(super) stream: u32,
-    /// From 0 in each stream, without gaps.
+    /// Consecutive within a stream, starting at 0.
     pub(super) sequence: u64,
-    /// When it was to be sent: the run's clock.
+    /// The scheduled send time on the run's clock.
     pub(super) at_ns: u64,
 }
 
@@ -54,7 +54,7 @@ pub(super) fn topic(prefix: &str, number: usize) -> String {
     format!("{prefix}/{number:0TOPIC_DIGITS$}")
 }
 
-/// One PUBLISH as the codec wrote it, with the places that change from message to message.
+/// An encoded PUBLISH, with the offsets of the fields that change per message.
 pub(super) struct Template {
     packet: Vec<u8>,
     digits_at: usize,
@@ -113,10 +113,10 @@ impl Template {
     }
 }
 
-/// What differs between messages of a publisher.
+/// The fields that differ between a publisher's messages.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Message {
-    /// Above QoS 0.
+    /// Unused for QoS 0.
     pub(super) packet_id: u16,
     pub(super) dup: bool,
     pub(super) topic: u32,
@@ -125,12 +125,13 @@ pub(super) struct Message {
     pub(super) at_ns: u64,
 }
 
-/// Packet Identifier (above QoS 0) and stamp of a PUBLISH, read in place: the codec's packet would cost more than the rest of the client. The
-/// stamp is `None` for what is too short to be ours.
+/// Reads the packet identifier, if any, and the stamp of a PUBLISH in place. A full decode would
+/// cost more than the rest of the client. The stamp is `None` if the packet is too short to belong
+/// to this run.
 pub(super) fn read(frame: Frame, packet: &[u8], payload_bytes: usize) -> Result<(Option<[u8; 2]>, Option<Stamp>), Failure> {
     let pair = |at: usize| {
         let pair = packet.get(at..at + 2).and_then(|two| <[u8; 2]>::try_from(two).ok());
-        pair.ok_or_else(|| Failure::Protocol("a PUBLISH that is too short".into()))
+        pair.ok_or_else(|| Failure::Protocol("truncated PUBLISH".into()))
     };
     let has_id = frame.first_byte & 0b0110 != 0;
     let packet_id = if has_id {
@@ -143,12 +144,12 @@ pub(super) fn read(frame: Frame, packet: &[u8], payload_bytes: usize) -> Result<
     Ok((packet_id, payload.and_then(Stamp::read)))
 }
 
-/// Packet Identifier and Reason Code of an acknowledgement; without a code it is 0.
+/// Reads the packet identifier and reason code of an acknowledgement. A missing code is 0.
 pub(super) fn read_acknowledgement(frame: Frame, packet: &[u8]) -> Result<(u16, u8), Failure> {
     match packet.get(frame.header_len..) {
         Some([high, low]) => Ok((u16::from_be_bytes([*high, *low]), 0)),
         Some([high, low, code, ..]) => Ok((u16::from_be_bytes([*high, *low]), *code)),
-        _ => Err(Failure::Protocol("an acknowledgement that is too short".into())),
+        _ => Err(Failure::Protocol("truncated acknowledgement".into())),
     }
 }
 

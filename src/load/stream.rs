@@ -1,4 +1,5 @@
-//! A connection's bytes: TCP or TLS, with or without WebSocket. An enum, so that the way of plain TCP costs no indirect call.
+//! The byte stream of a connection: TCP or TLS, with or without WebSocket. It uses enums so that
+//! plain TCP needs no dynamic dispatch.
 
 use std::future::poll_fn;
 use std::io;
@@ -18,7 +19,7 @@ pub enum Socket {
 }
 
 impl Socket {
-    /// Whether TLS went on with an earlier session; false without TLS.
+    /// Whether TLS resumed an earlier session. False without TLS.
     pub(super) fn is_resumed(&self) -> bool {
         match self {
             Self::Plain(_) => false,
@@ -83,7 +84,7 @@ impl Stream {
         }
     }
 
-    /// Takes some of the bytes; they have left once `poll_flush` is ready.
+    /// Accepts some of the bytes. They are sent once `poll_flush` is ready.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self {
             Self::Direct(socket) => socket.poll_write(cx, bytes),

@@ -1,4 +1,4 @@
-//! The receiving machine: judges, acknowledges, measures.
+//! The subscriber's state machine. It verifies and acknowledges messages and records their latency.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -8,13 +8,13 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::Failure;
+use super::control::Control;
 use super::counters::add;
 use super::drive::Machine;
-use super::gate::Gate;
-use super::judge::{Arrivals, Track};
-use super::silence::Silence;
+use super::service_gap::ServiceGap;
 use super::stamp::{self, Stamp};
 use super::thread::Thread;
+use super::verifier::{OrderedVerifier, UnorderedVerifier};
 use crate::mqtt::codec::{self, Frame};
 use crate::mqtt::{Packet, ProtocolVersion};
 
@@ -26,35 +26,35 @@ const PUBACK_HEADER: [u8; 2] = [0x40, 2];
 const PUBREC_HEADER: [u8; 2] = [0x50, 2];
 const PUBCOMP_HEADER: [u8; 2] = [0x70, 2];
 
-/// Streams that a subscriber hears, and what came of them.
-pub(super) enum Ledger {
-    /// Each by itself, in order; the first stream's number first.
-    Ordered { first: u32, tracks: Vec<Track> },
-    /// In any order, shared by all of this thread that hear for each other.
-    Any { first: u32, arrivals: Rc<RefCell<Vec<Arrivals>>> },
+/// The verification state of a subscriber's streams, which are numbered from `first`.
+pub(super) enum Verifier {
+    /// Each stream must arrive in order.
+    Ordered { first: u32, verifiers: Vec<OrderedVerifier> },
+    /// Any order is allowed. Members of a shared subscription on one thread share the state.
+    Any { first: u32, arrivals: Rc<RefCell<Vec<UnorderedVerifier>>> },
 }
 
 pub(super) struct Subscriber {
-    pub(super) ledger: Ledger,
-    pub(super) silence: Silence,
-    /// Messages of another run or none of ours.
+    pub(super) verification: Verifier,
+    pub(super) service_gap: ServiceGap,
+    /// Messages that do not belong to this run.
     pub(super) foreign: u64,
     pub(super) sessions_lost: u64,
-    /// Gates of the publishers of its streams that wait for what it receives.
-    pub(super) waiting: Option<(u32, Arc<[Arc<Gate>]>)>,
+    /// The first stream number, and the controls of the publishers that wait for receipts.
+    pub(super) waiting: Option<(u32, Arc<[Arc<Control>]>)>,
     payload_bytes: usize,
     version: ProtocolVersion,
-    /// Of QoS 2: Packet Identifiers whose PUBREL is to come, a bit each.
+    /// Bitmap of QoS 2 packet identifiers that await a PUBREL.
     known: Vec<u64>,
     received: u64,
     woken: Vec<u32>,
 }
 
 impl Subscriber {
-    pub(super) fn new(ledger: Ledger, payload_bytes: usize, version: ProtocolVersion) -> Self {
+    pub(super) fn new(verification: Verifier, payload_bytes: usize, version: ProtocolVersion) -> Self {
         Self {
-            ledger,
-            silence: Silence::default(),
+            verification,
+            service_gap: ServiceGap::default(),
             foreign: 0,
             sessions_lost: 0,
             waiting: None,
@@ -71,12 +71,12 @@ impl Subscriber {
             self.foreign += 1;
             return;
         };
-        let is_new = match &mut self.ledger {
-            Ledger::Ordered { first, tracks } => {
-                let track = stamp.stream.checked_sub(*first).and_then(|at| tracks.get_mut(at as usize));
-                track.map(|track| track.take(stamp.sequence))
+        let is_new = match &mut self.verification {
+            Verifier::Ordered { first, verifiers } => {
+                let verifier = stamp.stream.checked_sub(*first).and_then(|at| verifiers.get_mut(at as usize));
+                verifier.map(|verifier| verifier.take(stamp.sequence))
             }
-            Ledger::Any { first, arrivals } => {
+            Verifier::Any { first, arrivals } => {
                 let mut arrivals = arrivals.borrow_mut();
                 let of = stamp.stream.checked_sub(*first).and_then(|at| arrivals.get_mut(at as usize));
                 of.map(|of| of.take(stamp.sequence))
@@ -90,10 +90,10 @@ impl Subscriber {
                 if thread.clock.counts(stamp.at_ns) {
                     thread.latencies.borrow_mut().push(now_ns.saturating_sub(stamp.at_ns));
                 }
-                if let Some((first, gates)) = &self.waiting
-                    && let Some(gate) = stamp.stream.checked_sub(*first).and_then(|at| gates.get(at as usize))
+                if let Some((first, controls)) = &self.waiting
+                    && let Some(control) = stamp.stream.checked_sub(*first).and_then(|at| controls.get(at as usize))
                 {
-                    gate.add_received();
+                    control.add_received();
                     if self.woken.last() != Some(&stamp.stream) {
                         self.woken.push(stamp.stream);
                     }
@@ -102,7 +102,7 @@ impl Subscriber {
         }
     }
 
-    /// Marks a QoS 2 message as known; whether it was.
+    /// Records a QoS 2 packet identifier and returns whether it was already recorded.
     fn is_known(&mut self, id: [u8; 2]) -> bool {
         let (word, bit) = place(id);
         if self.known.is_empty() {
@@ -161,25 +161,25 @@ impl Machine for Subscriber {
                 },
                 _ => Ok(()),
             },
-            other => Err(Failure::Protocol(format!("a packet of type {other} for a subscriber"))),
+            other => Err(Failure::Protocol(format!("unexpected packet of type {other} for a subscriber"))),
         }
     }
 
-    fn settle(&mut self, thread: &Thread, now_ns: u64) {
+    fn finish_read(&mut self, thread: &Thread, now_ns: u64) {
         let received = std::mem::take(&mut self.received);
         if received > 0 {
             add(&thread.counters.received, received);
             thread.counters.last_received_ns.fetch_max(now_ns, Ordering::Relaxed);
-            self.silence.progress(&thread.clock, now_ns);
+            self.service_gap.progress(&thread.clock, now_ns);
         }
         let mut latencies = thread.latencies.borrow_mut();
         if !latencies.is_empty() {
             let mut times = thread.counters.times.lock();
             latencies.drain(..).for_each(|ns| times.latency.record(ns));
         }
-        if let Some((first, gates)) = &self.waiting {
-            let gates = self.woken.drain(..).filter_map(|stream| gates.get(stream.checked_sub(*first)? as usize));
-            gates.for_each(|gate| gate.wake());
+        if let Some((first, controls)) = &self.waiting {
+            let controls = self.woken.drain(..).filter_map(|stream| controls.get(stream.checked_sub(*first)? as usize));
+            controls.for_each(|control| control.wake());
         }
     }
 

@@ -1,3 +1,5 @@
+//! Tests of the subscriber: acknowledgements and counting.
+
 use super::*;
 use crate::clock::Clock;
 use crate::counters::{Counters, Totals};
@@ -16,13 +18,13 @@ fn publish(qos: QoS, run: u32, stream: u32, sequence: u64, packet_id: u16) -> Ve
 }
 
 fn subscriber() -> Subscriber {
-    Subscriber::new(Ledger::Ordered { first: 3, tracks: vec![Track::default(); 2] }, 24, ProtocolVersion::V5)
+    Subscriber::new(Verifier::Ordered { first: 3, verifiers: vec![OrderedVerifier::default(); 2] }, 24, ProtocolVersion::V5)
 }
 
 fn handle(subscriber: &mut Subscriber, thread: &Thread, packet: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     subscriber.handle(thread, codec::frame(packet, 1000).unwrap().unwrap(), packet, 5, &mut out).unwrap();
-    subscriber.settle(thread, 5);
+    subscriber.finish_read(thread, 5);
     out
 }
 
@@ -48,8 +50,8 @@ fn a_qos_2_message_that_comes_again_before_its_pubrel_is_the_same() {
     assert_eq!(handle(&mut subscriber, &thread, &packet), [0x50, 2, 0, 9]);
     handle(&mut subscriber, &thread, &[0x62, 2, 0, 9]);
     handle(&mut subscriber, &thread, &packet);
-    let Ledger::Ordered { tracks, .. } = &subscriber.ledger else { panic!() };
-    assert_eq!((received(&thread), tracks[0].doubled), (1, 1));
+    let Verifier::Ordered { verifiers, .. } = &subscriber.verification else { panic!() };
+    assert_eq!((received(&thread), verifiers[0].duplicates), (1, 1));
 }
 
 #[test]
@@ -75,9 +77,9 @@ fn a_refused_subscription_ends_it() {
 #[test]
 fn publishers_that_wait_for_receipts_are_told() {
     let (thread, mut subscriber) = (thread(), subscriber());
-    let gates: Arc<[Arc<Gate>]> = (0..5).map(|_| Arc::new(Gate::default())).collect();
-    subscriber.waiting = Some((0, Arc::clone(&gates)));
+    let controls: Arc<[Arc<Control>]> = (0..5).map(|_| Arc::new(Control::default())).collect();
+    subscriber.waiting = Some((0, Arc::clone(&controls)));
     handle(&mut subscriber, &thread, &publish(QoS::AtMostOnce, 7, 3, 0, 0));
     handle(&mut subscriber, &thread, &publish(QoS::AtMostOnce, 7, 3, 0, 0));
-    assert_eq!(gates.iter().map(|gate| gate.received()).collect::<Vec<_>>(), [0, 0, 0, 1, 0]);
+    assert_eq!(controls.iter().map(|control| control.received()).collect::<Vec<_>>(), [0, 0, 0, 1, 0]);
 }

@@ -1,4 +1,4 @@
-//! Whom the clients connect to, and as whom.
+//! The servers under test, and the options for connecting to them.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
@@ -7,22 +7,22 @@ use super::Failure;
 use super::tls::{Tls, TlsPlan};
 use crate::mqtt::ProtocolVersion;
 
-/// As the operator gives it.
+/// Connection options before host names are resolved and files are read.
 #[derive(Debug, Clone)]
 pub struct TargetPlan {
-    /// HOST:PORT, HOST, or an address; clients take them in turn.
+    /// Each is HOST or HOST:PORT. They are assigned to clients round-robin.
     pub servers: Vec<String>,
     pub version: ProtocolVersion,
     pub tls: Option<TlsPlan>,
-    /// WebSocket, with this path.
+    /// Connects over WebSocket with this path.
     pub websocket: Option<String>,
     pub username: Option<String>,
     pub password: Option<String>,
-    /// Seconds; 0: none, and no pings.
+    /// Keep Alive in seconds. 0 disables pings.
     pub keep_alive: u16,
-    /// Addresses that clients connect from, in turn; none: the system's choice.
+    /// Source addresses, used round-robin. If empty, the operating system chooses.
     pub sources: Vec<IpAddr>,
-    /// From the first SYN to the CONNACK.
+    /// Time limit from the first SYN to the CONNACK.
     pub connect_timeout: Duration,
 }
 
@@ -43,13 +43,13 @@ impl Default for TargetPlan {
     }
 }
 
-/// One server, found.
+/// A resolved server address.
 pub(super) struct Server {
     pub(super) host: String,
     pub(super) address: SocketAddr,
 }
 
-/// Servers found and files read.
+/// Connection options with host names resolved and TLS files loaded.
 pub struct Target {
     pub(super) servers: Vec<Server>,
     pub(super) version: ProtocolVersion,
@@ -63,17 +63,19 @@ pub struct Target {
 }
 
 impl Target {
+    /// Resolves the servers and loads the TLS files.
+    ///
     /// # Errors
-    /// `Plan` for a server or a file that is not there.
+    /// `Plan` if a server cannot be resolved or a file cannot be read.
     pub fn find(plan: &TargetPlan) -> Result<Self, Failure> {
         let port = default_port(plan.tls.is_some(), plan.websocket.is_some());
         let servers = plan.servers.iter().map(|text| find(text, port)).collect::<Result<Vec<_>, _>>()?;
         if servers.is_empty() {
-            return Err(Failure::Plan("no server is named".into()));
+            return Err(Failure::Plan("no server given".into()));
         }
         if plan.password.is_some() && plan.username.is_none() && !plan.version.is_v5() {
             // [MQTT-3.1.2-22] of MQTT 3.1.1.
-            return Err(Failure::Plan("MQTT 3.1.1 has no password without a user name: give --user too".into()));
+            return Err(Failure::Plan("MQTT 3.1.1 does not allow a password without a user name; add --user".into()));
         }
         Ok(Self {
             servers,
@@ -92,19 +94,20 @@ impl Target {
         self.tls.is_some()
     }
 
-    /// Whether clients are to come with a session ticket.
+    /// Whether clients should resume TLS sessions.
     pub(super) fn resumes(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.resume)
     }
 
-    /// The server of this number, counted round.
+    /// The server for client `number`, chosen round-robin.
     pub(super) fn server(&self, number: usize) -> Option<&Server> {
         self.servers.get(number % self.servers.len().max(1))
     }
 
-    /// The address that the client of this number connects from.
+    /// The source address for client `number`.
     pub(super) fn source(&self, number: usize) -> Option<IpAddr> {
-        // Servers and sources both go round: without the division, two of each would give each server one source only.
+        // Divide first. Otherwise, with two servers and two sources, each server would see only one
+        // source.
         self.sources.get(number / self.servers.len().max(1) % self.sources.len().max(1)).copied()
     }
 }
@@ -119,7 +122,7 @@ fn default_port(tls: bool, websocket: bool) -> u16 {
 }
 
 fn find(text: &str, port: u16) -> Result<Server, Failure> {
-    let unknown = |reason: String| Failure::Plan(format!("{text:?} cannot be found: {reason}; write HOST:PORT"));
+    let unknown = |reason: String| Failure::Plan(format!("cannot resolve {text:?}: {reason}; use HOST:PORT"));
     let with_port = if text.parse::<IpAddr>().is_ok_and(|address| address.is_ipv6()) {
         format!("[{text}]:{port}")
     } else if text.contains(':') {
@@ -150,8 +153,8 @@ mod tests {
             assert_eq!((server.address.to_string().as_str(), server.host.as_str()), (address, host));
         }
         assert_eq!([default_port(true, false), default_port(false, true), default_port(true, true)], [8883, 8000, 8443]);
-        for wrong in ["", "127.0.0.1:x", "127.0.0.1:99999"] {
-            assert!(matches!(find(wrong, 1883), Err(Failure::Plan(_))), "{wrong}");
+        for invalid in ["", "127.0.0.1:x", "127.0.0.1:99999"] {
+            assert!(matches!(find(invalid, 1883), Err(Failure::Plan(_))), "{invalid}");
         }
     }
 

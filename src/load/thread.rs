@@ -1,42 +1,42 @@
-//! One thread of the load, as its clients see it. Never left by a reference: its clients are its own for life.
+//! The state that the clients of one worker thread share. It never leaves that thread.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock::Clock;
+use super::control::Control;
 use super::counters::Counters;
-use super::gate::Gate;
 
-/// Beats of the pings and of what is written off.
-const BEAT: Duration = Duration::from_secs(1);
+/// Interval of the keep-alive and write-off timers.
+const TICK: Duration = Duration::from_secs(1);
 
 pub(super) struct Thread {
     pub(super) index: usize,
     pub(super) threads: usize,
-    /// Names the run in payloads.
+    /// Identifies the run in payloads.
     pub(super) run: u32,
     pub(super) keep_alive_s: u16,
-    /// A longer packet is none of ours.
+    /// A larger packet cannot belong to this run and is an error.
     pub(super) packet_bytes_max: usize,
     pub(super) clock: Arc<Clock>,
     pub(super) counters: Arc<Counters>,
-    /// Read buffer of whoever reads.
+    /// The read buffer that all connections of the thread borrow.
     pub(super) scratch: RefCell<Vec<u8>>,
-    /// Of what is being handled, for one lock instead of many.
+    /// Latencies of the current read, batched so that recording them takes one lock.
     pub(super) latencies: RefCell<Vec<u64>>,
-    gates: RefCell<Vec<Arc<Gate>>>,
+    controls: RefCell<Vec<Arc<Control>>>,
     phase: Cell<Phase>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     Preparing,
-    /// Publishers publish.
-    Going,
-    /// Publishers begin nothing new.
+    /// Publishers send messages.
+    Publishing,
+    /// Publishers start no new messages.
     Stopping,
-    /// Everybody parts.
+    /// Clients disconnect.
     Finishing,
 }
 
@@ -60,43 +60,43 @@ impl Thread {
             counters,
             scratch: RefCell::default(),
             latencies: RefCell::default(),
-            gates: RefCell::default(),
+            controls: RefCell::default(),
             phase: Cell::new(Phase::Preparing),
         }
     }
 
-    pub(super) fn new_gate(&self) -> Arc<Gate> {
-        let gate = Arc::new(Gate::default());
-        self.gates.borrow_mut().push(Arc::clone(&gate));
-        gate
+    pub(super) fn new_control(&self) -> Arc<Control> {
+        let control = Arc::new(Control::default());
+        self.controls.borrow_mut().push(Arc::clone(&control));
+        control
     }
 
-    /// For a gate that was made elsewhere.
-    pub(super) fn adopt(&self, gate: &Arc<Gate>) {
-        self.gates.borrow_mut().push(Arc::clone(gate));
+    /// Registers a control that was created on another thread.
+    pub(super) fn adopt(&self, control: &Arc<Control>) {
+        self.controls.borrow_mut().push(Arc::clone(control));
     }
 
-    pub(super) fn is_going(&self) -> bool {
-        self.phase.get() == Phase::Going
+    pub(super) fn is_publishing(&self) -> bool {
+        self.phase.get() == Phase::Publishing
     }
 
     pub(super) fn is_finishing(&self) -> bool {
         self.phase.get() == Phase::Finishing
     }
 
-    /// Sets the phase and wakes everybody.
+    /// Advances the phase and wakes all clients.
     pub(super) fn enter(&self, phase: Phase) {
         if phase > self.phase.get() {
             self.phase.set(phase);
-            self.gates.borrow().iter().for_each(|gate| gate.wake());
+            self.controls.borrow().iter().for_each(|control| control.wake());
         }
     }
 
-    /// The beat of pings; does not end.
-    pub(super) async fn beat(&self) {
+    /// Advances the timers of all clients once per second. Never returns.
+    pub(super) async fn tick(&self) {
         loop {
-            tokio::time::sleep(BEAT).await;
-            self.gates.borrow().iter().for_each(|gate| gate.beat(self.keep_alive_s));
+            tokio::time::sleep(TICK).await;
+            self.controls.borrow().iter().for_each(|control| control.tick(self.keep_alive_s));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Session tickets of a fleet. What rustls brings keeps eight for each server, as one client needs; here thousands share one configuration.
+//! A TLS session store for thousands of clients that share one configuration. The default store of
+//! rustls keeps only eight tickets per server.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -9,12 +10,12 @@ use tokio_rustls::rustls::client::{
 };
 use tokio_rustls::rustls::pki_types::ServerName;
 
-/// Tickets kept for one server; more push out the oldest. A ticket takes about a kilobyte.
+/// Maximum tickets per server; the oldest is evicted first. A ticket takes about a kilobyte.
 const TICKETS_MAX: usize = 100_000;
-/// Servers whose key exchange and TLS 1.2 session are kept.
+/// Maximum servers for which a key exchange hint and a TLS 1.2 session are kept.
 const SERVERS_MAX: usize = 256;
 
-/// Each ticket of TLS 1.3 is handed out once; the TLS 1.2 session of a server is shared.
+/// Each TLS 1.3 ticket is used once. A server's TLS 1.2 session is shared.
 #[derive(Debug)]
 pub(super) struct Tickets {
     tls13: Mutex<HashMap<ServerName<'static>, VecDeque<Tls13ClientSessionValue>>>,

@@ -1,4 +1,4 @@
-//! TLS of clients: whom they believe, and what they show of themselves.
+//! The clients' TLS configuration: trusted CAs, client certificate and session resumption.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,26 +14,26 @@ use tokio_rustls::rustls::{DigitallySignedStruct, Error, RootCertStore, Signatur
 use super::Failure;
 use super::tickets::Tickets;
 
-/// Certificates of the authorities a system trusts, where distributions keep them.
+/// Locations of the system CA bundle in common distributions.
 const SYSTEM_ROOTS: [&str; 3] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// As the operator gives it.
+/// TLS options before files are read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsPlan {
-    /// PEM file of the authorities to believe; without it those of the system.
+    /// PEM file of trusted CAs; by default the system's.
     pub ca_file: Option<PathBuf>,
-    /// Believes any certificate.
+    /// Accepts any server certificate.
     pub insecure: bool,
-    /// PEM files of the certificate and key every client shows.
+    /// PEM files of the certificate and key that every client presents.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// The name the server's certificate must have; without it the host that is connected to.
+    /// Expected name in the server's certificate; by default the host name.
     pub server_name: Option<String>,
-    /// Clients share session tickets, as the gateways of a fleet that come back do; otherwise each makes a full handshake. In `connect` each
-    /// has been there once before the storm.
+    /// Resumes sessions from shared tickets instead of making full handshakes. In `connect`, each
+    /// client first connects once to get a ticket.
     pub resume: bool,
 }
 
-/// How a connection becomes TLS.
+/// The loaded TLS configuration.
 #[derive(Clone)]
 pub(super) struct Tls {
     pub(super) connector: TlsConnector,
@@ -43,14 +43,14 @@ pub(super) struct Tls {
 
 impl Tls {
     /// # Errors
-    /// `Plan` for files that cannot be read or are not what they should be.
+    /// `Plan` if a file is unreadable or invalid.
     pub(super) fn new(plan: &TlsPlan) -> Result<Self, Failure> {
         let provider = Arc::new(crypto::ring::default_provider());
-        let wrong = |error: Error| Failure::Plan(format!("TLS: {error}"));
+        let invalid = |error: Error| Failure::Plan(format!("TLS: {error}"));
         let builder =
-            ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions().map_err(wrong)?;
+            ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions().map_err(invalid)?;
         let builder = if plan.insecure {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(Believer(provider)))
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
         } else {
             builder.with_root_certificates(roots(plan.ca_file.as_deref())?)
         };
@@ -58,7 +58,7 @@ impl Tls {
             None => builder.with_no_client_auth(),
             Some((certificate, key)) => {
                 let key_der = PrivateKeyDer::from_pem_file(key).map_err(|error| unreadable(key, "private key", &error))?;
-                builder.with_client_auth_cert(certificates(certificate)?, key_der).map_err(wrong)?
+                builder.with_client_auth_cert(certificates(certificate)?, key_der).map_err(invalid)?
             }
         };
         config.resumption = if plan.resume { Resumption::store(Arc::new(Tickets::new())) } else { Resumption::disabled() };
@@ -72,22 +72,20 @@ impl Tls {
 }
 
 fn name(host: &str) -> Result<ServerName<'static>, Failure> {
-    ServerName::try_from(host.to_owned()).map_err(|_| Failure::Plan(format!("{host:?} is no name a certificate can have")))
+    ServerName::try_from(host.to_owned()).map_err(|_| Failure::Plan(format!("{host:?} is not a valid TLS server name")))
 }
 
 fn roots(file: Option<&Path>) -> Result<RootCertStore, Failure> {
     let file = match file {
         Some(file) => file,
         None => SYSTEM_ROOTS.into_iter().map(Path::new).find(|path| path.is_file()).ok_or_else(|| {
-            Failure::Plan(
-                "this system keeps no list of certificate authorities: give --ca-file, or --insecure to believe anybody".into(),
-            )
+            Failure::Plan("no system CA bundle found; use --ca-file, or --insecure to skip verification".into())
         })?,
     };
     let mut roots = RootCertStore::empty();
     let (added, _) = roots.add_parsable_certificates(certificates(file)?);
     if added == 0 {
-        return Err(Failure::Plan(format!("{} holds no certificate of an authority", file.display())));
+        return Err(Failure::Plan(format!("{} contains no usable CA certificate", file.display())));
     }
     Ok(roots)
 }
@@ -96,7 +94,7 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
     let read = CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let certificates = read.map_err(|error| unreadable(file, "certificate", &error))?;
     if certificates.is_empty() {
-        return Err(Failure::Plan(format!("{} holds no certificate in PEM", file.display())));
+        return Err(Failure::Plan(format!("{} contains no PEM certificate", file.display())));
     }
     Ok(certificates)
 }
@@ -105,11 +103,12 @@ fn unreadable(file: &Path, what: &str, error: &impl ToString) -> Failure {
     Failure::Plan(format!("cannot read a {what} from {}: {}", file.display(), error.to_string()))
 }
 
-/// Believes everybody, as `--insecure` says; signatures are still checked, so that a handshake costs what it costs.
+/// Accepts any certificate, for `--insecure`. It still verifies handshake signatures, so that a
+/// handshake has its real cost.
 #[derive(Debug)]
-struct Believer(Arc<CryptoProvider>);
+struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Believer {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

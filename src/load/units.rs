@@ -1,13 +1,13 @@
-//! Conversions between times and numbers, in one place.
+//! Conversion and formatting of times and numbers.
 
 use std::time::Duration;
 
-/// Nanoseconds; what does not fit is the largest number.
+/// Converts to nanoseconds, saturating at `u64::MAX`.
 pub(super) fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The nearest whole number, 0 for what is negative or none.
+/// Rounds to the nearest integer. Negative values and NaN become 0.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "`as` saturates, and NaN is 0")]
 pub(super) fn whole(value: f64) -> u64 {
     value.round() as u64
@@ -21,7 +21,8 @@ pub(super) fn millis(ns: u64) -> f64 {
     ns as f64 / 1e6
 }
 
-/// A number for people: three digits that count, thousands set off.
+/// Formats a number with thousands separators and about three significant digits. It never drops
+/// digits before the decimal point.
 pub fn show(value: f64) -> String {
     let magnitude = value.abs();
     let sign = if value < 0.0 { "-" } else { "" };

@@ -1,14 +1,14 @@
-//! Messages that are sent and not acknowledged: Packet Identifiers and what they stand for.
+//! A publisher's in-flight window, which maps packet identifiers to messages.
 
 use std::collections::VecDeque;
 
-/// How far the exchange of a message is.
+/// The state of a message's exchange.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     Free,
-    /// PUBLISH is sent.
+    /// PUBLISH has been sent.
     Published,
-    /// PUBREL is sent: the receiver has it.
+    /// PUBREL has been sent, so the server has the message.
     Released,
 }
 
@@ -20,7 +20,8 @@ pub(super) struct Slot {
     pub(super) at_ns: u64,
 }
 
-/// Slots by Packet Identifier, 1 and following; identifiers go round, the one free for longest first.
+/// Slots indexed by packet identifier, starting at 1. The identifier that has been free longest is
+/// reused first.
 pub(super) struct Window {
     slots: Vec<Slot>,
     free: VecDeque<u16>,
@@ -32,7 +33,7 @@ impl Window {
         Self { slots: Vec::new(), free: VecDeque::new(), max: max.max(1) }
     }
 
-    /// What the server takes, where that is less.
+    /// Lowers the window size to `max`. Never raises it.
     pub(super) fn narrow(&mut self, max: u16) {
         self.max = self.max.min(max.max(1));
     }
@@ -41,13 +42,13 @@ impl Window {
         self.slots.len() - self.free.len()
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.in_flight() < usize::from(self.max)
     }
 
-    /// Takes an identifier for a message; `None` where the window is full.
+    /// Allocates an identifier for a message. Returns `None` if the window is full.
     pub(super) fn take(&mut self, number: u64, at_ns: u64) -> Option<u16> {
-        if !self.has_room() {
+        if !self.has_capacity() {
             return None;
         }
         let slot = Slot { stage: Stage::Published, number, at_ns };
@@ -60,13 +61,13 @@ impl Window {
         Some(id)
     }
 
-    /// Marks that the receiver has it; `false` where nothing of this identifier is under way.
+    /// Records a PUBREC. Returns false if the identifier is not in flight.
     pub(super) fn release(&mut self, id: u16) -> bool {
         let slot = self.slot_mut(id).filter(|slot| slot.stage != Stage::Free);
         slot.map(|slot| slot.stage = Stage::Released).is_some()
     }
 
-    /// Ends the exchange; gives what it was.
+    /// Frees an identifier and returns its slot.
     pub(super) fn end(&mut self, id: u16) -> Option<Slot> {
         let slot = self.slot_mut(id).filter(|slot| slot.stage != Stage::Free)?;
         let ended = *slot;
@@ -79,8 +80,8 @@ impl Window {
         self.slots.get(usize::from(id).checked_sub(1)?).copied().filter(|slot| slot.stage != Stage::Free)
     }
 
-    /// What is under way, in the order of the messages.
-    pub(super) fn under_way(&self) -> Vec<u16> {
+    /// The identifiers in flight, in message order.
+    pub(super) fn outstanding(&self) -> Vec<u16> {
         let mut ids: Vec<(u64, u16)> = (1..=u16::MAX)
             .zip(&self.slots)
             .filter(|(_, slot)| slot.stage != Stage::Free)
@@ -104,7 +105,7 @@ mod tests {
         let mut window = Window::new(3);
         let ids: Vec<u16> = (0..3).map(|n| window.take(n, n).unwrap()).collect();
         assert_eq!(ids, [1, 2, 3]);
-        assert!(!window.has_room() && window.take(3, 3).is_none());
+        assert!(!window.has_capacity() && window.take(3, 3).is_none());
         assert_eq!(window.end(2).map(|slot| slot.number), Some(1));
         assert_eq!(window.end(2), None);
         assert_eq!(window.take(3, 3), Some(2));
@@ -119,7 +120,7 @@ mod tests {
         assert!(window.release(2));
         window.end(1);
         window.take(2, 0);
-        assert_eq!(window.under_way(), [2, 1]);
+        assert_eq!(window.outstanding(), [2, 1]);
         assert_eq!(window.slot(2).map(|slot| slot.stage), Some(Stage::Released));
         assert_eq!(window.slot(1).map(|slot| slot.stage), Some(Stage::Published));
         assert!(!window.release(9));

@@ -1,3 +1,5 @@
+//! Tests of the `bench` options and their errors.
+
 use clap::Parser;
 
 use super::*;
@@ -57,7 +59,7 @@ fn what_does_not_go_together_is_refused_with_a_hint() {
         (&["connect", "--clean", "--session-expiry", "5"], "cannot be used with"),
         (&["connect", "--keep"], "--session-expiry"),
         (&["connect", "--hold", "5x"], "ms, s, m or h"),
-        (&["connect", "--source", "nowhere"], "no IP address"),
+        (&["connect", "--source", "nowhere"], "not an IP address"),
         (&["pubsub", "--payload", "8"], "24 bytes or more"),
         (&["pubsub", "--qos", "3"], "0, 1 or 2"),
         (&["pubsub", "--mqtt", "4"], "5 or 3.1.1"),

@@ -1,4 +1,5 @@
-//! Clients that connect, in a closed loop, at a rate or all at once, and stay.
+//! The `connect` scene: clients connect in a closed loop, at a fixed rate or all at once, and stay
+//! connected.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -9,48 +10,48 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::{Names, SETUP_WITHIN, conclude, forget, join_all, mine};
+use super::{Names, SETUP_WITHIN, client_numbers, conclude, forget, join_all};
 use crate::client::{Client, Session};
 use crate::connection::Connection;
 use crate::counters::add;
-use crate::crew::{self, Crew, FINISH, Halt, Line, Setting, Step};
 use crate::drive::{Idle, drive};
 use crate::latency::Latency;
 use crate::numbering::share;
-use crate::pace::Metronome;
+use crate::pace::PreciseTimer;
 use crate::report::Outcome;
 use crate::thread::{Phase, Thread};
 use crate::units::{seconds, whole};
+use crate::worker_pool::{self, FINISH, Halt, PoolSettings, Step, WorkerLink, WorkerPool};
 use crate::{ConnectPace, ConnectPlan, Failure, Mark, Observer};
 
 const READY: Step = 1;
 const GO: Step = 2;
-/// For the threads to start.
+/// Time allowed for the workers to start.
 const READY_WITHIN: Duration = Duration::from_secs(30);
-/// Reasons kept apart.
+/// Maximum distinct failure reasons to report.
 const REASONS_MAX: usize = 20;
-/// Pauses before another try differ by so many steps, lest all come back at once.
+/// Number of jitter steps in the retry delay, so that clients do not all retry at once.
 const SPREAD: u32 = 16;
-/// For all to part.
-const PART_WITHIN: Duration = Duration::from_secs(30);
+/// Time allowed for all clients to disconnect.
+const DISCONNECT_WITHIN: Duration = Duration::from_secs(30);
 
-pub(super) async fn play(
+pub(super) async fn run(
     plan: &ConnectPlan,
     names: Arc<Names>,
-    setting: Setting,
+    setting: PoolSettings,
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
 ) -> Result<(), Failure> {
     let threads = setting.threads;
-    let (tells_resumed, before) = (names.target.is_tls(), names.target.resumes());
+    let (report_resumed, before) = (names.target.is_tls(), names.target.resumes());
     let shared = plan.clone();
-    let mut crew = crew::start(setting, move |thread, line| work(shared.clone(), Arc::clone(&names), thread, line))?;
-    let storm = storm(plan, before, &mut crew, observer).await;
-    let totals = crew.totals();
-    let parts = crew.finish(PART_WITHIN).await;
-    report(plan, tells_resumed, parts, outcome);
+    let mut pool = worker_pool::start(setting, move |thread, link| work(shared.clone(), Arc::clone(&names), thread, link))?;
+    let storm = storm(plan, before, &mut pool, observer).await;
+    let totals = pool.totals();
+    let parts = pool.finish(DISCONNECT_WITHIN).await;
+    report(plan, report_resumed, parts, outcome);
     outcome.add("lost", "connections lost while held", "", totals.lost as f64);
-    conclude(&mut crew, threads, matches!(plan.pace, ConnectPace::Rate(_)), outcome);
+    conclude(&mut pool, threads, matches!(plan.pace, ConnectPace::Rate(_)), outcome);
     match storm {
         Ok(seen) => return seen,
         Err(Halt::TooLong) => outcome.faults.push("connecting took too long".into()),
@@ -62,27 +63,27 @@ pub(super) async fn play(
 async fn storm(
     plan: &ConnectPlan,
     before: bool,
-    crew: &mut Crew<Part>,
+    pool: &mut WorkerPool<WorkerResult>,
     observer: &mut dyn Observer,
 ) -> Result<Result<(), Failure>, Halt> {
-    crew.all_done(READY, if before { SETUP_WITHIN } else { READY_WITHIN }).await?;
+    pool.all_done(READY, if before { SETUP_WITHIN } else { READY_WITHIN }).await?;
     if let Err(failure) = observer.at(Mark::Ready) {
         return Ok(Err(failure));
     }
-    crew.say("connecting");
-    crew.begin();
+    pool.show_phase("connecting");
+    pool.begin();
     if let Err(failure) = observer.at(Mark::Begin) {
         return Ok(Err(failure));
     }
-    crew.order(GO);
-    crew.all_done(GO, SETUP_WITHIN.max(expected(plan) * 2)).await?;
-    crew.end();
+    pool.order(GO);
+    pool.all_done(GO, SETUP_WITHIN.max(expected(plan) * 2)).await?;
+    pool.end();
     if let Err(failure) = observer.at(Mark::End).and_then(|()| observer.at(Mark::Connected)) {
         return Ok(Err(failure));
     }
-    crew.say("holding");
-    // Where all are lost there is nothing to hold.
-    crew.run_until(plan.hold, |totals| totals.connected > 0 && totals.lost >= totals.connected).await?;
+    pool.show_phase("holding");
+    // Stop early if every connection is lost.
+    pool.run_until(plan.hold, |totals| totals.connected > 0 && totals.lost >= totals.connected).await?;
     Ok(observer.at(Mark::Held))
 }
 
@@ -90,7 +91,7 @@ fn spread(number: usize) -> u32 {
     u32::try_from(number % SPREAD as usize).unwrap_or(0)
 }
 
-/// How long the storm takes where the pace is given.
+/// The expected time to connect all clients at a fixed rate. Zero for other paces.
 fn expected(plan: &ConnectPlan) -> Duration {
     match plan.pace {
         ConnectPace::Rate(rate) => Duration::from_millis(whole(plan.clients as f64 / rate * 1000.0)),
@@ -98,12 +99,12 @@ fn expected(plan: &ConnectPlan) -> Duration {
     }
 }
 
-fn report(plan: &ConnectPlan, tells_resumed: bool, parts: Vec<Part>, outcome: &mut Outcome) {
+fn report(plan: &ConnectPlan, report_resumed: bool, parts: Vec<WorkerResult>, outcome: &mut Outcome) {
     let mut latency = Latency::new();
     let mut reasons: BTreeMap<String, u64> = BTreeMap::new();
-    let (mut first_ns, mut last_ns, mut turned_away, mut resumed) = (u64::MAX, 0, 0, 0);
+    let (mut first_ns, mut last_ns, mut failed_attempts, mut resumed) = (u64::MAX, 0, 0, 0);
     for part in parts {
-        turned_away += part.turned_away;
+        failed_attempts += part.failed_attempts;
         resumed += part.resumed;
         for (began_ns, took_ns) in part.handshakes {
             latency.record(took_ns);
@@ -124,9 +125,9 @@ fn report(plan: &ConnectPlan, tells_resumed: bool, parts: Vec<Part>, outcome: &m
         plan.clients.saturating_sub(usize::try_from(times.count).unwrap_or(0)) as f64,
     );
     if plan.retry.is_some() {
-        outcome.add("turned_away", "tries that were turned away", "", turned_away as f64);
+        outcome.add("turned_away", "failed attempts", "", failed_attempts as f64);
     }
-    if tells_resumed {
+    if report_resumed {
         outcome.add("resumed", "clients whose TLS session was resumed", "", resumed as f64);
     }
     outcome.add("elapsed_s", "from the first SYN to the last CONNACK", "s", elapsed);
@@ -134,19 +135,19 @@ fn report(plan: &ConnectPlan, tells_resumed: bool, parts: Vec<Part>, outcome: &m
     outcome.faults.extend(reasons.into_iter().map(|(reason, count)| format!("{count} clients: {reason}")));
 }
 
-/// What one thread reports.
-struct Part {
-    /// Begin, and time to the CONNACK; nanoseconds.
+/// One worker's results.
+struct WorkerResult {
+    /// Start time and duration of each handshake, in nanoseconds.
     handshakes: Vec<(u64, u64)>,
-    turned_away: u64,
-    /// Clients that were let in after a handshake that was not a full one.
+    failed_attempts: u64,
+    /// Clients that connected with a resumed TLS session.
     resumed: u64,
-    /// Why clients were not let in or were lost.
+    /// Counts of the reasons for failed and lost connections.
     reasons: BTreeMap<String, u64>,
 }
 
 /// One thread's clients.
-struct Crowd {
+struct Clients {
     plan: ConnectPlan,
     names: Arc<Names>,
     thread: Rc<Thread>,
@@ -154,15 +155,15 @@ struct Crowd {
     handshakes: RefCell<Vec<(u64, u64)>>,
     reasons: RefCell<BTreeMap<String, u64>>,
     held: RefCell<Vec<JoinHandle<()>>>,
-    under_way: Cell<usize>,
-    /// Tries that ended with a client outside.
-    turned_away: Cell<u64>,
+    outstanding: Cell<usize>,
+    /// Connection attempts that failed and were retried.
+    failed_attempts: Cell<u64>,
     resumed: Cell<u64>,
 }
 
-async fn work(plan: ConnectPlan, names: Arc<Names>, thread: Rc<Thread>, mut line: Line) -> Result<Part, Failure> {
-    let numbers: Box<dyn Iterator<Item = usize>> = Box::new(mine(&thread, plan.clients));
-    let crowd = Rc::new(Crowd {
+async fn work(plan: ConnectPlan, names: Arc<Names>, thread: Rc<Thread>, mut link: WorkerLink) -> Result<WorkerResult, Failure> {
+    let numbers: Box<dyn Iterator<Item = usize>> = Box::new(client_numbers(&thread, plan.clients));
+    let group = Rc::new(Clients {
         plan,
         names,
         thread: Rc::clone(&thread),
@@ -170,45 +171,46 @@ async fn work(plan: ConnectPlan, names: Arc<Names>, thread: Rc<Thread>, mut line
         handshakes: RefCell::default(),
         reasons: RefCell::default(),
         held: RefCell::default(),
-        under_way: Cell::new(0),
-        turned_away: Cell::new(0),
+        outstanding: Cell::new(0),
+        failed_attempts: Cell::new(0),
         resumed: Cell::new(0),
     });
-    if crowd.names.target.resumes() {
-        crowd.fetch_tickets().await;
+    if group.names.target.resumes() {
+        group.fetch_tickets().await;
     }
-    line.done(READY).await;
-    if line.wait(GO).await {
-        thread.enter(Phase::Going);
-        let mut end = line.clone();
+    link.done(READY).await;
+    if link.wait(GO).await {
+        thread.enter(Phase::Publishing);
+        let mut end = link.clone();
         tokio::select! {
-            connected = Rc::clone(&crowd).connect_all() => {
+            connected = Rc::clone(&group).connect_all() => {
                 connected?;
-                line.done(GO).await;
-                line.wait(FINISH).await;
+                link.done(GO).await;
+                link.wait(FINISH).await;
             }
             _ = end.wait(FINISH) => {}
         }
     }
     thread.enter(Phase::Finishing);
-    join_all(crowd.held.take(), PART_WITHIN).await;
-    Ok(Part {
-        handshakes: crowd.handshakes.take(),
-        turned_away: crowd.turned_away.get(),
-        resumed: crowd.resumed.get(),
-        reasons: crowd.reasons.take(),
+    join_all(group.held.take(), DISCONNECT_WITHIN).await;
+    Ok(WorkerResult {
+        handshakes: group.handshakes.take(),
+        failed_attempts: group.failed_attempts.get(),
+        resumed: group.resumed.get(),
+        reasons: group.reasons.take(),
     })
 }
 
-impl Crowd {
-    /// Each client comes and goes once before the storm, as a fleet has been there before it comes back: with a name of its own, so that no
-    /// session that is kept ends. The first that is not let in is the last: the storm itself says what is wrong, and `resumed` who had no ticket.
+impl Clients {
+    /// Connects each client once to get a TLS ticket. It uses different client ids, so that no
+    /// persistent session is discarded. It stops at the first failure, which the measured run then
+    /// reports; `resumed` shows how many clients had a ticket.
     async fn fetch_tickets(&self) {
         let visit = |number: usize| async move {
             let id = self.names.client("before-", number);
             Client::open(&self.names.target, number, &id, &Session::CLEAN).await?.disconnect().await
         };
-        let visits = stream::iter(mine(&self.thread, self.plan.clients)).map(visit);
+        let visits = stream::iter(client_numbers(&self.thread, self.plan.clients)).map(visit);
         let _: Result<(), Failure> = visits.buffer_unordered(self.names.handshakes_of(&self.thread)).try_collect().await;
     }
 
@@ -237,27 +239,27 @@ impl Crowd {
         if self.thread.is_finishing() { None } else { self.numbers.borrow_mut().next() }
     }
 
-    /// The open loop: times count from when a client was to connect.
+    /// The open loop. Latency counts from each client's scheduled connect time.
     async fn connect_at(self: Rc<Self>, per_second: f64) -> Result<(), Failure> {
-        let metronome = Metronome::new()?;
+        let timer = PreciseTimer::new()?;
         let start_ns = self.thread.clock.now_ns();
         while let Some(number) = self.next_number() {
             let due_ns = start_ns + whole(number as f64 / per_second * 1e9);
             let now = self.thread.clock.now_ns();
             if due_ns > now {
-                metronome.sleep(due_ns - now).await;
+                timer.sleep(due_ns - now).await;
             }
             self.thread.counters.times.lock().lag.record(self.thread.clock.now_ns().saturating_sub(due_ns));
-            self.under_way.set(self.under_way.get() + 1);
-            let crowd = Rc::clone(&self);
+            self.outstanding.set(self.outstanding.get() + 1);
+            let group = Rc::clone(&self);
             spawn_local(async move {
-                Rc::clone(&crowd).connect(number, due_ns).await;
-                crowd.under_way.set(crowd.under_way.get() - 1);
+                Rc::clone(&group).connect(number, due_ns).await;
+                group.outstanding.set(group.outstanding.get() - 1);
             });
             tokio::task::yield_now().await;
         }
-        // Each attempt has an end of its own.
-        while self.under_way.get() > 0 {
+        // Each attempt has its own timeout.
+        while self.outstanding.get() > 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         Ok(())
@@ -271,8 +273,8 @@ impl Crowd {
         };
         let opened = loop {
             match (Client::open(&self.names.target, number, &id, &session).await, self.plan.retry) {
-                (Err(failure), Some(pause)) if failure.is_passing() && !self.thread.is_finishing() => {
-                    self.turned_away.set(self.turned_away.get() + 1);
+                (Err(failure), Some(pause)) if failure.is_transient() && !self.thread.is_finishing() => {
+                    self.failed_attempts.set(self.failed_attempts.get() + 1);
                     tokio::time::sleep(pause + pause * spread(number) / (2 * SPREAD)).await;
                 }
                 (opened, _) => break opened,
@@ -295,14 +297,14 @@ impl Crowd {
         }
     }
 
-    /// Until the thread finishes.
+    /// Keeps the connection open until the thread finishes.
     async fn hold(self: Rc<Self>, number: usize, id: String, client: Client) {
-        let gate = self.thread.new_gate();
+        let control = self.thread.new_control();
         let kept = self.plan.session_expiry_s > 0 && !self.plan.keep;
-        match drive(Connection::from(client), &RefCell::new(Idle), &gate, &self.thread).await {
+        match drive(Connection::from(client), &RefCell::new(Idle), &control, &self.thread).await {
             Ok(connection) => {
-                add(&self.thread.counters.parted, 1);
-                _ = connection.into_client().part(kept.then_some(0)).await;
+                add(&self.thread.counters.disconnected, 1);
+                _ = connection.into_client().disconnect_with(kept.then_some(0)).await;
                 if kept && !self.names.target.version.is_v5() {
                     forget(&self.names, number, &id).await;
                 }

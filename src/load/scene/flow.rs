@@ -1,5 +1,4 @@
-//! Publishers and subscribers at work for a time: pairs, one to many, many to one, a shared subscription; and the same over several servers
-//! one of which goes away.
+//! The scenes that publish for a fixed time: `pubsub`, `fanout`, `fanin`, `shared` and `failover`.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -8,67 +7,67 @@ use std::time::Duration;
 
 use tokio::task::spawn_local;
 
-use super::verdict::{Books, Rules};
-use super::{Identity, Names, Post, SETUP_WITHIN, conclude, join_all, mine, serve};
+use super::verdict::{Records, Rules};
+use super::{ClientState, Identity, Names, SETUP_WITHIN, client_numbers, conclude, join_all, serve};
 use crate::client::{Client, Session};
-use crate::crew::{self, Crew, FINISH, Halt, Line, Setting, Step, enter_at};
-use crate::gate::Gate;
-use crate::judge::{Arrivals, Track};
+use crate::control::Control;
 use crate::latency::Latency;
 use crate::mqtt::QoS;
 use crate::numbering::Numbering;
 use crate::pace::{Paced, Schedule, keep_pace};
 use crate::publisher::Publisher;
 use crate::report::Outcome;
-use crate::silence::Silence;
+use crate::service_gap::ServiceGap;
 use crate::stamp::{Template, topic};
-use crate::subscriber::{Ledger, Subscriber};
+use crate::subscriber::{Subscriber, Verifier};
 use crate::thread::{Phase, Thread};
 use crate::units::seconds;
+use crate::verifier::{OrderedVerifier, UnorderedVerifier};
+use crate::worker_pool::{self, FINISH, Halt, PoolSettings, Step, WorkerLink, WorkerPool, enter_at};
 use crate::{Failure, FlowPlan, Mark, Observer, Shape};
 
 const READY: Step = 1;
 const GO: Step = 2;
 const STOP: Step = 3;
-/// For all to part.
-const PART_WITHIN: Duration = Duration::from_secs(15);
+/// Time allowed for all clients to disconnect.
+const DISCONNECT_WITHIN: Duration = Duration::from_secs(15);
 /// Name of the shared subscription.
 const GROUP: &str = "bench";
 
-/// What all threads know.
+/// State shared by all workers.
 struct Job {
     plan: FlowPlan,
     names: Arc<Names>,
-    /// Of all publishers.
-    gates: Arc<[Arc<Gate>]>,
+    /// The controls of all publishers.
+    controls: Arc<[Arc<Control>]>,
 }
 
-pub(super) async fn play(
+pub(super) async fn run(
     plan: &FlowPlan,
     names: Arc<Names>,
-    setting: Setting,
+    setting: PoolSettings,
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
 ) -> Result<(), Failure> {
     let threads = setting.threads;
-    let gates = (0..plan.shape.publishers()).map(|_| Arc::new(Gate::default())).collect();
-    let job = Arc::new(Job { plan: plan.clone(), names, gates });
-    let mut crew = crew::start(setting, move |thread, line| work(Arc::clone(&job), thread, line))?;
-    let played = measure(plan, &mut crew, observer).await;
-    crew.end();
-    crew.order(STOP);
-    if crew.begin.is_some() && crew.failures.is_empty() {
-        crew.say("draining");
-        // Before, a thread may still send.
-        _ = crew.all_done(STOP, PART_WITHIN).await;
+    let controls = (0..plan.shape.publishers()).map(|_| Arc::new(Control::default())).collect();
+    let job = Arc::new(Job { plan: plan.clone(), names, controls });
+    let mut pool = worker_pool::start(setting, move |thread, link| work(Arc::clone(&job), thread, link))?;
+    let result = measure(plan, &mut pool, observer).await;
+    pool.end();
+    pool.order(STOP);
+    if pool.begin.is_some() && pool.failures.is_empty() {
+        pool.show_phase("draining");
+        // A worker may send messages until it reports this step.
+        _ = pool.all_done(STOP, DISCONNECT_WITHIN).await;
         let copies = plan.shape.copies() as u64;
-        // What does not come is the verdict's.
-        _ = crew.until(plan.drain, |totals| totals.under_way() == 0 && totals.received >= totals.acked * copies).await;
+        // A timeout is not an error here: the verdict counts missing messages.
+        _ = pool.until(plan.drain, |totals| totals.outstanding() == 0 && totals.received >= totals.acked * copies).await;
     }
-    let parts: Vec<Part> = crew.finish(PART_WITHIN).await;
-    report(plan, &crew, parts, outcome);
-    conclude(&mut crew, threads, plan.rate.is_some(), outcome);
-    match played {
+    let parts: Vec<WorkerResult> = pool.finish(DISCONNECT_WITHIN).await;
+    report(plan, &pool, parts, outcome);
+    conclude(&mut pool, threads, plan.rate.is_some(), outcome);
+    match result {
         Ok(Err(failure)) => return Err(failure),
         Err(Halt::TooLong) => outcome.faults.push("connecting and subscribing took too long".into()),
         Ok(Ok(())) | Err(Halt::Failed | Halt::Interrupted) => {}
@@ -76,38 +75,42 @@ pub(super) async fn play(
     Ok(())
 }
 
-async fn measure(plan: &FlowPlan, crew: &mut Crew<Part>, observer: &mut dyn Observer) -> Result<Result<(), Failure>, Halt> {
-    crew.say("connecting");
-    crew.all_done(READY, SETUP_WITHIN).await?;
+async fn measure(
+    plan: &FlowPlan,
+    pool: &mut WorkerPool<WorkerResult>,
+    observer: &mut dyn Observer,
+) -> Result<Result<(), Failure>, Halt> {
+    pool.show_phase("connecting");
+    pool.all_done(READY, SETUP_WITHIN).await?;
     if let Err(failure) = observer.at(Mark::Ready) {
         return Ok(Err(failure));
     }
-    crew.say("warming up");
-    crew.order(GO);
-    crew.run_for(plan.warm_up).await?;
-    crew.say("measuring");
-    crew.begin();
+    pool.show_phase("warming up");
+    pool.order(GO);
+    pool.run_for(plan.warm_up).await?;
+    pool.show_phase("measuring");
+    pool.begin();
     let seen = observer.at(Mark::Begin);
-    let ran = if seen.is_ok() { crew.run_for(plan.duration).await } else { Ok(()) };
-    crew.end();
+    let ran = if seen.is_ok() { pool.run_for(plan.duration).await } else { Ok(()) };
+    pool.end();
     let seen = seen.and(observer.at(Mark::End));
     ran.map(|()| seen)
 }
 
-/// What one thread reports.
+/// One worker's results.
 #[derive(Default)]
-struct Part {
-    books: Books,
-    publishers: Vec<Silence>,
-    subscribers: Vec<Silence>,
-    returns: Latency,
+struct WorkerResult {
+    records: Records,
+    publishers: Vec<ServiceGap>,
+    subscribers: Vec<ServiceGap>,
+    reconnect_times: Latency,
 }
 
-fn report(plan: &FlowPlan, crew: &Crew<Part>, parts: Vec<Part>, outcome: &mut Outcome) {
+fn report(plan: &FlowPlan, pool: &WorkerPool<WorkerResult>, parts: Vec<WorkerResult>, outcome: &mut Outcome) {
     let rules = Rules { qos: plan.qos, ordered: !matches!(plan.shape, Shape::Shared { .. }) };
-    let totals = crew.totals();
-    let (mut publishers, mut subscribers, mut returns) = (Latency::new(), Latency::new(), Latency::new());
-    let window = crew.begin.as_ref().zip(crew.end.as_ref());
+    let totals = pool.totals();
+    let (mut publishers, mut subscribers, mut reconnect_times) = (Latency::new(), Latency::new(), Latency::new());
+    let window = pool.begin.as_ref().zip(pool.end.as_ref());
     if let Some((begin, end)) = window {
         let elapsed = seconds(end.at_ns.saturating_sub(begin.at_ns)).max(1e-9);
         let rate = |after: u64, before: u64| after.saturating_sub(before) as f64 / elapsed;
@@ -127,28 +130,28 @@ fn report(plan: &FlowPlan, crew: &Crew<Part>, parts: Vec<Part>, outcome: &mut Ou
         outcome.add("refused", "refused in all", "", totals.refused as f64);
     }
     outcome.add("received", "received in all", "", totals.received as f64);
-    let mut books = Vec::new();
+    let mut records = Vec::new();
     for part in parts {
-        books.push(part.books);
+        records.push(part.records);
         if let Some((begin, end)) = window {
-            let longest = |silence: &Silence| silence.longest_ns(begin.at_ns, end.at_ns);
-            part.publishers.iter().for_each(|silence| publishers.record(longest(silence)));
-            part.subscribers.iter().for_each(|silence| subscribers.record(longest(silence)));
+            let longest = |service_gap: &ServiceGap| service_gap.longest_ns(begin.at_ns, end.at_ns);
+            part.publishers.iter().for_each(|service_gap| publishers.record(longest(service_gap)));
+            part.subscribers.iter().for_each(|service_gap| subscribers.record(longest(service_gap)));
         }
-        returns.add(part.returns);
+        reconnect_times.add(part.reconnect_times);
     }
-    let verdict = Books::judge(books);
+    let verdict = Records::verify(records);
     verdict.report(rules, outcome);
-    if crew.failures.is_empty() {
-        verdict.accuse(rules, outcome);
+    if pool.failures.is_empty() {
+        verdict.add_faults(rules, outcome);
     }
-    outcome.times.push(("latency", "to be sent until received", crew.times.latency.times()));
+    outcome.times.push(("latency", "scheduled until received", pool.times.latency.times()));
     if plan.qos != QoS::AtMostOnce {
-        outcome.times.push(("acknowledged", "to be sent until acknowledged", crew.times.acknowledged.times()));
+        outcome.times.push(("acknowledged", "scheduled until acknowledged", pool.times.acknowledged.times()));
     }
     if plan.failover {
         outcome.add("connections_lost", "connections lost", "", totals.lost as f64);
-        outcome.times.push(("reconnect", "until connected again", returns.times()));
+        outcome.times.push(("reconnect", "time to reconnect", reconnect_times.times()));
         if plan.qos != QoS::AtMostOnce {
             outcome.times.push(("publisher_gap", "publishers: longest without an acknowledgement", publishers.times()));
         }
@@ -156,50 +159,50 @@ fn report(plan: &FlowPlan, crew: &Crew<Part>, parts: Vec<Part>, outcome: &mut Ou
     }
 }
 
-async fn work(job: Arc<Job>, thread: Rc<Thread>, mut line: Line) -> Result<Part, Failure> {
-    let mut end = line.clone();
-    let crowd = tokio::select! {
-        crowd = Crowd::gather(&job, &thread) => crowd?,
-        _ = end.wait(FINISH) => return Ok(Part::default()),
+async fn work(job: Arc<Job>, thread: Rc<Thread>, mut link: WorkerLink) -> Result<WorkerResult, Failure> {
+    let mut end = link.clone();
+    let group = tokio::select! {
+        group = Clients::gather(&job, &thread) => group?,
+        _ = end.wait(FINISH) => return Ok(WorkerResult::default()),
     };
-    let returns = Rc::new(RefCell::new(Latency::new()));
+    let reconnect_times = Rc::new(RefCell::new(Latency::new()));
     let mut tasks = Vec::new();
     let (mut publishers, mut subscribers) = (Vec::new(), Vec::new());
-    for (number, client) in crowd.subscribers {
-        let machine = Rc::new(RefCell::new(job.subscriber(number, &crowd.together)));
-        let gate = thread.new_gate();
-        let post = Post {
+    for (number, client) in group.subscribers {
+        let machine = Rc::new(RefCell::new(job.subscriber(number, &group.together)));
+        let control = thread.new_control();
+        let state = ClientState {
             identity: job.identify_subscriber(number),
             qos: job.plan.qos,
             session: job.session(),
             machine: Rc::clone(&machine),
-            gate,
-            returns: job.plan.failover.then(|| Rc::clone(&returns)),
+            control,
+            reconnect_times: job.plan.failover.then(|| Rc::clone(&reconnect_times)),
         };
         subscribers.push(machine);
-        tasks.push(spawn_local(serve(Rc::clone(&thread), line.clone(), Arc::clone(&job.names), post, client)));
+        tasks.push(spawn_local(serve(Rc::clone(&thread), link.clone(), Arc::clone(&job.names), state, client)));
     }
     let mut paced = Vec::new();
-    for (number, client) in crowd.publishers {
-        let Some(gate) = job.gates.get(number) else { continue };
-        thread.adopt(gate);
-        let mut publisher = job.publisher(number, gate, thread.run);
+    for (number, client) in group.publishers {
+        let Some(control) = job.controls.get(number) else { continue };
+        thread.adopt(control);
+        let mut publisher = job.publisher(number, control, thread.run);
         publisher.narrow(client.receive_maximum);
         let machine = Rc::new(RefCell::new(publisher));
-        let post = Post {
+        let state = ClientState {
             identity: job.identify_publisher(number),
             qos: job.plan.qos,
             session: Session { receive_maximum: None, ..job.session() },
             machine: Rc::clone(&machine),
-            gate: Arc::clone(gate),
-            returns: job.plan.failover.then(|| Rc::clone(&returns)),
+            control: Arc::clone(control),
+            reconnect_times: job.plan.failover.then(|| Rc::clone(&reconnect_times)),
         };
-        paced.extend(machine.borrow().schedule.map(|schedule| Paced { gate: Arc::clone(gate), schedule }));
+        paced.extend(machine.borrow().schedule.map(|schedule| Paced { control: Arc::clone(control), schedule }));
         publishers.push(machine);
-        tasks.push(spawn_local(serve(Rc::clone(&thread), line.clone(), Arc::clone(&job.names), post, client)));
+        tasks.push(spawn_local(serve(Rc::clone(&thread), link.clone(), Arc::clone(&job.names), state, client)));
     }
-    line.done(READY).await;
-    if line.wait(GO).await {
+    link.done(READY).await;
+    if link.wait(GO).await {
         let start_ns = thread.clock.now_ns();
         for publisher in &publishers {
             if let Some(schedule) = &mut publisher.borrow_mut().schedule {
@@ -207,57 +210,59 @@ async fn work(job: Arc<Job>, thread: Rc<Thread>, mut line: Line) -> Result<Part,
             }
         }
         paced.iter_mut().for_each(|paced| paced.schedule.start_ns = start_ns);
-        thread.enter(Phase::Going);
+        thread.enter(Phase::Publishing);
         if !paced.is_empty() {
-            let (thread, line) = (Rc::clone(&thread), line.clone());
+            let (thread, link) = (Rc::clone(&thread), link.clone());
             spawn_local(async move {
                 if let Err(failure) = keep_pace(thread, paced).await {
-                    line.failed(failure);
+                    link.failed(failure);
                 }
             });
         }
-        enter_at(&thread, &mut line, STOP, Phase::Stopping).await;
-        line.done(STOP).await;
-        line.wait(FINISH).await;
+        enter_at(&thread, &mut link, STOP, Phase::Stopping).await;
+        link.done(STOP).await;
+        link.wait(FINISH).await;
     }
     thread.enter(Phase::Finishing);
-    join_all(tasks, PART_WITHIN).await;
-    let mut part = Part { returns: returns.replace(Latency::new()), ..Part::default() };
+    join_all(tasks, DISCONNECT_WITHIN).await;
+    let mut part = WorkerResult { reconnect_times: reconnect_times.replace(Latency::new()), ..WorkerResult::default() };
     for publisher in publishers {
         let publisher = publisher.borrow();
-        part.books.add_publisher(&publisher);
-        part.publishers.push(publisher.silence);
+        part.records.add_publisher(&publisher);
+        part.publishers.push(publisher.service_gap);
     }
     for subscriber in subscribers {
         let mut subscriber = subscriber.borrow_mut();
-        part.books.add_subscriber(&mut subscriber, true);
-        part.subscribers.push(subscriber.silence);
+        part.records.add_subscriber(&mut subscriber, true);
+        part.subscribers.push(subscriber.service_gap);
     }
     Ok(part)
 }
 
 /// One thread's clients, connected and subscribed.
-struct Crowd {
+struct Clients {
     subscribers: Vec<(usize, Client)>,
     publishers: Vec<(usize, Client)>,
-    /// What came to the members of a shared subscription on this thread.
-    together: Rc<RefCell<Vec<Arrivals>>>,
+    /// Messages received by this thread's members of the shared subscription.
+    together: Rc<RefCell<Vec<UnorderedVerifier>>>,
 }
 
-impl Crowd {
+impl Clients {
     async fn gather(job: &Job, thread: &Thread) -> Result<Self, Failure> {
         let Job { plan, names, .. } = job;
         let session = job.session();
         let subscribers = names
-            .open_all(thread, mine(thread, plan.shape.subscribers()), &session, plan.qos, |number| {
+            .open_all(thread, client_numbers(thread, plan.shape.subscribers()), &session, plan.qos, |number| {
                 job.identify_subscriber(number)
             })
             .await?;
         let publishers = names
-            .open_all(thread, mine(thread, plan.shape.publishers()), &session, plan.qos, |number| job.identify_publisher(number))
+            .open_all(thread, client_numbers(thread, plan.shape.publishers()), &session, plan.qos, |number| {
+                job.identify_publisher(number)
+            })
             .await?;
         let together = match plan.shape {
-            Shape::Shared { publishers, .. } => vec![Arrivals::default(); publishers],
+            Shape::Shared { publishers, .. } => vec![UnorderedVerifier::default(); publishers],
             _ => Vec::new(),
         };
         Ok(Self { subscribers, publishers, together: Rc::new(RefCell::new(together)) })
@@ -273,7 +278,7 @@ impl Job {
         }
     }
 
-    /// A publisher and the subscriber of its messages are at different servers where there are several.
+    /// With several servers, a publisher and its subscriber connect to different ones.
     fn identify_publisher(&self, number: usize) -> Identity {
         Identity { server: number, id: self.names.client("pub-", number), filter: None }
     }
@@ -288,32 +293,33 @@ impl Job {
         Identity { server: number + 1, id: self.names.client("sub-", number), filter: Some(filter) }
     }
 
-    fn publisher(&self, number: usize, gate: &Arc<Gate>, run: u32) -> Publisher {
+    fn publisher(&self, number: usize, control: &Arc<Control>, run: u32) -> Publisher {
         let Self { plan, names, .. } = self;
         let template = Template::new(names.target.version, plan.qos, false, &names.topics, plan.payload_bytes, run);
         let stream = u32::try_from(number).unwrap_or(u32::MAX);
         let numbering = Numbering::One { stream, topic: stream };
-        let mut publisher = Publisher::new(plan.qos, numbering, template, plan.in_flight, Arc::clone(gate));
+        let mut publisher = Publisher::new(plan.qos, numbering, template, plan.in_flight, Arc::clone(control));
         publisher.copies = plan.shape.copies() as u64;
         publisher.until_received = plan.waits_for_receipts();
         publisher.schedule = plan.rate.map(|rate| Schedule::new(rate, plan.shape.publishers(), number));
         publisher
     }
 
-    fn subscriber(&self, number: usize, together: &Rc<RefCell<Vec<Arrivals>>>) -> Subscriber {
-        let Self { plan, names, gates } = self;
-        let ledger = match plan.shape {
-            Shape::Pairs { .. } => {
-                Ledger::Ordered { first: u32::try_from(number).unwrap_or(u32::MAX), tracks: vec![Track::default()] }
-            }
+    fn subscriber(&self, number: usize, together: &Rc<RefCell<Vec<UnorderedVerifier>>>) -> Subscriber {
+        let Self { plan, names, controls } = self;
+        let verification = match plan.shape {
+            Shape::Pairs { .. } => Verifier::Ordered {
+                first: u32::try_from(number).unwrap_or(u32::MAX),
+                verifiers: vec![OrderedVerifier::default()],
+            },
             Shape::FanOut { publishers, .. } | Shape::FanIn { publishers, .. } => {
-                Ledger::Ordered { first: 0, tracks: vec![Track::default(); publishers] }
+                Verifier::Ordered { first: 0, verifiers: vec![OrderedVerifier::default(); publishers] }
             }
-            Shape::Shared { .. } => Ledger::Any { first: 0, arrivals: Rc::clone(together) },
+            Shape::Shared { .. } => Verifier::Any { first: 0, arrivals: Rc::clone(together) },
         };
-        let mut subscriber = Subscriber::new(ledger, plan.payload_bytes, names.target.version);
+        let mut subscriber = Subscriber::new(verification, plan.payload_bytes, names.target.version);
         if plan.waits_for_receipts() {
-            subscriber.waiting = Some((0, Arc::clone(gates)));
+            subscriber.waiting = Some((0, Arc::clone(controls)));
         }
         subscriber
     }

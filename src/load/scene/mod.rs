@@ -1,4 +1,5 @@
-//! The scenes, and what they have in common: connecting many clients, keeping each at its post, and the heads of reports.
+//! The scenes and their common parts: connecting clients, running and reconnecting them, and
+//! reporting.
 
 mod connect;
 mod flow;
@@ -17,67 +18,67 @@ use serde_json::{Map, Value, json};
 
 use super::client::{Client, Session};
 use super::connection::Connection;
+use super::control::Control;
 use super::counters::add;
-use super::crew::{Crew, Line, Setting};
 use super::drive::{Machine, drive};
-use super::gate::Gate;
 use super::latency::Latency;
 use super::numbering::share;
 use super::progress::Progress;
 use super::report::{Outcome, ToolUse};
 use super::target::Target;
 use super::thread::Thread;
+use super::worker_pool::{PoolSettings, WorkerLink, WorkerPool};
 use super::{Failure, Observer, Plan, Scene};
 use crate::mqtt::QoS;
 
-/// For connecting and subscribing everybody, beyond what one client may take.
+/// Time allowed for connecting and subscribing all clients.
 const SETUP_WITHIN: Duration = Duration::from_secs(600);
-/// For one client of `failover` to be let in at first.
+/// Minimum timeout for the first connection of a `failover` client.
 const SETUP_CONNECT: Duration = Duration::from_secs(20);
-/// Between two attempts to connect again.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// Sessions of a run live so long if the run is cut off, seconds.
+/// Delay between reconnect attempts.
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+/// Session expiry in seconds, which cleans up after an aborted run.
 const SESSION_S: u32 = 3600;
 
-pub(super) async fn play(plan: &Plan, target: Target, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
+pub(super) async fn run(plan: &Plan, target: Target, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
     let tag: u32 = rand::rng().random();
     let names = Arc::new(Names {
         target,
         clients: plan.common.client_id.clone().unwrap_or_else(|| format!("bench-{tag:08x}-")),
         topics: plan.common.topic.clone().unwrap_or_else(|| format!("bench/{tag:08x}")),
         handshakes: plan.common.handshakes,
-        // Where clients are to notice soon that a server is gone, that is no haste before anything happens.
+        // The short failover timeout is meant for detecting a dead server, not for setup.
         setup_timeout: match plan.name() {
             "failover" => plan.target.connect_timeout.max(SETUP_CONNECT),
             _ => plan.target.connect_timeout,
         },
     });
-    let setting = Setting {
+    let setting = PoolSettings {
         threads: plan.common.threads,
         run: tag,
         keep_alive_s: plan.target.keep_alive,
-        // A server may add properties; more than a string's worth of them is not ours.
+        // Leave space for the topic and for properties that a server adds.
         packet_bytes_max: plan.payload_bytes() + 256 * 1024,
         slice: plan.common.slice,
         progress: Progress::new(plan.common.progress),
     };
     let mut outcome = Outcome { scene: plan.name(), settings: settings(plan), ..Outcome::default() };
     match &plan.scene {
-        Scene::Connect(scene) => connect::play(scene, names, setting, &mut outcome, observer).await,
-        Scene::Flow(scene) => flow::play(scene, names, setting, &mut outcome, observer).await,
-        Scene::Retained(scene) => retained::play(scene, names, setting, &mut outcome, observer).await,
-        Scene::Offline(scene) => offline::play(scene, names, setting, &mut outcome, observer).await,
+        Scene::Connect(scene) => connect::run(scene, names, setting, &mut outcome, observer).await,
+        Scene::Flow(scene) => flow::run(scene, names, setting, &mut outcome, observer).await,
+        Scene::Retained(scene) => retained::run(scene, names, setting, &mut outcome, observer).await,
+        Scene::Offline(scene) => offline::run(scene, names, setting, &mut outcome, observer).await,
     }?;
     Ok(outcome)
 }
 
-/// Whom all clients of a run connect to, and what they are called.
+/// The target of a run, and its client id and topic prefixes.
 struct Names {
     target: Target,
     clients: String,
     topics: String,
     handshakes: usize,
-    /// From SYN to CONNACK, before the load.
+    /// Time limit from SYN to CONNACK during setup.
     setup_timeout: Duration,
 }
 
@@ -86,13 +87,13 @@ impl Names {
         format!("{}{role}{number}", self.clients)
     }
 
-    /// Connections this thread may have under way.
+    /// This thread's share of the concurrent handshakes.
     fn handshakes_of(&self, thread: &Thread) -> usize {
         share(self.handshakes, thread.threads, thread.index).max(1)
     }
 
-    /// Opens the clients of these numbers, several at a time, and subscribes them where there is a filter; `name` gives server, client
-    /// identifier and filter of a number.
+    /// Connects the clients in `numbers` concurrently and subscribes those that have a filter.
+    /// `name` maps a number to its server, client id and filter.
     async fn open_all(
         &self,
         thread: &Thread,
@@ -115,99 +116,99 @@ impl Names {
     }
 }
 
-/// Who a client is.
+/// A client's server, id and subscription.
 struct Identity {
-    /// The number of its server, and of its source.
+    /// Selects the server and the source address.
     server: usize,
     id: String,
     filter: Option<String>,
 }
 
-/// A client at its post.
-struct Post<M> {
+/// A client's state that survives reconnects.
+struct ClientState<M> {
     identity: Identity,
     qos: QoS,
     session: Session,
     machine: Rc<RefCell<M>>,
-    gate: Arc<Gate>,
-    /// Where it is to go on at the next server: how long each return took.
-    returns: Option<Rc<RefCell<Latency>>>,
+    control: Arc<Control>,
+    /// The reconnect times, if the client should fail over to the next server.
+    reconnect_times: Option<Rc<RefCell<Latency>>>,
 }
 
-/// Keeps a client at its post until the thread finishes; then it parts, and its session ends.
-async fn serve<M: Machine>(thread: Rc<Thread>, line: Line, names: Arc<Names>, mut post: Post<M>, client: Client) {
+/// Runs a client until the thread finishes, then disconnects it and ends its session.
+async fn serve<M: Machine>(thread: Rc<Thread>, link: WorkerLink, names: Arc<Names>, mut state: ClientState<M>, client: Client) {
     let mut client = client;
     loop {
-        match drive(Connection::from(client), &post.machine, &post.gate, &thread).await {
+        match drive(Connection::from(client), &state.machine, &state.control, &thread).await {
             Ok(connection) => {
-                part(&thread, &names, &post, connection).await;
+                disconnect(&thread, &names, &state, connection).await;
                 return;
             }
             Err(failure) => {
                 add(&thread.counters.lost, 1);
-                if post.returns.is_none() {
-                    line.failed(Failure::Protocol(format!("{}: {failure}", post.identity.id)));
+                if state.reconnect_times.is_none() {
+                    link.failed(Failure::Protocol(format!("{}: {failure}", state.identity.id)));
                     return;
                 }
             }
         }
         let lost_ns = thread.clock.now_ns();
-        let Some(returned) = come_back(&thread, &names, &mut post).await else { return };
+        let Some(returned) = reconnect(&thread, &names, &mut state).await else { return };
         client = returned;
-        if let Some(returns) = &post.returns {
-            returns.borrow_mut().record(thread.clock.now_ns().saturating_sub(lost_ns));
+        if let Some(reconnect_times) = &state.reconnect_times {
+            reconnect_times.borrow_mut().record(thread.clock.now_ns().saturating_sub(lost_ns));
         }
     }
 }
 
-/// Connects again, at the next server first; `None` once the thread finishes.
-async fn come_back<M: Machine>(thread: &Thread, names: &Names, post: &mut Post<M>) -> Option<Client> {
+/// Reconnects, starting with the next server. Returns `None` once the thread finishes.
+async fn reconnect<M: Machine>(thread: &Thread, names: &Names, state: &mut ClientState<M>) -> Option<Client> {
     while !thread.is_finishing() {
-        post.identity.server += 1;
-        let session = Session { clean_start: false, ..post.session.clone() };
+        state.identity.server += 1;
+        let session = Session { clean_start: false, ..state.session.clone() };
         let attempt = async {
-            let mut client = Client::open(&names.target, post.identity.server, &post.identity.id, &session).await?;
-            if let Some(filter) = post.identity.filter.as_deref().filter(|_| !client.session_present) {
-                client.subscribe(filter, post.qos).await?;
+            let mut client = Client::open(&names.target, state.identity.server, &state.identity.id, &session).await?;
+            if let Some(filter) = state.identity.filter.as_deref().filter(|_| !client.session_present) {
+                client.subscribe(filter, state.qos).await?;
             }
             Ok::<_, Failure>(client)
         };
         if let Ok(client) = attempt.await {
             add(&thread.counters.connected, 1);
-            post.gate.revive();
-            // A session that was to end with its connection is none that is missed.
-            post.machine.borrow_mut().resume(client.session_present || session.expiry_s == 0, client.receive_maximum);
+            state.control.reset();
+            // A session with an expiry of 0 is not expected to be present.
+            state.machine.borrow_mut().resume(client.session_present || session.expiry_s == 0, client.receive_maximum);
             return Some(client);
         }
-        tokio::time::sleep(AGAIN_AFTER).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
     }
     None
 }
 
-async fn part<M>(thread: &Thread, names: &Names, post: &Post<M>, connection: Connection) {
+async fn disconnect<M>(thread: &Thread, names: &Names, state: &ClientState<M>, connection: Connection) {
     let client = connection.into_client();
-    let is_kept = post.session.expiry_s > 0;
-    add(&thread.counters.parted, 1);
-    // What the server makes of a good-bye is its own affair.
-    _ = client.part(is_kept.then_some(0)).await;
+    let is_kept = state.session.expiry_s > 0;
+    add(&thread.counters.disconnected, 1);
+    // Errors during the final DISCONNECT do not affect the result.
+    _ = client.disconnect_with(is_kept.then_some(0)).await;
     if is_kept && !names.target.version.is_v5() {
-        forget(names, post.identity.server, &post.identity.id).await;
+        forget(names, state.identity.server, &state.identity.id).await;
     }
 }
 
-/// Ends a session the way MQTT 3 knows.
+/// Ends an MQTT 3 session by connecting with Clean Session.
 async fn forget(names: &Names, server: usize, id: &str) {
     if let Ok(client) = Client::open(&names.target, server, id, &Session::CLEAN).await {
-        _ = client.part(None).await;
+        _ = client.disconnect_with(None).await;
     }
 }
 
 /// The numbers of this thread's clients.
-fn mine(thread: &Thread, all: usize) -> impl Iterator<Item = usize> + use<> {
+fn client_numbers(thread: &Thread, all: usize) -> impl Iterator<Item = usize> + use<> {
     (thread.index..all).step_by(thread.threads)
 }
 
-/// Waits for the tasks to end, and ends those that do not.
+/// Waits for the tasks, and aborts those still running after `within`.
 async fn join_all(tasks: Vec<tokio::task::JoinHandle<()>>, within: Duration) {
     let aborts: Vec<_> = tasks.iter().map(tokio::task::JoinHandle::abort_handle).collect();
     let all = async {
@@ -220,25 +221,25 @@ async fn join_all(tasks: Vec<tokio::task::JoinHandle<()>>, within: Duration) {
     }
 }
 
-/// Whatever a crew tells when it is through.
-fn conclude<P>(crew: &mut Crew<P>, threads: usize, is_open_loop: bool, outcome: &mut Outcome) {
-    let mut told: Vec<(String, u64)> = Vec::new();
-    for failure in &crew.failures {
+/// Adds the pool's failures, time series and CPU use to the outcome.
+fn conclude<P>(pool: &mut WorkerPool<P>, threads: usize, is_open_loop: bool, outcome: &mut Outcome) {
+    let mut distinct: Vec<(String, u64)> = Vec::new();
+    for failure in &pool.failures {
         let text = failure.to_string();
-        match told.iter_mut().find(|(known, _)| *known == text) {
+        match distinct.iter_mut().find(|(known, _)| *known == text) {
             Some((_, count)) => *count += 1,
-            None => told.push((text, 1)),
+            None => distinct.push((text, 1)),
         }
     }
     let shown = 5;
-    let more: u64 = told.iter().skip(shown).map(|(_, count)| count).sum();
+    let more: u64 = distinct.iter().skip(shown).map(|(_, count)| count).sum();
     outcome.faults.extend(
-        told.into_iter().take(shown).map(|(text, count)| if count > 1 { format!("{text} ({count} times)") } else { text }),
+        distinct.into_iter().take(shown).map(|(text, count)| if count > 1 { format!("{text} ({count} times)") } else { text }),
     );
     outcome.fault_if(more, "more failures");
-    outcome.interrupted = crew.interrupted;
-    outcome.series = std::mem::take(&mut crew.series);
-    outcome.tool = ToolUse { threads, busiest: crew.busiest(), lag_p99_ms: is_open_loop.then(|| crew.times.lag.times().p99) };
+    outcome.interrupted = pool.interrupted;
+    outcome.series = std::mem::take(&mut pool.series);
+    outcome.tool = ToolUse { threads, busiest: pool.busiest(), lag_p99_ms: is_open_loop.then(|| pool.times.lag.times().p99) };
 }
 
 fn settings(plan: &Plan) -> Map<String, Value> {

@@ -1,4 +1,5 @@
-//! Sessions that are away while messages are queued for them, and come back for them.
+//! The `offline` scene: messages are queued for offline sessions, which then reconnect and receive
+//! them.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -8,47 +9,47 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::task::spawn_local;
 
-use super::verdict::{Books, Rules};
-use super::{Identity, Names, Post, SESSION_S, SETUP_WITHIN, conclude, forget, join_all, mine, serve};
+use super::verdict::{Records, Rules};
+use super::{ClientState, Identity, Names, SESSION_S, SETUP_WITHIN, client_numbers, conclude, forget, join_all, serve};
 use crate::client::{Client, Session};
 use crate::counters::add;
-use crate::crew::{self, Crew, FINISH, Halt, Line, Setting, Step};
-use crate::judge::Track;
 use crate::numbering::{Numbering, share};
 use crate::publisher::Publisher;
 use crate::report::Outcome;
 use crate::stamp::{Template, topic};
-use crate::subscriber::{Ledger, Subscriber};
+use crate::subscriber::{Subscriber, Verifier};
 use crate::thread::{Phase, Thread};
 use crate::units::seconds;
+use crate::verifier::OrderedVerifier;
+use crate::worker_pool::{self, FINISH, Halt, PoolSettings, Step, WorkerLink, WorkerPool};
 use crate::{Failure, Mark, Observer, OfflinePlan};
 
 const READY: Step = 1;
 const FILL: Step = 2;
-const AWAY: Step = 3;
-const COME_BACK: Step = 4;
-/// For all to part.
-const PART_WITHIN: Duration = Duration::from_secs(30);
+const GO_OFFLINE: Step = 3;
+const RECONNECT: Step = 4;
+/// Time allowed for all clients to disconnect.
+const DISCONNECT_WITHIN: Duration = Duration::from_secs(30);
 
 struct Job {
     plan: OfflinePlan,
     names: Arc<Names>,
 }
 
-pub(super) async fn play(
+pub(super) async fn run(
     plan: &OfflinePlan,
     names: Arc<Names>,
-    setting: Setting,
+    setting: PoolSettings,
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
 ) -> Result<(), Failure> {
     let threads = setting.threads;
     let job = Arc::new(Job { plan: plan.clone(), names });
-    let mut crew = crew::start(setting, move |thread, line| work(Arc::clone(&job), thread, line))?;
+    let mut pool = worker_pool::start(setting, move |thread, link| work(Arc::clone(&job), thread, link))?;
     let mut rates = Rates::default();
-    let played = measure(plan, &mut crew, observer, &mut rates).await;
-    let parts: Vec<Books> = crew.finish(PART_WITHIN).await;
-    let totals = crew.totals();
+    let result = measure(plan, &mut pool, observer, &mut rates).await;
+    let parts: Vec<Records> = pool.finish(DISCONNECT_WITHIN).await;
+    let totals = pool.totals();
     outcome.add("fill_per_s", "messages queued", "per second", rates.fill);
     outcome.add("drain_per_s", "messages drained", "per second", rates.drain);
     outcome.add("sent", "sent", "", totals.sent as f64);
@@ -56,17 +57,17 @@ pub(super) async fn play(
     outcome.add("refused", "refused", "", totals.refused as f64);
     outcome.add("received", "received", "", totals.received as f64);
     let rules = Rules { qos: plan.qos, ordered: true };
-    let verdict = Books::judge(parts);
+    let verdict = Records::verify(parts);
     verdict.report(rules, outcome);
-    // Where the sessions never were to come back nothing was to arrive.
-    if crew.failures.is_empty() && rates.came_back {
-        verdict.accuse(rules, outcome);
+    // Messages are only missing if the sessions got as far as reconnecting.
+    if pool.failures.is_empty() && rates.reconnected {
+        verdict.add_faults(rules, outcome);
     }
-    outcome.times.push(("acknowledged", "sent until acknowledged", crew.times.acknowledged.times()));
-    conclude(&mut crew, threads, false, outcome);
-    match played {
+    outcome.times.push(("acknowledged", "sent until acknowledged", pool.times.acknowledged.times()));
+    conclude(&mut pool, threads, false, outcome);
+    match result {
         Ok(Err(failure)) => return Err(failure),
-        Err(Halt::TooLong) => outcome.faults.push("it took too long".into()),
+        Err(Halt::TooLong) => outcome.faults.push("the scene timed out".into()),
         Ok(Ok(())) | Err(Halt::Failed | Halt::Interrupted) => {}
     }
     Ok(())
@@ -76,48 +77,48 @@ pub(super) async fn play(
 struct Rates {
     fill: f64,
     drain: f64,
-    came_back: bool,
+    reconnected: bool,
 }
 
 async fn measure(
     plan: &OfflinePlan,
-    crew: &mut Crew<Books>,
+    pool: &mut WorkerPool<Records>,
     observer: &mut dyn Observer,
     rates: &mut Rates,
 ) -> Result<Result<(), Failure>, Halt> {
     let total = (plan.sessions * plan.messages) as u64;
-    crew.say("making sessions");
-    crew.all_done(READY, SETUP_WITHIN).await?;
+    pool.show_phase("creating sessions");
+    pool.all_done(READY, SETUP_WITHIN).await?;
     if let Err(failure) = observer.at(Mark::Ready) {
         return Ok(Err(failure));
     }
-    crew.say("queueing");
-    crew.begin();
-    let began_ns = crew.clock.now_ns();
+    pool.show_phase("queueing");
+    pool.begin();
+    let began_ns = pool.clock.now_ns();
     if let Err(failure) = observer.at(Mark::Begin) {
         return Ok(Err(failure));
     }
-    crew.order(FILL);
-    crew.until(plan.drain, |totals| totals.acked + totals.refused >= total).await?;
-    crew.end();
-    let totals = crew.totals();
+    pool.order(FILL);
+    pool.until(plan.drain, |totals| totals.acked + totals.refused >= total).await?;
+    pool.end();
+    let totals = pool.totals();
     rates.fill = per_second(totals.acked, began_ns, totals.last_acked_ns);
     let seen = observer.at(Mark::End);
-    crew.order(AWAY);
-    crew.all_done(AWAY, PART_WITHIN).await?;
+    pool.order(GO_OFFLINE);
+    pool.all_done(GO_OFFLINE, DISCONNECT_WITHIN).await?;
     if let Err(failure) = seen.and_then(|()| observer.at(Mark::Filled)) {
         return Ok(Err(failure));
     }
-    crew.say("draining");
-    rates.came_back = true;
-    let began = crew.reading();
+    pool.show_phase("draining");
+    rates.reconnected = true;
+    let began = pool.reading();
     let began_ns = began.at_ns;
-    crew.order(COME_BACK);
+    pool.order(RECONNECT);
     let acked = totals.acked;
-    // What does not come is the verdict's.
-    let drained = crew.until(plan.drain, |totals| totals.received >= acked).await;
-    let totals = crew.totals();
-    crew.note_interval(began);
+    // A timeout is not an error here: the verdict counts missing messages.
+    let drained = pool.until(plan.drain, |totals| totals.received >= acked).await;
+    let totals = pool.totals();
+    pool.note_interval(began);
     rates.drain = per_second(totals.received, began_ns, totals.last_received_ns);
     if drained == Err(Halt::Failed) || drained == Err(Halt::Interrupted) {
         drained?;
@@ -130,71 +131,73 @@ pub(super) fn per_second(count: u64, began_ns: u64, ended_ns: u64) -> f64 {
     if elapsed > 0.0 { count as f64 / elapsed } else { 0.0 }
 }
 
-async fn work(job: Arc<Job>, thread: Rc<Thread>, mut line: Line) -> Result<Books, Failure> {
-    let mut end = line.clone();
-    let mut books = Books::default();
+async fn work(job: Arc<Job>, thread: Rc<Thread>, mut link: WorkerLink) -> Result<Records, Failure> {
+    let mut end = link.clone();
+    let mut records = Records::default();
     let mut sessions = Vec::new();
-    let played = tokio::select! {
-        played = job.play(&thread, &mut line, &mut books, &mut sessions) => played,
+    let result = tokio::select! {
+        result = job.run(&thread, &mut link, &mut records, &mut sessions) => result,
         _ = end.wait(FINISH) => Ok(()),
     };
     thread.enter(Phase::Finishing);
     let (tasks, machines): (Vec<_>, Vec<_>) = sessions.into_iter().unzip();
-    let came_back = !machines.is_empty();
-    join_all(tasks, PART_WITHIN).await;
+    let reconnected = !machines.is_empty();
+    join_all(tasks, DISCONNECT_WITHIN).await;
     for machine in &machines {
-        books.add_subscriber(&mut machine.borrow_mut(), false);
+        records.add_subscriber(&mut machine.borrow_mut(), false);
     }
-    if !came_back {
+    if !reconnected {
         job.forget_all(&thread).await;
     }
-    played.map(|()| books)
+    result.map(|()| records)
 }
 
-type Returned = (tokio::task::JoinHandle<()>, Rc<RefCell<Subscriber>>);
+type Reconnected = (tokio::task::JoinHandle<()>, Rc<RefCell<Subscriber>>);
 
 impl Job {
-    async fn play(
+    async fn run(
         &self,
         thread: &Rc<Thread>,
-        line: &mut Line,
-        books: &mut Books,
-        sessions: &mut Vec<Returned>,
+        link: &mut WorkerLink,
+        records: &mut Records,
+        sessions: &mut Vec<Reconnected>,
     ) -> Result<(), Failure> {
         let Self { plan, names } = self;
         self.make_sessions(thread).await?;
         let clients = names
-            .open_all(thread, mine(thread, plan.publishers), &Session::CLEAN, plan.qos, |number| self.identify_publisher(number))
+            .open_all(thread, client_numbers(thread, plan.publishers), &Session::CLEAN, plan.qos, |number| {
+                self.identify_publisher(number)
+            })
             .await?;
-        line.done(READY).await;
+        link.done(READY).await;
         let (mut tasks, mut publishers) = (Vec::new(), Vec::new());
         for (number, client) in clients {
             let mut publisher = self.publisher(number, thread);
             publisher.narrow(client.receive_maximum);
-            let gate = Arc::clone(&publisher.gate);
+            let control = Arc::clone(&publisher.control);
             let machine = Rc::new(RefCell::new(publisher));
             publishers.push(Rc::clone(&machine));
             let (identity, session) = (self.identify_publisher(number), Session::CLEAN);
-            let post = Post { identity, qos: plan.qos, session, machine, gate, returns: None };
-            tasks.push(spawn_local(serve(Rc::clone(thread), line.clone(), Arc::clone(names), post, client)));
+            let state = ClientState { identity, qos: plan.qos, session, machine, control, reconnect_times: None };
+            tasks.push(spawn_local(serve(Rc::clone(thread), link.clone(), Arc::clone(names), state, client)));
         }
-        if line.wait(FILL).await {
-            thread.enter(Phase::Going);
+        if link.wait(FILL).await {
+            thread.enter(Phase::Publishing);
         }
-        let goes_on = line.wait(AWAY).await;
+        let goes_on = link.wait(GO_OFFLINE).await;
         for task in tasks {
-            // All is acknowledged: nothing is cut off.
+            // All messages are acknowledged, so aborting loses nothing.
             task.abort();
-            add(&thread.counters.parted, 1);
+            add(&thread.counters.disconnected, 1);
         }
-        publishers.iter().for_each(|publisher| books.add_publisher(&publisher.borrow()));
+        publishers.iter().for_each(|publisher| records.add_publisher(&publisher.borrow()));
         if !goes_on {
             return Ok(());
         }
-        line.done(AWAY).await;
-        if line.wait(COME_BACK).await {
-            self.come_back(thread, line, sessions).await?;
-            line.wait(FINISH).await;
+        link.done(GO_OFFLINE).await;
+        if link.wait(RECONNECT).await {
+            self.reconnect(thread, link, sessions).await?;
+            link.wait(FINISH).await;
         }
         Ok(())
     }
@@ -206,48 +209,53 @@ impl Job {
             let session = Session { clean_start: true, ..self.session() };
             let mut client = Client::open(&names.target, server, &id, &session).await?;
             client.subscribe(filter.as_deref().unwrap_or_default(), plan.qos).await?;
-            client.part(None).await
+            client.disconnect_with(None).await
         };
-        stream::iter(mine(thread, plan.sessions)).map(make).buffer_unordered(names.handshakes_of(thread)).try_collect().await
+        stream::iter(client_numbers(thread, plan.sessions))
+            .map(make)
+            .buffer_unordered(names.handshakes_of(thread))
+            .try_collect()
+            .await
     }
 
-    async fn come_back(&self, thread: &Rc<Thread>, line: &Line, sessions: &mut Vec<Returned>) -> Result<(), Failure> {
+    async fn reconnect(&self, thread: &Rc<Thread>, link: &WorkerLink, sessions: &mut Vec<Reconnected>) -> Result<(), Failure> {
         let Self { plan, names } = self;
         let open = |number: usize| async move {
             let Identity { server, id, .. } = self.identify_session(number);
             Ok::<_, Failure>((number, Client::open(&names.target, server, &id, &self.session()).await?))
         };
-        let mut opened = stream::iter(mine(thread, plan.sessions)).map(open).buffer_unordered(names.handshakes_of(thread));
+        let mut opened =
+            stream::iter(client_numbers(thread, plan.sessions)).map(open).buffer_unordered(names.handshakes_of(thread));
         while let Some((number, client)) = opened.try_next().await? {
             add(&thread.counters.connected, 1);
-            let ledger = Ledger::Ordered { first: stream_of(number), tracks: vec![Track::default()] };
-            let mut subscriber = Subscriber::new(ledger, plan.payload_bytes, names.target.version);
+            let verification = Verifier::Ordered { first: stream_of(number), verifiers: vec![OrderedVerifier::default()] };
+            let mut subscriber = Subscriber::new(verification, plan.payload_bytes, names.target.version);
             subscriber.sessions_lost = u64::from(!client.session_present);
             let machine = Rc::new(RefCell::new(subscriber));
-            let post = Post {
+            let state = ClientState {
                 identity: self.identify_session(number),
                 qos: plan.qos,
                 session: self.session(),
                 machine: Rc::clone(&machine),
-                gate: thread.new_gate(),
-                returns: None,
+                control: thread.new_control(),
+                reconnect_times: None,
             };
-            // At once: the first comes back to a queue that waits, whoever else is still away.
-            sessions.push((spawn_local(serve(Rc::clone(thread), line.clone(), Arc::clone(names), post, client)), machine));
+            // Start receiving at once, without waiting for the other sessions to reconnect.
+            sessions.push((spawn_local(serve(Rc::clone(thread), link.clone(), Arc::clone(names), state, client)), machine));
         }
         Ok(())
     }
 
-    /// Ends what was made where nobody came back.
+    /// Removes the sessions if the scene ended before they reconnected.
     async fn forget_all(&self, thread: &Thread) {
-        let forgetting = stream::iter(mine(thread, self.plan.sessions)).for_each_concurrent(
+        let forgetting = stream::iter(client_numbers(thread, self.plan.sessions)).for_each_concurrent(
             self.names.handshakes_of(thread),
             |number| async move {
                 let Identity { server, id, .. } = self.identify_session(number);
                 forget(&self.names, server, &id).await;
             },
         );
-        _ = tokio::time::timeout(PART_WITHIN, forgetting).await;
+        _ = tokio::time::timeout(DISCONNECT_WITHIN, forgetting).await;
     }
 
     fn session(&self) -> Session {
@@ -262,13 +270,14 @@ impl Job {
         Identity { server: number, id: self.names.client("pub-", number), filter: None }
     }
 
-    /// Publishes to every so many-th session in turn.
+    /// Creates a publisher that sends round-robin to its share of the sessions.
     fn publisher(&self, number: usize, thread: &Thread) -> Publisher {
         let Self { plan, names } = self;
         let count = share(plan.sessions, plan.publishers, number);
-        let numbering = Numbering::Turns { first: stream_of(number), step: stream_of(plan.publishers), count: stream_of(count) };
+        let numbering =
+            Numbering::RoundRobin { first: stream_of(number), step: stream_of(plan.publishers), count: stream_of(count) };
         let template = Template::new(names.target.version, plan.qos, false, &names.topics, plan.payload_bytes, thread.run);
-        let mut publisher = Publisher::new(plan.qos, numbering, template, plan.in_flight, thread.new_gate());
+        let mut publisher = Publisher::new(plan.qos, numbering, template, plan.in_flight, thread.new_control());
         publisher.limit = (count * plan.messages) as u64;
         publisher
     }

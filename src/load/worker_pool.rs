@@ -1,4 +1,5 @@
-//! The threads that make the load, and the one who conducts them: orders go out, reports come back, and every wait has an end.
+//! The pool of worker threads that generate the load. The coordinator tells them which step to run
+//! and waits for their reports. Every wait has a time limit.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -20,18 +21,18 @@ use super::report::Slice;
 use super::thread::{Phase, Thread};
 use super::units::{millis, nanos, seconds};
 
-/// Reports that wait to be read; a failure beyond is one of many.
+/// Capacity of the report channel. Failures that do not fit are dropped.
 const REPORTS_MAX: usize = 1024;
-/// Slices of the series at most: a day of seconds.
+/// Maximum length of the time series: one day at one slice per second.
 const SLICES_MAX: usize = 86_400;
-/// How often a condition is looked at.
-const LOOK: Duration = Duration::from_millis(10);
-/// For the threads to part with their clients, beyond what each client takes.
+/// Interval at which a wait checks its condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Extra time for the workers to exit, on top of the scene's disconnect timeout.
 const FINISH_WITHIN: Duration = Duration::from_secs(20);
 
-/// What a thread is to do next; orders only advance.
+/// A step of a scene. The current step only increases.
 pub(super) type Step = u8;
-/// The step that ends all.
+/// The final step, which ends the workers.
 pub(super) const FINISH: Step = u8::MAX;
 
 enum Report {
@@ -39,19 +40,19 @@ enum Report {
     Failed(Failure),
 }
 
-/// A thread's end of the line.
+/// A worker's channels to and from the coordinator.
 #[derive(Clone)]
-pub(super) struct Line {
+pub(super) struct WorkerLink {
     orders: watch::Receiver<Step>,
     reports: mpsc::Sender<Report>,
 }
 
-impl Line {
-    /// Waits for a step, or a later one; whether it is this one and not the end.
+impl WorkerLink {
+    /// Waits for `step` or a later one. Returns false if the run is ending instead.
     pub(super) async fn wait(&mut self, step: Step) -> bool {
         match self.orders.wait_for(|given| *given >= step).await {
             Ok(given) => *given != FINISH || step == FINISH,
-            // Nobody conducts any more.
+            // The coordinator is gone.
             Err(_) => false,
         }
     }
@@ -65,7 +66,7 @@ impl Line {
     }
 }
 
-/// Why a scene does not go on as planned.
+/// Why a scene stopped early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Halt {
     Failed,
@@ -73,7 +74,7 @@ pub(super) enum Halt {
     TooLong,
 }
 
-/// What is read at a border of measuring.
+/// A snapshot of the counters at the start or end of a measured interval.
 #[derive(Clone, Default)]
 pub(super) struct Reading {
     pub(super) at_ns: u64,
@@ -81,30 +82,30 @@ pub(super) struct Reading {
     cpu_ns: Vec<Option<u64>>,
 }
 
-pub(super) struct Crew<P> {
+pub(super) struct WorkerPool<P> {
     pub(super) clock: Arc<Clock>,
     pub(super) counters: Vec<Arc<Counters>>,
     pub(super) failures: Vec<Failure>,
     pub(super) interrupted: bool,
     pub(super) series: Vec<Slice>,
-    /// All times of the run so far.
+    /// All latencies recorded so far.
     pub(super) times: Pending,
     pub(super) begin: Option<Reading>,
     pub(super) end: Option<Reading>,
-    /// Beside what is between `begin` and `end`, where it counts whether the tool was busy.
+    /// Further intervals, besides `begin` to `end`, in which the workers' CPU use is checked.
     intervals: Vec<(Reading, Reading)>,
     threads: Vec<JoinHandle<Result<P, Failure>>>,
     orders: watch::Sender<Step>,
     reports: mpsc::Receiver<Report>,
     interrupt: Option<Signal>,
-    hurry: bool,
+    aborted: bool,
     progress: Progress,
     slice: Duration,
     last: (u64, Totals),
     ticks: tokio::time::Interval,
 }
 
-pub(super) struct Setting {
+pub(super) struct PoolSettings {
     pub(super) threads: usize,
     pub(super) run: u32,
     pub(super) keep_alive_s: u16,
@@ -113,12 +114,12 @@ pub(super) struct Setting {
     pub(super) progress: Progress,
 }
 
-/// Starts the threads; each runs `work`, with a runtime and clients of its own. To be called in a runtime.
-pub(super) fn start<P, F, W>(setting: Setting, work: W) -> Result<Crew<P>, Failure>
+/// Starts the worker threads. Each runs `work` on its own runtime. Must be called inside a runtime.
+pub(super) fn start<P, F, W>(setting: PoolSettings, work: W) -> Result<WorkerPool<P>, Failure>
 where
     P: Send + 'static,
     F: Future<Output = Result<P, Failure>>,
-    W: Fn(std::rc::Rc<Thread>, Line) -> F + Clone + Send + 'static,
+    W: Fn(std::rc::Rc<Thread>, WorkerLink) -> F + Clone + Send + 'static,
 {
     let clock = Arc::new(Clock::new());
     let (orders, given) = watch::channel(0);
@@ -127,23 +128,23 @@ where
     for index in 0..setting.threads {
         let counted = Arc::new(Counters::new());
         counters.push(Arc::clone(&counted));
-        let line = Line { orders: given.clone(), reports: reporter.clone() };
+        let link = WorkerLink { orders: given.clone(), reports: reporter.clone() };
         let (clock, work) = (Arc::clone(&clock), work.clone());
-        let Setting { threads: all, run, keep_alive_s, packet_bytes_max, .. } = setting;
+        let PoolSettings { threads: all, run, keep_alive_s, packet_bytes_max, .. } = setting;
         let body = move || {
-            counted.belong_to_this_thread();
+            counted.bind_to_current_thread();
             let runtime =
                 runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::local("start a runtime"))?;
             let thread = std::rc::Rc::new(Thread::new(index, all, run, keep_alive_s, packet_bytes_max, clock, counted));
             let outcome = LocalSet::new().block_on(&runtime, async {
-                let beat = async { thread.beat().await };
+                let tick = async { thread.tick().await };
                 tokio::select! {
-                    outcome = work(std::rc::Rc::clone(&thread), line.clone()) => outcome,
-                    () = beat => Err(Failure::Protocol("the beat ended".into())),
+                    outcome = work(std::rc::Rc::clone(&thread), link.clone()) => outcome,
+                    () = tick => Err(Failure::Protocol("the keep-alive timer stopped".into())),
                 }
             });
             if let Err(failure) = &outcome {
-                line.failed(failure.clone());
+                link.failed(failure.clone());
             }
             outcome
         };
@@ -152,7 +153,7 @@ where
     }
     let mut ticks = tokio::time::interval_at((Instant::now() + setting.slice).into(), setting.slice);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    Ok(Crew {
+    Ok(WorkerPool {
         clock,
         counters,
         failures: Vec::new(),
@@ -166,7 +167,7 @@ where
         orders,
         reports,
         interrupt: signal(SignalKind::interrupt()).ok(),
-        hurry: false,
+        aborted: false,
         progress: setting.progress,
         slice: setting.slice,
         last: (0, Totals::default()),
@@ -174,7 +175,7 @@ where
     })
 }
 
-impl<P> Crew<P> {
+impl<P> WorkerPool<P> {
     pub(super) fn totals(&self) -> Totals {
         Totals::of(self.counters.iter().map(|counters| &**counters))
     }
@@ -187,7 +188,7 @@ impl<P> Crew<P> {
         });
     }
 
-    pub(super) fn say(&mut self, doing: &'static str) {
+    pub(super) fn show_phase(&mut self, doing: &'static str) {
         self.progress.doing(doing);
     }
 
@@ -205,23 +206,23 @@ impl<P> Crew<P> {
         Ok(())
     }
 
-    /// Lets the load go on for so long.
+    /// Lets the load run for `time`.
     pub(super) async fn run_for(&mut self, time: Duration) -> Result<(), Halt> {
         let until = Instant::now() + time;
         while self.wait(until).await?.is_some() {}
         Ok(())
     }
 
-    /// The same, or until the condition holds.
+    /// Lets the load run for `time`, or until the condition holds.
     pub(super) async fn run_until(&mut self, time: Duration, mut holds: impl FnMut(&Totals) -> bool) -> Result<(), Halt> {
         let until = Instant::now() + time;
         while Instant::now() < until && !holds(&self.totals()) {
-            self.wait(until.min(Instant::now() + LOOK)).await?;
+            self.wait(until.min(Instant::now() + POLL_INTERVAL)).await?;
         }
         Ok(())
     }
 
-    /// Waits until the condition holds; `TooLong` once nothing has moved for `quiet`.
+    /// Waits until the condition holds. Fails with `TooLong` if no counter changes for `quiet`.
     pub(super) async fn until(&mut self, quiet: Duration, mut holds: impl FnMut(&Totals) -> bool) -> Result<(), Halt> {
         let mut before = self.totals();
         let mut moved = Instant::now();
@@ -237,7 +238,7 @@ impl<P> Crew<P> {
             if moved.elapsed() > quiet {
                 return Err(Halt::TooLong);
             }
-            self.wait(Instant::now() + LOOK).await?;
+            self.wait(Instant::now() + POLL_INTERVAL).await?;
         }
     }
 
@@ -255,13 +256,13 @@ impl<P> Crew<P> {
         }
     }
 
-    /// Has the threads part with their clients, and gives what they report.
+    /// Tells the workers to disconnect their clients, and returns their results.
     pub(super) async fn finish(&mut self, within: Duration) -> Vec<P> {
         self.end();
         self.order(FINISH);
         let until = Instant::now() + within + FINISH_WITHIN;
-        while self.threads.iter().any(|thread| !thread.is_finished()) && Instant::now() < until && !self.hurry {
-            if self.wait(Instant::now() + LOOK).await.is_err() && self.hurry {
+        while self.threads.iter().any(|thread| !thread.is_finished()) && Instant::now() < until && !self.aborted {
+            if self.wait(Instant::now() + POLL_INTERVAL).await.is_err() && self.aborted {
                 break;
             }
         }
@@ -270,41 +271,41 @@ impl<P> Crew<P> {
         let mut parts = Vec::new();
         for thread in std::mem::take(&mut self.threads) {
             if !thread.is_finished() {
-                self.failures.push(Failure::Timeout { what: "end of a load thread", ms: (within + FINISH_WITHIN).as_millis() });
+                self.failures.push(Failure::Timeout { what: "worker thread exit", ms: (within + FINISH_WITHIN).as_millis() });
                 continue;
             }
             match thread.join() {
                 Ok(Ok(part)) => parts.push(part),
-                // Reported already, unless nobody listened.
+                // Normally the report channel has already delivered this failure.
                 Ok(Err(failure)) if self.failures.is_empty() => self.failures.push(failure),
                 Ok(Err(_)) => {}
-                Err(_) => self.failures.push(Failure::Protocol("a load thread panicked".into())),
+                Err(_) => self.failures.push(Failure::Protocol("a worker thread panicked".into())),
             }
         }
         parts
     }
 
-    /// A reading now, for [`Crew::note_interval`].
+    /// Takes a snapshot for [`WorkerPool::note_interval`].
     pub(super) fn reading(&self) -> Reading {
         self.read(self.clock.now_ns())
     }
 
-    /// Counts the time since this reading where it is asked whether the tool was busy.
+    /// Includes the time since `since` in the check of the workers' CPU use.
     pub(super) fn note_interval(&mut self, since: Reading) {
         let now = self.reading();
         self.intervals.push((since, now));
     }
 
-    /// The largest part of an interval that one thread was busy; `None` where that is not known.
+    /// The highest CPU utilisation of any worker in any measured interval, if known.
     pub(super) fn busiest(&self) -> Option<f64> {
         let measured = self.begin.as_ref().zip(self.end.as_ref());
         let noted = self.intervals.iter().map(|(begin, end)| (begin, end));
         measured.into_iter().chain(noted).filter_map(|(begin, end)| busiest(begin, end)).reduce(f64::max)
     }
-    /// One report, or `None` at that time.
+    /// Returns the next report, or `None` at `until`.
     async fn wait(&mut self, until: Instant) -> Result<Option<Report>, Halt> {
         loop {
-            if self.hurry {
+            if self.aborted {
                 return Err(Halt::Interrupted);
             }
             let interrupted = async {
@@ -316,8 +317,8 @@ impl<P> Crew<P> {
             tokio::select! {
                 biased;
                 () = interrupted => {
-                    // The second time all waits end.
-                    self.hurry = self.interrupted;
+                    // A second Ctrl-C ends all waits.
+                    self.aborted = self.interrupted;
                     self.interrupted = true;
                     return Err(Halt::Interrupted);
                 }
@@ -334,7 +335,7 @@ impl<P> Crew<P> {
         }
     }
 
-    /// Ends a slice of the series.
+    /// Completes one slice of the time series.
     fn tick(&mut self) {
         let now = self.clock.now_ns();
         let totals = self.totals();
@@ -356,7 +357,7 @@ impl<P> Crew<P> {
             sent: per_second(totals.sent, before.sent, elapsed),
             acknowledged: per_second(totals.acked, before.acked, elapsed),
             received: per_second(totals.received, before.received, elapsed),
-            connected: totals.connected.saturating_sub(totals.lost + totals.parted),
+            connected: totals.connected.saturating_sub(totals.lost + totals.disconnected),
             p50_ms: times.p50,
             p99_ms: times.p99,
             max_ms: times.max,
@@ -376,16 +377,16 @@ impl<P> Crew<P> {
     }
 }
 
-/// Enters a phase of the thread when a step is ordered; to be awaited beside the work.
-pub(super) async fn enter_at(thread: &Thread, line: &mut Line, step: Step, phase: Phase) -> bool {
-    let goes_on = line.wait(step).await;
+/// Waits for `step`, then moves the thread to `phase`. Returns false if the run is ending instead.
+pub(super) async fn enter_at(thread: &Thread, link: &mut WorkerLink, step: Step, phase: Phase) -> bool {
+    let goes_on = link.wait(step).await;
     if goes_on {
         thread.enter(phase);
     }
     goes_on
 }
 
-/// The largest part of the time between two readings that one thread was busy.
+/// The highest CPU utilisation of any worker between two snapshots.
 fn busiest(begin: &Reading, end: &Reading) -> Option<f64> {
     let elapsed = end.at_ns.saturating_sub(begin.at_ns).max(1) as f64;
     let used =

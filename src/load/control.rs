@@ -1,33 +1,33 @@
-//! What others tell a connection's task: that it may send on, that it should ping, that all is over.
+//! Signals to a connection's task: receipts of its messages, keep-alive pings and timeouts.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::task::Waker;
 
 use futures_util::task::AtomicWaker;
 
-/// Seconds after which QoS 0 messages that did not come are written off, so that the window has room again.
+/// After this many seconds without a receipt, missing messages stop counting against the window.
 const WRITE_OFF_S: u32 = 2;
-/// Seconds a PINGRESP may take at least.
+/// Minimum time allowed for a PINGRESP, in seconds.
 const PONG_S_MIN: u32 = 2;
 
 #[derive(Default)]
-pub(super) struct Gate {
+pub(super) struct Control {
     waker: AtomicWaker,
-    /// Of a QoS 0 publisher: what subscribers got of its messages.
+    /// Copies of this publisher's messages that subscribers have received, if it waits for them.
     received: AtomicU64,
     received_before: AtomicU64,
     stuck_s: AtomicU32,
     write_off: AtomicBool,
     wrote: AtomicBool,
-    heard: AtomicBool,
+    was_read: AtomicBool,
     idle_s: AtomicU32,
-    /// Seconds since a ping that is not answered; 0: none is.
+    /// Seconds since an unanswered ping, or 0 if there is none.
     unanswered_s: AtomicU32,
     ping_due: AtomicBool,
     dead: AtomicBool,
 }
 
-impl Gate {
+impl Control {
     pub(super) fn register(&self, waker: &Waker) {
         self.waker.register(waker);
     }
@@ -52,8 +52,8 @@ impl Gate {
         self.wrote.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn note_heard(&self) {
-        self.heard.store(true, Ordering::Relaxed);
+    pub(super) fn note_read(&self) {
+        self.was_read.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn take_ping(&self) -> bool {
@@ -65,16 +65,16 @@ impl Gate {
         self.dead.load(Ordering::Relaxed)
     }
 
-    /// For a connection that takes the place of the old.
-    pub(super) fn revive(&self) {
+    /// Resets the keep-alive state after a reconnect.
+    pub(super) fn reset(&self) {
         self.dead.store(false, Ordering::Relaxed);
         self.ping_due.store(false, Ordering::Relaxed);
         self.unanswered_s.store(0, Ordering::Relaxed);
         self.idle_s.store(0, Ordering::Relaxed);
     }
 
-    /// To be called once a second.
-    pub(super) fn beat(&self, keep_alive_s: u16) {
+    /// Advances the timers. Must be called once per second.
+    pub(super) fn tick(&self, keep_alive_s: u16) {
         let get = |of: &AtomicU32| of.load(Ordering::Relaxed);
         let received = self.received();
         if self.received_before.swap(received, Ordering::Relaxed) == received {
@@ -91,11 +91,11 @@ impl Gate {
             return;
         }
         let half = u32::from(keep_alive_s / 2).max(1);
-        let heard = self.heard.swap(false, Ordering::Relaxed);
+        let was_read = self.was_read.swap(false, Ordering::Relaxed);
         let unanswered = get(&self.unanswered_s);
         if unanswered > 0 {
-            self.unanswered_s.store(if heard { 0 } else { unanswered + 1 }, Ordering::Relaxed);
-            if !heard && unanswered > half.max(PONG_S_MIN) {
+            self.unanswered_s.store(if was_read { 0 } else { unanswered + 1 }, Ordering::Relaxed);
+            if !was_read && unanswered > half.max(PONG_S_MIN) {
                 self.dead.store(true, Ordering::Relaxed);
                 self.wake();
             }
@@ -118,41 +118,41 @@ mod tests {
 
     #[test]
     fn an_idle_connection_pings_at_half_its_keep_alive_and_dies_of_silence() {
-        let gate = Gate::default();
+        let control = Control::default();
         let mut pings = 0;
         for _ in 0..5 {
-            gate.beat(10);
-            pings += u32::from(gate.take_ping());
+            control.tick(10);
+            pings += u32::from(control.take_ping());
         }
         assert_eq!(pings, 1);
-        gate.note_heard();
-        (0..5).for_each(|_| gate.beat(10));
-        assert!(!gate.is_dead());
-        (0..20).for_each(|_| gate.beat(10));
-        assert!(gate.is_dead());
-        gate.revive();
-        assert!(!gate.is_dead());
+        control.note_read();
+        (0..5).for_each(|_| control.tick(10));
+        assert!(!control.is_dead());
+        (0..20).for_each(|_| control.tick(10));
+        assert!(control.is_dead());
+        control.reset();
+        assert!(!control.is_dead());
     }
 
     #[test]
     fn one_that_writes_or_has_no_keep_alive_does_not_ping() {
-        let (busy, never) = (Gate::default(), Gate::default());
+        let (busy, never) = (Control::default(), Control::default());
         for _ in 0..100 {
             busy.note_written();
-            busy.beat(4);
-            never.beat(0);
+            busy.tick(4);
+            never.tick(0);
             assert!(!busy.take_ping() && !never.take_ping() && !busy.is_dead());
         }
     }
 
     #[test]
     fn messages_that_do_not_come_are_written_off() {
-        let gate = Gate::default();
-        gate.add_received();
-        gate.beat(0);
-        gate.beat(0);
-        assert!(!gate.take_write_off());
-        gate.beat(0);
-        assert!(gate.take_write_off() && !gate.take_write_off());
+        let control = Control::default();
+        control.add_received();
+        control.tick(0);
+        control.tick(0);
+        assert!(!control.take_write_off());
+        control.tick(0);
+        assert!(control.take_write_off() && !control.take_write_off());
     }
 }

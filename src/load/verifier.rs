@@ -1,37 +1,38 @@
-//! What of the messages sent has come, and what is wrong with it: lost, doubled, out of order.
+//! Detects lost, duplicated and reordered messages from their sequence numbers.
 
 use std::collections::BTreeSet;
 
-/// Gaps a stream remembers at most; what is in the oldest beyond that counts as lost, and if it still comes, as doubled.
+/// Maximum gaps remembered per stream. Beyond that, the messages of the oldest gap count as lost,
+/// and as duplicates if they still arrive.
 const GAPS_MAX: usize = 65_536;
-/// Where order does not count (a bit for each message): a number that is so far ahead of all others is none of ours.
+/// Sequence numbers this far beyond the bitmap are ignored, which bounds its growth.
 const AHEAD_MAX: u64 = 1 << 24;
 
-/// What came of one stream of messages at one subscriber, in order: gaps are remembered until they are filled.
+/// Verifies one ordered stream at one subscriber. It remembers gaps until they are filled.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Track {
-    /// The number the next message has if none is lost.
+pub(super) struct OrderedVerifier {
+    /// The next expected sequence number.
     next: u64,
-    /// Missing numbers as ranges (first, behind the last), ascending.
+    /// Missing sequence numbers, as ascending half-open ranges.
     gaps: Vec<(u64, u64)>,
     given_up: u64,
-    pub(super) doubled: u64,
+    pub(super) duplicates: u64,
     pub(super) out_of_order: u64,
 }
 
-impl Track {
-    /// Returns whether the message is one that had not come before.
+impl OrderedVerifier {
+    /// Records a message. Returns false for a duplicate.
     #[inline]
     pub(super) fn take(&mut self, sequence: u64) -> bool {
         if sequence == self.next {
             self.next += 1;
             return true;
         }
-        self.take_astray(sequence)
+        self.take_unexpected(sequence)
     }
 
     #[cold]
-    fn take_astray(&mut self, sequence: u64) -> bool {
+    fn take_unexpected(&mut self, sequence: u64) -> bool {
         if sequence > self.next {
             if self.gaps.len() == GAPS_MAX {
                 let (from, to) = self.gaps.remove(0);
@@ -44,7 +45,7 @@ impl Track {
         let found = self.gaps.partition_point(|(_, to)| *to <= sequence);
         match self.gaps.get(found).copied().filter(|(from, _)| *from <= sequence) {
             None => {
-                self.doubled += 1;
+                self.duplicates += 1;
                 false
             }
             Some((from, to)) => {
@@ -56,7 +57,7 @@ impl Track {
         }
     }
 
-    /// How many of the first `sent` did not come, those in `uncertain` (not acknowledged) left aside.
+    /// Counts the missing messages among the first `sent`, except those in `uncertain`.
     pub(super) fn lost(&self, sent: u64, uncertain: &BTreeSet<u64>) -> u64 {
         let behind = (self.next < sent).then_some((self.next, sent));
         let missing = self.gaps.iter().copied().chain(behind);
@@ -65,15 +66,15 @@ impl Track {
     }
 }
 
-/// What came of one stream, whoever got it and in whatever order.
+/// Verifies one stream regardless of order or receiver, with one bit per message.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Arrivals {
+pub(super) struct UnorderedVerifier {
     words: Vec<u64>,
-    pub(super) doubled: u64,
+    pub(super) duplicates: u64,
 }
 
-impl Arrivals {
-    /// Returns whether the message is one that had not come before.
+impl UnorderedVerifier {
+    /// Records a message. Returns false for a duplicate or an implausible sequence number.
     pub(super) fn take(&mut self, sequence: u64) -> bool {
         if sequence > self.words.len() as u64 * 64 + AHEAD_MAX {
             return false;
@@ -85,18 +86,18 @@ impl Arrivals {
         let (bit, Some(word)) = (1 << (sequence % 64), self.words.get_mut(word)) else { return false };
         let is_new = *word & bit == 0;
         *word |= bit;
-        self.doubled += u64::from(!is_new);
+        self.duplicates += u64::from(!is_new);
         is_new
     }
 
-    /// Adds what others of the group got.
+    /// Adds the messages that other members of a shared subscription received.
     pub(super) fn merge(&mut self, other: &Self) {
         if self.words.len() < other.words.len() {
             self.words.resize(other.words.len(), 0);
         }
-        self.doubled += other.doubled;
+        self.duplicates += other.duplicates;
         for (ours, theirs) in self.words.iter_mut().zip(&other.words) {
-            self.doubled += u64::from((*ours & theirs).count_ones());
+            self.duplicates += u64::from((*ours & theirs).count_ones());
             *ours |= theirs;
         }
     }
@@ -110,11 +111,11 @@ impl Arrivals {
     }
 }
 
-/// What a publisher says of one stream when all is over.
+/// A publisher's record of one stream at the end of a run.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Sent {
     pub(super) count: u64,
-    /// Not acknowledged, or refused: nobody promised anything.
+    /// Messages that were refused or never acknowledged, which the server need not deliver.
     pub(super) uncertain: BTreeSet<u64>,
 }
 
@@ -122,11 +123,12 @@ pub(super) struct Sent {
 mod tests {
     use super::*;
 
-    /// Loss, doubles, out of order of what came of ten, of which number 9 was not acknowledged.
-    fn judged(came: &[u64]) -> (u64, u64, u64) {
-        let mut track = Track::default();
-        came.iter().for_each(|sequence| _ = track.take(*sequence));
-        (track.lost(10, &BTreeSet::from([9])), track.doubled, track.out_of_order)
+    /// Returns (lost, duplicated, out of order) for ten messages, of which number 9 is
+    /// unacknowledged.
+    fn verified(came: &[u64]) -> (u64, u64, u64) {
+        let mut verifier = OrderedVerifier::default();
+        came.iter().for_each(|sequence| _ = verifier.take(*sequence));
+        (verifier.lost(10, &BTreeSet::from([9])), verifier.duplicates, verifier.out_of_order)
     }
 
     #[test]
@@ -142,29 +144,29 @@ mod tests {
             (&[4, 1, 1, 0, 5, 9], (5, 1, 2)),
         ];
         for (came, expected) in table {
-            assert_eq!(judged(came), expected, "{came:?}");
+            assert_eq!(verified(came), expected, "{came:?}");
         }
     }
 
     #[test]
     fn gaps_that_are_too_many_to_remember_stay_lost() {
-        let mut track = Track::default();
+        let mut verifier = OrderedVerifier::default();
         let numbers = 2 * (GAPS_MAX as u64 + 10);
-        (0..numbers).filter(|n| n % 2 == 1).for_each(|n| assert!(track.take(n)));
-        assert_eq!(track.gaps.len(), GAPS_MAX);
-        assert_eq!(track.lost(numbers, &BTreeSet::new()), numbers / 2);
-        assert!(!track.take(0) && track.take(numbers - 2));
-        assert_eq!(track.lost(numbers, &BTreeSet::new()), numbers / 2 - 1);
+        (0..numbers).filter(|n| n % 2 == 1).for_each(|n| assert!(verifier.take(n)));
+        assert_eq!(verifier.gaps.len(), GAPS_MAX);
+        assert_eq!(verifier.lost(numbers, &BTreeSet::new()), numbers / 2);
+        assert!(!verifier.take(0) && verifier.take(numbers - 2));
+        assert_eq!(verifier.lost(numbers, &BTreeSet::new()), numbers / 2 - 1);
     }
 
     #[test]
     fn a_group_loses_and_doubles_as_a_whole() {
-        let (mut one, mut other) = (Arrivals::default(), Arrivals::default());
+        let (mut one, mut other) = (UnorderedVerifier::default(), UnorderedVerifier::default());
         [0, 2, 4, 200].iter().for_each(|n| assert!(one.take(*n)));
         [1, 3, 4].iter().for_each(|n| assert!(other.take(*n)));
         assert!(!one.take(2));
         one.merge(&other);
-        assert_eq!(one.doubled, 2);
+        assert_eq!(one.duplicates, 2);
         assert_eq!(one.lost(7, &BTreeSet::from([6])), 1);
         assert_eq!(one.lost(201, &BTreeSet::new()), 195);
         assert!(!one.take(u64::MAX));
