@@ -26,47 +26,44 @@ impl Socket {
             Self::Tls(stream) => stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed),
         }
     }
+}
 
-    pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        let mut read = ReadBuf::new(buffer);
-        ready!(match self {
-            Self::Plain(stream) => Pin::new(stream).poll_read(cx, &mut read),
-            Self::Tls(stream) => Pin::new(stream).poll_read(cx, &mut read),
-        })?;
-        Poll::Ready(Ok(read.filled().len()))
+impl AsyncRead for Socket {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+        }
     }
+}
 
-    pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let count = ready!(match self {
+impl AsyncWrite for Socket {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let count = ready!(match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
             Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
         })?;
         Poll::Ready(if count == 0 && !bytes.is_empty() { Err(io::ErrorKind::WriteZero.into()) } else { Ok(count) })
     }
 
-    pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self {
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
             Self::Plain(_) => Poll::Ready(Ok(())),
             Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
 
-    pub(super) async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        poll_fn(|cx| self.poll_read(cx, buffer)).await
-    }
-
-    pub(super) async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        while !bytes.is_empty() {
-            let count = poll_fn(|cx| self.poll_write(cx, bytes)).await?;
-            bytes = bytes.get(count..).unwrap_or_default();
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
         }
-        poll_fn(|cx| self.poll_flush(cx)).await
     }
 }
 
 pub enum Stream {
     Direct(Socket),
-    WebSocket(Box<WebSocket>),
+    WebSocket(Box<WebSocket<Socket>>),
 }
 
 impl Stream {
@@ -79,7 +76,10 @@ impl Stream {
 
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         match self {
-            Self::Direct(socket) => socket.poll_read(cx, buffer),
+            Self::Direct(socket) => {
+                let mut read = ReadBuf::new(buffer);
+                Pin::new(socket).poll_read(cx, &mut read).map_ok(|()| read.filled().len())
+            }
             Self::WebSocket(socket) => socket.poll_read(cx, buffer),
         }
     }
@@ -87,14 +87,14 @@ impl Stream {
     /// Accepts some of the bytes. They are sent once `poll_flush` is ready.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self {
-            Self::Direct(socket) => socket.poll_write(cx, bytes),
+            Self::Direct(socket) => Pin::new(socket).poll_write(cx, bytes),
             Self::WebSocket(socket) => socket.poll_write(cx, bytes),
         }
     }
 
     pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
-            Self::Direct(socket) => socket.poll_flush(cx),
+            Self::Direct(socket) => Pin::new(socket).poll_flush(cx),
             Self::WebSocket(socket) => socket.poll_flush(cx),
         }
     }
