@@ -1,4 +1,4 @@
-//! `troupemq-sim`: simulates seeds until one fails, or the time is over.
+//! `troupemq-sim`: simulates seeds until one fails or the limit is reached.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -10,38 +10,38 @@ use troupemq::sim::{self, Coverage, Options, Report};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Simulates clusters of the broker under faults; a seed gives the same run every time.
+/// Simulate a cluster under faults. A seed always produces the same run.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Seeds to simulate, FIRST..END.
+    /// Seeds to simulate, as FIRST..END (END is excluded).
     #[arg(long, default_value = "1..11")]
     seeds: String,
-    /// Nodes of a cluster.
+    /// Number of nodes.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// Simulated hours after which no further seed is begun.
+    /// Start no further seed after this many simulated hours.
     #[arg(long)]
     hours: Option<f64>,
-    /// For so many simulated seconds of each seed things go wrong.
+    /// Simulated seconds of fault injection per seed.
     #[arg(long, default_value_t = 120)]
     chaos_s: u64,
-    /// Plants a fault that must be found.
+    /// Enable a deliberate bug, to check that the simulator detects it.
     #[arg(long, value_parser = plant)]
     plant: Option<Plant>,
-    /// Simulates this seed alone and prints all events.
+    /// Simulate only this seed and print all its events.
     #[arg(long)]
     replay: Option<u64>,
-    /// Goes on after a failure.
+    /// Continue after a failure.
     #[arg(long)]
     keep_going: bool,
-    /// Events printed with a failure.
+    /// Number of events to print with a failure.
     #[arg(long, default_value_t = 40)]
     lines: usize,
 }
 
 fn plant(name: &str) -> Result<Plant, String> {
     let known = || Plant::ALL.map(|plant| format!("{plant:?}")).join(", ");
-    Plant::ALL.into_iter().find(|plant| format!("{plant:?}") == name).ok_or_else(|| format!("there are: {}", known()))
+    Plant::ALL.into_iter().find(|plant| format!("{plant:?}") == name).ok_or_else(|| format!("expected one of: {}", known()))
 }
 
 fn seeds(text: &str) -> Option<std::ops::Range<u64>> {

@@ -1,4 +1,4 @@
-//! Bytes for `config.xml`.
+//! Fuzzes the parser of `config.xml`.
 
 use crate::config::{Diagnostic, Level, from_bytes, render};
 
@@ -7,7 +7,7 @@ const FILE: &str = "c.xml";
 pub fn config(data: &[u8]) {
     let lines = u32::try_from(data.iter().filter(|byte| **byte == b'\n').count()).unwrap_or(u32::MAX).saturating_add(1);
     let outcome = from_bytes(data, FILE, &env);
-    assert_eq!(outcome, from_bytes(data, FILE, &env), "one file, one answer");
+    assert_eq!(outcome, from_bytes(data, FILE, &env), "parsing is not deterministic");
     let warnings = match &outcome {
         Ok(loaded) => {
             let text = render(&loaded.settings);
@@ -26,7 +26,7 @@ pub fn config(data: &[u8]) {
     assert!(warnings.iter().all(|warning| warning.level != Level::Error));
 }
 
-/// The environment of the process: plain values, markup, and what must not be expanded again.
+/// A fake environment with plain values, markup, and a value that must not be expanded again.
 fn env(name: &str) -> Option<String> {
     let value = match name {
         "PORT" => "1884",
@@ -47,7 +47,7 @@ fn in_order_and_in_the_file(found: &[Diagnostic], lines: u32) {
     for one in found {
         assert!(one.line <= lines, "{one} of {lines} lines");
         assert!(!one.message.is_empty() && one.file == FILE);
-        // What a value of the environment or of the file brings cannot end the line of a message, or steer a terminal.
+        // Text from the environment or the file must not inject line breaks or terminal escapes.
         assert!(!one.to_string().contains(|c: char| c.is_control()), "{one:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! A stream of bytes through the decoder of one version.
+//! Fuzzes the decoder of each MQTT version with a byte stream.
 
 use bytes::{Bytes, BytesMut};
 
@@ -6,11 +6,12 @@ use crate::mqtt::codec::{DecodeError, Frame, MAX_PACKET_SIZE, connect_version, d
 use crate::mqtt::packet::{Packet, SubscriptionRequest};
 use crate::mqtt::{ProtocolVersion, UserProperties};
 
-/// Heap that a decoded packet may own, bytes: what it borrows from its input is not counted. The costliest byte on the wire is that of an
-/// empty string in an UNSUBSCRIBE, two for a slot of 32, in a vector that may be half empty.
+/// Bound on the heap that a decoded packet owns, excluding slices of its input. The worst case is
+/// an empty string in an UNSUBSCRIBE: two bytes on the wire for a 32-byte slot, in a vector that
+/// may be half empty.
 const OWNED_FIXED_BYTES: usize = 1024;
 const OWNED_PER_BYTE: usize = 32;
-/// A limit that inputs reach.
+/// A size limit low enough for fuzz inputs to exceed.
 const SMALL_PACKET_BYTES: usize = 64;
 
 pub fn decode_v3_1(data: &[u8]) {
@@ -27,42 +28,43 @@ pub fn decode_v5(data: &[u8]) {
 
 fn decode_stream(data: &[u8], version: ProtocolVersion) {
     let stream = Bytes::copy_from_slice(data);
-    // As a connection that has yet to say its version, and as one that has.
-    for spoken in [None, Some(version)] {
+    // Both before and after the connection's version is known.
+    for negotiated in [None, Some(version)] {
         for limit in [SMALL_PACKET_BYTES, MAX_PACKET_SIZE] {
-            let whole = read(&stream, spoken, limit, &[]);
+            let whole = read(&stream, negotiated, limit, &[]);
             for (packet, version) in &whole.packets {
                 survives_a_round_trip(packet, *version);
             }
             for at in split_places(data.len()) {
-                assert_eq!(read(&stream, spoken, limit, &[at]), whole, "split at {at}");
+                assert_eq!(read(&stream, negotiated, limit, &[at]), whole, "split at {at}");
             }
         }
     }
-    // With a fixed header that is right for the length whatever the bytes say, so that bodies are reached more often.
+    // Also decode with a fixed header that matches the input's length, to reach packet bodies more
+    // often.
     if let Some(&first_byte) = data.first() {
         let frame = Frame { first_byte, header_len: 1, remaining_len: data.len() - 1 };
-        for spoken in [None, Some(version)] {
-            if let Ok(packet) = decode(frame, stream.clone(), spoken) {
+        for negotiated in [None, Some(version)] {
+            if let Ok(packet) = decode(frame, stream.clone(), negotiated) {
                 assert!(owned_bytes(&packet) <= OWNED_FIXED_BYTES + OWNED_PER_BYTE * data.len());
-                survives_a_round_trip(&packet, spoken.unwrap_or(version));
+                survives_a_round_trip(&packet, negotiated.unwrap_or(version));
             }
         }
     }
 }
 
-/// What a connection makes of a stream.
+/// The result of decoding a stream.
 #[derive(Debug, PartialEq)]
 struct Reading {
     packets: Vec<(Packet, ProtocolVersion)>,
     error: Option<DecodeError>,
-    /// What a broken CONNECT is answered in.
+    /// The version in which a malformed CONNECT is refused.
     refused_in: Option<ProtocolVersion>,
     /// Bytes of an incomplete packet.
     left: usize,
 }
 
-/// Reads the stream as it comes in pieces that end at `ends`.
+/// Decodes the stream in chunks that end at `ends`.
 fn read(stream: &Bytes, mut version: Option<ProtocolVersion>, limit: usize, ends: &[usize]) -> Reading {
     let mut reading = Reading { packets: Vec::new(), error: None, refused_in: None, left: 0 };
     let mut buffer = BytesMut::new();
@@ -75,7 +77,7 @@ fn read(stream: &Bytes, mut version: Option<ProtocolVersion>, limit: usize, ends
                 Ok(Some(framed)) => framed,
                 Ok(None) => break,
                 Err(error) => {
-                    // The size is known, and refused, before a byte of the body is there.
+                    // The fixed header alone is enough for this error.
                     assert_eq!(frame(&buffer[..buffer.len().min(5)], limit), Err(error.clone()));
                     reading.error = Some(error);
                     return reading;
@@ -93,7 +95,7 @@ fn read(stream: &Bytes, mut version: Option<ProtocolVersion>, limit: usize, ends
                         assert_eq!(connect_version(&bytes), Some(connect.protocol));
                         version = Some(connect.protocol);
                     }
-                    // What decodes without a version is a CONNECT.
+                    // Only a CONNECT decodes without a version.
                     reading.packets.push((packet, version.unwrap_or(ProtocolVersion::V5)));
                 }
                 Err(error) => {
@@ -108,12 +110,12 @@ fn read(stream: &Bytes, mut version: Option<ProtocolVersion>, limit: usize, ends
     reading
 }
 
-/// Every place of a short stream, some of a long one.
+/// Every split position of a short stream, and a sample of those of a long one.
 fn split_places(len: usize) -> impl Iterator<Item = usize> {
     (1..len).step_by(len / 48 + 1)
 }
 
-/// What was decoded encodes to what decodes to the same again, in the length that was foretold, and to nothing that a version cannot read.
+/// Checks that a decoded packet re-encodes to its predicted length and decodes to the same packet.
 fn survives_a_round_trip(packet: &Packet, version: ProtocolVersion) {
     let again = encoded(packet, version);
     assert_eq!(again.len(), encoded_len(packet, version));
@@ -121,7 +123,8 @@ fn survives_a_round_trip(packet: &Packet, version: ProtocolVersion) {
     if !version.is_v5() {
         return;
     }
-    // The broker keeps one set of types, so what an MQTT 5 client sent is written for others too.
+    // A packet from an MQTT 5 client may also be encoded for older clients, which must be able to
+    // decode it.
     for older in [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1] {
         let bytes = encoded(packet, older);
         assert_eq!(bytes.len(), encoded_len(packet, older));
@@ -146,7 +149,7 @@ fn decoded(bytes: &Bytes, version: ProtocolVersion) -> Result<Packet, DecodeErro
     }
 }
 
-/// Bytes of the heap that the packet holds besides slices of its input and the fixed size of its own box.
+/// Heap bytes that the packet owns, excluding slices of its input and its own box.
 fn owned_bytes(packet: &Packet) -> usize {
     let pairs = |properties: &UserProperties| properties.capacity() * size_of::<(String, String)>().max(64);
     match packet {

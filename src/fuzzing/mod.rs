@@ -1,9 +1,10 @@
-//! What the fuzz targets do. `fuzz/` hands each function what cargo-fuzz makes up; `replay_test` hands it the corpus and the inputs of
-//! former findings, with the compiler and in the test run that everybody has.
+//! The fuzz targets. `fuzz/` calls them with inputs from cargo-fuzz. `replay_test` calls them with
+//! the stored corpus and regressions, as part of the ordinary tests on stable Rust.
 //!
-//! A finding is mended, and its input kept as `fuzz/regressions/<target>/<what it showed>`.
+//! After fixing a finding, store its input as `fuzz/regressions/<target>/<description>`.
 //!
-//! A target panics where the broker breaks a promise. One whose subject is private to a room stands in that room, as `fuzz`.
+//! A target panics if the broker violates an invariant. A target for private code lives next to
+//! that code, in a module named `fuzz`.
 
 mod config;
 mod decode;

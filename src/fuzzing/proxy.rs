@@ -1,4 +1,4 @@
-//! The beginning of a connection that a proxy is believed on.
+//! Fuzzes the PROXY protocol header at the start of a connection.
 
 use std::io;
 use std::pin::Pin;
@@ -28,7 +28,7 @@ pub fn proxy(data: &[u8]) {
     is_within_bounds(&stream, &outcome, consumed);
     let longer = [&stream[..consumed], b"\r\n\x10\x0C\0\x04MQTT"].concat();
     for chunks in [1, chunks] {
-        // In whatever pieces the bytes come, and whatever is behind a header.
+        // The result must not depend on the chunk sizes or on the bytes after a header.
         let again = begin(&stream, chunks);
         is_within_bounds(&stream, &again.0, again.1);
         match &outcome {
@@ -37,7 +37,7 @@ pub fn proxy(data: &[u8]) {
                 assert_eq!(begin(&stream[..consumed], chunks), again);
                 assert_eq!(begin(&longer, chunks), again);
             }
-            // As many bytes as came at once are looked at.
+            // The number of bytes consumed depends on the chunk sizes.
             Outcome::Absent(_) => assert!(matches!(again.0, Outcome::Absent(_))),
             Outcome::Refused => assert_eq!(again.0, Outcome::Refused),
             Outcome::Cut => assert_eq!(again, (Outcome::Cut, stream.len())),
@@ -45,7 +45,7 @@ pub fn proxy(data: &[u8]) {
     }
 }
 
-/// A header of version 2 that is as long as it says, and what follows it.
+/// Builds a version 2 header with a correct length field, followed by arbitrary bytes.
 fn with_length(draw: &mut Draw<'_>) -> Vec<u8> {
     let (command, family) = (draw.byte(), draw.byte());
     let body = draw.bytes();
@@ -58,11 +58,12 @@ enum Outcome {
     Header(Header),
     Absent(Bytes),
     Refused,
-    /// The stream ended inside what may become a header.
+    /// The stream ended inside a possible header.
     Cut,
 }
 
-/// Reads a beginning; also says how many bytes were taken from the stream. `chunks` decides how they come: 0 = all that is asked for.
+/// Reads the start of a stream, and returns the outcome and the bytes consumed. `chunks` determines
+/// the read sizes; 0 means unlimited.
 fn begin(stream: &[u8], chunks: u32) -> (Outcome, usize) {
     let mut source = Source { stream, taken: 0, chunks };
     let outcome = match proxy::read(&mut source).now_or_never() {
@@ -86,7 +87,7 @@ fn is_within_bounds(stream: &[u8], outcome: &Outcome, consumed: usize) {
         }
         Outcome::Header(header) => {
             assert!(taken.starts_with(b"PROXY ") && taken.ends_with(b"\r\n") && consumed <= V1_LEN_MAX);
-            // A line ends with the first line end.
+            // The header ends at the first newline.
             assert_eq!(taken.iter().filter(|byte| **byte == b'\n').count(), 1);
             assert!(!header.local && header.tls.is_none());
             if let (Some(source), Some(destination)) = (header.source, header.destination) {
@@ -97,13 +98,13 @@ fn is_within_bounds(stream: &[u8], outcome: &Outcome, consumed: usize) {
                 assert_eq!(words[5].parse(), Ok(destination.port()));
             }
         }
-        // Nothing that was read is lost.
+        // All bytes that were read are handed back.
         Outcome::Absent(bytes) => assert!(bytes == taken && consumed <= SIGNATURE.len()),
         Outcome::Refused | Outcome::Cut => assert!(consumed <= 16 + V2_BODY_LEN_MAX),
     }
 }
 
-/// A socket that gives bytes in pieces and then ends.
+/// A socket that yields its bytes in chunks and then ends.
 struct Source<'a> {
     stream: &'a [u8],
     taken: usize,
@@ -120,7 +121,7 @@ impl AsyncRead for Source<'_> {
         let count = piece.min(rest.len()).min(buffer.remaining());
         buffer.put_slice(&rest[..count]);
         self.taken += count;
-        // Another size next time; a stream in single bytes stays one.
+        // Vary the next chunk's size, except in single-byte mode.
         if self.chunks > 1 {
             self.chunks = self.chunks.rotate_right(3);
         }

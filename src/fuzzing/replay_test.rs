@@ -1,10 +1,10 @@
-//! Every input of `fuzz/corpus` (what reaches the code) and of `fuzz/regressions` (what broke it once), again.
+//! Replays every input in `fuzz/corpus` (for coverage) and `fuzz/regressions` (past failures).
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-/// Hands a target all inputs that are kept for it.
+/// Runs a target on all its stored inputs.
 fn replay(name: &str, target: fn(&[u8])) {
     let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz");
     let corpus = inputs(&fuzz.join("corpus").join(name));
@@ -17,7 +17,7 @@ fn replay(name: &str, target: fn(&[u8])) {
     }
 }
 
-/// The files of a folder; none where there is no folder.
+/// Lists the files of a folder, or none if it does not exist.
 fn inputs(folder: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
     let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -25,7 +25,7 @@ fn inputs(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Names the input that a target panics at.
+/// Prints the input's path if the target panics.
 struct Named<'a>(&'a Path);
 
 impl Drop for Named<'_> {
@@ -51,7 +51,7 @@ macro_rules! replayed {
 
 replayed! { decode_v3_1 decode_v3_1_1 decode_v5 session topic_match config websocket proxy replica peer_frame stored_record }
 
-/// A target that cargo-fuzz knows and that is not replayed would rot, and so would inputs of a target that is gone.
+/// Every cargo-fuzz target must be replayed, and every input folder must have a target.
 #[test]
 fn all_targets_and_all_inputs_are_replayed() {
     let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz");

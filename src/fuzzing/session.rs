@@ -1,4 +1,5 @@
-//! A session machine whose client, shard, queue and clock do whatever they like. `observer` knows what it promises all the same.
+//! Fuzzes the session machine with arbitrary input from its client, shard, queue and clock.
+//! `observer` checks the invariants.
 
 mod input;
 mod login;
@@ -18,12 +19,12 @@ use crate::mqtt::{Delivery, QoS, ReasonCode, Source};
 use crate::session::{
     AliasMemory, Effect, KeepAlivePolicy, Machine, Now, RefuseConnections, Registered, ServerReference, SessionSettings,
 };
-use observer::{Observer, Question};
+use observer::{Observer, Request};
 
 const STEPS_MAX: usize = 400;
-/// spec/hivemq.md 9.1
+/// Time limit of an authentication, as in HiveMQ.
 const AUTHENTICATION_MS_MAX: u64 = 30_000;
-/// What the outside answers a PUBLISH and a SUBSCRIBE with.
+/// Reason codes with which the caller answers a PUBLISH and a SUBSCRIBE.
 const PUBLISH_CODES: [ReasonCode; 5] = [
     ReasonCode::Success,
     ReasonCode::Success,
@@ -43,49 +44,49 @@ pub fn session(data: &[u8]) {
         }
         run.step(&mut draw);
     }
-    run.comes_to_its_end();
+    run.check_closes();
 }
 
-/// A machine with its surroundings.
+/// A session machine and its simulated environment.
 struct Run {
     machine: Machine,
     now: Now,
     observer: Observer,
-    /// Packets are handed in only while they are wanted, as the machine asks its caller to.
-    obedient: bool,
+    /// Whether the caller respects `wants_input`.
+    respects_backpressure: bool,
     assigned: Cell<u32>,
 }
 
 impl Run {
     fn new(draw: &mut Draw<'_>) -> Self {
-        let (settings, obedient) = (settings_of(draw), draw.flag());
+        let (settings, respects_backpressure) = (settings_of(draw), draw.flag());
         let now = Now { mono_ms: 5_000, wall_ms: 1_700_000_000_000 };
-        let observer = Observer::new(settings.clone(), obedient);
-        Self { machine: Machine::new(Arc::new(settings), now), now, observer, obedient, assigned: Cell::new(0) }
+        let observer = Observer::new(settings.clone(), respects_backpressure);
+        Self { machine: Machine::new(Arc::new(settings), now), now, observer, respects_backpressure, assigned: Cell::new(0) }
     }
 
     fn step(&mut self, draw: &mut Draw<'_>) {
         let choice = draw.byte();
         match choice {
-            232..=247 => return self.judge(&login::verdict(draw, self.now.wall_ms)),
+            232..=247 => return self.apply_verdict(&login::verdict(draw, self.now.wall_ms)),
             248..=252 => {
                 if let Some(packet) = input::auth(draw, &self.observer) {
-                    self.hand_in(packet);
+                    self.feed(packet);
                 }
                 return;
             }
-            253.. => return self.do_not_read(draw),
+            253.. => return self.pause_reads(draw),
             _ => {}
         }
         match choice % 24 {
-            // Whatever packet the decoder makes of bytes.
+            // Arbitrary bytes, through the decoder.
             0..=2 => {
                 let bytes = draw.bytes();
-                self.hand_in(Bytes::copy_from_slice(bytes));
+                self.feed(Bytes::copy_from_slice(bytes));
             }
             3..=12 => {
                 if let Some(packet) = input::packet(draw, self.machine.protocol(), &self.observer) {
-                    self.hand_in(packet);
+                    self.feed(packet);
                 }
             }
             13..=15 => self.answer(draw),
@@ -94,7 +95,7 @@ impl Run {
             19 => self.stored(draw),
             20 => {
                 let seq = draw.pick(&[1, 2, 3, 32_768, 32_769, u64::MAX]);
-                // Asked for once.
+                // A caller resumes each entry only once.
                 if !self.observer.is_in_flight(&Source::Queue { seq }) {
                     self.observer.will_resume(Some(seq));
                     let effects = self.run(|machine, now, out| machine.resume_release(seq, now, out));
@@ -124,7 +125,7 @@ impl Run {
                         1 => DecodeError::PacketTooLarge { size: 1 << 20, max: 1 << 10 },
                         _ => DecodeError::UnsupportedProtocolVersion { name: draw.text(), level: draw.byte() },
                     };
-                    if !self.obedient || self.machine.wants_input() {
+                    if !self.respects_backpressure || self.machine.wants_input() {
                         self.run(|machine, now, out| machine.handle_decode_error(&error, None, now, out));
                     }
                 }
@@ -132,17 +133,18 @@ impl Run {
         }
     }
 
-    /// Does as a connection does with a packet, given its first byte and its body.
-    fn hand_in(&mut self, bytes: Bytes) {
-        if bytes.is_empty() || (self.obedient && !self.machine.wants_input()) {
+    /// Decodes and handles a packet as a connection would. `bytes` is its first byte and its body.
+    fn feed(&mut self, bytes: Bytes) {
+        if bytes.is_empty() || (self.respects_backpressure && !self.machine.wants_input()) {
             return;
         }
         let (frame, bytes) = framed(&bytes);
         match decode(frame, bytes.clone(), self.machine.protocol()) {
-            // Nothing is in flight then. An observer cannot tell for what it counts once its turn has come.
-            Ok(Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_)) if self.observer.is_held_back() => {}
+            // Nothing is in flight yet, and the observer could not tell which message a deferred
+            // acknowledgement applies to.
+            Ok(Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_)) if self.observer.defers_input() => {}
             Ok(packet) => {
-                self.observer.hand_in(&packet, self.machine.is_closed());
+                self.observer.feed(&packet, self.machine.is_closed());
                 let number = self.assigned.get();
                 let assigned_id = || {
                     self.assigned.set(self.assigned.get() + 1);
@@ -151,7 +153,7 @@ impl Run {
                 let mut out = Vec::new();
                 self.machine.handle_packet(packet, &assigned_id, self.now, &mut out);
                 assert!(self.assigned.get() - number <= 1);
-                self.look_at(&out);
+                self.check_effects(&out);
             }
             Err(error) => {
                 let version = connect_version(&bytes);
@@ -165,26 +167,26 @@ impl Run {
         if open == 0 {
             return;
         }
-        let (ticket, question) = self.observer.open.remove(draw.below(open.min(256)));
+        let (ticket, request) = self.observer.open.remove(draw.below(open.min(256)));
         let choice = draw.byte();
         let code = Draw::new(&[choice]).pick(&PUBLISH_CODES);
-        match question {
-            Question::Publish(_) => self.run(|machine, now, out| machine.handle_published(ticket, code, now, out)),
-            Question::Release => self.run(|machine, now, out| machine.handle_released(ticket, now, out)),
-            Question::Subscribe(len) => {
-                // Fewer than asked for, too.
+        match request {
+            Request::Publish(_) => self.run(|machine, now, out| machine.handle_published(ticket, code, now, out)),
+            Request::Release => self.run(|machine, now, out| machine.handle_released(ticket, now, out)),
+            Request::Subscribe(len) => {
+                // Sometimes return too few codes.
                 let code = Draw::new(&[choice]).pick(&SUBSCRIBE_CODES);
                 let codes = vec![code; len - usize::from(draw.byte() == 7)];
                 self.run(|machine, now, out| machine.handle_subscribed(ticket, &codes, now, out))
             }
-            Question::Unsubscribe(len) => {
+            Request::Unsubscribe(len) => {
                 let existed = vec![!code.is_error(); len];
                 self.run(|machine, now, out| machine.handle_unsubscribed(ticket, &existed, now, out))
             }
         };
     }
 
-    /// Answers that nobody asked for change nothing.
+    /// Responses with an unknown ticket must have no effect.
     fn wrong_answers(&mut self, draw: &mut Draw<'_>) {
         let ticket = self.observer.a_ticket_not_open(u64::from(draw.byte()));
         let mut out = Vec::new();
@@ -196,17 +198,17 @@ impl Run {
         assert!(out.is_empty(), "{out:?}");
     }
 
-    /// Hands in a verdict, asked for or not.
-    fn judge(&mut self, verdict: &Verdict) {
-        let asked = self.observer.is_judging();
+    /// Passes in an authentication verdict, whether or not the machine requested one.
+    fn apply_verdict(&mut self, verdict: &Verdict) {
+        let asked = self.observer.awaits_verdict();
         self.observer.see_verdict(verdict);
         let effects = self.run(|machine, now, out| machine.handle_authenticated(verdict.clone(), now, out));
         assert_eq!(effects.is_empty(), !asked);
         self.observer.verdict_was_followed();
     }
 
-    /// The broker turns away from the client for a while, which is given no less time for that.
-    fn do_not_read(&mut self, draw: &mut Draw<'_>) {
+    /// Pauses reading from the client, which must not bring its timeout forward.
+    fn pause_reads(&mut self, draw: &mut Draw<'_>) {
         let before = self.machine.next_timeout();
         let ms = u64::from(draw.byte()) * 200;
         self.advance(ms);
@@ -217,12 +219,12 @@ impl Run {
         }
         let after = self.machine.next_timeout();
         assert!(after.is_some() == before.is_some() && after >= before);
-        self.time_is_up();
+        self.fire_timeout();
     }
 
     fn register(&mut self, draw: &mut Draw<'_>) {
-        if self.observer.is_held_back() && self.observer.is_judging() {
-            self.judge(&login::accepted());
+        if self.observer.defers_input() && self.observer.awaits_verdict() {
+            self.apply_verdict(&login::accepted());
         }
         let verdict = match draw.byte() {
             0..=39 => Err(draw.pick(&[ReasonCode::ServerUnavailable, ReasonCode::NotAuthorized, ReasonCode::QuotaExceeded])),
@@ -237,7 +239,7 @@ impl Run {
 
     fn deliver(&mut self, draw: &mut Draw<'_>) {
         let delivery = input::delivery(draw, self.now.wall_ms);
-        // A caller hands an entry out once.
+        // A caller delivers each entry only once.
         if delivery.source != Source::Local && self.observer.is_in_flight(&delivery.source) {
             return;
         }
@@ -247,10 +249,10 @@ impl Run {
         assert_eq!(taken, !out.is_empty());
         assert!(delivery.qos == QoS::AtMostOnce || quota > 0 || !taken || is_over(&out));
         self.observer.see_delivery(&delivery, &out, self.now.wall_ms);
-        self.look_at(&out);
+        self.check_effects(&out);
     }
 
-    /// A step is stored that was reported, or one that was not.
+    /// Confirms that a PUBREC is stored, or sends a confirmation that the machine did not request.
     fn stored(&mut self, draw: &mut Draw<'_>) {
         let source = match self.observer.storing.len() {
             0 => Source::Queue { seq: u64::from(draw.byte()) },
@@ -266,7 +268,7 @@ impl Run {
             _ => u64::from(draw.u16()),
         };
         self.advance(ms);
-        self.time_is_up();
+        self.fire_timeout();
     }
 
     fn advance(&mut self, ms: u64) {
@@ -274,7 +276,7 @@ impl Run {
         self.now.wall_ms += ms;
     }
 
-    fn time_is_up(&mut self) {
+    fn fire_timeout(&mut self) {
         let is_due = self.machine.next_timeout().is_some_and(|due_ms| due_ms <= self.now.mono_ms);
         let effects = self.run(Machine::handle_timeout);
         assert_eq!(effects.is_empty(), !is_due);
@@ -285,11 +287,11 @@ impl Run {
     fn run(&mut self, act: impl FnOnce(&mut Machine, Now, &mut Vec<Effect>)) -> Vec<Effect> {
         let mut out = Vec::new();
         act(&mut self.machine, self.now, &mut out);
-        self.look_at(&out);
+        self.check_effects(&out);
         out
     }
 
-    fn look_at(&mut self, effects: &[Effect]) {
+    fn check_effects(&mut self, effects: &[Effect]) {
         let (machine, observer) = (&self.machine, &mut self.observer);
         observer.see(machine.protocol(), effects);
         assert_eq!(machine.is_closed(), observer.is_closed());
@@ -297,38 +299,38 @@ impl Run {
             assert!(!machine.wants_input() && machine.next_timeout().is_none() && machine.send_quota() == 0);
         } else {
             assert_eq!(machine.send_quota(), observer.quota_left());
-            // Who logs in is done in time, or out.
+            // Every authentication has a deadline.
             let latest_ms = self.now.mono_ms + AUTHENTICATION_MS_MAX;
             assert!(!observer.is_authenticating() || machine.next_timeout().is_some_and(|due_ms| due_ms <= latest_ms));
         }
     }
 
-    /// A caller that answers everything sees the end.
-    fn comes_to_its_end(&mut self) {
+    /// Checks that the machine closes once the caller has answered all its requests.
+    fn check_closes(&mut self) {
         self.run(Machine::handle_closed);
-        if self.observer.is_judging() {
-            self.judge(&login::accepted());
+        if self.observer.awaits_verdict() {
+            self.apply_verdict(&login::accepted());
         }
         let verdict = Ok(Registered::default());
         if !self.machine.is_closed() {
             self.observer.see_registered(&verdict);
             self.run(|machine, now, out| machine.handle_registered(verdict, now, out));
         }
-        // Each answer may let through what asks again.
+        // Each response may release a deferred packet that makes a new request.
         let mut answers = Draw::new(&[]);
         for _ in 0..10 * STEPS_MAX {
             if self.machine.is_closed() {
                 break;
             }
-            assert!(!self.observer.open.is_empty(), "it waits for nothing");
+            assert!(!self.observer.open.is_empty(), "the machine is open, but has no pending request");
             self.answer(&mut answers);
         }
         assert!(self.machine.is_closed());
-        self.observer.is_content();
+        self.observer.check_end();
     }
 }
 
-/// The bytes with a length that fits.
+/// Inserts the correct Remaining Length after the first byte.
 fn framed(bytes: &[u8]) -> (Frame, Bytes) {
     let (first, body) = bytes.split_at(1);
     let (low, high) = ((body.len() & 0x7F) as u8, (body.len() >> 7) as u8);
@@ -337,17 +339,17 @@ fn framed(bytes: &[u8]) -> (Frame, Bytes) {
     (Frame { first_byte: first[0], header_len, remaining_len: body.len() }, [first, &length, body].concat().into())
 }
 
-/// A delivery that ended without being sent needs no quota.
+/// Whether the delivery expired without being sent, which needs no quota.
 fn is_over(effects: &[Effect]) -> bool {
     matches!(effects, [Effect::Expired { .. }])
 }
 
-/// The defaults, or narrow limits.
+/// Draws either the default settings or tight limits.
 fn settings_of(draw: &mut Draw<'_>) -> SessionSettings {
     static DEFAULTS: LazyLock<SessionSettings> = LazyLock::new(|| {
         embedded_default().map(|loaded| troupemq_server::settings::session(&loaded.settings)).expect("the built-in configuration")
     });
-    // The account of memory is this run's.
+    // Each run has its own alias memory budget.
     let memory = |soft_limit_bytes| AliasMemory::new(soft_limit_bytes, usize::MAX);
     let defaults = SessionSettings { alias_memory: memory(usize::MAX), ..DEFAULTS.clone() };
     let flags = draw.byte();
@@ -401,8 +403,8 @@ fn settings_of(draw: &mut Draw<'_>) -> SessionSettings {
     narrow
 }
 
-/// Identifiers of the lower half belong to the session's queue, by position.
-fn identifier_is_of_its_source(delivery: &Delivery, packet_id: PacketId) -> bool {
+/// Session queue entries get packet identifiers below 32,768, derived from their position.
+fn identifier_matches_source(delivery: &Delivery, packet_id: PacketId) -> bool {
     match delivery.source {
         Source::Queue { seq } => u64::from(packet_id.get()) == queue_packet_id(seq),
         Source::Local | Source::Share { .. } | Source::Member { .. } => packet_id.get() >= 32_768,
@@ -413,7 +415,7 @@ fn queue_packet_id(seq: u64) -> u64 {
     1 + seq.saturating_sub(1) % 32_767
 }
 
-/// Whether a client may be sent the packet at all.
-fn is_of_a_server(packet: &Packet) -> bool {
+/// Whether a server may send this type of packet.
+fn is_server_packet(packet: &Packet) -> bool {
     !matches!(packet, Packet::Connect(_) | Packet::Subscribe(_) | Packet::Unsubscribe(_) | Packet::Pingreq)
 }

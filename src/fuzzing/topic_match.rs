@@ -1,4 +1,4 @@
-//! The routing table and the filter functions against an oracle that is too simple to be wrong.
+//! Fuzzes the routing table and the filter functions against a simple reference implementation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +9,10 @@ use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{GroupId, QoS, SubscriptionFilter, topic_filter, topic_name};
 use crate::routing::{RouteState, Table};
 
-/// Levels that meet often, and those that are odd.
+/// Topic levels that collide often, and edge cases.
 const LEVELS: [&str; 12] = ["a", "b", "", "+", "#", "a", "$x", "$share", "g", "é", "a+", "aa"];
 const CLIENTS: [&str; 4] = ["c0", "c1", "c2", ""];
-/// More would only be slower.
+/// More steps would only slow down the fuzzer.
 const STEPS_MAX: usize = 200;
 
 pub fn topic_match(data: &[u8]) {
@@ -23,18 +23,18 @@ pub fn topic_match(data: &[u8]) {
         world.step(&mut draw);
         steps += 1;
     }
-    world.is_as_the_oracle_has_it();
+    world.check_against_oracle();
     for client in CLIENTS {
         world.table.remove_client(&client.into());
     }
     world.sessions.clear();
-    world.is_as_the_oracle_has_it();
+    world.check_against_oracle();
 }
 
 #[derive(Default)]
 struct World {
     table: Table,
-    /// By client: its shard, and its subscriptions.
+    /// Each client's shard and subscriptions.
     sessions: BTreeMap<ByteString, (u16, BTreeMap<SubscriptionFilter, (SubscriptionOptions, Option<u32>)>)>,
 }
 
@@ -120,14 +120,15 @@ impl World {
             identifiers.sort_unstable();
             let mut expected = clients.remove(&one.route.client).expect("a subscriber, once");
             expected.2.sort_unstable();
-            // One that several subscriptions share is told for each of them (MQTT 5 section 3.3.4).
+            // An identifier that several subscriptions share appears once for each (MQTT 5 section
+            // 3.3.4).
             assert_eq!((one.qos, one.retain_as_published, identifiers), expected, "{topic}");
         }
         assert_eq!(found.groups.len(), groups.len(), "{topic}");
         assert!(found.groups.iter().all(|one| groups.get(&one.group) == Some(&one.qos)), "{topic}");
     }
 
-    fn is_as_the_oracle_has_it(&self) {
+    fn check_against_oracle(&self) {
         let table = &self.table;
         assert_eq!(table.client_count(), self.sessions.len());
         assert_eq!(table.subscription_count(), self.sessions.values().map(|(_, filters)| filters.len()).sum::<usize>());
@@ -151,7 +152,7 @@ impl World {
             let found: Vec<_> = table.members(group).into_iter().map(|member| member.route.client.clone()).collect();
             assert_eq!(found, members.iter().cloned().collect::<Vec<_>>());
         }
-        // A client is where it was set to be, and its state goes with it.
+        // A client's route state reads back as it was set.
         if let Some(client) = self.sessions.keys().next() {
             let state = RouteState { connection: Some((1, 2, 3)), persistent: true };
             table.set_state(shard_of(client), client, state);
@@ -165,7 +166,7 @@ fn shard_of(client: &str) -> u16 {
     u16::from(client.ends_with(['0', '1']))
 }
 
-/// Levels of the table, or any text.
+/// Draws a topic made of `LEVELS`, or arbitrary text.
 fn text(draw: &mut Draw<'_>) -> String {
     let count = draw.below(8);
     if count == 0 {
@@ -175,7 +176,7 @@ fn text(draw: &mut Draw<'_>) -> String {
     levels.join("/")
 }
 
-/// A filter, checked against what the specification says of one.
+/// Draws a filter and checks its parsing against the specification.
 fn filter(draw: &mut Draw<'_>) -> Option<SubscriptionFilter> {
     let mut written = text(draw);
     if draw.byte() & 3 == 3 {
@@ -211,7 +212,7 @@ fn is_filter(text: &str) -> bool {
         })
 }
 
-/// Whether a topic matches a filter, level by level as MQTT 5 section 4.7 reads.
+/// Whether a topic matches a filter, following MQTT 5 section 4.7 level by level.
 fn oracle(filter: &str, topic: &str) -> bool {
     fn levels_match(filter: &[&str], topic: &[&str]) -> bool {
         match (filter, topic) {
@@ -228,12 +229,12 @@ fn oracle(filter: &str, topic: &str) -> bool {
     levels_match(&filter.split('/').collect::<Vec<_>>(), &topic.split('/').collect::<Vec<_>>())
 }
 
-/// `matches` is what the oracle says, and `covers` promises nothing that it does not hold.
+/// Checks `matches` against the reference, and checks that `covers` has no false positives.
 fn compare_filters(draw: &mut Draw<'_>) {
     let (Some(one), Some(other)) = (filter(draw), filter(draw)) else { return };
     let covers = topic_filter::covers(&one.filter, &other.filter);
     assert!(topic_filter::covers(&one.filter, &one.filter) && topic_filter::covers(&other.filter, &other.filter));
-    // Topics that the second filter was made for, and any other.
+    // Topics derived from the second filter, and an arbitrary one.
     let made = |with: &str| {
         other.filter.split('/').map(|level| if matches!(level, "+" | "#") { with } else { level }).collect::<Vec<_>>().join("/")
     };

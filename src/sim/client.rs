@@ -1,4 +1,5 @@
-//! A simulated MQTT client: speaks real packets, keeps its side of the session, and tells the oracle what it was told.
+//! A simulated MQTT client. It exchanges real packets, keeps the client's session state, and
+//! reports what it receives to the oracle.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -19,37 +20,37 @@ use super::oracle::{Ending, Oracle};
 use super::pipe::Pipe;
 
 const VERSION: ProtocolVersion = ProtocolVersion::V5;
-/// Without an answer for so long a client tries another node, ms.
-const PATIENCE_MS: u64 = 20_000;
-/// Out of so many messages a publisher sends one and is gone before it is answered.
-const HASTY_ONE_IN: u32 = 25;
+/// After this long without a response, a client tries another node.
+const RESPONSE_TIMEOUT_MS: u64 = 20_000;
+/// After one in this many messages, a publisher reconnects without waiting for the acknowledgement.
+const ABANDON_ONE_IN: u32 = 25;
 /// Session Expiry Interval of persistent sessions, seconds.
 const EXPIRY_S: u32 = 7_200;
 
-/// What a client is for.
+/// A client's role and behaviour.
 #[derive(Debug, Clone)]
 pub struct Profile {
     pub id: String,
     pub persistent: bool,
     pub filters: Vec<(String, QoS)>,
-    /// Topics it publishes to, and messages per simulated second; `retain` for all.
+    /// The topics it publishes to. `rate` is in messages per simulated second.
     pub topics: Vec<String>,
     pub rate: f64,
     pub window: usize,
     pub retain: bool,
     pub will: bool,
-    /// Leaves a while after its SUBACK and comes again elsewhere.
+    /// Whether it disconnects shortly after each SUBACK and reconnects, to check retained messages.
     pub visitor: bool,
-    /// How long it takes to acknowledge at most, ms.
+    /// Maximum delay before it acknowledges a message.
     pub ack_delay_ms: u64,
 }
 
-/// A message the client has to see through.
+/// A QoS 1 or 2 message whose exchange is not complete.
 struct Outgoing {
     message: usize,
     packet_id: u16,
     sent: bool,
-    /// PUBREC came: PUBREL is to be sent.
+    /// Whether the PUBREC has arrived.
     received: bool,
     sent_ms: u64,
 }
@@ -58,7 +59,7 @@ pub struct SimClient {
     pub index: usize,
     pub profile: Profile,
     pub connection: Option<Connection>,
-    /// Connections whose end the client does not care about: taken over, but still open.
+    /// Connections that the client abandoned for a takeover and that the node has not yet closed.
     pub left_open: Vec<(usize, Rc<RefCell<Pipe>>)>,
     pub next_connect_ms: u64,
     outgoing: VecDeque<Outgoing>,
@@ -68,7 +69,7 @@ pub struct SimClient {
     incoming: BTreeSet<u16>,
     /// The broker has confirmed the subscriptions of the session.
     pub subscribed: bool,
-    /// Makes no new messages.
+    /// Whether it has stopped creating messages.
     pub quiet: bool,
     pub had_session: bool,
 }
@@ -79,14 +80,14 @@ pub struct Connection {
     read: BytesMut,
     pub online: bool,
     pub opened_ms: u64,
-    heard_ms: u64,
+    last_read_ms: u64,
     acks: VecDeque<(u64, Packet)>,
     subscribe_sent: bool,
     pub suback_ms: Option<u64>,
     will: Option<usize>,
     pub leave_ms: Option<u64>,
-    /// Is gone then without a word, and there again at once.
-    pub hasty_ms: Option<u64>,
+    /// When to abandon the connection without a DISCONNECT and reconnect immediately.
+    pub abandon_ms: Option<u64>,
 }
 
 impl Connection {
@@ -123,12 +124,12 @@ impl SimClient {
         !self.profile.topics.is_empty()
     }
 
-    /// Where it is online.
+    /// The node that it is connected to.
     pub fn node(&self) -> Option<usize> {
         self.connection.as_ref().filter(|connection| connection.online).map(|connection| connection.node)
     }
 
-    /// Nothing of its own is under way.
+    /// Whether it is online and has no unfinished exchange.
     pub fn is_at_rest(&self) -> bool {
         self.is_online()
             && self.outgoing.is_empty()
@@ -141,7 +142,7 @@ impl SimClient {
     pub fn open(&mut self, node: usize, pipe: Rc<RefCell<Pipe>>, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
         let will = self.profile.will.then(|| {
             let delay_s = [0, 0, 2, 5][rng.random_range(0..4)];
-            (oracle.will_made(self.index, delay_s, now_ms), delay_s)
+            (oracle.will_created(self.index, delay_s, now_ms), delay_s)
         });
         let connect = Connect {
             protocol: VERSION,
@@ -168,24 +169,24 @@ impl SimClient {
             read: BytesMut::new(),
             online: false,
             opened_ms: now_ms,
-            heard_ms: now_ms,
+            last_read_ms: now_ms,
             acks: VecDeque::new(),
             subscribe_sent: false,
             suback_ms: None,
             will: will.map(|(id, _)| id),
             leave_ms: None,
-            hasty_ms: None,
+            abandon_ms: None,
         };
         connection.send(&Packet::Connect(Box::new(connect)));
-        oracle.trace.say(now_ms, format_args!("{} connects to node {node}", self.profile.id));
+        oracle.trace.record(now_ms, format_args!("{} connects to node {node}", self.profile.id));
         oracle.connect_sent(self.index);
         self.connection = Some(connection);
     }
 
-    /// Ends the connection: with DISCONNECT, without a word, or leaves it as it is and connects elsewhere.
+    /// Ends or abandons the connection as `how` specifies.
     pub fn leave(&mut self, how: Ending, now_ms: u64, oracle: &mut Oracle) {
         let Some(connection) = self.connection.take() else { return };
-        oracle.trace.say(now_ms, format_args!("{} leaves node {}: {how:?}", self.profile.id, connection.node));
+        oracle.trace.record(now_ms, format_args!("{} leaves node {}: {how:?}", self.profile.id, connection.node));
         match how {
             Ending::Disconnect => {
                 let disconnect = Disconnect { reason_code: ReasonCode::Success, properties: Default::default() };
@@ -215,7 +216,7 @@ impl SimClient {
             (pipe.take(), pipe.node_closed)
         };
         if !bytes.is_empty() {
-            connection.heard_ms = now_ms;
+            connection.last_read_ms = now_ms;
             connection.read.extend_from_slice(&bytes);
         }
         while let Some(packet) = self.next_packet(oracle) {
@@ -229,7 +230,7 @@ impl SimClient {
             self.next_connect_ms = now_ms + rng.random_range(20..=500);
             return;
         }
-        self.go_on(now_ms, rng, oracle);
+        self.act(now_ms, rng, oracle);
     }
 
     fn next_packet(&mut self, oracle: &mut Oracle) -> Option<Packet> {
@@ -240,14 +241,14 @@ impl SimClient {
                 match codec::decode(frame, bytes, Some(VERSION)) {
                     Ok(packet) => Some(packet),
                     Err(error) => {
-                        oracle.fail(format!("{} was sent what is no packet: {error}", self.profile.id));
+                        oracle.fail(format!("{} received a malformed packet: {error}", self.profile.id));
                         None
                     }
                 }
             }
             Ok(_) => None,
             Err(error) => {
-                oracle.fail(format!("{} was sent what is no packet: {error}", self.profile.id));
+                oracle.fail(format!("{} received a malformed packet: {error}", self.profile.id));
                 None
             }
         }
@@ -258,7 +259,7 @@ impl SimClient {
         match packet {
             Packet::Connack(connack) => {
                 if connack.reason_code != ReasonCode::Success {
-                    oracle.trace.say(now_ms, format_args!("{} is refused: {:?}", self.profile.id, connack.reason_code));
+                    oracle.trace.record(now_ms, format_args!("{} is refused: {:?}", self.profile.id, connack.reason_code));
                     oracle.coverage.hit("connections refused");
                     connection.pipe.borrow_mut().close();
                     oracle.ended(self.index, None, Ending::ByNode, now_ms);
@@ -268,14 +269,16 @@ impl SimClient {
                 }
                 connection.online = true;
                 let (node, present) = (connection.node, connack.session_present);
-                oracle.trace.say(now_ms, format_args!("{} is online at node {node}, session present {present}", self.profile.id));
+                oracle
+                    .trace
+                    .record(now_ms, format_args!("{} is online at node {node}, session present {present}", self.profile.id));
                 oracle.connected(self.index, connection.will, present, self.had_session && self.profile.persistent, now_ms);
                 self.had_session |= self.profile.persistent;
                 self.resume();
             }
             Packet::Suback(suback) => {
                 if suback.reason_codes.iter().any(|code| (*code as u8) >= 0x80) {
-                    oracle.trace.say(now_ms, format_args!("{} may not subscribe: {:?}", self.profile.id, suback.reason_codes));
+                    oracle.trace.record(now_ms, format_args!("{} may not subscribe: {:?}", self.profile.id, suback.reason_codes));
                     connection.subscribe_sent = false;
                     return;
                 }
@@ -284,7 +287,7 @@ impl SimClient {
                     connection.leave_ms = Some(now_ms + 3_000);
                 }
                 self.subscribed = true;
-                oracle.trace.say(now_ms, format_args!("{} has SUBACK", self.profile.id));
+                oracle.trace.record(now_ms, format_args!("{} has SUBACK", self.profile.id));
                 oracle.subscribed(self.index, now_ms);
             }
             Packet::Publish(publish) => self.delivered(&publish, now_ms, rng, oracle),
@@ -300,9 +303,9 @@ impl SimClient {
                 self.outgoing.retain(|out| !(out.packet_id == id && out.received));
             }
             Packet::Disconnect(disconnect) => {
-                oracle.trace.say(now_ms, format_args!("{} is told {:?}", self.profile.id, disconnect.reason_code));
+                oracle.trace.record(now_ms, format_args!("{} is told {:?}", self.profile.id, disconnect.reason_code));
             }
-            other => oracle.fail(format!("{} was sent {other:?}", self.profile.id)),
+            other => oracle.fail(format!("{} received an unexpected {other:?}", self.profile.id)),
         }
     }
 
@@ -322,7 +325,7 @@ impl SimClient {
         let text = String::from_utf8_lossy(&publish.payload);
         let qos = publish.qos as u8;
         let line = if text.len() > 40 { "event" } else { &text };
-        oracle.trace.say(
+        oracle.trace.record(
             now_ms,
             format_args!(
                 "{} gets {line} on {} (QoS {qos}, id {id}, dup {}, retain {})",
@@ -334,13 +337,13 @@ impl SimClient {
         }
     }
 
-    /// PUBACK or PUBREC.
+    /// Handles a PUBACK or PUBREC.
     fn acknowledged(&mut self, ack: &PublishAck, exactly_once: bool, now_ms: u64, oracle: &mut Oracle) {
         let id = ack.packet_id.get();
         let Some(at) = self.outgoing.iter().position(|out| out.packet_id == id && out.sent && !out.received) else { return };
         let message = self.outgoing[at].message;
         let code = ack.reason_code;
-        oracle.trace.say(now_ms, format_args!("{} has {code:?} for m{message}", self.profile.id));
+        oracle.trace.record(now_ms, format_args!("{} has {code:?} for m{message}", self.profile.id));
         let refused = (code as u8) >= 0x80;
         oracle.acknowledged(message, code, now_ms);
         if exactly_once && !refused {
@@ -353,26 +356,26 @@ impl SimClient {
         }
     }
 
-    /// Sends again what the session has under way [MQTT-4.4.0-1].
+    /// Resends the session's unfinished exchanges [MQTT-4.4.0-1].
     fn resume(&mut self) {
         let Some(connection) = &self.connection else { return };
         for out in &mut self.outgoing {
             if out.received {
                 connection.send(&Packet::Pubrel(ack(out.packet_id)));
             } else {
-                // `dup` tells `go_on` that it was sent before.
+                // Makes `publish` send it again.
                 out.sent_ms = 0;
             }
         }
     }
 
-    fn go_on(&mut self, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
+    fn act(&mut self, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
         let Some(connection) = &mut self.connection else { return };
-        let waits_since = connection.heard_ms.max(connection.opened_ms);
+        let waits_since = connection.last_read_ms.max(connection.opened_ms);
         let waits = !connection.online
             || self.outgoing.iter().any(|out| out.sent && out.sent_ms != 0)
             || (connection.subscribe_sent && !self.subscribed);
-        if waits && now_ms.saturating_sub(waits_since) > PATIENCE_MS {
+        if waits && now_ms.saturating_sub(waits_since) > RESPONSE_TIMEOUT_MS {
             self.leave(Ending::Abort, now_ms, oracle);
             self.next_connect_ms = now_ms + rng.random_range(20..=500);
             return;
@@ -386,7 +389,7 @@ impl SimClient {
             self.next_connect_ms = now_ms + rng.random_range(100..=2_000);
             return;
         }
-        if connection.hasty_ms.is_some_and(|at| now_ms >= at) {
+        if connection.abandon_ms.is_some_and(|at| now_ms >= at) {
             oracle.coverage.hit("publishers gone before they were answered");
             let how = if rng.random_ratio(1, 2) { Ending::Abort } else { Ending::Takeover };
             self.leave(how, now_ms, oracle);
@@ -416,7 +419,7 @@ impl SimClient {
             out.sent_ms = now_ms;
             let message = oracle.message_sent(out.message, now_ms);
             let (qos, expiry_s) = (message.qos as u8, message.expiry_s);
-            oracle.trace.say(
+            oracle.trace.record(
                 now_ms,
                 format_args!("{} sends m{}, QoS {qos}, expiry {expiry_s:?}, again: {dup}", self.profile.id, out.message),
             );
@@ -429,8 +432,8 @@ impl SimClient {
                 properties: PublishProperties { message_expiry_interval: message.expiry_s, ..PublishProperties::default() },
                 payload: Bytes::from(format!("m{}", out.message)),
             })));
-            if !self.quiet && rng.random_ratio(1, HASTY_ONE_IN) {
-                connection.hasty_ms = Some(now_ms + rng.random_range(1..=80));
+            if !self.quiet && rng.random_ratio(1, ABANDON_ONE_IN) {
+                connection.abandon_ms = Some(now_ms + rng.random_range(1..=80));
             }
         }
         if self.quiet || now_ms < self.next_message_ms || self.outgoing.len() >= self.profile.window {
@@ -445,7 +448,7 @@ impl SimClient {
             [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::AtLeastOnce, QoS::ExactlyOnce, QoS::ExactlyOnce][rng.random_range(0..5)]
         };
         let expiry_s = (!self.profile.retain && rng.random_ratio(1, 12)).then(|| rng.random_range(1..=4));
-        let message = oracle.message_made(self.index, topic.clone(), qos, expiry_s, self.profile.retain);
+        let message = oracle.message_created(self.index, topic.clone(), qos, expiry_s, self.profile.retain);
         if qos == QoS::AtMostOnce {
             oracle.message_sent(message, now_ms);
             connection.send(&Packet::Publish(Box::new(Publish {

@@ -1,9 +1,9 @@
-//! What a run went through: a simulator that never elects a leader proves nothing.
+//! Counts the situations that a run covered, to show that a passing run tested something.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Counters by name; summed over runs.
+/// Named counters, which can be summed over runs.
 #[derive(Debug, Clone, Default)]
 pub struct Coverage(BTreeMap<&'static str, u64>);
 

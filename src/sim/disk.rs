@@ -1,4 +1,5 @@
-//! The disk of a simulated node: what is synced survives a crash; of what is not, a crash leaves any beginning, as a disk may.
+//! A simulated disk. Synced writes survive a power loss; of the unsynced ones, a random prefix
+//! does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, RangeInclusive};
@@ -15,27 +16,29 @@ use crate::storage::log::{Flushed, LogStore};
 use crate::storage::state::{Changes, Incoming, Reads, StateStore};
 use crate::storage::store::SimulatedDisk;
 
-/// Changes of a state store that were not flushed are written by the system now and then: after so many.
+/// Beyond this many unsynced state writes, the oldest is written back, as an operating system
+/// would.
 const STATE_WRITES_UNSYNCED_MAX: usize = 64;
 
-/// What a node's groups, and the node itself, have on the disk. Handles given out belong to one life of the node's process.
+/// A node's identity, and the log and state of each Raft group. A handle is valid until the node's
+/// process ends.
 pub struct Disk {
     identity: Mutex<Option<Vec<u8>>>,
     logs: Vec<Arc<Mutex<Log>>>,
     states: Vec<Arc<Mutex<State>>>,
-    life: Arc<Mutex<u64>>,
+    generation: Arc<Mutex<u64>>,
 }
 
-/// A handle's claim to the disk: void once the process is gone.
+/// Ties a handle to one run of the node's process.
 #[derive(Clone)]
-struct Claim {
-    life: Arc<Mutex<u64>>,
+struct HandleGuard {
+    generation: Arc<Mutex<u64>>,
     number: u64,
 }
 
-impl Claim {
+impl HandleGuard {
     fn check(&self) -> Result<(), StorageError> {
-        if *self.life.lock() == self.number { Ok(()) } else { Err(StorageError::Engine("the process is gone".to_owned())) }
+        if *self.generation.lock() == self.number { Ok(()) } else { Err(StorageError::Engine("the process is gone".to_owned())) }
     }
 }
 
@@ -46,7 +49,7 @@ struct LogContent {
     vote: Option<Bytes>,
 }
 
-/// A change of a log on its way to the disk.
+/// A log change that is not yet synced.
 enum LogChange {
     Append(Vec<(u64, Bytes)>),
     Truncate(u64),
@@ -57,7 +60,7 @@ enum LogChange {
 #[derive(Default)]
 struct Log {
     synced: LogContent,
-    /// As the process sees it.
+    /// The content that the process sees.
     now: LogContent,
     unsynced: VecDeque<LogChange>,
     waiting: Vec<Flushed>,
@@ -147,11 +150,11 @@ impl Disk {
             identity: Mutex::default(),
             logs: (0..groups).map(|_| Arc::default()).collect(),
             states: (0..groups).map(|_| Arc::default()).collect(),
-            life: Arc::default(),
+            generation: Arc::default(),
         })
     }
 
-    /// The disk's turn: everything appended so far is flushed, and whoever waits for it is told.
+    /// Syncs all appended entries and runs their flush callbacks.
     pub fn sync(&self) {
         for log in &self.logs {
             let waiting = {
@@ -165,9 +168,10 @@ impl Disk {
         }
     }
 
-    /// The process is gone: its handles are void, and of what was not flushed some beginning is left; all of it where only the process died.
+    /// Ends the process and invalidates its handles. A power loss keeps a random prefix of the
+    /// unsynced writes. A process crash keeps all of them.
     pub fn crash(&self, rng: &mut StdRng, power_lost: bool) {
-        *self.life.lock() += 1;
+        *self.generation.lock() += 1;
         for log in &self.logs {
             let mut log = log.lock();
             if !power_lost {
@@ -185,8 +189,8 @@ impl Disk {
         }
     }
 
-    fn claim(&self) -> Claim {
-        Claim { life: Arc::clone(&self.life), number: *self.life.lock() }
+    fn guard(&self) -> HandleGuard {
+        HandleGuard { generation: Arc::clone(&self.generation), number: *self.generation.lock() }
     }
 }
 
@@ -202,23 +206,23 @@ impl SimulatedDisk for Disk {
 
     fn log(&self, group: u16) -> Option<Arc<dyn LogStore>> {
         let log = Arc::clone(self.logs.get(usize::from(group))?);
-        Some(Arc::new(LogHandle { log, claim: self.claim() }))
+        Some(Arc::new(LogHandle { log, guard: self.guard() }))
     }
 
     fn state(&self, group: u16) -> Option<Arc<dyn StateStore>> {
         let state = Arc::clone(self.states.get(usize::from(group))?);
-        Some(Arc::new(StateHandle { state, claim: self.claim() }))
+        Some(Arc::new(StateHandle { state, guard: self.guard() }))
     }
 }
 
 struct LogHandle {
     log: Arc<Mutex<Log>>,
-    claim: Claim,
+    guard: HandleGuard,
 }
 
 impl LogStore for LogHandle {
     fn append(&self, entries: Vec<(u64, Bytes)>, flushed: Flushed) -> Result<(), StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         let mut log = self.log.lock();
         if let (Some((&last, _)), Some((first, _))) = (log.now.entries.last_key_value(), entries.first())
             && *first != last + 1
@@ -231,7 +235,7 @@ impl LogStore for LogHandle {
     }
 
     fn truncate_from(&self, from: u64) -> Result<(), StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         let mut log = self.log.lock();
         log.change(LogChange::Truncate(from));
         log.sync();
@@ -239,7 +243,7 @@ impl LogStore for LogHandle {
     }
 
     fn purge_through(&self, through: u64, marker: Bytes) -> Result<(), StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         let mut log = self.log.lock();
         if log.now.purged.as_ref().is_none_or(|(before, _)| *before < through) {
             log.change(LogChange::Purge(through, marker));
@@ -249,7 +253,7 @@ impl LogStore for LogHandle {
     }
 
     fn read(&self, range: RangeInclusive<u64>) -> Result<Vec<(u64, Bytes)>, StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         if range.is_empty() {
             return Ok(Vec::new());
         }
@@ -257,17 +261,17 @@ impl LogStore for LogHandle {
     }
 
     fn last(&self) -> Result<Option<(u64, Bytes)>, StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         Ok(self.log.lock().now.entries.last_key_value().map(|(index, bytes)| (*index, bytes.clone())))
     }
 
     fn purged(&self) -> Result<Option<Bytes>, StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         Ok(self.log.lock().now.purged.as_ref().map(|(_, marker)| marker.clone()))
     }
 
     fn save_vote(&self, vote: Bytes) -> Result<(), StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         let mut log = self.log.lock();
         if is_planted(Plant::VoteNotPersisted) {
             log.now.vote = Some(vote);
@@ -279,24 +283,24 @@ impl LogStore for LogHandle {
     }
 
     fn vote(&self) -> Result<Option<Bytes>, StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         Ok(self.log.lock().now.vote.clone())
     }
 }
 
 struct StateHandle {
     state: Arc<Mutex<State>>,
-    claim: Claim,
+    guard: HandleGuard,
 }
 
 impl Reads for StateHandle {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         Ok(get(&self.state.lock().now.records, key))
     }
 
     fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         range(&self.state.lock().now.records, first, last, visit);
         Ok(())
     }
@@ -315,7 +319,7 @@ fn range(records: &Records, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u
 
 impl StateStore for StateHandle {
     fn write(&self, changes: Changes, applied: Vec<u8>) -> Result<(), StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         let mut state = self.state.lock();
         state.now.apply(changes.clone(), applied.clone());
         state.unsynced.push_back((changes, applied));
@@ -326,23 +330,23 @@ impl StateStore for StateHandle {
     }
 
     fn applied(&self) -> Result<Option<Vec<u8>>, StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         Ok(self.state.lock().now.applied.clone())
     }
 
     fn load(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         let records = self.state.lock().now.records.clone();
         records.iter().try_for_each(|(key, value)| visit(key, value))
     }
 
     fn receive(&self) -> Result<Box<dyn Incoming>, StorageError> {
-        self.claim.check()?;
-        Ok(Box::new(Received { state: Arc::clone(&self.state), claim: self.claim.clone(), records: Arc::default() }))
+        self.guard.check()?;
+        Ok(Box::new(Received { state: Arc::clone(&self.state), guard: self.guard.clone(), records: Arc::default() }))
     }
 
     fn flush(&self) -> Result<(), StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         let mut state = self.state.lock();
         let all = state.unsynced.len();
         state.sync(all);
@@ -350,14 +354,14 @@ impl StateStore for StateHandle {
     }
 }
 
-/// A state on its way; a crash leaves nothing of it.
+/// A snapshot that is being received. A crash discards it.
 struct Received {
     state: Arc<Mutex<State>>,
-    claim: Claim,
+    guard: HandleGuard,
     records: Arc<Mutex<Records>>,
 }
 
-/// The records of a state that is received.
+/// Read access to a snapshot that is being received.
 struct ReceivedReads(Arc<Mutex<Records>>);
 
 impl Reads for ReceivedReads {
@@ -373,7 +377,7 @@ impl Reads for ReceivedReads {
 
 impl Incoming for Received {
     fn write(&mut self, records: Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         self.records.lock().extend(records.into_iter().map(|(key, value)| (key, value.into())));
         Ok(())
     }
@@ -388,11 +392,11 @@ impl Incoming for Received {
     }
 
     fn flush(&self) -> Result<(), StorageError> {
-        self.claim.check()
+        self.guard.check()
     }
 
     fn make_current(&mut self, applied: Vec<u8>) -> Result<(), StorageError> {
-        self.claim.check()?;
+        self.guard.check()?;
         let records = std::mem::take(&mut *self.records.lock());
         let mut state = self.state.lock();
         state.unsynced.clear();

@@ -1,4 +1,4 @@
-//! What goes wrong, and when: drawn from the seed.
+//! The fault schedule, drawn from the seed.
 
 use rand::Rng;
 
@@ -7,26 +7,26 @@ use super::node::SimNode;
 use super::oracle::Ending;
 use super::world::World;
 
-/// Faults begin so far apart on average, ms.
+/// Average time between faults.
 const PAUSE_MS: u64 = 2_500;
-/// No wall clock is farther off than this, ms: sessions must not expire by it.
+/// Maximum wall-clock offset. It must be too small to make sessions expire.
 const WALL_AHEAD_MAX_MS: i64 = 600_000;
 
-/// Something that ends by itself.
+/// A fault that ends at a scheduled time.
 pub enum Healing {
-    Way { from: usize, to: usize, at_ms: u64 },
+    Direction { from: usize, to: usize, at_ms: u64 },
 }
 
 #[derive(Default)]
 pub struct Faults {
     next_ms: u64,
     pub healing: Vec<Healing>,
-    /// Nodes that are cut off and lose power then.
-    pub doomed: Vec<(usize, u64)>,
-    /// A node that came with an empty disk or was removed has to be filled again before the next such thing: of what is lost with the disks of
-    /// a majority nothing can be promised.
+    /// Isolated nodes, and the times at which they lose power.
+    pub power_cuts: Vec<(usize, u64)>,
+    /// A node that lost its disk or was removed. It must be refilled before that happens to another
+    /// node, because no guarantee holds if a majority lose their disks.
     pub refilling: Option<usize>,
-    /// Removed members: (removed, from when on it may come back).
+    /// A removed member, and the time at which it may rejoin.
     pub removed: Option<(usize, u64)>,
 }
 
@@ -34,8 +34,8 @@ impl World {
     pub(super) fn faults(&mut self) {
         let now_ms = self.now_ms;
         self.heal_due();
-        self.doom_due();
-        self.go_on_with_members();
+        self.cut_power_due();
+        self.advance_membership();
         if now_ms < self.faults.next_ms {
             return;
         }
@@ -44,7 +44,7 @@ impl World {
             0..10 => self.kill(false),
             10..18 => self.kill(true),
             18..20 => self.all_lose_power(),
-            20..26 => self.stop_in_order(),
+            20..26 => self.stop_gracefully(),
             26..36 => self.pause(),
             36..43 => self.isolate(),
             43..50 => self.cut_pair(),
@@ -64,7 +64,7 @@ impl World {
     fn fault(&mut self, kind: &'static str, what: std::fmt::Arguments<'_>) {
         self.oracle.coverage.hit(kind);
         self.oracle.coverage.hit("faults");
-        self.oracle.trace.say(self.now_ms, format_args!("FAULT {kind}: {what}"));
+        self.oracle.trace.record(self.now_ms, format_args!("FAULT {kind}: {what}"));
     }
 
     fn random_running(&mut self) -> Option<usize> {
@@ -78,7 +78,7 @@ impl World {
         (from, to)
     }
 
-    /// Kills a process, or takes its machine's power away, and has it start again.
+    /// Kills a node's process or cuts its power, and schedules a restart.
     fn kill(&mut self, power_lost: bool) {
         let Some(node) = self.random_running() else { return };
         self.fault(if power_lost { "power losses" } else { "crashes" }, format_args!("node {node}"));
@@ -102,7 +102,7 @@ impl World {
         }
     }
 
-    fn stop_in_order(&mut self) {
+    fn stop_gracefully(&mut self) {
         let Some(node) = self.random_running() else { return };
         self.fault("restarts in order", format_args!("node {node}"));
         let net = std::rc::Rc::clone(&self.net);
@@ -120,8 +120,8 @@ impl World {
     }
 
     fn cut(&mut self, from: usize, to: usize, for_ms: u64) {
-        self.net.change_way(from, to, |way| way.cut = true);
-        self.faults.healing.push(Healing::Way { from, to, at_ms: self.now_ms + for_ms });
+        self.net.change_direction(from, to, |direction| direction.cut = true);
+        self.faults.healing.push(Healing::Direction { from, to, at_ms: self.now_ms + for_ms });
     }
 
     fn cut_ms(&mut self) -> u64 {
@@ -169,11 +169,11 @@ impl World {
         let delay_ms = self.rng.random_range(20..200);
         let loss = self.rng.random_range(0..200);
         self.fault("slow and lossy links", format_args!("{from} to {to} {delay_ms} ms, loss {loss}/1000, for {for_ms} ms"));
-        self.net.change_way(from, to, |way| {
-            way.delay_ms = (delay_ms / 2, delay_ms);
-            way.loss = loss;
+        self.net.change_direction(from, to, |direction| {
+            direction.delay_ms = (delay_ms / 2, delay_ms);
+            direction.loss = loss;
         });
-        self.faults.healing.push(Healing::Way { from, to, at_ms: self.now_ms + for_ms });
+        self.faults.healing.push(Healing::Direction { from, to, at_ms: self.now_ms + for_ms });
     }
 
     fn reset_links(&mut self) {
@@ -198,19 +198,19 @@ impl World {
         self.nodes[node].disk_busy_until_ms = self.now_ms + for_ms;
     }
 
-    /// Nothing is wrong at the moment.
-    fn is_whole(&self) -> bool {
-        let is_well =
+    /// Whether no fault is active and all replicas have caught up.
+    fn is_healthy(&self) -> bool {
+        let is_unaffected =
             |node: &SimNode| !node.is_paused(self.now_ms) && self.now_ms >= node.disk_busy_until_ms && !node.is_stopping();
         self.faults.refilling.is_none()
             && self.all_are_ready()
             && self.faults.healing.is_empty()
-            && self.nodes.iter().all(is_well)
+            && self.nodes.iter().all(is_unaffected)
             && self.have_equal_logs()
     }
 
-    /// A node's machine is replaced: it comes back under its name with an empty disk, whatever else is wrong then or goes wrong until it is
-    /// filled again. One at a time.
+    /// Replaces a node's machine: it returns under the same name with an empty disk. Other faults
+    /// may overlap with the refill, but only one disk is lost at a time.
     fn lose_disk(&mut self) {
         if self.faults.refilling.is_some() {
             return;
@@ -222,9 +222,9 @@ impl World {
         self.faults.refilling = Some(node);
     }
 
-    /// A node is stopped, removed from the cluster, and joins anew with an empty disk later.
+    /// Stops a node and removes it from the cluster. It rejoins later with an empty disk.
     fn remove_a_member(&mut self) {
-        if self.nodes.len() < 3 || !self.is_whole() {
+        if self.nodes.len() < 3 || !self.is_healthy() {
             return;
         }
         let Some(node) = self.random_running() else { return };
@@ -236,13 +236,13 @@ impl World {
         self.faults.removed = Some((node, self.now_ms + self.rng.random_range(5_000..30_000)));
     }
 
-    pub(super) fn go_on_with_members(&mut self) {
+    pub(super) fn advance_membership(&mut self) {
         if let Some((removed, back_ms)) = self.faults.removed {
             if self.now_ms >= back_ms {
                 self.faults.removed = None;
                 self.nodes[removed].is_out = false;
                 self.nodes[removed].restart_at_ms = Some(self.now_ms);
-                self.oracle.trace.say(self.now_ms, format_args!("node {removed} may join again"));
+                self.oracle.trace.record(self.now_ms, format_args!("node {removed} may join again"));
             } else if self.now_ms.is_multiple_of(5_000)
                 && let Some(asked) = self.random_running()
             {
@@ -257,8 +257,8 @@ impl World {
         }
     }
 
-    /// A node, rather one with a publisher, that nobody hears any more, and that loses power soon after: what it acknowledged meanwhile it had
-    /// to itself.
+    /// Isolates a node, preferably one with a publisher, and cuts its power soon after. This loses
+    /// any message that the node acknowledged without replicating it.
     fn cut_off_and_lose_power(&mut self) {
         let busy: Vec<usize> = self.clients.iter().filter(|client| client.is_publisher()).filter_map(SimClient::node).collect();
         let node = if busy.is_empty() { 0 } else { busy[self.rng.random_range(0..busy.len())] };
@@ -271,21 +271,22 @@ impl World {
             self.cut(node, other, for_ms);
             self.cut(other, node, for_ms);
         }
-        self.faults.doomed.push((node, self.now_ms + until_ms));
+        self.faults.power_cuts.push((node, self.now_ms + until_ms));
     }
 
-    fn doom_due(&mut self) {
+    fn cut_power_due(&mut self) {
         let now_ms = self.now_ms;
-        let due: Vec<usize> = self.faults.doomed.extract_if(.., |(_, at_ms)| *at_ms <= now_ms).map(|(node, _)| node).collect();
+        let due: Vec<usize> =
+            self.faults.power_cuts.extract_if(.., |(_, at_ms)| *at_ms <= now_ms).map(|(node, _)| node).collect();
         for node in due {
             if self.nodes[node].is_running() {
-                self.oracle.trace.say(now_ms, format_args!("node {node}, cut off, loses power"));
+                self.oracle.trace.record(now_ms, format_args!("node {node}, cut off, loses power"));
                 self.crash(node, true);
             }
         }
     }
 
-    /// Clients that go, come elsewhere, or are silent.
+    /// Makes random clients disconnect, drop their connection or take over their own session.
     fn disturb_clients(&mut self) {
         self.oracle.coverage.hit("disturbances of clients");
         for _ in 0..self.rng.random_range(1..4) {
@@ -302,8 +303,10 @@ impl World {
 
     fn heal_due(&mut self) {
         let now_ms = self.now_ms;
-        for Healing::Way { from, to, .. } in self.faults.healing.extract_if(.., |Healing::Way { at_ms, .. }| *at_ms <= now_ms) {
-            self.net.change_way(from, to, |way| *way = super::network::Way::default());
+        for Healing::Direction { from, to, .. } in
+            self.faults.healing.extract_if(.., |Healing::Direction { at_ms, .. }| *at_ms <= now_ms)
+        {
+            self.net.change_direction(from, to, |direction| *direction = super::network::Direction::default());
         }
     }
 }

@@ -1,12 +1,14 @@
-//! The deterministic simulator: the broker as it is, on simulated machines, in one thread and in simulated time, against an oracle of what
-//! clients were told.
+//! The deterministic simulator. It runs the real broker on simulated machines, in one thread and in
+//! simulated time, and an oracle checks everything that the clients receive.
 //!
-//! A node is a tokio runtime of its own with one thread and a clock that stands still between its turns. On it run the Client, Queue,
-//! SharedSubscription, Hub and OutboxTaker actors, the cluster room with openraft, its log and state machine adapters, the peer links with
-//! their frames, founding, joining, failure detection and submission: all of the program but listeners, HTTP, the files of `storage`, and
-//! TCP. In their place are `disk` (what is not synced may be lost), `network` (streams that stall, lag and break) and `pipe`.
+//! Each node is a single-threaded tokio runtime whose clock only advances during the node's turn.
+//! It runs all actors and the whole cluster crate: openraft and its adapters, peer links,
+//! bootstrap, joining, failure detection and submission. Listeners, HTTP, the files of `storage`
+//! and TCP are left out. Their replacements are `disk` (unsynced writes can be lost), `network`
+//! (streams stall, lag and break) and `pipe` (client connections).
 //!
-//! All chance comes from the seed, so a seed gives the same run, event for event; `trace` holds it as a hash.
+//! All randomness comes from the seed, so a seed always produces the same events. `trace` hashes
+//! them to check this.
 
 mod client;
 mod coverage;
@@ -27,14 +29,15 @@ use crate::plant::Plant;
 pub use coverage::Coverage;
 pub use world::run;
 
-/// How a seed is simulated.
+/// Options of a simulation run.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub nodes: usize,
-    /// Things go wrong for so long, simulated; what comes before and after takes a minute or so.
+    /// Simulated time during which faults are injected. Startup and recovery add about a minute.
     pub chaos_ms: u64,
+    /// A deliberate bug to enable, which the oracle should detect.
     pub plant: Option<Plant>,
-    /// Every event goes to standard error.
+    /// Whether to print every event to standard error.
     pub aloud: bool,
 }
 
@@ -44,11 +47,11 @@ impl Default for Options {
     }
 }
 
-/// What came of a seed.
+/// The result of simulating one seed.
 pub struct Outcome {
     pub seed: u64,
     pub failure: Option<String>,
-    /// Of every event of the run.
+    /// A hash of all events of the run.
     pub hash: u64,
     pub simulated_ms: u64,
     pub coverage: Coverage,
@@ -56,7 +59,7 @@ pub struct Outcome {
     pub trace: Vec<String>,
 }
 
-/// A failure with what led to it, and how to see it again.
+/// Displays a failure, the last `lines` events before it, and the command that replays it.
 pub struct Report<'a> {
     pub outcome: &'a Outcome,
     pub options: &'a Options,
@@ -71,7 +74,7 @@ impl fmt::Display for Report<'_> {
         }
         let Options { nodes, chaos_ms, plant, .. } = self.options;
         writeln!(f, "seed {} fails after {} s: {failure}", self.outcome.seed, self.outcome.simulated_ms / 1000)?;
-        write!(f, "again: make sim ARGS='--replay {} --nodes {nodes} --chaos-s {}", self.outcome.seed, chaos_ms / 1000)?;
+        write!(f, "replay: make sim ARGS='--replay {} --nodes {nodes} --chaos-s {}", self.outcome.seed, chaos_ms / 1000)?;
         match plant {
             Some(plant) => writeln!(f, " --plant {plant:?}'"),
             None => writeln!(f, "'"),
@@ -79,7 +82,7 @@ impl fmt::Display for Report<'_> {
     }
 }
 
-/// The built-in configuration, with all add-ons.
+/// The built-in configuration, with all lifecycle events enabled.
 fn settings() -> Settings {
     let mut settings = config::embedded_default().map(|loaded| loaded.settings).expect("the built-in configuration");
     let lifecycle = &mut settings.addons.lifecycle;

@@ -1,5 +1,6 @@
-//! The network between simulated nodes, at the level of TCP: what loss, duplication and reordering of packets do to a connection is delay, a
-//! stall while a direction is cut, and its end. Bytes move between turns of the nodes.
+//! The simulated network, modelled at the level of TCP streams. Packet loss, duplication and
+//! reordering appear as delay, as a stall while a direction is cut, or as a reset. Bytes move
+//! between the nodes' turns.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -19,23 +20,23 @@ use tokio::sync::{mpsc, oneshot};
 use crate::cluster::simulated::Net;
 use crate::cluster::transport_socket::{Listener, Stream};
 
-/// Bytes a connection holds in each direction before its writer waits.
+/// Bytes that a connection buffers per direction before its writer blocks.
 const SOCKET_BYTES: usize = 1024 * 1024;
 const READ_BYTES: usize = 64 * 1024;
-/// How long TCP takes at most to send again what was lost.
+/// Maximum TCP retransmission delay.
 const RESEND_MS_MAX: u64 = 400;
 
-/// One direction between two nodes.
+/// One direction of the link between two nodes.
 #[derive(Debug, Clone, Copy)]
-pub struct Way {
-    /// Nothing passes.
+pub struct Direction {
+    /// Whether all traffic is blocked.
     pub cut: bool,
     pub delay_ms: (u64, u64),
-    /// Out of 1,000 pieces so many have to be sent again.
+    /// Chunks per 1,000 that need a retransmission.
     pub loss: u32,
 }
 
-impl Default for Way {
+impl Default for Direction {
     fn default() -> Self {
         Self { cut: false, delay_ms: (1, 4), loss: 0 }
     }
@@ -51,12 +52,12 @@ struct Inner {
     /// The node whose turn it is.
     turn: usize,
     nodes: usize,
-    /// From, to.
-    ways: Vec<Way>,
+    /// Indexed by `from * nodes + to`.
+    directions: Vec<Direction>,
     listeners: BTreeMap<SocketAddr, (usize, mpsc::Sender<(Stream, SocketAddr)>)>,
     dials: Vec<Dial>,
     connections: Vec<Connection>,
-    /// What one read takes up: made once, as every end is asked in every step.
+    /// A shared read buffer, allocated once because every connection is polled in every step.
     buffer: Box<[u8]>,
     pub bytes: u64,
     pub connects: u64,
@@ -69,15 +70,16 @@ struct Dial {
     answer: oneshot::Sender<io::Result<Stream>>,
 }
 
-/// Two ends, held by the network; the nodes hold the other halves. `None`: that process is gone and nobody was told.
+/// The network's two ends of a connection. The nodes hold the other halves. An end is `None` once
+/// its process is gone.
 struct Connection {
     ends: [Option<DuplexStream>; 2],
     nodes: [usize; 2],
-    /// On the way from end 0 to end 1, and back.
+    /// Chunks in flight from end 0 to end 1 and back, with their arrival times.
     flights: [VecDeque<(u64, Vec<u8>)>; 2],
-    /// The end was closed by its node; the other learns of it behind what is in flight.
+    /// Whether a node has closed its end. The peer sees the close after the chunks in flight.
     closed: [bool; 2],
-    /// What the end wrote and was not delivered is lost when it is closed.
+    /// Set when a node discards the bytes it wrote that are not yet delivered.
     discarded: [Arc<AtomicBool>; 2],
     reset: bool,
 }
@@ -100,7 +102,7 @@ impl Network {
             now_ms: 0,
             turn: 0,
             nodes,
-            ways: vec![Way::default(); nodes * nodes],
+            directions: vec![Direction::default(); nodes * nodes],
             listeners: BTreeMap::new(),
             dials: Vec::new(),
             connections: Vec::new(),
@@ -115,20 +117,20 @@ impl Network {
         self.inner.borrow_mut().turn = node;
     }
 
-    pub fn change_way(&self, from: usize, to: usize, change: impl FnOnce(&mut Way)) {
+    pub fn change_direction(&self, from: usize, to: usize, change: impl FnOnce(&mut Direction)) {
         let inner = &mut *self.inner.borrow_mut();
         let at = from * inner.nodes + to;
-        change(&mut inner.ways[at]);
+        change(&mut inner.directions[at]);
     }
 
     pub fn heal(&self) {
-        self.inner.borrow_mut().ways.fill(Way::default());
+        self.inner.borrow_mut().directions.fill(Direction::default());
     }
 
     /// Whether one direction between two nodes, or both, is cut.
     pub fn is_cut(&self, a: usize, b: usize) -> bool {
         let inner = self.inner.borrow();
-        inner.way(a, b).cut || inner.way(b, a).cut
+        inner.direction(a, b).cut || inner.direction(b, a).cut
     }
 
     pub fn totals(&self) -> (u64, u64) {
@@ -136,8 +138,9 @@ impl Network {
         (inner.bytes, inner.connects)
     }
 
-    /// The node's process is gone: with `told`, its kernel ends its connections; else whoever speaks to it hears nothing.
-    pub fn process_gone(&self, node: usize, told: bool) {
+    /// Removes a node's process. With `closes`, its kernel closes its connections. Otherwise its
+    /// peers get no signal.
+    pub fn process_gone(&self, node: usize, closes: bool) {
         let inner = &mut *self.inner.borrow_mut();
         inner.listeners.retain(|_, (listening, _)| *listening != node);
         inner.dials.retain(|dial| dial.from != node);
@@ -145,28 +148,28 @@ impl Network {
             for side in 0..2 {
                 if connection.nodes[side] == node {
                     connection.ends[side] = None;
-                    connection.closed[side] |= told;
+                    connection.closed[side] |= closes;
                 }
             }
         }
     }
 
-    /// Ends all connections between two nodes.
+    /// Resets all connections between two nodes.
     pub fn reset(&self, a: usize, b: usize) {
         for connection in &mut self.inner.borrow_mut().connections {
             connection.reset |= connection.nodes == [a, b] || connection.nodes == [b, a];
         }
     }
 
-    /// Moves what is due.
+    /// Completes the connects and delivers the bytes that are due.
     pub fn step(&self, now_ms: u64, is_up: impl Fn(usize) -> bool) {
         let inner = &mut *self.inner.borrow_mut();
         inner.now_ms = now_ms;
         inner.connect_due(&is_up);
         let mut connections = std::mem::take(&mut inner.connections);
         connections.retain_mut(|connection| {
-            inner.take_up(connection);
-            inner.set_down(connection, &is_up);
+            inner.collect_writes(connection);
+            inner.deliver_due(connection, &is_up);
             !connection.reset && connection.ends.iter().any(Option::is_some)
         });
         connections.append(&mut inner.connections);
@@ -175,13 +178,14 @@ impl Network {
 }
 
 impl Inner {
-    fn way(&self, from: usize, to: usize) -> Way {
-        self.ways[from * self.nodes + to]
+    fn direction(&self, from: usize, to: usize) -> Direction {
+        self.directions[from * self.nodes + to]
     }
 
-    fn delay(&mut self, way: Way) -> u64 {
-        let again = if self.rng.random_ratio(way.loss.min(1_000), 1_000) { self.rng.random_range(50..=RESEND_MS_MAX) } else { 0 };
-        self.rng.random_range(way.delay_ms.0..=way.delay_ms.1) + again
+    fn delay(&mut self, direction: Direction) -> u64 {
+        let again =
+            if self.rng.random_ratio(direction.loss.min(1_000), 1_000) { self.rng.random_range(50..=RESEND_MS_MAX) } else { 0 };
+        self.rng.random_range(direction.delay_ms.0..=direction.delay_ms.1) + again
     }
 
     fn connect_due(&mut self, is_up: &impl Fn(usize) -> bool) {
@@ -190,8 +194,8 @@ impl Inner {
         self.dials = later;
         for dial in due {
             let to = node_of(dial.address);
-            if self.way(dial.from, to).cut || self.way(to, dial.from).cut || (to < self.nodes && !is_up(to)) {
-                // SYNs are sent again until the caller gives up.
+            if self.direction(dial.from, to).cut || self.direction(to, dial.from).cut || (to < self.nodes && !is_up(to)) {
+                // The SYN is retransmitted until the caller gives up.
                 if !dial.answer.is_closed() {
                     self.dials.push(Dial { due_ms: now_ms + 200, ..dial });
                 }
@@ -223,10 +227,10 @@ impl Inner {
         }
     }
 
-    /// Takes up what the nodes wrote.
-    fn take_up(&mut self, connection: &mut Connection) {
+    /// Reads the bytes that the nodes wrote and schedules their arrival.
+    fn collect_writes(&mut self, connection: &mut Connection) {
         for side in 0..2 {
-            let way = self.way(connection.nodes[side], connection.nodes[1 - side]);
+            let direction = self.direction(connection.nodes[side], connection.nodes[1 - side]);
             if connection.discarded[side].load(Ordering::Relaxed) {
                 connection.closed[side] = true;
                 connection.flights[side].clear();
@@ -239,7 +243,7 @@ impl Inner {
                     Poll::Ready(Ok(bytes)) if !bytes.is_empty() => {
                         self.bytes += bytes.len() as u64;
                         let after = connection.flights[side].back().map_or(0, |(due_ms, _)| *due_ms);
-                        let due_ms = (self.now_ms + self.delay(way)).max(after);
+                        let due_ms = (self.now_ms + self.delay(direction)).max(after);
                         connection.flights[side].push_back((due_ms, bytes));
                     }
                     Poll::Ready(_) => connection.closed[side] = true,
@@ -249,13 +253,13 @@ impl Inner {
         }
     }
 
-    /// Sets down at the nodes what arrives.
-    fn set_down(&mut self, connection: &mut Connection, is_up: &impl Fn(usize) -> bool) {
+    /// Delivers the bytes that have arrived.
+    fn deliver_due(&mut self, connection: &mut Connection, is_up: &impl Fn(usize) -> bool) {
         for side in 0..2 {
             let (from, to) = (connection.nodes[side], connection.nodes[1 - side]);
-            let way = self.way(from, to);
-            if way.cut || !is_up(to) {
-                // Sent again some time after the way is open.
+            let direction = self.direction(from, to);
+            if direction.cut || !is_up(to) {
+                // Retransmitted some time after the link recovers.
                 let again = self.now_ms + self.rng.random_range(10..=RESEND_MS_MAX);
                 if let Some((due_ms, _)) = connection.flights[side].front_mut() {
                     *due_ms = (*due_ms).max(again);
@@ -267,7 +271,7 @@ impl Inner {
                     break;
                 }
                 let Some(end) = connection.ends[1 - side].as_mut() else {
-                    // A process that started anew knows nothing of the connection.
+                    // A restarted process does not know the connection.
                     connection.reset = true;
                     break;
                 };

@@ -1,4 +1,5 @@
-//! A simulated node: the broker as it is, but for listeners and HTTP, on a runtime of its own whose clock stands still between turns.
+//! A simulated node: the real broker without listeners and HTTP, on its own runtime whose clock
+//! only advances during the node's turn.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,7 +20,7 @@ use crate::actor::parting::{self, Whom};
 use crate::actor::transport::{Accepted, ListenerName};
 use crate::addon::AddonSettings;
 use crate::addon::supervisor::{AddonRenderer, Supervisor, SupervisorMail};
-use crate::broker::settings as rooms;
+use crate::broker::settings as broker_settings;
 use crate::cluster::simulated::{self, Net, Turn};
 use crate::cluster::{Cluster, ClusterSettings, Hooks};
 use crate::config::Settings;
@@ -34,7 +35,7 @@ use super::network::{self, Network};
 use super::pipe::{NodeEnd, Pipe};
 
 pub const SHARDS: u16 = 2;
-/// A node is stopped in order within so much, by its own clock.
+/// Time limit of a graceful shutdown, on the node's own clock.
 const STOP_MAX: Duration = Duration::from_secs(12);
 
 /// A machine: its disk, its clock and, while it runs, its process.
@@ -43,21 +44,22 @@ pub struct SimNode {
     pub name: String,
     disk: Arc<Disk>,
     process: Option<Process>,
-    /// By how much its clocks run fast, parts per million.
+    /// How fast its clocks run ahead, in parts per million.
     pub drift_ppm: i64,
     drift_carry: i64,
-    /// What its wall clock is ahead of the simulated time, ms.
+    /// Offset of its wall clock from the simulated time.
     pub wall_ahead_ms: i64,
     pub paused_until_ms: u64,
-    /// For so long it was paused and has not noticed yet.
+    /// Paused time that its clock has not yet advanced by.
     missed_ms: u64,
     pub restart_at_ms: Option<u64>,
     pub disk_busy_until_ms: u64,
-    /// It was removed from the cluster, or never was in it, and is to stay away.
+    /// Whether it was removed from the cluster and must not restart yet.
     pub is_out: bool,
 }
 
-/// The parts of a running broker that the simulator speaks to. Dropped in this order, the runtime last.
+/// The parts of a running broker that the simulator uses. The fields drop in this order, so the
+/// runtime goes last.
 struct Process {
     stopping: Option<actix_rt::task::JoinHandle<()>>,
     local: Rc<Local>,
@@ -65,7 +67,7 @@ struct Process {
     node: Arc<Node>,
     storage: Arc<Storage>,
     turn: RefCell<Option<Turn>>,
-    /// Connections with clients.
+    /// Client connections.
     pipes: Vec<std::rc::Weak<RefCell<Pipe>>>,
     system: actix_rt::SystemRunner,
 }
@@ -105,10 +107,10 @@ impl SimNode {
         u64::try_from(EPOCH_MS + i64::try_from(now_ms).unwrap_or(0) + self.wall_ahead_ms).unwrap_or(0)
     }
 
-    /// Starts the broker's process from what is on the disk.
+    /// Starts the broker's process from the data on its disk.
     ///
     /// # Errors
-    /// Why it does not start.
+    /// The reason that the start failed.
     pub fn start(
         &mut self,
         nodes: usize,
@@ -117,14 +119,15 @@ impl SimNode {
         rng: &mut StdRng,
         now_ms: u64,
     ) -> Result<(), String> {
-        let chance = rng.random::<u64>();
+        let tokio_seed = rng.random::<u64>();
         let system = actix_rt::System::with_tokio_rt(|| {
             let mut builder = tokio::runtime::Builder::new_current_thread();
-            // Without the flag (.cargo/config.toml) the order of wake-ups is tokio's, and two runs of a seed differ.
+            // Without this flag, which .cargo/config.toml sets, tokio's own randomness makes two
+            // runs of a seed differ.
             #[cfg(tokio_unstable)]
-            builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&chance.to_le_bytes()));
+            builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&tokio_seed.to_le_bytes()));
             #[cfg(not(tokio_unstable))]
-            let _ = chance;
+            let _ = tokio_seed;
             builder.enable_time().start_paused(true).build().expect("a runtime")
         });
         let arbiter = actix_rt::System::current().arbiter().clone();
@@ -155,7 +158,7 @@ impl SimNode {
         }
     }
 
-    /// Runs something as this node does.
+    /// Runs a closure on the node's runtime, with its clock, randomness and network.
     fn within<R>(&mut self, net: &Network, run: impl AsyncFnOnce(&mut Running<'_>) -> R) -> Option<R> {
         let process = self.process.as_mut()?;
         net.set_turn(self.index);
@@ -167,16 +170,17 @@ impl SimNode {
         Some(result)
     }
 
-    /// Asks this node something; no time passes. (Its clocks are to be had on its runtime only.)
-    fn ask<R>(&self, ask: impl FnOnce(&Cluster) -> R) -> Option<R> {
+    /// Queries the node without advancing time. It enters the node's runtime, which owns its
+    /// clocks.
+    fn query<R>(&self, query: impl FnOnce(&Cluster) -> R) -> Option<R> {
         let process = self.process.as_ref()?;
         simulated::swap(process.turn.take());
-        let answer = process.system.block_on(async { ask(&process.cluster) });
+        let answer = process.system.block_on(async { query(&process.cluster) });
         process.turn.replace(simulated::swap(None));
         Some(answer)
     }
 
-    /// Lets so many simulated milliseconds pass, more or fewer by its drifting clock.
+    /// Advances the node by `ms` of simulated time, adjusted for its clock drift.
     pub fn turn(&mut self, net: &Network, ms: u64, now_ms: u64) {
         let ms_i = i64::try_from(ms).unwrap_or(0);
         self.drift_carry += ms_i * self.drift_ppm;
@@ -198,7 +202,7 @@ impl SimNode {
         });
     }
 
-    /// Stops the process as SIGSTOP does; its clocks go on.
+    /// Pauses the process like SIGSTOP. Its clocks keep running.
     pub fn pause(&mut self, now_ms: u64, for_ms: u64) {
         if !self.is_paused(now_ms) {
             self.paused_until_ms = now_ms + for_ms;
@@ -206,7 +210,7 @@ impl SimNode {
         }
     }
 
-    /// Sets the wall clock.
+    /// Moves the wall clock by `by_ms`.
     pub fn jump(&mut self, by_ms: i64) {
         self.wall_ahead_ms += by_ms;
         if let Some(turn) = self.process.as_mut().and_then(|process| process.turn.get_mut().as_mut()) {
@@ -214,7 +218,7 @@ impl SimNode {
         }
     }
 
-    /// The process is gone at once.
+    /// Kills the process immediately.
     pub fn crash(&mut self, net: &Network, rng: &mut StdRng, power_lost: bool) {
         let Some(process) = self.process.take() else { return };
         self.disk.crash(rng, power_lost);
@@ -230,18 +234,18 @@ impl SimNode {
         self.missed_ms = 0;
     }
 
-    /// A new, empty disk.
+    /// Replaces the disk with an empty one.
     pub fn lose_disk(&mut self) {
         self.disk = Disk::new(SHARDS + 1);
     }
 
-    /// Begins to stop in order.
+    /// Starts a graceful shutdown.
     pub fn begin_stop(&mut self, net: &Network) {
         self.within(net, async |running| {
             if running.stopping.is_some() {
                 return;
             }
-            let stopping = stop_in_order(running.cluster.clone(), Arc::clone(running.node));
+            let stopping = stop_gracefully(running.cluster.clone(), Arc::clone(running.node));
             *running.stopping = Some(actix_rt::spawn(async move {
                 let _ = tokio::time::timeout(STOP_MAX, stopping).await;
             }));
@@ -256,7 +260,7 @@ impl SimNode {
         self.process.as_ref().is_some_and(|process| process.stopping.as_ref().is_some_and(|task| task.is_finished()))
     }
 
-    /// A client connects.
+    /// Accepts a client connection.
     pub fn accept(&mut self, net: &Network, client: u16) -> Option<Rc<RefCell<Pipe>>> {
         if self.is_stopping() {
             return None;
@@ -280,45 +284,45 @@ impl SimNode {
     }
 
     pub fn is_ready(&self) -> bool {
-        self.ask(Cluster::is_ready).unwrap_or(false)
+        self.query(Cluster::is_ready).unwrap_or(false)
     }
 
-    /// Its replicas are there, and have their votes, as everybody's.
+    /// Whether the node is ready and all nodes are voters in all groups.
     pub fn is_filled(&self, nodes: usize) -> bool {
         let is_voteless = self.process.as_ref().is_none_or(|process| process.storage.is_voteless());
-        let status = self.ask(Cluster::status);
+        let status = self.query(Cluster::status);
         self.is_ready()
             && !is_voteless
             && status.is_some_and(|status| status.groups.iter().all(|group| !group.changing && group.voters.len() == nodes))
     }
 
     pub fn waiting_for(&self) -> Option<String> {
-        self.ask(Cluster::status).and_then(|status| status.waiting_for).map(|(reason, _)| reason)
+        self.query(Cluster::status).and_then(|status| status.waiting_for).map(|(reason, _)| reason)
     }
 
     pub fn failure(&self) -> Option<String> {
-        self.ask(Cluster::failure).flatten()
+        self.query(Cluster::failure).flatten()
     }
 
     pub fn read<R>(&self, shard: ShardId, read: impl FnOnce(&State) -> R) -> Option<R> {
-        self.ask(|cluster| cluster.read(shard, read)).flatten()
+        self.query(|cluster| cluster.read(shard, read)).flatten()
     }
 
     pub fn leads(&self, shard: ShardId) -> bool {
-        self.ask(|cluster| cluster.leads(shard)).unwrap_or(false)
+        self.query(|cluster| cluster.leads(shard)).unwrap_or(false)
     }
 
     pub fn pending(&self) -> usize {
-        self.ask(|cluster| (0..SHARDS).map(|shard| cluster.pending(ShardId(shard))).sum()).unwrap_or(0)
+        self.query(|cluster| (0..SHARDS).map(|shard| cluster.pending(ShardId(shard))).sum()).unwrap_or(0)
     }
 
-    /// Terms of all groups, to count elections, and where each is: (term, applied, snapshot).
+    /// The term, applied index and snapshot index of each group.
     pub fn groups(&self) -> Vec<(u64, u64, u64)> {
-        let status = self.ask(Cluster::status);
+        let status = self.query(Cluster::status);
         status.map_or_else(Vec::new, |s| s.groups.iter().map(|g| (g.term, g.applied_index, g.snapshot_index)).collect())
     }
 
-    /// Begins to remove another node from the cluster; tried again by whoever asks again.
+    /// Starts removing another node from the cluster. The caller retries if needed.
     pub fn remove_member(&mut self, net: &Network, gone: NodeId) {
         self.within(net, async |running| {
             let cluster = running.cluster.clone();
@@ -329,7 +333,7 @@ impl SimNode {
     }
 }
 
-/// What a turn of the node may use.
+/// The parts of a process that `within` exposes.
 struct Running<'a> {
     local: &'a Rc<Local>,
     cluster: &'a Cluster,
@@ -348,13 +352,13 @@ fn settings_of(index: usize, name: &str, nodes: usize, settings: &Settings) -> (
         expected_nodes: Some(nodes),
         secret: "simulated".to_owned(),
         tls: None,
-        ..rooms::cluster(settings, SHARDS)
+        ..broker_settings::cluster(settings, SHARDS)
     };
     (cluster, settings.clone())
 }
 
-/// As `broker::stop` does.
-async fn stop_in_order(cluster: Cluster, node: Arc<Node>) {
+/// A graceful shutdown with the stages of `broker::stop`.
+async fn stop_gracefully(cluster: Cluster, node: Arc<Node>) {
     const STAGE_MAX: Duration = Duration::from_secs(3);
     let none_left = async || {
         while node.connections.load(Ordering::Relaxed) > 0 {
@@ -379,7 +383,7 @@ async fn stop_in_order(cluster: Cluster, node: Arc<Node>) {
     cluster.close().await;
 }
 
-/// Puts the parts together as `broker` does, on one arbiter.
+/// Assembles a node as `broker` does, but on one arbiter.
 async fn assemble(
     settings: (ClusterSettings, Settings),
     storage: Arc<Storage>,
@@ -389,7 +393,7 @@ async fn assemble(
     let metrics = Arc::new(Metrics::new().map_err(|e| e.to_string())?);
     let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
     let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)));
-    let node = Arc::new(Node::new(rooms::node(&settings), metrics, renderer.clone()));
+    let node = Arc::new(Node::new(broker_settings::node(&settings), metrics, renderer.clone()));
     node.connect_arbiters(vec![arbiter]);
     let local = Local::new(Arc::clone(&node), 0);
     node.connect_hubs(vec![Hub::start(Rc::clone(&local))]);

@@ -1,4 +1,5 @@
-//! A client's connection with a simulated node: two buffers that the Client actor and the simulated client share.
+//! A client's connection to a simulated node: two buffers shared by the client actor and the
+//! simulated client.
 
 use std::cell::RefCell;
 use std::io;
@@ -37,7 +38,7 @@ impl Pipe {
         self.wake();
     }
 
-    /// What the node has written since.
+    /// Takes the bytes that the node has written since the last call.
     pub fn take(&mut self) -> BytesMut {
         self.to_client.split()
     }

@@ -1,12 +1,14 @@
+//! Simulator runs: determinism, guarantees under faults, and detection of injected bugs.
+
 use std::time::Instant;
 
 use super::*;
 
-/// Seeds that every run of the tests simulates.
+/// The seeds that every test run simulates.
 const SEEDS: std::ops::Range<u64> = 1..4;
 
 #[test]
-#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded chance: --cfg tokio_unstable, as .cargo/config.toml has it")]
+#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG: --cfg tokio_unstable, which .cargo/config.toml sets")]
 fn a_seed_gives_the_same_run_twice() {
     let options = Options { chaos_ms: 12_000, aloud: std::env::var_os("SIM_ALOUD").is_some(), ..Options::default() };
     let mut faults = 0;
@@ -41,9 +43,10 @@ fn nothing_acknowledged_is_lost_under_faults() {
     }
 }
 
-/// Within so many seeds; the first few do. That seeds are clean without it, the other tests show.
+/// Each injected fault must be detected within its seed range; usually one of the first seeds does.
+/// The other tests show that runs pass without an injected fault.
 #[test]
-#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded chance: --cfg tokio_unstable, as .cargo/config.toml has it")]
+#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG: --cfg tokio_unstable, which .cargo/config.toml sets")]
 fn every_planted_fault_is_found() {
     let planted = [
         (Plant::AcknowledgeBeforeFlush, 2..40),

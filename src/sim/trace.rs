@@ -1,17 +1,18 @@
-//! What happened, in order: a hash of all of it, to compare two runs of a seed, and the end of it in words.
+//! The event trace: a hash of all events, to compare two runs of a seed, and the latest events as
+//! text.
 
 use std::collections::VecDeque;
 use std::fmt;
 
 use xxhash_rust::xxh3::Xxh3;
 
-/// Lines kept, to be shown with a failure and to be compared.
+/// Maximum lines kept for failure reports and comparisons.
 const LINES_MAX: usize = 100_000;
 
 pub struct Trace {
     hash: Xxh3,
     lines: VecDeque<String>,
-    /// Every line goes to standard error as well.
+    /// Whether to also print each line to standard error.
     pub aloud: bool,
 }
 
@@ -20,7 +21,7 @@ impl Trace {
         Self { hash: Xxh3::new(), lines: VecDeque::new(), aloud }
     }
 
-    pub fn say(&mut self, now_ms: u64, what: fmt::Arguments<'_>) {
+    pub fn record(&mut self, now_ms: u64, what: fmt::Arguments<'_>) {
         let line = format!("{:>9.3} {what}", now_ms as f64 / 1000.0);
         self.hash.update(line.as_bytes());
         if self.aloud {

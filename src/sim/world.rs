@@ -1,4 +1,4 @@
-//! Simulated machines, the network between them and clients, in one thread, step by step.
+//! The main loop, which steps the simulated nodes, network and clients in one thread.
 
 use std::rc::Rc;
 
@@ -19,16 +19,16 @@ use super::oracle::Oracle;
 use super::trace::Trace;
 use super::{Options, Outcome};
 
-/// A step of the simulated time.
+/// Simulated time per step.
 const STEP_MS: u64 = 5;
-/// The cluster must be ready, and come to rest once everything is healed, within so much.
+/// Time limits for the cluster to become ready, and to become idle after all faults have ended.
 const READY_MS_MAX: u64 = 60_000;
 const REST_MS_MAX: u64 = 180_000;
-/// Nothing came for so long: everything is at rest.
+/// The system counts as idle after this long without a delivery.
 const REST_MS: u64 = 8_000;
-/// Replicas at rest are equal at some moment within so much.
+/// Idle replicas must be equal at some point within this time.
 const EQUAL_MS_MAX: u64 = 2_000;
-/// Events in a shard's outbox, and entries of one queue, at rest.
+/// Maximum range of log indexes that an idle shard's outbox may span.
 const OUTBOX_REST_MAX: u64 = 20_000;
 
 pub struct World {
@@ -56,7 +56,7 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
             .try_init();
     }
     let mut world = World::new(seed, options);
-    world.play(options.chaos_ms);
+    world.simulate(options.chaos_ms);
     let outcome = world.outcome(seed);
     drop(world);
     plant::plant(None::<Plant>);
@@ -88,7 +88,7 @@ impl World {
         }
     }
 
-    fn play(&mut self, chaos_ms: u64) {
+    fn simulate(&mut self, chaos_ms: u64) {
         for node in 0..self.nodes.len() {
             self.start(node);
         }
@@ -102,7 +102,8 @@ impl World {
                 _ => u64::MAX,
             };
         }
-        // What these are to see happens as soon as others connect.
+        // The watchers must subscribe first, because other clients cause events as soon as they
+        // connect.
         self.until("the watcher of events", READY_MS_MAX, |world| world.clients[0].subscribed);
         self.clients[1].next_connect_ms = self.now_ms;
         self.until("the watcher of wills", READY_MS_MAX, |world| world.clients[1].subscribed);
@@ -118,18 +119,19 @@ impl World {
             }
             self.step();
         }
-        self.come_to_rest();
+        self.recover_and_check();
     }
 
-    fn until(&mut self, what: &str, ms_max: u64, is_so: impl Fn(&Self) -> bool) {
+    fn until(&mut self, what: &str, ms_max: u64, condition: impl Fn(&Self) -> bool) {
         let end_ms = self.now_ms + ms_max;
-        while !is_so(self) && self.oracle.failure.is_none() {
+        while !condition(self) && self.oracle.failure.is_none() {
             if self.now_ms >= end_ms {
                 let waiting: Vec<_> = self.nodes.iter().map(|node| node.waiting_for()).collect();
-                self.oracle.fail(format!("waited {ms_max} ms in vain for {what}; the nodes wait for {waiting:?}"));
+                self.oracle
+                    .fail(format!("timed out after {ms_max} ms waiting for {what}; the nodes are waiting for {waiting:?}"));
                 return;
             }
-            self.go_on_with_members();
+            self.advance_membership();
             self.step();
         }
     }
@@ -138,7 +140,7 @@ impl World {
         self.nodes.iter().all(SimNode::is_ready)
     }
 
-    /// Every replica has about all that is committed.
+    /// Whether all replicas have the same terms and nearly the same applied indexes.
     pub(super) fn have_equal_logs(&self) -> bool {
         let applied: Vec<Vec<(u64, u64, u64)>> = self.nodes.iter().map(SimNode::groups).collect();
         let same_term =
@@ -146,15 +148,15 @@ impl World {
         same_term && applied.iter().all(|groups| groups.len() == usize::from(SHARDS) + 1)
     }
 
-    /// Heals everything, waits until nothing is under way, and looks whether anything is missing.
-    fn come_to_rest(&mut self) {
+    /// Ends all faults, waits until the system is idle, and checks that nothing is missing.
+    fn recover_and_check(&mut self) {
         if self.oracle.failure.is_some() {
             return;
         }
-        self.oracle.trace.say(self.now_ms, format_args!("everything heals"));
+        self.oracle.trace.record(self.now_ms, format_args!("everything heals"));
         self.net.heal();
         self.faults.healing.clear();
-        self.faults.doomed.clear();
+        self.faults.power_cuts.clear();
         if let Some((removed, at_ms)) = &mut self.faults.removed {
             let _ = removed;
             *at_ms = (*at_ms).min(self.now_ms + 10_000);
@@ -168,14 +170,14 @@ impl World {
             client.next_connect_ms = client.next_connect_ms.min(self.now_ms);
             client.profile.visitor = false;
             if let Some(connection) = &mut client.connection {
-                (connection.leave_ms, connection.hasty_ms) = (None, None);
+                (connection.leave_ms, connection.abandon_ms) = (None, None);
             }
         }
-        // One that is stopped hears nothing of it before it goes on.
+        // A paused node still reports its old state, so also wait for it to resume.
         self.until("all nodes to be ready", REST_MS_MAX, |world| {
             world.all_are_ready() && world.nodes.iter().all(|node| !node.is_paused(world.now_ms))
         });
-        self.until("all clients to be at rest", REST_MS_MAX, |world| world.clients.iter().all(SimClient::is_at_rest));
+        self.until("all clients to be idle", REST_MS_MAX, |world| world.clients.iter().all(SimClient::is_at_rest));
         let mut delivered = (self.oracle.coverage.count("messages delivered"), self.now_ms);
         let end_ms = self.now_ms + REST_MS_MAX;
         while self.now_ms < delivered.1 + REST_MS && self.oracle.failure.is_none() {
@@ -185,7 +187,7 @@ impl World {
                 delivered = (count, self.now_ms);
             }
             if self.now_ms > end_ms {
-                self.oracle.fail("messages are delivered without end".to_owned());
+                self.oracle.fail("deliveries never stop".to_owned());
             }
         }
         if self.oracle.failure.is_none() {
@@ -196,7 +198,7 @@ impl World {
     fn check_rest(&mut self) {
         let online: Vec<usize> = self.clients.iter().filter(|client| client.is_online()).map(|client| client.index).collect();
         if online.len() < self.clients.len() {
-            self.oracle.fail("not all clients stay online".to_owned());
+            self.oracle.fail("some clients are offline after recovery".to_owned());
         }
         for client in &self.clients {
             if !client.left_open.is_empty() {
@@ -213,7 +215,7 @@ impl World {
         self.nodes.iter().filter_map(|node| node.read(shard, |state| state.digest())).collect()
     }
 
-    /// Replicas are equal, but for an entry that is just on its way, and hold no more than they should.
+    /// Checks that the replicas converge and that no messages or commands are left over.
     fn check_replicas(&mut self) {
         for shard in (0..SHARDS).map(ShardId) {
             let differ = |digests: &[u64]| digests.windows(2).any(|pair| pair[0] != pair[1]);
@@ -235,8 +237,8 @@ impl World {
                     let queues = node.read(shard, queues).unwrap_or_default();
                     let leader = self.nodes.iter().position(|node| node.leads(shard));
                     let what = format!(
-                        "at rest node {} holds {queued} queued messages in shard {} ({queues}; leader {leader:?}), {outbox} entries of \
-                         outbox, {pending} commands",
+                        "idle node {} still holds {queued} queued messages in shard {} ({queues}; leader {leader:?}), {outbox} outbox \
+                         entries and {pending} commands",
                         node.index, shard.0
                     );
                     self.oracle.fail(what);
@@ -249,9 +251,9 @@ impl World {
     fn start(&mut self, node: usize) {
         let nodes = self.nodes.len();
         let net = Rc::clone(&self.net);
-        self.oracle.trace.say(self.now_ms, format_args!("node {node} starts"));
+        self.oracle.trace.record(self.now_ms, format_args!("node {node} starts"));
         if let Err(error) = self.nodes[node].start(nodes, &self.settings, &net, &mut self.rng, self.now_ms) {
-            self.oracle.fail(format!("node {node} does not start: {error}"));
+            self.oracle.fail(format!("node {node} failed to start: {error}"));
         }
     }
 
@@ -284,7 +286,7 @@ impl World {
             }
         }
         if now_ms.is_multiple_of(100) {
-            self.look();
+            self.sample();
         }
     }
 
@@ -307,11 +309,11 @@ impl World {
         }
     }
 
-    /// What is looked at now and then.
-    fn look(&mut self) {
+    /// Periodic checks and coverage counts.
+    fn sample(&mut self) {
         if self.oracle.trace.aloud {
             let (bytes, connects) = self.net.totals();
-            self.oracle.trace.say(self.now_ms, format_args!("{bytes} bytes between nodes, {connects} connections"));
+            self.oracle.trace.record(self.now_ms, format_args!("{bytes} bytes between nodes, {connects} connections"));
         }
         for node in &self.nodes {
             for (group, (term, _, _)) in node.groups().into_iter().enumerate() {
@@ -365,7 +367,7 @@ impl Drop for World {
     }
 }
 
-/// Whose queues hold how many.
+/// Lists the non-empty queues and their lengths.
 fn queues(state: &State) -> String {
     let sessions = state.sessions().map(|session| (session.client.to_string(), session.queue.entries.len()));
     let groups = state.groups().map(|(id, group)| (id.full().to_string(), group.queue.entries.len()));

@@ -1,4 +1,4 @@
-//! Packets and deliveries that a session has a use for, more often than bytes by chance would be.
+//! Generates packets and deliveries that reach deeper into a session than random bytes would.
 
 use std::sync::Arc;
 
@@ -18,15 +18,15 @@ use crate::mqtt::{
 
 const TOPICS: [&str; 8] = ["t", "t/u", "", "$x", "a+", "t", "long/topic", "é"];
 const FILTERS: [&str; 10] = ["t", "#", "t/+", "$share/g/t", "$share//t", "a+", "", "$SYS/#", "t", "u"];
-/// The Authentication Method of those that have one.
+/// The Authentication Method of clients that use one.
 const METHOD: &str = "SCRAM-SHA-256";
 const ALL_QOS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
 
-/// A packet as the bytes after its length, first byte included: what it says is left to the decoder.
-pub(super) fn packet(draw: &mut Draw<'_>, spoken: Option<ProtocolVersion>, observer: &Observer) -> Option<Bytes> {
-    let version = match (spoken, draw.below(16)) {
+/// Draws a packet as its first byte and its body. The decoder then validates it.
+pub(super) fn packet(draw: &mut Draw<'_>, negotiated: Option<ProtocolVersion>, observer: &Observer) -> Option<Bytes> {
+    let version = match (negotiated, draw.below(16)) {
         (Some(version), _) => version,
-        // A client that begins with anything but CONNECT.
+        // A client whose first packet may not be a CONNECT.
         (None, 0) => ProtocolVersion::V5,
         (None, _) => return bytes_of(&connect(draw), ProtocolVersion::V5),
     };
@@ -56,7 +56,7 @@ pub(super) fn packet(draw: &mut Draw<'_>, spoken: Option<ProtocolVersion>, obser
     bytes_of(&packet, version)
 }
 
-/// AUTH as it is expected, as far as a client can know.
+/// Draws the AUTH that a well-behaved client would send next.
 pub(super) fn auth(draw: &mut Draw<'_>, observer: &Observer) -> Option<Bytes> {
     let method = observer.method().unwrap_or_else(|| ByteString::from_static(METHOD));
     let code = match observer.is_authenticating() {
@@ -78,7 +78,7 @@ fn authentication(draw: &mut Draw<'_>, reason_code: ReasonCode, method: ByteStri
 fn bytes_of(packet: &Packet, version: ProtocolVersion) -> Option<Bytes> {
     let mut out = BytesMut::new();
     encode(packet, version, &mut out);
-    // Nothing, where the version lacks the packet.
+    // The output is empty if the version has no such packet.
     let frame = frame(&out, MAX_PACKET_SIZE).ok()??;
     let first_byte = [frame.first_byte];
     Some([&first_byte, out.get(frame.header_len..)?].concat().into())
@@ -150,7 +150,7 @@ fn publish(draw: &mut Draw<'_>, v5: bool) -> Packet {
     }))
 }
 
-/// An acknowledgement of what is in flight, or of what is not.
+/// Draws an acknowledgement, usually of a message in flight.
 fn acknowledgement(draw: &mut Draw<'_>, observer: &Observer) -> Packet {
     let known = observer.identifiers_in_flight();
     let packet_id = match known.len() {
@@ -197,7 +197,7 @@ fn disconnect(draw: &mut Draw<'_>, v5: bool) -> Packet {
     }))
 }
 
-/// A few identifiers, so that they meet.
+/// Draws from a few identifiers, so that they collide.
 fn packet_id(draw: &mut Draw<'_>) -> PacketId {
     PacketId::MIN.saturating_add(u16::from(draw.byte() & 7))
 }
@@ -211,7 +211,7 @@ fn user_properties(draw: &mut Draw<'_>, v5: bool) -> UserProperties {
 
 pub(super) fn delivery(draw: &mut Draw<'_>, wall_ms: u64) -> Delivery {
     let (qos, flags) = (draw.pick(&ALL_QOS), draw.byte());
-    // Positions that share identifiers.
+    // Includes queue positions that map to the same packet identifier.
     let seq = draw.pick(&[1, 2, 3, 4, 32_768, 32_769, 65_535, u64::MAX]);
     let source = match flags & 3 {
         0 => Source::Local,

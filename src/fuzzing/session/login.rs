@@ -1,4 +1,5 @@
-//! How a client gets in, and proves itself again: verdicts to hand in, and what the machine may do at each of them.
+//! Models authentication and re-authentication: generates verdicts and checks the machine's
+//! response to each.
 
 use std::sync::{Arc, LazyLock};
 
@@ -12,24 +13,24 @@ use crate::mqtt::packet::{Auth, Connect};
 use crate::mqtt::{QoS, ReasonCode};
 use crate::session::{Evidence, Registration, Stage};
 
-/// The way of one client, in order.
+/// The stages of a client's login, in order.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Step {
-    /// Nothing is known of it.
-    Stranger,
-    /// A verdict is awaited.
-    Judging,
-    /// Its AUTH is awaited.
+    /// No CONNECT has been accepted.
+    New,
+    /// Waiting for a verdict.
+    AwaitingVerdict,
+    /// Waiting for the client's AUTH.
     Challenged,
-    /// The verdict lets it in.
+    /// The verdict accepted the client.
     Accepted,
-    /// The shard was asked.
+    /// Waiting for the shard.
     Registering,
     Granted,
     Refused,
 }
 
-/// Whose turn it is in a re-authentication.
+/// The party that must act next in a re-authentication.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Turn {
     Outside,
@@ -42,35 +43,35 @@ pub(super) struct Login {
     again: Option<Turn>,
     pub(super) principal: Arc<Principal>,
     client_id: ByteString,
-    /// The AUTH that the last verdict asks for.
+    /// The AUTH that the last verdict requires the machine to send.
     due: Option<(ReasonCode, Option<Bytes>)>,
-    /// For CONNACK.
+    /// Authentication Data for the CONNACK.
     data: Option<Bytes>,
 }
 
 impl Login {
     pub(super) fn new() -> Self {
-        Self { step: Step::Stranger, again: None, principal: Arc::default(), client_id: ByteString::new(), due: None, data: None }
+        Self { step: Step::New, again: None, principal: Arc::default(), client_id: ByteString::new(), due: None, data: None }
     }
 
     /// Whether a verdict is awaited.
     pub(super) fn is_asked(&self) -> bool {
-        self.step == Step::Judging || self.again == Some(Turn::Outside)
+        self.step == Step::AwaitingVerdict || self.again == Some(Turn::Outside)
     }
 
-    /// Whether what was proved has expired of a client that is let in.
+    /// Whether a connected client's credentials have expired.
     pub(super) fn has_expired(&self, wall_ms: u64) -> bool {
         self.step == Step::Granted && self.principal.expires_at_ms().is_some_and(|at_ms| at_ms <= wall_ms)
     }
 
-    /// Whether an authentication is going on, which has its time.
+    /// Whether an authentication is in progress, and so has a deadline.
     pub(super) fn is_under_way(&self) -> bool {
-        matches!(self.step, Step::Judging | Step::Challenged) || self.again.is_some()
+        matches!(self.step, Step::AwaitingVerdict | Step::Challenged) || self.again.is_some()
     }
 
-    /// What a verdict that was asked for comes to.
-    pub(super) fn judge(&mut self, verdict: &Verdict) {
-        let before_connack = self.step == Step::Judging;
+    /// Applies a verdict that the machine requested.
+    pub(super) fn apply_verdict(&mut self, verdict: &Verdict) {
+        let before_connack = self.step == Step::AwaitingVerdict;
         match verdict {
             Verdict::Continue { data } => {
                 self.due = Some((ReasonCode::ContinueAuthentication, data.clone()));
@@ -93,38 +94,38 @@ impl Login {
         }
     }
 
-    /// Whether all that the verdict asks for was sent.
+    /// Whether the machine has done everything that the last verdict requires.
     pub(super) fn is_settled(&self) -> bool {
         self.due.is_none() && self.step != Step::Accepted
     }
 
-    pub(super) fn see_question(&mut self, evidence: &Evidence, connect: &Connect) {
+    pub(super) fn see_authenticate(&mut self, evidence: &Evidence, connect: &Connect) {
         assert!(!self.is_asked() && !evidence.client_id.is_empty(), "{evidence:?}");
         assert_eq!(evidence.method, connect.properties.authentication_method);
         match evidence.stage {
             Stage::Connect => {
-                assert_eq!(self.step, Step::Stranger);
+                assert_eq!(self.step, Step::New);
                 assert_eq!((&evidence.user_name, &evidence.password), (&connect.username, &connect.password));
                 assert_eq!(evidence.data, connect.properties.authentication_data);
                 self.client_id = evidence.client_id.clone();
-                self.step = Step::Judging;
+                self.step = Step::AwaitingVerdict;
             }
             Stage::Again => {
                 assert!(self.step == Step::Granted && self.again.is_none());
                 self.again = Some(Turn::Outside);
             }
-            Stage::Further if self.step == Step::Challenged => self.step = Step::Judging,
+            Stage::Further if self.step == Step::Challenged => self.step = Step::AwaitingVerdict,
             Stage::Further => {
                 assert_eq!((self.step, self.again), (Step::Granted, Some(Turn::Client)));
                 self.again = Some(Turn::Outside);
             }
         }
         assert_eq!(self.client_id, evidence.client_id);
-        // Only with a method there is more than one question. [MQTT-4.12.0-6]
+        // Only enhanced authentication has further steps [MQTT-4.12.0-6].
         assert!(evidence.stage == Stage::Connect || evidence.method.is_some());
     }
 
-    /// Nobody is registered who was not let in, and nobody twice.
+    /// Only an accepted client may be registered, and only once.
     pub(super) fn see_registration(&mut self, registration: &Registration, connect: &Connect) {
         assert_eq!(self.step, Step::Accepted);
         self.step = Step::Registering;
@@ -142,15 +143,15 @@ impl Login {
         assert_eq!(Some((auth.reason_code, properties.authentication_data.clone())), self.due.take());
     }
 
-    /// The method and the data that CONNACK tells [MQTT-4.12.0-5].
-    pub(super) fn told(&self, connect: &Connect) -> (Option<ByteString>, Option<Bytes>) {
+    /// The expected Authentication Method and Data of the CONNACK [MQTT-4.12.0-5].
+    pub(super) fn connack_auth(&self, connect: &Connect) -> (Option<ByteString>, Option<Bytes>) {
         let method = connect.properties.authentication_method.clone();
         let data = self.data.clone().filter(|_| method.is_some());
         (method, data)
     }
 }
 
-/// Any verdict.
+/// Draws a verdict.
 pub(super) fn verdict(draw: &mut Draw<'_>, wall_ms: u64) -> Verdict {
     let byte = draw.byte();
     let data = if byte & 0x80 != 0 { draw.maybe(|draw| Bytes::copy_from_slice(draw.bytes())) } else { None };
@@ -171,12 +172,12 @@ pub(super) fn accepted() -> Verdict {
     Verdict::Accept { principal: Arc::default(), data: None }
 }
 
-/// For so long some may stay, ms.
-const STAY_MS: u64 = 20_000;
+/// Lifetime of the credentials that expire.
+const LIFETIME_MS: u64 = 20_000;
 
-/// Nobody, users who may do everything, and two who may do little; some of them not for long.
+/// An anonymous, unrestricted or restricted principal. Some of them expire.
 fn principal(kind: u8, wall_ms: u64) -> Arc<Principal> {
-    static LITTLE: LazyLock<[Arc<Role>; 2]> = LazyLock::new(|| {
+    static RESTRICTED: LazyLock<[Arc<Role>; 2]> = LazyLock::new(|| {
         let permission = |topic: &str, activity| Permission {
             topic: Template::Fixed(topic.into()),
             activity,
@@ -195,19 +196,19 @@ fn principal(kind: u8, wall_ms: u64) -> Arc<Principal> {
         let other = Role { id: "other".into(), permissions: vec![permission("t/#", Activity::Publish)] };
         [Arc::new(one), Arc::new(other)]
     });
-    let little = |at: usize| Principal::with_roles("u".into(), "client".into(), [LITTLE[at].clone()].into());
+    let restricted = |at: usize| Principal::with_roles("u".into(), "client".into(), [RESTRICTED[at].clone()].into());
     Arc::new(match kind {
-        3 => Principal::anonymous().until(Some(wall_ms + STAY_MS)),
+        3 => Principal::anonymous().until(Some(wall_ms + LIFETIME_MS)),
         0..=2 => Principal::anonymous(),
         4 => Principal::unlimited("v".into()),
-        5 => little(0),
-        6 => little(1),
-        7 => Principal::unlimited("u".into()).until(Some(wall_ms + STAY_MS)),
+        5 => restricted(0),
+        6 => restricted(1),
+        7 => Principal::unlimited("u".into()).until(Some(wall_ms + LIFETIME_MS)),
         _ => Principal::unlimited("u".into()),
     })
 }
 
-/// The least that a subscription with this granted QoS asked for is allowed.
+/// Whether the principal may subscribe to the filter with some QoS of at least `granted`.
 pub(super) fn may_have_asked(principal: &Principal, filter: &crate::mqtt::SubscriptionFilter, granted: QoS) -> bool {
     let asked = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce].into_iter().filter(|qos| *qos >= granted);
     asked.into_iter().any(|qos| principal.may_subscribe(filter, qos))

@@ -1,4 +1,4 @@
-//! What whoever sees all inputs and effects of a machine can hold it to.
+//! Observes all inputs and effects of a session machine and checks its invariants.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use bytestring::ByteString;
 
 use super::login::{Login, Step as LoginStep, may_have_asked};
-use super::{identifier_is_of_its_source, is_of_a_server, queue_packet_id};
+use super::{identifier_matches_source, is_server_packet, queue_packet_id};
 use crate::auth::Verdict;
 use crate::mqtt::codec::{MAX_PACKET_SIZE, decode, disconnect_code_from_client, encode, encoded_len, frame};
 use crate::mqtt::packet::{Connect, Packet, PacketId, Publish};
@@ -14,19 +14,20 @@ use crate::mqtt::{Delivery, ProtocolVersion, QoS, ReasonCode, Source, UserProper
 use crate::session::{AckOutcome, Effect, Registered, SessionSettings, Ticket};
 use crate::signal::Initiator;
 
-/// Questions that may be open to a caller that obeys `wants_input`: those at which it stops, and the one that the last packet added.
-const OPEN_QUESTIONS_MAX: usize = 256;
+/// Maximum pending requests for a caller that respects `wants_input`: the number at which input
+/// stops, plus one from the last packet.
+const OPEN_REQUESTS_MAX: usize = 256;
 
-/// A question of the machine.
+/// A request from the machine to its caller.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Question {
+pub(super) enum Request {
     Publish(QoS),
     Release,
     Subscribe(usize),
     Unsubscribe(usize),
 }
 
-/// A message under way to the client.
+/// A message in flight to the client.
 #[derive(Debug)]
 struct InFlight {
     source: Source,
@@ -36,31 +37,31 @@ struct InFlight {
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Step {
     Sent,
-    /// PUBREC came; where it is to be stored, it is not yet.
+    /// The PUBREC has arrived but is not yet stored.
     Received,
-    /// PUBREL may go.
+    /// The machine may send PUBREL.
     Stored,
 }
 
 #[derive(Debug)]
 pub(super) struct Observer {
     settings: SessionSettings,
-    obedient: bool,
-    /// The CONNECT that was taken.
+    respects_backpressure: bool,
+    /// The CONNECT that the machine handled.
     connect: Option<Box<Connect>>,
-    /// Questions without an answer.
-    pub(super) open: Vec<(Ticket, Question)>,
+    /// Requests without a response.
+    pub(super) open: Vec<(Ticket, Request)>,
     last_ticket: u64,
     in_flight: BTreeMap<PacketId, InFlight>,
-    /// What the client's last acknowledgement is of.
+    /// The packet identifier in the client's last acknowledgement.
     acknowledged: Option<PacketId>,
-    /// PUBREC reported, and not confirmed.
+    /// Messages whose PUBREC was reported but is not yet confirmed as stored.
     pub(super) storing: Vec<Source>,
-    /// Publishes of the client in their order that have no acknowledgement.
+    /// The client's unacknowledged publishes, in order.
     arrived: VecDeque<(PacketId, QoS)>,
     /// QoS 2 identifiers that the shard knows.
     received: BTreeSet<PacketId>,
-    /// The queue's entry whose PUBREL is asked for again.
+    /// The queue entry whose PUBREL is being resent.
     resuming: Option<u64>,
     login: Login,
     /// Topic Aliases towards the client.
@@ -68,15 +69,15 @@ pub(super) struct Observer {
     connacks: usize,
     ends: usize,
     closed: bool,
-    /// The shard knows of the end already.
+    /// Whether the shard already knows that the connection has ended.
     silent: bool,
 }
 
 impl Observer {
-    pub(super) fn new(settings: SessionSettings, obedient: bool) -> Self {
+    pub(super) fn new(settings: SessionSettings, respects_backpressure: bool) -> Self {
         Self {
             settings,
-            obedient,
+            respects_backpressure,
             connect: None,
             open: Vec::new(),
             last_ticket: 0,
@@ -99,9 +100,9 @@ impl Observer {
         self.closed
     }
 
-    /// Whether what the client sends waits until it is let in.
-    pub(super) fn is_held_back(&self) -> bool {
-        let in_between = matches!(self.login.step, LoginStep::Judging | LoginStep::Accepted | LoginStep::Registering);
+    /// Whether the machine defers the client's packets until the login completes.
+    pub(super) fn defers_input(&self) -> bool {
+        let in_between = matches!(self.login.step, LoginStep::AwaitingVerdict | LoginStep::Accepted | LoginStep::Registering);
         in_between && !self.closed && !self.has_method()
     }
 
@@ -111,7 +112,7 @@ impl Observer {
     }
 
     /// Whether a verdict is awaited.
-    pub(super) fn is_judging(&self) -> bool {
+    pub(super) fn awaits_verdict(&self) -> bool {
         self.login.is_asked() && !self.closed
     }
 
@@ -123,7 +124,7 @@ impl Observer {
         self.login.has_expired(wall_ms)
     }
 
-    /// The Authentication Method that a client is to name.
+    /// The Authentication Method of the client's CONNECT.
     pub(super) fn method(&self) -> Option<ByteString> {
         self.connect.as_ref()?.properties.authentication_method.clone()
     }
@@ -141,7 +142,7 @@ impl Observer {
         Ticket((from..).find(|ticket| !is_open(ticket)).unwrap_or(0))
     }
 
-    /// What `send_quota` must say.
+    /// The expected value of `send_quota`.
     pub(super) fn quota_left(&self) -> usize {
         if self.login.step != LoginStep::Granted {
             return 0;
@@ -154,9 +155,9 @@ impl Observer {
         usize::from(of_client.min(self.settings.max_inflight))
     }
 
-    pub(super) fn hand_in(&mut self, packet: &Packet, closed: bool) {
+    pub(super) fn feed(&mut self, packet: &Packet, closed: bool) {
         match packet {
-            Packet::Connect(connect) if self.login.step == LoginStep::Stranger && !closed => self.connect = Some(connect.clone()),
+            Packet::Connect(connect) if self.login.step == LoginStep::New && !closed => self.connect = Some(connect.clone()),
             Packet::Puback(ack) | Packet::Pubrec(ack) | Packet::Pubcomp(ack) => self.acknowledged = Some(ack.packet_id),
             Packet::Publish(publish) if !closed => {
                 if let Some(packet_id) = publish.packet_id {
@@ -167,19 +168,19 @@ impl Observer {
         }
     }
 
-    /// A verdict about who the client is, before the machine is told.
+    /// Records a verdict. Call this before passing it to the machine.
     pub(super) fn see_verdict(&mut self, verdict: &Verdict) {
-        if self.is_judging() {
-            self.login.judge(verdict);
+        if self.awaits_verdict() {
+            self.login.apply_verdict(verdict);
         }
     }
 
-    /// After a verdict: what it asks for was done, or it was the end.
+    /// Checks that the machine either followed the verdict or closed.
     pub(super) fn verdict_was_followed(&self) {
         assert!(self.closed || self.login.is_settled(), "{:?}", self.login);
     }
 
-    /// The shard's answer, before the machine is told.
+    /// Records the shard's response. Call this before passing it to the machine.
     pub(super) fn see_registered(&mut self, verdict: &Result<Registered, ReasonCode>) {
         if self.login.step != LoginStep::Registering || self.closed {
             return;
@@ -207,12 +208,12 @@ impl Observer {
         }
     }
 
-    /// Of the effects that come next, PUBREL is for this entry.
+    /// Announces the queue entry that the next PUBREL effect belongs to.
     pub(super) fn will_resume(&mut self, seq: Option<u64>) {
         self.resuming = seq;
     }
 
-    /// What a delivery came to; before `see`.
+    /// Checks the effects of a delivery. Call this before `see`.
     pub(super) fn see_delivery(&mut self, delivery: &Delivery, effects: &[Effect], wall_ms: u64) {
         for effect in effects {
             match effect {
@@ -240,7 +241,7 @@ impl Observer {
         assert!(!publish.dup || (delivery.dup && delivery.qos != QoS::AtMostOnce));
         assert_eq!(publish.packet_id.is_some(), delivery.qos != QoS::AtMostOnce);
         let Some(packet_id) = publish.packet_id else { return };
-        assert!(identifier_is_of_its_source(delivery, packet_id));
+        assert!(identifier_matches_source(delivery, packet_id));
         let sent = InFlight { source: delivery.source.clone(), step: Step::Sent };
         assert!(self.in_flight.insert(packet_id, sent).is_none(), "{packet_id} is in use");
         assert!(self.in_flight.len() <= self.window());
@@ -269,7 +270,7 @@ impl Observer {
             match effect {
                 Effect::Send(packet) => self.see_packet(version, packet),
                 Effect::Authenticate(evidence) => {
-                    self.login.see_question(evidence, self.connect.as_ref().expect("CONNECT"));
+                    self.login.see_authenticate(evidence, self.connect.as_ref().expect("CONNECT"));
                 }
                 Effect::Register(registration) => {
                     self.login.see_registration(registration, self.connect.as_ref().expect("CONNECT"));
@@ -283,11 +284,11 @@ impl Observer {
                         assert_eq!(message.qos, QoS::ExactlyOnce);
                         assert!(self.received.insert(*packet_id), "{packet_id} is routed twice");
                     }
-                    self.ask(*ticket, Question::Publish(message.qos));
+                    self.ask(*ticket, Request::Publish(message.qos));
                 }
                 Effect::Release { ticket, packet_id } => {
                     assert!(self.received.contains(packet_id));
-                    self.ask(*ticket, Question::Release);
+                    self.ask(*ticket, Request::Release);
                 }
                 Effect::Subscribe { ticket, subscriptions } => {
                     for one in subscriptions {
@@ -296,9 +297,9 @@ impl Observer {
                         assert!(one.options.qos <= self.settings.max_qos);
                         assert!(may_have_asked(&self.login.principal, &one.filter, one.options.qos));
                     }
-                    self.ask(*ticket, Question::Subscribe(subscriptions.len()));
+                    self.ask(*ticket, Request::Subscribe(subscriptions.len()));
                 }
-                Effect::Unsubscribe { ticket, filters } => self.ask(*ticket, Question::Unsubscribe(filters.len())),
+                Effect::Unsubscribe { ticket, filters } => self.ask(*ticket, Request::Unsubscribe(filters.len())),
                 Effect::Acknowledge { source, outcome } => self.see_outcome(source, *outcome),
                 Effect::End(end) => {
                     let code = end.reason_code.filter(|_| end.initiator == Initiator::Client);
@@ -307,18 +308,19 @@ impl Observer {
                     assert_eq!(self.ends, 1);
                 }
                 Effect::Close => self.closed = true,
-                // Seen with the delivery.
+                // Checked in `see_delivery`.
                 _ => {}
             }
         }
         if self.closed {
-            self.is_content();
+            self.check_end();
         }
-        self.keeps_its_limits();
+        self.check_limits();
     }
 
-    /// At the end the shard learned of it, once, if it knew the connection and does not know of its end.
-    pub(super) fn is_content(&self) {
+    /// Checks that the shard was notified of the end exactly once, if it knew the connection and
+    /// did not already know of the end.
+    pub(super) fn check_end(&self) {
         assert!(self.closed);
         let expected = match self.login.step {
             LoginStep::Registering | LoginStep::Granted => usize::from(!self.silent),
@@ -327,33 +329,33 @@ impl Observer {
         assert_eq!(self.ends, expected, "{:?}", self.login);
     }
 
-    fn keeps_its_limits(&self) {
-        if !self.obedient {
+    fn check_limits(&self) {
+        if !self.respects_backpressure {
             return;
         }
-        // QoS 0 needs no answer, so nothing waits for one.
-        let awaited = self.open.iter().filter(|(_, question)| !matches!(question, Question::Publish(QoS::AtMostOnce))).count();
-        assert!(awaited <= OPEN_QUESTIONS_MAX);
+        // A QoS 0 publish needs no response.
+        let awaited = self.open.iter().filter(|(_, request)| !matches!(request, Request::Publish(QoS::AtMostOnce))).count();
+        assert!(awaited <= OPEN_REQUESTS_MAX);
         let is_v5 = self.connect.as_ref().is_some_and(|connect| connect.protocol.is_v5());
         let publishes =
-            self.open.iter().filter(|(_, question)| matches!(question, Question::Publish(qos) if *qos != QoS::AtMostOnce));
+            self.open.iter().filter(|(_, request)| matches!(request, Request::Publish(qos) if *qos != QoS::AtMostOnce));
         // [MQTT-3.3.4-7]
         assert!(!is_v5 || publishes.count() <= usize::from(self.settings.server_receive_maximum));
     }
 
-    fn ask(&mut self, ticket: Ticket, question: Question) {
+    fn ask(&mut self, ticket: Ticket, request: Request) {
         assert!(ticket.0 > self.last_ticket, "tickets are unique");
         self.last_ticket = ticket.0;
-        self.open.push((ticket, question));
+        self.open.push((ticket, request));
     }
 
     fn see_outcome(&mut self, source: &Source, outcome: AckOutcome) {
         if outcome == AckOutcome::Sent {
             return;
         }
-        // Acknowledgements are never held back, so it is about the last one.
+        // Acknowledgements are never deferred, so this is about the last one.
         let packet_id = self.acknowledged.expect("an acknowledgement");
-        let message = self.in_flight.get_mut(&packet_id).expect("of what is under way");
+        let message = self.in_flight.get_mut(&packet_id).expect("a message in flight");
         assert_eq!(message.source, *source);
         match outcome {
             AckOutcome::Received if matches!(source, Source::Queue { .. }) => {
@@ -371,7 +373,7 @@ impl Observer {
 
     fn see_packet(&mut self, version: Option<ProtocolVersion>, packet: &Packet) {
         let version = version.expect("a packet needs a version");
-        assert!(is_of_a_server(packet), "{packet:?}");
+        assert!(is_server_packet(packet), "{packet:?}");
         self.fits_the_client(version, packet);
         if let Packet::Connack(connack) = packet {
             self.connacks += 1;
@@ -382,8 +384,8 @@ impl Observer {
             assert!(!connack.session_present || granted);
             let properties = &connack.properties;
             if let (true, Some(connect)) = (granted, &self.connect) {
-                let told = (properties.authentication_method.clone(), properties.authentication_data.clone());
-                assert_eq!(told, self.login.told(connect));
+                let connack_auth = (properties.authentication_method.clone(), properties.authentication_data.clone());
+                assert_eq!(connack_auth, self.login.connack_auth(connect));
             }
             // [MQTT-3.1.2-28]
             let asked = self.connect.as_ref().and_then(|connect| connect.properties.request_response_information);
@@ -409,7 +411,8 @@ impl Observer {
             }
             Packet::Pubrel(ack) => match self.in_flight.get(&ack.packet_id) {
                 Some(message) => assert!(message.step == Step::Stored && ack.reason_code == ReasonCode::Success, "{message:?}"),
-                // A message of an earlier connection is completed, or nothing was sent under that identifier.
+                // Either this completes a message of an earlier connection, or the identifier is
+                // unknown.
                 None if ack.reason_code == ReasonCode::Success => {
                     let seq = self.resuming.expect("PUBREL for an entry of the queue");
                     assert_eq!(u64::from(ack.packet_id.get()), queue_packet_id(seq));
@@ -419,8 +422,8 @@ impl Observer {
             },
             Packet::Disconnect(disconnect) => {
                 assert!(version.is_v5());
-                // A caller that obeys never fills the backlog.
-                assert!(!self.obedient || disconnect.reason_code != ReasonCode::QuotaExceeded);
+                // A caller that respects `wants_input` never fills the backlog.
+                assert!(!self.respects_backpressure || disconnect.reason_code != ReasonCode::QuotaExceeded);
             }
             _ => {}
         }
@@ -436,7 +439,8 @@ impl Observer {
         of_client.map_or(MAX_PACKET_SIZE, |bytes| bytes as usize)
     }
 
-    /// The client is sent nothing that its version lacks, that is too large for it, or that it did not ask for.
+    /// Checks that a packet exists in the client's version, fits its size limit, and has no problem
+    /// information that it declined.
     fn fits_the_client(&self, version: ProtocolVersion, packet: &Packet) {
         let len = encoded_len(packet, version);
         assert!(len > 0, "{version:?} has no {packet:?}");
@@ -459,7 +463,8 @@ impl Observer {
     }
 }
 
-/// Whether there is a Reason String, and the User Properties, of packets that have them only for who asked for them.
+/// For packets subject to Request Problem Information: whether there is a Reason String, and the
+/// User Properties.
 fn explanation(packet: &Packet) -> Option<(bool, &UserProperties)> {
     match packet {
         Packet::Puback(p) | Packet::Pubrec(p) | Packet::Pubrel(p) | Packet::Pubcomp(p) => {

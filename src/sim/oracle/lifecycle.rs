@@ -1,41 +1,42 @@
-//! Each connection's CONNECTED and DISCONNECTED events come once, and in turn.
+//! Checks that each connection has one CONNECTED and one DISCONNECTED event, in that order.
 
 use std::collections::BTreeSet;
 
 use super::super::client::Profile;
 
 #[derive(Default)]
-struct Life {
+struct ClientEvents {
     connects_sent: usize,
     connacks: usize,
-    /// Events that came.
+    /// CONNECTED events received.
     connected: usize,
     is_connected: bool,
-    /// It came before the watcher had its SUBACK, and no event of it was seen yet: that of its first connection's begin may never be.
+    /// The client connected before the watcher's SUBACK and has no event yet, so its first
+    /// CONNECTED event may be missing.
     may_miss_one: bool,
     missed_one: bool,
 }
 
 pub(super) struct Lifecycles {
-    lives: Vec<Life>,
-    /// Payloads, and the Packet Identifiers they came with.
+    clients: Vec<ClientEvents>,
+    /// The payload and packet identifier of each event received.
     seen: BTreeSet<(String, u16)>,
     watched: bool,
 }
 
 impl Lifecycles {
     pub(super) fn new(profiles: &[Profile]) -> Self {
-        Self { lives: profiles.iter().map(|_| Life::default()).collect(), seen: BTreeSet::new(), watched: false }
+        Self { clients: profiles.iter().map(|_| ClientEvents::default()).collect(), seen: BTreeSet::new(), watched: false }
     }
 
     pub(super) fn connect_sent(&mut self, client: usize) {
-        let life = &mut self.lives[client];
-        life.may_miss_one |= !self.watched && life.connects_sent == 0;
-        life.connects_sent += 1;
+        let events = &mut self.clients[client];
+        events.may_miss_one |= !self.watched && events.connects_sent == 0;
+        events.connects_sent += 1;
     }
 
     pub(super) fn connected(&mut self, client: usize) {
-        self.lives[client].connacks += 1;
+        self.clients[client].connacks += 1;
     }
 
     pub(super) fn subscribed(&mut self, profile: &Profile) {
@@ -44,44 +45,48 @@ impl Lifecycles {
 
     pub(super) fn delivered(&mut self, profiles: &[Profile], topic: &str, payload: &str, packet_id: u16) -> Result<(), String> {
         if !topic.starts_with("$client-events/") {
-            return Err(format!("an event on {topic}"));
+            return Err(format!("unexpected event on {topic}"));
         }
         let name = topic.rsplit('/').next().unwrap_or_default();
         let Some(client) = profiles.iter().position(|profile| profile.id == name) else {
-            return Err(format!("an event of {name}, whom nobody knows"));
+            return Err(format!("an event for the unknown client {name}"));
         };
-        // What comes again with its identifier was not acknowledged yet. (Two connections may have the same stamp: a leader whose clock is
-        // behind what was stamped before lets time stand still.)
+        // The same payload and identifier mean a redelivery. The payload alone is not enough: two
+        // connections can share a timestamp, because shard time stands still while a leader's clock
+        // is behind it.
         if !self.seen.insert((payload.to_owned(), packet_id)) {
             return Ok(());
         }
-        let life = &mut self.lives[client];
+        let events = &mut self.clients[client];
         let connects = payload.contains("\"Event type\":\"CONNECTED\"");
-        if std::mem::take(&mut life.may_miss_one) && !connects {
-            // The end of a connection whose begin nobody watched.
-            life.missed_one = true;
-            life.is_connected = true;
+        if std::mem::take(&mut events.may_miss_one) && !connects {
+            // The connection began before the watcher subscribed.
+            events.missed_one = true;
+            events.is_connected = true;
         }
-        if connects == life.is_connected {
-            return Err(format!("{name} is told to be {} twice in a row", if connects { "connected" } else { "disconnected" }));
+        if connects == events.is_connected {
+            return Err(format!("{name} was reported as {} twice in a row", if connects { "connected" } else { "disconnected" }));
         }
-        life.is_connected = connects;
-        life.connected += usize::from(connects);
-        if life.connected > life.connects_sent {
-            return Err(format!("{} CONNECTED events of {name}, which sent {} CONNECTs", life.connected, life.connects_sent));
+        events.is_connected = connects;
+        events.connected += usize::from(connects);
+        if events.connected > events.connects_sent {
+            return Err(format!("{} CONNECTED events of {name}, which sent {} CONNECTs", events.connected, events.connects_sent));
         }
         Ok(())
     }
 
     pub(super) fn at_rest(&self, profiles: &[Profile], online: &[usize]) -> Result<(), String> {
-        for (client, life) in self.lives.iter().enumerate() {
+        for (client, events) in self.clients.iter().enumerate() {
             let name = &profiles[client].id;
-            let missed = usize::from(life.may_miss_one || life.missed_one);
-            if life.connected + missed < life.connacks {
-                return Err(format!("{} CONNECTED events of {name}, which was accepted {} times", life.connected, life.connacks));
+            let missed = usize::from(events.may_miss_one || events.missed_one);
+            if events.connected + missed < events.connacks {
+                return Err(format!(
+                    "{} CONNECTED events of {name}, which was accepted {} times",
+                    events.connected, events.connacks
+                ));
             }
-            if !life.may_miss_one && life.is_connected != online.contains(&client) {
-                return Err(format!("the last event of {name} says connected: {}", life.is_connected));
+            if !events.may_miss_one && events.is_connected != online.contains(&client) {
+                return Err(format!("the last event of {name} says connected: {}", events.is_connected));
             }
         }
         Ok(())

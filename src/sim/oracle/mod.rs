@@ -1,7 +1,8 @@
-//! Knows what clients were told, and says at once when what they are told next does not fit.
+//! The oracle records what clients send and receive, and fails on the first inconsistency.
 //!
-//! One file an invariant: `delivery` (at least once, exactly once, order), `expired`, `retained`, `will`, `lifecycle`. What can only be judged when
-//! everything has come to rest (nothing acknowledged is missing) is in each file's `at_rest`.
+//! Each invariant has its own file: `delivery` (at least once, exactly once, order), `expired`,
+//! `retained`, `will` and `lifecycle`. Checks that need an idle system, such as that no
+//! acknowledged message is missing, are in the `at_rest` functions.
 
 mod delivery;
 mod expired;
@@ -36,13 +37,13 @@ pub enum Ending {
 
 /// A message that was published, or is about to be.
 #[derive(Debug, Clone)]
-pub struct Made {
+pub struct Published {
     pub publisher: usize,
     pub topic: String,
     pub qos: QoS,
     pub expiry_s: Option<u32>,
     pub retain: bool,
-    /// How often PUBLISH was sent, and first when.
+    /// How often the PUBLISH was sent.
     pub sends: u32,
     pub first_sent_ms: u64,
     pub acked_ms: Option<u64>,
@@ -51,10 +52,10 @@ pub struct Made {
 pub struct Oracle {
     pub trace: Trace,
     pub coverage: Coverage,
-    /// What was found first.
+    /// The first violation found.
     pub failure: Option<String>,
     pub profiles: Vec<Profile>,
-    pub messages: Vec<Made>,
+    pub messages: Vec<Published>,
     deliveries: Deliveries,
     expiries: Expiries,
     retained: Retained,
@@ -88,23 +89,23 @@ impl Oracle {
         &self.profiles[client].id
     }
 
-    pub fn message_made(&mut self, publisher: usize, topic: String, qos: QoS, expiry_s: Option<u32>, retain: bool) -> usize {
-        self.messages.push(Made { publisher, topic, qos, expiry_s, retain, sends: 0, first_sent_ms: 0, acked_ms: None });
+    pub fn message_created(&mut self, publisher: usize, topic: String, qos: QoS, expiry_s: Option<u32>, retain: bool) -> usize {
+        self.messages.push(Published { publisher, topic, qos, expiry_s, retain, sends: 0, first_sent_ms: 0, acked_ms: None });
         self.messages.len() - 1
     }
 
-    pub fn message_sent(&mut self, message: usize, now_ms: u64) -> Made {
-        let made = &mut self.messages[message];
-        made.sends += 1;
-        if made.sends == 1 {
-            made.first_sent_ms = now_ms;
+    pub fn message_sent(&mut self, message: usize, now_ms: u64) -> Published {
+        let published = &mut self.messages[message];
+        published.sends += 1;
+        if published.sends == 1 {
+            published.first_sent_ms = now_ms;
         } else {
             self.coverage.hit("messages sent again by their publisher");
         }
-        made.clone()
+        published.clone()
     }
 
-    /// PUBACK or PUBREC.
+    /// Records a PUBACK or PUBREC.
     pub fn acknowledged(&mut self, message: usize, code: ReasonCode, now_ms: u64) {
         if code.is_error() {
             self.coverage.hit("messages refused");
@@ -128,7 +129,7 @@ impl Oracle {
         }
         if !self.profiles[client].persistent {
             if present {
-                self.fail(format!("{} asked for a new session and was given another", self.name(client)));
+                self.fail(format!("{} asked for a new session but resumed an old one", self.name(client)));
             }
             self.deliveries.session_ended(client);
         }
@@ -153,7 +154,7 @@ impl Oracle {
         self.deliveries.subscribed(client, now_ms);
     }
 
-    /// A visitor stayed for as long as retained messages may take.
+    /// Called once a visitor has waited long enough for its retained messages.
     pub fn visited(&mut self, client: usize, node: usize, now_ms: u64) {
         self.coverage.hit("retained messages looked at");
         if let Err(what) = self.retained.visited(client, node, now_ms) {
@@ -161,28 +162,29 @@ impl Oracle {
         }
     }
 
-    /// Links of a node are cut: what it serves may be old until it knows (ARCHITECTURE, known limits).
+    /// Records that a node has a cut link. It may serve stale retained messages until it catches
+    /// up.
     pub fn node_cut_off(&mut self, node: usize, now_ms: u64) {
         self.retained.node_cut_off(node, now_ms);
     }
 
-    /// A node's process is gone.
+    /// Records that a node's process has ended.
     pub fn node_crashed(&mut self, now_ms: u64) {
         self.wills.node_crashed(now_ms);
     }
 
-    pub fn will_made(&mut self, client: usize, delay_s: u32, now_ms: u64) -> usize {
-        self.wills.made(client, delay_s, now_ms)
+    pub fn will_created(&mut self, client: usize, delay_s: u32, now_ms: u64) -> usize {
+        self.wills.created(client, delay_s, now_ms)
     }
 
-    /// The application of a client is given a message.
+    /// Checks a message that reached a client's application.
     pub fn delivered(&mut self, client: usize, node: usize, publish: &Publish, packet_id: u16, now_ms: u64) {
         self.coverage.hit("messages delivered");
         let text = String::from_utf8_lossy(&publish.payload).into_owned();
         let checked = match text.split_at_checked(1) {
             Some(("m", number)) => {
                 let Some(message) = number.parse().ok().filter(|number| *number < self.messages.len()) else {
-                    return self.fail(format!("{} was given {text}, which nobody published", self.name(client)));
+                    return self.fail(format!("{} received {text}, which was never published", self.name(client)));
                 };
                 if publish.topic.starts_with("$expired/") {
                     return self.expired(publish, message, packet_id);
@@ -191,7 +193,7 @@ impl Oracle {
             }
             Some(("w", number)) => self.wills.delivered(number, packet_id),
             Some(("{", _)) => self.lifecycles.delivered(&self.profiles, &publish.topic, &text, packet_id),
-            _ => Err(format!("{text} on {} is nothing anybody published", publish.topic)),
+            _ => Err(format!("{text} on {} was never published", publish.topic)),
         };
         if let Err(what) = checked {
             self.fail(format!("{}: {what}", self.name(client)));
@@ -203,7 +205,7 @@ impl Oracle {
             .iter()
             .find_map(|wanted| publish.properties.user_properties.iter().find(|(name, _)| name == wanted))
             .map_or("", |(_, value)| value.as_ref());
-        match self.expiries.told(&self.messages, (message, receiver), &publish.topic, packet_id) {
+        match self.expiries.reported(&self.messages, (message, receiver), &publish.topic, packet_id) {
             Ok(true) => self.coverage.hit("messages told as expired"),
             Ok(false) => {}
             Err(what) => self.fail(what),
@@ -219,14 +221,14 @@ impl Oracle {
         packet_id: u16,
         now_ms: u64,
     ) -> Result<(), String> {
-        let made = &self.messages[message];
-        if *publish.topic != *made.topic {
-            return Err(format!("m{message} was published to {} and came on {}", made.topic, publish.topic));
+        let published = &self.messages[message];
+        if *publish.topic != *published.topic {
+            return Err(format!("m{message} was published to {} but delivered on {}", published.topic, publish.topic));
         }
-        if made.sends == 0 {
-            return Err(format!("m{message} came before it was published"));
+        if published.sends == 0 {
+            return Err(format!("m{message} was delivered before it was published"));
         }
-        if made.retain {
+        if published.retain {
             return self.retained.delivered(&self.messages, client, node, message, publish.retain, now_ms);
         }
         let again = self.deliveries.delivered(&self.messages, client, message, publish.qos, packet_id)?;
@@ -236,7 +238,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Everything is healed, all clients are online and nothing is under way: nothing may be missing.
+    /// Checks that nothing is missing. All faults must have ended, and all clients must be online
+    /// and idle.
     pub fn at_rest(&mut self, online: &[usize]) {
         let missing = self
             .deliveries
@@ -249,7 +252,7 @@ impl Oracle {
     }
 }
 
-/// Whether a filter without share name matches a topic.
+/// Whether a filter, without any share prefix, matches a topic.
 fn matches(filter: &str, topic: &str) -> bool {
     let mut levels = topic.split('/');
     for part in filter.split('/') {

@@ -1,20 +1,21 @@
-//! What a new subscriber is given as retained is never older than what was acknowledged before it subscribed.
+//! Checks that a new subscriber's retained messages are at least as new as those acknowledged
+//! before it subscribed.
 
 use std::collections::BTreeMap;
 
-use super::Made;
+use super::Published;
 
-/// After its links are whole again a node may serve what is old for so long, ms.
-const KNOWS_AGAIN_MS: u64 = 15_000;
+/// How long a node may serve stale retained messages after its links recover.
+const STALE_MS_MAX: u64 = 15_000;
 
 pub(super) struct Retained {
-    /// By topic: the newest acknowledged message.
+    /// The newest acknowledged message per topic.
     acked: BTreeMap<String, usize>,
     visits: Vec<Option<Visit>>,
     cut_off_ms: Vec<Option<u64>>,
 }
 
-/// A subscriber, and by topic what it must be given at least, and was given.
+/// One subscription: per topic, the oldest acceptable message and the newest one received.
 struct Visit {
     excused: bool,
     expected: BTreeMap<String, usize>,
@@ -26,7 +27,7 @@ impl Retained {
         Self { acked: BTreeMap::new(), visits: (0..clients).map(|_| None).collect(), cut_off_ms: vec![None; nodes] }
     }
 
-    pub(super) fn acknowledged(&mut self, messages: &[Made], message: usize) {
+    pub(super) fn acknowledged(&mut self, messages: &[Published], message: usize) {
         let newest = self.acked.entry(messages[message].topic.clone()).or_default();
         *newest = (*newest).max(message);
     }
@@ -36,7 +37,7 @@ impl Retained {
     }
 
     fn is_cut_off(&self, node: usize, now_ms: u64) -> bool {
-        self.cut_off_ms[node].is_some_and(|at| now_ms < at + KNOWS_AGAIN_MS)
+        self.cut_off_ms[node].is_some_and(|at| now_ms < at + STALE_MS_MAX)
     }
 
     pub(super) fn subscribing(&mut self, client: usize, node: usize, now_ms: u64) {
@@ -50,7 +51,7 @@ impl Retained {
 
     pub(super) fn delivered(
         &mut self,
-        messages: &[Made],
+        messages: &[Published],
         client: usize,
         node: usize,
         message: usize,

@@ -1,20 +1,21 @@
-//! Every will is published once where its connection ended without DISCONNECT, never where it ended with one, never twice.
+//! Checks that a will is published exactly once if its connection ends without a DISCONNECT, and
+//! otherwise never.
 
 use super::super::client::Profile;
 use super::Ending;
 
-/// A DISCONNECT so shortly before a node's end may not have been read, ms.
+/// A DISCONNECT sent within this time of a node's crash may not have been read.
 const UNREAD_MS: u64 = 3_000;
 
 struct Will {
     client: usize,
     delay_s: u32,
-    /// CONNACK came: the broker has it.
+    /// Whether the CONNACK arrived, so that the broker has stored the will.
     connected: bool,
     ended: Option<(Ending, u64)>,
-    /// A node ended about when DISCONNECT was sent.
+    /// Whether a node crashed at about the time the connection ended.
     doubtful: bool,
-    /// Packet Identifier it came with.
+    /// The packet identifier of its delivery.
     seen: Option<u16>,
 }
 
@@ -25,7 +26,7 @@ pub(super) struct Wills {
 }
 
 impl Wills {
-    pub(super) fn made(&mut self, client: usize, delay_s: u32, _now_ms: u64) -> usize {
+    pub(super) fn created(&mut self, client: usize, delay_s: u32, _now_ms: u64) -> usize {
         self.all.push(Will { client, delay_s, connected: false, ended: None, doubtful: false, seen: None });
         self.all.len() - 1
     }
@@ -69,7 +70,8 @@ impl Wills {
         for (number, will) in self.all.iter().enumerate() {
             let Some((how, _)) = will.ended else { continue };
             let client = &profiles[will.client];
-            // A later connection within the delay takes the will back [MQTT-3.1.3-9]; whether it was in time nobody here can tell.
+            // A reconnect within the delay cancels the will [MQTT-3.1.3-9], and the oracle cannot
+            // tell whether it was in time.
             let certain = will.connected && (will.delay_s == 0 || !client.persistent);
             match (how, will.seen) {
                 (Ending::Disconnect, Some(_)) if !will.doubtful => {
