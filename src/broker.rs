@@ -25,14 +25,14 @@ use crate::actor::hub::{Hub, HubMail, Local};
 use crate::actor::outbox_taker::{OutboxTaker, TakerMail};
 use crate::actor::{Node, clock, declared, overload};
 use crate::addon::supervisor::{AddonRenderer, Supervisor};
-use crate::addon::{AddonSettings, supervisor::SupervisorMail};
+use crate::addon::{AddonSettings, supervisor::SupervisorMailbox};
 use crate::admin::AdminHandle;
 use crate::cluster::{Cluster, ClusterError, Hooks};
 use crate::config::Settings;
 use crate::config::settings::{PersistenceMode, SHARDS};
 use crate::edge::{HttpError, HttpHandle};
 use crate::internal_client::InternalClient;
-use crate::listener::open_files::{Shares, TooFewFiles};
+use crate::listener::open_files::{FileBudget, TooFewFiles};
 use crate::listener::{Bound, ListenerError};
 use crate::replica::ShardId;
 use crate::storage::{Mode, ShardCount, Storage, StorageError};
@@ -101,7 +101,7 @@ impl Broker {
     /// Starts the node. On return the listeners are bound, but they refuse clients until the node
     /// is ready. Must be called inside an actix `System`.
     pub async fn start(settings: &Settings, data: &Path) -> Result<Self, BrokerError> {
-        let files = Shares::of_this_process(arbiter_count(), settings.http.len())?;
+        let files = FileBudget::of_this_process(arbiter_count(), settings.http.len())?;
         let storage = Arc::new(open_storage(settings, data)?);
         let shards = storage.identity().shards;
         let metrics = Arc::new(Metrics::new()?);
@@ -120,7 +120,7 @@ impl Broker {
         node.connect_takers(start_takers(&node, &handles, shards).await?);
         let client = InternalClient::new(Arc::clone(&node));
         let supervisor = on_arbiter(&handles, 0, move || Supervisor::start_for(client, renderer)).await?;
-        node.signals.connect(Box::<SupervisorMail>::new(supervisor));
+        node.signals.connect(Box::<SupervisorMailbox>::new(supervisor));
 
         let runtime = cluster_runtime()?;
         let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(&node)));

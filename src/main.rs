@@ -47,7 +47,7 @@ fn start(arguments: &StartArgs) -> ExitCode {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
-    if let Err(error) = open_files::make_room() {
+    if let Err(error) = open_files::raise_limit() {
         tracing::warn!(%error, "cannot raise the open file limit; make sure `ulimit -n` allows one file per client");
     }
     actix_rt::System::new().block_on(run(&loaded, &arguments.data))

@@ -35,8 +35,8 @@ impl Handler for Echo {
 
     fn forget(&self, node: String, progress: Progress) -> BoxFuture<'_, Outcome> {
         async move {
-            progress.tell(format!("forgets {node}"));
-            progress.tell("é".repeat(10_000));
+            progress.report(format!("forgets {node}"));
+            progress.report("é".repeat(10_000));
             Ok("done".to_owned())
         }
         .boxed()
@@ -51,7 +51,7 @@ impl Handler for Echo {
     }
 
     fn bans(&self) -> Outcome {
-        Ok("nobody".to_owned())
+        Ok("no bans".to_owned())
     }
 
     fn pardon(&self, client_id: Option<String>, address: Option<String>) -> Outcome {

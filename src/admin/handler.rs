@@ -65,7 +65,7 @@ impl Progress {
 
     /// Sends a progress line without blocking. The line is dropped if the client is slow or gone,
     /// and truncated if it is too long.
-    pub fn tell(&self, text: impl Into<String>) {
+    pub fn report(&self, text: impl Into<String>) {
         let mut text = text.into();
         if text.len() > TEXT_BYTES_MAX {
             text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
@@ -81,7 +81,7 @@ impl Progress {
         move |text| {
             let mut last_sent = last_sent.lock();
             if last_sent.as_ref().is_none_or(|(last, at)| *last != text || at.elapsed() >= REPEAT_INTERVAL) {
-                self.tell(text.clone());
+                self.report(text.clone());
                 *last_sent = Some((text, Instant::now()));
             }
         }

@@ -3,9 +3,10 @@
 //!
 //! ```text
 //! client                               node
-//!   {"version":1,"command":"leave"}\n ->
-//!                                     <- {"kind":"progress","text":".."}\n   any number
-//!                                     <- {"kind":"done",..}\n | {"kind":"failed","error":".."}\n   then the node closes
+//! {"version":1,"command":"leave"}\n ->
+//!                                  <- {"kind":"progress","text":".."}\n   any number
+//!                                  <- {"kind":"done",..}\n
+//!                                     or {"kind":"failed","error":".."}\n, then the node closes
 //! ```
 //!
 //! Anyone who can open the socket can administer the node, so it has mode 0600. A connection
@@ -15,6 +16,7 @@
 //! `broker::admin` implements the handler.
 
 pub mod client;
+mod compat;
 pub mod handler;
 pub mod protocol;
 pub mod report;

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use troupemq::plant::Plant;
 use troupemq::sim::{self, Coverage, Options, Report};
+use troupemq_core::fault_injection::InjectedFault;
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -26,8 +26,8 @@ struct Arguments {
     #[arg(long, default_value_t = 120)]
     chaos_s: u64,
     /// Enable a deliberate bug, to check that the simulator detects it.
-    #[arg(long, value_parser = plant)]
-    plant: Option<Plant>,
+    #[arg(long, value_parser = parse_fault)]
+    plant: Option<InjectedFault>,
     /// Simulate only this seed and print all its events.
     #[arg(long)]
     replay: Option<u64>,
@@ -39,9 +39,12 @@ struct Arguments {
     lines: usize,
 }
 
-fn plant(name: &str) -> Result<Plant, String> {
-    let known = || Plant::ALL.map(|plant| format!("{plant:?}")).join(", ");
-    Plant::ALL.into_iter().find(|plant| format!("{plant:?}") == name).ok_or_else(|| format!("expected one of: {}", known()))
+fn parse_fault(name: &str) -> Result<InjectedFault, String> {
+    let known = || InjectedFault::ALL.map(|fault| format!("{fault:?}")).join(", ");
+    InjectedFault::ALL
+        .into_iter()
+        .find(|fault| format!("{fault:?}") == name)
+        .ok_or_else(|| format!("expected one of: {}", known()))
 }
 
 fn seeds(text: &str) -> Option<std::ops::Range<u64>> {

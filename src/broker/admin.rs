@@ -15,7 +15,7 @@ use crate::actor::clock::wall_ms;
 use crate::actor::parting::{self, Whom as Parting};
 use crate::admin::report::{GroupReport, MemberReport, StatusReport, Waiting};
 use crate::admin::{Handler, Outcome, Progress};
-use crate::auth::bans::Whom;
+use crate::auth::bans::BanTarget;
 use crate::auth::unstable::Cause;
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
 use crate::replica::ShardId;
@@ -176,10 +176,10 @@ impl Handler for NodeAdmin {
         }
         let now_ms = wall_ms();
         let mut text = String::new();
-        for (whom, ban) in bans.iter().take(BANS_LISTED_MAX) {
-            let (kind, name) = match whom {
-                Whom::ClientId(id) => ("client id", id),
-                Whom::Address(address) => ("address", address),
+        for (target, ban) in bans.iter().take(BANS_LISTED_MAX) {
+            let (kind, name) = match target {
+                BanTarget::ClientId(id) => ("client id", id),
+                BanTarget::Address(address) => ("address", address),
             };
             let why = match ban.cause {
                 Cause::Flapping => "connected too often",
@@ -196,10 +196,11 @@ impl Handler for NodeAdmin {
     }
 
     fn pardon(&self, client_id: Option<String>, address: Option<String>) -> Outcome {
-        let named = [client_id.map(|id| Whom::ClientId(id.into())), address.map(|address| Whom::Address(address.into()))];
+        let named =
+            [client_id.map(|id| BanTarget::ClientId(id.into())), address.map(|address| BanTarget::Address(address.into()))];
         let mut found = false;
-        for whom in named.iter().flatten() {
-            found |= self.node.guard.pardon(whom);
+        for target in named.iter().flatten() {
+            found |= self.node.guard.pardon(target);
         }
         match found {
             true => Ok("ban removed on this node; other nodes keep their own bans".to_owned()),

@@ -38,7 +38,7 @@ pub(super) fn build(security: &SecuritySettings, metrics: &Arc<Metrics>, events:
     if let Some(rbac) = rbac {
         links.push(Box::new(rbac));
     } else if let Some(keys) = &keys {
-        links.push(Box::new(keys.jwt().last_word()));
+        links.push(Box::new(keys.jwt().fallback()));
     }
     let chain = Chain::new(links, security.allow_anonymous);
     let gate = Gate::new(chain, Arc::clone(metrics))?.with_events(events.clone());

@@ -95,7 +95,7 @@ impl Sampled for Sampler {
         metrics.vitals.set_queues(counted.sessions, counted.groups);
         metrics.own.queue_memory_bytes.set(gauge(sums.queue_memory));
         metrics.hivemq.queued_memory_bytes.set(gauge(sums.queue_memory));
-        metrics.see_retained(sums.retained, sums.retained_bytes);
+        metrics.observe_retained(sums.retained, sums.retained_bytes);
         metrics.hivemq.subscriptions_current.set(gauge(sums.subscriptions));
         metrics.hivemq.wills_current.set(gauge(counted.wills));
         metrics.hivemq.qos0_memory_used_bytes.set(gauge(self.node.qos0_bytes.load(Ordering::Relaxed)));

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use crate::replica::{ShardId, State};
-use crate::telemetry::Tally;
-use crate::telemetry::tally::MESSAGES;
+use crate::telemetry::Histogram;
+use crate::telemetry::histogram::MESSAGES;
 
 /// Sessions scanned per sample, which takes about 2 ms.
 const BUDGET: usize = 50_000;
@@ -23,13 +23,13 @@ pub(super) struct SessionCounts {
     pub(super) wills: usize,
     pub(super) nearly_full: usize,
     /// Lengths of the queues of persistent sessions, and of shared subscriptions.
-    pub(super) sessions: Tally,
-    pub(super) groups: Tally,
+    pub(super) sessions: Histogram,
+    pub(super) groups: Histogram,
 }
 
 impl Default for SessionCounts {
     fn default() -> Self {
-        Self { persistent: 0, wills: 0, nearly_full: 0, sessions: Tally::new(MESSAGES), groups: Tally::new(MESSAGES) }
+        Self { persistent: 0, wills: 0, nearly_full: 0, sessions: Histogram::new(MESSAGES), groups: Histogram::new(MESSAGES) }
     }
 }
 

@@ -27,7 +27,7 @@ pub enum BanCommand {
     /// Remove a ban
     ///
     /// Affects only this node. Each node keeps its own bans, based on the same connection events.
-    #[command(group = clap::ArgGroup::new("whom").args(["client_id", "address"]).required(true).multiple(true))]
+    #[command(group = clap::ArgGroup::new("target").args(["client_id", "address"]).required(true).multiple(true))]
     Remove {
         /// The banned client id
         #[arg(long, value_name = "ID")]

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use crate::storage::check::{self, Report};
-use crate::storage::recover::{self, Recovery, Who};
+use crate::storage::recover::{self, IdentityPolicy, Recovery};
 
 use super::write_line;
 
@@ -133,25 +133,25 @@ fn print_report(report: &Report, out: &mut impl Write) {
 
 fn recover(arguments: &RecoverArgs, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let RecoverArgs { data: DataArgs { data }, yes, lose_all } = arguments;
-    let who = if *lose_all { Who::IsNew } else { Who::Stays };
+    let policy = if *lose_all { IdentityPolicy::IsNew } else { IdentityPolicy::Stays };
     #[expect(clippy::disallowed_methods, reason = "an offline command has no node clock")]
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now_ms = now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(0));
-    match recover::plan(data, who, now_ms) {
+    match recover::plan(data, policy, now_ms) {
         Ok(planned) if planned.is_alone() && !lose_all => {
             write_line(err, SINGLE_NODE);
             return EXIT_DAMAGED;
         }
         Ok(planned) if !yes => {
-            print_recovery(&planned, *yes, who, out);
+            print_recovery(&planned, *yes, policy, out);
             return EXIT_DAMAGED;
         }
         Ok(_) => {}
         Err(error) => return unusable(&error.to_string(), err),
     }
-    match recover::run(data, who, now_ms) {
+    match recover::run(data, policy, now_ms) {
         Ok(recovery) => {
-            print_recovery(&recovery, *yes, who, out);
+            print_recovery(&recovery, *yes, policy, out);
             0
         }
         Err(error) => unusable(&error.to_string(), err),
@@ -161,7 +161,7 @@ fn recover(arguments: &RecoverArgs, out: &mut impl Write, err: &mut impl Write) 
 const SINGLE_NODE: &str = "troupemq: nothing was done: this is a single-node cluster, so no peer can refill it. Restore the directory \
     from a backup, or use --lose-all to set all data aside and start as a new, empty node.";
 
-fn print_recovery(recovery: &Recovery, done: bool, who: Who, out: &mut impl Write) {
+fn print_recovery(recovery: &Recovery, done: bool, policy: IdentityPolicy, out: &mut impl Write) {
     let Recovery { aside, moved, identity, identity_fault, others } = recovery;
     let (moves, stays) = if done { ("moved", "stays") } else { ("would move", "would stay") };
     match moved.as_slice() {
@@ -176,7 +176,9 @@ fn print_recovery(recovery: &Recovery, done: bool, who: Who, out: &mut impl Writ
         ),
     }
     match identity {
-        Some(_) if who == Who::IsNew => write_line(out, "the node starts as a new, empty node with its configured name"),
+        Some(_) if policy == IdentityPolicy::IsNew => {
+            write_line(out, "the node starts as a new, empty node with its configured name")
+        }
         Some(identity) => match &identity.cluster_id {
             Some(cluster) => {
                 let fill = match others {
@@ -204,10 +206,12 @@ fn print_recovery(recovery: &Recovery, done: bool, who: Who, out: &mut impl Writ
             );
         }
     }
-    match (done, who) {
+    match (done, policy) {
         (true, _) => {}
-        (false, Who::Stays) => write_line(out, "nothing was done: make sure that other nodes hold the data, then add --yes"),
-        (false, Who::IsNew) => write_line(out, "nothing was done: to give up all data of this node, add --yes"),
+        (false, IdentityPolicy::Stays) => {
+            write_line(out, "nothing was done: make sure that other nodes hold the data, then add --yes")
+        }
+        (false, IdentityPolicy::IsNew) => write_line(out, "nothing was done: to give up all data of this node, add --yes"),
     }
 }
 
@@ -232,7 +236,7 @@ mod tests {
             {
                 let storage = Storage::open(dir.path(), Mode::File, "a", 2, 1).unwrap();
                 storage.set_cluster_id("c1", true).unwrap();
-                storage.set_others(others).unwrap();
+                storage.set_peer_names(others).unwrap();
             }
             let run_recover = |yes, lose_all| {
                 let (mut out, mut err) = (Vec::new(), Vec::new());

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::Draw;
-use crate::listener::proxy::{self, Beginning, Header};
+use crate::listener::proxy::{self, Header, Preamble};
 
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 const V2_BODY_LEN_MAX: usize = 16 * 1024;
@@ -67,8 +67,8 @@ enum Outcome {
 fn begin(stream: &[u8], chunks: u32) -> (Outcome, usize) {
     let mut source = Source { stream, taken: 0, chunks };
     let outcome = match proxy::read(&mut source).now_or_never() {
-        Some(Ok(Beginning::Header(header))) => Outcome::Header(header),
-        Some(Ok(Beginning::Absent(bytes))) => Outcome::Absent(bytes),
+        Some(Ok(Preamble::Header(header))) => Outcome::Header(header),
+        Some(Ok(Preamble::Absent(bytes))) => Outcome::Absent(bytes),
         Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData => Outcome::Refused,
         Some(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Outcome::Cut,
         other => panic!("{other:?}"),

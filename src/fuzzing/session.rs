@@ -213,7 +213,7 @@ impl Run {
         let ms = u64::from(draw.byte()) * 200;
         self.advance(ms);
         if draw.flag() {
-            self.machine.handle_unheard(self.now);
+            self.machine.restart_keep_alive(self.now);
         } else {
             self.machine.handle_pause(ms);
         }

@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::plant::{Plant, is_planted};
 use crate::storage::StorageError;
 use crate::storage::log::{Flushed, LogStore};
 use crate::storage::state::{Changes, Incoming, Reads, StateStore};
 use crate::storage::store::SimulatedDisk;
+use troupemq_core::fault_injection::{InjectedFault, is_injected};
 
 /// Beyond this many unsynced state writes, the oldest is written back, as an operating system
 /// would.
@@ -159,7 +159,7 @@ impl Disk {
         for log in &self.logs {
             let waiting = {
                 let mut log = log.lock();
-                if !is_planted(Plant::AcknowledgeBeforeFlush) {
+                if !is_injected(InjectedFault::AcknowledgeBeforeFlush) {
                     log.sync();
                 }
                 std::mem::take(&mut log.waiting)
@@ -273,7 +273,7 @@ impl LogStore for LogHandle {
     fn save_vote(&self, vote: Bytes) -> Result<(), StorageError> {
         self.guard.check()?;
         let mut log = self.log.lock();
-        if is_planted(Plant::VoteNotPersisted) {
+        if is_injected(InjectedFault::VoteNotPersisted) {
             log.now.vote = Some(vote);
             return Ok(());
         }

@@ -24,7 +24,7 @@ mod world;
 use std::fmt;
 
 use crate::config::{self, Settings};
-use crate::plant::Plant;
+use troupemq_core::fault_injection::InjectedFault;
 
 pub use coverage::Coverage;
 pub use world::run;
@@ -36,7 +36,7 @@ pub struct Options {
     /// Simulated time during which faults are injected. Startup and recovery add about a minute.
     pub chaos_ms: u64,
     /// A deliberate bug to enable, which the oracle should detect.
-    pub plant: Option<Plant>,
+    pub plant: Option<InjectedFault>,
     /// Whether to print every event to standard error.
     pub aloud: bool,
 }

@@ -19,7 +19,7 @@ use crate::actor::outbox_taker::OutboxTaker;
 use crate::actor::parting::{self, Whom};
 use crate::actor::transport::{Accepted, ListenerName};
 use crate::addon::AddonSettings;
-use crate::addon::supervisor::{AddonRenderer, Supervisor, SupervisorMail};
+use crate::addon::supervisor::{AddonRenderer, Supervisor, SupervisorMailbox};
 use crate::broker::settings as broker_settings;
 use crate::cluster::simulated::{self, Net, Turn};
 use crate::cluster::{Cluster, ClusterSettings, Hooks};
@@ -289,10 +289,10 @@ impl SimNode {
 
     /// Whether the node is ready and all nodes are voters in all groups.
     pub fn is_filled(&self, nodes: usize) -> bool {
-        let is_voteless = self.process.as_ref().is_none_or(|process| process.storage.is_voteless());
+        let is_empty_replica = self.process.as_ref().is_none_or(|process| process.storage.is_empty_replica());
         let status = self.query(Cluster::status);
         self.is_ready()
-            && !is_voteless
+            && !is_empty_replica
             && status.is_some_and(|status| status.groups.iter().all(|group| !group.changing && group.voters.len() == nodes))
     }
 
@@ -400,7 +400,7 @@ async fn assemble(
     let takers = (0..SHARDS).map(|shard| OutboxTaker::start_for(Arc::clone(&node), ShardId(shard), SHARDS)).collect();
     node.connect_takers(takers);
     let supervisor = Supervisor::start_for(InternalClient::new(Arc::clone(&node)), renderer);
-    node.signals.connect(Box::<SupervisorMail>::new(supervisor));
+    node.signals.connect(Box::<SupervisorMailbox>::new(supervisor));
     let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(&node)));
     let cluster = Cluster::start(cluster_settings, storage, Arc::clone(&hooks)).await.map_err(|e| e.to_string())?;
     node.connect_cluster(cluster.clone());

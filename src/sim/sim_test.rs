@@ -48,16 +48,16 @@ fn nothing_acknowledged_is_lost_under_faults() {
 #[test]
 #[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG: --cfg tokio_unstable, which .cargo/config.toml sets")]
 fn every_planted_fault_is_found() {
-    let planted = [
-        (Plant::AcknowledgeBeforeFlush, 2..40),
-        (Plant::Qos2IdentifierNotStored, 1..20),
-        (Plant::ResendAppliedAgain, 4..24),
-        (Plant::WillStaysDue, 1..20),
-        (Plant::PubackBeforeStored, 1..20),
-        (Plant::ExpiryNotTold, 1..20),
+    let injected = [
+        (InjectedFault::AcknowledgeBeforeFlush, 2..40),
+        (InjectedFault::Qos2IdentifierNotStored, 1..20),
+        (InjectedFault::ResendAppliedAgain, 4..24),
+        (InjectedFault::WillStaysDue, 1..20),
+        (InjectedFault::PubackBeforeStored, 1..20),
+        (InjectedFault::ExpiryNotTold, 1..20),
     ];
     let mut missed = Vec::new();
-    for (plant, seeds) in planted {
+    for (plant, seeds) in injected {
         let options = Options { chaos_ms: 30_000, plant: Some(plant), ..Options::default() };
         let begun = Instant::now();
         let found = seeds.clone().find_map(|seed| Some((seed, run(seed, &options).failure?)));

@@ -8,8 +8,8 @@ use rand::{Rng, SeedableRng};
 
 use crate::config::Settings;
 use crate::mqtt::QoS;
-use crate::plant::{self, Plant};
 use crate::replica::{ShardId, State};
+use troupemq_core::fault_injection::{self, InjectedFault};
 
 use super::client::{Profile, SimClient};
 use super::faults::Faults;
@@ -46,7 +46,7 @@ pub struct World {
 
 /// Simulates one seed to its end.
 pub fn run(seed: u64, options: &Options) -> Outcome {
-    plant::plant(options.plant);
+    fault_injection::inject(options.plant);
     if std::env::var_os("SIM_LOG").is_some() {
         let _ = tracing_subscriber::fmt()
             .with_max_level(tracing::Level::DEBUG)
@@ -59,7 +59,7 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
     world.simulate(options.chaos_ms);
     let outcome = world.outcome(seed);
     drop(world);
-    plant::plant(None::<Plant>);
+    fault_injection::inject(None::<InjectedFault>);
     outcome
 }
 

@@ -11,7 +11,7 @@ use crate::auth::{Principal, Refusal, Verdict};
 use crate::config::rbac::{Activity, Permission, Retain, Role, Share, Template};
 use crate::mqtt::packet::{Auth, Connect};
 use crate::mqtt::{QoS, ReasonCode};
-use crate::session::{Evidence, Registration, Stage};
+use crate::session::{AuthInput, Registration, Stage};
 
 /// The stages of a client's login, in order.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -99,15 +99,15 @@ impl Login {
         self.due.is_none() && self.step != Step::Accepted
     }
 
-    pub(super) fn see_authenticate(&mut self, evidence: &Evidence, connect: &Connect) {
-        assert!(!self.is_asked() && !evidence.client_id.is_empty(), "{evidence:?}");
-        assert_eq!(evidence.method, connect.properties.authentication_method);
-        match evidence.stage {
+    pub(super) fn see_authenticate(&mut self, input: &AuthInput, connect: &Connect) {
+        assert!(!self.is_asked() && !input.client_id.is_empty(), "{input:?}");
+        assert_eq!(input.method, connect.properties.authentication_method);
+        match input.stage {
             Stage::Connect => {
                 assert_eq!(self.step, Step::New);
-                assert_eq!((&evidence.user_name, &evidence.password), (&connect.username, &connect.password));
-                assert_eq!(evidence.data, connect.properties.authentication_data);
-                self.client_id = evidence.client_id.clone();
+                assert_eq!((&input.user_name, &input.password), (&connect.username, &connect.password));
+                assert_eq!(input.data, connect.properties.authentication_data);
+                self.client_id = input.client_id.clone();
                 self.step = Step::AwaitingVerdict;
             }
             Stage::Again => {
@@ -120,9 +120,9 @@ impl Login {
                 self.again = Some(Turn::Outside);
             }
         }
-        assert_eq!(self.client_id, evidence.client_id);
+        assert_eq!(self.client_id, input.client_id);
         // Only enhanced authentication has further steps [MQTT-4.12.0-6].
-        assert!(evidence.stage == Stage::Connect || evidence.method.is_some());
+        assert!(input.stage == Stage::Connect || input.method.is_some());
     }
 
     /// Only an accepted client may be registered, and only once.

@@ -269,8 +269,8 @@ impl Observer {
             );
             match effect {
                 Effect::Send(packet) => self.see_packet(version, packet),
-                Effect::Authenticate(evidence) => {
-                    self.login.see_authenticate(evidence, self.connect.as_ref().expect("CONNECT"));
+                Effect::Authenticate(input) => {
+                    self.login.see_authenticate(input, self.connect.as_ref().expect("CONNECT"));
                 }
                 Effect::Register(registration) => {
                     self.login.see_registration(registration, self.connect.as_ref().expect("CONNECT"));
