@@ -7,10 +7,10 @@ use std::path::Path;
 use bytestring::ByteString;
 
 use super::diagnostic::{ConfigErrors, Report, quote};
-use super::entity::{self, Element};
 use super::file_element::{FileElement, Words, children_of, element, section};
 use super::limits::{DECLARED_ELEMENTS_MAX, DECLARED_MAX, FILE_SIZE_MAX};
 use super::placeholder::Expanded;
+use super::xml::{self, Element};
 use super::{Loaded, read_bounded};
 use crate::mqtt::GroupId;
 use crate::mqtt::topic_filter::SubscriptionFilter;
@@ -64,7 +64,7 @@ fn parse(raw: &[u8], report: &Report) -> Vec<GroupId> {
         report.error(0, "", "not UTF-8 text; save the file in that encoding");
         return Vec::new();
     };
-    let Some(root) = entity::parse_up_to(DECLARED_ELEMENTS_MAX, ROOT, &Expanded::verbatim(text), report) else {
+    let Some(root) = xml::parse_up_to(DECLARED_ELEMENTS_MAX, ROOT, &Expanded::verbatim(text), report) else {
         return Vec::new();
     };
     if root.name != ROOT {

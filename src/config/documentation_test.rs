@@ -46,7 +46,7 @@ fn each_configuration_of_the_documentation_starts_a_node_without_a_word() {
 
 #[test]
 fn the_tables_of_the_documentation_name_every_element_of_jwt() {
-    let known = super::check::jwt_elements();
+    let known = super::sections::jwt_elements();
     assert!(known.len() > 15, "{known:?}");
     let full = blocks("xml").into_iter().find(|block| block.contains("<verify-claim>")).unwrap();
     for name in known {

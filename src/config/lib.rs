@@ -8,20 +8,20 @@
 
 use troupemq_mqtt as mqtt;
 
-mod check;
 mod declared;
 mod diagnostic;
-mod entity;
 mod file_element;
-mod hidden;
 pub mod jwt;
 mod limits;
 mod placeholder;
 pub mod rbac;
+mod redact;
 mod reference;
 mod render;
+mod sections;
 pub mod settings;
 pub mod tls;
+mod xml;
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -93,8 +93,8 @@ pub fn from_bytes(raw: &[u8], file: &str, env: &dyn Fn(&str) -> Option<String>) 
         }
     };
     let Some(expanded) = placeholder::expand(text, env, &report) else { return Err(report.into_errors()) };
-    let Some(root) = entity::parse(&expanded, &report) else { return Err(report.into_errors()) };
-    let settings = check::check(&root, env, &report);
+    let Some(root) = xml::parse(&expanded, &report) else { return Err(report.into_errors()) };
+    let settings = sections::check(&root, env, &report);
     let (errors, warnings) = report.into_parts();
     match settings {
         Some(settings) if errors.is_empty() => Ok(Loaded { settings, warnings }),

@@ -4,8 +4,8 @@
 use std::ops::Range;
 
 use super::diagnostic::{Report, quote};
-use super::hidden;
 use super::limits::FILE_SIZE_MAX;
+use super::redact;
 
 const OPEN: &str = "${";
 const PREFIX: &str = "ENV:";
@@ -84,7 +84,7 @@ fn resolve(inside: &str, line: u32, place: Place, env: &dyn Fn(&str) -> Option<S
         name = rest;
     }
     if name.is_empty() || name.contains(['=', '\0']) {
-        let inside = if place == Place::Elsewhere { quote(&format!("${{{inside}}}")) } else { hidden::VALUE.to_owned() };
+        let inside = if place == Place::Elsewhere { quote(&format!("${{{inside}}}")) } else { redact::VALUE.to_owned() };
         report.error(
             line,
             "",
@@ -94,7 +94,7 @@ fn resolve(inside: &str, line: u32, place: Place, env: &dyn Fn(&str) -> Option<S
     }
     let value = env(name);
     if value.is_none() {
-        let name = if place == Place::InSecret { quote(hidden::NAME) } else { quote(name) };
+        let name = if place == Place::InSecret { quote(redact::NAME) } else { quote(name) };
         report.error(
             line,
             "",
@@ -142,7 +142,7 @@ impl Tail {
             self.filled |= self.secret;
             let (tag, content) = piece.split_once('>').unwrap_or((piece, ""));
             let name = tag.split(char::is_whitespace).next().unwrap_or_default();
-            if !self.secret && hidden::is_secret(name.rsplit(':').next().unwrap_or_default()) {
+            if !self.secret && redact::is_secret(name.rsplit(':').next().unwrap_or_default()) {
                 (self.secret, self.filled) = (true, !content.trim().is_empty());
             }
         }

@@ -2,10 +2,10 @@
 //! silence.
 
 use crate::diagnostic::{Level, Report};
-use crate::entity::{self, Element};
 use crate::file_element::{FileElement, children_of};
 use crate::limits::CREDENTIALS_ELEMENTS_MAX;
 use crate::placeholder::Expanded;
+use crate::xml::{self, Element};
 
 /// Parses a file whose root has that name; `None` after an error, which is in the report.
 pub(super) fn root(raw: &[u8], name: &'static str, report: &Report) -> Option<Element> {
@@ -14,7 +14,7 @@ pub(super) fn root(raw: &[u8], name: &'static str, report: &Report) -> Option<El
         report.error(0, "", "not UTF-8 text; save the file in that encoding");
         return None;
     };
-    let root = entity::parse_up_to(CREDENTIALS_ELEMENTS_MAX, name, &Expanded::verbatim(text), report)?;
+    let root = xml::parse_up_to(CREDENTIALS_ELEMENTS_MAX, name, &Expanded::verbatim(text), report)?;
     if root.name == name {
         return Some(root);
     }

@@ -15,12 +15,12 @@ mod reference_test;
 
 use std::fmt::Write;
 
-use super::check::variable_without_effect;
-use super::check::variables::VARIABLES;
 use super::limits::{
     CREDENTIALS_ELEMENTS_MAX, CREDENTIALS_SIZE_MAX, DECLARED_MAX, DEPTH_MAX, ELEMENTS_MAX, FILE_PATH_LEN_MAX, FILE_SIZE_MAX,
     JWT_KEYS_MAX, NAME_LEN_MAX,
 };
+use super::sections::variable_without_effect;
+use super::sections::variables::VARIABLES;
 use super::{Level, Settings, from_bytes};
 use row::Chapter;
 use rows::{Line, lines, undescribed};

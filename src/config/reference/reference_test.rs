@@ -5,9 +5,9 @@ use std::collections::HashSet;
 use super::row::{Holds, Without};
 use super::rows::{default_in_rule, has_something_to_say, remarked_above, rules_of};
 use super::*;
-use crate::check::notices::NOTICES;
-use crate::check::rules::{self, Kind};
 use crate::file_element::children_of;
+use crate::sections::notices::NOTICES;
+use crate::sections::rules::{self, Kind};
 use crate::settings::SHARDS;
 
 #[test]

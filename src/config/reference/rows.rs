@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 
 use super::row::{Chapter, Row, Source, Without, matches};
-use crate::check::notices::{NOTICES, Notice};
-use crate::check::rules::{self, Kind, Number, Rule};
-use crate::check::value;
+use crate::sections::notices::{NOTICES, Notice};
+use crate::sections::rules::{self, Kind, Number, Rule};
+use crate::sections::value;
 use crate::{Level, Settings};
 
 /// A line of a table.

@@ -2,10 +2,10 @@
 
 use super::row::{Chapter, Holds, hive, own};
 use crate::Settings;
-use crate::check::{EXTENSIONS, EXTENSIONS_VARIABLE};
 use crate::jwt::{Algorithm, JwtSettings};
 use crate::limits::JWT_KEYS_MAX;
 use crate::rbac::FOLDER;
+use crate::sections::{EXTENSIONS, EXTENSIONS_VARIABLE};
 
 pub(super) const SECURITY: Chapter = Chapter {
     title: "Security",

@@ -1,5 +1,5 @@
 use super::*;
-use crate::check::rules::{self, Kind};
+use crate::sections::rules::{self, Kind};
 use crate::{ConfigErrors, from_bytes, rbac};
 
 const MARK: &str = "SECRETpw9";

@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn variables_stand_for_elements_and_say_what_they_do() {
         for variable in VARIABLES {
-            let without_effect = crate::check::variable_without_effect(variable.name);
+            let without_effect = crate::sections::variable_without_effect(variable.name);
             assert!(variable.element.is_empty() || super::super::rules::find(variable.element).is_some(), "{}", variable.name);
             assert!(!variable.meaning.is_empty() || without_effect.is_some(), "{}", variable.name);
         }

@@ -9,9 +9,9 @@ use quick_xml::errors::{Error, IllFormedError};
 use quick_xml::events::{BytesDecl, BytesRef, BytesStart, Event};
 
 use super::diagnostic::{Level, Report, quote};
-use super::hidden;
 use super::limits::{DEPTH_MAX, ELEMENTS_MAX};
 use super::placeholder::Expanded;
+use super::redact;
 
 pub(super) struct Element {
     /// Without namespace prefix.
@@ -41,7 +41,7 @@ impl Element {
 
     /// Quotes the text, or what was made of it, for a message: not where it may be a secret.
     pub(super) fn quote(&self, text: &str) -> String {
-        if self.secret || self.placed { hidden::VALUE.to_owned() } else { quote(text) }
+        if self.secret || self.placed { redact::VALUE.to_owned() } else { quote(text) }
     }
 
     /// Whether a placeholder put any of the text there.
@@ -51,7 +51,7 @@ impl Element {
 
     /// The name for a message.
     pub(super) fn shown_name(&self) -> Cow<'_, str> {
-        if self.name_hidden { hidden::NAME.into() } else { self.name.escape_debug().to_string().into() }
+        if self.name_hidden { redact::NAME.into() } else { self.name.escape_debug().to_string().into() }
     }
 }
 
@@ -171,7 +171,7 @@ impl Parser<'_> {
         if !hidden {
             return fault.quoted.unwrap_or(fault.what);
         }
-        let secret = self.open.iter().find(|open| hidden::is_secret(&open.name));
+        let secret = self.open.iter().find(|open| redact::is_secret(&open.name));
         match secret.or(self.open.last()) {
             Some(open) => format!("in <{}>: {}", open.shown_name(), fault.what),
             None => fault.what,
@@ -191,21 +191,21 @@ impl Parser<'_> {
         }
         let name = utf8(start.local_name().as_ref())?;
         let inside = self.open.last().is_some_and(|open| open.secret);
-        let secret = inside || hidden::is_secret(&name);
+        let secret = inside || redact::is_secret(&name);
         let name_span = span.start..span.start + 1 + start.name().as_ref().len();
-        let name_hidden = inside || !hidden::is_name(&name) || self.expanded.is_placed(&name_span);
+        let name_hidden = inside || !redact::is_name(&name) || self.expanded.is_placed(&name_span);
         let hide_attributes = secret || name_hidden || self.expanded.is_placed(span);
         let mut attributes = Vec::new();
         for attribute in start.attributes() {
             let wrong = |error: &dyn std::fmt::Display| {
-                let shown = if name_hidden { hidden::NAME } else { &name };
+                let shown = if name_hidden { redact::NAME } else { &name };
                 let what = format!("in the attributes of <{shown}>: not as XML wants them");
                 if hide_attributes { what.into() } else { fault(what, format!("in the attributes of <{name}>: {error}")) }
             };
             let attribute = attribute.map_err(|error| wrong(&error))?;
             attribute.unescape_value().map_err(|error| wrong(&error))?;
             let key = utf8(attribute.key.as_ref())?;
-            attributes.push(if hide_attributes && !is_of_schema(&key) { hidden::NAME.to_owned() } else { key });
+            attributes.push(if hide_attributes && !is_of_schema(&key) { redact::NAME.to_owned() } else { key });
         }
         self.counted = self.counted.advanced(&self.expanded.text, span.start);
         let (line, column) = (self.expanded.source_line(self.counted.line), self.counted.column);
@@ -256,7 +256,7 @@ impl Parser<'_> {
         if !encoding.eq_ignore_ascii_case(b"utf-8") && !encoding.eq_ignore_ascii_case(b"us-ascii") {
             self.counted = self.counted.advanced(&self.expanded.text, span.start);
             let line = self.expanded.source_line(self.counted.line);
-            let found = if self.hides(span) { hidden::NAME.to_owned() } else { quote(&String::from_utf8_lossy(&encoding)) };
+            let found = if self.hides(span) { redact::NAME.to_owned() } else { quote(&String::from_utf8_lossy(&encoding)) };
             self.report.add(Level::Warning, line, "", format!("encoding {found} is declared, but the file is read as UTF-8"));
         }
     }
@@ -355,5 +355,5 @@ impl Position {
 }
 
 #[cfg(test)]
-#[path = "entity_test.rs"]
+#[path = "xml_test.rs"]
 mod tests;

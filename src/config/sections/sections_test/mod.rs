@@ -3,7 +3,7 @@
 use super::*;
 use crate::diagnostic::Diagnostic;
 use crate::placeholder::expand;
-use crate::{entity, from_bytes};
+use crate::{from_bytes, xml};
 
 mod addons;
 mod authentication;
@@ -75,7 +75,7 @@ fn nest(path: &str, content: &str) -> String {
 fn shape_findings(path: &str, content: &str) -> Vec<Diagnostic> {
     let report = Report::new("c.xml");
     let expanded = expand(&format!("<hivemq>\n{}</hivemq>", nest(path, content)), &|_| None, &report).unwrap();
-    let root = entity::parse(&expanded, &report).unwrap();
+    let root = xml::parse(&expanded, &report).unwrap();
     shape::check(&root, &report);
     let (mut found, warnings) = report.into_parts();
     // Replacements have a value in them, notices do not.

@@ -94,7 +94,7 @@ pub(crate) const NOTICES: &[Notice] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::rules::{Kind, Rule, find};
+    use crate::sections::rules::{Kind, Rule, find};
 
     #[test]
     fn notices_speak_of_known_elements_and_flags() {

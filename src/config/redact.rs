@@ -19,5 +19,5 @@ pub(super) fn is_name(name: &str) -> bool {
 }
 
 #[cfg(test)]
-#[path = "hidden_test.rs"]
+#[path = "redact_test.rs"]
 mod tests;

@@ -9,8 +9,8 @@ use super::rules::{self, Kind, Rule};
 use super::value::{self, Reading};
 use super::view::View;
 use crate::diagnostic::{Level, Report, quote};
-use crate::entity::{self, Element};
-use crate::hidden;
+use crate::redact;
+use crate::xml::{self, Element};
 
 /// Name of the root element.
 const ROOT: &str = "hivemq";
@@ -106,7 +106,7 @@ fn known_here(path: &str) -> String {
 
 fn attributes(element: &Element, path: &str, report: &Report) {
     for attribute in &element.attributes {
-        if !entity::is_of_schema(attribute) {
+        if !xml::is_of_schema(attribute) {
             let attribute = quote(attribute);
             report.add(
                 Level::Warning,
@@ -132,7 +132,7 @@ fn leaf(element: &Element, path: &'static str, kind: &Kind, report: &Report) {
     }
     // Not quoted in the neighbourhood of a secret, unless it is a number: it may be the secret.
     let hidden = rules::is_beside_secret(path) && !text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
-    let found = || if hidden { hidden::VALUE.to_owned() } else { element.quote(text) };
+    let found = || if hidden { redact::VALUE.to_owned() } else { element.quote(text) };
     let fits = match kind {
         Kind::Mark if text.is_empty() => true,
         Kind::Mark => {

@@ -24,8 +24,8 @@ pub(super) mod variables;
 mod view;
 
 use super::diagnostic::Report;
-use super::entity::Element;
 use super::settings::{PersistenceMode, Settings};
+use super::xml::Element;
 pub(super) use authentication::{EXTENSIONS, EXTENSIONS_VARIABLE};
 use environment::Environment;
 pub(super) use environment::without_effect as variable_without_effect;
@@ -82,4 +82,4 @@ pub(super) fn jwt_elements() -> Vec<&'static str> {
 }
 
 #[cfg(test)]
-mod check_test;
+mod sections_test;

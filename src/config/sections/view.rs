@@ -8,9 +8,9 @@ use super::rules::{self, Kind};
 use super::shape::join;
 use super::value;
 use crate::diagnostic::{Level, Report, quote};
-use crate::entity::Element;
-use crate::hidden;
 use crate::limits::{FILE_PATH_LEN_MAX, NAME_LEN_MAX};
+use crate::redact;
+use crate::xml::Element;
 
 /// An element that is there or not, where its rule says.
 pub(super) struct View<'a> {
@@ -88,7 +88,7 @@ impl<'a> View<'a> {
     /// A message about the file whose path this element is, without the path where a placeholder put it there.
     pub(super) fn without_path(&self, message: &str) -> String {
         match self.own_text().filter(|_| self.is_placed()) {
-            Some(path) => message.replace(&*self.report.directory().join(path).to_string_lossy(), hidden::NAME),
+            Some(path) => message.replace(&*self.report.directory().join(path).to_string_lossy(), redact::NAME),
             None => message.to_owned(),
         }
     }
@@ -160,7 +160,7 @@ impl<'a> View<'a> {
             return Some(self.report.directory().join(text));
         }
         // A key that was pasted into the place of its file's path has line ends.
-        let found = if rules::is_beside_secret(&self.path) { hidden::VALUE.to_owned() } else { self.quote(text) };
+        let found = if rules::is_beside_secret(&self.path) { redact::VALUE.to_owned() } else { self.quote(text) };
         self.error(format!("found {found}; allowed: the path of a file of up to {FILE_PATH_LEN_MAX} bytes; correct the value"));
         None
     }
