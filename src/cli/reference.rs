@@ -1,5 +1,6 @@
-//! `troupemq config reference`: all that can be configured, as `docs/configuration.md` has it. `config` knows the files and the environment, this
-//! file the command line.
+//! `troupemq config reference`, which generates `docs/configuration.md`.
+//!
+//! The schema describes the files and the environment. This module adds the command line.
 
 use std::fmt::Write;
 use std::io;
@@ -8,7 +9,7 @@ use std::process::ExitCode;
 use clap::{Arg, Command, CommandFactory};
 
 use super::{Cli, write_line};
-use crate::config::{AddedChapter, reference};
+use crate::config::AddedChapter;
 
 /// Prints the reference of this version.
 pub fn run() -> ExitCode {
@@ -17,22 +18,22 @@ pub fn run() -> ExitCode {
 }
 
 fn document() -> String {
-    reference(&[command_line()])
+    crate::config::reference(&[command_line()])
 }
 
 fn command_line() -> AddedChapter {
-    let mut text = "`--help` behind each command says the same, with examples. `--help` and `--version` are options of every command and of the program.\n".to_owned();
+    let mut text = "Run any command with `--help` for the same information, with examples.\n".to_owned();
     let program = Cli::command();
     commands(&mut text, &program, program.get_name(), &[]);
     AddedChapter { title: "Command line".to_owned(), text }
 }
 
-/// A table for each command that does something. `known` are options that a command above has told of.
+/// Writes a table for each command. `known` lists the options already shown for a parent.
 fn commands(text: &mut String, command: &Command, name: &str, known: &[&str]) {
     let children: Vec<_> = command.get_subcommands().collect();
     let arguments: Vec<&Arg> = command.get_arguments().collect();
     let everywhere = |argument: &&&Arg| children.iter().all(|child| child.get_arguments().any(|other| other == **argument));
-    // What all commands below have is told once, above them.
+    // Options that all subcommands share are listed once, with the parent.
     let shared: Vec<&Arg> = match children.split_first() {
         Some((first, rest)) if !rest.is_empty() => {
             let of_first: Vec<&Arg> = first.get_arguments().collect();
@@ -43,11 +44,11 @@ fn commands(text: &mut String, command: &Command, name: &str, known: &[&str]) {
     let shown: Vec<&Arg> =
         arguments.into_iter().chain(shared).filter(|argument| !known.contains(&argument.get_id().as_str())).collect();
     if children.is_empty() || !shown.is_empty() {
-        let behind = if children.is_empty() { "" } else { " COMMAND" };
+        let suffix = if children.is_empty() { "" } else { " COMMAND" };
         // Writing to a string cannot fail.
-        _ = writeln!(text, "\n### `{name}{behind}`\n\n{}", help(command.get_about().or(command.get_long_about())));
+        _ = writeln!(text, "\n### `{name}{suffix}`\n\n{}", help(command.get_about().or(command.get_long_about())));
         if !shown.is_empty() {
-            _ = writeln!(text, "\n| Option | Default | What it does |\n| --- | --- | --- |");
+            _ = writeln!(text, "\n| Option | Default | Description |\n| --- | --- | --- |");
         }
         for argument in &shown {
             _ = writeln!(
@@ -65,7 +66,7 @@ fn commands(text: &mut String, command: &Command, name: &str, known: &[&str]) {
     }
 }
 
-/// `` `--data DIR` ``, or the name of what stands without an option.
+/// Formats an option as `` `--data DIR` ``, or a positional argument as its name.
 fn option(argument: &Arg) -> String {
     let names: Vec<_> = argument.get_value_names().unwrap_or_default().iter().map(ToString::to_string).collect();
     let values = if argument.get_action().takes_values() { names.join(" ") } else { String::new() };
@@ -89,7 +90,7 @@ fn default(argument: &Arg) -> String {
     }
 }
 
-/// One paragraph of Markdown, with a full stop.
+/// Formats help text as one Markdown paragraph that ends with a full stop.
 fn help(text: Option<&clap::builder::StyledStr>) -> String {
     let text = text.map(ToString::to_string).unwrap_or_default();
     let sentences = text.split("\n\n").map(|part| part.split_whitespace().collect::<Vec<_>>().join(" "));
@@ -116,7 +117,7 @@ mod tests {
         let differs = (0..written.len().max(made.len())).find(|line| written.get(*line) != made.get(*line));
         assert!(
             differs.is_none(),
-            "docs/configuration.md is not what this version accepts, from line {} on:\n  it says   {}\n  should be {}\nwrite it anew: {}",
+            "docs/configuration.md is out of date from line {}:\n  found    {}\n  expected {}\nregenerate it: {}",
             differs.unwrap_or_default() + 1,
             differs.and_then(|line| written.get(line)).unwrap_or(&"(nothing)"),
             differs.and_then(|line| made.get(line)).unwrap_or(&"(nothing)"),
@@ -135,9 +136,9 @@ mod tests {
         assert!(walk(&Cli::command(), &command_line().text) > 30);
     }
 
-    /// Each example passes `troupemq config check` without a word; relative paths lead to files as `docs/authentication.md` has them.
+    /// Creates the files that the examples refer to, then runs `troupemq config check` on each.
     #[test]
-    fn every_example_passes_the_check_without_a_word() {
+    fn every_example_passes_the_check_without_warnings() {
         let home = tempfile::tempdir().unwrap();
         let conf = home.path().join("conf");
         let rbac = conf.join("file-rbac/conf");
@@ -173,10 +174,11 @@ mod tests {
             let file = put(&conf, "config.xml", whole);
             let (mut out, mut err) = (Vec::new(), Vec::new());
             let status = super::super::config_check(&file, &env, &mut out, &mut err);
-            let said = String::from_utf8(err).unwrap();
-            let harmless =
-                said.is_empty() || said.lines().all(|line| line.starts_with("info: ")) || example.contains("<allow-anonymous>");
-            assert!(status == 0 && harmless, "{example}\n{said}");
+            let diagnostics = String::from_utf8(err).unwrap();
+            let harmless = diagnostics.is_empty()
+                || diagnostics.lines().all(|line| line.starts_with("info: "))
+                || example.contains("<allow-anonymous>");
+            assert!(status == 0 && harmless, "{example}\n{diagnostics}");
             assert!(!out.is_empty());
             checked += 1;
         }

@@ -1,10 +1,12 @@
-//! Whole files: those that ship, HiveMQ's skeleton, and hostile ones.
+//! Whole files: the shipped ones, a typical HiveMQ file, and malformed input.
 
 use std::collections::HashSet;
 
 use proptest::prelude::*;
 
 use super::*;
+use crate::limits::FILE_SIZE_MAX;
+use crate::load::EMBEDDED;
 use crate::mqtt::GroupId;
 
 const SHIPPED: [(&str, &str); 4] = [
@@ -14,7 +16,7 @@ const SHIPPED: [(&str, &str); 4] = [
     ("node3", include_str!("../../config/cluster/node3.xml")),
 ];
 
-/// spec/hivemq.md 1.10, word by word.
+/// A typical HiveMQ cluster configuration.
 const SKELETON: &str = r#"<hivemq>
   <listeners><tcp-listener><port>1883</port><bind-address>0.0.0.0</bind-address></tcp-listener></listeners>
   <cluster><enabled>true</enabled>
@@ -97,7 +99,7 @@ fn the_skeleton_loads_once_it_has_what_we_require() {
     assert!(texts[0].starts_with("c.xml:2: <listeners/tcp-listener>: found bind address 0.0.0.0"), "{}", texts[0]);
     assert!(texts[1].starts_with("c.xml:3: <cluster/secret>: there is no cluster secret"), "{}", texts[1]);
 
-    // Doing exactly what the messages say.
+    // Follow the advice in the messages.
     let added = SKELETON
         .replace("<cluster>", "<cluster><secret>0123456789abcdef0123456789abcdef</secret>")
         .replace("</hivemq>", "<security><allow-anonymous><enabled>true</enabled></allow-anonymous></security></hivemq>");
@@ -147,7 +149,7 @@ fn bytes_that_are_no_configuration_give_an_error_with_a_line() {
         assert!(error.starts_with(message), "{error}");
     }
     let huge = read(vec![b' '; FILE_SIZE_MAX + 1]).unwrap_err();
-    assert_eq!(huge.to_string(), "c.xml: larger than 1048576 bytes; this is no configuration");
+    assert_eq!(huge.to_string(), "c.xml: larger than 1048576 bytes; check that this is the right file");
     assert!(read([b"\xEF\xBB\xBF".as_slice(), EMBEDDED.as_bytes()].concat()).is_ok());
     assert!(read(EMBEDDED.replace('\n', "\r\n")).is_ok());
     let declared = read(EMBEDDED.replace("UTF-8", "ISO-8859-1")).unwrap();
@@ -186,10 +188,10 @@ fn files_are_loaded_from_disk() {
         .replace("<hivemq>", "<hivemq><mqtt><shared-subscriptions><enabled>false</enabled></shared-subscriptions></mqtt>");
     std::fs::write(&path, off).unwrap();
     let error = load(&path, |_| None).unwrap_err().to_string();
-    assert!(error.contains("declares shared subscriptions, which"), "{error}");
+    assert!(error.contains("declares shared subscriptions, but"), "{error}");
 }
 
-/// A change of a file: where (as a share of its length), how many bytes go, what comes.
+/// An edit: the relative position, the number of bytes removed, and the bytes inserted.
 fn edit() -> impl Strategy<Value = (f64, usize, Vec<u8>)> {
     let piece = prop_oneof![
         proptest::collection::vec(any::<u8>(), 0..6),

@@ -1,5 +1,6 @@
-//! `declared-shared-subscriptions.xml` beside `config.xml` (spec/hivemq.md 1.9): shared subscriptions that have a queue before anybody
-//! subscribes. A mistake in it is a refused start, since messages would be lost that the file asks to keep.
+//! `declared-shared-subscriptions.xml`: shared subscriptions that queue messages without members.
+//!
+//! Any mistake in the file prevents startup, because messages that it should keep would be lost.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -7,7 +8,7 @@ use std::path::Path;
 use bytestring::ByteString;
 
 use super::diagnostic::{ConfigErrors, Report, quote};
-use super::file_element::{FileElement, Words, children_of, element, section};
+use super::file_element::{FileElement, Text, children_of, element, section};
 use super::limits::{DECLARED_ELEMENTS_MAX, DECLARED_MAX, FILE_SIZE_MAX};
 use super::placeholder::Expanded;
 use super::xml::{self, Element};
@@ -21,19 +22,19 @@ const SUBSCRIPTION: &str = "subscription";
 const SHARE_NAME: &str = "share-name";
 const TOPIC_FILTER: &str = "topic-filter";
 
-/// What stands in the file.
+/// The elements of the file.
 pub(super) const ELEMENTS: &[FileElement] = &[
-    section(SUBSCRIPTION, "A shared subscription.").many(),
+    section(SUBSCRIPTION, "A shared subscription.").repeated(),
     element(
         "subscription/share-name",
-        Words::Say("text without `/`, `+`, `#`"),
-        Words::Say("required"),
-        "What stands between `$share/` and the filter.",
+        Text::Fixed("text without `/`, `+`, `#`"),
+        Text::Fixed("required"),
+        "The share name, which follows `$share/`.",
     ),
-    element("subscription/topic-filter", Words::Say("a topic filter"), Words::Say("required"), "What stands behind it."),
+    element("subscription/topic-filter", Text::Fixed("a topic filter"), Text::Fixed("required"), "The topic filter."),
 ];
 
-/// Reads the file beside a `config.xml`, if there is one, into what was loaded from that.
+/// Reads the file next to `config`, if it exists, into `loaded`.
 pub(super) fn read(config: &Path, loaded: &mut Loaded) -> Result<(), ConfigErrors> {
     let path = config.with_file_name(FILE);
     if !path.exists() {
@@ -49,8 +50,8 @@ pub(super) fn read(config: &Path, loaded: &mut Loaded) -> Result<(), ConfigError
         report.error(
             0,
             "",
-            "declares shared subscriptions, which <mqtt><shared-subscriptions><enabled> of config.xml switches off; \
-             switch them on, or remove this file",
+            "declares shared subscriptions, but <mqtt><shared-subscriptions><enabled> is false in config.xml; \
+             enable them, or remove this file",
         );
     }
     let (errors, warnings) = report.into_parts();
@@ -61,7 +62,7 @@ pub(super) fn read(config: &Path, loaded: &mut Loaded) -> Result<(), ConfigError
 fn parse(raw: &[u8], report: &Report) -> Vec<GroupId> {
     let raw = raw.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(raw);
     let Ok(text) = str::from_utf8(raw) else {
-        report.error(0, "", "not UTF-8 text; save the file in that encoding");
+        report.error(0, "", "not UTF-8 text; save the file as UTF-8");
         return Vec::new();
     };
     let Some(root) = xml::parse_up_to(DECLARED_ELEMENTS_MAX, ROOT, &Expanded::verbatim(text), report) else {
@@ -71,13 +72,13 @@ fn parse(raw: &[u8], report: &Report) -> Vec<GroupId> {
         report.error(root.line, "", format!("found root element <{}>; allowed: <{ROOT}>", root.shown_name()));
         return Vec::new();
     }
-    only(&root, "", report);
+    reject_unknown(&root, "", report);
     let mut known = HashMap::new();
     let mut groups = Vec::new();
     for element in root.children.iter().filter(|child| child.name == SUBSCRIPTION) {
         let Some(group) = subscription(element, report) else { continue };
         if let Some(line) = known.insert(group.clone(), element.line) {
-            let text = format!("declares {} a second time, first in line {line}; allowed: once", quote(&group.full()));
+            let text = format!("declares {} a second time, first on line {line}; remove one of them", quote(&group.full()));
             report.error(element.line, &below(SUBSCRIPTION), text);
         }
         groups.push(group);
@@ -89,7 +90,7 @@ fn parse(raw: &[u8], report: &Report) -> Vec<GroupId> {
 }
 
 fn subscription(element: &Element, report: &Report) -> Option<GroupId> {
-    only(element, SUBSCRIPTION, report);
+    reject_unknown(element, SUBSCRIPTION, report);
     let (name, filter) = (required(element, SHARE_NAME, report)?, required(element, TOPIC_FILTER, report)?);
     let fault = |child: &Element, allowed: &str| {
         let path = below(&format!("{SUBSCRIPTION}/{}", child.name));
@@ -101,16 +102,16 @@ fn subscription(element: &Element, report: &Report) -> Option<GroupId> {
         return fault(name, "a share name, without `/`, `+` and `#`");
     }
     if SubscriptionFilter::parse(&format!("$share/{}/#", name.text).into()).is_err() {
-        return fault(name, "a share name, short enough for a topic filter behind it, without U+0000");
+        return fault(name, "a share name without U+0000 that leaves space for the topic filter");
     }
     let whole: ByteString = format!("$share/{}/{}", name.text, filter.text).into();
     let Ok(SubscriptionFilter { share: Some(share), filter: text }) = SubscriptionFilter::parse(&whole) else {
-        return fault(filter, "a topic filter, `#` alone in the last level, `+` alone in its level");
+        return fault(filter, "a topic filter, in which `+` is a whole level and `#` is the whole last level");
     };
     Some(GroupId { share, filter: text })
 }
 
-/// The one child of that name, with text.
+/// Returns the only child called `name`, which must contain text.
 fn required<'a>(element: &'a Element, name: &str, report: &Report) -> Option<&'a Element> {
     let mut found = element.children.iter().filter(|child| child.name == name);
     let first = found.next().filter(|child| !child.text.is_empty() && child.children.is_empty());
@@ -119,7 +120,7 @@ fn required<'a>(element: &'a Element, name: &str, report: &Report) -> Option<&'a
         report.error(
             second.line,
             &path,
-            format!("found a second time in the <{SUBSCRIPTION}> of line {}; allowed: once", element.line),
+            format!("duplicate element in the <{SUBSCRIPTION}> on line {}; remove one of them", element.line),
         );
         return None;
     }
@@ -129,8 +130,8 @@ fn required<'a>(element: &'a Element, name: &str, report: &Report) -> Option<&'a
     first
 }
 
-/// Anything else is an error: what is misspelt would not be kept.
-fn only(element: &Element, inside: &str, report: &Report) {
+/// Reports unknown children as errors: a misspelt subscription would silently lose messages.
+fn reject_unknown(element: &Element, inside: &str, report: &Report) {
     let names: Vec<_> = children_of(ELEMENTS, inside).collect();
     let path = &if inside.is_empty() { ROOT.to_owned() } else { below(inside) };
     for child in element.children.iter().filter(|child| !names.contains(&child.name.as_str())) {
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_with_their_lines() {
+    fn mistakes_are_reported_with_their_lines() {
         let one = |inner: &str| found(&format!("<declared-shared-subscriptions>\n{inner}\n</declared-shared-subscriptions>")).1;
         let cases = [
             (
@@ -189,11 +190,11 @@ mod tests {
             ),
             (
                 "<subscription><share-name>g</share-name><topic-filter>t</topic-filter></subscription>\n<subscription><share-name>g</share-name><topic-filter>t</topic-filter></subscription>",
-                "d.xml:3: <declared-shared-subscriptions/subscription>: declares \"$share/g/t\" a second time, first in line 2",
+                "d.xml:3: <declared-shared-subscriptions/subscription>: declares \"$share/g/t\" a second time, first on line 2",
             ),
             (
                 "<subscription><share-name>g</share-name>\n<share-name>g</share-name><topic-filter>t</topic-filter></subscription>",
-                "d.xml:3: <declared-shared-subscriptions/subscription/share-name>: found a second time",
+                "d.xml:3: <declared-shared-subscriptions/subscription/share-name>: duplicate element",
             ),
             ("<subscripton/>", "d.xml:2: <declared-shared-subscriptions>: found <subscripton>; allowed: <subscription>"),
             ("<subscription>", "d.xml:3: not well-formed XML"),

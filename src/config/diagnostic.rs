@@ -1,17 +1,19 @@
-//! What reading a configuration has to say: errors, warnings and notes, each with the line it is about.
+//! Errors, warnings and notes about a configuration, each with its file and line.
 
 use std::cell::RefCell;
 use std::fmt;
 use std::path::Path;
 
-/// How much a [`Diagnostic`] weighs.
+use crate::redact;
+
+/// The severity of a [`Diagnostic`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// The start is refused.
+    /// The node does not start.
     Error,
-    /// The configuration does something other than it says.
+    /// The node starts, but does not do exactly what the file says.
     Warning,
-    /// Nothing to do; said so that no element is passed over in silence.
+    /// No action is needed. Reported so that no element is ignored silently.
     Info,
 }
 
@@ -25,14 +27,14 @@ impl fmt::Display for Level {
     }
 }
 
-/// One finding. Displayed as `FILE:LINE: <element/path>: message`, without the level.
+/// One message. Displayed as `FILE:LINE: <element/path>: message`, without the level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
     pub level: Level,
     pub file: String,
-    /// Counted from 1 in the file as written, before placeholders are replaced; 0 = about the file as a whole.
+    /// The line in the file as written, starting at 1. 0 refers to the whole file.
     pub line: u32,
-    /// Below `<hivemq>`, for example `mqtt/queued-messages/strategy`; empty where no element is concerned.
+    /// The element's path below `<hivemq>`, such as `mqtt/queued-messages/strategy`. May be empty.
     pub path: String,
     pub message: String,
 }
@@ -50,10 +52,10 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Why a configuration was refused: all errors at once, and the warnings found on the way.
+/// All errors of an invalid configuration, and the warnings found along with them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigErrors {
-    /// At least one, in the order of lines.
+    /// At least one, ordered by line.
     pub errors: Vec<Diagnostic>,
     pub warnings: Vec<Diagnostic>,
 }
@@ -72,15 +74,26 @@ impl fmt::Display for ConfigErrors {
 
 impl std::error::Error for ConfigErrors {}
 
-/// Collects findings while the steps run.
+/// Collects the diagnostics for one file.
 pub(super) struct Report {
     file: String,
+    /// Secret element names in addition to [`redact::SECRETS`].
+    secrets: Vec<String>,
     found: RefCell<Vec<Diagnostic>>,
 }
 
 impl Report {
     pub(super) fn new(file: &str) -> Self {
-        Self { file: file.to_owned(), found: RefCell::new(Vec::new()) }
+        Self { file: file.to_owned(), secrets: Vec::new(), found: RefCell::new(Vec::new()) }
+    }
+
+    pub(super) fn with_secrets(self, secrets: Vec<String>) -> Self {
+        Self { secrets, ..self }
+    }
+
+    /// Whether messages must not repeat the content of elements with this name.
+    pub(super) fn is_secret(&self, element: &str) -> bool {
+        redact::SECRETS.contains(&element) || self.secrets.iter().any(|name| name == element)
     }
 
     pub(super) fn add(&self, level: Level, line: u32, path: &str, message: impl Into<String>) {
@@ -92,7 +105,7 @@ impl Report {
         self.add(Level::Error, line, path, message);
     }
 
-    /// Takes over a finding about another file.
+    /// Adds a diagnostic about another file.
     pub(super) fn adopt(&self, diagnostic: Diagnostic) {
         self.found.borrow_mut().push(diagnostic);
     }
@@ -101,34 +114,34 @@ impl Report {
         &self.file
     }
 
-    /// Number of errors so far.
+    /// Returns the number of errors so far.
     pub(super) fn errors(&self) -> usize {
         self.found.borrow().iter().filter(|found| found.level == Level::Error).count()
     }
 
-    /// Where the file is; what it names by a relative path is looked for there.
+    /// Returns the file's directory, which is the base for relative paths.
     pub(super) fn directory(&self) -> &Path {
         Path::new(&self.file).parent().unwrap_or(Path::new(""))
     }
 
-    /// Splits into (errors, warnings and notes), each in the order of lines, those about other files last.
+    /// Returns (errors, warnings and notes), each ordered by line, with other files last.
     pub(super) fn into_parts(self) -> (Vec<Diagnostic>, Vec<Diagnostic>) {
         let mut all = self.found.into_inner();
         all.sort_by_key(|d| (d.file != self.file, d.line));
         all.into_iter().partition(|d| d.level == Level::Error)
     }
 
-    /// Ends a step that cannot go on.
+    /// Converts the report of a step that failed.
     pub(super) fn into_errors(self) -> ConfigErrors {
         let (errors, warnings) = self.into_parts();
         ConfigErrors { errors, warnings }
     }
 }
 
-/// Longest message, characters: what the XML reader says repeats a tag of any length.
+/// Characters in a message. The XML parser's errors can repeat a tag of any length.
 const MESSAGE_LEN_MAX: usize = 2000;
 
-/// A message without line ends and what else could steer a terminal, cut when long: some repeat text of the file as it is.
+/// Escapes control characters and truncates, because some messages repeat text from the file.
 fn one_line(message: &str) -> String {
     let mut line = String::with_capacity(message.len().min(MESSAGE_LEN_MAX));
     for c in message.chars().take(MESSAGE_LEN_MAX) {
@@ -144,10 +157,10 @@ fn one_line(message: &str) -> String {
     line
 }
 
-/// Longest part of a value that a message repeats, characters.
+/// Characters of a value that a message repeats.
 const QUOTE_LEN_MAX: usize = 60;
 
-/// Quotes a value of the file for a message: escaped, cut when long.
+/// Quotes, escapes and truncates a value for a message.
 pub(super) fn quote(value: &str) -> String {
     let short: String = value.chars().take(QUOTE_LEN_MAX).collect();
     let more = if value.chars().nth(QUOTE_LEN_MAX).is_some() { "..." } else { "" };

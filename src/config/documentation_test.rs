@@ -1,14 +1,15 @@
-//! Every configuration in `docs/authentication.md` is one, and all that it has to say.
+//! The examples in `docs/authentication.md` are valid, and the page covers every JWT element.
 
 use std::fs;
 use std::path::Path;
 
 use super::rbac;
+use super::schema::{Schema, path};
 use super::tls::fixture::{Ca, put};
 
 const TEXT: &str = include_str!("../../docs/authentication.md");
 
-/// The blocks of a language.
+/// Returns the page's code blocks in one language.
 fn blocks(language: &str) -> Vec<&'static str> {
     TEXT.split(&format!("```{language}\n")).skip(1).filter_map(|rest| rest.split("```").next()).collect()
 }
@@ -18,7 +19,7 @@ fn block(start: &str) -> &'static str {
 }
 
 #[test]
-fn each_configuration_of_the_documentation_starts_a_node_without_a_word() {
+fn each_configuration_of_the_documentation_starts_a_node_without_warnings() {
     let home = tempfile::tempdir().unwrap();
     let conf = home.path().join("conf");
     let rbac = conf.join("file-rbac/conf");
@@ -46,7 +47,8 @@ fn each_configuration_of_the_documentation_starts_a_node_without_a_word() {
 
 #[test]
 fn the_tables_of_the_documentation_name_every_element_of_jwt() {
-    let known = super::sections::jwt_elements();
+    let known =
+        Schema::builtin().children_of("security/authentication/jwt").map(|rule| path::name(&rule.path)).collect::<Vec<_>>();
     assert!(known.len() > 15, "{known:?}");
     let full = blocks("xml").into_iter().find(|block| block.contains("<verify-claim>")).unwrap();
     for name in known {

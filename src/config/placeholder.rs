@@ -1,5 +1,7 @@
-//! First step: `${NAME}` and `${ENV:NAME}` are replaced in the raw text, as HiveMQ does (spec/hivemq.md 1.2): values go in as they
-//! are, also in comments and attributes, and are not searched again. There is no syntax for a default value.
+//! Replaces `${NAME}` and `${ENV:NAME}` with environment variables before the XML is parsed.
+//!
+//! As in HiveMQ, values are inserted verbatim, also in comments and attributes, and are not scanned
+//! again. There is no syntax for a default value.
 
 use std::ops::Range;
 
@@ -10,44 +12,44 @@ use super::redact;
 const OPEN: &str = "${";
 const PREFIX: &str = "ENV:";
 
-/// The text to parse, and where its lines came from.
+/// The text after substitution, with a map back to the original lines.
 pub(super) struct Expanded {
     pub(super) text: String,
-    /// Line in the file for each line of `text`: a value may bring line breaks of its own.
+    /// The original line of each line of `text`. A value may contain line breaks.
     source_lines: Vec<u32>,
-    /// Bytes of `text` that placeholders put there, in their order.
-    placed: Vec<Range<usize>>,
+    /// The byte ranges of `text` that came from placeholders, in order.
+    substituted: Vec<Range<usize>>,
 }
 
 impl Expanded {
-    /// A text without placeholders.
+    /// Wraps a text without replacing anything.
     pub(super) fn verbatim(text: &str) -> Self {
         let lines = u32::try_from(text.lines().count()).unwrap_or(u32::MAX).saturating_add(1);
-        Self { text: text.to_owned(), source_lines: (1..=lines).collect(), placed: Vec::new() }
+        Self { text: text.to_owned(), source_lines: (1..=lines).collect(), substituted: Vec::new() }
     }
 
-    /// Whether any of these bytes of `text` was put there by a placeholder.
-    pub(super) fn is_placed(&self, span: &Range<usize>) -> bool {
-        let next = self.placed.partition_point(|placed| placed.end <= span.start);
-        self.placed.get(next).is_some_and(|placed| placed.start < span.end)
+    /// Whether any byte in `span` came from a placeholder.
+    pub(super) fn is_substituted(&self, span: &Range<usize>) -> bool {
+        let next = self.substituted.partition_point(|substituted| substituted.end <= span.start);
+        self.substituted.get(next).is_some_and(|substituted| substituted.start < span.end)
     }
 
-    /// Tells the line in the file for a line of `text`, both counted from 1.
+    /// Maps a line of `text` to the original line. Both start at 1.
     pub(super) fn source_line(&self, line: u32) -> u32 {
         let index = usize::try_from(line.saturating_sub(1)).unwrap_or(usize::MAX);
         self.source_lines.get(index).or(self.source_lines.last()).copied().unwrap_or(1)
     }
 }
 
-/// Replaces the placeholders. Each one that cannot be replaced is an error in the report; the text is then of no use.
+/// Replaces all placeholders. Returns `None` after reporting those that cannot be replaced.
 pub(super) fn expand(raw: &str, env: &dyn Fn(&str) -> Option<String>, report: &Report) -> Option<Expanded> {
-    let mut out = Builder { text: String::with_capacity(raw.len()), source_lines: vec![1], line: 1, placed: Vec::new() };
+    let mut out = Builder { text: String::with_capacity(raw.len()), source_lines: vec![1], line: 1, substituted: Vec::new() };
     let mut tail = Tail::default();
     let mut complete = true;
     let mut rest = raw;
     while let Some((before, name, after)) = next_placeholder(rest) {
         out.push_source(before);
-        tail.push(before);
+        tail.push(before, report);
         let value = resolve(name, out.line, tail.place(after), env, report);
         tail.fill();
         complete &= value.is_some();
@@ -59,10 +61,11 @@ pub(super) fn expand(raw: &str, env: &dyn Fn(&str) -> Option<String>, report: &R
         }
     }
     out.push_source(rest);
-    complete.then_some(Expanded { text: out.text, source_lines: out.source_lines, placed: out.placed })
+    complete.then_some(Expanded { text: out.text, source_lines: out.source_lines, substituted: out.substituted })
 }
 
-/// Splits at the first `${...}` that closes on its own line: (before, inside, after). `${{...}}` stays: it is filled in for each client.
+/// Splits at the first `${...}` that closes on the same line, into (before, inside, after). Skips
+/// `${{...}}`, which is filled in per client.
 fn next_placeholder(text: &str) -> Option<(&str, &str, &str)> {
     let mut from = 0;
     while let Some(found) = text.get(from..)?.find(OPEN) {
@@ -108,27 +111,28 @@ fn resolve(inside: &str, line: u32, place: Place, env: &dyn Fn(&str) -> Option<S
     value
 }
 
-/// Where a placeholder stands.
+/// The position of a placeholder relative to secret elements.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Elsewhere,
-    /// It is the whole content of an element that holds a secret: its name says where the secret is, and nothing of it.
+    /// The whole content of a secret element. The variable's name reveals nothing of the secret.
     AsSecret,
-    /// Beside other content of such an element: it may be a part of the secret that only looks like a placeholder.
+    /// Next to other content of a secret element. It may be part of the secret and only look like a
+    /// placeholder.
     InSecret,
 }
 
-/// What the text says since the last end tag.
+/// The state of the text since the last end tag.
 #[derive(Default)]
 struct Tail {
-    /// Whether an element that holds a secret is open.
+    /// Whether a secret element is open.
     secret: bool,
-    /// Whether anything but white space came in it.
+    /// Whether that element has content other than white space so far.
     filled: bool,
 }
 
 impl Tail {
-    fn push(&mut self, text: &str) {
+    fn push(&mut self, text: &str, report: &Report) {
         let mut text = text;
         if let Some(end) = text.rfind("</") {
             *self = Self::default();
@@ -138,22 +142,22 @@ impl Tail {
         let content = pieces.next().unwrap_or_default();
         self.filled |= self.secret && !content.trim().is_empty();
         for piece in pieces {
-            // `<` in a secret begins no element.
+            // Inside a secret, `<` is content.
             self.filled |= self.secret;
             let (tag, content) = piece.split_once('>').unwrap_or((piece, ""));
             let name = tag.split(char::is_whitespace).next().unwrap_or_default();
-            if !self.secret && redact::is_secret(name.rsplit(':').next().unwrap_or_default()) {
+            if !self.secret && report.is_secret(name.rsplit(':').next().unwrap_or_default()) {
                 (self.secret, self.filled) = (true, !content.trim().is_empty());
             }
         }
     }
 
-    /// Notes a placeholder.
+    /// Records a placeholder as content.
     fn fill(&mut self) {
         self.filled |= self.secret;
     }
 
-    /// Where a placeholder behind it stands, when that text follows.
+    /// Classifies a placeholder that comes next and is followed by `after`.
     fn place(&self, after: &str) -> Place {
         let alone = || !self.filled && after.split('<').next().unwrap_or_default().trim().is_empty();
         if !self.secret {
@@ -170,7 +174,7 @@ struct Builder {
     text: String,
     source_lines: Vec<u32>,
     line: u32,
-    placed: Vec<Range<usize>>,
+    substituted: Vec<Range<usize>>,
 }
 
 impl Builder {
@@ -187,7 +191,7 @@ impl Builder {
         let start = self.text.len();
         self.text.push_str(value);
         if !value.is_empty() {
-            self.placed.push(start..self.text.len());
+            self.substituted.push(start..self.text.len());
         }
     }
 }

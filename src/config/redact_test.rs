@@ -1,11 +1,14 @@
+//! No diagnostic repeats a secret or the value of a placeholder.
+
 use super::*;
-use crate::sections::rules::{self, Kind};
+use crate::schema::rule::Kind;
+use crate::schema::{Schema, path};
 use crate::{ConfigErrors, from_bytes, rbac};
 
 const MARK: &str = "SECRETpw9";
 
-/// Texts with the mark that XML, or a reader behind it, does not take for a value as it stands.
-const SPOILT: &[&str] = &[
+/// Values that contain `MARK` and that the XML parser or a section reader rejects.
+const MALFORMED: &[&str] = &[
     "abc&SECRETpw9;def",
     "abc&SECRETpw9 def",
     "abc&#SECRETpw9;def",
@@ -37,8 +40,8 @@ const SPOILT: &[&str] = &[
     "",
 ];
 
-/// What a message says, and that it names the line.
-fn told(found: Result<Vec<crate::Diagnostic>, ConfigErrors>) -> Vec<String> {
+/// Formats all diagnostics, and asserts that those about `c.xml` have a line.
+fn messages(found: Result<Vec<crate::Diagnostic>, ConfigErrors>) -> Vec<String> {
     let found = found.unwrap_or_else(|ConfigErrors { errors, warnings }| errors.into_iter().chain(warnings).collect());
     for diagnostic in &found {
         assert!(diagnostic.line > 0 || diagnostic.file != "c.xml", "{diagnostic}");
@@ -48,7 +51,7 @@ fn told(found: Result<Vec<crate::Diagnostic>, ConfigErrors>) -> Vec<String> {
 
 fn config(text: &str, value: &str) -> Vec<String> {
     let env = |name: &str| (name == "VAR").then(|| value.to_owned());
-    told(from_bytes(text.as_bytes(), "c.xml", &env).map(|loaded| loaded.warnings))
+    messages(from_bytes(text.as_bytes(), "c.xml", &env).map(|loaded| loaded.warnings))
 }
 
 fn nest(path: &str, content: &str) -> String {
@@ -61,15 +64,20 @@ fn assert_hidden(found: &[String], case: &str) {
 }
 
 #[test]
-fn nothing_of_a_secret_stands_in_a_message_about_a_configuration() {
-    let secrets: Vec<_> = rules::all().filter(|rule| matches!(rule.kind, Kind::Secret)).map(|rule| rule.path).collect();
-    assert!(secrets.len() >= 8 && secrets.iter().all(|path| is_secret(rules::name(path))), "{secrets:?}");
+fn nothing_of_a_secret_appears_in_a_message_about_a_configuration() {
+    let secrets: Vec<_> = Schema::builtin()
+        .rules()
+        .iter()
+        .filter(|rule| matches!(rule.kind, Kind::Secret))
+        .map(|rule| rule.path.as_str())
+        .collect();
+    assert!(secrets.len() >= 8 && secrets.iter().all(|path| SECRETS.contains(&path::name(path))), "{secrets:?}");
     for path in secrets.into_iter().chain(["security/authentication/jwt/secret-file"]) {
-        for spoilt in SPOILT {
+        for malformed in MALFORMED {
             let file = |content: &str| format!("<hivemq>\n{}</hivemq>", nest(path, content));
-            assert_hidden(&config(&file(spoilt), ""), &format!("{path}: {spoilt:?}"));
-            assert_hidden(&config(&file("${VAR}"), spoilt), &format!("{path}: ${{VAR}} = {spoilt:?}"));
-            assert_hidden(&config(&file("a${VAR}"), spoilt), &format!("{path}: a${{VAR}} = {spoilt:?}"));
+            assert_hidden(&config(&file(malformed), ""), &format!("{path}: {malformed:?}"));
+            assert_hidden(&config(&file("${VAR}"), malformed), &format!("{path}: ${{VAR}} = {malformed:?}"));
+            assert_hidden(&config(&file("a${VAR}"), malformed), &format!("{path}: a${{VAR}} = {malformed:?}"));
         }
         let tags = [
             "<NAME SECRETpw9>a</NAME>",
@@ -80,8 +88,8 @@ fn nothing_of_a_secret_stands_in_a_message_about_a_configuration() {
             "<NAMESECRETpw9</NAME>",
         ];
         for tag in tags {
-            let tag = tag.replace("NAME", rules::name(path));
-            let found = config(&format!("<hivemq>\n{}</hivemq>", nest(rules::parent(path), &tag)), "");
+            let tag = tag.replace("NAME", path::name(path));
+            let found = config(&format!("<hivemq>\n{}</hivemq>", nest(path::parent(path), &tag)), "");
             assert_hidden(&found, &tag);
             assert!(!found.is_empty());
         }
@@ -89,13 +97,13 @@ fn nothing_of_a_secret_stands_in_a_message_about_a_configuration() {
 }
 
 #[test]
-fn nothing_that_a_placeholder_put_there_stands_in_a_message() {
-    for rule in rules::all() {
-        for spoilt in
-            SPOILT.iter().copied().chain(["SECRETpw9", "SECRETpw9 x", "/SECRETpw9/+/#/#?", "${{SECRETpw9}}", "[SECRETpw9:]"])
+fn nothing_that_a_placeholder_put_there_appears_in_a_message() {
+    for rule in Schema::builtin().rules() {
+        for malformed in
+            MALFORMED.iter().copied().chain(["SECRETpw9", "SECRETpw9 x", "/SECRETpw9/+/#/#?", "${{SECRETpw9}}", "[SECRETpw9:]"])
         {
-            let found = config(&format!("<hivemq>\n{}</hivemq>", nest(rule.path, "${VAR}")), spoilt);
-            assert_hidden(&found, &format!("{}: {spoilt:?}", rule.path));
+            let found = config(&format!("<hivemq>\n{}</hivemq>", nest(&rule.path, "${VAR}")), malformed);
+            assert_hidden(&found, &format!("{}: {malformed:?}", rule.path));
         }
     }
     for (text, value) in [
@@ -114,14 +122,14 @@ fn nothing_that_a_placeholder_put_there_stands_in_a_message() {
 }
 
 #[test]
-fn what_is_hidden_is_told_by_its_place() {
+fn what_is_hidden_is_reported_by_its_place() {
     let secret =
         |content: &str| config(&format!("<hivemq>\n<cluster>\n<secret>{content}</secret></cluster></hivemq>"), "").join("\n");
     let cases = [
         ("a&b;c", "c.xml:3: not well-formed XML at column 10: in <secret>: found an entity; allowed: &lt;"),
-        ("a<b>c", "c.xml:3: not well-formed XML at column 14: in <secret>: an end tag of another element"),
+        ("a<b>c", "c.xml:3: not well-formed XML at column 14: in <secret>: an end tag that does not match"),
         ("a<b ", "c.xml:3: not well-formed XML at column 10: in <secret>: in the attributes of <(not shown)>"),
-        ("<a:b/>", "c.xml:3: <cluster/secret>: found element <(not shown)>; allowed: text"),
+        ("<a:b/>", "c.xml:3: <cluster/secret>: found element <(not shown)>; allowed: non-empty text"),
     ];
     for (content, expected) in cases {
         let found = secret(content);
@@ -152,7 +160,7 @@ fn a_variable_that_is_not_set_is_named_unless_it_may_be_a_part_of_a_secret() {
 }
 
 #[test]
-fn nothing_of_a_password_stands_in_a_message_about_credentials() {
+fn nothing_of_a_password_appears_in_a_message_about_credentials() {
     let folder = tempfile::tempdir().unwrap();
     let conf = folder.path().join("conf");
     std::fs::create_dir_all(&conf).unwrap();
@@ -163,26 +171,26 @@ fn nothing_of_a_password_stands_in_a_message_about_credentials() {
         )
         .unwrap();
         for name in ["password", "scram-sha-256", "scram-sha-512"] {
-            for spoilt in SPOILT {
+            for malformed in MALFORMED {
                 let text = format!(
-                    "<file-rbac>\n<users>\n<user>\n<name>ann</name>\n<{name}>{spoilt}</{name}>\n<roles><id>r</id></roles></user></users>\n\
+                    "<file-rbac>\n<users>\n<user>\n<name>ann</name>\n<{name}>{malformed}</{name}>\n<roles><id>r</id></roles></user></users>\n\
                      <roles><role><id>r</id><permissions><permission><topic>a</topic></permission></permissions></role></roles></file-rbac>"
                 );
                 std::fs::write(conf.join("credentials.xml"), text).unwrap();
                 let settings = rbac::settings(folder.path(), false, &mut Vec::new());
                 let found = rbac::load(&settings).map(|loaded| loaded.warnings);
-                let found = told(found.map_err(|errors| ConfigErrors { errors, warnings: Vec::new() }));
-                assert_hidden(&found, &format!("{kind} {name}: {spoilt:?}"));
+                let found = messages(found.map_err(|errors| ConfigErrors { errors, warnings: Vec::new() }));
+                assert_hidden(&found, &format!("{kind} {name}: {malformed:?}"));
             }
         }
     }
 }
 
 #[test]
-fn nothing_of_a_key_stands_in_a_message_about_the_files_of_jwt_and_tls() {
+fn nothing_of_a_key_appears_in_a_message_about_the_files_of_jwt_and_tls() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("key");
-    let contents = SPOILT.iter().map(ToString::to_string).chain([
+    let contents = MALFORMED.iter().map(ToString::to_string).chain([
         "-----BEGIN PRIVATE KEY-----\nSECRETpw9\n-----END PRIVATE KEY-----\n".to_owned(),
         "-----BEGIN PRIVATE KEY-----\n*SECRETpw9\n".to_owned(),
         "-----BEGIN SECRETpw9\n".to_owned(),
@@ -195,7 +203,7 @@ fn nothing_of_a_key_stands_in_a_message_about_the_files_of_jwt_and_tls() {
     for content in contents {
         std::fs::write(&file, &content).unwrap();
         for path in ["secret-file", "public-key-file", "jwks-file"].map(|name| format!("security/authentication/jwt/{name}")) {
-            // By its path, and by mistake as such.
+            // Once as a path, and once pasted in place of the path.
             for value in [file.to_str().unwrap(), &content] {
                 let found = config(&format!("<hivemq>\n{}</hivemq>", nest(&path, "${VAR}")), value);
                 assert_hidden(&found, &format!("{path}: {value:?}"));

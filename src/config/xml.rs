@@ -1,5 +1,7 @@
-//! Second step: the shape of the XML. Only what a configuration needs: elements, text, attributes by name. No document type, so no
-//! entity can be declared; sizes, depth and number of elements are bounded, and nothing recurses deeper than [`DEPTH_MAX`].
+//! Parses XML into a tree of elements with line numbers.
+//!
+//! Document types are rejected, so no entities can be declared. Size, depth and element count are
+//! bounded, and nothing recurses deeper than [`DEPTH_MAX`].
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -14,23 +16,23 @@ use super::placeholder::Expanded;
 use super::redact;
 
 pub(super) struct Element {
-    /// Without namespace prefix.
+    /// The name without its namespace prefix.
     pub(super) name: String,
-    /// In the file as written, from 1.
+    /// The line in the file as written, starting at 1.
     pub(super) line: u32,
-    /// In the line once placeholders are replaced, characters from 1.
+    /// The column in characters, starting at 1, after placeholders are replaced.
     pub(super) column: u32,
-    /// Character data without the white space around it.
+    /// The character data, trimmed.
     pub(super) text: String,
-    /// The text with the white space around it, where there is some.
+    /// The text before trimming, if that differs.
     pub(super) untrimmed: Option<String>,
-    /// Names only: no element of `config.xml` has an attribute that means something. One that is not to be shown has another name.
+    /// Attribute names, redacted where necessary. No attribute value has a meaning.
     pub(super) attributes: Vec<String>,
-    /// Whether it holds a secret, or stands in what does.
+    /// Whether this element or one of its ancestors holds a secret.
     secret: bool,
-    /// Whether a placeholder put any of the text there.
-    placed: bool,
-    name_hidden: bool,
+    /// Whether any of the text came from a placeholder.
+    substituted: bool,
+    name_redacted: bool,
     pub(super) children: Vec<Self>,
 }
 
@@ -39,28 +41,27 @@ impl Element {
         self.children.iter().find(|c| c.name == name)
     }
 
-    /// Quotes the text, or what was made of it, for a message: not where it may be a secret.
+    /// Quotes text from this element for a message, or redacts it if it may be a secret.
     pub(super) fn quote(&self, text: &str) -> String {
-        if self.secret || self.placed { redact::VALUE.to_owned() } else { quote(text) }
+        if self.secret || self.substituted { redact::VALUE.to_owned() } else { quote(text) }
     }
 
-    /// Whether a placeholder put any of the text there.
-    pub(super) fn is_placed(&self) -> bool {
-        self.placed
+    pub(super) fn is_substituted(&self) -> bool {
+        self.substituted
     }
 
-    /// The name for a message.
+    /// Returns the name for a message, redacted if necessary.
     pub(super) fn shown_name(&self) -> Cow<'_, str> {
-        if self.name_hidden { redact::NAME.into() } else { self.name.escape_debug().to_string().into() }
+        if self.name_redacted { redact::NAME.into() } else { self.name.escape_debug().to_string().into() }
     }
 }
 
-/// Parses the document; `None` after an error, which is in the report.
+/// Parses `config.xml`. Returns `None` after reporting an error.
 pub(super) fn parse(expanded: &Expanded, report: &Report) -> Option<Element> {
     parse_up_to(ELEMENTS_MAX, "hivemq", expanded, report)
 }
 
-/// Parses a document that may have another number of elements than a configuration, and whose root has another name, which is not checked.
+/// Parses a document with another element limit. `root_name` is used only in messages.
 pub(super) fn parse_up_to(elements_max: usize, root_name: &'static str, expanded: &Expanded, report: &Report) -> Option<Element> {
     let counted = Position::START;
     let mut parser = Parser { expanded, report, root_name, open: Vec::new(), root: None, elements: 0, elements_max, counted };
@@ -75,18 +76,18 @@ pub(super) fn parse_up_to(elements_max: usize, root_name: &'static str, expanded
     }
 }
 
-/// Where and why the text is no XML we take.
+/// The position and description of a syntax error.
 struct Malformed {
-    /// Byte in the expanded text.
+    /// The byte offset in the expanded text.
     at: usize,
     message: String,
 }
 
-/// What is wrong with a piece of the text.
+/// A syntax error, in a redacted and a detailed form.
 struct Fault {
-    /// Without a word of the text.
+    /// Contains nothing from the file.
     what: String,
-    /// The same with what the text says there.
+    /// Quotes the offending text.
     quoted: Option<String>,
 }
 
@@ -103,9 +104,9 @@ fn fault(what: impl Into<String>, quoted: String) -> Fault {
 struct Parser<'a> {
     expanded: &'a Expanded,
     report: &'a Report,
-    /// Of the root element that is expected.
+    /// The expected name of the root element.
     root_name: &'static str,
-    /// Elements whose end tag has not come.
+    /// The stack of unclosed elements.
     open: Vec<Element>,
     root: Option<Element>,
     elements: usize,
@@ -123,13 +124,13 @@ impl Parser<'_> {
             let at = position(reader.buffer_position());
             let event = reader.read_event();
             let span = at..position(reader.buffer_position()).max(at);
-            self.no_control(&span)?;
+            self.reject_control_characters(&span)?;
             let event = event.map_err(|error| {
                 let at = position(reader.error_position());
                 let close = text.get(at..).and_then(|rest| rest.find('>')).map_or(text.len(), |close| at + close + 1);
-                let hidden = self.hides(&(span.start.min(at)..span.end.max(close)))
-                    || self.open.last().is_some_and(|open| open.name_hidden);
-                Malformed { at, message: self.tell(not_read(&error), hidden) }
+                let redacted = self.must_redact(&(span.start.min(at)..span.end.max(close)))
+                    || self.open.last().is_some_and(|open| open.name_redacted);
+                Malformed { at, message: self.message(syntax_fault(&error), redacted) }
             })?;
             let done = match event {
                 Event::Start(start) => self.start(&start, &span),
@@ -149,29 +150,29 @@ impl Parser<'_> {
                 Event::Empty(_) | Event::Comment(_) | Event::PI(_) => Ok(()),
                 Event::Eof => return self.finish(at),
             };
-            done.map_err(|fault| Malformed { at, message: self.tell(fault, self.hides(&span)) })?;
+            done.map_err(|fault| Malformed { at, message: self.message(fault, self.must_redact(&span)) })?;
         }
     }
 
-    fn no_control(&self, span: &Range<usize>) -> Result<(), Malformed> {
+    fn reject_control_characters(&self, span: &Range<usize>) -> Result<(), Malformed> {
         let bytes = self.expanded.text.as_bytes().get(span.clone()).unwrap_or_default();
         let is_control = |byte: &u8| *byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r');
         let Some((n, byte)) = bytes.iter().enumerate().find(|(_, byte)| is_control(byte)) else { return Ok(()) };
         let fault = fault("control character; remove it", format!("control character U+{byte:04X}; remove it"));
-        Err(Malformed { at: span.start + n, message: self.tell(fault, self.hides(span)) })
+        Err(Malformed { at: span.start + n, message: self.message(fault, self.must_redact(span)) })
     }
 
-    /// Whether nothing of this piece of the text may be repeated, which follows on what was read.
-    fn hides(&self, span: &Range<usize>) -> bool {
-        self.open.last().is_some_and(|open| open.secret) || self.expanded.is_placed(span)
+    /// Whether messages must not repeat this span, which follows the text parsed so far.
+    fn must_redact(&self, span: &Range<usize>) -> bool {
+        self.open.last().is_some_and(|open| open.secret) || self.expanded.is_substituted(span)
     }
 
-    /// The one way from the text into a message of this step.
-    fn tell(&self, fault: Fault, hidden: bool) -> String {
-        if !hidden {
+    /// Builds a message. Text from the file reaches the parser's errors only through this function.
+    fn message(&self, fault: Fault, redacted: bool) -> String {
+        if !redacted {
             return fault.quoted.unwrap_or(fault.what);
         }
-        let secret = self.open.iter().find(|open| redact::is_secret(&open.name));
+        let secret = self.open.iter().find(|open| self.report.is_secret(&open.name));
         match secret.or(self.open.last()) {
             Some(open) => format!("in <{}>: {}", open.shown_name(), fault.what),
             None => fault.what,
@@ -191,21 +192,21 @@ impl Parser<'_> {
         }
         let name = utf8(start.local_name().as_ref())?;
         let inside = self.open.last().is_some_and(|open| open.secret);
-        let secret = inside || redact::is_secret(&name);
+        let secret = inside || self.report.is_secret(&name);
         let name_span = span.start..span.start + 1 + start.name().as_ref().len();
-        let name_hidden = inside || !redact::is_name(&name) || self.expanded.is_placed(&name_span);
-        let hide_attributes = secret || name_hidden || self.expanded.is_placed(span);
+        let name_redacted = inside || !redact::is_name(&name) || self.expanded.is_substituted(&name_span);
+        let redact_attributes = secret || name_redacted || self.expanded.is_substituted(span);
         let mut attributes = Vec::new();
         for attribute in start.attributes() {
             let wrong = |error: &dyn std::fmt::Display| {
-                let shown = if name_hidden { redact::NAME } else { &name };
-                let what = format!("in the attributes of <{shown}>: not as XML wants them");
-                if hide_attributes { what.into() } else { fault(what, format!("in the attributes of <{name}>: {error}")) }
+                let shown = if name_redacted { redact::NAME } else { &name };
+                let what = format!("in the attributes of <{shown}>: invalid syntax");
+                if redact_attributes { what.into() } else { fault(what, format!("in the attributes of <{name}>: {error}")) }
             };
             let attribute = attribute.map_err(|error| wrong(&error))?;
             attribute.unescape_value().map_err(|error| wrong(&error))?;
             let key = utf8(attribute.key.as_ref())?;
-            attributes.push(if hide_attributes && !is_of_schema(&key) { redact::NAME.to_owned() } else { key });
+            attributes.push(if redact_attributes && !is_schema_attribute(&key) { redact::NAME.to_owned() } else { key });
         }
         self.counted = self.counted.advanced(&self.expanded.text, span.start);
         let (line, column) = (self.expanded.source_line(self.counted.line), self.counted.column);
@@ -217,8 +218,8 @@ impl Parser<'_> {
             untrimmed: None,
             attributes,
             secret,
-            placed: false,
-            name_hidden,
+            substituted: false,
+            name_redacted,
             children: Vec::new(),
         });
         Ok(())
@@ -229,7 +230,7 @@ impl Parser<'_> {
         let trimmed = element.text.trim();
         if trimmed.len() < element.text.len() {
             let trimmed = trimmed.to_owned();
-            // Between elements it is for the eye alone.
+            // White space between child elements is only formatting.
             element.untrimmed = Some(std::mem::replace(&mut element.text, trimmed)).filter(|_| element.children.is_empty());
         }
         match self.open.last_mut() {
@@ -239,11 +240,11 @@ impl Parser<'_> {
     }
 
     fn text(&mut self, text: &str, span: &Range<usize>) -> Result<(), Fault> {
-        let placed = self.expanded.is_placed(span);
+        let substituted = self.expanded.is_substituted(span);
         match self.open.last_mut() {
             Some(element) => {
                 element.text.push_str(text);
-                element.placed |= placed;
+                element.substituted |= substituted;
             }
             None if text.trim().is_empty() => {}
             None => return Err("text outside the root element".into()),
@@ -256,7 +257,7 @@ impl Parser<'_> {
         if !encoding.eq_ignore_ascii_case(b"utf-8") && !encoding.eq_ignore_ascii_case(b"us-ascii") {
             self.counted = self.counted.advanced(&self.expanded.text, span.start);
             let line = self.expanded.source_line(self.counted.line);
-            let found = if self.hides(span) { redact::NAME.to_owned() } else { quote(&String::from_utf8_lossy(&encoding)) };
+            let found = if self.must_redact(span) { redact::NAME.to_owned() } else { quote(&String::from_utf8_lossy(&encoding)) };
             self.report.add(Level::Warning, line, "", format!("encoding {found} is declared, but the file is read as UTF-8"));
         }
     }
@@ -264,18 +265,18 @@ impl Parser<'_> {
     fn finish(&self, at: usize) -> Result<(), Malformed> {
         let message = match (self.open.last(), &self.root) {
             (Some(open), _) => {
-                format!("the file ends inside <{}>, which line {} opens at column {}", open.shown_name(), open.line, open.column)
+                format!("the file ends inside <{}>, opened at line {}, column {}", open.shown_name(), open.line, open.column)
             }
-            (None, None) => format!("no root element; the file holds one <{}>", self.root_name),
+            (None, None) => format!("no root element; expected <{}>", self.root_name),
             (None, Some(_)) => return Ok(()),
         };
         Err(Malformed { at, message })
     }
 }
 
-/// Resolves `&lt;` and its four kin, and character references; nothing else exists without a document type.
+/// Resolves character references and the five predefined entities.
 fn resolve(reference: &BytesRef<'_>) -> Result<String, Fault> {
-    const CHARACTER: &str = "a character reference that is none";
+    const CHARACTER: &str = "an invalid character reference";
     if let Some(c) = reference.resolve_char_ref().map_err(|error| fault(CHARACTER, error.to_string()))? {
         return if c.is_control() && !matches!(c, '\t' | '\n' | '\r') {
             let quoted = format!("reference to the control character U+{:04X}", u32::from(c));
@@ -294,19 +295,19 @@ fn resolve(reference: &BytesRef<'_>) -> Result<String, Fault> {
     })
 }
 
-/// What the reader did not take.
-fn not_read(error: &Error) -> Fault {
-    let said = error.to_string();
+/// Converts an error of the XML reader.
+fn syntax_fault(error: &Error) -> Fault {
+    let detail = error.to_string();
     match error {
         Error::IllFormed(IllFormedError::MismatchedEndTag { .. }) => {
-            fault("an end tag of another element than the one that is open", said)
+            fault("an end tag that does not match the open element", detail)
         }
-        Error::IllFormed(IllFormedError::UnmatchedEndTag(_)) => fault("an end tag without its start tag", said),
-        // These do not repeat anything.
+        Error::IllFormed(IllFormedError::UnmatchedEndTag(_)) => fault("an end tag without its start tag", detail),
+        // These messages contain nothing from the file.
         Error::Syntax(_) | Error::IllFormed(IllFormedError::DoubleHyphenInComment | IllFormedError::UnclosedReference) => {
-            said.into()
+            detail.into()
         }
-        _ => fault("something that XML does not know", said),
+        _ => fault("invalid XML syntax", detail),
     }
 }
 
@@ -318,8 +319,8 @@ fn utf8(bytes: &[u8]) -> Result<String, Fault> {
     String::from_utf8(bytes.to_vec()).map_err(|_| "a name that is not UTF-8".into())
 }
 
-/// Whether an attribute names a schema; it has no effect, and nothing is said about it.
-pub(super) fn is_of_schema(attribute: &str) -> bool {
+/// Whether an attribute declares a namespace or schema. Such attributes are ignored silently.
+pub(super) fn is_schema_attribute(attribute: &str) -> bool {
     attribute == "xmlns" || attribute.starts_with("xmlns:") || attribute.starts_with("xsi:")
 }
 
@@ -327,7 +328,7 @@ fn position(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// A place in a text; lines and columns from 1, columns in characters.
+/// A position in a text. Lines and columns start at 1, and columns count characters.
 #[derive(Clone, Copy)]
 pub(super) struct Position {
     offset: usize,
@@ -338,13 +339,13 @@ pub(super) struct Position {
 impl Position {
     pub(super) const START: Self = Self { offset: 0, line: 1, column: 1 };
 
-    /// Moves on to byte `offset`; stays where `offset` is not further on.
+    /// Advances to the byte `offset`. Never moves backwards.
     pub(super) fn advanced(mut self, text: &str, offset: usize) -> Self {
         let bytes = text.as_bytes();
         while self.offset < offset.min(bytes.len()) {
             match bytes.get(self.offset) {
                 Some(b'\n') => (self.line, self.column) = (self.line.saturating_add(1), 1),
-                // Bytes that continue a character are not counted.
+                // UTF-8 continuation bytes do not count.
                 Some(byte) if byte & 0xC0 != 0x80 => self.column = self.column.saturating_add(1),
                 _ => {}
             }

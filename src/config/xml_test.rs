@@ -1,3 +1,5 @@
+//! Positions, text handling, syntax errors and limits of the XML parser.
+
 use super::*;
 use crate::limits::FILE_SIZE_MAX;
 use crate::placeholder::expand;
@@ -48,7 +50,7 @@ fn what_is_not_well_formed_is_refused_with_its_line() {
         ("<a/>\ntext", "text outside the root element"),
         ("<a/>\n<b/>", "c.xml:2: not well-formed XML at column 1: a second root element"),
         ("<a>\n<b>\n</a>", "c.xml:3: "),
-        ("<a>\n<b>\n", "c.xml:3: not well-formed XML at column 1: the file ends inside <b>, which line 2 opens at column 1"),
+        ("<a>\n<b>\n", "c.xml:3: not well-formed XML at column 1: the file ends inside <b>, opened at line 2, column 1"),
         ("<a>\n<b", "c.xml:2: "),
         ("<a></a></a>", "c.xml:1: "),
         ("<a b=1/>", "in the attributes of <a>"),

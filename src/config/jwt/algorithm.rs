@@ -1,6 +1,6 @@
-//! The names of signatures (RFC 7518 section 3.1, RFC 8037 section 3.1). `none` is not among them.
+//! JWS signature algorithms (RFC 7518 section 3.1, RFC 8037 section 3.1). `none` is not supported.
 
-/// How a token is signed.
+/// A signature algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Algorithm {
     Hs256,
@@ -50,9 +50,9 @@ impl Algorithm {
         }
     }
 
-    /// By its name, which is case-sensitive.
+    /// Looks up an algorithm by its case-sensitive name.
     pub fn named(name: &str) -> Option<Self> {
-        // RFC 9864 has this name for the one curve that is meant.
+        // RFC 9864 uses this name for EdDSA on the only supported curve.
         let name = if name == "Ed25519" { "EdDSA" } else { name };
         Self::ALL.into_iter().find(|algorithm| algorithm.name() == name)
     }

@@ -1,4 +1,4 @@
-//! Keys from files, and what is said of those that are of no use.
+//! Loading of JWT keys, and the messages for unusable ones.
 
 use std::fs;
 
@@ -65,19 +65,19 @@ fn a_secret_ends_where_its_line_ends_and_may_stand_in_base64() {
     assert_eq!(read(b"short \n", false), Ok((secret(b"short "), 1)), "with a warning");
     assert_eq!(read(b"AAECAw==\n", true), Ok((secret(&[0, 1, 2, 3]), 1)));
     assert_eq!(read(b"_-8", true), Ok((secret(&[0xff, 0xef]), 1)));
-    for (text, base64, told) in [
+    for (text, base64, reported) in [
         (&b"\n"[..], false, "is empty"),
         (b"not base64!", true, "is not base64"),
-        (&fs::read(fixture("rsa.pem")).unwrap(), false, "is PEM, which is no secret"),
+        (&fs::read(fixture("rsa.pem")).unwrap(), false, "is PEM, not a secret"),
     ] {
         let message = read(text, base64).unwrap_err();
-        assert!(message.contains(told) && message.starts_with(&path.display().to_string()), "{message}");
+        assert!(message.contains(reported) && message.starts_with(&path.display().to_string()), "{message}");
         assert!(!message.contains("not base64!"), "{message}");
     }
 }
 
 #[test]
-fn a_file_that_is_of_no_use_is_told_with_what_to_do() {
+fn a_file_that_is_of_no_use_is_reported_with_what_to_do() {
     let folder = tempfile::tempdir().unwrap();
     let put = |text: &str| {
         let path = folder.path().join("file");
@@ -93,23 +93,23 @@ fn a_file_that_is_of_no_use_is_told_with_what_to_do() {
             load(&KeySources { public_keys: vec![fixture("rsa-weak.pem")], ..none() }),
             "RSA key of 1024 bits; allowed: 2048 to 8192",
         ),
-        (load(&KeySources { public_keys: vec![fixture("p521.pem")], ..none() }), "another curve"),
-        (pem(&private), "private key, which belongs to the issuer alone; allowed: a public key"),
-        (pem("secret"), "holds no public key; allowed: a public key"),
-        (pem("-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n"), "broken public key"),
-        (pem("-----BEGIN PUBLIC KEY-----\n!!\n-----END PUBLIC KEY-----\n"), "no valid PEM"),
-        (pem(&ec[..ec.len() - 40]), "no valid PEM"),
+        (load(&KeySources { public_keys: vec![fixture("p521.pem")], ..none() }), "unsupported curve"),
+        (pem(&private), "private key, which only the issuer should have; allowed: a public key"),
+        (pem("secret"), "contains no public key; allowed: a public key"),
+        (pem("-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n"), "invalid public key"),
+        (pem("-----BEGIN PUBLIC KEY-----\n!!\n-----END PUBLIC KEY-----\n"), "not valid PEM"),
+        (pem(&ec[..ec.len() - 40]), "not valid PEM"),
     ];
-    for (outcome, told) in table {
+    for (outcome, reported) in table {
         let findings = outcome.unwrap_err();
         assert_eq!(findings.len(), 1, "{findings:?}");
         assert_eq!(findings[0].part, Part::PublicKeyFile(0));
-        assert!(findings[0].message.contains(told), "{told}: {}", findings[0].message);
+        assert!(findings[0].message.contains(reported), "{reported}: {}", findings[0].message);
     }
 }
 
 #[test]
-fn a_set_is_told_what_is_wrong_and_passes_over_what_it_does_not_know() {
+fn a_key_set_reports_invalid_keys_and_skips_unsupported_ones() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jwks.json");
     let read = |keys: &str| {
@@ -120,47 +120,47 @@ fn a_set_is_told_what_is_wrong_and_passes_over_what_it_does_not_know() {
     let zeros = URL_SAFE_NO_PAD.encode([1; 32]);
     let point = format!(r#"{{"kty": "EC", "kid": "e", "crv": "P-256", "x": "{zeros}", "y": "{zeros}"}}"#);
     let wrong = [
-        ("", "holds no key that verifies signatures"),
-        ("1", "key 1 is passed over: it is no object"),
-        (r#"{"kid": "a"}"#, "key 1 \"a\" is passed over: it has no kty"),
+        ("", "contains no key that verifies signatures"),
+        ("1", "key 1 is skipped: it is not an object"),
+        (r#"{"kid": "a"}"#, "key 1 \"a\" is skipped: it has no kty"),
         (r#"{"kty": "oct"}"#, "has no k"),
         (r#"{"kty": "oct", "k": ""}"#, "has an empty k"),
         (r#"{"kty": "oct", "k": "hunter2!"}"#, "has a k that is not base64url"),
         (r#"{"kty": "RSA", "n": "AQAB", "e": "AQAB"}"#, "RSA key of 17 bits"),
-        (r#"{"kty": "EC", "crv": "P-256", "x": "AQAB", "y": "AQAB"}"#, "coordinates of other than 32 bytes"),
-        (&point, "no point of its curve"),
-        (r#"{"kty": "OKP", "crv": "Ed25519", "x": "AQAB"}"#, "no Ed25519 key"),
-        (r#"{"kty": "oct", "k": "c2VjcmV0", "alg": "RS256"}"#, "alg \"RS256\", which is not for its kty"),
+        (r#"{"kty": "EC", "crv": "P-256", "x": "AQAB", "y": "AQAB"}"#, "coordinates that are not 32 bytes"),
+        (&point, "not a point on its curve"),
+        (r#"{"kty": "OKP", "crv": "Ed25519", "x": "AQAB"}"#, "not an Ed25519 key"),
+        (r#"{"kty": "oct", "k": "c2VjcmV0", "alg": "RS256"}"#, "alg \"RS256\", which does not match its kty"),
         (&[good; 65].join(","), "has 65 keys; allowed: 64"),
     ];
-    for (keys, told) in wrong {
+    for (keys, reported) in wrong {
         let findings = read(keys).unwrap_err();
-        assert!(findings[0].message.contains(told), "{told}: {}", findings[0].message);
+        assert!(findings[0].message.contains(reported), "{reported}: {}", findings[0].message);
         assert!(findings[0].part == Part::JwksFile && !findings[0].message.contains("hunter2"));
-        // Beside a good key it is passed over; an empty set and one that is too large are what they are.
+        // Next to a valid key, an invalid one is skipped. Empty and oversized sets remain errors.
         if !keys.is_empty() && !keys.contains(good) {
             let loaded = read(&format!("{keys}, {good}")).unwrap();
             assert_eq!((loaded.keys.len(), loaded.warnings.len()), (1, 1), "{keys}");
-            assert!(loaded.warnings[0].message.contains(told), "{told}: {}", loaded.warnings[0].message);
+            assert!(loaded.warnings[0].message.contains(reported), "{reported}: {}", loaded.warnings[0].message);
         }
     }
-    let passed_over = [
+    let skipped = [
         r#"{"kty": "oct", "k": "c2VjcmV0", "use": "enc"}"#,
         r#"{"kty": "oct", "k": "c2VjcmV0", "key_ops": ["encrypt"]}"#,
         r#"{"kty": "oct", "k": "c2VjcmV0", "alg": "none"}"#,
         r#"{"kty": "EC", "crv": "P-521", "x": "", "y": ""}"#,
         r#"{"kty": "new"}"#,
     ];
-    for key in passed_over {
+    for key in skipped {
         let loaded = read(&format!("{key}, {good}")).unwrap();
         assert_eq!((loaded.keys.len(), loaded.warnings.len()), (1, 1), "{key}");
-        assert!(loaded.warnings[0].message.contains("key 1 is passed over"), "{}", loaded.warnings[0].message);
+        assert!(loaded.warnings[0].message.contains("key 1 is skipped"), "{}", loaded.warnings[0].message);
         assert!(read(key).is_err(), "{key}");
     }
     for text in ["{\"keys\": [", "[]", "{\"keys\": {}}", ""] {
         fs::write(&path, text).unwrap();
         let findings = load(&KeySources { jwks: Some(path.clone()), ..none() }).unwrap_err();
         let message = &findings[0].message;
-        assert!(message.contains("is no JSON from line 1") || message.contains("is no key set"), "{message}");
+        assert!(message.contains("is not valid JSON at line 1") || message.contains("is not a key set"), "{message}");
     }
 }

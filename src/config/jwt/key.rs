@@ -1,5 +1,7 @@
-//! Keys that tokens are verified by, from secrets and from PEM. What signature a key verifies follows from its kind alone: a public key is
-//! never a secret, so that nobody signs with what everybody knows.
+//! JWT verification keys, from secrets and PEM files.
+//!
+//! A key's type alone determines its algorithms. A public key is never used as an HMAC secret,
+//! because anyone could then forge tokens.
 
 use std::fmt;
 
@@ -14,20 +16,20 @@ use x509_parser::public_key::PublicKey;
 use super::algorithm::Algorithm;
 use Algorithm as A;
 
-/// Bits of an RSA modulus; weaker ones are refused, larger ones take too long.
+/// Bits in an RSA modulus. Smaller keys are weak, and larger ones are slow to verify.
 const RSA_BITS_MIN: usize = 2048;
 const RSA_BITS_MAX: usize = 8192;
-/// Bytes of a secret: what is shorter than the hash can be guessed from any token (RFC 7518 section 3.2).
+/// A secret shorter than the hash can be brute-forced from any token (RFC 7518 section 3.2).
 const SECRET_LEN_MIN: usize = 32;
 const OID_ED25519: &str = "1.3.101.112";
 
-/// A key that is fit for use.
+/// A validated key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Key {
-    /// `kid` of a JWKS.
+    /// The `kid` from a JWKS.
     pub id: Option<String>,
     pub material: Material,
-    /// Where its JWKS narrows it.
+    /// The only allowed algorithm, if the JWKS names one.
     pub algorithm: Option<Algorithm>,
 }
 
@@ -39,7 +41,7 @@ pub enum Material {
         n: Box<[u8]>,
         e: Box<[u8]>,
     },
-    /// Points, uncompressed.
+    /// An uncompressed point, as for `P384`.
     P256(Box<[u8]>),
     P384(Box<[u8]>),
     Ed25519(Box<[u8]>),
@@ -58,7 +60,7 @@ impl fmt::Debug for Material {
 }
 
 impl Material {
-    /// What it verifies.
+    /// Returns the algorithms that this type of key supports.
     pub fn algorithms(&self) -> &'static [Algorithm] {
         match self {
             Self::Secret(_) => &[A::Hs256, A::Hs384, A::Hs512],
@@ -77,7 +79,10 @@ impl Material {
         }
         let is_odd = |number: &[u8]| number.last().is_some_and(|last| last % 2 == 1);
         if !is_odd(n) || !is_odd(e) || e.len() > 4 || e == [1] {
-            return Err("is no RSA key: modulus and exponent are odd, the exponent from 3 to 32 bits".to_owned());
+            return Err(
+                "is not a valid RSA key: modulus and exponent must be odd, and the exponent at least 3 and at most 32 bits long"
+                    .to_owned(),
+            );
         }
         Ok(Self::Rsa { n: n.into(), e: e.into() })
     }
@@ -91,7 +96,7 @@ impl Material {
     }
 
     pub(super) fn ed25519(key: &[u8]) -> Result<Self, String> {
-        if key.len() == 32 { Ok(Self::Ed25519(key.into())) } else { Err("is no Ed25519 key, which has 32 bytes".to_owned()) }
+        if key.len() == 32 { Ok(Self::Ed25519(key.into())) } else { Err("is not an Ed25519 key, which has 32 bytes".to_owned()) }
     }
 }
 
@@ -100,7 +105,7 @@ impl Key {
         Self { id: None, material, algorithm: None }
     }
 
-    /// Whether it verifies such signatures.
+    /// Whether the key can verify signatures of this algorithm.
     pub fn serves(&self, algorithm: Algorithm) -> bool {
         self.material.algorithms().contains(&algorithm) && self.algorithm.is_none_or(|only| only == algorithm)
     }
@@ -111,73 +116,73 @@ fn without_zeros(number: &[u8]) -> &[u8] {
     number.get(zeros..).unwrap_or_default()
 }
 
-/// An agreement with a key of the moment fails where the other point is not on the curve.
+/// Validates a point through a key agreement, which fails if the point is not on the curve.
 fn on_curve(curve: &'static agreement::Algorithm, point: &[u8]) -> Result<Box<[u8]>, String> {
     let own = agreement::EphemeralPrivateKey::generate(curve, &SystemRandom::new())
-        .map_err(|_| "cannot be checked: the system gives no random numbers".to_owned())?;
+        .map_err(|_| "cannot be checked: the system's random number generator failed".to_owned())?;
     agreement::agree_ephemeral(own, &agreement::UnparsedPublicKey::new(curve, point), |_| ())
-        .map_err(|_| "is no point of its curve".to_owned())?;
+        .map_err(|_| "is not a point on its curve".to_owned())?;
     Ok(point.into())
 }
 
-/// A secret shared with the issuer.
+/// Parses an HMAC secret. Returns the key and any warnings.
 pub(super) fn secret(text: &[u8], base64: bool) -> Result<(Vec<Key>, Vec<String>), String> {
     if text.windows(11).any(|window| window == b"-----BEGIN ") {
-        let message = "is PEM, which is no secret: what a public key is used as, everybody could sign with; allowed: a public key in \
-                       <public-key-file>, or a secret made by `openssl rand -base64 48`";
+        let message = "is PEM, not a secret: anyone who has the public key could forge tokens; put the key in \
+                       <public-key-file>, or generate a secret with `openssl rand -base64 48`";
         return Err(message.to_owned());
     }
     let secret = if base64 {
         let text = text.trim_ascii();
         let decoded = STANDARD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text));
-        // What decoding says may repeat a character of the secret.
-        decoded.map_err(|_| "is not base64, as <secret-base64> says".to_owned())?
+        // The decoder's error may repeat a character of the secret.
+        decoded.map_err(|_| "is not base64, although <secret-base64> is true".to_owned())?
     } else {
         text.to_vec()
     };
     if secret.is_empty() {
-        return Err("is empty; make a secret: `openssl rand -base64 48`".to_owned());
+        return Err("is empty; generate a secret with `openssl rand -base64 48`".to_owned());
     }
     let mut warnings = Vec::new();
     if secret.len() < SECRET_LEN_MIN {
         warnings.push(format!(
-            "has {} bytes: whoever has a token may guess it; use {SECRET_LEN_MIN} or more, `openssl rand -base64 48`",
+            "has {} bytes, so it can be guessed from a token; use at least {SECRET_LEN_MIN}, for example from `openssl rand -base64 48`",
             secret.len()
         ));
     }
     Ok((vec![Key::new(Material::Secret(secret.into()))], warnings))
 }
 
-/// Public keys, and those of certificates, in PEM.
+/// Parses the public keys and the first certificate in a PEM file.
 pub(super) fn pem(raw: &[u8]) -> Result<Vec<Key>, String> {
-    const PUBLIC: &str = "allowed: a public key or a certificate in PEM; make one: `openssl pkey -in private.pem -pubout`";
+    const PUBLIC: &str = "allowed: a public key or a certificate in PEM; export one with `openssl pkey -in private.pem -pubout`";
     let (mut keys, mut certified) = (Vec::new(), false);
     for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(raw) {
-        let (kind, der) = section.map_err(|_| format!("is no valid PEM; {PUBLIC}"))?;
+        let (kind, der) = section.map_err(|_| format!("is not valid PEM; {PUBLIC}"))?;
         let material = match kind {
             SectionKind::PublicKey => spki(&der)?,
-            // What follows the first one is its issuer's, who signs no tokens.
+            // Later certificates belong to CAs, which do not sign tokens.
             SectionKind::Certificate if !certified => {
                 certified = true;
                 let (_, certificate) =
-                    X509Certificate::from_der(&der).map_err(|_| format!("holds a broken certificate; {PUBLIC}"))?;
+                    X509Certificate::from_der(&der).map_err(|_| format!("contains an invalid certificate; {PUBLIC}"))?;
                 spki(certificate.tbs_certificate.subject_pki.raw)?
             }
             SectionKind::RsaPrivateKey | SectionKind::PrivateKey | SectionKind::EcPrivateKey => {
-                return Err(format!("holds a private key, which belongs to the issuer alone; {PUBLIC}"));
+                return Err(format!("contains a private key, which only the issuer should have; {PUBLIC}"));
             }
             _ => continue,
         };
         keys.push(Key::new(material));
     }
     if keys.is_empty() {
-        return Err(format!("holds no public key; {PUBLIC}"));
+        return Err(format!("contains no public key; {PUBLIC}"));
     }
     Ok(keys)
 }
 
 fn spki(der: &[u8]) -> Result<Material, String> {
-    let (_, spki) = SubjectPublicKeyInfo::from_der(der).map_err(|_| "holds a broken public key".to_owned())?;
+    let (_, spki) = SubjectPublicKeyInfo::from_der(der).map_err(|_| "contains an invalid public key".to_owned())?;
     if spki.algorithm.algorithm.to_id_string() == OID_ED25519 {
         return Material::ed25519(&spki.subject_public_key.data);
     }
@@ -186,8 +191,8 @@ fn spki(der: &[u8]) -> Result<Material, String> {
         Ok(PublicKey::EC(point)) => match point.data().len() {
             65 => Material::p256(point.data()),
             97 => Material::p384(point.data()),
-            _ => Err("is on another curve than P-256 and P-384 (uncompressed)".to_owned()),
+            _ => Err("uses an unsupported curve; allowed: P-256 or P-384, uncompressed".to_owned()),
         },
-        _ => Err("is of another kind than RSA, P-256, P-384 and Ed25519".to_owned()),
+        _ => Err("has an unsupported key type; allowed: RSA, P-256, P-384 or Ed25519".to_owned()),
     }
 }

@@ -1,5 +1,6 @@
-//! JSON Web Tokens: what `<jwt>` of `config.xml`, an element of our own, says, and the files of keys it names. The check of a configuration
-//! reads the files as the start and each reload do, so that `troupemq config check` finds whatever would be refused later.
+//! JWT settings, and loading of the verification keys.
+//!
+//! `troupemq config check`, startup and reloads share this code, so they find the same mistakes.
 
 mod algorithm;
 mod jwks;
@@ -19,19 +20,19 @@ pub use key::{Key, Material};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JwtSettings {
     pub token_from: TokenFrom,
-    /// Authentication Method by which MQTT 5 clients send a token in the Authentication Data.
+    /// The Authentication Method with which MQTT 5 clients send a token as Authentication Data.
     pub method: Option<String>,
     pub sources: KeySources,
     /// Seconds, at least 1.
     pub reload_interval_s: u32,
-    /// What a token may be signed by, beside what its key allows.
+    /// The accepted algorithms. Each key restricts them further.
     pub algorithms: Vec<Algorithm>,
-    /// By how many seconds clocks may differ.
+    /// The tolerated clock skew.
     pub leeway_s: u32,
     pub expiry_required: bool,
-    /// One of them is the token's `iss`; empty: it is not looked at.
+    /// The accepted values of `iss`. If empty, the claim is not checked.
     pub issuers: Vec<String>,
-    /// One of them is in the token's `aud`; empty: it is not looked at.
+    /// The accepted values of `aud`. If empty, the claim is not checked.
     pub audiences: Vec<String>,
     pub user_name_claim: String,
     pub verify: Vec<VerifyClaim>,
@@ -42,7 +43,7 @@ pub struct JwtSettings {
 
 #[cfg(any(test, feature = "testing"))]
 impl JwtSettings {
-    /// What a configuration says that names keys and nothing else.
+    /// Returns the default settings with these key sources.
     pub fn of(sources: KeySources) -> Self {
         Self {
             token_from: TokenFrom::Password,
@@ -63,41 +64,41 @@ impl JwtSettings {
     }
 }
 
-/// Where in a CONNECT the token is.
+/// The CONNECT field that carries the token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenFrom {
     Password,
     UserName,
 }
 
-/// A claim that must be what the template gives for the client.
+/// A claim that must equal a template, filled in for the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifyClaim {
     pub claim: String,
     pub value: Template,
 }
 
-/// What a client may do whose token has neither of the claims that say it.
+/// The permissions of a token that has neither a permissions claim nor a roles claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WithoutPermissions {
     Nothing,
     All,
-    /// What the files of File RBAC allow the user.
+    /// The user's permissions in `credentials.xml`.
     FileRbac,
 }
 
-/// Where keys are; at least one is named.
+/// The sources of keys. A valid configuration has at least one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeySources {
     pub secret: Option<Secret>,
     pub secret_file: Option<PathBuf>,
-    /// Both stand in base64.
+    /// Whether `secret` and the contents of `secret_file` are base64.
     pub secret_base64: bool,
     pub public_keys: Vec<PathBuf>,
     pub jwks: Option<PathBuf>,
 }
 
-/// Which element of `<jwt>` is at fault.
+/// The child of `<jwt>` that a [`Finding`] refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     Secret,
@@ -106,14 +107,14 @@ pub enum Part {
     JwksFile,
 }
 
-/// Why keys are of no use, or what is odd about them. Never holds anything of a key.
+/// An error or warning about a key source. Never contains key material.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     pub part: Part,
     pub message: String,
 }
 
-/// Keys, and what is odd about their files.
+/// The loaded keys, with warnings about their sources.
 #[derive(Debug, Default)]
 pub struct Loaded {
     pub keys: Vec<Key>,
@@ -125,16 +126,16 @@ impl KeySources {
         self.files().is_empty() && self.secret.is_none()
     }
 
-    /// Every file, to look for changes.
+    /// Returns all key files, so that they can be watched for changes.
     pub fn files(&self) -> Vec<&Path> {
         self.secret_file.iter().chain(&self.public_keys).chain(&self.jwks).map(PathBuf::as_path).collect()
     }
 }
 
-/// Reads all keys. Blocks on the disk.
+/// Reads all keys. Performs blocking I/O.
 ///
 /// # Errors
-/// Any source that is of no use makes all of them so.
+/// Fails as a whole if any source is unusable.
 pub fn load(sources: &KeySources) -> Result<Loaded, Vec<Finding>> {
     let mut loaded = Loaded::default();
     let mut errors = Vec::new();
@@ -150,9 +151,10 @@ pub fn load(sources: &KeySources) -> Result<Loaded, Vec<Finding>> {
     }
     if let Some(path) = &sources.secret_file {
         let read = |raw: &[u8]| key::secret(without_line_end(raw), sources.secret_base64);
-        // The secret itself may stand in the place of the path: only what is a file is named.
+        // The path may be the secret itself by mistake, so only an existing file is named.
         let known = path.exists();
-        let unknown = || Err("names no file (it is not shown, a secret may stand there); allowed: the path of a file".to_owned());
+        let unknown =
+            || Err("the file does not exist (the path is not shown because it may be the secret); correct the path".to_owned());
         add(Part::SecretFile, if known { in_file(path, read) } else { unknown() });
     }
     for (n, path) in sources.public_keys.iter().enumerate() {
@@ -163,22 +165,22 @@ pub fn load(sources: &KeySources) -> Result<Loaded, Vec<Finding>> {
     }
     if loaded.keys.len() > JWT_KEYS_MAX {
         let part = if sources.jwks.is_some() { Part::JwksFile } else { Part::PublicKeyFile(0) };
-        errors.push(Finding { part, message: format!("found {} keys in all; allowed: {JWT_KEYS_MAX}", loaded.keys.len()) });
+        errors.push(Finding { part, message: format!("found {} keys in total; allowed: {JWT_KEYS_MAX}", loaded.keys.len()) });
     }
     if errors.is_empty() { Ok(loaded) } else { Err(errors) }
 }
 
 fn in_file<T>(path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Result<T, String> {
-    let tell = |message: String| format!("{} {message}", path.display());
+    let with_path = |message: String| format!("{} {message}", path.display());
     let raw = read_bounded(path, FILE_SIZE_MAX)
-        .map_err(|error| tell(format!("cannot be read: {error}; allowed: a file that the broker may read")))?;
+        .map_err(|error| with_path(format!("cannot be read: {error}; check the path and its permissions")))?;
     if raw.len() > FILE_SIZE_MAX {
-        return Err(tell(format!("is larger than {FILE_SIZE_MAX} bytes")));
+        return Err(with_path(format!("is larger than {FILE_SIZE_MAX} bytes")));
     }
-    parse(&raw).map_err(tell)
+    parse(&raw).map_err(with_path)
 }
 
-/// An editor ends a line where a secret ends.
+/// Strips the line break that editors append.
 fn without_line_end(raw: &[u8]) -> &[u8] {
     let raw = raw.strip_suffix(b"\n").unwrap_or(raw);
     raw.strip_suffix(b"\r").unwrap_or(raw)

@@ -1,5 +1,7 @@
-//! Permissions as a claim of a token has them: an array of objects with the fields of a `<permission>` and the same words and defaults
-//! (spec/hivemq.md 7.2). A field nobody knows is an error here, since a default in its place may allow more than was meant.
+//! Parses the permissions claim of a JWT: an array of objects with the fields, values and defaults
+//! of `<permission>`.
+//!
+//! An unknown field is an error, because the default for a misspelt field may allow too much.
 
 use serde_json::{Map, Value};
 
@@ -7,12 +9,12 @@ use super::credentials::{ACTIVITY, ANY_GROUP, Permission, QOS, RETAIN, SHARE};
 use super::template::Template;
 use crate::mqtt::topic_filter;
 
-/// Permissions of one token.
+/// The maximum number of permissions in a token.
 pub const PERMISSIONS_MAX: usize = 100;
-/// Bytes of a topic filter, with its placeholders.
+/// Bytes in a topic filter, including its placeholders.
 const TOPIC_LEN_MAX: usize = 1024;
 
-/// Why a claim holds no permissions.
+/// Why a permissions claim is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClaimError {
     Shape,
@@ -23,22 +25,22 @@ pub enum ClaimError {
 }
 
 impl ClaimError {
-    /// In words that go to the client: they repeat nothing of the token.
+    /// Returns the reason string for the client. It repeats nothing from the token.
     pub fn reason(self) -> &'static str {
         match self {
-            Self::Shape => "the permissions in the token are no array of objects",
+            Self::Shape => "the permissions in the token are not an array of objects",
             Self::TooMany => "the token has too many permissions",
-            Self::Field => "a permission in the token has a field that is not known",
+            Self::Field => "a permission in the token has an unknown field",
             Self::Topic => "a permission in the token has no valid topic filter",
-            Self::Word => "a permission in the token has a word that is not known",
+            Self::Word => "a permission in the token has an unknown value",
         }
     }
 }
 
-/// Reads the claim.
+/// Parses the claim.
 ///
 /// # Errors
-/// The first thing that is wrong: then nothing of the claim counts.
+/// The first mistake, which invalidates the whole claim.
 pub fn permissions(claim: &Value) -> Result<Vec<Permission>, ClaimError> {
     let list = claim.as_array().ok_or(ClaimError::Shape)?;
     if list.len() > PERMISSIONS_MAX {
@@ -72,7 +74,7 @@ fn permission(entry: &Map<String, Value>) -> Result<Permission, ClaimError> {
     })
 }
 
-/// One of the words, in any case; the first where there is none.
+/// Reads one of `words`, in any case. The first is the default.
 fn word<T: Copy>(entry: &Map<String, Value>, name: &str, words: &[(&str, T)]) -> Result<T, ClaimError> {
     let found = match entry.get(name) {
         None => words.first(),

@@ -1,7 +1,8 @@
-//! `credentials.xml` (spec/hivemq.md 7.2, 7.3): users with what they prove themselves by, roles with their permissions.
+//! `credentials.xml`: users with their credentials, and roles with their permissions.
 //!
-//! Own elements of a user, beside or instead of its password: `<scram-sha-256>` and `<scram-sha-512>`, each
-//! `iterations:base64(salt):base64(StoredKey):base64(ServerKey)`, which say nothing of the password to whom does not try passwords.
+//! Beyond HiveMQ's format, a user may have `<scram-sha-256>` and `<scram-sha-512>` in addition to
+//! or instead of a password. Each is `iterations:base64(salt):base64(StoredKey):base64(ServerKey)`,
+//! from which the password can be recovered only by guessing.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -20,14 +21,14 @@ use crate::diagnostic::{Report, quote};
 use crate::mqtt::{QoS, topic_filter};
 
 pub(super) const ROOT: &str = "file-rbac";
-/// More iterations than this would keep a thread for many seconds.
+/// More iterations would block a thread for many seconds.
 pub(super) const ITERATIONS_MAX: u32 = 10_000_000;
-/// Any group, in `shared-group`.
+/// The value of `shared-group` that matches any share name.
 pub(super) const ANY_GROUP: &str = "#";
-/// What is found wrong in a file is told up to this many errors.
+/// Parsing stops after this many errors.
 const ERRORS_MAX: usize = 20;
 
-/// A file of credentials that is valid.
+/// The contents of a valid credentials file.
 #[derive(Debug, Default)]
 pub struct Credentials {
     pub users: HashMap<ByteString, User>,
@@ -36,7 +37,7 @@ pub struct Credentials {
 
 #[derive(Debug)]
 pub struct User {
-    /// `None`: the user logs in otherwise.
+    /// `None` if the user authenticates by other means.
     pub password: Option<Password>,
     pub scram_sha_256: Option<ScramVerifier>,
     pub scram_sha_512: Option<ScramVerifier>,
@@ -44,12 +45,12 @@ pub struct User {
     pub roles: Arc<[Arc<Role>]>,
 }
 
-/// What a password is held against.
+/// A stored password.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Password {
     Plain(Box<[u8]>),
     Hashed(Hash),
-    /// Two parts, or three that are no numbers and base64: valid in the file, and no password fits (spec/hivemq.md 7.3).
+    /// A malformed hash that HiveMQ accepts in the file. No password matches it.
     Never,
 }
 
@@ -61,7 +62,7 @@ pub struct Hash {
     pub hash: Box<[u8]>,
 }
 
-/// What a server keeps of a SCRAM password (RFC 5802 section 3).
+/// The server's stored form of a SCRAM password (RFC 5802 section 3).
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramVerifier {
     pub iterations: u32,
@@ -87,18 +88,18 @@ pub struct Role {
     pub permissions: Vec<Permission>,
 }
 
-/// What a client may do.
+/// Allows publishing or subscribing to a topic filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permission {
     pub topic: Template,
     pub activity: Activity,
-    /// For QoS 0, 1 and 2.
+    /// Whether QoS 0, 1 and 2 are allowed.
     pub qos: [bool; 3],
-    /// Of a PUBLISH.
+    /// Applies to PUBLISH.
     pub retain: Retain,
-    /// Of a SUBSCRIBE.
+    /// Applies to SUBSCRIBE.
     pub share: Share,
-    /// `None`: any group.
+    /// `None` matches any share name.
     pub group: Option<ByteString>,
 }
 
@@ -129,12 +130,13 @@ pub enum Share {
     NotShared,
 }
 
-/// Reads a file. Settings come out of a faulty one too, so that several errors are found in one go; they are of no use when the report
-/// holds an error. `None`: the file is something else altogether.
+/// Parses a file, continuing after errors in order to report several at once. The result is
+/// meaningless if the report contains an error. Returns `None` if the file is not a `<file-rbac>`
+/// document.
 pub(super) fn parse(raw: &[u8], settings: &FileRbacSettings, report: &Report) -> Option<Credentials> {
     let root = reader::root(raw, ROOT, report)?;
     let root = Node::root(&root, CREDENTIALS, report);
-    root.know();
+    root.warn_unknown();
     let roles = roles(&root, report);
     let users = root.list("users", "user");
     if users.is_empty() {
@@ -145,10 +147,10 @@ pub(super) fn parse(raw: &[u8], settings: &FileRbacSettings, report: &Report) ->
         if report.errors() >= ERRORS_MAX {
             break;
         }
-        user.know();
+        user.warn_unknown();
         let Some(name) = user.required("name") else { continue };
         if name.contains(['#', '+']) {
-            user.warning(format!("found user name {}; nobody with # or + in the name is let in", user.quote(name)));
+            user.warning(format!("found user name {}; a user with # or + in the name cannot log in", user.quote(name)));
         }
         let entry = User {
             password: password(&user, settings),
@@ -157,7 +159,7 @@ pub(super) fn parse(raw: &[u8], settings: &FileRbacSettings, report: &Report) ->
             roles: roles_of(&user, &roles),
         };
         if credentials.users.insert(name.into(), entry).is_some() {
-            user.error(format!("found a second user {}; allowed: each name once", quote(name)));
+            user.error(format!("duplicate user {}; remove or rename one of them", quote(name)));
         }
     }
     credentials.roles = roles;
@@ -174,7 +176,7 @@ fn roles(root: &Node<'_>, report: &Report) -> HashMap<ByteString, Arc<Role>> {
         if report.errors() >= ERRORS_MAX {
             break;
         }
-        role.know();
+        role.warn_unknown();
         let Some(id) = role.required("id") else { continue };
         let permissions: Vec<_> = role.list("permissions", "permission").iter().filter_map(permission).collect();
         if role.list("permissions", "permission").is_empty() {
@@ -185,7 +187,7 @@ fn roles(root: &Node<'_>, report: &Report) -> HashMap<ByteString, Arc<Role>> {
         }
         let entry = Arc::new(Role { id: id.into(), permissions });
         if roles.insert(ByteString::from(id), entry).is_some() {
-            role.error(format!("found a second role {}; allowed: each id once", quote(id)));
+            role.error(format!("duplicate role {}; remove or rename one of them", quote(id)));
         }
     }
     roles
@@ -217,9 +219,9 @@ fn password(user: &Node<'_>, settings: &FileRbacSettings) -> Option<Password> {
     };
     match settings.password_type {
         PasswordType::Plain => {
-            // Compared byte by byte (spec/hivemq.md 7.3).
+            // As in HiveMQ, the comparison is byte for byte.
             if given.untrimmed().is_some() {
-                given.warning("the white space at its beginning or end is part of the password");
+                given.warning("leading and trailing white space is part of the password");
             }
             Some(Password::Plain(given.untrimmed().unwrap_or(given.text()).as_bytes().into()))
         }
@@ -227,12 +229,13 @@ fn password(user: &Node<'_>, settings: &FileRbacSettings) -> Option<Password> {
     }
 }
 
-/// `base64(salt):iterations:base64(hash)`. What fits the file's rules but no password is taken with a warning, as HiveMQ takes it.
+/// Parses `base64(salt):iterations:base64(hash)`. A value that HiveMQ accepts but no password can
+/// match causes a warning.
 fn hashed(password: &Node<'_>) -> Option<Password> {
     let parts: Vec<&str> = password.text().split(':').collect();
     if parts.len() < 2 || parts.iter().any(|part| part.is_empty()) {
-        // Not quoted: it may be a password.
-        password.error("allowed: base64(salt):iterations:base64(hash), as `troupemq password hash` prints it");
+        // The value is not quoted, because it may be a password.
+        password.error("invalid hash; allowed: base64(salt):iterations:base64(hash), as printed by `troupemq password hash`");
         return None;
     }
     let hash = match parts.as_slice() {
@@ -240,7 +243,7 @@ fn hashed(password: &Node<'_>) -> Option<Password> {
         _ => None,
     };
     let Some((Some(salt), Some(iterations), Some(hash))) = hash else {
-        password.warning("no password fits this: it is not base64(salt):iterations:base64(hash)");
+        password.warning("no password can match this value: it is not base64(salt):iterations:base64(hash)");
         return Some(Password::Never);
     };
     Some(Password::Hashed(Hash { salt: salt.into(), iterations, hash: hash.into() }))
@@ -257,8 +260,8 @@ fn verifier(scram: &Node<'_>, key_len: usize) -> Option<ScramVerifier> {
     };
     let Some(((iterations, salt), (stored_key, server_key))) = found else {
         scram.error(format!(
-            "allowed: iterations:base64(salt):base64(StoredKey):base64(ServerKey) with keys of {key_len} bytes, as `troupemq \
-             password hash` prints it"
+            "invalid verifier; allowed: iterations:base64(salt):base64(StoredKey):base64(ServerKey) with keys of {key_len} bytes, as printed by `troupemq \
+             password hash`"
         ));
         return None;
     };
@@ -285,7 +288,7 @@ pub(super) const RETAIN: &[(&str, Retain)] =
 pub(super) const SHARE: &[(&str, Share)] = &[("ALL", Share::All), ("SHARED", Share::Shared), ("NOT_SHARED", Share::NotShared)];
 
 fn permission(permission: &Node<'_>) -> Option<Permission> {
-    permission.know();
+    permission.warn_unknown();
     let text = permission.required("topic")?;
     let mut unknown = Vec::new();
     let topic = Template::parse(text, &mut unknown);
@@ -293,19 +296,25 @@ fn permission(permission: &Node<'_>) -> Option<Permission> {
         permission.error(format!("found topic {}; allowed: a topic filter", quote(text)));
     }
     if let Some(name) = unknown.first() {
-        permission.warning(format!("found placeholder {}, which stands for itself; known: clientid and username", quote(name)));
+        permission.warning(format!(
+            "found placeholder {}, which is treated as literal text; allowed: clientid and username",
+            quote(name)
+        ));
     }
     let group = permission.child("shared-group").map_or(ANY_GROUP, |group| group.text());
     let lower = text.to_ascii_lowercase();
     if let Some(single) = ["${clientid}", "${username}"].into_iter().find(|single| lower.contains(single)) {
-        permission
-            .warning(format!("found {single}, which stands for itself; a placeholder has two braces, as ${{{{clientid}}}}"));
+        permission.warning(format!(
+            "found {single}, which is treated as literal text; a placeholder has two braces, as in ${{{{clientid}}}}"
+        ));
     }
     if text.starts_with("$share/") {
-        permission.warning("found a topic that begins with $share/, which allows nothing; name the filter inside, and the group in <shared-group>");
+        permission.warning(
+            "a topic that begins with $share/ never matches; remove the prefix, and put the share name in <shared-group>",
+        );
     }
     if group.contains('/') {
-        permission.warning(format!("found shared group {}, which nobody can have: a group has no /", quote(group)));
+        permission.warning(format!("found shared group {}, which never matches: a share name cannot contain /", quote(group)));
     }
     Some(Permission {
         topic,

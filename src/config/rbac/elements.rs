@@ -1,94 +1,104 @@
-//! What stands in the extension's files (spec/hivemq.md 7.1, 7.2).
+//! The elements of the two File RBAC files.
 
 use super::credentials::{ACTIVITY, ANY_GROUP, ITERATIONS_MAX, QOS, RETAIN, SHARE};
 use super::extension::{NEXT_INSTEAD_OF_FAIL, PASSWORD_TYPES, RELOAD_INTERVAL_S};
-use crate::file_element::Words::{Computed, Say};
+use crate::file_element::Text::{Computed, Fixed};
 use crate::file_element::{FileElement, element, first, list, section};
 
-/// Of its own `config.xml`.
+/// The elements of the extension's `config.xml`.
 pub(crate) const EXTENSION: &[FileElement] = &[
     element(
         "credentials-reload-interval",
-        Say("a number from 1, s"),
+        Fixed("1 or more s"),
         Computed(|| format!("`{RELOAD_INTERVAL_S}`")),
-        "How often `credentials.xml` is looked at.",
+        "How often `credentials.xml` is checked for changes.",
     ),
-    element("password-type", Computed(|| list(PASSWORD_TYPES)), Computed(|| first(PASSWORD_TYPES)), "How passwords stand there."),
-    element("listener-names", Say(""), Say("all listeners"), "Listeners whose clients are asked for a password."),
-    element("listener-names/listener-name", Say("name of a listener"), Say(""), "").many(),
+    element(
+        "password-type",
+        Computed(|| list(PASSWORD_TYPES)),
+        Computed(|| first(PASSWORD_TYPES)),
+        "How `credentials.xml` stores passwords.",
+    ),
+    element("listener-names", Fixed(""), Fixed("all listeners"), "The listeners that File RBAC applies to."),
+    element("listener-names/listener-name", Fixed("text"), Fixed(""), "The name of a listener.").repeated(),
     element(
         "next-extension-instead-of-fail",
         Computed(|| list(NEXT_INSTEAD_OF_FAIL)),
         Computed(|| first(NEXT_INSTEAD_OF_FAIL)),
-        "Who is refused here is left to the next authenticator.",
+        "Passes a client that fails here to the next authenticator.",
     ),
 ];
 
-/// Of `credentials.xml`.
+/// The elements of `credentials.xml`.
 pub(crate) const CREDENTIALS: &[FileElement] = &[
-    section("users", ""),
-    section("users/user", "A user; at least one.").many(),
-    element("users/user/name", Say("text"), Say("required"), "User name. Nobody with `#` or `+` in it is let in."),
+    section("users", "All users."),
+    section("users/user", "A user; at least one.").repeated(),
+    element(
+        "users/user/name",
+        Fixed("text"),
+        Fixed("required"),
+        "The user name. A user with `#` or `+` in the name cannot log in.",
+    ),
     element(
         "users/user/password",
         Computed(|| {
             format!(
-                "base64(salt):iterations:base64(hash), as `troupemq password hash` prints it, {ITERATIONS_MAX} iterations at most; with `PLAIN` the password"
+                "base64(salt):iterations:base64(hash), with at most {ITERATIONS_MAX} iterations; with `PLAIN`, the password itself"
             )
         }),
-        Say("required without SCRAM, unless certificates log in"),
-        "",
+        Fixed("required, unless the user has SCRAM keys or certificate authentication is on"),
+        "The password. `troupemq password hash` prints a hash.",
     ),
     element(
         "users/user/scram-sha-256",
-        Say("iterations:base64(salt):base64(StoredKey):base64(ServerKey), as `troupemq password hash --scram-sha-256` prints it"),
-        Say("the user does not log in that way"),
-        "Keys of the authentication method SCRAM-SHA-256.",
+        Fixed("iterations:base64(salt):base64(StoredKey):base64(ServerKey), from `troupemq password hash --scram-sha-256`"),
+        Fixed("none"),
+        "The keys for the authentication method SCRAM-SHA-256.",
     )
-    .own(),
+    .not_in_hivemq(),
     element(
         "users/user/scram-sha-512",
-        Say("the same with `--scram-sha-512`"),
-        Say("the user does not log in that way"),
-        "Keys of the authentication method SCRAM-SHA-512.",
+        Fixed("the same with `--scram-sha-512`"),
+        Fixed("none"),
+        "The keys for the authentication method SCRAM-SHA-512.",
     )
-    .own(),
-    section("users/user/roles", "What the user may do."),
-    element("users/user/roles/id", Say("id of a role"), Say("required"), "").many(),
-    section("roles", ""),
-    section("roles/role", "A role; at least one.").many(),
-    element("roles/role/id", Say("text"), Say("required"), "What users name it by."),
-    section("roles/role/permissions", ""),
-    section("roles/role/permissions/permission", "What a user of the role may do; nothing else is allowed.").many(),
+    .not_in_hivemq(),
+    section("users/user/roles", "The user's roles."),
+    element("users/user/roles/id", Fixed("text"), Fixed("required"), "The id of a role.").repeated(),
+    section("roles", "All roles."),
+    section("roles/role", "A role; at least one.").repeated(),
+    element("roles/role/id", Fixed("text"), Fixed("required"), "The id that users refer to."),
+    section("roles/role/permissions", "The role's permissions."),
+    section("roles/role/permissions/permission", "A permission. Anything that no permission allows is denied.").repeated(),
     element(
         "roles/role/permissions/permission/topic",
-        Say("a topic filter"),
-        Say("required"),
-        "`${{clientid}}` and `${{username}}` stand for those of the client.",
+        Fixed("a topic filter"),
+        Fixed("required"),
+        "The allowed topics. `${{clientid}}` and `${{username}}` stand for the client's id and user name.",
     ),
     element(
         "roles/role/permissions/permission/activity",
         Computed(|| list(ACTIVITY)),
         Computed(|| first(ACTIVITY)),
-        "Whether for publishing or for subscribing.",
+        "The allowed operations.",
     ),
-    element("roles/role/permissions/permission/qos", Computed(|| list(QOS)), Computed(|| first(QOS)), "For which QoS."),
+    element("roles/role/permissions/permission/qos", Computed(|| list(QOS)), Computed(|| first(QOS)), "The allowed QoS levels."),
     element(
         "roles/role/permissions/permission/retain",
         Computed(|| list(RETAIN)),
         Computed(|| first(RETAIN)),
-        "For which messages that are published.",
+        "Whether published messages may be retained.",
     ),
     element(
         "roles/role/permissions/permission/shared-subscription",
         Computed(|| list(SHARE)),
         Computed(|| first(SHARE)),
-        "For which subscriptions.",
+        "Whether subscriptions may be shared.",
     ),
     element(
         "roles/role/permissions/permission/shared-group",
-        Say("name of a share"),
-        Computed(|| format!("`{ANY_GROUP}`, which stands for all")),
-        "For which shared subscriptions.",
+        Fixed("a share name"),
+        Computed(|| format!("`{ANY_GROUP}` (any)")),
+        "The allowed share name.",
     ),
 ];

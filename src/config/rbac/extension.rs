@@ -1,4 +1,5 @@
-//! The extension's own `config.xml` (spec/hivemq.md 7.1). A mistake in it costs a warning and the default, as in HiveMQ.
+//! The `config.xml` of the File RBAC extension. As in HiveMQ, a mistake causes a warning and the
+//! default is used.
 
 use std::path::Path;
 
@@ -10,10 +11,10 @@ use crate::read_bounded;
 
 pub(super) const ROOT: &str = "extension-configuration";
 pub(super) const RELOAD_INTERVAL_S: u32 = 60;
-pub(super) const PASSWORD_TYPES: &[(&str, PasswordType)] = &[("HASHED", PasswordType::Hashed), ("PLAIN", PasswordType::Plain)];
+pub(crate) const PASSWORD_TYPES: &[(&str, PasswordType)] = &[("HASHED", PasswordType::Hashed), ("PLAIN", PasswordType::Plain)];
 pub(super) const NEXT_INSTEAD_OF_FAIL: &[(&str, bool)] = &[("false", false), ("true", true)];
 
-/// How passwords stand in the file.
+/// How `credentials.xml` stores passwords.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PasswordType {
     Hashed,
@@ -38,7 +39,7 @@ impl Default for Extension {
     }
 }
 
-/// Reads the file; all is default where there is none.
+/// Reads the file, or returns the defaults if it does not exist.
 pub(super) fn read(path: &Path, found: &mut Vec<Diagnostic>) -> Extension {
     if !path.exists() {
         return Extension::default();
@@ -52,19 +53,19 @@ pub(super) fn read(path: &Path, found: &mut Vec<Diagnostic>) -> Extension {
         }
     };
     let (errors, warnings) = report.into_parts();
-    let softened =
-        |error: Diagnostic| Diagnostic { level: Level::Warning, message: error.message + "; the default is used", ..error };
-    found.extend(errors.into_iter().map(softened));
+    let as_warning =
+        |error: Diagnostic| Diagnostic { level: Level::Warning, message: error.message + "; using the default", ..error };
+    found.extend(errors.into_iter().map(as_warning));
     found.extend(warnings);
     extension.unwrap_or_default()
 }
 
 fn parse(root: &Node<'_>) -> Extension {
-    root.know();
+    root.warn_unknown();
     let reload_interval_s = root.child("credentials-reload-interval").and_then(|interval| {
         let seconds = interval.text().parse::<u32>().ok().filter(|seconds| *seconds > 0);
         if seconds.is_none() {
-            interval.error(format!("found {}; allowed: a number of seconds from 1", interval.quote(interval.text())));
+            interval.error(format!("found {}; allowed: a number of seconds, at least 1", interval.quote(interval.text())));
         }
         seconds
     });
@@ -75,7 +76,7 @@ fn parse(root: &Node<'_>) -> Extension {
         .filter(|n| !n.is_empty())
         .collect();
     if let Some(list) = root.child("listener-names").filter(|_| names.is_empty()) {
-        list.warning("found no <listener-name>; all listeners are meant");
+        list.warning("found no <listener-name>; File RBAC applies to all listeners");
     }
     Extension {
         reload_interval_s: reload_interval_s.unwrap_or(RELOAD_INTERVAL_S),

@@ -1,5 +1,6 @@
-//! The files of HiveMQ's File RBAC extension (spec/hivemq.md 7.1 to 7.3): users, roles and permissions as plain data. The check of a
-//! configuration reads them as the start and each reload do, so that `troupemq config check` finds whatever would be refused later.
+//! Reads the files of HiveMQ's File RBAC extension: users, roles and permissions as plain data.
+//!
+//! `troupemq config check`, startup and reloads share this code, so they find the same mistakes.
 
 pub mod claim;
 pub mod credentials;
@@ -12,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 pub use credentials::{Activity, Credentials, Hash, Password, Permission, Retain, Role, ScramVerifier, Share, User};
 pub(super) use elements::{CREDENTIALS, EXTENSION};
+pub(super) use extension::PASSWORD_TYPES;
 pub use extension::PasswordType;
 pub use template::{Piece, Substitutes, Template};
 
@@ -19,42 +21,42 @@ use super::diagnostic::{Diagnostic, Level, Report};
 use super::limits::CREDENTIALS_SIZE_MAX;
 use super::read_bounded;
 
-/// Name of the extension's folder, below the folder of extensions.
+/// The name of the extension's folder inside the extensions directory.
 pub const FOLDER: &str = "hivemq-file-rbac-extension";
 
-/// Root elements of the files.
+/// The root elements of the two files.
 pub(super) const ROOTS: [&str; 2] = [extension::ROOT, credentials::ROOT];
 
-/// What the extension's own `config.xml` and the place of its files say.
+/// The extension's `config.xml` and the location of its files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileRbacSettings {
-    /// The extension's folder; replaced files are archived below it.
+    /// The extension's folder. Replaced credentials files are archived below it.
     pub folder: PathBuf,
     pub credentials: PathBuf,
     /// Seconds, at least 1.
     pub reload_interval_s: u32,
     pub password_type: PasswordType,
-    /// `None`: all listeners.
+    /// `None` means all listeners.
     pub listener_names: Option<Vec<String>>,
-    /// Whether what is refused here goes to the next authenticator.
+    /// Whether a client that fails here is passed to the next authenticator.
     pub next_instead_of_fail: bool,
-    /// Whether a user may have no password, since certificates log in too.
+    /// Whether a user may lack a password, because certificate authentication is enabled.
     pub passwords_optional: bool,
 }
 
-/// Credentials, and the file as it was.
+/// A valid credentials file.
 #[derive(Debug)]
 pub struct Loaded {
     pub credentials: Credentials,
-    /// To be archived when another file takes its place.
+    /// The file's contents, for the archive when a newer file replaces it.
     pub raw: Vec<u8>,
     pub warnings: Vec<Diagnostic>,
 }
 
-/// Finds the extension's files in its folder and reads its `config.xml`, if there is one. What is wrong there is said, and the default
-/// used, as HiveMQ does.
+/// Locates the extension's files and reads its optional `config.xml`. As in HiveMQ, a mistake there
+/// causes a warning in `found`, and the default is used.
 pub(super) fn settings(folder: &Path, passwords_optional: bool, found: &mut Vec<Diagnostic>) -> FileRbacSettings {
-    // The legacy place wins.
+    // The legacy location takes precedence.
     let at = |legacy: &str, name: &str| {
         let legacy = folder.join(legacy);
         if legacy.exists() { legacy } else { folder.join("conf").join(name) }
@@ -71,10 +73,10 @@ pub(super) fn settings(folder: &Path, passwords_optional: bool, found: &mut Vec<
     }
 }
 
-/// Reads the credentials. Blocks on the disk.
+/// Reads the credentials. Performs blocking I/O.
 ///
 /// # Errors
-/// Why the file is of no use: any mistake makes the whole of it invalid (spec/hivemq.md 7.2).
+/// As in HiveMQ, any mistake invalidates the whole file.
 pub fn load(settings: &FileRbacSettings) -> Result<Loaded, Vec<Diagnostic>> {
     let file = settings.credentials.display().to_string();
     let raw = read_bounded(&settings.credentials, CREDENTIALS_SIZE_MAX)

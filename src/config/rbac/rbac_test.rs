@@ -1,4 +1,4 @@
-//! What the extension's files may say, and what makes them invalid.
+//! Valid and invalid File RBAC files.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use crate::mqtt::QoS;
 
 const ROLES: &str =
     "<roles><role><id>r1</id><permissions><permission><topic>a/#</topic></permission></permissions></role></roles>";
-/// `client` with 32 zero bytes as salt would do; this is what HiveMQ's tool prints for some password.
+/// A well-formed hash: salt "salt", 100 iterations, hash "hash".
 const HASHED: &str = "c2FsdA==:100:aGFzaA==";
 
 fn user(name: &str, more: &str) -> String {
@@ -71,7 +71,7 @@ fn any_mistake_makes_the_whole_file_invalid() {
     let good = user("u1", &format!("<password>{HASHED}</password>"));
     let role = |permissions: &str| format!("<roles><role><id>r1</id><permissions>{permissions}</permissions></role></roles>");
     let table: Vec<(String, &str)> = vec![
-        (String::new(), "no root element; the file holds one <file-rbac>"),
+        (String::new(), "no root element; expected <file-rbac>"),
         ("<other/>".to_owned(), "found root element"),
         (file("", ROLES), "there is no user"),
         (file(&good, ""), "there is no role"),
@@ -81,7 +81,7 @@ fn any_mistake_makes_the_whole_file_invalid() {
         (file(&user("u1", "<password/>"), ROLES), "<password> is missing"),
         (file(&user("u1", "<password>secret</password>"), ROLES), "allowed: base64(salt)"),
         (file(&user("u1", "<password>:1:a</password>"), ROLES), "allowed: base64(salt)"),
-        (file(&(good.clone() + &good), ROLES), "a second user \"u1\""),
+        (file(&(good.clone() + &good), ROLES), "duplicate user \"u1\""),
         (file("<user><name>u</name><password>a:b</password></user>", ROLES), "the user has no role"),
         (file("<user><name>u</name><password>a:b</password><roles><id>x</id></roles></user>", ROLES), "the id of a role"),
         (file(&user("u1", "<scram-sha-256>1:a:b:c</scram-sha-256>"), ROLES), "keys of 32 bytes"),
@@ -96,7 +96,7 @@ fn any_mistake_makes_the_whole_file_invalid() {
                 &good,
                 &(role("<permission><topic>a</topic></permission>").replace("</roles>", "<role><id>r1</id></role></roles>")),
             ),
-            "a second role",
+            "duplicate role",
         ),
     ];
     for (xml, expected) in table {
@@ -127,19 +127,19 @@ fn what_is_valid_and_never_applies_is_warned_of() {
             &format!("<roles><role><id>r1</id>{permissions}</role></roles>"),
         )
     };
-    for (xml, told) in [
+    for (xml, reported) in [
         (role("<topic>$share/g/a</topic>"), Some("begins with $share/")),
         (
             role("<topic>dev/${ClientId}/#</topic>"),
-            Some("found ${clientid}, which stands for itself; a placeholder has two braces"),
+            Some("found ${clientid}, which is treated as literal text; a placeholder has two braces"),
         ),
         (role("<topic>a</topic><shared-group>a/b</shared-group>"), Some("found shared group \"a/b\"")),
         (file(&user("u+", &format!("<password>{HASHED}</password>")), ROLES), Some("found user name \"u+\"")),
         (role("<topic>dev/${{clientid}}/${{username}}</topic><shared-group>#</shared-group>"), None),
     ] {
         let warnings: Vec<_> = load_text(&xml, "").unwrap().warnings.into_iter().map(|warning| warning.message).collect();
-        assert_eq!(warnings.len(), usize::from(told.is_some()), "{warnings:?}");
-        assert!(told.is_none_or(|told| warnings[0].contains(told)), "{warnings:?}");
+        assert_eq!(warnings.len(), usize::from(reported.is_some()), "{warnings:?}");
+        assert!(reported.is_none_or(|reported| warnings[0].contains(reported)), "{warnings:?}");
     }
 }
 

@@ -1,5 +1,5 @@
-//! Reads elements of the extension's files by their tables: what is not known is passed over with a warning, as HiveMQ passes over it in
-//! silence.
+//! Reads the elements of the File RBAC files. Unknown elements cause a warning; HiveMQ ignores them
+//! silently.
 
 use crate::diagnostic::{Level, Report};
 use crate::file_element::{FileElement, children_of};
@@ -7,11 +7,11 @@ use crate::limits::CREDENTIALS_ELEMENTS_MAX;
 use crate::placeholder::Expanded;
 use crate::xml::{self, Element};
 
-/// Parses a file whose root has that name; `None` after an error, which is in the report.
+/// Parses a file with the root element `name`. Returns `None` after reporting an error.
 pub(super) fn root(raw: &[u8], name: &'static str, report: &Report) -> Option<Element> {
     let raw = raw.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(raw);
     let Ok(text) = str::from_utf8(raw) else {
-        report.error(0, "", "not UTF-8 text; save the file in that encoding");
+        report.error(0, "", "not UTF-8 text; save the file as UTF-8");
         return None;
     };
     let root = xml::parse_up_to(CREDENTIALS_ELEMENTS_MAX, name, &Expanded::verbatim(text), report)?;
@@ -22,12 +22,12 @@ pub(super) fn root(raw: &[u8], name: &'static str, report: &Report) -> Option<El
     None
 }
 
-/// An element and where it stands.
+/// An element with its path.
 pub(super) struct Node<'a> {
     pub(super) element: &'a Element,
     path: String,
     report: &'a Report,
-    /// What may stand in the file.
+    /// The elements allowed in the file.
     table: &'static [FileElement],
 }
 
@@ -53,37 +53,37 @@ impl<'a> Node<'a> {
         self.report.add(Level::Warning, self.element.line, &self.path, message);
     }
 
-    /// Says of elements that are not known here.
-    pub(super) fn know(&self) {
-        for child in self.element.children.iter().filter(|child| !self.knows(&child.name)) {
+    /// Warns about unknown children.
+    pub(super) fn warn_unknown(&self) {
+        for child in self.element.children.iter().filter(|child| !self.allows(&child.name)) {
             self.below(child).warning("unknown element, ignored");
         }
     }
 
-    fn knows(&self, name: &str) -> bool {
+    fn allows(&self, name: &str) -> bool {
         children_of(self.table, &self.path).any(|known| known == name)
     }
 
-    /// The one element of that name; a second one is an error.
+    /// Returns the child called `name`. A duplicate is an error.
     pub(super) fn child(&self, name: &str) -> Option<Self> {
-        debug_assert!(self.knows(name), "{}/{name} is in no table", self.path);
+        debug_assert!(self.allows(name), "{}/{name} is in no table", self.path);
         let mut found = self.element.children.iter().filter(|child| child.name == name);
         let first = found.next()?;
         if let Some(second) = found.next() {
-            self.below(second).error(format!("found a second time, first in line {}; allowed: once", first.line));
+            self.below(second).error(format!("duplicate element, first on line {}; remove one of them", first.line));
         }
         Some(self.below(first))
     }
 
-    /// All elements `inner` in the one element `outer`, where there is one.
+    /// Returns the `inner` elements of the child `outer`, if that exists.
     pub(super) fn list(&self, outer: &str, inner: &str) -> Vec<Self> {
         let Some(outer) = self.child(outer) else { return Vec::new() };
-        outer.know();
-        debug_assert!(outer.knows(inner), "{}/{inner} is in no table", outer.path);
+        outer.warn_unknown();
+        debug_assert!(outer.allows(inner), "{}/{inner} is in no table", outer.path);
         outer.element.children.iter().filter(|child| child.name == inner).map(|child| outer.below(child)).collect()
     }
 
-    /// Quotes what the element says for a message: not where it may be a secret.
+    /// Quotes text from this element for a message, or redacts it if it may be a secret.
     pub(super) fn quote(&self, text: &str) -> String {
         self.element.quote(text)
     }
@@ -92,12 +92,12 @@ impl<'a> Node<'a> {
         &self.element.text
     }
 
-    /// The text with the white space around it, where there is some.
+    /// Returns the text before trimming, if that differs.
     pub(super) fn untrimmed(&self) -> Option<&'a str> {
         self.element.untrimmed.as_deref()
     }
 
-    /// The text of a child that must be there and not be empty.
+    /// Returns the text of a required, non-empty child.
     pub(super) fn required(&self, name: &str) -> Option<&'a str> {
         let text = self.child(name).map(|child| child.text()).filter(|text| !text.is_empty());
         if text.is_none() {
@@ -106,7 +106,7 @@ impl<'a> Node<'a> {
         text
     }
 
-    /// One of the words, in any case; the first where the element is absent.
+    /// Reads one of `words`, in any case. The first is the default.
     pub(super) fn word<T: Copy>(&self, name: &str, words: &[(&str, T)]) -> Option<T> {
         let Some(child) = self.child(name) else { return words.first().map(|(_, value)| *value) };
         let found = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(child.text()));

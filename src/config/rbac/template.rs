@@ -1,5 +1,5 @@
-//! Topic filters of permissions with the names of the client in them: `${{clientid}}` and `${{username}}`, `§` before a `$` takes its
-//! meaning away (spec/hivemq.md 7.2).
+//! Topic filters with the placeholders `${{clientid}}` and `${{username}}`. As in HiveMQ, `§`
+//! escapes a following `$`.
 
 use std::borrow::Cow;
 
@@ -8,18 +8,18 @@ use bytestring::ByteString;
 const OPEN: &str = "${{";
 const CLOSE: &str = "}}";
 const ESCAPE: char = '§';
-/// Stands for a name where the filter is checked.
+/// Replaces the placeholders when a filter is validated.
 const SAMPLE: &str = "x";
 
-/// What the placeholders of a template stand for.
+/// The values of a template's placeholders.
 #[derive(Debug, Clone, Copy)]
 pub struct Substitutes<'a> {
     pub client_id: &'a str,
-    /// `None` where nobody vouches for a name.
+    /// `None` if the client has no authenticated user name.
     pub user_name: Option<&'a str>,
 }
 
-/// A topic filter, or what becomes one for each client.
+/// A topic filter that may depend on the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Template {
     Fixed(ByteString),
@@ -34,7 +34,7 @@ pub enum Piece {
 }
 
 impl Template {
-    /// Reads a template. A placeholder nobody knows stays as it is; its name is pushed to `unknown`.
+    /// Parses a template. An unknown placeholder stays literal text and is added to `unknown`.
     pub(crate) fn parse(text: &str, unknown: &mut Vec<String>) -> Self {
         let mut pieces = Vec::new();
         let mut literal = String::new();
@@ -75,9 +75,11 @@ impl Template {
         Self::Pieces(pieces)
     }
 
-    /// The filter for one client; `None` where the permission is not for it: a name is not known, or would reach further than a part
-    /// of a level. The client chooses its id itself, so an id with `/` must not choose the level, and neither name may open a `$`
-    /// namespace or be a wildcard.
+    /// Returns the filter for one client, or `None` if a value is missing or would widen the
+    /// filter.
+    ///
+    /// Neither value may contain a wildcard or start a `$` topic. The client chooses its own id, so
+    /// the id must not contain `/` either.
     pub fn filter(&self, names: Substitutes<'_>) -> Option<Cow<'_, str>> {
         let pieces = match self {
             Self::Fixed(filter) => return Some(Cow::Borrowed(filter)),
@@ -99,7 +101,8 @@ impl Template {
         Some(Cow::Owned(filter))
     }
 
-    /// The text with the names in it, whatever they are, to be compared with; `None` where one is not known.
+    /// Substitutes the values without restrictions, for comparison with a claim. Returns `None` if
+    /// a value is missing.
     pub fn text(&self, names: Substitutes<'_>) -> Option<Cow<'_, str>> {
         let pieces = match self {
             Self::Fixed(text) => return Some(Cow::Borrowed(text)),
@@ -116,12 +119,12 @@ impl Template {
         Some(Cow::Owned(text))
     }
 
-    /// Whether it is the user name and nothing else.
+    /// Whether the template is exactly `${{username}}`.
     pub fn is_user_name(&self) -> bool {
         matches!(self, Self::Pieces(pieces) if matches!(pieces.as_slice(), [Piece::UserName]))
     }
 
-    /// The filter with harmless names in it, to be checked.
+    /// Returns the filter with sample values, for validation.
     pub(super) fn sample(&self) -> Cow<'_, str> {
         self.filter(Substitutes { client_id: SAMPLE, user_name: Some(SAMPLE) }).unwrap_or_default()
     }

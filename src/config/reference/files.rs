@@ -1,11 +1,12 @@
-//! Chapters of the files beside `config.xml`.
+//! The reference chapters for the files next to `config.xml`.
 
 use std::fmt::Write;
 
+use super::table;
 use crate::file_element::FileElement;
 use crate::{declared, rbac};
 
-/// A file in XML with a table of its own.
+/// An XML file with its own element table.
 pub(super) struct File {
     pub(super) title: &'static str,
     pub(super) root: &'static str,
@@ -19,8 +20,9 @@ pub(super) const FILES: &[File] = &[
     File {
         title: "Declared shared subscriptions",
         root: declared::ROOT,
-        intro: "`declared-shared-subscriptions.xml` beside `config.xml`, as in HiveMQ: shared subscriptions that have a queue before anybody subscribes, and without members. Without the \
-                file there are none. A mistake in it ends the start, an unknown element too; so does the file where `mqtt/shared-subscriptions/enabled` is off. Placeholders are not replaced in it.",
+        intro: "`declared-shared-subscriptions.xml` is an optional file next to `config.xml`, as in HiveMQ. It lists shared subscriptions that queue messages even without \
+                members. The node does not start if the file has a mistake or an unknown element, or if it declares subscriptions while \
+                `mqtt/shared-subscriptions/enabled` is off. Placeholders are not replaced.",
         elements: declared::ELEMENTS,
         example: "\
 <declared-shared-subscriptions>
@@ -33,8 +35,8 @@ pub(super) const FILES: &[File] = &[
     File {
         title: "File RBAC: config.xml",
         root: rbac::ROOTS[0],
-        intro: "`conf/config.xml` in the extension's folder (or `extension-config.xml` right in it, which wins). It may be absent. A mistake in it costs a warning and the default, \
-                as in HiveMQ. Placeholders are not replaced in it.",
+        intro: "`conf/config.xml` in the extension's folder is optional. `extension-config.xml` directly in that folder takes precedence. A mistake causes a warning and the default is used, \
+                as in HiveMQ. Placeholders are not replaced.",
         elements: rbac::EXTENSION,
         example: "\
 <extension-configuration>
@@ -48,9 +50,9 @@ pub(super) const FILES: &[File] = &[
     File {
         title: "File RBAC: credentials.xml",
         root: rbac::ROOTS[1],
-        intro: "`conf/credentials.xml` in the extension's folder (or `credentials.xml` right in it, which wins): users, and roles with what they allow. Any mistake makes the whole file \
-                invalid: a node that starts with one refuses every client until there is a better file, one that runs keeps the file from before. Unknown elements are passed over \
-                with a warning. Placeholders with one brace are not replaced in it.",
+        intro: "`conf/credentials.xml` in the extension's folder defines users, roles and permissions. `credentials.xml` directly in that folder takes precedence. Any mistake \
+                invalidates the whole file: a starting node refuses every client until it is corrected, and a running node keeps the previous file. \
+                Unknown elements are ignored with a warning. `${NAME}` placeholders are not replaced.",
         elements: rbac::CREDENTIALS,
         example: "\
 <file-rbac>
@@ -85,18 +87,18 @@ pub(super) const FILES: &[File] = &[
 
 pub(super) fn write(out: &mut String, file: &File) {
     // Writing to a string cannot fail.
-    _ = writeln!(out, "\n## {}\n\n{}\n\nPaths begin in `<{}>`.\n", file.title, file.intro, file.root);
-    _ = writeln!(out, "| Element | Value | Default | Whose | What it does |\n| --- | --- | --- | --- | --- |");
+    _ = writeln!(out, "\n## {}\n\n{}\n\nPaths are relative to `<{}>`.\n", file.title, file.intro, file.root);
+    _ = writeln!(out, "{}", table::HEADER);
     for element in file.elements {
         let mut value = element.value.text();
         if value.is_empty() {
             "elements".clone_into(&mut value);
         }
-        if element.many {
-            value.push_str("; *several times*");
+        if element.repeated {
+            value.push_str(table::REPEATABLE);
         }
-        let whose = if element.own { "own" } else { "HiveMQ" };
-        _ = writeln!(out, "| `{}` | {value} | {} | {whose} | {} |", element.path, element.without.text(), element.meaning);
+        let origin = table::origin(element.in_hivemq);
+        _ = writeln!(out, "| `{}` | {value} | {} | {origin} | {} |", element.path, element.absent.text(), element.description);
     }
     _ = writeln!(out, "\n```xml\n{}\n```", file.example);
 }

@@ -1,76 +1,45 @@
-//! The reference of all that can be configured, as Markdown: `docs/configuration.md`. Types, ranges, defaults and remarks come from the tables
-//! that the check reads, what is refused from the check itself; the chapters here add what an element means. An element that has no row
-//! is shown all the same, in a chapter of its own, and fails a test.
+//! Generates the configuration reference, `docs/configuration.md`.
+//!
+//! The tables come from the rules. The error messages shown come from loading each section's
+//! invalid examples.
 
 mod files;
-mod listeners;
-mod mqtt;
-mod node;
-mod row;
-mod rows;
-mod security;
+mod table;
 
 #[cfg(test)]
 mod reference_test;
 
 use std::fmt::Write;
 
-use super::limits::{
+use crate::Diagnostic;
+use crate::limits::{
     CREDENTIALS_ELEMENTS_MAX, CREDENTIALS_SIZE_MAX, DECLARED_MAX, DEPTH_MAX, ELEMENTS_MAX, FILE_PATH_LEN_MAX, FILE_SIZE_MAX,
     JWT_KEYS_MAX, NAME_LEN_MAX,
 };
-use super::sections::variable_without_effect;
-use super::sections::variables::VARIABLES;
-use super::{Level, Settings, from_bytes};
-use row::Chapter;
-use rows::{Line, lines, undescribed};
+use crate::schema::{Schema, Section};
+use crate::sections::environment::{Effect, VARIABLES};
 
-/// The command that writes the file anew.
+/// The command that regenerates `docs/configuration.md`.
 pub const COMMAND: &str = "cargo run --quiet -- config reference > docs/configuration.md";
 
-/// A chapter that another room adds, since only that knows it.
+/// A chapter that the caller appends to the reference.
 pub struct AddedChapter {
     pub title: String,
-    /// Markdown, behind the title.
+    /// The Markdown below the title.
     pub text: String,
 }
 
-const CHAPTERS: &[Chapter] = &[
-    listeners::LISTENERS,
-    listeners::TLS,
-    security::SECURITY,
-    security::JWT,
-    security::UNSTABLE_CLIENTS,
-    mqtt::MQTT,
-    mqtt::RESTRICTIONS,
-    mqtt::PERSISTENCE,
-    node::CLUSTER,
-    node::SHUTDOWN,
-    node::EVENT_LOG,
-    node::HTTP,
-    mqtt::ADDONS,
-    node::IGNORED,
-];
-
-/// All elements but those of files that must exist, none of them said: settings read from it are defaults.
-const BARE: &str = "<hivemq><listeners><tcp-listener><port>1883</port></tcp-listener><websocket-listener><port>8000</port></websocket-listener>\
-                    </listeners><http/><security><authentication><jwt><secret>0123456789abcdef0123456789abcdef</secret></jwt></authentication>\
-                    </security></hivemq>";
-
-/// In front of what an example or a mistake leaves out.
+/// Added to examples that have no listener.
 const LISTENER: &str =
     "<listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>";
 
-const HEAD: &str = "\
-# Configuration
-
-All that can be configured: `config.xml`, the files beside it, variables of the environment, and the command line. Written by `troupemq config reference`, of the version that
-it is asked of; do not edit it by hand (";
+const VARIABLES_TITLE: &str = "Environment variables";
+const LIMITS_TITLE: &str = "File limits";
 
 /// `{path_len}` and `{name_len}` are filled in.
 const INTRODUCTION: &str = "\
-A node is started with a file, `troupemq start --config config.xml`, or without one: then it is one node that this machine alone can reach
-([config/default.xml](../config/default.xml)). This is all that a file needs:
+Start a node with `troupemq start --config config.xml`. Without `--config`, it runs as a single node that only the local machine can reach
+([config/default.xml](../config/default.xml)). A minimal file:
 
 ```xml
 <hivemq>
@@ -83,167 +52,129 @@ A node is started with a file, `troupemq start --config config.xml`, or without 
 </hivemq>
 ```
 
-`troupemq config check config.xml` says whether a node would start with a file: it prints the settings in force and names file, line and element of everything wrong,
-replaced, without effect or unknown. Its exit status is 0, or 2 where a node would not start. A file is read once, at the start; TLS stores, credentials and keys are read again when they change.
+`troupemq config check config.xml` validates a file and prints the effective settings. It reports file, line and element for everything that is
+invalid, replaced, ignored or unknown, and exits with status 2 if a node would not start. A node reads `config.xml` once, at startup. It reloads
+TLS stores, credentials and JWT keys when they change.
 
-* **Elements** stand in any order, each once unless the table says *several times*; their names are those of HiveMQ 4, and files of HiveMQ load as they are. An element that is not known is
-  passed over with a warning, as newer versions of HiveMQ may know it; one that is known in one other place only is refused, since what it sets would be lost.
-* **Numbers** are whole and without separators. Out of its range a number is refused, or replaced with a warning where the table says by what. `true` and `false` may be `1` and `0`; words
-  may be in any case. An empty element is refused where a value is wanted.
-* **Placeholders**, `${NAME}` or `${ENV:NAME}`, take their value from the environment before anything else is read, also in comments. There is no syntax for a default: a variable
-  that is not set ends the start. `${{clientid}}` with two braces is none; it is filled in for each client.
-* **Paths** of files start, where they are relative, in the folder of `config.xml`; they have up to {path_len} bytes. What is *bounded* has up to {name_len} bytes and no white space.
-* **Secrets** are in no message.
+* **Elements** may appear in any order, once each unless marked *repeatable*. Names follow HiveMQ 4, so HiveMQ files load unchanged. An unknown
+  element is ignored with a warning. A known element in the wrong place is an error if only one place allows it, because its setting would be lost.
+* **Values.** Write integers without separators. An out-of-range number is an error, unless the table gives a replacement, which is used with a
+  warning. Booleans may also be `1` and `0`. Keywords are case-insensitive. An empty element is an error where a value is expected.
+* **Placeholders.** `${NAME}` and `${ENV:NAME}` are replaced with environment variables before parsing, even inside comments. An unset variable is
+  an error, and there is no syntax for a default. `${{clientid}}`, with two braces, is a template that is filled in per client.
+* **Paths** are relative to the directory of `config.xml` and have at most {path_len} bytes. A *name* has at most {name_len} bytes and no white space.
+* **Secrets** never appear in messages.
 
-In the tables, *Default* is what holds without the element, and *Whose* tells HiveMQ's elements from TroupeMQ's own; HiveMQ passes over the latter.";
+In the tables, *Origin* says whether HiveMQ has the element too. HiveMQ ignores the elements that only TroupeMQ has.";
 
-/// The whole document. `added` goes to its end.
-pub fn reference(added: &[AddedChapter]) -> String {
-    // What is built in is a configuration; a test sees to it.
-    let Ok(bare) = from_bytes(BARE.as_bytes(), "config.xml", &|_| None) else { return String::new() };
-    let mut out = format!("{HEAD}`{COMMAND}`).\n\n");
-    let titles = CHAPTERS.iter().map(|chapter| chapter.title).chain(files::FILES.iter().map(|file| file.title));
-    let titles = titles
-        .chain(["Variables of the environment", "Limits of files"])
-        .chain(added.iter().map(|chapter| chapter.title.as_str()));
-    let links: Vec<_> = titles.map(|title| format!("[{title}](#{})", anchor(title))).collect();
-    // Writing to a string cannot fail.
-    let number = |limit: usize| rows::separated(i64::try_from(limit).unwrap_or(i64::MAX));
-    let introduction =
-        INTRODUCTION.replace("{path_len}", &number(FILE_PATH_LEN_MAX)).replace("{name_len}", &number(NAME_LEN_MAX));
-    _ = writeln!(out, "{}\n\n{introduction}", links.join(" · "));
-    for chapter in CHAPTERS {
-        elements(&mut out, chapter, &bare.settings);
+impl Schema {
+    /// Generates the configuration reference as Markdown, with the `added` chapters at the end.
+    pub fn reference(&self, added: &[AddedChapter]) -> String {
+        let mut out = format!(
+            "# Configuration\n\nThe reference for `config.xml`, the files next to it, environment variables and the command line.\n\
+             This page is generated; do not edit it. To update it, run `{COMMAND}`.\n\n"
+        );
+        let titles = self.sections().iter().map(|section| section.title).chain(files::FILES.iter().map(|file| file.title));
+        let titles = titles.chain([VARIABLES_TITLE, LIMITS_TITLE]).chain(added.iter().map(|chapter| chapter.title.as_str()));
+        let links: Vec<_> = titles.map(|title| format!("[{title}](#{})", anchor(title))).collect();
+        let introduction =
+            INTRODUCTION.replace("{path_len}", &count(FILE_PATH_LEN_MAX)).replace("{name_len}", &count(NAME_LEN_MAX));
+        // Writing to a string cannot fail.
+        _ = writeln!(out, "{}\n\n{introduction}", links.join(" · "));
+        for section in self.sections() {
+            chapter(&mut out, self, section);
+        }
+        for file in files::FILES {
+            files::write(&mut out, file);
+        }
+        variables(&mut out);
+        limits(&mut out);
+        for AddedChapter { title, text } in added {
+            _ = writeln!(out, "\n## {title}\n\n{}", text.trim_end());
+        }
+        out
     }
-    let left = undescribed(CHAPTERS, &bare.settings);
-    if !left.is_empty() {
-        _ = writeln!(out, "\n## Not described yet\n");
-        table(&mut out, left);
-    }
-    for file in files::FILES {
-        files::write(&mut out, file);
-    }
-    variables(&mut out);
-    limits(&mut out);
-    for AddedChapter { title, text } in added {
-        _ = writeln!(out, "\n## {title}\n\n{}", text.trim_end());
-    }
-    out
 }
 
-/// The fragment of an address that a title has on GitHub.
+/// Returns the URL fragment that GitHub gives a heading.
 fn anchor(title: &str) -> String {
     let kept = title.chars().filter(|c| c.is_alphanumeric() || [' ', '-'].contains(c));
     kept.map(|c| if c == ' ' { '-' } else { c.to_ascii_lowercase() }).collect()
 }
 
-fn elements(out: &mut String, chapter: &Chapter, bare: &Settings) {
-    _ = writeln!(out, "\n## {}\n", chapter.title);
-    let place = place(chapter);
-    for text in [chapter.intro, &place] {
-        if !text.is_empty() {
-            _ = writeln!(out, "{text}\n");
-        }
+fn count(number: usize) -> String {
+    table::separated(i64::try_from(number).unwrap_or(i64::MAX))
+}
+
+fn chapter(out: &mut String, schema: &Schema, section: &Section) {
+    _ = writeln!(out, "\n## {}\n\n{}\n\n{}\n\n{}", section.title, section.intro, legend(section), table::HEADER);
+    for rule in &section.rules {
+        _ = writeln!(out, "{}", table::row(schema, section, rule));
     }
-    table(out, chapter.rows.iter().flat_map(|row| lines(chapter, row, bare)));
-    _ = writeln!(out, "\n```xml\n{}\n```", chapter.example);
-    if !chapter.mistakes.is_empty() {
-        _ = writeln!(out, "\nRefused, and what is said:\n\n```text");
-        for (index, mistake) in chapter.mistakes.iter().enumerate() {
-            if index > 0 {
-                out.push('\n');
-            }
-            _ = writeln!(
-                out,
-                "{}",
-                mistake.strip_prefix("<hivemq>").and_then(|m| m.strip_suffix("</hivemq>")).unwrap_or(mistake)
-            );
-            for message in refusals(mistake) {
-                _ = writeln!(out, "  {message}");
-            }
-        }
-        _ = writeln!(out, "```");
+    if !section.example.is_empty() {
+        _ = writeln!(out, "\n```xml\n{}\n```", section.example);
+    }
+    if !section.mistakes.is_empty() {
+        let blocks = section.mistakes.iter().map(|mistake| {
+            let xml = mistake.strip_prefix("<hivemq>").and_then(|xml| xml.strip_suffix("</hivemq>")).unwrap_or(mistake);
+            errors(schema, mistake).iter().fold(format!("{xml}\n"), |block, error| format!("{block}  {error}\n"))
+        });
+        _ = writeln!(out, "\nInvalid examples and their errors:\n\n```text\n{}```", blocks.collect::<Vec<_>>().join("\n"));
     }
 }
 
-fn table(out: &mut String, lines: impl IntoIterator<Item = Line>) {
-    _ = writeln!(out, "| Element | Value | Default | Whose | What it does |\n| --- | --- | --- | --- | --- |");
-    for Line { path, value, default, whose, meaning } in lines {
-        _ = writeln!(out, "| `{path}` | {value} | {default} | {whose} | {meaning} |");
+/// Explains the base of the section's paths and the meaning of `*`.
+fn legend(section: &Section) -> String {
+    let base: String = section.base.split('/').filter(|name| !name.is_empty()).map(|name| format!("<{name}>")).collect();
+    let mut names = Vec::new();
+    for name in section.rules.iter().filter(|rule| rule.path.contains('*')).flat_map(|rule| rule.each) {
+        let name = format!("`{name}`");
+        if !names.contains(&name) {
+            names.push(name);
+        }
     }
+    let wildcard = if names.is_empty() { String::new() } else { format!(" `*` stands for {}.", names.join(", ")) };
+    format!("Paths are relative to `<hivemq>{base}`.{wildcard}")
 }
 
-/// Says below what the paths of a table begin.
-fn place(chapter: &Chapter) -> String {
-    let below = |path: &str| path.split('/').map(|name| format!("<{name}>")).collect::<String>();
-    let star = if chapter.rows.iter().any(|row| row.path.starts_with("*/")) {
-        " `*` stands for each element that has what follows."
-    } else {
-        ""
+/// Loads an invalid example and returns its errors.
+fn errors(schema: &Schema, mistake: &str) -> Vec<String> {
+    let file =
+        if mistake.starts_with("<hivemq") { mistake.to_owned() } else { format!("<hivemq>\n{LISTENER}\n{mistake}\n</hivemq>\n") };
+    let errors = schema.parse(file.as_bytes(), "config.xml", &|_| None).err().map(|failed| failed.errors).unwrap_or_default();
+    let format = |Diagnostic { path, message, .. }| {
+        if path.is_empty() { format!("error: {message}") } else { format!("error: <{path}>: {message}") }
     };
-    match chapter.base.strip_prefix("**/") {
-        None if chapter.base.is_empty() => format!("Paths begin in `<hivemq>`.{star}"),
-        None => format!("Paths begin in `<hivemq>{}`.{star}", below(chapter.base)),
-        Some(name) => {
-            let homes: Vec<_> = rows::homes(chapter).iter().map(|path| format!("`{path}`")).collect();
-            format!("Paths begin in `<{name}>`, which stands in {}.", homes.join(", "))
-        }
-    }
-}
-
-/// What the check says of a mistake: its errors.
-fn refusals(mistake: &str) -> Vec<String> {
-    let whole = whole(mistake);
-    let errors = from_bytes(whole.as_bytes(), "config.xml", &|_| None).err().map(|refused| refused.errors).unwrap_or_default();
-    let messages = errors.into_iter().filter(|error| error.level == Level::Error);
-    messages
-        .map(|error| {
-            if error.path.is_empty() {
-                format!("error: {}", error.message)
-            } else {
-                format!("error: <{}>: {}", error.path, error.message)
-            }
-        })
-        .collect()
-}
-
-/// A file of which only a part is written.
-fn whole(part: &str) -> String {
-    if part.starts_with("<hivemq") {
-        part.to_owned()
-    } else if part.contains("<listeners>") && !part.contains("<http>") {
-        format!("<hivemq>\n{part}\n</hivemq>\n")
-    } else {
-        format!("<hivemq>\n{LISTENER}\n{part}\n</hivemq>\n")
-    }
+    errors.into_iter().map(format).collect()
 }
 
 fn variables(out: &mut String) {
     _ = writeln!(
         out,
-        "\n## Variables of the environment\n\nThose of HiveMQ's images, which the program reads itself, in a container or not. What stands in `config.xml` goes before a variable, with a warning where the two differ; \
-         one of a cluster is looked at only where `cluster/enabled` is on. An empty one counts as not set. Any other name has a meaning only as a placeholder in a file.\n"
+        "\n## {VARIABLES_TITLE}\n\nThe broker reads the variables of HiveMQ's container images, inside or outside a container. `config.xml` \
+         takes precedence over a variable, with a warning if the two differ. Cluster variables apply only if `cluster/enabled` is on. An empty \
+         variable counts as unset. Any other variable takes effect only through a placeholder.\n"
     );
-    _ = writeln!(out, "| Variable | Stands in for | What it does |\n| --- | --- | --- |");
+    _ = writeln!(out, "| Variable | Element | Description |\n| --- | --- | --- |");
     for variable in VARIABLES {
-        let element = if variable.element.is_empty() { String::new() } else { format!("`{}`", variable.element) };
-        let reason = variable_without_effect(variable.name).map(rows::sentence).unwrap_or_default();
-        let meaning = format!("{} {reason}", variable.meaning);
-        _ = writeln!(out, "| `{}` | {element} | {} |", variable.name, meaning.trim());
+        let (element, description) = match variable.effect {
+            Effect::Sets(element, description) => (format!("`{element}`"), description.to_owned()),
+            Effect::Ignored(_, reason) => (String::new(), table::sentence(reason)),
+        };
+        _ = writeln!(out, "| `{}` | {element} | {description} |", variable.name);
     }
 }
 
 fn limits(out: &mut String) {
-    _ = writeln!(out, "\n## Limits of files\n\nWhat exceeds one of them is refused.\n\n| Limit | |\n| --- | ---: |");
-    let count = |number: usize| rows::separated(i64::try_from(number).unwrap_or(i64::MAX));
+    _ = writeln!(out, "\n## {LIMITS_TITLE}\n\nA file that exceeds a limit is rejected.\n\n| Limit | Maximum |\n| --- | ---: |");
     for (what, limit) in [
-        ("Bytes of `config.xml`, also once placeholders are replaced, and of the other files in XML", FILE_SIZE_MAX),
-        ("Elements of `config.xml`", ELEMENTS_MAX),
-        ("Elements inside each other", DEPTH_MAX),
+        ("Bytes of `config.xml` (also after placeholders are replaced) and of the other XML files", FILE_SIZE_MAX),
+        ("Elements in `config.xml`", ELEMENTS_MAX),
+        ("Nesting depth of elements", DEPTH_MAX),
         ("Bytes of `credentials.xml`", CREDENTIALS_SIZE_MAX),
-        ("Elements of `credentials.xml`", CREDENTIALS_ELEMENTS_MAX),
+        ("Elements in `credentials.xml`", CREDENTIALS_ELEMENTS_MAX),
         ("Declared shared subscriptions", DECLARED_MAX),
-        ("Keys of a JSON Web Key Set", JWT_KEYS_MAX),
+        ("Keys in a JSON Web Key Set", JWT_KEYS_MAX),
     ] {
         _ = writeln!(out, "| {what} | {} |", count(limit));
     }

@@ -1,54 +1,36 @@
-//! The reference says something of everything that is accepted, and what it says of defaults and refusals is so.
+//! The reference covers every element, and its defaults and error examples are true.
 
-use std::collections::HashSet;
-
-use super::row::{Holds, Without};
-use super::rows::{default_in_rule, has_something_to_say, remarked_above, rules_of};
 use super::*;
 use crate::file_element::children_of;
-use crate::sections::notices::NOTICES;
-use crate::sections::rules::{self, Kind};
+use crate::schema::path;
+use crate::schema::rule::Kind;
 use crate::settings::SHARDS;
+use crate::{Settings, from_bytes, reference};
 
 #[test]
-fn every_element_has_one_row_and_every_row_an_element() {
-    let mut described = HashSet::new();
-    for chapter in CHAPTERS {
-        for row in chapter.rows {
-            let found = rules_of(chapter, row);
-            assert!(!found.is_empty(), "{}: the row {} is for no element", chapter.title, row.path);
-            for rule in found {
-                assert!(described.insert(rule.path), "{} is in two rows", rule.path);
-                let remarked = remarked_above(rule).is_some() || NOTICES.iter().any(|notice| notice.path == rule.path);
-                assert!(!row.meaning.is_empty() || remarked, "{}: the row {} says nothing", chapter.title, row.path);
-            }
-        }
+fn every_element_has_a_row_or_is_a_plain_group() {
+    let (schema, text) = (Schema::builtin(), reference(&[]));
+    let declared: Vec<_> = schema.sections().iter().flat_map(Section::expanded).map(|rule| rule.path).collect();
+    for rule in schema.rules().iter().filter(|rule| !declared.contains(&rule.path)) {
+        assert!(matches!(rule.kind, Kind::Group) && schema.children_of(&rule.path).next().is_some(), "{}", rule.path);
     }
-    let missing: Vec<_> = rules::all()
-        .filter(|rule| has_something_to_say(rule))
-        .map(|rule| rule.path)
-        .filter(|path| !described.contains(path))
-        .collect();
-    assert!(
-        missing.is_empty(),
-        "elements without a row in src/config/reference: {missing:#?}; add what they mean to a chapter there"
-    );
+    for rule in schema.sections().iter().flat_map(|section| &section.rules) {
+        assert!(text.contains(&format!("\n| `{}` | ", rule.path)), "{}", rule.path);
+    }
+    assert!(!text.contains("See ``"));
 }
 
 #[test]
-fn what_holds_without_an_element_is_said() {
-    for (chapter, row) in CHAPTERS.iter().flat_map(|chapter| chapter.rows.iter().map(move |row| (chapter, row))) {
-        for rule in rules_of(chapter, row) {
-            let value = !matches!(rule.kind, Kind::Section | Kind::Any | Kind::Mark);
-            let said = !matches!(row.without, Without::Rule) || default_in_rule(rule).is_some();
-            assert!(!value || said, "{}: say with .without(..) what holds without it", rule.path);
-            let text = matches!(rule.kind, Kind::Text | Kind::Secret | Kind::Section);
-            assert!(text || !matches!(row.holds, Holds::Word(_) | Holds::File(_) | Holds::Address), "{}: is no text", rule.path);
+fn every_value_has_a_documented_default() {
+    for section in Schema::builtin().sections() {
+        for rule in section.rules.iter().filter(|rule| rule.has_value()) {
+            let row = table::row(Schema::builtin(), section, rule);
+            assert!(row.split(" | ").nth(2).is_some_and(|default| !default.is_empty()), "{row}");
         }
     }
 }
 
-/// `<a><b>content</b></a>` for the path `a/b`.
+/// Returns `<a><b>content</b></a>` for the path `a/b`.
 fn nest(path: &str, content: &str) -> String {
     path.rsplit('/').filter(|name| !name.is_empty()).fold(content.to_owned(), |inside, name| format!("<{name}>{inside}</{name}>"))
 }
@@ -63,24 +45,24 @@ fn a_default_that_is_written_changes_nothing() {
         }
     };
     let mut compared = 0;
-    for rule in rules::all() {
-        let Some(default) = default_in_rule(rule) else { continue };
+    for rule in Schema::builtin().rules() {
+        let Some(default) = &rule.default else { continue };
         let file = |with: bool| {
-            let (parent, name) = (rules::parent(rule.path), rules::name(rule.path));
+            let (parent, name) = (path::parent(&rule.path), path::name(&rule.path));
             let element = if with { format!("<{name}>{default}</{name}>") } else { String::new() };
             match rule.path.strip_prefix("listeners/").and_then(|rest| rest.split_once('/')) {
-                // In the listener, which has what it cannot be without.
+                // A listener also needs its required elements.
                 Some((listener, rest)) => {
-                    let inside = nest(rules::parent(rest), &element);
-                    let needed = "<port>1883</port><bind-address>127.0.0.1</bind-address>";
-                    format!("<listeners><{listener}>{needed}{inside}</{listener}></listeners>")
+                    let inside = nest(path::parent(rest), &element);
+                    let address = if rest == "bind-address" { "" } else { "<bind-address>127.0.0.1</bind-address>" };
+                    format!("<listeners><{listener}><port>1883</port>{address}{inside}</{listener}></listeners>")
                 }
                 None => format!("{LISTENER}{}", nest(parent, &element)),
             }
         };
         let (with, without) = (outcome(&file(true)), outcome(&file(false)));
         if rule.path == "cluster/shards" {
-            // Written, it is what data have to fit; left out, data decide.
+            // An explicit value must match the data directory. Without one, the data decide.
             let shards = |settings: &Option<Settings>| settings.as_ref().map(|settings| settings.cluster.shards);
             assert_eq!((shards(&with.0), shards(&without.0)), (Some(Some(SHARDS)), Some(None)));
             continue;
@@ -92,31 +74,31 @@ fn a_default_that_is_written_changes_nothing() {
 }
 
 #[test]
-fn each_mistake_is_refused() {
-    for (chapter, mistake) in CHAPTERS.iter().flat_map(|chapter| chapter.mistakes.iter().map(move |mistake| (chapter, mistake))) {
-        assert!(!refusals(mistake).is_empty(), "{}: {mistake} is accepted", chapter.title);
+fn each_invalid_example_is_rejected() {
+    for section in Schema::builtin().sections() {
+        for mistake in section.mistakes {
+            assert!(!errors(Schema::builtin(), mistake).is_empty(), "{}: {mistake} is accepted", section.title);
+        }
     }
 }
 
 #[test]
-fn the_settings_of_defaults_are_read_from_a_file_that_is_accepted() {
-    assert!(from_bytes(BARE.as_bytes(), "config.xml", &|_| None).is_ok());
+fn defaults_of_text_and_decimal_elements_are_shown() {
     let text = reference(&[]);
-    assert!(text.contains("| `*/bind-address` | IP address, or `localhost` | `0.0.0.0` |"), "{text}");
+    assert!(text.contains("| `*/bind-address` | IP address or `localhost` | `0.0.0.0` |"), "{text}");
     assert!(text.contains("| `keep-alive/multiplier` | a number from 1.5 to 10 | `1.5` |"), "{text}");
-    assert!(!text.contains("Not described yet"));
 }
 
 #[test]
-fn numbers_out_of_range_are_replaced_as_it_is_said() {
+fn replacements_for_out_of_range_numbers_are_shown() {
     let text = reference(&[]);
-    for said in [
+    for expected in [
         "| `packets/max-packet-size` | 15 to 268,435,460 bytes; below 1: 268,435,460; 1 to 14: 15; above 268,435,460: 268,435,460 |",
-        "| `quality-of-service/max-qos` | 0 to 2; else: 2 |",
+        "| `quality-of-service/max-qos` | 0 to 2; otherwise: 2 |",
         "| `receive-maximum/server-receive-maximum` | 1 to 65,535; below 1: 10; above 65,535: 65,535 |",
         "| `shards` | 1 to 64 |",
     ] {
-        assert!(text.contains(said), "no {said} in\n{text}");
+        assert!(text.contains(expected), "no {expected} in\n{text}");
     }
 }
 
@@ -124,9 +106,9 @@ fn numbers_out_of_range_are_replaced_as_it_is_said() {
 fn tables_of_other_files_name_each_element_once_with_its_section() {
     for file in files::FILES {
         for element in file.elements {
-            let parent = rules::parent(element.path);
+            let parent = path::parent(element.path);
             assert_eq!(
-                children_of(file.elements, parent).filter(|name| *name == rules::name(element.path)).count(),
+                children_of(file.elements, parent).filter(|name| *name == path::name(element.path)).count(),
                 1,
                 "{}",
                 element.path
@@ -137,7 +119,7 @@ fn tables_of_other_files_name_each_element_once_with_its_section() {
 }
 
 #[test]
-fn every_variable_that_is_named_is_asked_for() {
+fn every_variable_that_is_named_is_in_the_table() {
     let text = reference(&[]);
     let named = text.split(|c: char| !c.is_ascii_uppercase() && c != '_').filter(|word| word.starts_with("HIVEMQ_"));
     let mut found = 0;

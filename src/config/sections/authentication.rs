@@ -1,86 +1,204 @@
-//! Who decides which clients come in: `<security><authentication>`, an element of our own, and HiveMQ's File RBAC extension where its
-//! folder lies (spec/hivemq.md 7.1). Its files are read too, so that a mistake is found before the start.
+//! `<security><allow-anonymous>` and `<security><authentication>`, except for `<jwt>`.
+//!
+//! As in HiveMQ, File RBAC is also enabled if its extension folder exists. The reader loads its
+//! files, so that mistakes are found before startup.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use super::jwt;
-use super::view::View;
-use crate::EMBEDDED_NAME;
+use super::{environment, jwt};
 use crate::diagnostic::{Diagnostic, Level};
-use crate::rbac::{self, FOLDER, FileRbacSettings};
-use crate::settings::{AuthenticationSettings, CertificateName, ClientAuthentication, ListenerSettings};
+use crate::jwt::JwtSettings;
+use crate::load::EMBEDDED_NAME;
+use crate::rbac::{self, FOLDER, FileRbacSettings, PASSWORD_TYPES};
+use crate::render::{Summary, word};
+use crate::schema::{Rule, Section, View};
+use crate::settings::{ClientAuthentication, ListenerSettings, Settings};
 
-/// Environment variable of HiveMQ's image: the folder of all extensions.
-pub(crate) const EXTENSIONS_VARIABLE: &str = "HIVEMQ_EXTENSION_FOLDER";
-/// Beside the folder of `config.xml`, as in HiveMQ's home.
-pub(crate) const EXTENSIONS: &str = "../extensions";
-/// A file of this name in its folder switches an extension off.
+/// The configured authenticators.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct AuthenticationSettings {
+    /// HiveMQ's File RBAC extension.
+    pub file_rbac: Option<FileRbacSettings>,
+    /// Authenticates a client as the user that its certificate names.
+    pub client_certificate: Option<CertificateName>,
+    pub jwt: Option<JwtSettings>,
+}
+
+impl AuthenticationSettings {
+    /// Whether no authenticator is configured.
+    pub fn is_off(&self) -> bool {
+        self.file_rbac.is_none() && self.client_certificate.is_none() && self.jwt.is_none()
+    }
+
+    /// Whether a client can pass through all authenticators without a decision.
+    pub fn may_pass(&self) -> bool {
+        match &self.file_rbac {
+            Some(rbac) => rbac.listener_names.is_some() || rbac.next_instead_of_fail,
+            // Without File RBAC behind it, JWT refuses a client that has no token.
+            None => self.jwt.is_none(),
+        }
+    }
+}
+
+/// The certificate field that holds the user name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CertificateName {
+    CommonName,
+    /// The first DNS name or IP address.
+    SubjectAlternativeName,
+}
+
+const CERTIFICATE_NAMES: &[(&str, CertificateName); 2] =
+    &[("COMMON_NAME", CertificateName::CommonName), ("SUBJECT_ALTERNATIVE_NAME", CertificateName::SubjectAlternativeName)];
+
+/// The extensions folder relative to that of `config.xml`, as in a HiveMQ installation.
+const EXTENSIONS: &str = "../extensions";
+/// A file with this name in an extension's folder disables the extension.
 const DISABLED: &str = "DISABLED";
 
-pub(super) fn read(
-    root: &View<'_>,
-    env: &dyn Fn(&str) -> Option<String>,
-    listeners: &[ListenerSettings],
-) -> AuthenticationSettings {
-    let authentication = root.at("security/authentication");
+pub(super) fn section() -> Section {
+    let rules = [
+        Rule::flag(
+            "allow-anonymous/enabled",
+            false,
+            "Accepts clients that no authenticator accepts or refuses. Without an authenticator, that is every client.",
+        )
+        .prints(|s| match (s.security.allow_anonymous, s.security.authentication.is_off()) {
+            (true, true) => "true (accepted on every address)",
+            (false, true) => "false (accepted on loopback only)",
+            (true, false) => "true (accepted where no authenticator decides)",
+            (false, false) => "false",
+        }),
+        Rule::group("authentication", "The authenticators. For `jwt`, see [JWT](#jwt).")
+            .per_node()
+            .prints_if(|s| s.security.authentication.is_off().then_some("none")),
+        Rule::group(
+            "authentication/file-rbac",
+            "HiveMQ's File RBAC extension, built in: users, passwords and permissions in files.",
+        )
+        .per_node()
+        .prints_with(print_file_rbac),
+        Rule::flag("authentication/file-rbac/enabled", true, "Enables File RBAC, if its element or its default folder exists."),
+        Rule::file("authentication/file-rbac/folder", "The extension's folder, which contains `conf/`.").if_absent(format!(
+            "`{FOLDER}` in `{EXTENSIONS}` (relative to `config.xml`) or in `{}`, if it exists and has no file `{DISABLED}`",
+            environment::EXTENSION_FOLDER.name
+        )),
+        Rule::flag(
+            "authentication/client-certificate/enabled",
+            true,
+            "If `<client-certificate>` is present, authenticates a client as the user that its verified certificate names. The client gets that \
+             user's File RBAC permissions, or all permissions without File RBAC.",
+        ),
+        Rule::choice(
+            "authentication/client-certificate/user-name",
+            CERTIFICATE_NAMES,
+            "The certificate field with the user name. Of the alternative names, the first DNS name or IP address is used.",
+        )
+        .per_node()
+        .prints_if(|s| Some(word(CERTIFICATE_NAMES, &s.security.authentication.client_certificate?))),
+    ];
+    let intro = "Which clients may connect. Permissions come from the [File RBAC files](#file-rbac-credentialsxml) and from tokens. See \
+                 [authentication.md](authentication.md) and [access.md](access.md).";
+    Section::new("security", "Authentication", intro).rules(rules).examples(EXAMPLE, MISTAKES).cluster_wide()
+}
+
+/// Reads `allow-anonymous` and applies `HIVEMQ_ALLOW_ALL_CLIENTS`.
+///
+/// Unlike other variables, `false` overrides the file. The image's default file allows anonymous
+/// clients, and an operator who sets the variable expects it to keep them out.
+pub(super) fn allow_anonymous(security: &View<'_>) -> bool {
+    let (element, written) = (security.at("allow-anonymous/enabled"), security.flag("allow-anonymous/enabled"));
+    let variable = environment::ALLOW_ALL_CLIENTS;
+    let name = variable.name;
+    match variable.flag(security) {
+        Some(true) if !element.exists() => true,
+        Some(true) if !written => {
+            element.warning(format!("is false, but the environment variable {name} is true; the file takes precedence"));
+            false
+        }
+        Some(false) if written => {
+            element.warning(format!("is true, but the environment variable {name} is false: anonymous clients are refused"));
+            false
+        }
+        _ => written,
+    }
+}
+
+pub(super) fn read(authentication: &View<'_>, listeners: &[ListenerSettings]) -> AuthenticationSettings {
     let certificate = authentication.at("client-certificate");
     let client_certificate = (certificate.exists() && certificate.flag("enabled")).then(|| {
-        let asks = |listener: &ListenerSettings| {
-            listener.tls.as_ref().is_some_and(|tls| tls.client_authentication != ClientAuthentication::None)
-        };
-        if !listeners.iter().any(asks) {
-            certificate.warning("no listener asks for certificates, so nobody is let in by one");
+        let mut blocks = listeners.iter().filter_map(|listener| listener.tls.as_ref());
+        if blocks.all(|tls| tls.client_authentication == ClientAuthentication::None) {
+            certificate.warning(
+                "has no effect: no listener requests client certificates; set <client-authentication-mode> on a TLS listener",
+            );
         }
-        match certificate.choice("user-name") {
-            "SUBJECT_ALTERNATIVE_NAME" => CertificateName::SubjectAlternativeName,
-            _ => CertificateName::CommonName,
-        }
+        certificate.choice("user-name", CERTIFICATE_NAMES)
     });
-    let file_rbac = folder(root, env).map(|folder| file_rbac(root, folder, client_certificate.is_some(), listeners));
+    let element = authentication.at("file-rbac");
+    let file_rbac = folder(&element).map(|folder| file_rbac(&element, &folder, client_certificate.is_some(), listeners));
     let jwt = jwt::read(&authentication.at("jwt"), file_rbac.is_some());
     AuthenticationSettings { file_rbac, client_certificate, jwt }
 }
 
-/// The extension's folder, where it is switched on: by its element, or by being there.
-fn folder(root: &View<'_>, env: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
-    let element = root.at("security/authentication/file-rbac");
-    if element.exists() && !element.flag("enabled") {
+/// Returns the extension's folder if File RBAC is enabled.
+fn folder(element: &View<'_>) -> Option<PathBuf> {
+    if !element.flag("enabled") {
         return None;
     }
     if let Some(folder) = element.at("folder").file() {
         return Some(folder);
     }
-    if root.report().file() == EMBEDDED_NAME {
+    if element.report().file() == EMBEDDED_NAME {
         return None;
     }
-    let extensions = env(EXTENSIONS_VARIABLE).map_or_else(|| root.report().directory().join(EXTENSIONS), PathBuf::from);
-    let folder = extensions.join(FOLDER);
+    let extensions = environment::EXTENSION_FOLDER.raw(element);
+    let folder = extensions.map_or_else(|| element.report().directory().join(EXTENSIONS), PathBuf::from).join(FOLDER);
     (element.exists() || (folder.is_dir() && !folder.join(DISABLED).exists())).then_some(folder)
 }
 
-fn file_rbac(root: &View<'_>, folder: PathBuf, certificates: bool, listeners: &[ListenerSettings]) -> FileRbacSettings {
-    let report = root.report();
+fn file_rbac(element: &View<'_>, folder: &Path, certificates: bool, listeners: &[ListenerSettings]) -> FileRbacSettings {
     let mut found = Vec::new();
-    let settings = rbac::settings(&folder, certificates, &mut found);
+    let settings = rbac::settings(folder, certificates, &mut found);
     for name in settings.listener_names.iter().flatten() {
         if !listeners.iter().any(|listener| listener.name == *name) {
-            let message = format!("File RBAC names listener {name}, which there is not");
-            root.at("security/authentication/file-rbac").warning(message);
+            element.warning(format!("File RBAC refers to the listener {name}, which does not exist; correct <listener-names>"));
         }
     }
     match rbac::load(&settings) {
         Ok(loaded) => found.extend(loaded.warnings),
-        Err(errors) => found.extend(errors.into_iter().map(denied)),
+        Err(errors) => found.extend(errors.into_iter().map(as_warning)),
     }
-    let element = root.at("security/authentication/file-rbac/folder");
     for diagnostic in found {
-        report.adopt(Diagnostic { file: element.without_path(&diagnostic.file), ..diagnostic });
+        element.report().adopt(Diagnostic { file: element.at("folder").redact_path(&diagnostic.file), ..diagnostic });
     }
     settings
 }
 
-/// The node starts all the same and waits for a better file (spec/hivemq.md 7.2).
-fn denied(error: Diagnostic) -> Diagnostic {
-    let message = format!("{}; until that is corrected, every client is refused", error.message);
+/// As in HiveMQ, a node starts despite invalid credentials and waits for a corrected file.
+fn as_warning(error: Diagnostic) -> Diagnostic {
+    let message = format!("{}; until this is corrected, every client is refused", error.message);
     Diagnostic { level: Level::Warning, message, ..error }
 }
+
+fn print_file_rbac(settings: &Settings, out: &mut Summary) {
+    let Some(rbac) = &settings.security.authentication.file_rbac else { return };
+    out.value(rbac.credentials.display());
+    out.line("  credentials-reload-interval", format_args!("{} s", rbac.reload_interval_s));
+    out.line("  password-type", word(PASSWORD_TYPES, &rbac.password_type));
+    out.line("  listener-names", rbac.listener_names.as_ref().map_or("all".to_owned(), |names| names.join(", ")));
+    out.line("  next-extension-instead-of-fail", rbac.next_instead_of_fail);
+}
+
+const EXAMPLE: &str = "\
+<security>
+  <allow-anonymous><enabled>true</enabled></allow-anonymous>
+  <authentication>
+    <file-rbac><folder>file-rbac</folder></file-rbac>
+  </authentication>
+</security>";
+
+const MISTAKES: &[&str] = &[
+    "<security><allow-anonymous>true</allow-anonymous></security>",
+    "<security><allow-anonymous><enabled>yes</enabled></allow-anonymous></security>",
+];

@@ -1,99 +1,288 @@
-//! `<cluster>` (spec/hivemq.md 1.7), and TroupeMQ's own elements in it: `node-name`, `secret`, `shards`, `raft`, `expected-nodes`,
-//! `close-clients-without-majority-after`, some in `transport/tcp/tls`, and what `discovery/extension` has inside (HiveMQ's extension takes that from a file of its own or
-//! from the environment, as here too).
+//! `<cluster>`: node identity, Raft timing and transport. See also `discovery` and `node_tls`.
 
-use std::collections::{BTreeSet, HashSet};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 
-use super::environment::Environment;
-use super::exposure::Bound;
-use super::tls;
-use super::view::View;
+use super::environment::{BIND_ADDRESS, CLUSTER_PORT, HOSTNAME, TRANSPORT_TYPE};
+use super::{U16_MAX, discovery, node_tls, persistence};
+use crate::Level;
 use crate::diagnostic::quote;
 use crate::limits::{HEARTBEATS_PER_ELECTION_MIN, NAME_LEN_MAX, SECRET_LEN_MIN};
-use crate::settings::{ClusterSettings, DnsSettings, host_port};
+use crate::render::MASK;
+use crate::schema::{Rule, Section, View};
+use crate::settings::{DnsSettings, NodeTlsSettings};
 
-/// Name of a node alone. The host name is not taken for it: in a container it changes with every start, and data belongs to a name.
-const LONE_NODE_NAME: &str = "node1";
+/// The default number of shards of a new cluster. More shards mean smaller batches and so more work
+/// per command. With three, each node of a three-node cluster leads one.
+pub const SHARDS: u16 = 3;
 
-pub(super) fn read<'a>(
-    root: &View<'a>,
-    host_name: Option<String>,
-    env: &dyn Fn(&str) -> Option<String>,
-    environment: &Environment<'_>,
-    bound: &mut Vec<Bound<'a>>,
-) -> ClusterSettings {
-    let cluster = root.at("cluster");
+#[derive(Clone, PartialEq)]
+pub struct ClusterSettings {
+    pub enabled: bool,
+    pub node_name: String,
+    pub bind_address: IpAddr,
+    pub bind_port: u16,
+    pub external_address: Option<String>,
+    pub external_port: Option<u16>,
+    /// The `host:port` of each node that bootstraps the cluster, including this one.
+    pub static_nodes: Vec<String>,
+    /// DNS discovery, from `<discovery><extension>`.
+    pub dns: Option<DnsSettings>,
+    /// The number of nodes that bootstrap the cluster. With 0, this node only joins.
+    pub expected_nodes: Option<u32>,
+    /// Never printed.
+    pub secret: String,
+    /// TLS between nodes.
+    pub tls: Option<NodeTlsSettings>,
+    /// Fixed at bootstrap. `None` means the number in the data directory, or else [`SHARDS`].
+    pub shards: Option<u16>,
+    pub heartbeat_ms: u64,
+    pub election_timeout_min_ms: u64,
+    pub election_timeout_max_ms: u64,
+    /// How long a node without quorum keeps its clients connected.
+    pub close_without_majority_ms: u64,
+}
+
+impl ClusterSettings {
+    /// Returns the number of nodes that bootstrap the cluster, or `None` if this node only joins.
+    /// DNS lists the nodes that exist now, so it cannot supply this number.
+    pub fn bootstrap_size(&self) -> Option<usize> {
+        match self.expected_nodes {
+            Some(0) => None,
+            Some(count) => usize::try_from(count).ok(),
+            None if self.dns.is_some() => None,
+            None => Some(self.static_nodes.len().max(1)),
+        }
+    }
+
+    /// Returns the `host:port` at which peers reach this node. The host is the external address, a
+    /// specific bind address, or else the node name (on Kubernetes, the pod's DNS name).
+    pub fn advertised(&self) -> String {
+        let host = match &self.external_address {
+            Some(address) => address.clone(),
+            None if self.bind_address.is_unspecified() => self.node_name.clone(),
+            None => self.bind_address.to_string(),
+        };
+        host_port(&host, self.external_port.unwrap_or(self.bind_port))
+    }
+}
+
+/// Like the derived implementation, but masks the secret.
+impl fmt::Debug for ClusterSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterSettings")
+            .field("enabled", &self.enabled)
+            .field("node_name", &self.node_name)
+            .field("bind_address", &self.bind_address)
+            .field("bind_port", &self.bind_port)
+            .field("external_address", &self.external_address)
+            .field("external_port", &self.external_port)
+            .field("static_nodes", &self.static_nodes)
+            .field("dns", &self.dns)
+            .field("expected_nodes", &self.expected_nodes)
+            .field("secret", &"***")
+            .field("tls", &self.tls)
+            .field("shards", &self.shards)
+            .field("heartbeat_ms", &self.heartbeat_ms)
+            .field("election_timeout_min_ms", &self.election_timeout_min_ms)
+            .field("election_timeout_max_ms", &self.election_timeout_max_ms)
+            .field("close_without_majority_ms", &self.close_without_majority_ms)
+            .finish()
+    }
+}
+
+/// Formats `host:port`, with an IPv6 address in brackets.
+pub(super) fn host_port(host: &str, port: u16) -> String {
+    if host.contains(':') && !host.starts_with('[') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+pub(super) const TRANSPORTS: &[&str] = &["tcp", "udp"];
+pub(super) const ENABLED: &str = "cluster/enabled";
+
+/// The name of a single node. The data directory belongs to a name, and a container's host name
+/// changes with every start, so the host name is not used.
+const SINGLE_NODE_NAME: &str = "node1";
+
+pub(super) fn section() -> Section {
+    let intro = "Nodes replicate sessions and messages to each other. Give all nodes the same `secret` and `shards`, and the same `mqtt`, `security`, \
+                 `restrictions` and `mqtt-addons` sections; the logs and `troupemq cluster status` report differences. `config/cluster/` has three \
+                 nodes for one machine, and [kubernetes.md](kubernetes.md) covers pods.";
+    Section::new("cluster", "Cluster", intro)
+        .rules(node_rules())
+        .rules(transport_rules())
+        .rules(discovery::rules())
+        .rules(ignored_rules().into_iter().map(Rule::hivemq))
+        .examples(EXAMPLE, MISTAKES)
+}
+
+fn node_rules() -> Vec<Rule> {
+    vec![
+        Rule::flag("enabled", false, "Runs the node as a member of a cluster.").hivemq().prints(|s| s.cluster.enabled),
+        Rule::text("node-name", "Unique in the cluster. It must not change, because the data directory belongs to it.")
+            .format(format!("up to {NAME_LEN_MAX} letters, digits, `.`, `_`, `-`"))
+            .if_absent(format!("`{}` in a cluster, otherwise `{SINGLE_NODE_NAME}`", HOSTNAME.name))
+            .prints(|s| s.cluster.node_name.clone()),
+        Rule::number(
+            "shards",
+            1..=64,
+            "The number of Raft groups that sessions are spread over. It is fixed at bootstrap, and a node with a different number is refused. If \
+             the element is absent, a node with existing data keeps the number in its data.",
+        )
+        .default(SHARDS)
+        .prints(|s| s.cluster.shards.map_or_else(|| format!("{SHARDS}, or as the data have it"), |shards| shards.to_string())),
+        Rule::number("raft/heartbeat-interval", 10..=60_000, "The time between a leader's heartbeats.")
+            .default(200)
+            .unit("ms")
+            .prints(|s| s.cluster.heartbeat_ms),
+        Rule::number("raft/election-timeout-min", 30..=600_000, "The shortest time without a leader before a node starts an election.")
+            .format(format!("at least {HEARTBEATS_PER_ELECTION_MIN} heartbeat intervals"))
+            .default(600)
+            .unit("ms")
+            .prints(|s| s.cluster.election_timeout_min_ms),
+        Rule::number("raft/election-timeout-max", 31..=600_000, "The longest such time. The timeout is random between the two.")
+            .format("above the minimum")
+            .default(1200)
+            .unit("ms")
+            .prints(|s| s.cluster.election_timeout_max_ms),
+        Rule::number("close-clients-without-majority-after", 0..=3_600_000, "Disconnects clients (0x89) after this time without quorum.")
+            .default(10_000)
+            .unit("ms")
+            .prints(|s| s.cluster.close_without_majority_ms),
+    ]
+}
+
+fn transport_rules() -> Vec<Rule> {
+    let addresses = [
+        Rule::address("transport/*/bind-address", "0.0.0.0", "The local address for connections from other nodes."),
+        // HiveMQ documents no default. Its Helm charts use 7000.
+        Rule::number("transport/*/bind-port", 1..=U16_MAX, "The local port for connections from other nodes.").default(7000),
+        Rule::word("transport/*/external-address", "The host name or address that this node advertises to its peers.")
+            .if_absent("the bind address, or the node name if bound to all interfaces"),
+        Rule::number("transport/*/external-port", 1..=U16_MAX, "The port that this node advertises.").if_absent("the bind port"),
+    ];
+    let mut rules = vec![Rule::group("transport/tcp", "The connection between nodes.").hivemq().prints_with(|s, out| {
+        if s.cluster.enabled {
+            out.value(SocketAddr::new(s.cluster.bind_address, s.cluster.bind_port));
+            out.line("reached by other nodes at", s.cluster.advertised());
+        }
+    })];
+    rules.extend(addresses.map(|rule| rule.each(TRANSPORTS).hivemq()));
+    rules.extend([
+        Rule::secret("secret", "Authenticates nodes to each other. It must be the same on all nodes.")
+            .format(format!("{SECRET_LEN_MIN} characters or more"))
+            .if_absent("required in a cluster")
+            .prints_if(|s| s.cluster.enabled.then_some(MASK)),
+        Rule::group("transport/tcp/tls", "See [TLS between nodes](#tls-between-nodes).").hivemq().prints_if(|s| {
+            s.cluster
+                .enabled
+                .then(|| s.cluster.tls.as_ref().map_or("off: nodes do not encrypt what they say", NodeTlsSettings::summary))
+        }),
+    ]);
+    rules
+}
+
+/// Elements that are accepted only so that HiveMQ files load.
+fn ignored_rules() -> Vec<Rule> {
+    vec![
+        Rule::group("transport/udp", "An alternative to `tcp` with the same elements.")
+            .notice(Level::Warning, "treated as <tcp>: nodes use TCP on the same address and port")
+            .when(ENABLED),
+        Rule::flag("transport/udp/multicast-enabled", true, ""),
+        Rule::text("transport/udp/multicast-address", "").if_absent("none"),
+        Rule::number("transport/udp/multicast-port", 1..=U16_MAX, "").if_absent("none"),
+        Rule::number("replication/replica-count", 1..=i64::MAX, "HiveMQ's replication factor.")
+            .default(2)
+            .notice(Level::Info, "has no effect: every node holds a copy of all data")
+            .when(ENABLED),
+        Rule::group("failure-detection", "HiveMQ's failure detectors.")
+            .notice(
+                Level::Warning,
+                "has no effect: Raft detects failures; see <heartbeat-interval> and <election-timeout-min> in <cluster><raft>",
+            )
+            .when(ENABLED),
+        Rule::flag("failure-detection/heartbeat/enabled", true, ""),
+        Rule::number("failure-detection/heartbeat/interval", 0..=i64::MAX, "").default(3000).unit("ms"),
+        Rule::number("failure-detection/heartbeat/timeout", 0..=i64::MAX, "").default(9000).unit("ms"),
+        Rule::flag("failure-detection/tcp-health-check/enabled", true, ""),
+        Rule::text("failure-detection/tcp-health-check/bind-address", "").if_absent("none"),
+        Rule::port("failure-detection/tcp-health-check/bind-port", "").if_absent("none"),
+        Rule::number("failure-detection/tcp-health-check/port-range", 0..=U16_MAX, "").default(50),
+        Rule::text("failure-detection/tcp-health-check/external-address", "").if_absent("none"),
+        Rule::port("failure-detection/tcp-health-check/external-port", "").if_absent("none"),
+        persistence::overload_protection("The older place of the top-level `overload-protection`.").when(ENABLED),
+    ]
+}
+
+pub(super) fn read(cluster: &View<'_>) -> ClusterSettings {
     let enabled = cluster.flag("enabled");
-    let transport = transport(&cluster);
-    // A node without a cluster has no use for them, right or wrong.
-    let (told_address, told_port) =
-        if enabled { (environment.bind_address(&transport), environment.cluster_port(&transport)) } else { (None, None) };
-    let bind_address = told_address.unwrap_or_else(|| transport.address("bind-address", Ipv4Addr::UNSPECIFIED));
-    let (heartbeat_ms, election_timeout_min_ms, election_timeout_max_ms) = raft(&cluster);
+    let transport = transport(cluster);
+    // A single node ignores the cluster variables, even invalid ones.
+    let (env_address, env_port) = if enabled { (env_address(&transport), env_port(&transport)) } else { (None, None) };
     let mut settings = ClusterSettings {
         enabled,
-        node_name: node_name(&cluster, enabled, host_name),
-        bind_address,
-        bind_port: told_port.unwrap_or_else(|| transport.u16_or_max("bind-port")),
+        bind_address: env_address.unwrap_or_else(|| transport.address("bind-address")),
+        bind_port: env_port.unwrap_or_else(|| transport.get("bind-port")),
+        node_name: node_name(&cluster.at("node-name"), enabled),
         external_address: transport.word("external-address").map(str::to_owned),
-        external_port: transport.u16("external-port"),
-        static_nodes: static_nodes(&cluster, enabled),
-        dns: if enabled { dns(&cluster, env) } else { None },
-        expected_nodes: cluster.number("expected-nodes").and_then(|count| u32::try_from(count).ok()),
-        secret: secret(&cluster, enabled),
+        external_port: transport.optional("external-port"),
+        static_nodes: discovery::static_nodes(cluster, enabled),
+        dns: if enabled { discovery::dns(&cluster.at("discovery/extension")) } else { None },
+        expected_nodes: cluster.optional("expected-nodes"),
+        secret: secret(&cluster.at("secret"), enabled),
         tls: None,
-        shards: if cluster.at("shards").exists() { cluster.u16("shards") } else { None },
-        heartbeat_ms,
-        election_timeout_min_ms,
-        election_timeout_max_ms,
-        close_without_majority_ms: cluster.u64_or_max("close-clients-without-majority-after"),
+        shards: cluster.at("shards").exists().then(|| cluster.get("shards")),
+        heartbeat_ms: cluster.get("raft/heartbeat-interval"),
+        election_timeout_min_ms: cluster.get("raft/election-timeout-min"),
+        election_timeout_max_ms: cluster.get("raft/election-timeout-max"),
+        close_without_majority_ms: cluster.get("close-clients-without-majority-after"),
     };
+    check_raft(&cluster.at("raft"), &settings);
     if enabled {
-        environment.check_transport();
-        check_founders(&cluster, &settings);
-        check_reachable(&transport, &cluster, &settings);
-        settings.tls = tls::between_nodes(&transport, &settings.node_name, domains(&settings));
-        bound.push(Bound { element: transport, address: bind_address, port: settings.bind_port, mqtt: false });
+        check_env_transport(cluster);
+        discovery::check_bootstrap(cluster, &settings);
+        discovery::check_reachable(cluster, &transport, &settings);
+        settings.tls = node_tls::read(&transport.at("tls"), &settings);
+        transport.listens_on(settings.bind_address, settings.bind_port);
     }
     settings
 }
 
-/// `<tcp>`, or `<udp>` in its place.
+/// Returns `<tcp>`, or `<udp>` if only that is present.
 fn transport<'a>(cluster: &View<'a>) -> View<'a> {
     let transport = cluster.at("transport");
     let (tcp, udp) = (transport.at("tcp"), transport.at("udp"));
     if transport.exists() && tcp.exists() == udp.exists() {
         let found = if tcp.exists() { "both <tcp> and <udp>" } else { "no known transport" };
-        transport.error(format!("found {found}; allowed: <tcp> (<udp> is treated as <tcp>); write one of them"));
+        transport.error(format!("found {found}; allowed: <tcp> (<udp> is treated as <tcp>); configure exactly one"));
     }
     if udp.exists() && !tcp.exists() { udp } else { tcp }
 }
 
-fn node_name(cluster: &View<'_>, enabled: bool, host_name: Option<String>) -> String {
-    let view = cluster.at("node-name");
-    let given = view.own_text();
-    let fallback = if enabled { host_name.filter(|name| !name.is_empty()) } else { Some(LONE_NODE_NAME.to_owned()) };
-    let Some(name) = given.map(str::to_owned).or(fallback) else {
+fn node_name(view: &View<'_>, enabled: bool) -> String {
+    let fallback = if enabled { HOSTNAME.raw(view).filter(|name| !name.is_empty()) } else { Some(SINGLE_NODE_NAME.to_owned()) };
+    let Some(name) = view.content().map(str::to_owned).or(fallback) else {
         view.error(
-            "the node has no name: no <node-name>, and the environment variable HOSTNAME is not set; add <node-name>node1</node-name> to \
-             <cluster>, another name on every node and the same one at every start",
+            "the node has no name: <node-name> is missing and the environment variable HOSTNAME is not set; add <node-name>node1</node-name> to \
+             <cluster>, with a unique and permanent name on each node",
         );
         return String::new();
     };
-    if name.len() > NAME_LEN_MAX || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) {
-        let source = if given.is_some() { "" } else { " in the environment variable HOSTNAME" };
+    if !is_host_name(&name) {
+        let source = if view.content().is_some() { "" } else { " in the environment variable HOSTNAME" };
         let found = view.quote(&name);
         view.error(format!(
-            "found {found}{source}; allowed: up to {NAME_LEN_MAX} letters, digits, dots, hyphens and underscores; write such a name in <node-name>"
+            "found {found}{source}; allowed: up to {NAME_LEN_MAX} letters, digits, dots, hyphens and underscores; set a valid <node-name>"
         ));
     }
     name
 }
 
-fn secret(cluster: &View<'_>, enabled: bool) -> String {
-    let view = cluster.at("secret");
-    let secret = view.own_text().unwrap_or_default();
+pub(super) fn is_host_name(name: &str) -> bool {
+    name.len() <= NAME_LEN_MAX && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
+}
+
+fn secret(view: &View<'_>, enabled: bool) -> String {
+    let secret = view.content().unwrap_or_default();
     let len = secret.chars().count();
     if enabled && len < SECRET_LEN_MIN {
         let found = if view.exists() { format!("found {len} characters") } else { "there is no cluster secret".to_owned() };
@@ -105,125 +294,8 @@ fn secret(cluster: &View<'_>, enabled: bool) -> String {
     secret.to_owned()
 }
 
-fn static_nodes(cluster: &View<'_>, enabled: bool) -> Vec<String> {
-    let list = cluster.at("discovery/static");
-    let mut nodes = Vec::new();
-    let mut seen = HashSet::new();
-    for node in list.all("node") {
-        let host = node.word("host");
-        let (host_view, port_view) = (node.at("host"), node.at("port"));
-        if !host_view.exists() {
-            node.error("the element <host> is missing; add <host>name or IP address of the node</host>");
-        }
-        if host.is_some_and(|host| host.contains('/') || (host.contains(':') && !is_ipv6(host))) {
-            let found = host_view.quote(host.unwrap_or_default());
-            host_view
-                .error(format!("found {found}; allowed: a host name or an IP address, the port in <port>; correct the value"));
-        }
-        if !port_view.exists() {
-            node.error("the element <port> is missing; add the cluster port of that node, for example <port>7000</port>");
-        }
-        let (Some(host), Some(port)) = (host, node.u16("port")) else { continue };
-        let address = host_port(host, port);
-        if seen.insert(address.clone()) {
-            nodes.push(address);
-        } else {
-            let found = if host_view.is_placed() || port_view.is_placed() { host_view.quote(&address) } else { address };
-            node.warning(format!("found {found} a second time; it counts once"));
-        }
-    }
-    if enabled && list.all("node").is_empty() && !cluster.at("discovery/extension").exists() {
-        list.error(
-            "found no node; allowed: one or more; add <discovery><static><node><host>..</host><port>7000</port></node></static></discovery> \
-             to <cluster>, with every node of the cluster, this one too",
-        );
-    }
-    nodes
-}
-
-/// Variables of HiveMQ's extension; the last has another name in its image.
-const DNS_ADDRESS: &str = "HIVEMQ_DNS_DISCOVERY_ADDRESS";
-const DNS_TIMEOUT: &str = "HIVEMQ_DNS_DISCOVERY_TIMEOUT";
-const DNS_INTERVALS: [&str; 2] = ["HIVEMQ_DNS_RELOAD_INTERVAL", "HIVEMQ_DNS_DISCOVERY_INTERVAL"];
-
-/// `<extension>`: what it says itself goes before the environment.
-fn dns(cluster: &View<'_>, env: &dyn Fn(&str) -> Option<String>) -> Option<DnsSettings> {
-    let extension = cluster.at("discovery/extension");
-    if !extension.exists() {
-        return None;
-    }
-    let written = extension.word("address").map(str::to_owned);
-    let address = written.or_else(|| env(DNS_ADDRESS)).filter(|address| !address.is_empty());
-    let is_name = |address: &String| {
-        address.len() <= NAME_LEN_MAX && address.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
-    };
-    // One that is written wrongly was told by `word`.
-    let told = address.is_none() && extension.at("address").exists();
-    if !told && !address.as_ref().is_some_and(is_name) {
-        let found =
-            address.as_ref().map_or_else(|| "no name to resolve".to_owned(), |address| extension.at("address").quote(address));
-        extension.error(format!(
-            "found {found}; allowed: a DNS name whose addresses are the nodes, such as that of a headless service; write it in <address>, or set \
-             the environment variable {DNS_ADDRESS}"
-        ));
-    }
-    let seconds = |element: &str, variables: &[&str], max: u64| {
-        let written = extension.at(element).exists();
-        let variable = variables.iter().filter(|_| !written).find_map(|name| Some((*name, env(name)?)));
-        let Some((name, text)) = variable else { return extension.u64_or_max(element) };
-        text.trim().parse().ok().filter(|seconds| (1..=max).contains(seconds)).unwrap_or_else(|| {
-            let found = quote(&text);
-            extension.error(format!(
-                "found {found} in the environment variable {name}; allowed: 1 to {max} seconds; correct the value"
-            ));
-            1
-        })
-    };
-    Some(DnsSettings {
-        resolution_timeout_s: seconds("resolution-timeout", &[DNS_TIMEOUT], 3_600),
-        reload_interval_s: seconds("reload-interval", &DNS_INTERVALS, 86_400),
-        address: address.unwrap_or_default(),
-    })
-}
-
-/// A node that nobody told how many are to be there cannot know whether those it sees are a majority.
-fn check_founders(cluster: &View<'_>, settings: &ClusterSettings) {
-    if settings.dns.is_some() && settings.expected_nodes.is_none() {
-        cluster.at("discovery/extension").warning(
-            "nobody says how many nodes found the cluster, so this one founds none and waits for one to join; for a new cluster add \
-             <expected-nodes>3</expected-nodes> to <cluster>, with the number of its first nodes and the same on all of them",
-        );
-    }
-    let listed = settings.static_nodes.len();
-    if let Some(expected) =
-        settings.expected_nodes.filter(|expected| settings.dns.is_none() && *expected as usize > listed.max(1))
-    {
-        cluster.at("expected-nodes").warning(format!(
-            "found {expected}, and discovery/static lists {listed} nodes: unless others list this one, it founds no cluster before it has heard \
-             of a majority of {expected}; list them all, or correct the number"
-        ));
-    }
-}
-
-fn is_ipv6(host: &str) -> bool {
-    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    bare.parse::<Ipv6Addr>().is_ok()
-}
-
-/// Domains in which certificates may have the nodes' names.
-fn domains(settings: &ClusterSettings) -> Vec<String> {
-    let listed = settings.static_nodes.iter().filter_map(|node| node.rsplit_once(':')).map(|(host, _)| host);
-    let own = settings.external_address.as_deref().into_iter().chain(listed);
-    let own = own.filter_map(|host| host.strip_prefix(&settings.node_name)?.strip_prefix('.'));
-    let domains: BTreeSet<&str> = own.chain(settings.dns.as_ref().map(|dns| dns.address.as_str())).collect();
-    domains.into_iter().filter(|domain| !domain.is_empty()).map(str::to_owned).collect()
-}
-
-/// Heartbeat interval, and shortest and longest election timeout, ms.
-fn raft(cluster: &View<'_>) -> (u64, u64, u64) {
-    let raft = cluster.at("raft");
-    let heartbeat = raft.u64_or_max("heartbeat-interval");
-    let (min, max) = (raft.u64_or_max("election-timeout-min"), raft.u64_or_max("election-timeout-max"));
+fn check_raft(raft: &View<'_>, settings: &ClusterSettings) {
+    let (heartbeat, min, max) = (settings.heartbeat_ms, settings.election_timeout_min_ms, settings.election_timeout_max_ms);
     if min >= max {
         raft.error(format!(
             "found election-timeout-min {min} and election-timeout-max {max} ms; allowed: min below max; raise <election-timeout-max>"
@@ -231,29 +303,75 @@ fn raft(cluster: &View<'_>) -> (u64, u64, u64) {
     }
     if heartbeat.saturating_mul(HEARTBEATS_PER_ELECTION_MIN) > min {
         raft.error(format!(
-            "found heartbeat-interval {heartbeat} and election-timeout-min {min} ms; allowed: a minimum of at least \
-             {HEARTBEATS_PER_ELECTION_MIN} heartbeats; lower <heartbeat-interval> or raise <election-timeout-min>"
+            "found heartbeat-interval {heartbeat} and election-timeout-min {min} ms; allowed: an election timeout of at least \
+             {HEARTBEATS_PER_ELECTION_MIN} heartbeat intervals; lower <heartbeat-interval> or raise <election-timeout-min>"
         ));
     }
-    (heartbeat, min, max)
 }
 
-/// Warns of an address under which the others will not find this node.
-fn check_reachable(transport: &View<'_>, cluster: &View<'_>, settings: &ClusterSettings) {
-    let advertised = settings.advertised();
-    if settings.static_nodes.is_empty() || settings.static_nodes.contains(&advertised) {
-        return;
+fn env_port(transport: &View<'_>) -> Option<u16> {
+    let text = CLUSTER_PORT.unless_overridden(&transport.at("bind-port"))?;
+    let port = text.parse::<u16>().ok().filter(|port| *port > 0);
+    if port.is_none() {
+        let advice = if text.contains("://") {
+            "Kubernetes sets this variable if there is a Service named hivemq-cluster: set enableServiceLinks: false in the pod spec, or rename \
+             the Service"
+        } else {
+            "correct the value"
+        };
+        CLUSTER_PORT.report(transport, Level::Error, &format!("found {}; allowed: 1 to 65535; {advice}", quote(&text)));
     }
-    if settings.external_address.is_none() && settings.bind_address.is_unspecified() {
-        transport.warning(format!(
-            "is bound to {}, so other nodes are told to reach this one at {advertised}, by its node name; if that name does not resolve, \
-             add <external-address>",
-            settings.bind_address
-        ));
-    } else if settings.static_nodes.iter().all(|node| node.parse::<SocketAddr>().is_ok()) {
-        // Of a host name nobody can say here which node it is.
-        cluster.at("discovery/static").warning(format!(
-            "this node, {advertised}, is not listed; list every node that founds the cluster in the same words on all of them"
-        ));
+    port
+}
+
+fn env_address(transport: &View<'_>) -> Option<IpAddr> {
+    let text = BIND_ADDRESS.unless_overridden(&transport.at("bind-address"))?;
+    let address = text.trim_start_matches('[').trim_end_matches(']').parse().ok();
+    if address.is_none() {
+        BIND_ADDRESS.invalid(transport, &text, "an IP address of this machine, or 0.0.0.0 for all interfaces");
+    }
+    address
+}
+
+/// Only validates the variable: nodes always use TCP.
+fn check_env_transport(cluster: &View<'_>) {
+    let Some(text) = TRANSPORT_TYPE.value(cluster) else { return };
+    match text.to_ascii_uppercase().as_str() {
+        "TCP" => {}
+        "UDP" => {
+            TRANSPORT_TYPE.report(cluster, Level::Warning, "UDP is treated as TCP: nodes use TCP on the same address and port")
+        }
+        _ => TRANSPORT_TYPE.invalid(cluster, &text, "TCP (UDP is treated as TCP)"),
     }
 }
+
+const EXAMPLE: &str = "\
+<cluster>
+  <enabled>true</enabled>
+  <node-name>mqtt-a</node-name>
+  <secret>${TROUPEMQ_CLUSTER_SECRET}</secret>
+  <transport>
+    <tcp>
+      <bind-address>10.0.0.1</bind-address>
+      <bind-port>7000</bind-port>
+    </tcp>
+  </transport>
+  <discovery>
+    <static>
+      <node><host>10.0.0.1</host><port>7000</port></node>
+      <node><host>10.0.0.2</host><port>7000</port></node>
+      <node><host>10.0.0.3</host><port>7000</port></node>
+    </static>
+  </discovery>
+</cluster>";
+
+const MISTAKES: &[&str] = &[
+    "<cluster><enabled>true</enabled><node-name>a</node-name><secret>0123456789abcdef</secret></cluster>",
+    "<cluster><enabled>true</enabled><node-name>a</node-name><secret>hunter2</secret><discovery><extension><address>nodes</address></extension></discovery></cluster>",
+    "<cluster><enabled>true</enabled><secret>0123456789abcdef</secret><discovery><extension><address>nodes</address></extension></discovery></cluster>",
+    "<cluster><enabled>true</enabled><node-name>a</node-name><secret>0123456789abcdef</secret><discovery><extension/></discovery></cluster>",
+    "<cluster><discovery><static><node><host>10.0.0.1:7000</host><port>7000</port></node></static></discovery></cluster>",
+    "<cluster><transport><tcp/><udp/></transport></cluster>",
+    "<cluster><raft><heartbeat-interval>500</heartbeat-interval></raft></cluster>",
+    "<cluster><raft><election-timeout-max>600</election-timeout-max></raft></cluster>",
+];

@@ -1,10 +1,13 @@
-//! Each variable of HiveMQ's images: what it does, what it does not, and what is said of it.
+//! The effect and the diagnostics of each environment variable.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use super::{Effect, VARIABLES};
 use crate::diagnostic::Level;
 use crate::settings::HttpListenerKind;
-use crate::{Loaded, from_bytes};
+use crate::{Loaded, Schema, from_bytes};
 
 fn file(extra: &str) -> String {
     format!(
@@ -19,13 +22,13 @@ fn cluster(transport: &str) -> String {
     ))
 }
 
-/// What comes of a file with these variables: the settings, or the errors.
+/// Loads a file with these variables.
 fn load(text: &str, variables: &[(&str, &str)]) -> Result<Loaded, String> {
     let env = |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
     from_bytes(text.as_bytes(), "c.xml", &env).map_err(|errors| errors.to_string())
 }
 
-fn said(loaded: &Loaded) -> Vec<String> {
+fn warnings(loaded: &Loaded) -> Vec<String> {
     loaded.warnings.iter().map(|found| format!("{}: {found}", found.level)).collect()
 }
 
@@ -33,12 +36,12 @@ fn said(loaded: &Loaded) -> Vec<String> {
 fn port_and_address_of_the_cluster_are_taken_where_the_file_has_none() {
     let at = |transport: &str, variables: &[(&str, &str)]| {
         let loaded = load(&cluster(transport), variables).unwrap();
-        (loaded.settings.cluster.bind_address.to_string(), loaded.settings.cluster.bind_port, said(&loaded))
+        (loaded.settings.cluster.bind_address.to_string(), loaded.settings.cluster.bind_port, warnings(&loaded))
     };
     let both = [("HIVEMQ_CLUSTER_PORT", "7800"), ("HIVEMQ_BIND_ADDRESS", "127.0.0.7")];
-    let (address, port, told) = at("", &both);
+    let (address, port, reported) = at("", &both);
     assert_eq!((address.as_str(), port), ("127.0.0.7", 7800));
-    assert!(told.is_empty(), "{told:?}");
+    assert!(reported.is_empty(), "{reported:?}");
     let (address, port, _) = at("", &[]);
     assert_eq!((address.as_str(), port), ("0.0.0.0", 7000));
     let (address, port, _) = at("", &[("HIVEMQ_CLUSTER_PORT", " "), ("HIVEMQ_BIND_ADDRESS", "")]);
@@ -47,16 +50,16 @@ fn port_and_address_of_the_cluster_are_taken_where_the_file_has_none() {
     assert_eq!(address.parse::<IpAddr>().unwrap(), "::1".parse::<IpAddr>().unwrap());
 
     let written = "<transport><tcp><bind-address>127.0.0.1</bind-address><bind-port>7001</bind-port></tcp></transport>";
-    let (address, port, told) = at(written, &both);
+    let (address, port, reported) = at(written, &both);
     assert_eq!((address.as_str(), port), ("127.0.0.1", 7001));
-    assert!(told.iter().any(|line| {
-        line.contains("<cluster/transport/tcp/bind-port>: goes before the environment variable HIVEMQ_CLUSTER_PORT")
+    assert!(reported.iter().any(|line| {
+        line.contains("<cluster/transport/tcp/bind-port>: overrides the environment variable HIVEMQ_CLUSTER_PORT")
     }));
-    assert!(told.iter().any(|line| {
-        line.contains("<cluster/transport/tcp/bind-address>: goes before the environment variable HIVEMQ_BIND_ADDRESS")
+    assert!(reported.iter().any(|line| {
+        line.contains("<cluster/transport/tcp/bind-address>: overrides the environment variable HIVEMQ_BIND_ADDRESS")
     }));
-    let (_, _, told) = at(written, &[("HIVEMQ_CLUSTER_PORT", "7001"), ("HIVEMQ_BIND_ADDRESS", "127.0.0.1")]);
-    assert!(told.is_empty(), "nothing is to be said where both say the same: {told:?}");
+    let (_, _, reported) = at(written, &[("HIVEMQ_CLUSTER_PORT", "7001"), ("HIVEMQ_BIND_ADDRESS", "127.0.0.1")]);
+    assert!(reported.is_empty(), "nothing is to be said where both say the same: {reported:?}");
 }
 
 #[test]
@@ -81,16 +84,16 @@ fn wrong_values_are_errors_that_say_what_is_allowed() {
         assert!(error.starts_with(&format!("c.xml: environment variable {name}: ")), "{error}");
         assert!(error.contains(expected) && error.lines().count() == 1, "{name}={value}: {error}");
     }
-    // Whatever they say, a node alone has no use for them.
+    // A single node ignores the cluster variables, even invalid ones.
     let alone = load(&file(""), &[("HIVEMQ_CLUSTER_PORT", "tcp://10.0.0.9:7000"), ("HIVEMQ_BIND_ADDRESS", "eth0")]).unwrap();
-    assert!(said(&alone).is_empty());
+    assert!(warnings(&alone).is_empty());
 }
 
 #[test]
-fn udp_is_treated_as_tcp_and_told() {
+fn udp_is_treated_as_tcp_and_reported() {
     for (value, words) in [("TCP", 0), ("tcp", 0), ("UDP", 1)] {
-        let told = said(&load(&cluster(""), &[("HIVEMQ_CLUSTER_TRANSPORT_TYPE", value)]).unwrap());
-        assert_eq!(told.iter().filter(|line| line.contains("UDP is treated as TCP")).count(), words, "{value}: {told:?}");
+        let reported = warnings(&load(&cluster(""), &[("HIVEMQ_CLUSTER_TRANSPORT_TYPE", value)]).unwrap());
+        assert_eq!(reported.iter().filter(|line| line.contains("UDP is treated as TCP")).count(), words, "{value}: {reported:?}");
     }
 }
 
@@ -105,27 +108,25 @@ fn clients_without_credentials_come_in_only_where_neither_file_nor_variable_says
         ("", Some("false"), false, ""),
         (yes.as_str(), None, true, ""),
         (yes.as_str(), Some("true"), true, ""),
-        (
-            &anonymous("true"),
-            Some("false"),
-            false,
-            "HIVEMQ_ALLOW_ALL_CLIENTS is false: clients without credentials are not let in",
-        ),
-        (no.as_str(), Some("true"), false, "HIVEMQ_ALLOW_ALL_CLIENTS is true; the file goes before it"),
+        (&anonymous("true"), Some("false"), false, "HIVEMQ_ALLOW_ALL_CLIENTS is false: anonymous clients are refused"),
+        (no.as_str(), Some("true"), false, "HIVEMQ_ALLOW_ALL_CLIENTS is true; the file takes precedence"),
         (no.as_str(), Some("false"), false, ""),
     ];
     for (element, variable, expected, word) in cases {
         let variables: Vec<_> = variable.map(|value| ("HIVEMQ_ALLOW_ALL_CLIENTS", value)).into_iter().collect();
         let loaded = load(&file(element), &variables).unwrap();
         assert_eq!(loaded.settings.security.allow_anonymous, expected, "{element} {variable:?}");
-        let told = said(&loaded);
-        assert!(if word.is_empty() { told.is_empty() } else { told.len() == 1 && told[0].contains(word) }, "{told:?}");
+        let reported = warnings(&loaded);
+        assert!(
+            if word.is_empty() { reported.is_empty() } else { reported.len() == 1 && reported[0].contains(word) },
+            "{reported:?}"
+        );
     }
-    // Which then refuses the start where others reach a listener.
+    // The override makes a listener outside loopback an error.
     let open = file(&yes).replace("127.0.0.1", "0.0.0.0");
     assert!(load(&open, &[]).is_ok());
     let error = load(&open, &[("HIVEMQ_ALLOW_ALL_CLIENTS", "false")]).unwrap_err();
-    assert!(error.contains("which other machines reach, and no authenticator"), "{error}");
+    assert!(error.contains("which other machines can reach, but no authenticator"), "{error}");
 }
 
 #[test]
@@ -133,11 +134,11 @@ fn the_rest_api_has_the_port_of_the_image_unless_the_file_speaks_of_it() {
     let listeners = |element: &str, value: &str| {
         let loaded = load(&file(element), &[("HIVEMQ_REST_API_ENABLED", value)]).unwrap();
         let all: Vec<_> = loaded.settings.http.iter().map(|http| (http.kind, http.bind_address.to_string(), http.port)).collect();
-        (all, said(&loaded))
+        (all, warnings(&loaded))
     };
-    let (http, told) = listeners("", "true");
+    let (http, reported) = listeners("", "true");
     assert_eq!(http, [(HttpListenerKind::RestApi, "0.0.0.0".to_owned(), 8888)]);
-    assert!(told.len() == 1 && told[0].contains("port 8888 serves metrics and health only"), "{told:?}");
+    assert!(reported.len() == 1 && reported[0].contains("port 8888 serves metrics and health only"), "{reported:?}");
     assert_eq!(listeners("", "false"), (Vec::new(), Vec::new()));
     assert!(listeners("<rest-api><enabled>false</enabled></rest-api>", "true").0.is_empty());
     let twice = load(&file("<http><port>8888</port></http>"), &[("HIVEMQ_REST_API_ENABLED", "true")]).unwrap_err();
@@ -145,7 +146,7 @@ fn the_rest_api_has_the_port_of_the_image_unless_the_file_speaks_of_it() {
 }
 
 #[test]
-fn what_has_no_effect_is_told_and_never_shown() {
+fn what_has_no_effect_is_reported_and_never_shown() {
     for (name, level) in [
         ("HIVEMQ_LICENSE", Level::Info),
         ("HIVEMQ_CONTROL_CENTER_USER", Level::Warning),
@@ -160,4 +161,29 @@ fn what_has_no_effect_is_told_and_never_shown() {
         assert!(load(&file(""), &[(name, "")]).unwrap().warnings.is_empty());
     }
     assert!(load(&file(""), &[("HIVEMQ_VERBOSE_ENTRYPOINT", "false")]).unwrap().warnings.is_empty());
+}
+
+#[test]
+fn loading_reads_exactly_the_variables_of_the_table() {
+    let text = "<hivemq><listeners><tcp-listener><port>0</port><bind-address>::1</bind-address></tcp-listener></listeners>\
+                    <cluster><enabled>true</enabled><secret>0123456789abcdef</secret><discovery><extension/></discovery></cluster></hivemq>";
+    let asked = RefCell::new(BTreeSet::new());
+    let answer = |name: &str| {
+        asked.borrow_mut().insert(name.to_owned());
+        (name == "HIVEMQ_DNS_DISCOVERY_ADDRESS").then(|| "nodes".to_owned())
+    };
+    _ = from_bytes(text.as_bytes(), "c.xml", &answer);
+    let known: BTreeSet<_> = VARIABLES.iter().map(|variable| variable.name.to_owned()).collect();
+    assert_eq!(asked.into_inner(), known);
+}
+
+#[test]
+fn variables_refer_to_elements_and_have_descriptions() {
+    for variable in VARIABLES {
+        let described = match variable.effect {
+            Effect::Sets(element, description) => Schema::builtin().find(element).is_some() && !description.is_empty(),
+            Effect::Ignored(_, reason) => !reason.is_empty(),
+        };
+        assert!(described, "{}", variable.name);
+    }
 }

@@ -1,35 +1,83 @@
-//! `<event-log>`, an own element; its folder is HiveMQ's log folder (spec/hivemq.md 1.1).
+//! `<event-log>`: location and rotation of `event.log`. The defaults match HiveMQ's log settings.
 
 use std::path::PathBuf;
 
-use super::view::View;
-use crate::settings::EventLogSettings;
+use super::environment::LOG_FOLDER;
+use crate::Settings;
+use crate::schema::{Rule, Section, View};
 
-/// Environment variable of HiveMQ's image.
-const FOLDER_VARIABLE: &str = "HIVEMQ_LOG_FOLDER";
+/// The location and rotation of `event.log`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EventLogSettings {
+    pub enabled: bool,
+    /// `None` means `log` in the data directory.
+    pub folder: Option<PathBuf>,
+    /// The size at which the file is rotated.
+    pub file_bytes_max: u64,
+    /// The number of rotated files to keep.
+    pub files_max: usize,
+}
 
-pub(super) fn read(root: &View<'_>, env: &dyn Fn(&str) -> Option<String>) -> EventLogSettings {
-    let log = root.at("event-log");
+pub(super) fn section() -> Section {
+    let rules = [
+        Rule::flag("enabled", true, "Writes `event.log`.").prints_if(|s| (!s.event_log.enabled).then_some(false)),
+        Rule::file("folder", "The directory of the log.")
+            .if_absent(format!("`{}`, or `log` in the data directory", LOG_FOLDER.name))
+            .prints_if(|s| {
+                Some(
+                    enabled(s)?
+                        .folder
+                        .as_ref()
+                        .map_or("log in the data directory".to_owned(), |folder| folder.display().to_string()),
+                )
+            }),
+        Rule::number("max-file-size", 65_536..=1_099_511_627_776, "The size at which the file is rotated.")
+            .default(104_857_600)
+            .unit("bytes")
+            .prints_if(|s| Some(enabled(s)?.file_bytes_max)),
+        Rule::number("max-files", 1..=1000, "The number of rotated files to keep.")
+            .default(5)
+            .prints_if(|s| Some(enabled(s)?.files_max)),
+    ];
+    Section::new("event-log", "Event log", "`event.log` records client events in HiveMQ's format. See [access.md](access.md).")
+        .rules(rules)
+        .examples(EXAMPLE, MISTAKES)
+}
+
+pub(super) fn read(log: &View<'_>) -> EventLogSettings {
     EventLogSettings {
         enabled: log.flag("enabled"),
-        folder: log.at("folder").file().or_else(|| env(FOLDER_VARIABLE).map(PathBuf::from)),
-        file_bytes_max: log.u64_or_max("max-file-size"),
-        files_max: log.bytes("max-files").unwrap_or(1),
+        folder: log.at("folder").file().or_else(|| LOG_FOLDER.raw(log).map(PathBuf::from)),
+        file_bytes_max: log.get("max-file-size"),
+        files_max: log.get("max-files"),
     }
 }
+
+fn enabled(settings: &Settings) -> Option<&EventLogSettings> {
+    settings.event_log.enabled.then_some(&settings.event_log)
+}
+
+const EXAMPLE: &str = "\
+<event-log>
+  <folder>/var/log/troupemq</folder>
+  <max-file-size>10485760</max-file-size>
+  <max-files>10</max-files>
+</event-log>";
+
+const MISTAKES: &[&str] = &["<event-log><max-file-size>1024</max-file-size></event-log>"];
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_folder_is_the_elements_or_else_the_environments_or_else_nobodys() {
+    fn the_folder_comes_from_the_element_or_else_from_the_environment() {
         let folder = |element: &str, variable: Option<&str>| {
             let xml = format!(
                 "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>\
                  <event-log>{element}</event-log></hivemq>"
             );
-            let env = |name: &str| variable.filter(|_| name == FOLDER_VARIABLE).map(ToOwned::to_owned);
+            let env = |name: &str| variable.filter(|_| name == LOG_FOLDER.name).map(ToOwned::to_owned);
             let loaded = crate::from_bytes(xml.as_bytes(), "/etc/troupemq/config.xml", &env).unwrap();
             loaded.settings.event_log.folder.map(|folder| folder.display().to_string())
         };

@@ -1,66 +1,60 @@
-//! What the sections together open to the network: ports that clash, and addresses others can reach.
+//! Checks across all sections that open ports: port conflicts and unauthenticated access.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use super::view::View;
+use crate::schema::{Endpoint, View};
 use crate::settings::SecuritySettings;
 
-/// An address something listens on, and the element that says so.
-pub(super) struct Bound<'a> {
-    pub(super) element: View<'a>,
-    pub(super) address: IpAddr,
-    /// 0 = ephemeral.
-    pub(super) port: u16,
-    /// Whether MQTT clients connect to it, and need no certificate to do so.
-    pub(super) mqtt: bool,
+/// Checks the endpoints that the section readers have declared.
+pub(crate) fn check(root: &View<'_>, security: &SecuritySettings) {
+    let endpoints = root.take_endpoints();
+    check_ports(root, &endpoints);
+    check_anonymous(root, &endpoints, security);
 }
 
-/// Two elements may not listen on the same port of the same address.
-pub(super) fn check_ports(bound: &[Bound<'_>]) {
-    let mut by_port: HashMap<u16, Vec<&Bound<'_>>> = HashMap::new();
-    for this in bound.iter().filter(|b| b.port != 0) {
+fn check_ports(root: &View<'_>, endpoints: &[Endpoint]) {
+    let mut by_port: HashMap<u16, Vec<&Endpoint>> = HashMap::new();
+    for this in endpoints.iter().filter(|endpoint| endpoint.port != 0) {
         let earlier = by_port.entry(this.port).or_default();
         if let Some(other) = earlier.iter().find(|other| overlap(other.address, this.address)) {
-            let (address, port, line) = (other.address, this.port, other.element.line());
-            let found = if this.element.holds_placed() || other.element.holds_placed() {
-                format!("found a port that line {line} uses on the same address")
+            let found = if this.substituted || other.substituted {
+                format!("found a port that line {} uses on the same address", other.line)
             } else {
-                format!("found port {port} on {}, in use by line {line} on {address}", this.address)
+                format!("found port {} on {}, in use by line {} on {}", this.port, this.address, other.line, other.address)
             };
-            this.element.error(format!("{found}; allowed: each port once per address; choose another port"));
+            root.report().error(this.line, &this.path, format!("{found}; choose another port"));
         }
         earlier.push(this);
     }
 }
 
-/// An unspecified address covers all of its family, and `::` those of IPv4 as well.
+/// An unspecified address covers its whole family, and `::` covers IPv4 too.
 fn overlap(a: IpAddr, b: IpAddr) -> bool {
     let covers = |wide: IpAddr, other: IpAddr| wide.is_unspecified() && (wide.is_ipv6() || other.is_ipv4());
     a == b || covers(a, b) || covers(b, a)
 }
 
-/// Without an authenticator everybody is let in, so a listener others can reach must be asked for expressly. With one, a client comes in
-/// without credentials only where all authenticators pass it on and that is allowed.
-pub(super) fn check_anonymous(root: &View<'_>, bound: &[Bound<'_>], security: &SecuritySettings) {
+/// Without an authenticator the broker accepts every client, so a listener outside loopback requires
+/// `allow-anonymous`. With one, anonymous clients get in only if that is set and no authenticator
+/// decides.
+fn check_anonymous(root: &View<'_>, endpoints: &[Endpoint], security: &SecuritySettings) {
     let (allowed, authentication) = (security.allow_anonymous, &security.authentication);
-    let lets_pass = allowed && authentication.may_pass();
-    if !authentication.is_off() && !lets_pass {
-        return;
-    }
-    let open: Vec<&Bound<'_>> = bound.iter().filter(|b| b.mqtt && !b.address.is_loopback()).collect();
-    let Some(first) = open.first() else { return };
-    let lines = open.iter().map(|b| b.element.line().to_string()).collect::<Vec<_>>().join(", ");
+    let accepts_anonymous = authentication.is_off() || (allowed && authentication.may_pass());
+    let open: Vec<_> = endpoints.iter().filter(|endpoint| endpoint.serves_clients && !endpoint.address.is_loopback()).collect();
+    let Some(first) = open.first().filter(|_| accepts_anonymous) else { return };
+    let lines = open.iter().map(|endpoint| endpoint.line.to_string()).collect::<Vec<_>>().join(", ");
     if allowed {
-        let message = format!("clients without credentials are let in from other machines, by the listeners of line {lines}");
+        let message = format!("clients on other machines can connect without credentials (listeners on line {lines})");
         root.at("security/allow-anonymous/enabled").warning(message);
     } else {
-        let address = if first.element.holds_placed() { String::new() } else { format!(" {}", first.address) };
-        first.element.error(format!(
-            "found bind address{address}, which other machines reach, and no authenticator (listeners of line {lines}); allowed: a loopback \
-             address such as 127.0.0.1, or <security><allow-anonymous><enabled>true</enabled></allow-anonymous></security>, or \
-             <authentication> in <security>; change the <bind-address> or add one of the elements to <hivemq>"
-        ));
+        let address = if first.substituted { String::new() } else { format!(" {}", first.address) };
+        let message = format!(
+            "found bind address{address}, which other machines can reach, but no authenticator (listeners on line {lines}); bind to a loopback \
+             address such as 127.0.0.1, add <authentication> to <security>, or add \
+             <security><allow-anonymous><enabled>true</enabled></allow-anonymous></security>"
+        );
+        root.report().error(first.line, &first.path, message);
     }
 }
 

@@ -1,19 +1,116 @@
-//! `<http>`, the HTTP listeners of `<rest-api>`, `<health-api>` and `<control-center>` (spec/hivemq.md 1.8), and `<prometheus>`: what
-//! HiveMQ's Prometheus extension has in a file of its own (`ip`, `port`, `metric_path`; spec/hivemq.md 5.3), off where the element is absent.
+//! The HTTP listeners: `<http>`, `<prometheus>`, `<rest-api>`, `<health-api>` and `<control-center>`.
+//!
+//! `<prometheus>` holds what HiveMQ's Prometheus extension reads from its own file. No HTTP listener
+//! authenticates callers, so all of them bind to loopback by default.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use super::exposure::Bound;
 use super::listeners::Names;
-use super::view::View;
-use crate::settings::{HttpListenerKind, HttpListenerSettings};
+use super::{NO_EFFECT, environment};
+use crate::render::Summary;
+use crate::schema::{Rule, Section, View};
+use crate::{Level, Settings};
 
-/// Where Prometheus looks if it is not told otherwise.
-pub(super) const METRIC_PATH: &str = "/metrics";
+#[derive(Debug, Clone, PartialEq)]
+pub struct HttpListenerSettings {
+    pub kind: HttpListenerKind,
+    /// For example `http-listener-8080`.
+    pub name: String,
+    pub bind_address: IpAddr,
+    /// 0 selects any free port.
+    pub port: u16,
+    /// Where a metrics-only listener serves metrics, in addition to `/` and `/metrics`.
+    pub metric_path: String,
+}
 
-pub(super) fn read<'a>(root: &View<'a>, bound: &mut Vec<Bound<'a>>) -> Vec<HttpListenerSettings> {
-    let mut views: Vec<(View<'_>, HttpListenerKind)> = Vec::new();
-    views.extend(root.all("http").into_iter().map(|view| (view, HttpListenerKind::Http)));
+/// The element that configured an HTTP listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HttpListenerKind {
+    /// `<http>`: metrics and health on one port.
+    Http,
+    RestApi,
+    /// `<health-api>`: health only.
+    HealthApi,
+    ControlCenter,
+    /// `<prometheus>`: metrics only, like HiveMQ's Prometheus extension.
+    Metrics,
+}
+
+const METRIC_PATH: &str = "/metrics";
+const REST_API_PORT: u16 = 8888;
+
+const NO_HTTPS: &str = "not supported yet: TLS is available for MQTT clients and between nodes only; remove the element, or terminate TLS in a proxy";
+
+pub(super) fn section() -> Section {
+    let prometheus = [
+        Rule::flag("prometheus/enabled", true, "Opens a metrics-only port, if `<prometheus>` is present."),
+        port("prometheus", 9399),
+        bind_address("prometheus"),
+        Rule::word("prometheus/metric-path", "A path that serves metrics, in addition to `/metrics` and `/`.")
+            .default(METRIC_PATH),
+    ];
+    let rest_api = [
+        Rule::group("rest-api", "HiveMQ's REST API.")
+            .notice(Level::Warning, "the REST API is not part of this version; its listeners serve metrics and health only")
+            .when("rest-api/enabled"),
+        Rule::flag("rest-api/enabled", false, "Opens the REST API's listeners."),
+        Rule::group("rest-api/auth", "Access control for the REST API.")
+            .notice(Level::Warning, NO_EFFECT)
+            .when("rest-api/enabled")
+            .unless("false"),
+        Rule::flag("rest-api/auth/enabled", false, ""),
+        https("rest-api").when("rest-api/enabled"),
+    ];
+    let health_api = [Rule::flag("health-api/enabled", false, "Opens listeners that serve HiveMQ's health paths only.")];
+    let control_center = [
+        Rule::group("control-center", "HiveMQ's control center.")
+            .notice(Level::Warning, "there is no control center in this version; its listeners serve metrics and health only")
+            .when("control-center/enabled"),
+        Rule::flag("control-center/enabled", true, "Opens the control center's listeners."),
+        Rule::any("control-center/users", "The control center's users.")
+            .notice(Level::Warning, NO_EFFECT)
+            .when("control-center/enabled"),
+        https("control-center").when("control-center/enabled"),
+    ];
+    let intro = "HTTP listeners serve metrics, health and the status page. They do not authenticate callers, so they bind to loopback unless \
+                 `bind-address` says otherwise. Without a listener, HTTP is off.";
+    Section::new("", "HTTP", intro)
+        .rules([port("http", 8080), bind_address("http"), name("http")])
+        .rules(prometheus)
+        .rules(rest_api.map(Rule::hivemq))
+        .rules(api_listener("rest-api", REST_API_PORT))
+        .rules(health_api.map(Rule::hivemq))
+        .rules(api_listener("health-api", 8889))
+        .rules(control_center.map(Rule::hivemq))
+        .rules(api_listener("control-center", 8080))
+        .examples(EXAMPLE, MISTAKES)
+        .prints(print)
+}
+
+fn api_listener(api: &str, default_port: u16) -> [Rule; 4] {
+    let listener = &format!("{api}/listeners/http");
+    let group = Rule::group(listener, "An HTTP listener.").repeated().if_absent("none");
+    [group, port(listener, default_port), bind_address(listener), name(listener)].map(Rule::hivemq)
+}
+
+fn https(api: &str) -> Rule {
+    Rule::any(&format!("{api}/listeners/https"), "An HTTPS listener.").repeated().notice(Level::Error, NO_HTTPS)
+}
+
+fn port(listener: &str, default: u16) -> Rule {
+    Rule::port(&format!("{listener}/port"), "The port. 0 selects any free port.").default(default)
+}
+
+fn bind_address(listener: &str) -> Rule {
+    Rule::address(&format!("{listener}/bind-address"), "127.0.0.1", "The local address to listen on.")
+}
+
+fn name(listener: &str) -> Rule {
+    Rule::word(&format!("{listener}/name"), "The name in logs and metrics.").if_absent("`http-listener-` and the port")
+}
+
+pub(super) fn read(root: &View<'_>) -> Vec<HttpListenerSettings> {
+    let mut views: Vec<_> = root.all("http").into_iter().map(|view| (view, HttpListenerKind::Http)).collect();
     for (api, kind) in [
         ("rest-api", HttpListenerKind::RestApi),
         ("health-api", HttpListenerKind::HealthApi),
@@ -25,7 +122,7 @@ pub(super) fn read<'a>(root: &View<'a>, bound: &mut Vec<Bound<'a>>) -> Vec<HttpL
         }
         let listeners = api.at("listeners");
         if kind != HttpListenerKind::ControlCenter && !listeners.has_children() {
-            api.warning("is enabled and has no listener; add <listeners><http><port>..</port></http></listeners>");
+            api.warning("is enabled but has no listener; add <listeners><http><port>..</port></http></listeners>");
         }
         views.extend(listeners.all("http").into_iter().map(|view| (view, kind)));
     }
@@ -33,36 +130,70 @@ pub(super) fn read<'a>(root: &View<'a>, bound: &mut Vec<Bound<'a>>) -> Vec<HttpL
     let mut names = Names::default();
     let mut settings = Vec::new();
     for (view, kind) in views {
-        // Nobody is asked for a password here, so other machines are let in only where the file says so.
-        let bind_address = view.address("bind-address", Ipv4Addr::LOCALHOST);
-        let port = view.u16_or_max("port");
+        let (bind_address, port) = (view.address("bind-address"), view.get("port"));
         let name = names.unique(&view, format!("http-listener-{port}"));
-        bound.push(Bound { element: view, address: bind_address, port, mqtt: false });
+        view.listens_on(bind_address, port);
         settings.push(HttpListenerSettings { kind, name, bind_address, port, metric_path: METRIC_PATH.to_owned() });
     }
-    settings.extend(prometheus(root, bound));
+    settings.extend(prometheus(&root.at("prometheus")));
+    settings.extend(rest_api_from_environment(&root.at("rest-api")));
     settings
 }
 
-fn prometheus<'a>(root: &View<'a>, bound: &mut Vec<Bound<'a>>) -> Option<HttpListenerSettings> {
-    let view = root.at("prometheus");
+fn prometheus(view: &View<'_>) -> Option<HttpListenerSettings> {
     if !view.exists() || !view.flag("enabled") {
         return None;
     }
-    let path = view.word("metric-path").unwrap_or(METRIC_PATH);
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-._~".contains(c);
-    if !path.starts_with('/') || !path.chars().all(is_plain) {
-        let element = view.at("metric-path");
-        let found = element.quote(path);
-        element.error(format!(
-            "found {found}; allowed: a path that starts with / and has letters, digits and /-._~ in it; write \
-             <metric-path>{METRIC_PATH}</metric-path>"
-        ));
+    let path = view.word("metric-path").unwrap_or_default();
+    if !path.starts_with('/') || !path.chars().all(|c| c.is_ascii_alphanumeric() || "/-._~".contains(c)) {
+        view.at("metric-path").invalid("a path that starts with / and contains only letters, digits and /-._~, such as /metrics");
     }
-    // As above: metrics tell no secrets, but a good deal of the business.
-    let bind_address = view.address("bind-address", Ipv4Addr::LOCALHOST);
-    let port = view.u16_or_max("port");
-    bound.push(Bound { element: view, address: bind_address, port, mqtt: false });
+    let (bind_address, port) = (view.address("bind-address"), view.get("port"));
+    view.listens_on(bind_address, port);
     let (name, metric_path) = (format!("prometheus-listener-{port}"), path.to_owned());
     Some(HttpListenerSettings { kind: HttpListenerKind::Metrics, name, bind_address, port, metric_path })
 }
+
+/// Opens the REST API port of HiveMQ's image, unless the file has a `<rest-api>` element.
+fn rest_api_from_environment(view: &View<'_>) -> Option<HttpListenerSettings> {
+    let variable = environment::REST_API_ENABLED;
+    if variable.flag(view) != Some(true) || view.exists() {
+        return None;
+    }
+    let (bind_address, port) = (Ipv4Addr::UNSPECIFIED.into(), REST_API_PORT);
+    let message = format!("the REST API is not part of this version; port {port} serves metrics and health only");
+    variable.report(view, Level::Warning, &message);
+    view.listens_on(bind_address, port);
+    let (name, metric_path) = (format!("http-listener-{port}"), METRIC_PATH.to_owned());
+    Some(HttpListenerSettings { kind: HttpListenerKind::RestApi, name, bind_address, port, metric_path })
+}
+
+fn print(settings: &Settings, out: &mut Summary) {
+    out.heading("http");
+    if settings.http.is_empty() {
+        out.line("listeners", "none: metrics and health are off");
+    }
+    for listener in &settings.http {
+        let (purpose, path) = match listener.kind {
+            HttpListenerKind::Http => ("metrics and health", ""),
+            HttpListenerKind::RestApi => ("rest-api", ""),
+            HttpListenerKind::HealthApi => ("health-api, health alone,", ""),
+            HttpListenerKind::ControlCenter => ("control-center", ""),
+            HttpListenerKind::Metrics => ("metrics", listener.metric_path.as_str()),
+        };
+        let address = SocketAddr::new(listener.bind_address, listener.port);
+        out.line(&listener.name, format_args!("{purpose} on {address}{path}"));
+    }
+}
+
+const EXAMPLE: &str = "\
+<http>
+  <port>8080</port>
+  <bind-address>127.0.0.1</bind-address>
+</http>";
+
+const MISTAKES: &[&str] = &[
+    "<http><port>8080</port><bind-address>*</bind-address></http>",
+    "<http><port>1883</port></http>",
+    "<rest-api><enabled>true</enabled><listeners><https><port>8888</port></https></listeners></rest-api>",
+];

@@ -1,111 +1,167 @@
-//! `<listeners>` (spec/hivemq.md 1.3).
+//! `<listeners>`: the ports that MQTT clients connect to.
 
 use std::collections::{HashMap, HashSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use super::exposure::Bound;
-use super::tls;
-use super::view::View;
-use crate::settings::{ClientAuthentication, ConnectOverload, ListenerKind, ListenerSettings};
+use super::{NO_EFFECT, tls};
+use crate::Level;
+use crate::render::Summary;
+use crate::schema::{Rule, Section, View, path};
+use crate::settings::{ClientAuthentication, Settings, TlsSettings};
 
-const DEFAULT_PATH: &str = "/mqtt";
+#[derive(Debug, Clone, PartialEq)]
+pub struct ListenerSettings {
+    pub kind: ListenerKind,
+    /// Unique among the MQTT listeners, for example `tcp-listener-1883`.
+    pub name: String,
+    pub bind_address: IpAddr,
+    /// 0 selects any free port.
+    pub port: u16,
+    /// `None` for a plaintext listener.
+    pub tls: Option<Arc<TlsSettings>>,
+    /// Whether the listener trusts a PROXY header at the start of a connection.
+    pub proxy_protocol: bool,
+    /// `None` if the connection rate is unlimited.
+    pub connect_overload: Option<ConnectOverload>,
+}
+
+/// A listener's limit on new connections: a token bucket.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct ConnectOverload {
+    /// Connections per second, above 0.
+    pub rate: f64,
+    /// The bucket size, at least 1.
+    pub burst: f64,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum ListenerKind {
+    Tcp,
+    WebSocket { path: String, subprotocols: Vec<String> },
+}
+
+const ALL: &[&str] = &["tcp-listener", "tls-tcp-listener", "websocket-listener", "tls-websocket-listener"];
+const WEBSOCKET: &[&str] = &["websocket-listener", "tls-websocket-listener"];
+pub(super) const WITH_TLS: &[&str] = &["tls-tcp-listener", "tls-websocket-listener"];
+
 const DEFAULT_SUBPROTOCOLS: [&str; 2] = ["mqttv3.1", "mqtt"];
-/// Connections per second where the file says nothing, as HiveMQ has it.
-const DEFAULT_CONNECT_RATE: f64 = 500.0;
 
-pub(super) fn read<'a>(root: &View<'a>, bound: &mut Vec<Bound<'a>>) -> Vec<ListenerSettings> {
+pub(super) fn section() -> Section {
+    let kinds = [
+        Rule::group("tcp-listener", "MQTT over TCP."),
+        Rule::group("tls-tcp-listener", "MQTT over TLS. Needs a `<tls>` block; see [TLS](#tls)."),
+        Rule::group("websocket-listener", "MQTT over WebSocket."),
+        Rule::group("tls-websocket-listener", "MQTT over secure WebSocket. Needs a `<tls>` block."),
+    ];
+    let common = [
+        Rule::port("*/port", "The port. 0 selects any free port.").if_absent("required"),
+        Rule::address("*/bind-address", "0.0.0.0", "The local address to listen on. `0.0.0.0` and `::` mean all interfaces."),
+        Rule::word("*/name", "The name in logs, metrics and File RBAC. A duplicate gets the suffix `-1`, with a warning.")
+            .if_absent("type and port, such as `tcp-listener-1883`"),
+        Rule::flag(
+            "*/proxy-protocol",
+            false,
+            "Takes the client address from a PROXY header (version 1 or 2). Use it only if nothing but the load balancer can reach the listener.",
+        ),
+        Rule::flag("*/connect-overload-protection/enabled", true, "Delays connections that exceed the rate below."),
+        Rule::rate("*/connect-overload-protection/connect-rate", "New connections per second on this listener.").default(500),
+        Rule::number("*/connect-overload-protection/connect-burst-size", 1..=i64::MAX, "Connections accepted in one burst.")
+            .if_absent("twice the rate"),
+    ];
+    let websocket = [
+        Rule::word("*/path", "WebSocket only: the exact path of the upgrade request.")
+            .format("*name* that starts with `/`, without `?` or `#`")
+            .default("/mqtt"),
+        Rule::text("*/subprotocols/subprotocol", "WebSocket only: an accepted subprotocol.")
+            .format("an RFC 6455 token")
+            .repeated()
+            .if_absent(format!("`{}`", DEFAULT_SUBPROTOCOLS.join("`, `"))),
+        Rule::flag("*/allow-extensions", false, "WebSocket only.").notice(Level::Warning, NO_EFFECT).unless("false"),
+    ];
+    let intro = "The ports that MQTT clients connect to. Configure at least one, in any combination. Without an authenticator, a listener \
+                 that other machines can reach requires `security/allow-anonymous`, so that a broker is never open by accident.";
+    Section::new("listeners", "Listeners", intro)
+        .rules(kinds.map(|rule| rule.repeated().hivemq()))
+        .rules(common.map(|rule| rule.each(ALL).hivemq()))
+        .rules(websocket.map(|rule| rule.each(WEBSOCKET).hivemq()))
+        .examples(EXAMPLE, MISTAKES)
+        .prints(print)
+}
+
+pub(super) fn read(root: &View<'_>) -> Vec<ListenerSettings> {
     let listeners = root.at("listeners");
-    let mut views: Vec<(View<'_>, ListenerKind, bool)> = Vec::new();
-    for (name, secure) in [("tcp-listener", false), ("tls-tcp-listener", true)] {
-        views.extend(listeners.all(name).into_iter().map(|view| (view, ListenerKind::Tcp, secure)));
-    }
-    for (name, secure) in [("websocket-listener", false), ("tls-websocket-listener", true)] {
-        views.extend(listeners.all(name).into_iter().map(|view| {
-            let kind = websocket(&view);
-            (view, kind, secure)
-        }));
-    }
-    views.sort_by_key(|(view, ..)| view.line());
+    let mut views: Vec<_> = ALL.iter().flat_map(|element| listeners.all(element)).collect();
+    views.sort_by_key(View::line);
     if views.is_empty() {
         listeners.error(
             "no listener is configured; add <listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address>\
              </tcp-listener></listeners>",
         );
     }
-
     let mut names = Names::default();
-    let mut settings = Vec::new();
-    for (view, kind, secure) in views {
-        let bind_address = view.address("bind-address", Ipv4Addr::UNSPECIFIED);
-        if !view.at("port").exists() {
-            view.error("the element <port> is missing; add <port>1883</port>, or 0 for any free port");
-        }
-        // 0 also stands for a port that is missing or wrong, which has been reported.
-        let port = view.u16("port").unwrap_or(0);
-        let default_name = match (&kind, secure) {
-            (ListenerKind::Tcp, false) => format!("tcp-listener-{port}"),
-            (ListenerKind::Tcp, true) => format!("tls-tcp-listener-{port}"),
-            (ListenerKind::WebSocket { .. }, false) => format!("websocket-listener-{port}"),
-            (ListenerKind::WebSocket { .. }, true) => format!("tls-websocket-listener-{port}"),
-        };
-        let name = names.unique(&view, default_name);
-        let tls = if secure { tls::read(&view).map(Arc::new) } else { None };
-        let proxy_protocol = view.flag("proxy-protocol");
-        let connect_overload = connect_overload(&view);
-        let certified = tls.as_ref().is_some_and(|tls| tls.client_authentication == ClientAuthentication::Required);
-        bound.push(Bound { element: view, address: bind_address, port, mqtt: !certified });
-        settings.push(ListenerSettings { kind, name, bind_address, port, tls, proxy_protocol, connect_overload });
-    }
-    settings
+    views.iter().map(|view| listener(view, &mut names)).collect()
 }
 
-/// On unless switched off, also where the element is absent (spec/hivemq.md 1.3).
+fn listener(view: &View<'_>, names: &mut Names) -> ListenerSettings {
+    let element = path::name(view.path());
+    let kind = if WEBSOCKET.contains(&element) { websocket(view) } else { ListenerKind::Tcp };
+    let bind_address = view.address("bind-address");
+    if !view.at("port").exists() {
+        view.error("the element <port> is missing; add <port>1883</port>, or 0 for any free port");
+    }
+    // A missing or invalid port has been reported. 0 conflicts with no other port.
+    let port = view.optional("port").unwrap_or(0);
+    let name = names.unique(view, format!("{element}-{port}"));
+    let tls = if WITH_TLS.contains(&element) { tls::read(view).map(Arc::new) } else { None };
+    if tls.as_ref().is_some_and(|tls| tls.client_authentication == ClientAuthentication::Required) {
+        view.listens_on(bind_address, port);
+    } else {
+        view.serves_clients_on(bind_address, port);
+    }
+    let connect_overload = connect_overload(&view.at("connect-overload-protection"));
+    ListenerSettings { kind, name, bind_address, port, tls, proxy_protocol: view.flag("proxy-protocol"), connect_overload }
+}
+
+/// As in HiveMQ, the protection is on even if the element is absent.
 fn connect_overload(view: &View<'_>) -> Option<ConnectOverload> {
-    let view = view.at("connect-overload-protection");
     view.flag("enabled").then(|| {
-        let rate = view.rate("connect-rate").unwrap_or(DEFAULT_CONNECT_RATE);
-        let burst = view.number("connect-burst-size").map_or(2.0 * rate, |burst| burst as f64);
+        let rate = view.get("connect-rate");
+        let burst: f64 = view.optional("connect-burst-size").unwrap_or(2.0 * rate);
         ConnectOverload { rate, burst: burst.max(1.0) }
     })
 }
 
 fn websocket(view: &View<'_>) -> ListenerKind {
-    let path = view.word("path").unwrap_or(DEFAULT_PATH);
+    let path = view.word("path").unwrap_or_default();
     if !path.starts_with('/') || path.contains(['?', '#']) {
-        let found = view.at("path").quote(path);
-        view.at("path").error(format!(
-            "found {found}; allowed: a path that starts with / and has no ? or #; write <path>{DEFAULT_PATH}</path>"
-        ));
+        view.at("path").invalid("a path that starts with / and contains no ? or #, such as /mqtt");
     }
     let list = view.at("subprotocols");
     let mut subprotocols = Vec::new();
     for item in list.all("subprotocol") {
         // RFC 6455 4.1: a token of printable ASCII without separators.
-        match item.own_text() {
+        match item.content() {
             Some(text) if text.bytes().all(|b| b.is_ascii_graphic() && !b"()<>@,;:\\\"/[]?={}".contains(&b)) => {
                 subprotocols.push(text.to_owned());
             }
-            other => {
-                let found = item.quote(other.unwrap_or_default());
-                item.error(format!("found {found}; allowed: a subprotocol name such as mqtt; correct it or remove the element"));
-            }
+            _ => item.invalid("a subprotocol name such as mqtt"),
         }
     }
     if subprotocols.is_empty() {
         if list.exists() && !list.has_children() {
-            list.warning(format!("found no <subprotocol>; {} are used", DEFAULT_SUBPROTOCOLS.join(" and ")));
+            list.warning(format!("found no <subprotocol>; using {}", DEFAULT_SUBPROTOCOLS.join(" and ")));
         }
         subprotocols = DEFAULT_SUBPROTOCOLS.map(str::to_owned).to_vec();
     }
     ListenerKind::WebSocket { path: path.to_owned(), subprotocols }
 }
 
-/// Names in use; a second `x` becomes `x-1`, a third `x-2`.
+/// Makes listener names unique: a second `x` becomes `x-1`, a third `x-2`.
 #[derive(Default)]
 pub(super) struct Names {
     used: HashSet<String>,
-    /// How often a name has come, so that many equal ones need no search from the start.
+    /// The last suffix of each name, which keeps many equal names from taking quadratic time.
     count: HashMap<String, u32>,
 }
 
@@ -119,13 +175,66 @@ impl Names {
             name = format!("{wanted}-{count}");
         }
         if name != wanted {
-            let (number, is_placed) = (*count, view.at("name").is_placed());
-            view.warning(if is_placed {
-                format!("found a second listener of this name; it is called by it with -{number} behind it")
+            view.warning(if view.at("name").is_substituted() {
+                format!("duplicate listener name; appending -{count}")
             } else {
-                format!("found a second listener named {wanted}; it is called {name}")
+                format!("duplicate listener name {wanted}; using {name} instead")
             });
         }
         name
     }
 }
+
+fn print(settings: &Settings, out: &mut Summary) {
+    out.heading("listeners");
+    for listener in &settings.listeners {
+        let address = SocketAddr::new(listener.bind_address, listener.port);
+        let (tls, secure) = if listener.tls.is_some() { (" and TLS", "secure ") } else { ("", "") };
+        let transport = match &listener.kind {
+            ListenerKind::Tcp => format!("TCP{tls} on {address}"),
+            ListenerKind::WebSocket { path, subprotocols } => {
+                format!("{secure}WebSocket on {address}, path {path}, subprotocols {}", subprotocols.join(", "))
+            }
+        };
+        let certificate = match listener.tls.as_ref().map(|tls| tls.client_authentication) {
+            None | Some(ClientAuthentication::None) => "",
+            Some(ClientAuthentication::Optional) => ", client certificate optional",
+            Some(ClientAuthentication::Required) => ", client certificate required",
+        };
+        let proxy = if listener.proxy_protocol { ", PROXY protocol" } else { "" };
+        let rate = match listener.connect_overload {
+            Some(ConnectOverload { rate, burst }) => format!("{rate} connects/s (burst {burst})"),
+            None => "any number of connects/s".to_owned(),
+        };
+        out.line(&listener.name, format_args!("MQTT over {transport}{certificate}{proxy}, {rate}"));
+    }
+}
+
+const EXAMPLE: &str = "\
+<listeners>
+  <tcp-listener>
+    <port>1883</port>
+    <bind-address>127.0.0.1</bind-address>
+    <name>sensors</name>
+    <connect-overload-protection>
+      <connect-rate>200</connect-rate>
+      <connect-burst-size>1000</connect-burst-size>
+    </connect-overload-protection>
+  </tcp-listener>
+  <websocket-listener>
+    <port>8000</port>
+    <bind-address>127.0.0.1</bind-address>
+    <path>/mqtt</path>
+    <subprotocols><subprotocol>mqtt</subprotocol></subprotocols>
+  </websocket-listener>
+</listeners>";
+
+const MISTAKES: &[&str] = &[
+    "<hivemq/>",
+    "<hivemq><listeners><tcp-listener><bind-address>127.0.0.1</bind-address></tcp-listener></listeners></hivemq>",
+    "<hivemq><listeners><tcp-listener><port>1883</port></tcp-listener></listeners></hivemq>",
+    "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>my-host</bind-address></tcp-listener></listeners></hivemq>",
+    "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>::1</bind-address></tcp-listener>\
+         <websocket-listener><port>1883</port><bind-address>::1</bind-address></websocket-listener></listeners></hivemq>",
+    "<hivemq><listeners><websocket-listener><port>8000</port><bind-address>::1</bind-address><path>mqtt</path></websocket-listener></listeners></hivemq>",
+];

@@ -1,84 +1,77 @@
-//! Third step: holds the document against the rules, fills in defaults, says what it replaced, and gives the settings.
+//! The built-in sections of `config.xml`.
+//!
+//! Each file holds one section's settings type, its rules (`section`) and its reader (`read`).
 
-mod addons;
-mod authentication;
-mod cluster;
-mod environment;
-mod event_log;
-mod exposure;
-mod http;
+pub(crate) mod addons;
+pub(crate) mod authentication;
+pub(crate) mod cluster;
+pub(crate) mod discovery;
+pub(crate) mod environment;
+pub(crate) mod event_log;
+pub(crate) mod exposure;
+pub(crate) mod http;
+mod ignored;
 mod jwt;
-mod keep_alive;
-mod listeners;
-pub(super) mod notices;
-mod prevented;
-mod protocol;
-mod response;
-pub(super) mod rules;
-mod shape;
-mod shutdown;
-mod tls;
-mod unstable;
-pub(super) mod value;
-pub(super) mod variables;
-mod view;
+pub(crate) mod keep_alive;
+pub(crate) mod listeners;
+pub(crate) mod mqtt;
+pub(crate) mod node_tls;
+pub(crate) mod persistence;
+pub(crate) mod restrictions;
+pub(crate) mod security;
+pub(crate) mod shutdown;
+pub(crate) mod tls;
+pub(crate) mod unstable_clients;
 
-use super::diagnostic::Report;
-use super::settings::{PersistenceMode, Settings};
-use super::xml::Element;
-pub(super) use authentication::{EXTENSIONS, EXTENSIONS_VARIABLE};
-use environment::Environment;
-pub(super) use environment::without_effect as variable_without_effect;
-use view::View;
+use crate::schema::{Section, View};
+use crate::settings::Settings;
 
-/// Environment variable that names the node where the file does not.
-const NODE_NAME_VARIABLE: &str = "HOSTNAME";
+const U16_MAX: i64 = u16::MAX as i64;
+const U32_MAX: i64 = u32::MAX as i64;
 
-/// Checks the whole document. Settings come out of a faulty one too, so that all errors are found in one go; they are of no use when the
-/// report holds an error. `None`: the document is something else altogether.
-pub(super) fn check(root: &Element, env: &dyn Fn(&str) -> Option<String>, report: &Report) -> Option<Settings> {
-    if !shape::check(root, report) {
-        return None;
-    }
-    let root = View::root(root, report);
-    let env = &|name: &str| {
-        debug_assert!(variables::is_known(name), "{name} is in no table");
-        env(name)
-    };
-    let environment = Environment::new(&root, env);
-    let mut bound = Vec::new();
-    let listeners = listeners::read(&root, &mut bound);
-    let mut http = http::read(&root, &mut bound);
-    environment.rest_api(&root, &mut http, &mut bound);
-    let authentication = authentication::read(&root, env, &listeners);
-    let mut security = protocol::security(&root, authentication);
-    environment.apply_anonymous(&mut security);
-    let cluster = cluster::read(&root, env(NODE_NAME_VARIABLE), env, &environment, &mut bound);
-    exposure::check_ports(&bound);
-    exposure::check_anonymous(&root, &bound, &security);
-    Some(Settings {
-        listeners,
-        mqtt: protocol::mqtt(&root),
-        security,
-        restrictions: protocol::restrictions(&root),
-        persistence: match root.choice("persistence/mode") {
-            "in-memory" => PersistenceMode::InMemory,
-            _ => PersistenceMode::File,
-        },
-        cluster,
-        shutdown: shutdown::read(&root),
-        event_log: event_log::read(&root, env),
-        addons: addons::read(&root),
-        // In a file of their own.
-        declared_shared_subscriptions: Vec::new(),
-        http,
-    })
+/// The notice for an element that is accepted only so that HiveMQ files load.
+const NO_EFFECT: &str = "has no effect in this version";
+
+/// Returns the sections in the order of the reference and of `config check`.
+pub(crate) fn all() -> Vec<Section> {
+    vec![
+        listeners::section(),
+        tls::section(),
+        http::section(),
+        mqtt::section(),
+        authentication::section(),
+        jwt::section(),
+        unstable_clients::section(),
+        security::section(),
+        restrictions::section(),
+        persistence::section(),
+        cluster::section(),
+        node_tls::section(),
+        shutdown::section(),
+        event_log::section(),
+        addons::section(),
+        ignored::section(),
+    ]
 }
 
-/// Names of the elements inside `<jwt>`, for the documentation to have them all.
-#[cfg(test)]
-pub(super) fn jwt_elements() -> Vec<&'static str> {
-    rules::children_of("security/authentication/jwt")
+/// Builds the settings. They are meaningless if the report contains an error.
+pub(crate) fn read(root: &View<'_>) -> Settings {
+    environment::report_ignored(root);
+    let listeners = listeners::read(root);
+    Settings {
+        http: http::read(root),
+        security: security::read(root, &listeners),
+        cluster: cluster::read(&root.at("cluster")),
+        mqtt: mqtt::read(&root.at("mqtt")),
+        restrictions: restrictions::read(&root.at("restrictions")),
+        persistence: persistence::read(root),
+        shutdown: shutdown::read(&root.at("shutdown")),
+        event_log: event_log::read(&root.at("event-log")),
+        addons: addons::read(&root.at("mqtt-addons")),
+        // `declared` reads these from a separate file.
+        declared_shared_subscriptions: Vec::new(),
+        listeners,
+    }
 }
 
 #[cfg(test)]

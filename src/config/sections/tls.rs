@@ -1,19 +1,129 @@
-//! The `tls` block of a listener and of the cluster's transport (spec/hivemq.md 1.4). The files are opened too: a store that is missing or a password that does not fit
-//! is found before the start.
+//! The `<tls>` block of a listener. `node_tls` reuses it for the cluster transport.
+//!
+//! The reader opens the stores, so a missing file or wrong password is found before startup.
 
 use std::path::PathBuf;
 
-use tokio_rustls::rustls::pki_types::UnixTime;
+use tokio_rustls::rustls::SupportedCipherSuite;
 
-use super::view::View;
-use crate::settings::{ClientAuthentication, NodeTlsSettings, Secret, StoreSettings, TlsSettings};
-use crate::tls::{self, Fault, Files, Material, Part, Resumption, TlsError, names, suites};
+use super::{U32_MAX, listeners};
+use crate::schema::{Rule, Section, View};
+use crate::settings::Secret;
+use crate::tls::{self, Files, Material, Part, Resumption, TlsError, suites};
 
-/// Names of protocols as the JVM writes them.
+/// A `<tls>` block.
+#[derive(Debug, Clone, PartialEq)]
+pub struct TlsSettings {
+    pub keystore: StoreSettings,
+    /// A separate PEM file with the private key.
+    pub private_key_path: Option<PathBuf>,
+    pub truststore: Option<StoreSettings>,
+    /// Certificate revocation lists.
+    pub crls: Vec<PathBuf>,
+    pub client_authentication: ClientAuthentication,
+    pub tls_1_2: bool,
+    pub tls_1_3: bool,
+    /// Empty means all supported suites.
+    pub cipher_suites: Vec<SupportedCipherSuite>,
+    pub prefer_server_cipher_suites: bool,
+    /// 0 means that only the CONNECT timeout applies.
+    pub handshake_timeout_ms: u64,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct StoreSettings {
+    pub path: PathBuf,
+    /// Empty if the store has no password.
+    pub password: Secret,
+}
+
+/// Whether the server requests a client certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientAuthentication {
+    None,
+    /// A certificate is requested, and must be valid if the client sends one.
+    Optional,
+    Required,
+}
+
+const MODES: &[(&str, ClientAuthentication); 3] = &[
+    ("NONE", ClientAuthentication::None),
+    ("OPTIONAL", ClientAuthentication::Optional),
+    ("REQUIRED", ClientAuthentication::Required),
+];
+
+/// Protocol names as the JVM writes them.
 const TLS_1_2: &str = "TLSv1.2";
 const TLS_1_3: &str = "TLSv1.3";
 
-/// Reads the block of a TLS listener; `None` after an error, which is in the report.
+const NO_TRUSTSTORE: &str = "a trust store is required to verify client certificates; add <truststore><path>..</path></truststore> with a \
+                             PKCS12 or PEM file, or remove <client-authentication-mode> and <truststore>";
+
+pub(super) fn section() -> Section {
+    let specific = [
+        Rule::choice(
+            "*/tls/client-authentication-mode",
+            MODES,
+            "Whether clients must send a certificate. With `OPTIONAL`, a certificate that is sent must be valid.",
+        ),
+        // HiveMQ has no upper bound. 49 days keeps time arithmetic far from overflow.
+        Rule::number(
+            "*/tls/handshake-timeout",
+            0..=U32_MAX,
+            "The time limit for a handshake. With 0, only `restrictions/no-connect-idle-timeout` applies.",
+        )
+        .default(10_000)
+        .unit("ms"),
+    ];
+    let intro = "Stores are PKCS12 or PEM files. For a Java keystore (JKS), `troupemq config check` prints the conversion command. A node reloads \
+                 the files within ten seconds of a change: existing connections continue, and new handshakes use the new certificate.";
+    let rules = common_rules("required if client certificates are requested").into_iter().chain(specific.map(Rule::hivemq));
+    Section::new("listeners", "TLS", intro).rules(rules.map(|rule| rule.each(listeners::WITH_TLS))).examples(EXAMPLE, MISTAKES)
+}
+
+/// Returns the rules that all `<tls>` blocks share.
+pub(super) fn common_rules(without_truststore: &str) -> Vec<Rule> {
+    vec![
+        Rule::file("*/tls/keystore/path", "A PKCS12 or PEM file with the node's certificate, its chain and its private key.")
+            .if_absent("required")
+            .hivemq(),
+        Rule::secret("*/tls/keystore/password", "The password of a PKCS12 key store. Encrypted PEM keys are not supported.")
+            .if_absent("none")
+            .hivemq(),
+        Rule::secret("*/tls/keystore/private-key-password", "Ignored: the password of a PKCS12 store also decrypts its keys.")
+            .if_absent("none")
+            .hivemq(),
+        Rule::file("*/tls/keystore/private-key-path", "A separate PEM file with the private key.").if_absent("the key store"),
+        Rule::file("*/tls/truststore/path", "A PKCS12 or PEM file with the trusted CA certificates.")
+            .if_absent(without_truststore)
+            .hivemq(),
+        Rule::secret("*/tls/truststore/password", "The password of a PKCS12 trust store.").if_absent("none").hivemq(),
+        Rule::file(
+            "*/tls/truststore/crl",
+            "A certificate revocation list, PEM or DER. If any is set, certificates from a CA without a list are rejected too.",
+        )
+        .repeated()
+        .if_absent("none"),
+        Rule::text("*/tls/protocols/protocol", "An enabled protocol version. Older versions are not supported.")
+            .format(format!("`{TLS_1_2}`, `{TLS_1_3}`"))
+            .repeated()
+            .if_absent("both")
+            .hivemq(),
+        Rule::text("*/tls/cipher-suites/cipher-suite", "An enabled cipher suite.")
+            .format(format!("`{}`", suites::names().join("`, `")))
+            .repeated()
+            .if_absent("all")
+            .hivemq(),
+        Rule::flag(
+            "*/tls/prefer-server-cipher-suites",
+            false,
+            "Selects the suite by the server's order instead of the client's.",
+        )
+        .hivemq(),
+    ]
+}
+
+/// Reads the block of a TLS listener. Returns `None` after reporting an error.
 pub(super) fn read(listener: &View<'_>) -> Option<TlsSettings> {
     let tls = listener.at("tls");
     if !tls.exists() {
@@ -22,97 +132,51 @@ pub(super) fn read(listener: &View<'_>) -> Option<TlsSettings> {
         return None;
     }
     let before = tls.report().errors();
-    let settings = block(&tls, client_authentication(&tls), LISTENER_TRUST)?;
+    let settings = block(&tls, tls.choice("client-authentication-mode", MODES), NO_TRUSTSTORE)?;
     if tls.report().errors() == before
-        && let Err(error) = parsed(&settings).and_then(|material| server_config(&settings, &material))
+        && let Err(error) = open(&settings).and_then(|material| tls::server_config(&settings, &material, &Resumption::none()))
     {
-        tell(&tls, &error);
+        report(&tls, &error);
     }
     Some(settings)
 }
 
-/// Reads the block of the cluster's transport; `None` where nodes talk without TLS, or after an error.
-pub(super) fn between_nodes(transport: &View<'_>, node_name: &str, domains: Vec<String>) -> Option<NodeTlsSettings> {
-    let tls = transport.at("tls");
-    if !tls.exists() || !tls.flag("enabled") {
-        return None;
-    }
-    let before = tls.report().errors();
-    let files = block(&tls, ClientAuthentication::Required, NODE_TRUST)?;
-    let settings = NodeTlsSettings {
-        files,
-        hostname_verification: tls.flag("hostname-verification"),
-        optional: tls.flag("optional"),
-        domains,
-    };
-    if tls.report().errors() == before {
-        let files = &settings.files;
-        match parsed(files).and_then(|material| tls::node_config(files, &material).map(|_| material)) {
-            Ok(material) => own_certificate(&tls, &settings, node_name, &material),
-            Err(error) => tell(&tls, &error),
-        }
-        if settings.optional {
-            tls.at("optional").warning(
-                "connections without TLS are taken, and made to nodes that have nothing else: for the time of a change only; remove the element \
-                 when all nodes of the cluster have TLS",
-            );
-        }
-    }
-    Some(settings)
-}
-
-/// What the other nodes are going to say to this one's certificate: they judge by their own files and clocks, so nothing but what can never be is an
-/// error.
-fn own_certificate(tls: &View<'_>, settings: &NodeTlsSettings, node_name: &str, material: &Material) {
-    let path = tls.at("keystore/path");
-    if let Some(fault) = material.own_fault(&settings.files, UnixTime::now()) {
-        let message = format!("the other nodes are going to refuse this one: its certificate {fault}; {}", fault.remedy());
-        if fault == Fault::Use { path.error(message) } else { path.warning(message) }
-    }
-    let names = settings.names_of(node_name);
-    if settings.hostname_verification && !names::is_for(&material.own_names(), &names) {
-        let found = names::listed(&material.own_names());
-        path.warning(format!(
-            "the other nodes are going to refuse this one: its certificate is for {found}; allowed: the name of the node, {}; have a certificate \
-             made with that as a DNS name, or set <hostname-verification> to false on all nodes",
-            names.join(" or ")
-        ));
-    }
-}
-
-fn block(tls: &View<'_>, client_authentication: ClientAuthentication, no_trust: &str) -> Option<TlsSettings> {
+/// Reads a block without opening its files. `no_truststore` is the error for a missing trust store.
+pub(super) fn block(tls: &View<'_>, client_authentication: ClientAuthentication, no_truststore: &str) -> Option<TlsSettings> {
     let keystore = tls.at("keystore");
-    let Some(path) = keystore.at("path").file() else {
+    let Some(keystore_settings) = store(&keystore) else {
         if !keystore.at("path").exists() {
             keystore.error("the element <path> is missing; add <path>..</path> with a PKCS12 or PEM file");
         }
         return None;
     };
     let (tls_1_2, tls_1_3) = protocols(tls);
+    let private_key_path = keystore.at("private-key-path").file();
+    let truststore = tls.at("truststore");
+    let truststore_settings = store(&truststore);
+    if truststore_settings.is_none() && (client_authentication != ClientAuthentication::None || truststore.exists()) {
+        truststore.error(no_truststore);
+    }
     Some(TlsSettings {
-        keystore: StoreSettings { path, password: secret(&keystore) },
-        private_key_path: keystore.at("private-key-path").file(),
-        truststore: truststore(tls, client_authentication, no_trust),
-        crls: tls.at("truststore").all("crl").iter().filter_map(View::file).collect(),
+        keystore: keystore_settings,
+        private_key_path,
+        truststore: truststore_settings,
+        crls: truststore.all("crl").iter().filter_map(View::file).collect(),
         client_authentication,
         tls_1_2,
         tls_1_3,
         cipher_suites: cipher_suites(tls),
         prefer_server_cipher_suites: tls.flag("prefer-server-cipher-suites"),
-        handshake_timeout_ms: tls.u64_or_max("handshake-timeout"),
+        handshake_timeout_ms: tls.get("handshake-timeout"),
     })
 }
 
-fn parsed(settings: &TlsSettings) -> Result<Material, TlsError> {
+pub(super) fn open(settings: &TlsSettings) -> Result<Material, TlsError> {
     Files::read(settings)?.parse(settings)
 }
 
-fn server_config(settings: &TlsSettings, material: &Material) -> Result<(), TlsError> {
-    tls::server_config(settings, material, &Resumption::none()).map(drop)
-}
-
-/// Reports at the element that is at fault, or at the nearest one around it.
-fn tell(tls: &View<'_>, error: &TlsError) {
+/// Reports an error at the element that caused it.
+pub(super) fn report(tls: &View<'_>, error: &TlsError) {
     let view = match error.part {
         Part::Keystore => tls.at("keystore/path"),
         Part::KeystorePassword => tls.at("keystore/password"),
@@ -124,69 +188,62 @@ fn tell(tls: &View<'_>, error: &TlsError) {
     };
     let paths = ["keystore/path", "keystore/private-key-path", "truststore/path"].map(|path| tls.at(path));
     let paths = paths.into_iter().chain(tls.at("truststore").all("crl"));
-    view.error(paths.fold(error.to_string(), |message, path| path.without_path(&message)));
+    view.error(paths.fold(error.to_string(), |message, path| path.redact_path(&message)));
 }
 
-fn client_authentication(tls: &View<'_>) -> ClientAuthentication {
-    match tls.choice("client-authentication-mode") {
-        "OPTIONAL" => ClientAuthentication::Optional,
-        "REQUIRED" => ClientAuthentication::Required,
-        _ => ClientAuthentication::None,
-    }
+fn store(store: &View<'_>) -> Option<StoreSettings> {
+    Some(StoreSettings { path: store.at("path").file()?, password: store.secret("password").unwrap_or_default() })
 }
 
-/// What is said where certificates have to be checked and nothing says by what.
-const LISTENER_TRUST: &str = "without the certificates that client certificates go back to, none can be checked; add <truststore><path>..</path>\
-                              </truststore> with a PKCS12 or PEM file, or remove <client-authentication-mode> and <truststore>";
-const NODE_TRUST: &str = "without the certificates that those of the nodes go back to, none can be checked; add <truststore><path>..</path></truststore> \
-                          with a PKCS12 or PEM file of the authority that signs the nodes' certificates";
-
-fn truststore(tls: &View<'_>, mode: ClientAuthentication, no_trust: &str) -> Option<StoreSettings> {
-    let truststore = tls.at("truststore");
-    let path: Option<PathBuf> = truststore.at("path").file();
-    if path.is_none() && (mode != ClientAuthentication::None || truststore.exists()) {
-        truststore.error(no_trust);
-    }
-    path.map(|path| StoreSettings { path, password: secret(&truststore) })
-}
-
-fn secret(store: &View<'_>) -> Secret {
-    Secret::new(store.at("password").own_text().unwrap_or_default())
-}
-
-/// Tells whether TLS 1.2 and 1.3 are on.
+/// Returns whether TLS 1.2 and TLS 1.3 are enabled.
 fn protocols(tls: &View<'_>) -> (bool, bool) {
     let list = tls.at("protocols").all("protocol");
-    if list.is_empty() {
-        return (true, true);
-    }
-    let (mut tls_1_2, mut tls_1_3) = (false, false);
+    let (mut tls_1_2, mut tls_1_3) = (list.is_empty(), list.is_empty());
     for item in list {
-        match item.own_text().unwrap_or_default() {
-            TLS_1_2 => tls_1_2 = true,
-            TLS_1_3 => tls_1_3 = true,
-            other => {
-                let found = item.quote(other);
-                item.error(format!(
-                    "found {found}; allowed: {TLS_1_2} or {TLS_1_3}; correct the value, older protocols are not safe"
-                ));
-            }
+        match item.content() {
+            Some(TLS_1_2) => tls_1_2 = true,
+            Some(TLS_1_3) => tls_1_3 = true,
+            _ => item.invalid(&format!("{TLS_1_2} or {TLS_1_3} (older versions are insecure)")),
         }
     }
     (tls_1_2, tls_1_3)
 }
 
-fn cipher_suites(tls: &View<'_>) -> Vec<tokio_rustls::rustls::SupportedCipherSuite> {
+fn cipher_suites(tls: &View<'_>) -> Vec<SupportedCipherSuite> {
     let mut found = Vec::new();
     for item in tls.at("cipher-suites").all("cipher-suite") {
-        let text = item.own_text().unwrap_or_default();
-        match suites::find(text) {
+        match suites::find(item.content().unwrap_or_default()) {
             Some(suite) => found.push(suite),
-            None => {
-                let (text, known) = (item.quote(text), suites::names().join(" "));
-                item.error(format!("found {text}; allowed: {known}; correct the value or remove the element"));
-            }
+            None => item.invalid(&suites::names().join(" ")),
         }
     }
     found
 }
+
+const EXAMPLE: &str = "\
+<listeners>
+  <tls-tcp-listener>
+    <port>8883</port>
+    <bind-address>0.0.0.0</bind-address>
+    <tls>
+      <keystore>
+        <path>server.pem</path>
+      </keystore>
+      <truststore>
+        <path>ca.pem</path>
+      </truststore>
+      <client-authentication-mode>REQUIRED</client-authentication-mode>
+      <protocols><protocol>TLSv1.3</protocol></protocols>
+    </tls>
+  </tls-tcp-listener>
+</listeners>";
+
+const MISTAKES: &[&str] = &[
+    "<hivemq><listeners><tls-tcp-listener><port>8883</port><bind-address>::1</bind-address></tls-tcp-listener></listeners></hivemq>",
+    "<hivemq><listeners><tls-tcp-listener><port>8883</port><bind-address>::1</bind-address><tls><keystore><path>no-such.p12</path>\
+         </keystore></tls></tls-tcp-listener></listeners></hivemq>",
+    "<hivemq><listeners><tls-tcp-listener><port>8883</port><bind-address>::1</bind-address><tls><keystore><path>no-such.p12</path>\
+         </keystore><client-authentication-mode>REQUIRED</client-authentication-mode></tls></tls-tcp-listener></listeners></hivemq>",
+    "<hivemq><listeners><tls-tcp-listener><port>8883</port><bind-address>::1</bind-address><tls><keystore><path>no-such.p12</path>\
+         </keystore><protocols><protocol>TLSv1.1</protocol></protocols></tls></tls-tcp-listener></listeners></hivemq>",
+];

@@ -1,4 +1,4 @@
-//! Certificates of tests, made anew in each.
+//! Generates certificates and TLS settings for tests.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ impl Ca {
         Self { issuer: Issuer::new(params, key), certificate }
     }
 
-    /// For `localhost`.
+    /// Issues a server certificate for `localhost`.
     pub fn server(&self) -> Identity {
         self.issue(Some("server"), &["localhost"], 1, &[ExtendedKeyUsagePurpose::ServerAuth], 4000)
     }
@@ -47,12 +47,12 @@ impl Ca {
         self.issue(common_name, names, serial, &[ExtendedKeyUsagePurpose::ClientAuth], 4000)
     }
 
-    /// Of a node of a cluster, for both ends of a connection.
+    /// Issues a node certificate, valid for client and server authentication.
     pub fn node(&self, names: &[&str], serial: u64) -> Identity {
         self.issue(None, names, serial, NODE, 4000)
     }
 
-    /// Of a node, and good no more.
+    /// Issues an expired node certificate.
     pub fn expired_node(&self, names: &[&str]) -> Identity {
         self.issue(None, names, 1, NODE, 2020)
     }
@@ -108,7 +108,7 @@ fn ca_params(name: &str) -> CertificateParams {
 }
 
 impl Identity {
-    /// Certificate and key.
+    /// Returns the certificate and the key as PEM.
     pub fn pem(&self) -> String {
         format!("{}{}", self.certificate.pem(), self.key.serialize_pem())
     }
@@ -123,7 +123,7 @@ impl Identity {
     }
 }
 
-/// Writes a file of a test.
+/// Writes a file and returns its path.
 pub fn put(directory: &Path, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
     let path = directory.join(name);
     fs::write(&path, content).unwrap();
@@ -134,7 +134,7 @@ pub fn store(path: PathBuf, password: &str) -> StoreSettings {
     StoreSettings { path, password: Secret::new(password) }
 }
 
-/// What a node of this name talks to others with: an identity and the authority that it trusts in.
+/// Writes a node's identity and trusted CA to files, and returns the settings that use them.
 pub fn node_settings(directory: &Path, name: &str, identity: &Identity, ca: &Ca) -> NodeTlsSettings {
     let mut files = settings(store(put(directory, &format!("{name}.pem"), identity.pem()), ""));
     files.truststore = Some(store(put(directory, &format!("{name}-ca.pem"), ca.certificate.pem()), ""));
@@ -142,7 +142,7 @@ pub fn node_settings(directory: &Path, name: &str, identity: &Identity, ca: &Ca)
     NodeTlsSettings { files, hostname_verification: true, optional: false, domains: Vec::new() }
 }
 
-/// A key store and nothing else.
+/// Returns the default settings with this key store.
 pub fn settings(keystore: StoreSettings) -> TlsSettings {
     TlsSettings {
         keystore,

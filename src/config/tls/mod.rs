@@ -1,5 +1,6 @@
-//! From the `tls` block's files to what rustls serves, and nodes dial, with: read, parse, build. The check of a configuration goes the same way as the
-//! start of a listener and as each reload, so that `troupemq config check` finds whatever would fail later.
+//! Builds rustls configurations from the files of a `<tls>` block: read, parse, build.
+//!
+//! `troupemq config check`, startup and reloads share this code, so they find the same mistakes.
 
 mod ec_key;
 #[cfg(any(test, feature = "testing"))]
@@ -24,10 +25,10 @@ pub use store::Material;
 
 use super::settings::TlsSettings;
 
-/// A store or a revocation list larger than this is refused, bytes.
+/// Bytes in a store or revocation list.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Which element of the `tls` block an error is about.
+/// The element of the `<tls>` block that an error refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     Keystore,
@@ -35,12 +36,12 @@ pub enum Part {
     PrivateKey,
     Truststore,
     TruststorePassword,
-    /// The n-th revocation list, from 0.
+    /// The revocation list at this index.
     Crl(usize),
     CipherSuites,
 }
 
-/// Why TLS cannot be served with the files as they are; the operator's to mend.
+/// A problem with the TLS files that the operator must fix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct TlsError {
@@ -54,7 +55,7 @@ impl TlsError {
     }
 }
 
-/// The content of all files of a `tls` block.
+/// The contents of all files of a `<tls>` block.
 pub struct Files {
     keystore: Vec<u8>,
     private_key: Option<Vec<u8>>,
@@ -63,10 +64,11 @@ pub struct Files {
 }
 
 impl Files {
-    /// Reads all files; links are followed, so that a swapped Kubernetes secret is seen. Blocks on the disk.
+    /// Reads all files, with blocking I/O. Follows symbolic links, so an updated Kubernetes secret
+    /// is picked up.
     ///
     /// # Errors
-    /// A file that cannot be read, or is too large.
+    /// A file cannot be read or is too large.
     pub fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
         let keystore = read(Part::Keystore, &settings.keystore.path)?;
         let private_key = settings.private_key_path.as_deref().map(|path| read(Part::PrivateKey, path)).transpose()?;
@@ -75,7 +77,7 @@ impl Files {
         Ok(Self { keystore, private_key, truststore, crls })
     }
 
-    /// Equal for equal contents; to notice changes, not to hold against a forger.
+    /// Hashes the contents to detect changes. The hash is not cryptographic.
     pub fn fingerprint(&self) -> u128 {
         let mut hash = Xxh3::new();
         let one = |file: &[u8], hash: &mut Xxh3| {
@@ -89,28 +91,28 @@ impl Files {
         hash.digest128()
     }
 
-    /// Takes keys, certificates and lists out of the files. A PKCS12 store's password is stretched on purpose: this may take a
-    /// tenth of a second.
+    /// Parses keys, certificates and revocation lists. Key derivation for a PKCS12 store may take
+    /// about 0.1 s.
     ///
     /// # Errors
-    /// A file of another format, a password that does not fit, a key without certificate.
+    /// An unsupported format, a wrong password, or a key without a certificate.
     pub fn parse(&self, settings: &TlsSettings) -> Result<Material, TlsError> {
         store::parse(self, settings)
     }
 }
 
-/// Builds what handshakes are served with.
+/// Builds the server configuration for a listener.
 ///
 /// # Errors
-/// What rustls refuses: certificates, keys and lists that do not belong together.
+/// rustls rejects the combination of certificates, keys and revocation lists.
 pub fn server_config(settings: &TlsSettings, material: &Material, resumption: &Resumption) -> Result<ServerConfig, TlsError> {
     server::build(settings, material, resumption)
 }
 
-/// Builds what a node accepts and dials peers with: each end shows a certificate and checks the other's.
+/// Builds the server and client configurations for mutual TLS between nodes.
 ///
 /// # Errors
-/// As [`server_config`].
+/// As for [`server_config`].
 pub fn node_config(settings: &TlsSettings, material: &Material) -> Result<NodeConfig, TlsError> {
     node::build(settings, material)
 }

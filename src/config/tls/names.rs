@@ -1,20 +1,20 @@
-//! Names that a certificate is good for.
+//! Extracts and matches the subject alternative names of a certificate.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-/// More of a certificate's names are not listed in a message, bytes.
+/// Bytes of names listed in a message.
 const LISTED_BYTES_MAX: usize = 200;
 
-/// DNS and IP names of a certificate that was verified; none of one that cannot be read.
+/// Returns a certificate's DNS names and IP addresses, or none if it cannot be parsed.
 pub fn of(der: &[u8]) -> Vec<String> {
     let Ok((_, certificate)) = X509Certificate::from_der(der) else { return Vec::new() };
     let names = certificate.subject_alternative_name().ok().flatten();
     names.iter().flat_map(|extension| &extension.value.general_names).filter_map(text).collect()
 }
 
-/// DNS and IP names only (spec/hivemq.md 10.1).
+/// Formats a DNS name or IP address. As in HiveMQ, other kinds of name are ignored.
 pub fn text(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
@@ -27,8 +27,10 @@ pub fn text(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
-/// Whether one of a certificate's names is one of the wanted. `*` stands for one label, the first. Unlike for hosts of the internet a single label may
-/// follow it: the wanted names come from this node's own configuration, and Kubernetes has domains of one.
+/// Whether any of a certificate's names matches a wanted name.
+///
+/// `*` matches the first label. Unlike on the web, a single label may follow it: the wanted names
+/// come from the local configuration, and Kubernetes has single-label domains.
 pub fn is_for(certificate: &[String], wanted: &[String]) -> bool {
     let fits = |name: &String, wanted: &String| {
         let behind = name.strip_prefix("*.").zip(wanted.split_once('.'));
@@ -38,7 +40,7 @@ pub fn is_for(certificate: &[String], wanted: &[String]) -> bool {
     certificate.iter().any(|name| wanted.iter().any(|wanted| fits(name, wanted)))
 }
 
-/// The names for a message, shortened where there are many.
+/// Formats names for a message, truncated if there are many.
 pub fn listed(names: &[String]) -> String {
     if names.is_empty() {
         return "no DNS name".to_owned();

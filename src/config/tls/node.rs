@@ -1,6 +1,8 @@
-//! What nodes talk to each other with. One certificate serves both ends: a node shows it when it dials and when it is dialed, so it has to be good
-//! for both uses, and each end checks it in the same way. Who it is for is checked when the peer has said its name (`cluster::transport`): a
-//! node is known by its name, and is dialed by addresses that come and go.
+//! Mutual TLS between nodes.
+//!
+//! A node uses one certificate as client and as server, so both ends require both key usages. Nodes
+//! are identified by name and their addresses change, so the cluster transport checks the
+//! certificate's names only after the peer has sent its name.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use super::server::{self, Resumption};
 use super::{Material, Part, TlsError, names};
 use crate::settings::TlsSettings;
 
-/// Both ends of connections between nodes.
+/// The configurations for accepting and opening connections between nodes.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
     pub server: Arc<ServerConfig>,
@@ -31,7 +33,8 @@ pub struct NodeConfig {
 }
 
 pub(super) fn build(settings: &TlsSettings, material: &Material) -> Result<NodeConfig, TlsError> {
-    // Nothing is resumed: nodes dial seldom, and a certificate that was taken back must not come in by an old session.
+    // Resumption is off: nodes rarely connect, and an old session must not admit a revoked
+    // certificate.
     let (provider, versions) = server::provider(settings);
     let verifier = Arc::new(PeerVerifier::new(settings, material, Arc::clone(&provider))?);
     let server = server::build_with(settings, material, &Resumption::none(), Some(Arc::clone(&verifier) as _))?;
@@ -46,7 +49,7 @@ pub(super) fn build(settings: &TlsSettings, material: &Material) -> Result<NodeC
     Ok(NodeConfig { server: Arc::new(server), client: Arc::new(client) })
 }
 
-/// What each end checks of the other's certificate: use by clients, revocation, and use by servers.
+/// Verifies a peer's certificate for client use, server use and revocation.
 #[derive(Debug)]
 struct PeerVerifier {
     as_client: Arc<dyn ClientCertVerifier>,
@@ -147,7 +150,7 @@ impl ServerCertVerifier for PeerVerifier {
     }
 }
 
-/// What is wrong with a certificate; `Display` goes on from "its certificate".
+/// Why a certificate is rejected. `Display` completes the phrase "its certificate".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
     Expired,
@@ -159,12 +162,12 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// What a check of ours found.
+    /// Classifies a local verification error.
     pub fn of(error: &CertificateError) -> Self {
         match error {
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => Self::Expired,
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => Self::NotYet,
-            // The second, where an authority of the same name and another key is trusted.
+            // `BadSignature` occurs if a trusted CA has the same name but a different key.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => Self::Untrusted,
             CertificateError::Revoked => Self::Revoked,
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => Self::Use,
@@ -172,10 +175,10 @@ impl Fault {
         }
     }
 
-    /// What the check of the other end found, as far as it says; `None` for an alert about something else.
+    /// Classifies an alert from the peer. Returns `None` if it is not about the certificate.
     pub fn of_alert(alert: AlertDescription) -> Option<Self> {
         Some(match alert {
-            // Of a certificate that is not valid yet, too.
+            // Also sent for a certificate that is not valid yet.
             AlertDescription::CertificateExpired => Self::Expired,
             AlertDescription::UnknownCA | AlertDescription::DecryptError => Self::Untrusted,
             AlertDescription::CertificateRevoked => Self::Revoked,
@@ -185,14 +188,14 @@ impl Fault {
         })
     }
 
-    /// What is to be done at the node that shows the certificate.
+    /// Returns advice for the operator of the node that presents the certificate.
     pub fn remedy(&self) -> &'static str {
         match self {
-            Self::Expired => "renew it, or set the clock",
-            Self::NotYet => "set the clock",
-            Self::Untrusted => "have it signed by an authority in <truststore>, or add its authority there, on all nodes",
-            Self::Use => "have one made with the extended key usages server auth and client auth",
-            Self::Revoked | Self::Other(_) => "have another one made",
+            Self::Expired => "renew it, or correct the system clock",
+            Self::NotYet => "correct the system clock",
+            Self::Untrusted => "have it signed by a CA in <truststore>, or add its CA to the trust store on all nodes",
+            Self::Use => "issue one with the extended key usages server auth and client auth",
+            Self::Revoked | Self::Other(_) => "issue a new one",
         }
     }
 }
@@ -202,16 +205,16 @@ impl fmt::Display for Fault {
         f.write_str(match self {
             Self::Expired => "has expired",
             Self::NotYet => "is not valid yet",
-            Self::Untrusted => "goes back to no certificate of the trust store",
+            Self::Untrusted => "is not signed by a CA in the trust store",
             Self::Revoked => "is revoked",
-            Self::Use => "is not for both uses, by servers and by clients",
+            Self::Use => "is not valid for both server and client authentication",
             Self::Other(what) => what,
         })
     }
 }
 
 impl Material {
-    /// What a node with the same trust store finds wrong with this one's certificate.
+    /// Verifies this node's certificate as a peer with the same trust store would.
     pub fn own_fault(&self, settings: &TlsSettings, now: UnixTime) -> Option<Fault> {
         let (provider, _) = server::provider(settings);
         let verifier = PeerVerifier::new(settings, self, provider).ok()?;
@@ -223,12 +226,12 @@ impl Material {
         }
     }
 
-    /// Names that this node's certificate is for.
+    /// Returns the DNS names and IP addresses in this node's certificate.
     pub fn own_names(&self) -> Vec<String> {
         self.identity.cert.first().map_or_else(Vec::new, |own| names::of(own))
     }
 
-    /// When this node's certificate ends, seconds since 1970.
+    /// Returns the expiry of this node's certificate as a Unix timestamp.
     pub fn own_end_s(&self) -> Option<i64> {
         let own = self.identity.cert.first()?;
         let (_, certificate) = X509Certificate::from_der(own).ok()?;

@@ -1,4 +1,4 @@
-//! Builds rustls's configuration.
+//! Builds the rustls server configuration.
 
 use std::sync::Arc;
 
@@ -16,10 +16,12 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion
 use super::{Material, Part, TlsError};
 use crate::settings::{ClientAuthentication, TlsSettings};
 
-/// Sessions kept for TLS 1.2 clients that take no tickets; about a kilobyte each, more with a client certificate.
+/// Cached sessions for TLS 1.2 clients without ticket support. Each takes about 1 KB, or more with
+/// a client certificate.
 const SESSIONS_MAX: usize = 10_000;
 
-/// What lets a returning client resume its TLS session: tickets, which cost the broker no memory, and the session cache of TLS 1.2.
+/// The state for TLS session resumption: ticket keys, which need no memory per client, and the TLS
+/// 1.2 session cache.
 #[derive(Clone)]
 pub struct Resumption {
     sessions: Arc<dyn StoresServerSessions>,
@@ -27,13 +29,13 @@ pub struct Resumption {
 }
 
 impl Resumption {
-    /// Fresh keys: no session from before can be resumed.
+    /// Creates new ticket keys and an empty cache, so no earlier session can be resumed.
     pub fn new() -> Self {
-        // Without randomness there are no tickets, and no TLS either.
+        // `Ticketer::new` fails only without a random number generator, and then TLS fails too.
         Self { sessions: ServerSessionMemoryCache::new(SESSIONS_MAX), tickets: Ticketer::new().ok() }
     }
 
-    /// For a configuration that is only looked at.
+    /// Disables resumption.
     pub fn none() -> Self {
         Self { sessions: Arc::new(NoServerSessionStorage {}), tickets: None }
     }
@@ -50,7 +52,7 @@ pub(super) fn build(settings: &TlsSettings, material: &Material, resumption: &Re
     build_with(settings, material, resumption, verifier(settings, material, provider)?)
 }
 
-/// With what is to check the certificates of those who connect.
+/// Like [`build`], with the given verifier for client certificates.
 pub(super) fn build_with(
     settings: &TlsSettings,
     material: &Material,
@@ -71,7 +73,7 @@ pub(super) fn build_with(
     config.session_storage = Arc::clone(&resumption.sessions);
     match &resumption.tickets {
         Some(tickets) => config.ticketer = Arc::clone(tickets),
-        // Those of TLS 1.3 would stand for sessions that nobody keeps.
+        // TLS 1.3 tickets would refer to sessions that are not stored.
         None => config.send_tls13_tickets = 0,
     }
     Ok(config)
@@ -81,7 +83,7 @@ pub(super) fn suites_refused(error: &rustls::Error) -> TlsError {
     TlsError { part: Part::CipherSuites, message: format!("{error}") }
 }
 
-/// What checks the certificates of those who connect; `None` where nobody is asked for one.
+/// Returns the verifier for client certificates, or `None` if none are requested.
 pub(super) fn verifier(
     settings: &TlsSettings,
     material: &Material,
@@ -92,7 +94,7 @@ pub(super) fn verifier(
         return Ok(None);
     }
     let refuse = |message: String| TlsError::new(Part::Truststore, &truststore.path, message);
-    // With lists, every issuer of a chain needs one: a certificate of unknown status is refused.
+    // If CRLs are set, every issuer in a chain needs one: unknown revocation status is rejected.
     let mut verifier = WebPkiClientVerifier::builder_with_provider(roots(settings, material)?, provider)
         .with_crls(material.crls.iter().cloned());
     if mode == ClientAuthentication::Optional {
@@ -105,19 +107,19 @@ pub(super) fn verifier(
     verifier.build().map(Some).map_err(crl_refused)
 }
 
-/// The certificates of the trust store.
+/// Returns the trust anchors.
 pub(super) fn roots(settings: &TlsSettings, material: &Material) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for anchor in &material.anchors {
         roots.add(anchor.clone()).map_err(|error| {
             let path = settings.truststore.as_ref().map_or(&settings.keystore.path, |store| &store.path);
-            TlsError::new(Part::Truststore, path, format!("a certificate cannot be trusted in: {error}"))
+            TlsError::new(Part::Truststore, path, format!("a certificate is not a valid trust anchor: {error}"))
         })?;
     }
     Ok(Arc::new(roots))
 }
 
-/// The cipher suites of the settings, and the protocol versions that they leave.
+/// Returns a provider with the configured cipher suites, and the usable protocol versions.
 pub(super) fn provider(settings: &TlsSettings) -> (Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>) {
     let mut provider = default_provider();
     if !settings.cipher_suites.is_empty() {
@@ -127,7 +129,7 @@ pub(super) fn provider(settings: &TlsSettings) -> (Arc<CryptoProvider>, Vec<&'st
     (Arc::new(provider), versions)
 }
 
-/// Protocol versions that are asked for and have a cipher suite: one without would be negotiated and then fail.
+/// Returns the enabled versions that have a cipher suite. Any other would be negotiated and fail.
 fn versions(settings: &TlsSettings, provider: &CryptoProvider) -> Vec<&'static SupportedProtocolVersion> {
     [(&TLS13, settings.tls_1_3), (&TLS12, settings.tls_1_2)]
         .into_iter()

@@ -1,4 +1,4 @@
-//! Key and trust stores: PEM and PKCS12, told apart by their content.
+//! Parses key stores and trust stores. The format, PEM or PKCS12, is detected from the content.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::{Files, Part, TlsError, ec_key};
 use crate::settings::{StoreSettings, TlsSettings};
 
-/// Certificates sent to a client at most; a chain is rarely longer than 3.
+/// Certificates in the chain sent to a client. Real chains rarely exceed 3.
 const CHAIN_LEN_MAX: usize = 10;
 const JKS_MAGIC: &[u8] = &[0xFE, 0xED, 0xFE, 0xED];
 const JCEKS_MAGIC: &[u8] = &[0xCE, 0xCE, 0xCE, 0xCE];
@@ -22,10 +22,10 @@ const JCEKS_MAGIC: &[u8] = &[0xCE, 0xCE, 0xCE, 0xCE];
 const DER_SEQUENCE: u8 = 0x30;
 const ENCRYPTED_PEM: &[&[u8]] = &[b"-----BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,ENCRYPTED"];
 
-/// What the files of a `tls` block hold.
+/// The parsed contents of a `<tls>` block's files.
 pub struct Material {
     pub(super) identity: CertifiedKey,
-    /// Certificates that client certificates may go back to.
+    /// The trust anchors for client certificates.
     pub(super) anchors: Vec<CertificateDer<'static>>,
     pub(super) crls: Vec<CertificateRevocationListDer<'static>>,
 }
@@ -43,7 +43,7 @@ pub(super) fn parse(files: &Files, settings: &TlsSettings) -> Result<Material, T
     if let (Some(bytes), Some(path)) = (&files.private_key, &settings.private_key_path) {
         store.keys = pem_keys(bytes, Part::PrivateKey, path)?;
         if store.keys.is_empty() {
-            return Err(TlsError::new(Part::PrivateKey, path, "holds no private key in PEM"));
+            return Err(TlsError::new(Part::PrivateKey, path, "contains no private key in PEM"));
         }
     }
     let identity = identity(store, path)?;
@@ -52,7 +52,7 @@ pub(super) fn parse(files: &Files, settings: &TlsSettings) -> Result<Material, T
     if let (Some(bytes), Some(store)) = (&files.truststore, &settings.truststore) {
         anchors = open(bytes, store, [Part::Truststore, Part::TruststorePassword])?.certificates;
         if anchors.is_empty() {
-            return Err(TlsError::new(Part::Truststore, &store.path, "holds no certificate"));
+            return Err(TlsError::new(Part::Truststore, &store.path, "contains no certificate"));
         }
     }
     let mut crls = Vec::new();
@@ -67,14 +67,14 @@ fn open(bytes: &[u8], settings: &StoreSettings, [store, password]: [Part; 2]) ->
     if is_pem(bytes) {
         let certificates = CertificateDer::pem_slice_iter(bytes)
             .collect::<Result<Vec<_>, _>>()
-            .map_err(|_| TlsError::new(store, path, "is no valid PEM"))?;
-        // A trust store's keys are of no use, and may be of any kind.
+            .map_err(|_| TlsError::new(store, path, "is not valid PEM"))?;
+        // Keys in a trust store are unused, so they are not parsed.
         let keys = if store == Part::Keystore { pem_keys(bytes, store, path)? } else { Vec::new() };
         return Ok(Store { keys, certificates });
     }
     if bytes.starts_with(JKS_MAGIC) || bytes.starts_with(JCEKS_MAGIC) {
         let message = format!(
-            "is a Java keystore (JKS), allowed: PKCS12 or PEM; convert it: keytool -importkeystore -srckeystore {0} -destkeystore \
+            "is a Java keystore (JKS); allowed: PKCS12 or PEM; convert it with: keytool -importkeystore -srckeystore {0} -destkeystore \
              {0}.p12 -deststoretype pkcs12",
             path.display()
         );
@@ -84,8 +84,8 @@ fn open(bytes: &[u8], settings: &StoreSettings, [store, password]: [Part; 2]) ->
         return Err(TlsError::new(store, path, "is neither PKCS12 nor PEM"));
     }
     let archive = Pkcs12Archive::from_pkcs12(bytes, settings.password.expose()).map_err(|error| match error {
-        Pkcs12Error::MacError(_) => TlsError::new(password, path, "the password does not fit"),
-        error => TlsError::new(store, path, format!("cannot be read as PKCS12, or the password does not fit: {error}")),
+        Pkcs12Error::MacError(_) => TlsError::new(password, path, "the password is incorrect"),
+        error => TlsError::new(store, path, format!("cannot be read as PKCS12, or the password is incorrect: {error}")),
     })?;
     let key = |bag: &p12_keystore::PrivateKeyBag| PrivatePkcs8KeyDer::from(bag.key.as_der().to_vec()).into();
     Ok(Store {
@@ -94,7 +94,7 @@ fn open(bytes: &[u8], settings: &StoreSettings, [store, password]: [Part; 2]) ->
     })
 }
 
-/// PEM may have remarks in front of its first section.
+/// PEM may have arbitrary text before its first section.
 fn is_pem(bytes: &[u8]) -> bool {
     contains(bytes, b"-----BEGIN ")
 }
@@ -105,43 +105,43 @@ fn contains(bytes: &[u8], text: &[u8]) -> bool {
 
 fn pem_keys(bytes: &[u8], part: Part, path: &Path) -> Result<Vec<PrivateKeyDer<'static>>, TlsError> {
     if ENCRYPTED_PEM.iter().any(|mark| contains(bytes, mark)) {
-        let message = "the private key is encrypted, which only PKCS12 may be; decrypt it (openssl pkey -in ..) or make a PKCS12 store \
+        let message = "encrypted PEM keys are not supported; decrypt the key (openssl pkey -in ..) or create a PKCS12 store \
                        (openssl pkcs12 -export ..)";
         return Err(TlsError::new(part, path, message));
     }
-    PrivateKeyDer::pem_slice_iter(bytes).collect::<Result<_, _>>().map_err(|_| TlsError::new(part, path, "is no valid PEM"))
+    PrivateKeyDer::pem_slice_iter(bytes).collect::<Result<_, _>>().map_err(|_| TlsError::new(part, path, "is not valid PEM"))
 }
 
-/// Finds the key with a certificate, and puts the chain into the order of a handshake: the own certificate, its issuer, and so on.
+/// Finds a key that matches a certificate, and orders the chain from the leaf to the root.
 fn identity(store: Store, path: &Path) -> Result<CertifiedKey, TlsError> {
     let refuse = |message: String| TlsError::new(Part::Keystore, path, message);
     if store.keys.is_empty() {
-        return Err(refuse("holds no private key".to_owned()));
+        return Err(refuse("contains no private key".to_owned()));
     }
     if store.certificates.is_empty() {
-        return Err(refuse("holds no certificate".to_owned()));
+        return Err(refuse("contains no certificate".to_owned()));
     }
     let mut unusable = None;
     for key in &store.keys {
-        match own_key(key, &store.certificates) {
+        match match_key(key, &store.certificates) {
             Ok(Some((own, key))) => return Ok(CertifiedKey::new(chain(own, &store.certificates), key)),
             Ok(None) => {}
             Err(error) => unusable = Some(error),
         }
     }
     Err(refuse(match unusable {
-        Some(error) => format!("the private key is of no kind that can be used: {error}"),
-        None => "the private key belongs to none of the certificates".to_owned(),
+        Some(error) => format!("the private key has an unsupported type: {error}"),
+        None => "the private key matches none of the certificates".to_owned(),
     }))
 }
 
-/// The certificate of a key, and the key ready to sign.
-type OwnKey<'a> = (&'a CertificateDer<'static>, Arc<dyn SigningKey>);
+/// A certificate with its signing key.
+type MatchedKey<'a> = (&'a CertificateDer<'static>, Arc<dyn SigningKey>);
 
-fn own_key<'a>(
+fn match_key<'a>(
     key: &PrivateKeyDer<'static>,
     certificates: &'a [CertificateDer<'static>],
-) -> Result<Option<OwnKey<'a>>, rustls::Error> {
+) -> Result<Option<MatchedKey<'a>>, rustls::Error> {
     let load = |key| default_provider().key_provider.load_private_key(key);
     let fits = |certificate: &CertificateDer<'static>, key: &Arc<dyn SigningKey>| {
         CertifiedKey::new(vec![certificate.clone()], Arc::clone(key)).keys_match().is_ok()
@@ -180,6 +180,6 @@ fn revocation_lists(bytes: &[u8]) -> Result<Vec<CertificateRevocationListDer<'st
     }
     let lists: Vec<_> = CertificateRevocationListDer::pem_slice_iter(bytes)
         .collect::<Result<_, _>>()
-        .map_err(|_| "is no valid PEM".to_owned())?;
-    if lists.is_empty() { Err("holds no certificate revocation list".to_owned()) } else { Ok(lists) }
+        .map_err(|_| "is not valid PEM".to_owned())?;
+    if lists.is_empty() { Err("contains no certificate revocation list".to_owned()) } else { Ok(lists) }
 }

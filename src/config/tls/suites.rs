@@ -1,4 +1,4 @@
-//! Names of protocols and cipher suites: those of IANA, which are also the JVM's.
+//! IANA cipher suite names, which the JVM also uses.
 
 use tokio_rustls::rustls::SupportedCipherSuite;
 use tokio_rustls::rustls::crypto::ring::ALL_CIPHER_SUITES;
@@ -8,13 +8,13 @@ pub fn find(name: &str) -> Option<SupportedCipherSuite> {
     ALL_CIPHER_SUITES.iter().copied().find(|suite| self::name(suite).eq_ignore_ascii_case(name))
 }
 
-/// `TLS_AES_128_GCM_SHA256` and the like.
+/// Returns the IANA name, such as `TLS_AES_128_GCM_SHA256`.
 pub fn name(suite: &SupportedCipherSuite) -> String {
-    // rustls marks those of TLS 1.3 in their names; IANA does not.
+    // rustls prefixes TLS 1.3 suites with `TLS13_`, and IANA with `TLS_`.
     format!("{:?}", suite.suite()).replacen("TLS13_", "TLS_", 1)
 }
 
-/// All names, most wanted first.
+/// Returns all names, in order of preference.
 pub fn names() -> Vec<String> {
     ALL_CIPHER_SUITES.iter().map(name).collect()
 }

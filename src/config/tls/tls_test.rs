@@ -1,3 +1,5 @@
+//! Loading of key stores, trust stores and revocation lists.
+
 use std::fs;
 use std::os::unix::fs::symlink;
 
@@ -7,7 +9,7 @@ use super::fixture::{Ca, put, settings, store};
 use super::*;
 use crate::settings::{ClientAuthentication, TlsSettings};
 
-/// Length of the chain that would be served.
+/// Returns the length of the chain that a server would send.
 fn load(settings: &TlsSettings) -> Result<usize, TlsError> {
     let material = Files::read(settings)?.parse(settings)?;
     server_config(settings, &material, &Resumption::none())?;
@@ -42,7 +44,7 @@ fn a_key_store_is_pem_in_one_file_or_two_or_pkcs12() {
     assert_eq!(load(&apart), Ok(2));
     let pkcs12 = put(directory.path(), "s.p12", server.pkcs12("secret", &[&between.certificate]));
     assert_eq!(load(&settings(store(pkcs12.clone(), "secret"))), Ok(2));
-    refused(&settings(store(pkcs12, "other")), Part::KeystorePassword, "the password does not fit");
+    refused(&settings(store(pkcs12, "other")), Part::KeystorePassword, "the password is incorrect");
 }
 
 /// Made by `keytool` of JDK 17 and `openssl pkcs12` 3.0, all with the password `changeit`.
@@ -61,9 +63,9 @@ fn stores_of_keytool_and_openssl_are_read() {
             settings.client_authentication = ClientAuthentication::Required;
             assert_eq!(load(&settings), Ok(1), "{settings:?}");
             settings.truststore = Some(store(truststore.clone(), "changed"));
-            refused(&settings, Part::TruststorePassword, "the password does not fit");
+            refused(&settings, Part::TruststorePassword, "the password is incorrect");
         }
-        refused(&settings(store(keystore.clone(), "changed")), Part::KeystorePassword, "the password does not fit");
+        refused(&settings(store(keystore.clone(), "changed")), Part::KeystorePassword, "the password is incorrect");
     }
 }
 
@@ -81,11 +83,11 @@ fn what_is_no_key_store_is_refused_with_what_to_do() {
         ("text", b"hello".to_vec(), "neither PKCS12 nor PEM"),
         ("der", b"\x30\x03\x02\x01\x03".to_vec(), "cannot be read as PKCS12"),
         ("cut", server.pkcs12("", &[])[..100].to_vec(), "cannot be read as PKCS12"),
-        ("no key", own.clone().into_bytes(), "holds no private key"),
-        ("no certificate", server.key.serialize_pem().into_bytes(), "holds no certificate"),
-        ("another key", format!("{own}{}", other.key.serialize_pem()).into_bytes(), "belongs to none of the certificates"),
+        ("no key", own.clone().into_bytes(), "contains no private key"),
+        ("no certificate", server.key.serialize_pem().into_bytes(), "contains no certificate"),
+        ("another key", format!("{own}{}", other.key.serialize_pem()).into_bytes(), "matches none of the certificates"),
         ("encrypted", format!("{own}{encrypted}").into_bytes(), "openssl pkey"),
-        ("bad base64", b"-----BEGIN CERTIFICATE-----\n!!\n-----END CERTIFICATE-----\n".to_vec(), "no valid PEM"),
+        ("bad base64", b"-----BEGIN CERTIFICATE-----\n!!\n-----END CERTIFICATE-----\n".to_vec(), "not valid PEM"),
     ];
     for (name, content, says) in cases {
         refused(&settings(store(put(directory.path(), name, content), "")), Part::Keystore, says);
@@ -94,7 +96,7 @@ fn what_is_no_key_store_is_refused_with_what_to_do() {
     refused(&settings(store(directory.path().to_owned(), "")), Part::Keystore, "cannot be read");
     let mut apart = settings(store(put(directory.path(), "c", &own), ""));
     apart.private_key_path = Some(put(directory.path(), "k", &own));
-    refused(&apart, Part::PrivateKey, "holds no private key");
+    refused(&apart, Part::PrivateKey, "contains no private key");
 }
 
 #[test]
@@ -109,7 +111,7 @@ fn trust_stores_and_revocation_lists_are_checked() {
     settings.crls = vec![put(directory.path(), "crl.pem", ca.revocation_list(&[]))];
     assert_eq!(load(&settings), Ok(1));
     settings.crls.push(put(directory.path(), "no.crl", "-----BEGIN X-----\n-----END X-----\n"));
-    refused(&settings, Part::Crl(1), "holds no certificate revocation list");
+    refused(&settings, Part::Crl(1), "contains no certificate revocation list");
     settings.crls = vec![put(directory.path(), "garbage.crl", "garbage")];
     refused(&settings, Part::Crl(0), "could not be parsed");
 }

@@ -38,7 +38,7 @@ fn lifecycle_mistakes_count_even_when_disabled() {
         ),
         (
             "<triggers><client-connected>false</client-connected></triggers>",
-            "client-connected>: found \"false\"; allowed: nothing inside",
+            "client-connected>: found \"false\"; allowed: no content",
         ),
         ("<identifier/>", "identifier>: found neither <client-id/> nor <username/>; allowed: exactly one of them"),
         ("<identifier><client-id/><username/></identifier>", "identifier>: found both <client-id/> and <username/>"),

@@ -1,4 +1,4 @@
-//! File RBAC and certificates that stand for users.
+//! File RBAC and certificate authentication.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::render;
 use crate::settings::CertificateName;
 
-/// The folder of the extension beside a configuration, with a file of credentials.
+/// Creates the extension's folder under `home`, with a credentials file.
 fn extension(home: &Path, credentials: &str) -> PathBuf {
     let folder = home.join("extensions").join(crate::rbac::FOLDER);
     std::fs::create_dir_all(folder.join("conf")).unwrap();
@@ -49,17 +49,18 @@ fn file_rbac_is_on_where_its_folder_lies_or_its_element_stands() {
 }
 
 #[test]
-fn credentials_of_no_use_are_told_and_leave_the_start_alone() {
+fn credentials_of_no_use_are_reported_and_leave_the_start_alone() {
     let home = tempfile::tempdir().unwrap();
     extension(home.path(), "<file-rbac>\n<users/></file-rbac>");
     let loaded = load_in(home.path(), &file(""), &|_| None).unwrap();
-    let told: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
-    assert_eq!(told.len(), 2, "{told:?}");
+    let reported: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
+    assert_eq!(reported.len(), 2, "{reported:?}");
     assert!(
-        told[0].contains("credentials.xml:1: there is no role") || told[1].contains("credentials.xml:1: there is no role"),
-        "{told:?}"
+        reported[0].contains("credentials.xml:1: there is no role")
+            || reported[1].contains("credentials.xml:1: there is no role"),
+        "{reported:?}"
     );
-    assert!(told.iter().all(|line| line.contains("every client is refused")), "{told:?}");
+    assert!(reported.iter().all(|line| line.contains("every client is refused")), "{reported:?}");
 }
 
 #[test]
@@ -76,14 +77,14 @@ fn an_authenticator_makes_a_listener_that_others_reach_a_safe_one() {
     let off = nest("authentication/file-rbac/enabled", "false");
     let warnings = |xml: &str| load_in(home.path(), xml, &|_| None).map(|loaded| loaded.warnings.len());
     assert_eq!(warnings(&open("")), Ok(0));
-    assert_eq!(warnings(&open(&anonymous)), Ok(0), "nobody comes past it");
+    assert_eq!(warnings(&open(&anonymous)), Ok(0), "File RBAC decides about every client");
     assert!(warnings(&open(&off)).unwrap_err()[0].contains("no authenticator"));
     assert_eq!(warnings(&open(&(off + &anonymous))), Ok(1));
     let names = "<extension-configuration><listener-names><listener-name>tcp-listener-1883</listener-name></listener-names>\
         </extension-configuration>";
     std::fs::write(folder.join("conf/config.xml"), names).unwrap();
-    assert_eq!(warnings(&open("")), Ok(0), "who is not judged is refused");
-    assert_eq!(warnings(&open(&anonymous)), Ok(1), "who is not judged is let in");
+    assert_eq!(warnings(&open("")), Ok(0), "undecided clients are refused");
+    assert_eq!(warnings(&open(&anonymous)), Ok(1), "undecided clients are accepted");
     std::fs::write(folder.join("conf/config.xml"), names.replace("1883", "1884")).unwrap();
     assert_eq!(warnings(&open("")), Ok(1), "there is no such listener");
 }
@@ -98,7 +99,7 @@ fn certificates_stand_for_users_where_the_file_says_so() {
     assert_eq!(name("<enabled>false</enabled>"), None);
     assert_eq!(settings("").security.authentication.client_certificate, None);
     let warnings: Vec<_> = outcome("").warnings.iter().map(ToString::to_string).collect();
-    assert!(warnings[0].contains("no listener asks for certificates"), "{warnings:?}");
+    assert!(warnings[0].contains("no listener requests client certificates"), "{warnings:?}");
     assert_eq!(outcome("<user-name>SERIAL</user-name>").errors.len(), 1);
     let rendered = render(&settings(&nest("security/authentication/client-certificate", "")));
     assert!(rendered.contains("authentication/client-certificate/user-name"), "{rendered}");

@@ -1,4 +1,4 @@
-//! The cluster: transports, discovery, times that must fit each other; and the shutdown.
+//! `<cluster>` and `<shutdown>`: transports, discovery, and timeouts that depend on each other.
 
 use super::*;
 
@@ -54,7 +54,7 @@ fn a_cluster_says_what_it_lacks() {
         node("<node><host>a:7000</host><port>7000</port></node>")
             .contains("found \"a:7000\"; allowed: a host name or an IP address")
     );
-    assert!(node("<node><host>a</host><port>0</port></node>").contains("found \"0\"; allowed: a whole number from 1 to 65535"));
+    assert!(node("<node><host>a</host><port>0</port></node>").contains("found \"0\"; allowed: an integer from 1 to 65535"));
 
     let disabled = cluster_file("").replacen("true", "false", 1).replace("<secret>0123456789abcdef</secret>", "");
     assert!(check_text(&disabled).settings.is_some());
@@ -79,13 +79,13 @@ fn raft_times_must_fit_each_other() {
     assert!(check_text(&raft(100, 300, 301)).settings.is_some());
     assert!(error(&raft(100, 299, 600)).contains("<cluster/raft>: found heartbeat-interval 100 and election-timeout-min 299 ms"));
     assert!(error(&raft(100, 300, 300)).contains("allowed: min below max"));
-    assert!(error(&file("<cluster><shards>0</shards></cluster>")).contains("found \"0\"; allowed: a whole number from 1 to 64"));
+    assert!(error(&file("<cluster><shards>0</shards></cluster>")).contains("found \"0\"; allowed: an integer from 1 to 64"));
 }
 
 #[test]
 fn transports_and_discoveries_are_one_of_what_there_is() {
     let udp = check_text(&cluster_file("").replace("tcp>", "udp>").replace("udp></udp-", "tcp></tcp-"));
-    // The listener's own `tcp-listener` has another end.
+    // The replacement does not touch `<tcp-listener>`.
     let cluster = udp.settings.unwrap().cluster;
     assert_eq!((cluster.bind_port, udp.warnings[0].path.as_str()), (7001, "cluster/transport/udp"));
     assert!(udp.warnings[0].message.contains("treated as <tcp>"));
@@ -116,23 +116,23 @@ fn nodes_are_found_by_dns_as_the_extension_of_hivemq_does() {
     let of_env = cluster(&file("", "<expected-nodes>3</expected-nodes>"));
     let dns = of_env.dns.clone().unwrap();
     assert_eq!((dns.address.as_str(), dns.resolution_timeout_s, dns.reload_interval_s), ("hivemq.example", 30, 31));
-    assert_eq!((of_env.founders(), of_env.static_nodes.len()), (Some(3), 0));
+    assert_eq!((of_env.bootstrap_size(), of_env.static_nodes.len()), (Some(3), 0));
     let written = cluster(&file(
         "<address>a.example</address><reload-interval>5</reload-interval><resolution-timeout>2</resolution-timeout>",
         "<expected-nodes>1</expected-nodes>",
     ));
     let dns = written.dns.unwrap();
     assert_eq!((dns.address.as_str(), dns.resolution_timeout_s, dns.reload_interval_s), ("a.example", 2, 5));
-    // Who does not know how many are to come founds nothing.
+    // Without `<expected-nodes>`, DNS discovery never bootstraps.
     let silent = check_with(&file("", ""), &env);
     assert!(silent.warnings[0].message.contains("add <expected-nodes>3</expected-nodes>"), "{:?}", silent.warnings);
-    assert_eq!(silent.settings.unwrap().cluster.founders(), None);
-    assert_eq!(cluster(&cluster_file("<expected-nodes>0</expected-nodes>")).founders(), None);
-    assert_eq!(cluster(&cluster_file("")).founders(), Some(2));
+    assert_eq!(silent.settings.unwrap().cluster.bootstrap_size(), None);
+    assert_eq!(cluster(&cluster_file("<expected-nodes>0</expected-nodes>")).bootstrap_size(), None);
+    assert_eq!(cluster(&cluster_file("")).bootstrap_size(), Some(2));
     for (expected, warns) in [(1, false), (2, false), (4, true)] {
         let found = check_with(&cluster_file(&format!("<expected-nodes>{expected}</expected-nodes>")), &env);
-        let told = found.warnings.iter().any(|warning| warning.message.contains("discovery/static lists"));
-        assert_eq!(told, warns, "{expected}: {:?}", found.warnings);
+        let reported = found.warnings.iter().any(|warning| warning.message.contains("discovery/static lists"));
+        assert_eq!(reported, warns, "{expected}: {:?}", found.warnings);
     }
     assert!(error(&file("", "")).contains("found no name to resolve; allowed: a DNS name"));
     assert!(error(&file("<address>a b</address>", "")).contains("without white space"));
@@ -147,11 +147,11 @@ fn a_node_that_is_not_listed_or_not_reachable_is_warned_of() {
     let warnings = |from: &str, to: &str| check_text(&cluster_file("").replace(from, to)).warnings;
     let elsewhere = warnings("<port>7001</port>", "<port>7009</port>");
     assert!(elsewhere[0].message.contains("this node, 127.0.0.1:7001, is not listed"), "{elsewhere:?}");
-    // Which node a name is cannot be told.
+    // A host name in the list might be this node.
     assert!(warnings("<host>127.0.0.1</host>", "<host>one.example</host>").is_empty());
     let everywhere =
         warnings("<bind-address>127.0.0.1</bind-address><bind-port>", "<bind-address>0.0.0.0</bind-address><bind-port>");
-    assert!(everywhere[0].message.contains("to reach this one at n1:7001, by its node name"), "{everywhere:?}");
+    assert!(everywhere[0].message.contains("advertises its node name, n1:7001"), "{everywhere:?}");
     let twice = warnings("<host>fd00::2</host><port>7002</port>", "<host>127.0.0.1</host><port>7001</port>");
     assert!(twice[0].message.contains("found 127.0.0.1:7001 a second time"), "{twice:?}");
 }

@@ -1,22 +1,22 @@
-//! Every element by its rule: type, bounds, default, and the way into the settings.
+//! Every element against its rule: type, range, default, and the resulting settings.
 
-use super::super::rules::{Kind, Rule};
 use super::*;
 use crate::diagnostic::Level;
 use crate::render;
+use crate::schema::rule::{Kind, Rule};
 use crate::settings::{KeepAlivePolicy, KeepAliveSettings, ShutdownSettings};
 
 #[test]
 fn every_element_of_a_type_refuses_other_types_and_names_line_and_path() {
     let mut checked = 0;
-    for Rule { path, kind, .. } in rules::all() {
+    for Rule { path, kind, .. } in Schema::builtin().rules() {
         let wrong: &[&str] = match kind {
-            Kind::Section | Kind::Any | Kind::Secret => continue,
-            Kind::Mark => &["true", "<x/>"],
-            Kind::Flag { .. } => &["", "yes", "TRUE", "2", "<true/>"],
+            Kind::Group | Kind::Any | Kind::Secret => continue,
+            Kind::Marker => &["true", "<x/>"],
+            Kind::Flag => &["", "yes", "TRUE", "2", "<true/>"],
             Kind::Number(_) => &["", "ten", "1.5", "1 0", "0x10", "+", "-", "<x/>"],
             Kind::Rate => &["", "fast", "0", "-1", "NaN", "inf"],
-            Kind::Multiplier => &["", "slow", "0", "1", "1.499", "10.01", "NaN", "inf"],
+            Kind::Decimal(..) => &["", "slow", "0", "1", "1.499", "10.01", "NaN", "inf"],
             Kind::Choice(_) => &["", "other"],
             Kind::Text => &["", "<x/>"],
         };
@@ -34,13 +34,13 @@ fn every_element_of_a_type_refuses_other_types_and_names_line_and_path() {
 
 #[test]
 fn every_number_takes_its_bounds_and_replaces_or_refuses_what_is_beyond() {
-    for Rule { path, kind, .. } in rules::all() {
+    for Rule { path, kind, .. } in Schema::builtin().rules() {
         let Kind::Number(number) = kind else { continue };
         for inside in [number.min.to_string(), number.max.to_string(), format!(" +{} ", number.max)] {
             assert!(shape_findings(path, &inside).is_empty(), "{path} = {inside}");
         }
         let mut outside = vec![i128::from(number.min) - 1, i128::from(i64::MIN) - 1];
-        // What ends at 64 bit has no upper bound; more digits count as the largest number.
+        // A range up to `i64::MAX` has no upper bound, because longer numbers saturate.
         let huge = "9".repeat(40);
         if number.max == i64::MAX {
             assert!(shape_findings(path, &huge).is_empty(), "{path}");

@@ -1,4 +1,4 @@
-//! Tokens.
+//! The `<jwt>` element.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::jwt::{Algorithm, TokenFrom, WithoutPermissions};
 use crate::render;
 
-/// `<jwt>` with the fixtures of `auth::jwt` as files.
+/// Returns a file with `<jwt>`, in which `FIXTURES` is the directory of the test keys.
 fn jwt(inside: &str) -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("jwt/fixtures");
     file(&nest("security/authentication/jwt", &inside.replace("FIXTURES", &folder.display().to_string())))
@@ -49,25 +49,31 @@ fn tokens_are_checked_as_the_file_says() {
 }
 
 #[test]
-fn what_is_wrong_with_tokens_keys_is_told_at_its_line_before_the_start() {
+fn what_is_wrong_with_tokens_keys_is_reported_at_its_line_before_the_start() {
     let keys = "<public-key-file>FIXTURES/rsa.pem</public-key-file>";
     let table = [
         (String::new(), "jwt>: there is no key; add <secret>"),
         ("<jwks-file>no.json</jwks-file>".to_owned(), "jwt/jwks-file>: no.json cannot be read: No such file"),
-        ("<secret-file>hunter2</secret-file>".to_owned(), "jwt/secret-file>: names no file (it is not shown"),
-        ("<secret></secret>".to_owned(), "jwt/secret>: is empty, or the variable in it is; allowed: a secret"),
-        (format!("{keys}<secret/>"), "jwt/secret>: is empty, or the variable in it is; allowed: a secret"),
+        ("<secret-file>hunter2</secret-file>".to_owned(), "jwt/secret-file>: the file does not exist (the path is not shown"),
+        ("<secret></secret>".to_owned(), "jwt/secret>: is empty, or its variable is empty; set a secret"),
+        (format!("{keys}<secret/>"), "jwt/secret>: is empty, or its variable is empty; set a secret"),
         (
             format!("{keys}<secret-base64>hunter2</secret-base64>"),
-            "jwt/secret-base64>: found a value that is not shown, since it may be a secret; allowed: true or false",
+            "jwt/secret-base64>: found a value that is not shown because it may be a secret; allowed: true or false",
         ),
         (format!("{keys}<public-key-file>FIXTURES/rsa-weak.pem</public-key-file>"), "RSA key of 1024 bits; allowed: 2048"),
         ("<secret>hunter2</secret><secret-base64>true</secret-base64>".to_owned(), "jwt/secret>: is not base64"),
-        ("<secret>-----BEGIN PUBLIC KEY-----</secret>".to_owned(), "jwt/secret>: is PEM, which is no secret"),
+        ("<secret>-----BEGIN PUBLIC KEY-----</secret>".to_owned(), "jwt/secret>: is PEM, not a secret"),
         (format!("{keys}<algorithm>RS257</algorithm>"), "jwt/algorithm>: found \"RS257\"; allowed: HS256 or HS384"),
         (format!("{keys}<algorithm>none</algorithm>"), "jwt/algorithm>: found \"none\"; allowed: "),
-        (format!("{keys}<algorithm>HS256</algorithm>"), "no key is for this algorithm; allowed with these keys: RS256 or RS384"),
-        (format!("{keys}<authentication-method>SCRAM-SHA-256</authentication-method>"), "allowed: a name that is not SCRAM's"),
+        (
+            format!("{keys}<algorithm>HS256</algorithm>"),
+            "no key supports this algorithm; allowed with these keys: RS256 or RS384",
+        ),
+        (
+            format!("{keys}<authentication-method>SCRAM-SHA-256</authentication-method>"),
+            "allowed: a name that does not start with SCRAM-",
+        ),
         (format!("{keys}<verify-claim><claim>sub</claim></verify-claim>"), "<claim> or <value> is missing; add"),
         (
             format!("{keys}<verify-claim><claim>sub</claim><value>${{{{topic}}}}</value></verify-claim>"),
@@ -75,9 +81,9 @@ fn what_is_wrong_with_tokens_keys_is_told_at_its_line_before_the_start() {
         ),
         (format!("{keys}<without-permissions>FILE_RBAC</without-permissions>"), "File RBAC is off; allowed: NONE or ALL"),
     ];
-    for (inside, told) in table {
+    for (inside, reported) in table {
         let error = error(&jwt(&inside));
-        assert!(error.starts_with("c.xml:3: <security/authentication/jwt") && error.contains(told), "{told}: {error}");
+        assert!(error.starts_with("c.xml:3: <security/authentication/jwt") && error.contains(reported), "{reported}: {error}");
         assert!(!error.contains("hunter2"), "{error}");
     }
     let warnings = |inside: &str| -> Vec<String> { check_text(&jwt(inside)).warnings.iter().map(ToString::to_string).collect() };
@@ -93,6 +99,6 @@ fn tokens_alone_make_a_listener_that_others_reach_a_safe_one() {
     let outcome = check_text(&open(""));
     assert!(outcome.errors.is_empty() && outcome.warnings.is_empty(), "{:?} {:?}", outcome.errors, outcome.warnings);
     let anonymous = open("").replace("<security>", &format!("<security>{}", nest("allow-anonymous/enabled", "true")));
-    assert!(check_text(&anonymous).warnings.is_empty(), "nobody comes past it");
+    assert!(check_text(&anonymous).warnings.is_empty(), "JWT decides about every client");
     assert!(!check_text(&open("<enabled>false</enabled>")).errors.is_empty());
 }

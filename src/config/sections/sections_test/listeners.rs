@@ -1,4 +1,4 @@
-//! Listeners of MQTT and of HTTP: names, addresses, ports, who may come in and how fast.
+//! MQTT and HTTP listeners: names, addresses, ports, anonymous access and connection rates.
 
 use super::*;
 use crate::render;
@@ -72,7 +72,7 @@ fn equal_listener_names_get_a_number() {
     assert_eq!(names, ["a", "a-1", "a-1-1", "a-2", "b"]);
     let warned: Vec<_> = outcome.warnings.iter().map(|w| w.line).collect();
     assert_eq!(warned, [4, 5, 6]);
-    assert_eq!(outcome.warnings[0].message, "found a second listener named a; it is called a-1");
+    assert_eq!(outcome.warnings[0].message, "duplicate listener name a; using a-1 instead");
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn open_listeners_need_leave_to_let_anonymous_clients_in() {
         let allowed = check_text(&open.replace("</hivemq>", &leave));
         assert!(allowed.settings.is_some_and(|s| s.security.allow_anonymous), "{address}");
         assert!(
-            allowed.warnings[0].message.contains("without credentials are let in from other machines"),
+            allowed.warnings[0].message.contains("clients on other machines can connect without credentials"),
             "{:?}",
             allowed.warnings
         );

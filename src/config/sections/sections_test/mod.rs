@@ -1,8 +1,10 @@
-//! Tables over every element: default, bounds, replacement, wrong type, and what sections demand together.
+//! Tests of the built-in sections: defaults, ranges, types, and constraints between elements.
 
 use super::*;
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Diagnostic, Report};
 use crate::placeholder::expand;
+use crate::schema::{Context, Schema, shape};
+use crate::settings::PersistenceMode;
 use crate::{from_bytes, xml};
 
 mod addons;
@@ -15,7 +17,7 @@ mod protocol;
 mod reports;
 mod tls;
 
-/// A file with one listener and, in line 3, what a test puts there.
+/// Returns a file with one listener, and `extra` on line 3.
 fn file(extra: &str) -> String {
     format!(
         "<hivemq>\n<listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>\n{extra}\n</hivemq>"
@@ -58,7 +60,7 @@ fn settings(extra: &str) -> Settings {
     outcome.settings.unwrap_or_else(|| panic!("{extra}: {:?}", outcome.errors))
 }
 
-/// The one error of a file.
+/// Returns the file's only error.
 #[track_caller]
 fn error(xml: &str) -> String {
     let outcome = check_text(xml);
@@ -71,14 +73,14 @@ fn nest(path: &str, content: &str) -> String {
     path.rsplit('/').fold(content.to_owned(), |inside, name| format!("<{name}>{inside}</{name}>"))
 }
 
-/// The findings of the shape check about one element, in a file of nothing else.
+/// Runs the shape check on a file that contains only this element.
 fn shape_findings(path: &str, content: &str) -> Vec<Diagnostic> {
     let report = Report::new("c.xml");
     let expanded = expand(&format!("<hivemq>\n{}</hivemq>", nest(path, content)), &|_| None, &report).unwrap();
     let root = xml::parse(&expanded, &report).unwrap();
-    shape::check(&root, &report);
+    shape::check(&root, &View::root(&root, &Context::new(Schema::builtin(), &report, &|_| None)));
     let (mut found, warnings) = report.into_parts();
-    // Replacements have a value in them, notices do not.
+    // Warnings about clamped values contain "found". Notices do not.
     found.extend(warnings.into_iter().filter(|w| w.message.contains("found")));
     found
 }

@@ -1,4 +1,4 @@
-//! Keep Alive, response information, server reference, and messages that rules prevent.
+//! Keep Alive, Response Information, Server Reference and prevented messages.
 
 use super::*;
 use crate::settings::{KeepAlivePolicy, KeepAliveSettings, PreventedRule, PreventedSettings, RefuseConnections};
@@ -12,7 +12,7 @@ fn keep_alive_policies_take_the_elements_of_their_broker() {
         ("<policy>HiveMQ</policy>", hivemq(65_535, true)),
         ("<policy>emqx</policy>", KeepAlivePolicy::Emqx { server_s: None }),
         ("<policy>emqx</policy><server-keep-alive>10</server-keep-alive>", KeepAlivePolicy::Emqx { server_s: Some(10) }),
-        // A template's defaults of HiveMQ's elements say nothing.
+        // HiveMQ's default values do not conflict with another policy.
         (
             "<policy>emqx</policy><max-keep-alive>65535</max-keep-alive><allow-unlimited>true</allow-unlimited>",
             KeepAlivePolicy::Emqx { server_s: None },
@@ -53,7 +53,7 @@ fn response_information_and_server_reference_are_checked() {
     assert_eq!(settings(&template("responses")).mqtt.response_information.as_deref(), Some("responses"));
     for wrong in ["$SYS/${{clientid}}", "a/+/b", "#", "a/${{username}}", "a/${{clientid}"] {
         let found = error(&file(&template(wrong)));
-        assert!(found.contains("allowed: the start of a topic name"), "{found}");
+        assert!(found.contains("allowed: a topic name prefix"), "{found}");
     }
     let missing = error(&file("<mqtt><response-information/></mqtt>"));
     assert!(missing.contains("add <template>responses/${{clientid}}</template>"), "{missing}");
@@ -84,11 +84,11 @@ fn messages_are_prevented_by_rules_of_each_way() {
     assert_eq!(prevented(""), PreventedSettings::default());
     let many = "<outbound><topic-filter>a</topic-filter></outbound>".repeat(101);
     let cases = [
-        ("<inbound/>", "inbound>: found no <topic-filter>; allowed: one"),
+        ("<inbound/>", "inbound>: found no <topic-filter>; add one"),
         ("<inbound><client-id>c</client-id></inbound>", "inbound>: found no <topic-filter>"),
         ("<outbound><topic-filter>a/#/b</topic-filter></outbound>", "topic-filter>: found \"a/#/b\"; allowed: a topic filter"),
         ("<inbound><topic-filter>$share/g/a</topic-filter></inbound>", "topic-filter>: found \"$share/g/a\""),
-        (many.as_str(), "prevented-messages>: found 101 times <outbound>; allowed: 100"),
+        (many.as_str(), "prevented-messages>: found 101 <outbound> rules; allowed: 100"),
     ];
     for (inside, message) in cases {
         let errors = check_text(&file(&nest("restrictions/prevented-messages", inside))).errors;

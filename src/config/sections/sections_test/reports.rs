@@ -1,4 +1,4 @@
-//! How errors, warnings and notices are told.
+//! The format and order of errors, warnings and notes.
 
 use super::*;
 use crate::diagnostic::Level;
@@ -12,7 +12,7 @@ fn errors_name_file_line_element_value_and_what_is_allowed() {
     let outcome = check_text(&file("<mqtt><packets><max-packet-size>14</max-packet-size></packets></mqtt>"));
     assert_eq!(
         outcome.warnings[0].to_string(),
-        "c.xml:3: <mqtt/packets/max-packet-size>: found \"14\"; allowed: a whole number from 15 to 268435460; 15 is used"
+        "c.xml:3: <mqtt/packets/max-packet-size>: found \"14\"; allowed: an integer from 15 to 268435460; using 15 instead"
     );
 }
 
@@ -37,7 +37,7 @@ fn all_errors_and_warnings_come_at_once_in_the_order_of_lines() {
 }
 
 #[test]
-fn elements_that_are_unknown_misplaced_or_doubled_are_told_apart() {
+fn elements_that_are_unknown_misplaced_or_doubled_are_distinguished() {
     let unknown = check_text(&file("<mqtt><colour>red</colour></mqtt>"));
     assert!(unknown.settings.is_some());
     assert!(
@@ -45,14 +45,14 @@ fn elements_that_are_unknown_misplaced_or_doubled_are_told_apart() {
             .to_string()
             .starts_with("c.xml:3: <mqtt/colour>: unknown element, ignored; allowed: <session-expiry>")
     );
-    // Nothing inside an unknown element is looked at.
+    // The content of an unknown element is not checked.
     assert!(check_text(&file("<x><mqtt><max-qos>9</max-qos></mqtt></x>")).settings.is_some());
     let misplaced = error(&file("<mqtt><max-queue-size>5</max-queue-size></mqtt>"));
-    assert_eq!(misplaced, "c.xml:3: <mqtt/max-queue-size>: out of place; allowed: inside <mqtt/queued-messages>; move it there");
+    assert_eq!(misplaced, "c.xml:3: <mqtt/max-queue-size>: misplaced element; move it into <mqtt/queued-messages>");
     let misplaced = error(&file("<cluster><mqtt-addons/></cluster>"));
-    assert_eq!(misplaced, "c.xml:3: <cluster/mqtt-addons>: out of place; allowed: inside <hivemq>; move it there");
+    assert_eq!(misplaced, "c.xml:3: <cluster/mqtt-addons>: misplaced element; move it into <hivemq>");
     let doubled = error(&file("<mqtt/>\n<mqtt/>"));
-    assert_eq!(doubled, "c.xml:4: <mqtt>: found a second time, first in line 3; allowed: once; remove one of them");
+    assert_eq!(doubled, "c.xml:4: <mqtt>: duplicate element, first on line 3; remove one of them");
     let text = error(&file("<persistence>file</persistence>"));
     assert_eq!(text, "c.xml:3: <persistence>: found text between its elements; allowed: <mode>; remove the text");
     let root = error("<config/>");
@@ -66,7 +66,7 @@ fn schema_attributes_are_tolerated_and_others_warned_of() {
     assert!(schema.settings.is_some() && schema.warnings.is_empty(), "{:?}", schema.warnings);
     assert_eq!(
         with("port='1883'").warnings[0].to_string(),
-        "c.xml:1: unknown attribute \"port\", ignored; values stand in elements"
+        "c.xml:1: unknown attribute \"port\", ignored; write settings as elements"
     );
 }
 

@@ -48,7 +48,7 @@ fn a_tls_block_arrives_in_the_settings() {
     );
     assert!(!rendered.contains("key password"), "{rendered}");
 
-    // With certificates required, nobody is let in without credentials.
+    // If certificates are required, no client is anonymous.
     assert!(check_text(&xml.replace("127.0.0.1", "0.0.0.0")).settings.is_some());
     let optional = xml.replace("127.0.0.1", "0.0.0.0").replace("REQUIRED", "OPTIONAL");
     assert!(error(&optional).contains("allow-anonymous"));
@@ -79,7 +79,7 @@ fn a_tls_block_that_cannot_be_served_is_refused_with_line_and_element() {
         ),
         (
             format!("{good}\n<client-authentication-mode>OPTIONAL</client-authentication-mode>"),
-            "c.xml:4: <listeners/tls-tcp-listener/tls/truststore>: without",
+            "c.xml:4: <listeners/tls-tcp-listener/tls/truststore>: a trust store is required",
         ),
         (
             format!("{good}\n<truststore>\n<path>{store}</path><password>wrong</password></truststore>"),
@@ -117,7 +117,7 @@ fn a_tls_block_that_cannot_be_served_is_refused_with_line_and_element() {
     assert!(crate::load(&config, |_| None).is_ok());
 }
 
-/// Files of a node, and what may stand in `<tls>` for them.
+/// A node's TLS files.
 struct NodeFiles {
     directory: tempfile::TempDir,
     ca: Ca,
@@ -130,7 +130,7 @@ impl NodeFiles {
         Self { directory, ca }
     }
 
-    /// A configuration in which the node shows that certificate.
+    /// Returns a configuration in which the node presents this certificate.
     fn file(&self, identity: &Identity, more: &str) -> String {
         put(self.directory.path(), "tls.crt", identity.certificate.pem());
         put(self.directory.path(), "tls.key", identity.key.serialize_pem());
@@ -171,9 +171,13 @@ fn tls_between_nodes_arrives_in_the_settings() {
     assert_eq!(line(&check_text(&cluster_file("")).settings.unwrap()), "off: nodes do not encrypt what they say");
 
     let changing = check_text(&files.file(&identity, "<optional>true</optional><handshake-timeout>500</handshake-timeout>"));
-    assert!(changing.warnings[0].to_string().contains("<cluster/transport/tcp/tls/optional>: connections without TLS are taken"));
+    assert!(
+        changing.warnings[0]
+            .to_string()
+            .contains("<cluster/transport/tcp/tls/optional>: plaintext connections between nodes are allowed")
+    );
     assert_eq!(line(&changing.settings.unwrap()), "optional: plain connections are taken and made too");
-    // Off, it is not looked into.
+    // A disabled block is not validated.
     let off = "<tls><enabled>false</enabled><keystore><path>absent.p12</path></keystore></tls></tcp>";
     let off = check_text(&cluster_file("").replace("</tcp>", off));
     assert!(off.settings.unwrap().cluster.tls.is_none());
@@ -215,12 +219,12 @@ fn files_that_no_node_can_talk_with_are_refused_with_line_and_element() {
         ),
         (at("tls.crt"), at("absent.crt"), format!("c.xml:5: {within}/keystore/path>: {}: cannot be read", at("absent.crt"))),
         (at("tls.key"), at("absent.key"), format!("c.xml:6: {within}/keystore/private-key-path>: {}: cannot", at("absent.key"))),
-        (at("tls.key"), other, format!("c.xml:5: {within}/keystore/path>: {}: the private key belongs to none", at("tls.crt"))),
+        (at("tls.key"), other, format!("c.xml:5: {within}/keystore/path>: {}: the private key matches none", at("tls.crt"))),
         (at("ca.crt"), at("absent.ca"), format!("c.xml:8: {within}/truststore/path>: {}: cannot be read", at("absent.ca"))),
         (
             format!("<truststore>\n<path>{}</path></truststore>", at("ca.crt")),
             String::new(),
-            format!("c.xml:3: {within}/truststore>: without the certificates that those of the nodes go back to"),
+            format!("c.xml:3: {within}/truststore>: a trust store is required to verify the other nodes"),
         ),
         (
             "</truststore>".to_owned(),
@@ -230,16 +234,16 @@ fn files_that_no_node_can_talk_with_are_refused_with_line_and_element() {
         (
             "</truststore>".to_owned(),
             "</truststore><handshake-timeout>0</handshake-timeout>".to_owned(),
-            format!("c.xml:8: {within}/handshake-timeout>: found \"0\"; allowed: a whole number from 100 to 60000"),
+            format!("c.xml:8: {within}/handshake-timeout>: found \"0\"; allowed: an integer from 100 to 60000"),
         ),
     ] {
         let found = error(&good.replace(&from, &to));
         assert!(found.starts_with(&message), "{found}\n{message}");
     }
-    // What is good for servers alone is of no use to a node that dials.
+    // A node also acts as a client, so a server-only certificate is an error.
     let server = error(&files.file(&files.ca.server(), "<hostname-verification>false</hostname-verification>"));
     assert!(
-        server.contains("/keystore/path>: the other nodes are going to refuse this one: its certificate is not for both uses"),
+        server.contains("/keystore/path>: peers will reject this node: its certificate is not valid for both server and client"),
         "{server}"
     );
     assert!(server.contains("server auth and client auth"), "{server}");
@@ -255,16 +259,18 @@ fn a_certificate_that_the_other_nodes_will_refuse_is_warned_of() {
     };
     let expired = warned(&files.ca.expired_node(&["n1"]), "");
     assert_eq!(expired.len(), 1, "{expired:?}");
-    assert!(expired[0].contains("<cluster/transport/tcp/tls/keystore/path>: the other nodes are going to refuse this one: its certificate has expired; renew it"));
+    assert!(expired[0].contains(
+        "<cluster/transport/tcp/tls/keystore/path>: peers will reject this node: its certificate has expired; renew it"
+    ));
     let untrusted = warned(&Ca::new("other").node(&["n1"], 1), "");
     assert!(
-        untrusted.len() == 1 && untrusted[0].contains("its certificate goes back to no certificate of the trust store"),
+        untrusted.len() == 1 && untrusted[0].contains("its certificate is not signed by a CA in the trust store"),
         "{untrusted:?}"
     );
     let other = files.ca.node(&["n2", "n1.example"], 1);
     let named = warned(&other, "");
     assert!(
-        named.len() == 1 && named[0].contains("its certificate is for n2, n1.example; allowed: the name of the node, n1;"),
+        named.len() == 1 && named[0].contains("its certificate is for n2, n1.example; allowed: the node name, n1;"),
         "{named:?}"
     );
     assert!(warned(&other, "<hostname-verification>false</hostname-verification>").is_empty());
@@ -288,6 +294,6 @@ fn the_block_of_the_documentation_is_one() {
     let own = ["enabled", "truststore", "client-authentication-mode", "hostname-verification", "optional", "handshake-timeout"];
     for element in own {
         assert!(TEXT.contains(&format!("| `{element}` |")), "{element} is in no table");
-        assert!(rules::find(&format!("cluster/transport/tcp/tls/{element}")).is_some(), "{element}");
+        assert!(Schema::builtin().find(&format!("cluster/transport/tcp/tls/{element}")).is_some(), "{element}");
     }
 }

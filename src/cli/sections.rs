@@ -1,0 +1,20 @@
+//! The list of configuration sections that other crates add to `config.xml`.
+
+use crate::config::Schema;
+
+/// Returns the schema that `start`, `config check` and `config reference` use.
+///
+/// To add a crate's section, append `.with::<TheSettings>()`.
+pub fn schema() -> Schema {
+    Schema::new()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rules_of_all_sections_are_consistent() {
+        assert_eq!(schema().mistakes(), [""; 0]);
+    }
+}

@@ -1,0 +1,118 @@
+//! Runs the steps of loading a configuration, and holds the result.
+
+use std::any::Any;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use crate::diagnostic::{ConfigErrors, Diagnostic, Level, Report};
+use crate::limits::FILE_SIZE_MAX;
+use crate::render::{self, Summary};
+use crate::schema::{Context, CustomSection, Schema, View, shape};
+use crate::{Settings, declared, placeholder, sections, xml};
+
+/// The file name of the built-in configuration in diagnostics.
+pub(crate) const EMBEDDED_NAME: &str = "built-in configuration";
+pub(crate) const EMBEDDED: &str = include_str!("default.xml");
+
+/// The built-in sections of a valid configuration.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Loaded {
+    pub settings: Settings,
+    /// Warnings and notes, ordered by line.
+    pub warnings: Vec<Diagnostic>,
+}
+
+/// A valid configuration, including the custom sections of its [`Schema`].
+#[derive(Debug)]
+pub struct Config {
+    pub loaded: Loaded,
+    custom: Vec<Box<dyn Any + Send + Sync>>,
+    /// The `config check` output for the custom sections.
+    custom_summary: String,
+}
+
+impl Config {
+    /// Returns the settings of a custom section, or `None` if the file does not contain it.
+    pub fn section<T: CustomSection>(&self) -> Option<&T> {
+        self.custom.iter().find_map(|section| section.downcast_ref())
+    }
+
+    /// Formats the effective settings of all sections for `troupemq config check`.
+    pub fn render(&self) -> String {
+        render::render(&self.loaded.settings) + &self.custom_summary
+    }
+}
+
+impl Schema {
+    /// Reads and validates a file and the files next to it. `env` looks up environment variables.
+    pub fn load(&self, path: &Path, env: impl Fn(&str) -> Option<String>) -> Result<Config, ConfigErrors> {
+        let file = path.display().to_string();
+        let raw = read_bounded(path, FILE_SIZE_MAX).map_err(|error| file_error(&file, format!("cannot be read: {error}")))?;
+        let mut config = self.parse(&raw, &file, &env)?;
+        declared::read(path, &mut config.loaded)?;
+        Ok(config)
+    }
+
+    /// Returns the configuration that `troupemq start` uses without a file.
+    pub fn embedded_default(&self) -> Result<Config, ConfigErrors> {
+        self.parse(EMBEDDED.as_bytes(), EMBEDDED_NAME, &|_| None)
+    }
+
+    /// Validates the contents of a file. `file` is its name in diagnostics, and relative paths are
+    /// resolved against its directory.
+    pub fn parse(&self, raw: &[u8], file: &str, env: &dyn Fn(&str) -> Option<String>) -> Result<Config, ConfigErrors> {
+        if raw.len() > FILE_SIZE_MAX {
+            return Err(file_error(file, format!("larger than {FILE_SIZE_MAX} bytes; check that this is the right file")));
+        }
+        let report = Report::new(file).with_secrets(self.secret_names());
+        let raw = raw.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(raw);
+        let text = match str::from_utf8(raw) {
+            Ok(text) => text,
+            Err(error) => {
+                let before = raw.get(..error.valid_up_to()).unwrap_or_default();
+                let line = before.iter().fold(1_u32, |line, byte| line.saturating_add(u32::from(*byte == b'\n')));
+                report.error(line, "", "not UTF-8 text; save the file as UTF-8");
+                return Err(report.into_errors());
+            }
+        };
+        let Some(expanded) = placeholder::expand(text, env, &report) else { return Err(report.into_errors()) };
+        let Some(document) = xml::parse(&expanded, &report) else { return Err(report.into_errors()) };
+        let context = Context::new(self, &report, env);
+        let root = View::root(&document, &context);
+        if !shape::check(&document, &root) {
+            return Err(report.into_errors());
+        }
+
+        // Sections are read even after an error, so that one run reports every error.
+        let settings = sections::read(&root);
+        let (mut custom, mut summary) = (Vec::new(), Summary::default());
+        for (element, read) in self.custom_readers() {
+            let view = root.at(element);
+            if view.exists() {
+                custom.push(read(&view));
+                summary.custom_section(&view);
+            }
+        }
+        sections::exposure::check(&root, &settings.security);
+
+        let (errors, warnings) = report.into_parts();
+        if !errors.is_empty() {
+            return Err(ConfigErrors { errors, warnings });
+        }
+        Ok(Config { loaded: Loaded { settings, warnings }, custom, custom_summary: summary.into_text() })
+    }
+}
+
+/// Reads at most `size_max + 1` bytes, whatever size the file system reports.
+pub(crate) fn read_bounded(path: &Path, size_max: usize) -> io::Result<Vec<u8>> {
+    let mut raw = Vec::new();
+    let limit = u64::try_from(size_max).unwrap_or(u64::MAX).saturating_add(1);
+    File::open(path)?.take(limit).read_to_end(&mut raw)?;
+    Ok(raw)
+}
+
+fn file_error(file: &str, message: String) -> ConfigErrors {
+    let error = Diagnostic { level: Level::Error, file: file.to_owned(), line: 0, path: String::new(), message };
+    ConfigErrors { errors: vec![error], warnings: Vec::new() }
+}

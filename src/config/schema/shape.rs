@@ -1,0 +1,131 @@
+//! Checks every element of the document against its rule.
+//!
+//! This finds elements that are unknown, misplaced, duplicated, of the wrong type, out of range or
+//! without effect. Checks that involve several elements belong to the section readers.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use super::rule::{Kind, Rule};
+use super::{Schema, View, path, value};
+use crate::diagnostic::{Level, Report, quote};
+use crate::redact;
+use crate::xml::{self, Element};
+
+const ROOT: &str = "hivemq";
+/// The path of an unknown element is truncated to this many characters.
+const UNKNOWN_PATH_LEN_MAX: usize = 120;
+
+/// Returns `false` if the root element is wrong, in which case nothing else is checked.
+pub(crate) fn check(document: &Element, root: &View<'_>) -> bool {
+    let (schema, report) = (root.schema(), root.report());
+    attributes(document, "", report);
+    if document.name != ROOT {
+        report.error(document.line, "", format!("found root element <{}>; allowed: <{ROOT}>", document.shown_name()));
+        return false;
+    }
+    let mut pending = group(document, "", schema, report);
+    while let Some((element, rule)) = pending.pop() {
+        attributes(element, &rule.path, report);
+        notice(element, rule, root);
+        match &rule.kind {
+            Kind::Group => pending.extend(group(element, &rule.path, schema, report)),
+            Kind::Any => {}
+            _ => leaf(element, rule, schema, report),
+        }
+    }
+    true
+}
+
+/// Checks which children a group has, and returns those that have a rule.
+fn group<'a>(element: &'a Element, path: &str, schema: &'a Schema, report: &Report) -> Vec<(&'a Element, &'a Rule)> {
+    if !element.text.is_empty() {
+        // The text is not quoted, because it may be a misplaced secret.
+        let allowed = allowed_children(schema, path);
+        report.error(element.line, path, format!("found text between its elements; allowed: {allowed}; remove the text"));
+    }
+    let mut known = Vec::new();
+    let mut first_lines = HashMap::new();
+    for child in &element.children {
+        let Some(rule) = schema.find(&path::join(path, &child.name)) else {
+            unknown(child, path, schema, report);
+            continue;
+        };
+        known.push((child, rule));
+        match first_lines.entry(child.name.as_str()) {
+            Entry::Occupied(first) if !rule.repeated => {
+                let message = format!("duplicate element, first on line {}; remove one of them", first.get());
+                report.error(child.line, &rule.path, message);
+            }
+            entry => _ = entry.or_insert(child.line),
+        }
+    }
+    known
+}
+
+/// An element that belongs in exactly one other built-in place is an error, because its setting
+/// would be lost. Any other is a warning: a newer HiveMQ may define it, and adding a custom section
+/// must not invalidate a file that loaded before.
+fn unknown(element: &Element, parent: &str, schema: &Schema, report: &Report) {
+    let path: String = path::join(parent, &element.shown_name()).chars().take(UNKNOWN_PATH_LEN_MAX).collect();
+    if let Some(home) = only_parent(schema.builtin_rules(), &element.name) {
+        return report.error(element.line, &path, format!("misplaced element; move it into <{home}>"));
+    }
+    let advice = match only_parent(schema.rules(), &element.name) {
+        Some(home) => format!("remove it or move it into <{home}>"),
+        None => format!("allowed: {}; remove it or check its name", allowed_children(schema, parent)),
+    };
+    report.add(Level::Warning, element.line, &path, format!("unknown element, ignored; {advice}"));
+}
+
+/// Returns the parent of the element `name`, if exactly one rule has that name.
+fn only_parent<'a>(rules: &'a [Rule], name: &str) -> Option<&'a str> {
+    let mut parents = rules.iter().filter(|rule| path::name(&rule.path) == name).map(|rule| path::parent(&rule.path));
+    match (parents.next()?, parents.next()) {
+        ("", None) => Some(ROOT),
+        (parent, None) => Some(parent),
+        (_, Some(_)) => None,
+    }
+}
+
+fn allowed_children(schema: &Schema, path: &str) -> String {
+    schema.children_of(path).map(|rule| format!("<{}>", path::name(&rule.path))).collect::<Vec<_>>().join(" ")
+}
+
+fn attributes(element: &Element, path: &str, report: &Report) {
+    for attribute in element.attributes.iter().filter(|attribute| !xml::is_schema_attribute(attribute)) {
+        let message = format!("unknown attribute {}, ignored; write settings as elements", quote(attribute));
+        report.add(Level::Warning, element.line, path, message);
+    }
+}
+
+fn leaf(element: &Element, rule: &Rule, schema: &Schema, report: &Report) {
+    let (text, path) = (element.text.as_str(), rule.path.as_str());
+    let allowed = value::allowed(&rule.kind);
+    if let Some(child) = element.children.first() {
+        return report.error(child.line, path, format!("found element <{}>; allowed: {allowed}", child.shown_name()));
+    }
+    if value::is_valid(&rule.kind, text) {
+        return;
+    }
+    // A value next to a secret may be that secret, so it is quoted only if it is a number.
+    let redacted = schema.is_beside_secret(path) && !text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+    let found = if redacted { redact::VALUE.to_owned() } else { element.quote(text) };
+    let (level, advice) = match (&rule.kind, value::normalize(&rule.kind, text)) {
+        (_, Some(replacement)) => (Level::Warning, format!("using {replacement} instead")),
+        (Kind::Marker, None) => (Level::Error, format!("write <{}/> or remove the element", element.name)),
+        (_, None) => (Level::Error, "correct the value or remove the element".to_owned()),
+    };
+    report.add(level, element.line, path, format!("found {found}; allowed: {allowed}; {advice}"));
+}
+
+fn notice(element: &Element, rule: &Rule, root: &View<'_>) {
+    let Some(notice) = rule.notice else { return };
+    let value = match (&rule.kind, element.child("enabled")) {
+        (Kind::Group, Some(enabled)) => &enabled.text,
+        _ => &element.text,
+    };
+    if notice.when.is_none_or(|flag| root.flag(flag)) && notice.unless != Some(value.as_str()) {
+        root.report().add(notice.level, element.line, &rule.path, notice.text);
+    }
+}

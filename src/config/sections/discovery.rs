@@ -1,0 +1,190 @@
+//! `<cluster><discovery>` and `<cluster><expected-nodes>`: how nodes find each other and bootstrap.
+//!
+//! HiveMQ's DNS discovery extension reads its settings from its own file or from the environment.
+//! Here they are children of `<extension>`, or come from the same variables.
+
+use std::collections::HashSet;
+use std::net::{Ipv6Addr, SocketAddr};
+
+use super::U16_MAX;
+use super::cluster::{ENABLED, host_port, is_host_name};
+use super::environment::{DNS_ADDRESS, DNS_DISCOVERY_INTERVAL, DNS_RELOAD_INTERVAL, DNS_TIMEOUT, Variable};
+use crate::Level;
+use crate::diagnostic::quote;
+use crate::schema::{Rule, View};
+use crate::settings::ClusterSettings;
+
+/// DNS discovery: each address of the name is a node, on the same cluster port as this one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DnsSettings {
+    pub address: String,
+    pub resolution_timeout_s: u64,
+    pub reload_interval_s: u64,
+}
+
+const RESOLUTION_TIMEOUT_MAX_S: u32 = 3_600;
+const RELOAD_INTERVAL_MAX_S: u32 = 86_400;
+
+const UNSUPPORTED: &str = "not supported by this version; list the nodes in <discovery><static><node><host>..</host><port>..</port>\
+                           </node></static></discovery>, or use DNS discovery with <extension>";
+
+pub(super) fn rules() -> Vec<Rule> {
+    vec![
+        Rule::group(
+            "discovery/static/node",
+            "A node that bootstraps the cluster. List all of them, including this one. A node that joins later needs only one running member.",
+        )
+        .repeated()
+        .if_absent("at least one, or `discovery/extension`")
+        .hivemq()
+        .prints_with(|s, out| s.cluster.static_nodes.iter().filter(|_| s.cluster.enabled).for_each(|node| out.value(node))),
+        Rule::word("discovery/static/node/host", "The node's host name or IP address.").if_absent("required").hivemq(),
+        Rule::number("discovery/static/node/port", 1..=U16_MAX, "The node's cluster port.").if_absent("required").hivemq(),
+        Rule::group("discovery/extension", "DNS discovery: each address of a name is a node, on the same cluster port as this one.")
+            .if_absent("none")
+            .hivemq(),
+        Rule::word("discovery/extension/address", "The DNS name to resolve, such as that of a headless service.")
+            .if_absent(format!("`{}`", DNS_ADDRESS.name))
+            .prints_if(|s| Some(s.cluster.dns.as_ref()?.address.clone())),
+        Rule::number("discovery/extension/resolution-timeout", 1..=RESOLUTION_TIMEOUT_MAX_S.into(), "The timeout of a DNS lookup.")
+            .default(30)
+            .unit("s")
+            .prints_if(|s| Some(s.cluster.dns.as_ref()?.resolution_timeout_s)),
+        Rule::number("discovery/extension/reload-interval", 1..=RELOAD_INTERVAL_MAX_S.into(), "The time between DNS lookups.")
+            .default(30)
+            .unit("s")
+            .prints_if(|s| Some(s.cluster.dns.as_ref()?.reload_interval_s)),
+        Rule::any("discovery/multicast", "Multicast discovery.").hivemq().notice(Level::Error, UNSUPPORTED).when(ENABLED),
+        Rule::any("discovery/broadcast", "Broadcast discovery.").hivemq().notice(Level::Error, UNSUPPORTED).when(ENABLED),
+        Rule::number(
+            "expected-nodes",
+            0..=1_000,
+            "The number of nodes that bootstrap the cluster. With 0, this node only joins. A new cluster with DNS discovery requires it.",
+        )
+        .if_absent("the number of nodes in `discovery/static`")
+        .prints_if(|s| {
+            s.cluster.enabled.then(|| match (s.cluster.bootstrap_size(), s.cluster.expected_nodes) {
+                (None, _) => "not told: joins a cluster, founds none".to_owned(),
+                (Some(_), None) => "those listed".to_owned(),
+                (Some(count), _) => count.to_string(),
+            })
+        }),
+    ]
+}
+
+pub(super) fn static_nodes(cluster: &View<'_>, enabled: bool) -> Vec<String> {
+    let list = cluster.at("discovery/static");
+    let mut nodes = Vec::new();
+    let mut seen = HashSet::new();
+    for node in list.all("node") {
+        let host = node.word("host");
+        let (host_view, port_view) = (node.at("host"), node.at("port"));
+        if !host_view.exists() {
+            node.error("the element <host> is missing; add <host>name or IP address of the node</host>");
+        }
+        if host.is_some_and(|host| host.contains('/') || (host.contains(':') && !is_ipv6(host))) {
+            host_view.invalid("a host name or an IP address, with the port in <port>");
+        }
+        if !port_view.exists() {
+            node.error("the element <port> is missing; add the cluster port of that node, for example <port>7000</port>");
+        }
+        let (Some(host), Some(port)) = (host, node.optional("port")) else { continue };
+        let address = host_port(host, port);
+        if seen.insert(address.clone()) {
+            nodes.push(address);
+        } else {
+            let found =
+                if host_view.is_substituted() || port_view.is_substituted() { host_view.quote(&address) } else { address };
+            node.warning(format!("found {found} a second time; ignoring the duplicate"));
+        }
+    }
+    if enabled && list.all("node").is_empty() && !cluster.at("discovery/extension").exists() {
+        list.error(
+            "found no node; allowed: one or more; add <discovery><static><node><host>..</host><port>7000</port></node></static></discovery> \
+             to <cluster>, listing every node including this one",
+        );
+    }
+    nodes
+}
+
+/// Reads `<extension>`. Its children take precedence over the environment.
+pub(super) fn dns(extension: &View<'_>) -> Option<DnsSettings> {
+    if !extension.exists() {
+        return None;
+    }
+    let written = extension.word("address").map(str::to_owned);
+    let address = written.or_else(|| DNS_ADDRESS.raw(extension)).filter(|address| !address.is_empty());
+    let already_reported = address.is_none() && extension.at("address").exists();
+    if !already_reported && !address.as_deref().is_some_and(is_host_name) {
+        let found =
+            address.as_ref().map_or_else(|| "no name to resolve".to_owned(), |address| extension.at("address").quote(address));
+        extension.error(format!(
+            "found {found}; allowed: a DNS name that resolves to the nodes, such as that of a headless service; set <address> or the environment \
+             variable {}",
+            DNS_ADDRESS.name
+        ));
+    }
+    Some(DnsSettings {
+        resolution_timeout_s: seconds(extension, "resolution-timeout", &[DNS_TIMEOUT], RESOLUTION_TIMEOUT_MAX_S),
+        reload_interval_s: seconds(
+            extension,
+            "reload-interval",
+            &[DNS_RELOAD_INTERVAL, DNS_DISCOVERY_INTERVAL],
+            RELOAD_INTERVAL_MAX_S,
+        ),
+        address: address.unwrap_or_default(),
+    })
+}
+
+/// Reads a duration from the element, or else from the first of `variables` that is set.
+fn seconds(extension: &View<'_>, element: &str, variables: &[Variable], max: u32) -> u64 {
+    let written = extension.at(element).exists();
+    let variable = variables.iter().filter(|_| !written).find_map(|variable| Some((variable.name, variable.raw(extension)?)));
+    let Some((name, text)) = variable else { return extension.get(element) };
+    text.trim().parse().ok().filter(|seconds| (1..=u64::from(max)).contains(seconds)).unwrap_or_else(|| {
+        let found = quote(&text);
+        extension
+            .error(format!("found {found} in the environment variable {name}; allowed: 1 to {max} seconds; correct the value"));
+        1
+    })
+}
+
+/// Without the expected number of nodes, a node cannot tell whether those it sees are a majority.
+pub(super) fn check_bootstrap(cluster: &View<'_>, settings: &ClusterSettings) {
+    let listed = settings.static_nodes.len();
+    match (&settings.dns, settings.expected_nodes) {
+        (Some(_), None) => cluster.at("discovery/extension").warning(
+            "<expected-nodes> is not set, so this node only joins an existing cluster; to bootstrap a new one, add \
+             <expected-nodes>3</expected-nodes> to <cluster>, with the same initial node count on all nodes",
+        ),
+        (None, Some(expected)) if expected as usize > listed.max(1) => cluster.at("expected-nodes").warning(format!(
+            "found {expected}, but discovery/static lists {listed} nodes; bootstrap needs a majority of {expected} nodes, so list them all or \
+             correct the number"
+        )),
+        _ => {}
+    }
+}
+
+/// Warns if peers may be unable to reach this node at its advertised address.
+pub(super) fn check_reachable(cluster: &View<'_>, transport: &View<'_>, settings: &ClusterSettings) {
+    let advertised = settings.advertised();
+    if settings.static_nodes.is_empty() || settings.static_nodes.contains(&advertised) {
+        return;
+    }
+    if settings.external_address.is_none() && settings.bind_address.is_unspecified() {
+        transport.warning(format!(
+            "is bound to {}, so this node advertises its node name, {advertised}; if peers cannot resolve that name, add <external-address>",
+            settings.bind_address
+        ));
+    } else if settings.static_nodes.iter().all(|node| node.parse::<SocketAddr>().is_ok()) {
+        // A host name in the list might be this node, so only a list of IP addresses is conclusive.
+        cluster
+            .at("discovery/static")
+            .warning(format!("this node, {advertised}, is not listed; use the same list of all initial nodes on every node"));
+    }
+}
+
+fn is_ipv6(host: &str) -> bool {
+    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    bare.parse::<Ipv6Addr>().is_ok()
+}

@@ -1,0 +1,125 @@
+//! `<cluster><transport><tcp><tls>`: mutual TLS between nodes.
+
+use std::collections::BTreeSet;
+
+use tokio_rustls::rustls::pki_types::UnixTime;
+
+use super::cluster::TRANSPORTS;
+use super::tls::{block, common_rules, open, report};
+use crate::schema::{Rule, Section, View};
+use crate::settings::{ClientAuthentication, ClusterSettings, TlsSettings};
+use crate::tls::{Fault, Material, names, node_config};
+
+/// Mutual TLS between nodes.
+#[derive(Debug, Clone, PartialEq)]
+pub struct NodeTlsSettings {
+    pub files: TlsSettings,
+    /// Whether a peer's certificate must name that peer.
+    pub hostname_verification: bool,
+    /// Whether plaintext connections are allowed too, while a cluster migrates to or from TLS.
+    pub optional: bool,
+    /// The domains in which certificates may name nodes: the suffix of this node's name in its
+    /// external address and in the node list, and the DNS discovery name. They come only from the
+    /// local configuration, never from a peer.
+    pub domains: Vec<String>,
+}
+
+impl NodeTlsSettings {
+    /// Returns the names accepted in a node's certificate: its name, alone or in one of the domains.
+    pub fn names_of(&self, node_name: &str) -> Vec<String> {
+        let within = self.domains.iter().map(|domain| format!("{node_name}.{domain}"));
+        std::iter::once(node_name.to_owned()).chain(within).collect()
+    }
+
+    /// Returns the value that `config check` prints.
+    pub(super) fn summary(&self) -> &'static str {
+        match (self.hostname_verification, self.optional) {
+            (true, false) => "on",
+            (false, false) => "on, a certificate of the trust store may be any node's",
+            (true, true) => "optional: plain connections are taken and made too",
+            (false, true) => {
+                "optional: plain connections are taken and made too; a certificate of the trust store may be any node's"
+            }
+        }
+    }
+}
+
+const NO_TRUSTSTORE: &str = "a trust store is required to verify the other nodes; add <truststore><path>..</path></truststore> with a PKCS12 or \
+                             PEM file of the CA that signs the node certificates";
+
+pub(super) fn section() -> Section {
+    let specific = [
+        Rule::flag("*/tls/enabled", true, "Enables TLS between nodes, if the `<tls>` block is present."),
+        Rule::flag(
+            "*/tls/hostname-verification",
+            true,
+            "Requires a peer's certificate to contain its node name. With `false`, any certificate from a trusted CA is accepted.",
+        ),
+        Rule::flag(
+            "*/tls/optional",
+            false,
+            "Also accepts plaintext connections, and opens them to nodes without TLS. For migration only.",
+        ),
+        Rule::choice("*/tls/client-authentication-mode", &[("REQUIRED", ())], "Nodes always require a certificate.").hivemq(),
+        // The default matches the limit for the rest of the connection setup. A peer that is silent
+        // for 3 s may be dead.
+        Rule::number("*/tls/handshake-timeout", 100..=60_000, "The time limit for a handshake.")
+            .default(2_000)
+            .unit("ms")
+            .hivemq(),
+    ];
+    let rules = specific.into_iter().chain(common_rules("required"));
+    Section::new("cluster/transport", "TLS between nodes", "[node-tls.md](node-tls.md) has an example and the migration steps.")
+        .rules(rules.map(|rule| rule.each(TRANSPORTS)))
+}
+
+/// Returns `None` if TLS is off, or after reporting an error.
+pub(super) fn read(tls: &View<'_>, cluster: &ClusterSettings) -> Option<NodeTlsSettings> {
+    if !tls.exists() || !tls.flag("enabled") {
+        return None;
+    }
+    let before = tls.report().errors();
+    let settings = NodeTlsSettings {
+        files: block(tls, ClientAuthentication::Required, NO_TRUSTSTORE)?,
+        hostname_verification: tls.flag("hostname-verification"),
+        optional: tls.flag("optional"),
+        domains: domains(cluster),
+    };
+    if tls.report().errors() == before {
+        match open(&settings.files).and_then(|material| node_config(&settings.files, &material).map(|_| material)) {
+            Ok(material) => check_certificate(&tls.at("keystore/path"), &settings, &cluster.node_name, &material),
+            Err(error) => report(tls, &error),
+        }
+        if settings.optional {
+            tls.at("optional")
+                .warning("plaintext connections between nodes are allowed; remove this element once all nodes use TLS");
+        }
+    }
+    Some(settings)
+}
+
+/// Predicts whether peers will accept this node's certificate. They use their own trust stores and
+/// clocks, so only a wrong key usage is an error.
+fn check_certificate(path: &View<'_>, settings: &NodeTlsSettings, node_name: &str, material: &Material) {
+    if let Some(fault) = material.own_fault(&settings.files, UnixTime::now()) {
+        let message = format!("peers will reject this node: its certificate {fault}; {}", fault.remedy());
+        if fault == Fault::Use { path.error(message) } else { path.warning(message) }
+    }
+    let (found, wanted) = (material.own_names(), settings.names_of(node_name));
+    if settings.hostname_verification && !names::is_for(&found, &wanted) {
+        path.warning(format!(
+            "peers will reject this node: its certificate is for {}; allowed: the node name, {}; issue a certificate with that DNS name, or set \
+             <hostname-verification> to false on all nodes",
+            names::listed(&found),
+            wanted.join(" or ")
+        ));
+    }
+}
+
+fn domains(settings: &ClusterSettings) -> Vec<String> {
+    let listed = settings.static_nodes.iter().filter_map(|node| node.rsplit_once(':')).map(|(host, _)| host);
+    let own = settings.external_address.as_deref().into_iter().chain(listed);
+    let own = own.filter_map(|host| host.strip_prefix(&settings.node_name)?.strip_prefix('.'));
+    let domains: BTreeSet<&str> = own.chain(settings.dns.as_ref().map(|dns| dns.address.as_str())).collect();
+    domains.into_iter().filter(|domain| !domain.is_empty()).map(str::to_owned).collect()
+}

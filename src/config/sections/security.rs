@@ -1,0 +1,67 @@
+//! `<security>`: protocol-level checks. Authentication and flapping detection have their own files.
+
+use super::{NO_EFFECT, authentication, unstable_clients};
+use crate::Level;
+use crate::schema::{Rule, Section, View};
+use crate::settings::{AuthenticationSettings, ListenerSettings, UnstableClients};
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct SecuritySettings {
+    pub allow_empty_client_id: bool,
+    pub payload_format_validation: bool,
+    pub utf8_validation: bool,
+    pub allow_request_problem_information: bool,
+    /// Whether clients without credentials are accepted on addresses other than loopback.
+    pub allow_anonymous: bool,
+    pub authentication: AuthenticationSettings,
+    /// `None` if flapping detection is off.
+    pub unstable_clients: Option<UnstableClients>,
+}
+
+pub(super) fn section() -> Section {
+    let rules = [
+        Rule::flag("allow-empty-client-id/enabled", true, "Assigns an id to a client that sends none. With `false`, the client is refused.")
+            .prints(|s| s.security.allow_empty_client_id),
+        Rule::flag("payload-format-validation/enabled", false, "Rejects a payload that is marked as UTF-8 but is not valid UTF-8.")
+            .prints(|s| s.security.payload_format_validation),
+        Rule::flag(
+            "utf8-validation/enabled",
+            true,
+            "Treats strings with control characters or non-characters as malformed. U+0000 is always malformed.",
+        )
+        .prints(|s| s.security.utf8_validation),
+        Rule::flag(
+            "allow-request-problem-information/enabled",
+            true,
+            "Lets clients request reason strings and user properties. With `false`, only PUBLISH, CONNACK and DISCONNECT carry them.",
+        )
+        .prints(|s| s.security.allow_request_problem_information),
+        Rule::group("control-center-audit-log", "HiveMQ's audit log for the control center.").notice(Level::Warning, NO_EFFECT),
+        Rule::flag("control-center-audit-log/enabled", true, ""),
+        Rule::group("rest-api-audit-log", "HiveMQ's audit log for the REST API.").notice(Level::Warning, NO_EFFECT),
+        Rule::flag("rest-api-audit-log/enabled", true, ""),
+    ];
+    Section::new("security", "Security", "Checks on what clients send, and limits on what they are sent.")
+        .rules(rules.map(Rule::hivemq))
+        .examples(EXAMPLE, &[])
+        .cluster_wide()
+}
+
+pub(super) fn read(root: &View<'_>, listeners: &[ListenerSettings]) -> SecuritySettings {
+    let security = root.at("security");
+    SecuritySettings {
+        authentication: authentication::read(&security.at("authentication"), listeners),
+        unstable_clients: unstable_clients::read(&security.at("unstable-clients")),
+        allow_anonymous: authentication::allow_anonymous(&security),
+        allow_empty_client_id: security.flag("allow-empty-client-id/enabled"),
+        payload_format_validation: security.flag("payload-format-validation/enabled"),
+        utf8_validation: security.flag("utf8-validation/enabled"),
+        allow_request_problem_information: security.flag("allow-request-problem-information/enabled"),
+    }
+}
+
+const EXAMPLE: &str = "\
+<security>
+  <allow-empty-client-id><enabled>false</enabled></allow-empty-client-id>
+  <payload-format-validation><enabled>true</enabled></payload-format-validation>
+</security>";
