@@ -9,10 +9,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::transport::frame::{Class, Inbound, Outbound, frame, read_frame};
-use super::transport::hello::{self, Introduction};
+use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
+use crate::transport::frame::{Class, Inbound, Outbound, frame, read_frame};
+use crate::transport::handshake::{self, Introduction};
 use troupemq_core::draw::Draw;
-const ALL: hello::Versions = hello::Versions { min: hello::VERSION_MIN, max: hello::VERSION_MAX };
+const ALL: handshake::Versions = handshake::Versions { min: VERSION_MIN, max: VERSION_MAX };
 
 pub fn peer_frame(data: &[u8]) {
     let mut draw = Draw::new(data);
@@ -53,12 +54,12 @@ fn nobody_gets_in(bytes: &[u8]) {
         shards: 6,
     };
     let mut stranger = Stranger { sends: bytes, got: 0 };
-    let outcome = hello::accept(&mut stranger, us(), "secret", ALL, |_| Ok(())).now_or_never();
+    let outcome = handshake::accept(&mut stranger, us(), "secret", ALL, |_| Ok(())).now_or_never();
     assert!(matches!(outcome, Some(Err(_))));
     // A stranger costs no more than a few small frames.
     assert!(stranger.got <= 4096);
     let mut stranger = Stranger { sends: bytes, got: 0 };
-    let outcome = hello::dial(&mut stranger, us(), Class::Messages, "secret", ALL).now_or_never();
+    let outcome = handshake::dial(&mut stranger, us(), Class::Messages, "secret", ALL).now_or_never();
     assert!(matches!(outcome, Some(Err(_))));
     assert!(stranger.got <= 4096);
 }

@@ -8,110 +8,35 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::env::clock::wall_ms;
+use crate::group::Group;
+use crate::group::placement::VOTERS_MAX;
+use crate::hooks::Hooks;
+use crate::leadership::{drain, transfer};
+use crate::membership::leave::{self, LeaveError};
+use crate::membership::node_info;
+use crate::membership::removal::{self, RemoveError};
 use crate::plant::{Plant, is_planted};
+use crate::protocol::control::{Control, FEATURES};
+use crate::protocol::ids::group_name;
+use crate::protocol::peer_message::PeerMessage;
 use crate::replica::event::Outcome;
 use crate::replica::meta::Member;
 use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId, State};
+use crate::settings::ClusterSettings;
+use crate::shard::Shard;
+use crate::shard::submit::Lane;
+use crate::shard::submit::pending::Settled;
+use crate::state::peers::About;
+use crate::state::queries::in_reach;
+use crate::state::{Node, members};
 use crate::storage::Storage;
 use crate::telemetry::PeerLinkSample;
 use crate::telemetry::tally::{SECONDS, Tally};
+use crate::visibility::EVERYWHERE_MAX;
 
-use super::about::{self, About};
-use super::clock::wall_ms;
-use super::control::{Control, FEATURES};
-use super::drain;
-use super::group::{Group, group_name};
-use super::leaving::{self, LeaveError};
-use super::node::{Node, members};
-use super::placement::VOTERS_MAX;
-use super::removal::{self, RemoveError};
-use super::shard::Shard;
-use super::submit::Lane;
-use super::submit::pending::Settled;
-use super::transfer;
-use super::visibility::EVERYWHERE_MAX;
-use super::{ClusterSettings, Hooks, PeerMessage};
-
-/// Why a command has no outcome.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum SubmitError {
-    /// No majority in reach, or not a member yet: refuse with 0x88.
-    #[error("the shard has no leader in reach")]
-    Unavailable,
-    /// Too much is waiting already: refuse with 0x89, or stop reading the client.
-    #[error("too many commands wait for the shard")]
-    Overloaded,
-    /// Applied for sure or not at all, unknown which (a snapshot skipped the answer, or the incarnation was lost).
-    #[error("the outcome of the command is unknown")]
-    Unknown,
-}
-
-/// State of one Raft group on this node.
-#[derive(Debug, Clone, Default)]
-pub struct GroupStatus {
-    /// `meta` or the shard number.
-    pub name: String,
-    pub leader: Option<NodeId>,
-    pub term: u64,
-    pub last_log_index: u64,
-    pub applied_index: u64,
-    pub snapshot_index: u64,
-    pub voters: Vec<NodeId>,
-    /// Replicas without a vote.
-    pub learners: Vec<NodeId>,
-    /// Committed entries, as far as this node knows, that its replica has not applied.
-    pub lag: u64,
-    /// A change of its members is under way: what `voters` says is not agreed on yet.
-    pub changing: bool,
-    /// How often this node met another leader than before.
-    pub leader_changes: u64,
-}
-
-/// A member: what `meta` says of it, and what this node sees.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MemberStatus {
-    pub id: NodeId,
-    pub name: String,
-    pub address: String,
-    pub incarnation: Incarnation,
-    /// By `meta`.
-    pub alive: bool,
-    /// There is a link to it, or it is this node.
-    pub connected: bool,
-    /// It stops or drains: nothing is handed to it.
-    pub draining: bool,
-    /// Version of its program, and of the protocols it speaks (lowest, highest), where it said so.
-    pub version: Option<(String, (u16, u16))>,
-}
-
-/// What comes of it, group by group, when an operator gives up what only lost disks held: see `Cluster::accept_loss`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Loss {
-    /// This replica votes as it is.
-    pub accepted: Vec<String>,
-    /// A leader in reach fills this replica: nothing is given up.
-    pub led: Vec<String>,
-    /// This replica has its vote, and there is no leader in reach.
-    pub waiting: Vec<String>,
-    /// Nobody in reach knows who votes: nothing can go on.
-    pub hopeless: Vec<String>,
-}
-
-/// State of the cluster as this node sees it.
-#[derive(Debug, Clone, Default)]
-pub struct ClusterStatus {
-    pub node: NodeId,
-    pub node_name: String,
-    pub incarnation: Incarnation,
-    pub cluster_id: Option<String>,
-    /// (id, name, address, alive: by `meta`, and this node has a link to it)
-    pub members: Vec<(NodeId, String, String, bool)>,
-    pub groups: Vec<GroupStatus>,
-    /// Member, every group has a leader in reach, and this node has caught up: clients may come.
-    pub ready: bool,
-    /// What readiness waits for, in words, and since when (wall clock ms).
-    pub waiting_for: Option<(String, u64)>,
-}
+pub use crate::error::{ClusterError, SubmitError};
+pub use crate::status::{ClusterStatus, GroupStatus, Loss, MemberStatus};
 
 /// The running cluster part of this node; clone freely. When the last clone goes, everything stops, as in a crash.
 #[derive(Clone)]
@@ -428,12 +353,12 @@ impl Cluster {
 
     /// Whether this node can leave without the others losing their majority; a leader that is missing is waited for, for a while.
     pub async fn check_leave(&self) -> Result<(), LeaveError> {
-        leaving::wait_check(&self.inner.node).await
+        leave::wait_check(&self.inner.node).await
     }
 
     /// This node, which has no clients any more, leaves for good; on success the process is to end.
     pub async fn leave(&self, told: impl Fn(String)) -> Result<(), LeaveError> {
-        leaving::leave(&self.inner.node, told).await
+        leave::leave(&self.inner.node, told).await
     }
 
     /// How many members there are, and how many may be lost: for operators.
@@ -483,12 +408,12 @@ impl Cluster {
 
     /// Which voters this node can talk to, in words.
     pub fn in_reach(&self) -> String {
-        removal::in_reach(&self.inner.node)
+        in_reach(&self.inner.node)
     }
 
     /// What an operator should know of: settings that differ between nodes.
     pub fn warnings(&self) -> Vec<String> {
-        about::warnings(&self.inner.node)
+        node_info::warnings(&self.inner.node)
     }
 
     /// The node is about to end: from now on it leads nothing, as far as others can.
@@ -593,22 +518,3 @@ impl Cluster {
 
 /// How long a node whose configured peers belong to another cluster waits for a member of its own.
 const DESERTED_MS: u64 = 10_000;
-
-/// Why the cluster part cannot start.
-#[derive(Debug, thiserror::Error)]
-pub enum ClusterError {
-    #[error("cluster is stopped")]
-    Stopped,
-    #[error("cannot listen for peers on {address}: {source}")]
-    Bind {
-        address: std::net::SocketAddr,
-        #[source]
-        source: std::io::Error,
-    },
-    #[error("<cluster><transport><tcp><tls>: {0}")]
-    Tls(#[from] crate::config::tls::TlsError),
-    #[error("{0}")]
-    Storage(#[from] crate::storage::StorageError),
-    #[error("raft: {0}")]
-    Raft(String),
-}

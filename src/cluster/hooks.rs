@@ -1,9 +1,8 @@
 //! What the cluster tells the rooms to its right: they implement this, `broker` hands it in.
 
+use crate::protocol::peer_message::PeerMessage;
 use crate::replica::event::Event;
 use crate::replica::{NodeId, ShardId, State};
-
-use super::PeerMessage;
 
 /// Called from the cluster's own threads; must return quickly and never block on a client.
 pub trait Hooks: Send + Sync + 'static {

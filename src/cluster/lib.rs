@@ -12,61 +12,42 @@ use troupemq_mqtt as mqtt;
 use troupemq_storage as storage;
 use troupemq_telemetry::{self as telemetry, warn_limited};
 
-mod about;
-mod balancer;
-pub mod blocking;
-pub mod chance;
-pub mod clock;
-mod control;
-mod drain;
-mod emptied;
-mod failover;
-mod failure_detector;
-mod founding;
+mod env;
+mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzz;
 mod group;
 pub mod handle;
 pub mod hooks;
-mod housekeeping;
-mod leaving;
-mod liveness;
+mod leadership;
 mod membership;
-mod meta;
-mod node;
-mod node_id;
-mod operator;
-pub mod peer_message;
-mod placement;
+mod protocol;
 mod raft;
-mod rate_limit;
-mod removal;
 pub mod settings;
 mod shard;
-mod shard_clock;
-#[cfg(feature = "sim")]
-pub mod simulated;
-mod submit;
-mod succession;
-mod ticker;
-mod transfer;
+mod start;
+mod state;
+mod status;
+mod tasks;
 mod transport;
-mod versions;
 mod visibility;
 
-pub use handle::{Cluster, ClusterError, ClusterStatus, GroupStatus, Loss, MemberStatus, SubmitError};
-pub use hooks::Hooks;
-pub use leaving::LeaveError;
-pub use node_id::node_id;
-pub use peer_message::PeerMessage;
-pub use removal::RemoveError;
-pub use settings::{ClusterSettings, Dns};
-pub use submit::Lane;
+#[doc(hidden)]
+pub use env::random as chance;
+pub use env::{blocking, clock, random};
 #[cfg(feature = "sim")]
-pub use transport::socket as transport_socket;
-pub use versions::Protocol;
+pub use env::{simulated, socket as transport_socket};
+pub use error::{ClusterError, SubmitError};
+pub use handle::Cluster;
+pub use hooks::Hooks;
+pub use membership::leave::LeaveError;
+pub use membership::removal::RemoveError;
+pub use protocol::ids::node_id;
+pub use protocol::peer_message::{self, PeerMessage};
+pub use protocol::version::Protocol;
+pub use settings::{ClusterSettings, Dns};
+pub use shard::submit::Lane;
+pub use status::{ClusterStatus, GroupStatus, Loss, MemberStatus};
 
 #[cfg(test)]
 mod cluster_test;
-#[cfg(test)]
-mod released_test;

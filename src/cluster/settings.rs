@@ -4,8 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::config::settings::NodeTlsSettings;
-
-use super::versions::Protocol;
+use crate::protocol::version::Protocol;
 
 /// Settings of this node's part in the cluster.
 #[derive(Debug, Clone)]

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use crate::clock::wall_ms;
+use crate::env::clock::wall_ms;
 use crate::mqtt::{Message, Origin, QoS};
 use crate::replica::event::Event;
 use crate::replica::{Command, NodeId, ShardId, State};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft::ChangeMembers;
 
-use crate::clock::wall_ms;
+use crate::env::clock::wall_ms;
 use crate::replica::ShardId;
 use crate::storage::recover::{self, Who};
 use crate::storage::{Mode, Storage, StorageError};
@@ -301,7 +301,7 @@ async fn a_node_that_moved_is_found_at_its_new_address() {
         let id = moved.cluster.node();
         let in_meta = node.cluster.members().iter().any(|member| member.id == id && member.address == elsewhere.to_string());
         let in_groups = node.cluster.groups().iter().all(|group| {
-            crate::node::members(&group.metrics()).get(&id).is_some_and(|peer| peer.address == elsewhere.to_string())
+            crate::state::members(&group.metrics()).get(&id).is_some_and(|peer| peer.address == elsewhere.to_string())
         });
         in_meta && in_groups
     };

@@ -4,8 +4,8 @@
 //! the black-box tests start from the older program's data, and roll its processes where they are given its binary.
 
 use super::kit::{Plan, TestNode, wait_for, wait_same_state};
+use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
 use crate::storage::Mode;
-use crate::transport::hello::{VERSION_MAX, VERSION_MIN};
 use crate::{ClusterSettings, Protocol};
 
 fn release(plan: &Plan, node: usize, max: u16) -> ClusterSettings {

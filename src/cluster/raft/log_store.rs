@@ -14,10 +14,10 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend};
 use parking_lot::Mutex;
 
-use crate::blocking::blocking;
+use crate::env::blocking::blocking;
+use crate::protocol::codec::{decode, encode};
 use crate::storage::LogStore;
 
-use super::codec::{decode, encode};
 use super::entry_cache::EntryCache;
 use super::type_config::{Entry, LogId, Payload, TypeConfig, Vote};
 

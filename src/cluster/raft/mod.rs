@@ -1,10 +1,9 @@
 //! The thin layer over openraft: types, log storage over `storage`, state machines over `replica`, RPCs over the peer transport.
 //! Nothing outside this folder and `group` names openraft.
 
-pub mod codec;
 pub mod entry_cache;
+pub mod estimate;
 pub mod log_store;
-pub mod network;
 pub mod rpc;
 pub mod runtime;
 pub mod snapshot;

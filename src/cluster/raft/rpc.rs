@@ -110,7 +110,7 @@ fn refused(error: impl std::fmt::Display) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::codec::{decode, encode};
+    use crate::protocol::codec::{decode, encode};
 
     fn record(key: u8) -> Record {
         (vec![key], vec![key])

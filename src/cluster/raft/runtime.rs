@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend};
 
-use crate::blocking::blocking;
+use crate::env::blocking::blocking;
 #[cfg(feature = "sim")]
-use crate::chance;
+use crate::env::random;
 #[cfg(feature = "sim")]
 use futures_util::FutureExt;
 #[cfg(feature = "sim")]
@@ -79,7 +79,7 @@ impl AsyncRuntime for Runtime {
     #[expect(clippy::expect_used, reason = "a future that awaits nothing is ready at its first poll")]
     fn thread_rng() -> Self::ThreadLocalRng {
         let draw = async { DeterministicRng::<Tokio>::thread_rng() };
-        DeterministicRng::<Tokio>::scope(chance::random(), draw).now_or_never().expect("nothing is awaited")
+        DeterministicRng::<Tokio>::scope(random::random(), draw).now_or_never().expect("nothing is awaited")
     }
 
     fn new(threads: usize) -> Self {

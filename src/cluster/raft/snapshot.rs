@@ -12,7 +12,7 @@ use openraft::storage::RaftSnapshotBuilder;
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::mpsc;
 
-use crate::blocking::blocking;
+use crate::env::blocking::blocking;
 use crate::plant::{Plant, is_planted};
 use crate::replica::state::Record;
 use crate::storage::state::Incoming;
@@ -72,7 +72,7 @@ impl ChunkReader {
     pub async fn open(store: Arc<dyn StateStore>) -> Self {
         let (parts, mut rest) = mpsc::channel(CHUNKS_AHEAD);
         #[cfg(feature = "sim")]
-        if crate::simulated::is_on() {
+        if crate::env::simulated::is_on() {
             return Self::read_at_once(store.as_ref());
         }
         tokio::task::spawn_blocking(move || {

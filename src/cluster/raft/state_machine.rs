@@ -12,12 +12,12 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::blocking::blocking;
+use crate::env::blocking::blocking;
+use crate::protocol::codec::{decode, encode};
 use crate::replica::Unwritten;
 use crate::storage::state::{Changes, Incoming};
 use crate::storage::{LogStore, StateStore, StorageError};
 
-use super::codec::{decode, encode};
 use super::log_store::RaftLog;
 use super::snapshot::{ChunkReader, SnapshotBuilder, SnapshotData};
 use super::type_config::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};

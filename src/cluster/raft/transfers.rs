@@ -12,8 +12,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::blocking::{beside, blocking};
-use crate::group::group_name;
+use crate::env::blocking::{beside, blocking};
+use crate::protocol::ids::group_name;
 use crate::replica::NodeId;
 use crate::replica::state::Record;
 use crate::storage::StateStore;

@@ -126,7 +126,7 @@ async fn child_that_receives_and_installs() {
 fn receiving_200_mb_takes_the_memory_of_a_few_chunks_and_the_engine_s_buffers() {
     let dir = tempfile::tempdir().unwrap();
     let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--nocapture", "--exact", "cluster::raft::transfers::tests::child_that_receives_and_installs"])
+        .args(["--nocapture", "--exact", "raft::transfers::tests::child_that_receives_and_installs"])
         .env(CHILD, dir.path())
         .output()
         .unwrap();

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::replica::meta::MetaCommand;
 use crate::replica::{NodeId, Proposal};
-use crate::submit::estimate::command_bytes;
 
+use super::estimate::command_bytes;
 use super::runtime::Runtime;
 use super::state_machine::StateMachine;
 

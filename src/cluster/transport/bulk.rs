@@ -9,7 +9,7 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use crate::peer_message::PeerMessage;
+use crate::protocol::peer_message::PeerMessage;
 use crate::replica::body::BODY_BYTES_MAX;
 
 use super::frame::{Outbound, frame};

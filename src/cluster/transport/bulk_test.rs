@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::mqtt::{Message, Origin};
-use crate::raft::codec::decode;
+use crate::protocol::codec::decode;
 use crate::replica::Command;
 
 const LARGE: usize = PIECE_BYTES * 5 - 1;

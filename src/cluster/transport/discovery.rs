@@ -44,7 +44,7 @@ pub(super) async fn run(transport: Arc<Transport>, dns: Dns) {
             }
             Err(error) => {
                 transport.named_alone.store(false, Ordering::Release);
-                if transport.refusals.due(&format!("{} {error}", dns.name)) {
+                if transport.may_warn(format!("{} {error}", dns.name)) {
                     tracing::warn!(name = dns.name, %error, "the nodes of the cluster cannot be resolved");
                 }
             }

@@ -6,11 +6,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::control::Control;
-use crate::peer_message::PeerMessage;
-use crate::raft::codec::{decode, decode_small, encode_behind};
+use crate::protocol::codec::{decode, decode_small, encode_behind};
+use crate::protocol::control::{Control, Progress};
+use crate::protocol::peer_message::PeerMessage;
 use crate::raft::rpc::{Request, Response};
-use crate::visibility::Progress;
 
 /// Largest frame; a longer one ends the connection before anything is allocated for it.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -11,19 +11,19 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-use crate::chance;
-use crate::clock::monotonic_ms;
-use crate::control::FEATURES;
-use crate::peer_message::PeerMessage;
+use crate::env::clock::monotonic_ms;
+use crate::env::random;
+use crate::env::socket::{Reading, Stream, Writing};
+use crate::protocol::control::FEATURES;
+use crate::protocol::peer_message::PeerMessage;
 use crate::raft::rpc::{Request, Response};
 use crate::telemetry::PeerLinkSample;
 
 use super::bulk::Bulk;
 use super::frame::{Class, Inbound, Outbound, frame, read_frame};
-use super::hello::{self, HelloError, Introduction};
+use super::handshake::{self, HelloError, Introduction};
 use super::peer::Peer;
 use super::relay::{self, Connection};
-use super::socket::{Reading, Stream, Writing};
 use super::{CallError, Transport, tls};
 
 /// Frames waiting on one link.
@@ -289,7 +289,7 @@ async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
             }
         }
         attempt += 1;
-        tokio::time::sleep(backoff.mul_f64(0.75 + chance::random::<f64>() / 2.0)).await;
+        tokio::time::sleep(backoff.mul_f64(0.75 + random::random::<f64>() / 2.0)).await;
         backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }
@@ -320,7 +320,7 @@ pub(super) async fn introduce(
         stream = tls.dial(stream).await?;
     }
     let names = stream.peer_names();
-    let hello = hello::dial(&mut stream, transport.introduction(), class, &transport.secret, transport.versions());
+    let hello = handshake::dial(&mut stream, transport.introduction(), class, &transport.secret, transport.versions());
     // In TLS 1.3 the peer looks at this node's certificate after the handshake is over here.
     let who = timeout(HELLO_TIMEOUT, hello).await.map_err(io::Error::from)?.map_err(tls::told)?;
     transport.check_name(names.as_deref(), &who.name).map_err(HelloError::Refused)?;

@@ -6,13 +6,12 @@
 mod bulk;
 mod discovery;
 pub mod frame;
-pub mod hello;
+pub mod handshake;
 mod link;
 mod peer;
 mod relay;
 mod seed;
 mod server;
-pub mod socket;
 mod tls;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,28 +25,30 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use crate::env::random;
+use crate::env::socket::{Listener, Stream};
+use crate::protocol::control::{Control, Progress};
+use crate::protocol::ids::node_id;
+use crate::protocol::peer_message::PeerMessage;
+use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
+use crate::raft::rpc::{Request, Response};
 use crate::replica::{Incarnation, NodeId};
-use crate::telemetry::PeerLinkSample;
-
-use super::chance;
-use super::control::Control;
-use super::node_id::node_id;
-use super::peer_message::PeerMessage;
-use super::raft::rpc::{Request, Response};
-use super::rate_limit::RateLimit;
-use super::settings::Dns;
-use super::visibility::Progress;
+use crate::settings::Dns;
+use crate::telemetry::{PeerLinkSample, RateLimited};
 
 use frame::{Class, Outbound};
-use hello::{HelloError, Introduction, Refusal, VERSION_MAX, VERSION_MIN, Versions};
+use handshake::{HelloError, Introduction, Refusal, Versions};
 use peer::Peer;
-use socket::{Listener, Stream};
 pub use tls::Tls;
 
 /// A peer that is no member is remembered for so long after it was last heard.
 const STRANGER_MS_MAX: u64 = 60_000;
 /// A link that works is heard more often: by pings.
 const QUIET_MS: u64 = 700;
+/// Minimum time between two identical warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// Distinct warnings that are tracked. Unauthenticated peers can cause them, so this is bounded.
+const WARNINGS_MAX: usize = 256;
 
 /// Why a call has no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -117,7 +118,10 @@ pub struct Transport {
     /// Connections of other nodes that this one passes on.
     relayed: Semaphore,
     cancel: CancellationToken,
-    refusals: RateLimit,
+    /// Limits each distinct warning, by its text.
+    warnings: Mutex<BTreeMap<String, RateLimited>>,
+    /// Limits how often a full `warnings` is cleared.
+    warnings_reset: RateLimited,
     /// Seeds, and how many of them turned out to be this node.
     seeds: AtomicUsize,
     own_seeds: AtomicUsize,
@@ -141,7 +145,7 @@ impl Transport {
             id: node_id(name),
             name: name.to_owned(),
             address: address.to_owned(),
-            process: chance::random(),
+            process: random::random(),
             shards,
             incarnation: AtomicU64::new(incarnation),
             versions: Mutex::new(Versions { min: VERSION_MIN, max: VERSION_MAX }),
@@ -154,7 +158,8 @@ impl Transport {
             early: Mutex::default(),
             relayed: Semaphore::new(relay::RELAYED_MAX),
             cancel: CancellationToken::new(),
-            refusals: RateLimit::default(),
+            warnings: Mutex::default(),
+            warnings_reset: RateLimited::new(WARNING_INTERVAL),
             seeds: AtomicUsize::new(0),
             own_seeds: AtomicUsize::new(0),
             named_alone: AtomicBool::new(false),
@@ -387,6 +392,19 @@ impl Transport {
         self.peers.read().values().filter(is_plain).map(|peer| peer.name.clone()).collect()
     }
 
+    /// Whether to log this warning now. Uses tokio's clock, which the simulator controls.
+    fn may_warn(&self, text: String) -> bool {
+        let now = tokio::time::Instant::now().into_std();
+        let mut warnings = self.warnings.lock();
+        if warnings.len() >= WARNINGS_MAX && !warnings.contains_key(&text) {
+            if self.warnings_reset.admit(now).is_none() {
+                return false;
+            }
+            warnings.clear();
+        }
+        warnings.entry(text).or_insert_with(|| RateLimited::new(WARNING_INTERVAL)).admit(now).is_some()
+    }
+
     /// Logs why a peer and this node do not talk, now and then.
     fn log_refusal(&self, peer: &str, address: Option<SocketAddr>, reason: &HelloError) {
         // Only a peer that proved itself counts, so that nobody without the secret can make a node believe it.
@@ -395,8 +413,31 @@ impl Transport {
         }
         if matches!(reason, HelloError::Io(_) | HelloError::Ended(_)) {
             tracing::debug!(peer, address = address.map(tracing::field::display), %reason, "peer connection failed");
-        } else if self.refusals.due(&format!("{peer} {reason}")) {
+        } else if self.may_warn(format!("{peer} {reason}")) {
             tracing::warn!(peer, address = address.map(tracing::field::display), %reason, "peer connection refused");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_distinct_warning_is_logged_once_per_interval() {
+        let transport = Transport::new("a", "a:1", 1, 1, "", Duration::from_secs(60), None);
+        let may_warn = |text: &str| transport.may_warn(text.to_owned());
+        assert_eq!(["a", "a", "b"].map(may_warn), [true, false, true]);
+        tokio::time::advance(WARNING_INTERVAL).await;
+        assert_eq!(["a", "a"].map(may_warn), [true, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_distinct_warnings_is_bounded() {
+        let transport = Transport::new("a", "a:1", 1, 1, "", Duration::from_secs(60), None);
+        let logged = (0..WARNINGS_MAX * 10).filter(|number| transport.may_warn(number.to_string())).count();
+        assert_eq!((logged, transport.warnings.lock().len()), (WARNINGS_MAX * 2, WARNINGS_MAX));
+        tokio::time::advance(WARNING_INTERVAL).await;
+        assert!(transport.may_warn("later".to_owned()));
     }
 }

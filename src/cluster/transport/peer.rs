@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::monotonic_ms;
+use crate::env::clock::monotonic_ms;
 use crate::replica::NodeId;
 
 use super::PeerView;
 use super::frame::Class;
-use super::hello::Introduction;
+use super::handshake::Introduction;
 use super::link::Link;
 
 /// Addresses remembered for one peer; the oldest goes that did not work last.

@@ -14,15 +14,15 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-use crate::control::FEATURES;
-use crate::node_id;
+use crate::env::socket::Stream;
+use crate::protocol::control::FEATURES;
+use crate::protocol::ids::node_id;
 
 use super::Transport;
 use super::frame::{Class, read_hello_frame, write_frame};
-use super::hello::{HelloError, Introduction};
+use super::handshake::{HelloError, Introduction};
 use super::link::{HELLO_TIMEOUT, connect, introduce};
 use super::peer::Peer;
-use super::socket::Stream;
 
 /// Bytes of one peer's connections passed on at a time, each with two sockets and two small buffers.
 pub(super) const RELAYED_MAX: usize = 64;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::node_id;
+use crate::protocol::ids::node_id;
 use crate::replica::NodeId;
 
 use super::Transport;
 use super::frame::Class;
-use super::hello::{HelloError, Refusal};
+use super::handshake::{HelloError, Refusal};
 use super::link::connect;
 
 /// Between attempts at an address nobody answered yet.

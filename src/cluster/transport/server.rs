@@ -14,15 +14,15 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::node_id;
-use crate::peer_message::PeerMessage;
+use crate::env::socket::{Listener, Stream};
+use crate::protocol::ids::node_id;
+use crate::protocol::peer_message::PeerMessage;
 
 use super::bulk::{Assembly, invalid};
 use super::frame::{Class, Inbound, Outbound, frame, read_frame};
-use super::hello::{self, HelloError, Introduction, Refusal};
+use super::handshake::{self, HelloError, Introduction, Refusal};
 use super::link::HELLO_TIMEOUT;
 use super::peer::Peer;
-use super::socket::{Listener, Stream};
 use super::{Receiver, Transport, relay, tls};
 
 /// Connections that have not proved themselves yet, TLS handshakes included. With one more the oldest goes: who knows the secret needs two round trips,
@@ -142,7 +142,7 @@ async fn serve_peer(transport: &Arc<Transport>, stream: Stream, address: SocketA
 pub(super) async fn meet(transport: &Transport, stream: Stream) -> Result<(Stream, Introduction, Class), HelloError> {
     let mut stream = tls::accept(transport.tls.as_deref(), stream).await?;
     let names = stream.peer_names();
-    let hello = hello::accept(&mut stream, transport.introduction(), &transport.secret, transport.versions(), |who| {
+    let hello = handshake::accept(&mut stream, transport.introduction(), &transport.secret, transport.versions(), |who| {
         admit(transport, who)?;
         transport.check_name(names.as_deref(), &who.name)
     });
@@ -291,11 +291,11 @@ mod tests {
     use tokio::io::DuplexStream;
 
     use super::*;
-    use crate::control::Control;
+    use crate::protocol::control::Control;
+    use crate::protocol::control::Progress;
     use crate::raft::rpc::{Request, Response};
     use crate::replica::NodeId;
     use crate::transport::frame::write_frame;
-    use crate::visibility::Progress;
 
     /// Notes the tickets of what comes.
     #[derive(Default)]

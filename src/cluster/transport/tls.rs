@@ -18,13 +18,13 @@ use tokio_rustls::rustls::{self, AlertDescription};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::wall_ms;
 use crate::config::settings::NodeTlsSettings;
 use crate::config::tls::{self, Fault, Files, NodeConfig, TlsError, names};
+use crate::env::clock::wall_ms;
+use crate::env::socket::Stream;
 
-use super::hello::{self, HelloError, Refusal};
+use super::handshake::{self, HelloError, Refusal};
 use super::link::HELLO_TIMEOUT;
-use super::socket::Stream;
 
 /// Between two looks at the files (spec/hivemq.md 1.4).
 const PERIOD: Duration = Duration::from_secs(10);
@@ -176,7 +176,7 @@ pub(super) async fn accept(tls: Option<&Tls>, mut stream: Stream) -> Result<Stre
         match (tls, begins_with_tls(&stream).await?) {
             (Some(tls), true) => tls.shake_hands(stream).await,
             (Some(tls), false) if !tls.is_optional() => {
-                hello::refuse(&mut stream, Refusal::Plain).await?;
+                handshake::refuse(&mut stream, Refusal::Plain).await?;
                 linger(stream).await;
                 Err(HelloError::Refused(Refusal::Plain))
             }

@@ -4,7 +4,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 use crate::config::tls::fixture::{Ca, Identity, node_settings, put};
 use crate::transport::frame::Class;
-use crate::transport::hello::Introduction;
+use crate::transport::handshake::Introduction;
 use crate::transport::{Transport, link, server};
 
 type Dialed = Result<(Stream, Introduction), HelloError>;
@@ -87,7 +87,7 @@ async fn nodes_with_certificates_meet_and_everything_passes_both_ways() {
     let sent: Vec<u8> = (0..3_000_000_u32).map(|n| n.to_le_bytes()[n as usize % 3]).collect();
     let ((mut a_read, mut a_write), (mut b_read, mut b_write)) = (dialed.into_split(), accepted.into_split());
     let (mut at_a, mut at_b) = (vec![0; sent.len()], vec![0; sent.len()]);
-    let write = async |to: &mut crate::transport::socket::Writing| {
+    let write = async |to: &mut crate::env::socket::Writing| {
         to.write_all(&sent).await.unwrap();
         to.flush().await.unwrap();
     };
@@ -213,7 +213,7 @@ async fn a_release_without_tls_is_dialed_without_where_that_is_allowed() {
                 if head[0] != HANDSHAKE {
                     let us = node("old", None);
                     let mut stream = Stream::Tcp(stream);
-                    return hello::accept(&mut stream, us.introduction(), "secret", us.versions(), |_| Ok(())).await.is_ok();
+                    return handshake::accept(&mut stream, us.introduction(), "secret", us.versions(), |_| Ok(())).await.is_ok();
                 }
                 let _ = stream.shutdown().await;
             }

@@ -1,0 +1,8 @@
+//! The clock, randomness, sockets and blocking calls. The simulator replaces all of them.
+
+pub mod blocking;
+pub mod clock;
+pub mod random;
+#[cfg(feature = "sim")]
+pub mod simulated;
+pub mod socket;

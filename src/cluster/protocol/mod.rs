@@ -1,0 +1,10 @@
+//! Messages between nodes, their encoding, ids and protocol versions.
+
+pub mod codec;
+pub mod control;
+pub mod ids;
+pub mod peer_message;
+pub mod version;
+
+#[cfg(test)]
+mod released_test;

@@ -1,0 +1,291 @@
+//! Startup: loads the Raft groups, spawns the background tasks, and connects the peer transport to
+//! the shared state.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::sync::mpsc;
+
+use crate::env::socket::Listener;
+use crate::error::ClusterError;
+use crate::group::network::Network;
+use crate::group::{Group, raft_config};
+use crate::hooks::Hooks;
+use crate::leadership::{balancer, drain, fast_election, transfer};
+use crate::membership::bootstrap::{self, Word};
+use crate::membership::removal::{self, remove_from_led};
+use crate::membership::{self, Empty, failure_detector, liveness, node_info, versions};
+use crate::protocol::control::{Control, Progress};
+use crate::protocol::ids::{META_GROUP, node_id};
+use crate::protocol::peer_message::PeerMessage;
+use crate::protocol::version::VERSION_MIN;
+use crate::raft::PeerNode;
+use crate::raft::rpc::{Request, Response};
+use crate::raft::state_machine::Machine;
+use crate::replica::{NodeId, ShardId};
+use crate::settings::ClusterSettings;
+use crate::shard::Shard;
+use crate::shard::meta::Meta;
+use crate::shard::submit::{Proposer, proposer};
+use crate::state::queries::propose_meta;
+use crate::state::{Node, Parts};
+use crate::storage::Storage;
+use crate::tasks::{compaction, shard_tick, visibility};
+use crate::transport::{Receiver, Tls, Transport};
+use crate::visibility::Visibility;
+
+/// Control messages waiting to be handled; they are sent again, so a lost one is no matter.
+const CONTROLS_MAX: usize = 1024;
+
+/// Bytes of queued messages that stay in memory although they are on disk, for connections that will take them at once; of all shards.
+const QUEUE_MEMORY_BYTES: usize = 24 * 1024 * 1024;
+
+impl Node {
+    /// Loads all state, starts all groups and, in a cluster of several, the peer transport.
+    pub async fn start(
+        settings: ClusterSettings,
+        storage: Arc<Storage>,
+        hooks: Arc<dyn Hooks>,
+    ) -> Result<Arc<Self>, ClusterError> {
+        let identity = storage.identity();
+        let id = node_id(&settings.node_name);
+        let listener = listen(&settings).await?;
+        let tls = match settings.tls.clone().filter(|_| listener.is_some()) {
+            // Files are read, and passwords stretched.
+            Some(tls) => Some(tokio::task::spawn_blocking(|| Tls::load(tls)).await.map_err(|_| ClusterError::Stopped)??),
+            None => None,
+        };
+        let transport = listener.as_ref().map(|_| {
+            let silence = Duration::from_millis(settings.silence_ms());
+            let transport = Transport::new(
+                &settings.node_name,
+                &settings.advertised,
+                identity.incarnation,
+                settings.shards,
+                &settings.secret,
+                silence,
+                tls,
+            );
+            transport.set_identity(identity.incarnation, identity.cluster_id.clone());
+            transport
+        });
+
+        if let Some(transport) = &transport {
+            transport.set_versions(VERSION_MIN, settings.protocol.max);
+        }
+        let config = raft_config(&settings)?;
+        // Until it is known to be one that was there before, or to found, its votes could undo what it forgot (see `membership`).
+        let was_there = |group| identity.cluster_id.is_some() && storage.votes_in(group);
+        let may_vote = |group| Arc::new(AtomicBool::new(was_there(group) || transport.is_none()));
+        let network = |group| Network { transport: transport.clone(), node: id, group, may_vote: may_vote(group) };
+        let meta_store = storage.state(META_GROUP)?;
+        let meta = Meta::load(meta_store.as_ref())?;
+        let machine: Arc<dyn Machine> = Arc::clone(&meta) as _;
+        let log = storage.log(META_GROUP)?;
+        let mut groups =
+            vec![Group::start(META_GROUP, network(META_GROUP), Arc::clone(&config), log, meta_store, machine).await?];
+        let visibility = Arc::new(Visibility::new(id, settings.shards, transport.clone()));
+        let mut shards = Vec::new();
+        let mut proposers = Vec::new();
+        for number in 0..settings.shards {
+            let group = number + 1;
+            let store = storage.state(group)?;
+            let shard = Shard::load(
+                ShardId(number),
+                id,
+                identity.incarnation,
+                Arc::clone(&store),
+                QUEUE_MEMORY_BYTES / usize::from(settings.shards.max(1)),
+                Arc::clone(&hooks),
+                Arc::clone(&visibility),
+            )?;
+            let machine: Arc<dyn Machine> = Arc::clone(&shard) as _;
+            let started = Group::start(group, network(group), Arc::clone(&config), storage.log(group)?, store, machine).await?;
+            let (proposer, batches) = Proposer::new();
+            tokio::spawn(proposer::run(started.raft.clone(), Arc::clone(&shard.clock), batches));
+            groups.push(started);
+            shards.push(shard);
+            proposers.push(proposer);
+        }
+        let (controls, control_queue) = mpsc::channel(CONTROLS_MAX);
+        let node = Arc::new(Self::new(Parts {
+            id,
+            settings,
+            storage,
+            hooks,
+            transport,
+            identity,
+            groups,
+            shards,
+            proposers,
+            meta,
+            visibility,
+            controls,
+        }));
+        node.spawn_tasks(control_queue);
+        if let (Some(transport), Some(listener)) = (&node.transport, listener) {
+            let inbox = Arc::new(Inbox { node: Arc::downgrade(&node) });
+            transport.start(listener, &node.settings.seeds, node.settings.dns.clone(), inbox);
+        }
+        Ok(node)
+    }
+
+    fn spawn_tasks(self: &Arc<Self>, controls: mpsc::Receiver<(NodeId, Control)>) {
+        for group in &self.groups {
+            let shard = group.shard().and_then(|shard| self.shard(shard)).cloned();
+            let told = move |leads| {
+                if let Some(shard) = &shard {
+                    shard.set_leads(leads);
+                }
+            };
+            tokio::spawn(Arc::clone(group).watch_leader(self.cancel.clone(), told));
+        }
+        for (shard, proposer) in self.shards.iter().zip(&self.proposers) {
+            let Some(group) = self.group_of(shard.id) else { continue };
+            let run = Arc::clone(&shard.submitter).run(group.watch(), proposer.clone(), self.transport.clone());
+            self.spawn(run);
+        }
+        self.spawn(handle_controls(Arc::clone(self), controls));
+        self.spawn(bootstrap::run(Arc::clone(self)));
+        self.spawn(membership::keep_member(Arc::clone(self)));
+        self.spawn(liveness::run(Arc::clone(self)));
+        self.spawn(shard_tick::run(Arc::clone(self)));
+        self.spawn(compaction::run(Arc::clone(self)));
+        self.spawn(visibility::run(Arc::clone(self)));
+        self.spawn(versions::run(Arc::clone(self)));
+        if self.transport.is_some() {
+            self.spawn(drain::run(Arc::clone(self)));
+            self.spawn(failure_detector::run(Arc::clone(self)));
+            self.spawn(balancer::run(Arc::clone(self)));
+            self.spawn(node_info::run(Arc::clone(self)));
+            self.spawn(fast_election::run(Arc::clone(self)));
+        }
+    }
+
+    /// Runs a task until the node stops.
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let cancel = self.cancel.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = cancel.cancelled() => {}
+                () = task => {}
+            }
+        });
+    }
+}
+
+async fn listen(settings: &ClusterSettings) -> Result<Option<Listener>, ClusterError> {
+    let Some(address) = settings.bind.filter(|_| settings.enabled) else { return Ok(None) };
+    let listener = Listener::bind(address).await.map_err(|source| ClusterError::Bind { address, source })?;
+    Ok(Some(listener))
+}
+
+/// What comes from peers. Holds the node weakly: the node owns the transport.
+struct Inbox {
+    node: Weak<Node>,
+}
+
+impl Receiver for Inbox {
+    fn call(&self, from: NodeId, group: u16, request: Request) -> BoxFuture<'static, Response> {
+        let group = self.node.upgrade().and_then(|node| node.groups.get(usize::from(group)).cloned());
+        async move {
+            match group {
+                Some(group) => group.execute(from, request).await,
+                None => Response::Refused("no such group here".to_owned()),
+            }
+        }
+        .boxed()
+    }
+
+    fn message(&self, from: NodeId, message: PeerMessage) {
+        let Some(node) = self.node.upgrade() else { return };
+        match message {
+            PeerMessage::Commands { shard, batch } => {
+                // Not taken (full) or not proposed (no leader): the origin sends again.
+                if let Some(proposer) = node.proposers.get(usize::from(shard.0)) {
+                    proposer.offer(batch);
+                }
+            }
+            message => node.hooks.peer_message(from, message),
+        }
+    }
+
+    fn pressed(&self) -> bool {
+        self.node.upgrade().is_some_and(|node| node.hooks.pressed())
+    }
+
+    fn progress(&self, from: NodeId, progress: Progress) {
+        if let Some(node) = self.node.upgrade() {
+            visibility::heard(&node, from, progress);
+        }
+    }
+
+    fn control(&self, from: NodeId, control: Control) {
+        if let Some(node) = self.node.upgrade() {
+            let _ = node.controls.try_send((from, control));
+        }
+    }
+
+    fn link_up(&self, _peer: NodeId) {
+        if let Some(node) = self.node.upgrade() {
+            node.shards.iter().for_each(|shard| shard.submitter.wake());
+        }
+    }
+
+    fn link_down(&self, _peer: NodeId) {
+        if let Some(node) = self.node.upgrade() {
+            node.link_bell.notify_one();
+            node.succession.bell.notify_one();
+        }
+    }
+}
+
+/// Handles what peers ask.
+async fn handle_controls(node: Arc<Node>, mut controls: mpsc::Receiver<(NodeId, Control)>) {
+    while let Some((from, control)) = controls.recv().await {
+        match control {
+            Control::Meta(commands) => {
+                let node = Arc::clone(&node);
+                tokio::spawn(async move {
+                    if node.meta_group().view().leader == Some(node.id) {
+                        propose_meta(&node, commands).await;
+                    }
+                });
+            }
+            Control::Join { name, address } => membership::admit(&node, from, PeerNode { name, address }, None),
+            Control::JoinEmpty { name, address, process, groups } => {
+                membership::tell_terms(&node, from, process, &groups);
+                membership::admit(&node, from, PeerNode { name, address }, Some(Empty { process, groups }));
+            }
+            Control::Counted { group, index, process } => membership::counted(&node, from, group, index, process),
+            Control::Terms { process, groups } => membership::heard_terms(&node, from, process, groups),
+            Control::About(text) => node_info::heard(&node, from, &text),
+            Control::Forget { node: removed } => removal::asked(&node, from, removed),
+            Control::Forgotten { node: removed, error } => {
+                if removed == node.id {
+                    *node.operator.forgotten.lock() = Some(error.map_or(Ok(()), Err));
+                }
+            }
+            Control::Transfer { group, to } => transfer::asked(&node, group, to),
+            Control::KeepLeading { group } => node.operator.keep(group),
+            Control::Remove { node: removed } => remove_from_led(&node, removed),
+            Control::Cluster { id, members } => membership::find(&node, from, &id, members, Word::Joined).await,
+            Control::Founded { id, members } => membership::find(&node, from, &id, members, Word::Founded).await,
+            Control::PromiseRequest { founder } => membership::answer_promise(&node, from, &founder).await,
+            Control::Draining { draining } => drain::heard(&node, from, draining),
+            Control::Rebalance => node.hooks.rebalance(),
+            Control::PromiseReply { promised_to } => {
+                node.promises.lock().insert(from, promised_to);
+            }
+            Control::Gone { node: gone, lasts } => {
+                if node.meta.member(from).is_some() && node.meta.member(gone).is_some() {
+                    node.succession.heard(from, gone, lasts);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Queries on the shared state, and `meta` proposals, used by the tasks of the higher layers.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::group::Group;
+use crate::protocol::control::Control;
+use crate::protocol::ids::group_name;
+use crate::protocol::version::VERSION_MIN;
+use crate::raft::Payload;
+use crate::replica::NodeId;
+use crate::replica::meta::MetaCommand;
+
+use super::{Node, members};
+
+/// How long the leader waits for its own `meta` proposal to be applied.
+const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Hands meta commands to the leader. Whether they are applied is seen in the state; they are proposed again until then.
+///
+/// What some member's release cannot read is not proposed.
+pub async fn propose_meta(node: &Node, mut commands: Vec<MetaCommand>) {
+    commands.retain(|command| command.since() <= node.level());
+    let group = node.meta_group();
+    match group.view().leader {
+        Some(leader) if leader == node.id => {
+            let written = timeout(PROPOSE_TIMEOUT, group.raft.client_write(Payload::Meta(commands))).await;
+            if let Ok(Err(error)) = written {
+                tracing::debug!(%error, "meta commands were not taken");
+            }
+        }
+        Some(leader) => {
+            if let Some(transport) = &node.transport {
+                transport.send_control(leader, Control::Meta(commands));
+            }
+        }
+        None => {}
+    }
+}
+
+/// The groups of which no leader is in reach, in words; `None` where there are none.
+pub fn leaderless(node: &Node) -> Option<String> {
+    let leaderless: Vec<&Arc<Group>> = node.groups.iter().filter(|group| group.view().reachable_leader().is_none()).collect();
+    (!leaderless.is_empty()).then(|| format!("there is no leader in reach of {}: {}", names(&leaderless), in_reach(node)))
+}
+
+/// Which voters of `meta` this node can talk to.
+pub fn in_reach(node: &Node) -> String {
+    let voters: Vec<NodeId> = node.meta_group().metrics().membership_config.voter_ids().collect();
+    let (here, gone): (Vec<NodeId>, Vec<NodeId>) = voters.iter().partition(|voter| node.hears(**voter));
+    let names = |ids: &[NodeId]| ids.iter().map(|id| node.name_of(*id)).collect::<Vec<_>>().join(", ");
+    let all = format!("{} of {} voters are in reach", here.len(), voters.len());
+    if gone.is_empty() { all } else { format!("{all}, {} not; start what is missing", names(&gone)) }
+}
+
+/// `groups meta, 0 and 3`, or `group 1`.
+pub fn names(groups: &[&Arc<Group>]) -> String {
+    let names: Vec<String> = groups.iter().map(|group| group_name(group.index)).collect();
+    match names.split_last() {
+        None => "no group".to_owned(),
+        Some((only, [])) => format!("group {only}"),
+        Some((last, others)) => format!("groups {} and {last}", others.join(", ")),
+    }
+}
+
+/// Whether this node founded the cluster and is about to raise its level. Another leader of `meta` waits its time, which nobody is to wait for.
+pub fn is_raising(node: &Node) -> bool {
+    node.founded.load(Ordering::Acquire)
+        && node.meta_group().view().leads
+        && spoken_by_all(node).is_some_and(|all| all > node.level())
+}
+
+/// The newest version that every member speaks, if this node has met them all.
+pub fn spoken_by_all(node: &Node) -> Option<u16> {
+    node.cluster_id()?;
+    let in_groups = node.groups.iter().flat_map(|group| members(&group.metrics()).into_keys());
+    let all: BTreeSet<NodeId> = node.meta.members().into_iter().map(|(id, _)| id).chain(in_groups).collect();
+    let version = |id: NodeId| match &node.transport {
+        // One that is away may be on its way back to the release before.
+        Some(transport) if id != node.id && !transport.connected(id) => 0,
+        Some(transport) if id != node.id => transport.version(id),
+        _ => node.settings.protocol.max,
+    };
+    all.into_iter().map(version).min().filter(|version| *version >= VERSION_MIN)
+}

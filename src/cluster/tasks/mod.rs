@@ -1,0 +1,5 @@
+//! Periodic work: expiry ticks, compaction and visibility.
+
+pub mod compaction;
+pub mod shard_tick;
+pub mod visibility;
