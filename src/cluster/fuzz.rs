@@ -22,8 +22,8 @@ pub fn peer_frame(data: &[u8]) {
         1 => survives::<Inbound>(draw.rest()),
         2 => survives::<Outbound>(&framed(draw.rest())),
         3 => survives::<Inbound>(&framed(draw.rest())),
-        4 => nobody_gets_in(draw.rest()),
-        _ => nobody_gets_in(&framed(draw.rest())),
+        4 => handshake_fails(draw.rest()),
+        _ => handshake_fails(&framed(draw.rest())),
     }
 }
 
@@ -43,7 +43,7 @@ fn survives<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
 }
 
 /// Without the secret no exchange succeeds, on either side.
-fn nobody_gets_in(bytes: &[u8]) {
+fn handshake_fails(bytes: &[u8]) {
     let us = || Introduction {
         version: 0,
         name: "n".to_owned(),
@@ -53,24 +53,24 @@ fn nobody_gets_in(bytes: &[u8]) {
         process: 1,
         shards: 6,
     };
-    let mut stranger = Stranger { sends: bytes, got: 0 };
-    let outcome = handshake::accept(&mut stranger, us(), "secret", ALL, |_| Ok(())).now_or_never();
+    let mut peer = ScriptedPeer { sends: bytes, got: 0 };
+    let outcome = handshake::accept(&mut peer, us(), "secret", ALL, |_| Ok(())).now_or_never();
     assert!(matches!(outcome, Some(Err(_))));
     // A stranger costs no more than a few small frames.
-    assert!(stranger.got <= 4096);
-    let mut stranger = Stranger { sends: bytes, got: 0 };
-    let outcome = handshake::dial(&mut stranger, us(), Class::Messages, "secret", ALL).now_or_never();
+    assert!(peer.got <= 4096);
+    let mut peer = ScriptedPeer { sends: bytes, got: 0 };
+    let outcome = handshake::dial(&mut peer, us(), Class::Messages, "secret", ALL).now_or_never();
     assert!(matches!(outcome, Some(Err(_))));
-    assert!(stranger.got <= 4096);
+    assert!(peer.got <= 4096);
 }
 
 /// A socket whose peer says what it has to say whatever it is told.
-struct Stranger<'a> {
+struct ScriptedPeer<'a> {
     sends: &'a [u8],
     got: usize,
 }
 
-impl AsyncRead for Stranger<'_> {
+impl AsyncRead for ScriptedPeer<'_> {
     fn poll_read(mut self: Pin<&mut Self>, _: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let (now, later) = self.sends.split_at(self.sends.len().min(buffer.remaining()));
         buffer.put_slice(now);
@@ -79,7 +79,7 @@ impl AsyncRead for Stranger<'_> {
     }
 }
 
-impl AsyncWrite for Stranger<'_> {
+impl AsyncWrite for ScriptedPeer<'_> {
     fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.got += bytes.len();
         Poll::Ready(Ok(bytes.len()))

@@ -25,16 +25,18 @@ use crate::replica::meta::Member;
 use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId, State};
 use crate::settings::ClusterSettings;
 use crate::shard::Shard;
-use crate::shard::submit::Lane;
-use crate::shard::submit::pending::Settled;
-use crate::state::peers::About;
-use crate::state::queries::in_reach;
-use crate::state::{Node, members};
+use crate::shard::submit::PublishSequence;
+use crate::shard::submit::pending::Completed;
+use crate::state::peers::NodeInfo;
+use crate::state::queries::reachability;
+use crate::state::{ClusterState, members};
 use crate::storage::Storage;
 use crate::telemetry::PeerLinkSample;
 use crate::telemetry::tally::{SECONDS, Tally};
 use crate::visibility::EVERYWHERE_MAX;
 
+#[doc(hidden)]
+pub use crate::compat::GOODBYE;
 pub use crate::error::{ClusterError, SubmitError};
 pub use crate::status::{ClusterStatus, GroupStatus, Loss, MemberStatus};
 
@@ -45,7 +47,7 @@ pub struct Cluster {
 }
 
 struct Inner {
-    node: Arc<Node>,
+    node: Arc<ClusterState>,
 }
 
 impl Drop for Inner {
@@ -56,12 +58,12 @@ impl Drop for Inner {
 
 /// How long others may take to take leadership over, and to take note of the end.
 pub const HAND_OVER: Duration = Duration::from_secs(2);
-pub const GOODBYE: Duration = Duration::from_secs(1);
+pub const ANNOUNCE_SHUTDOWN: Duration = Duration::from_secs(1);
 
 impl Cluster {
     /// Starts peer transport, founding or joining, and all groups. Returns at once; `status().ready` tells when clients may come.
     pub async fn start(settings: ClusterSettings, storage: Arc<Storage>, hooks: Arc<dyn Hooks>) -> Result<Self, ClusterError> {
-        let node = Node::start(settings, storage, hooks).await?;
+        let node = ClusterState::start(settings, storage, hooks).await?;
         Ok(Self { inner: Arc::new(Inner { node }) })
     }
 
@@ -75,8 +77,8 @@ impl Cluster {
     }
 
     /// The version that all members are known to speak (`versions`): newer kinds of commands are not taken.
-    pub fn level(&self) -> u16 {
-        self.inner.node.level()
+    pub fn cluster_version(&self) -> u16 {
+        self.inner.node.cluster_version()
     }
 
     pub fn shards(&self) -> u16 {
@@ -88,7 +90,7 @@ impl Cluster {
     /// with `Unknown` if it may yet apply. After `Unknown` for a `Connect`, submit the `Disconnect` of that connection: commands of a
     /// node apply in the order it submitted them.
     pub fn submit(&self, shard: ShardId, command: Command) -> impl Future<Output = Result<Outcome, SubmitError>> + Send + use<> {
-        self.submit_in_lane(shard, command, None)
+        self.submit_in_sequence(shard, command, None)
     }
 
     /// The same for what ends with this process in any case: where this node is the only one, it is not flushed before it is answered.
@@ -98,21 +100,23 @@ impl Cluster {
         command: Command,
     ) -> impl Future<Output = Result<Outcome, SubmitError>> + Send + use<> {
         let submitted = match self.shard(shard) {
-            Some((shard, group)) if command.since() <= self.level() => shard.submitter.submit_volatile(command, &group.view()),
+            Some((shard, group)) if command.since() <= self.cluster_version() => {
+                shard.submitter.submit_volatile(command, &group.view())
+            }
             _ => Err(SubmitError::Unavailable),
         };
-        async move { submitted?.await.unwrap_or(Err(SubmitError::Unknown)).map(|settled| settled.outcome) }
+        async move { submitted?.await.unwrap_or(Err(SubmitError::Unknown)).map(|completed| completed.outcome) }
     }
 
     /// The same for what a connection publishes: nothing goes in behind what failed.
-    pub fn submit_in_lane(
+    pub fn submit_in_sequence(
         &self,
         shard: ShardId,
         command: Command,
-        lane: Option<&Arc<Lane>>,
+        sequence: Option<&Arc<PublishSequence>>,
     ) -> impl Future<Output = Result<Outcome, SubmitError>> + Send + use<> {
-        let submitted = self.hand_in(shard, command, lane);
-        async move { submitted?.await.unwrap_or(Err(SubmitError::Unknown)).map(|settled| settled.outcome) }
+        let submitted = self.enqueue(shard, command, sequence);
+        async move { submitted?.await.unwrap_or(Err(SubmitError::Unknown)).map(|completed| completed.outcome) }
     }
 
     /// The same, but resolves only when the replicas of all nodes that serve clients have applied the command, as far as these are in touch
@@ -122,42 +126,44 @@ impl Cluster {
         shard: ShardId,
         command: Command,
     ) -> impl Future<Output = Result<Outcome, SubmitError>> + Send + 'static {
-        self.submit_everywhere_in_lane(shard, command, None)
+        self.submit_everywhere_in_sequence(shard, command, None)
     }
 
     /// As `submit_everywhere` and `submit_in_lane`.
-    pub fn submit_everywhere_in_lane(
+    pub fn submit_everywhere_in_sequence(
         &self,
         shard: ShardId,
         command: Command,
-        lane: Option<&Arc<Lane>>,
+        sequence: Option<&Arc<PublishSequence>>,
     ) -> impl Future<Output = Result<Outcome, SubmitError>> + Send + use<> {
         debug_assert!(command.is_acknowledged_as_effective(), "nobody would say that it is applied");
-        let submitted = self.hand_in(shard, command, lane);
+        let submitted = self.enqueue(shard, command, sequence);
         let visibility = Arc::clone(&self.inner.node.visibility);
         async move {
-            let settled = submitted?.await.unwrap_or(Err(SubmitError::Unknown))?;
-            if let Some(applied) = visibility.everywhere(shard, settled.index)
+            let completed = submitted?.await.unwrap_or(Err(SubmitError::Unknown))?;
+            if let Some(applied) = visibility.everywhere(shard, completed.index)
                 && !is_planted(Plant::SubackNotVisible)
             {
                 // An error within is the end of this node. What some node does not know is not acknowledged.
                 timeout(EVERYWHERE_MAX, applied).await.map_err(|_| SubmitError::Unknown)?.ok();
             }
-            Ok(settled.outcome)
+            Ok(completed.outcome)
         }
     }
 
-    fn hand_in(
+    fn enqueue(
         &self,
         shard: ShardId,
         command: Command,
-        lane: Option<&Arc<Lane>>,
-    ) -> Result<oneshot::Receiver<Result<Settled, SubmitError>>, SubmitError> {
+        sequence: Option<&Arc<PublishSequence>>,
+    ) -> Result<oneshot::Receiver<Result<Completed, SubmitError>>, SubmitError> {
         match self.shard(shard) {
             // Some member is of a release that cannot read the other.
-            Some((shard, group)) if command.since() <= self.level() => shard.submitter.submit(command, &group.view(), lane),
+            Some((shard, group)) if command.since() <= self.cluster_version() => {
+                shard.submitter.submit(command, &group.view(), sequence)
+            }
             _ => {
-                lane.into_iter().for_each(|lane| lane.break_off());
+                sequence.into_iter().for_each(|sequence| sequence.mark_broken());
                 Err(SubmitError::Unavailable)
             }
         }
@@ -183,13 +189,13 @@ impl Cluster {
 
     /// Events in outboxes that some shard has not taken, as of 0.1 s ago. A position in which nothing matched is stored once a second only: what a
     /// second brings may be among them.
-    pub fn untaken_events(&self) -> usize {
-        self.inner.node.untaken.load(Ordering::Relaxed)
+    pub fn unconsumed_events(&self) -> usize {
+        self.inner.node.unconsumed.load(Ordering::Relaxed)
     }
 
     /// How often a node was left out of what is acknowledged, since it did not answer.
-    pub fn left_out_total(&self) -> u64 {
-        self.inner.node.visibility.left_out_total()
+    pub fn excluded_total(&self) -> u64 {
+        self.inner.node.visibility.excluded_total()
     }
 
     /// Submits without waiting: acknowledgements of deliveries.
@@ -226,13 +232,13 @@ impl Cluster {
     }
 
     /// Whether a majority of the members that decide was heard lately.
-    pub fn hears_majority(&self) -> bool {
-        self.inner.node.hears_majority()
+    pub fn reaches_majority(&self) -> bool {
+        self.inner.node.reaches_majority()
     }
 
     /// Whether there is a link to a node.
-    pub fn hears(&self, node: NodeId) -> bool {
-        self.inner.node.hears(node)
+    pub fn is_connected_to(&self, node: NodeId) -> bool {
+        self.inner.node.is_connected_to(node)
     }
 
     /// The other nodes that are alive.
@@ -265,14 +271,14 @@ impl Cluster {
 
     /// Why this node must not serve where it was started: its data belong to another cluster than the nodes it is configured with. Known at once
     /// where it is the only member of its own, and after a while where none of the other members is there.
-    pub fn misplaced(&self) -> Option<String> {
+    pub fn cluster_mismatch(&self) -> Option<String> {
         let node = &self.inner.node;
         let transport = node.transport.as_ref()?;
         let (own, foreign) = (node.cluster_id()?, transport.foreign_cluster()?);
-        let alone = node.groups.first()?.status().voters == [node.id] && node.looks_for_others();
-        let deserted = !transport.peers().iter().any(|peer| peer.connected)
-            && node.waiting().is_some_and(|(_, since_ms)| wall_ms().saturating_sub(since_ms) >= DESERTED_MS);
-        (alone || deserted).then(|| {
+        let alone = node.groups.first()?.status().voters == [node.id] && node.has_discovery();
+        let isolated = !transport.peers().iter().any(|peer| peer.connected)
+            && node.waiting().is_some_and(|(_, since_ms)| wall_ms().saturating_sub(since_ms) >= ISOLATED_MS);
+        (alone || isolated).then(|| {
             format!(
                 "the data directory belongs to cluster {own}, of which no other member is there, but the configured nodes belong to cluster \
                  {foreign}; use another --data directory, or take those nodes out of the configuration"
@@ -291,7 +297,7 @@ impl Cluster {
             cluster_id: node.cluster_id(),
             members: members
                 .map(|(id, member)| {
-                    let alive = member.alive && node.hears(id);
+                    let alive = member.alive && node.is_connected_to(id);
                     (id, member.name, member.address, alive)
                 })
                 .collect(),
@@ -322,10 +328,10 @@ impl Cluster {
     /// All members, by `meta`.
     pub fn members(&self) -> Vec<MemberStatus> {
         let node = &self.inner.node;
-        let abouts = node.operator.abouts.lock();
+        let peer_info = node.operator.peer_info.lock();
         let version = |id| {
-            let about = if id == node.id { Some(About::of(node)) } else { abouts.get(&id).cloned() };
-            about.map(|about| (about.program, about.protocol))
+            let info = if id == node.id { Some(NodeInfo::of(node)) } else { peer_info.get(&id).cloned() };
+            info.map(|info| (info.program, info.protocol))
         };
         let member = |(id, member): (NodeId, Member)| MemberStatus {
             id,
@@ -333,7 +339,7 @@ impl Cluster {
             address: member.address,
             incarnation: member.incarnation,
             alive: member.alive,
-            connected: node.hears(id),
+            connected: node.is_connected_to(id),
             draining: drain::is_draining(node, id),
             version: version(id),
         };
@@ -347,8 +353,8 @@ impl Cluster {
 
     /// Removes a stopped node for good: it counts for no majority any more. (A node that comes back under its name joins anew.) `told` hears how
     /// far it is.
-    pub async fn remove_member(&self, node: NodeId, told: impl Fn(String)) -> Result<(), RemoveError> {
-        removal::remove(&self.inner.node, node, told).await
+    pub async fn remove_member(&self, node: NodeId, report: impl Fn(String)) -> Result<(), RemoveError> {
+        removal::remove(&self.inner.node, node, report).await
     }
 
     /// Whether this node can leave without the others losing their majority; a leader that is missing is waited for, for a while.
@@ -357,8 +363,8 @@ impl Cluster {
     }
 
     /// This node, which has no clients any more, leaves for good; on success the process is to end.
-    pub async fn leave(&self, told: impl Fn(String)) -> Result<(), LeaveError> {
-        leave::leave(&self.inner.node, told).await
+    pub async fn leave(&self, report: impl Fn(String)) -> Result<(), LeaveError> {
+        leave::leave(&self.inner.node, report).await
     }
 
     /// How many members there are, and how many may be lost: for operators.
@@ -379,9 +385,9 @@ impl Cluster {
         &self,
         to: Option<&str>,
         group: Option<&str>,
-        told: impl Fn(String),
+        report: impl Fn(String),
     ) -> Result<String, String> {
-        transfer::transfer(&self.inner.node, to, group, told).await
+        transfer::transfer(&self.inner.node, to, group, report).await
     }
 
     /// Replicas of this node that came without data vote as they are: what only lost disks held is given up.
@@ -395,7 +401,7 @@ impl Cluster {
                 (true, true) => continue,
                 (false, true) => &mut loss.led,
                 (true, false) if knows_voters => &mut loss.waiting,
-                (false, false) if knows_voters || group.words().is_any() => {
+                (false, false) if knows_voters || group.term_reports().is_any() => {
                     node.operator.loss_accepted.lock().insert(group.index);
                     &mut loss.accepted
                 }
@@ -407,8 +413,8 @@ impl Cluster {
     }
 
     /// Which voters this node can talk to, in words.
-    pub fn in_reach(&self) -> String {
-        in_reach(&self.inner.node)
+    pub fn reachability(&self) -> String {
+        reachability(&self.inner.node)
     }
 
     /// What an operator should know of: settings that differ between nodes.
@@ -427,9 +433,9 @@ impl Cluster {
     }
 
     /// Tells the cluster that this node's incarnation is over; its connections should be. Resolves when that is applied here.
-    pub async fn say_goodbye(&self) {
+    pub async fn announce_shutdown(&self) {
         if self.inner.node.transport.is_some() {
-            drain::say_goodbye(&self.inner.node).await;
+            drain::announce_shutdown(&self.inner.node).await;
         }
     }
 
@@ -442,7 +448,7 @@ impl Cluster {
     pub async fn shutdown(&self) {
         self.begin_stop();
         let _ = timeout(HAND_OVER, self.hand_over()).await;
-        let _ = timeout(GOODBYE, self.say_goodbye()).await;
+        let _ = timeout(ANNOUNCE_SHUTDOWN, self.announce_shutdown()).await;
         self.close().await;
     }
 
@@ -456,12 +462,12 @@ impl Cluster {
     }
 
     /// Whether this node stops or drains.
-    pub fn leaves_work(&self) -> bool {
-        self.inner.node.leaves_work()
+    pub fn is_draining_or_stopping(&self) -> bool {
+        self.inner.node.is_draining_or_stopping()
     }
 
     /// Names of the groups this node leads.
-    pub fn led(&self) -> Vec<String> {
+    pub fn led_groups(&self) -> Vec<String> {
         let led = self.inner.node.groups.iter().filter(|group| group.is_leader());
         led.map(|group| group_name(group.index)).collect()
     }
@@ -479,7 +485,7 @@ impl Cluster {
     pub fn clients_by_node(&self) -> BTreeMap<NodeId, u64> {
         let node = &self.inner.node;
         let members = node.meta.members().into_iter();
-        let serving = members.filter(|(id, member)| member.alive && node.hears(*id) && !drain::is_draining(node, *id));
+        let serving = members.filter(|(id, member)| member.alive && node.is_connected_to(*id) && !drain::is_draining(node, *id));
         let mut clients: BTreeMap<NodeId, u64> = serving.map(|(id, _)| (id, 0)).collect();
         for shard in &node.shards {
             for (of, count) in shard.state.read().connections_by_node() {
@@ -517,4 +523,4 @@ impl Cluster {
 }
 
 /// How long a node whose configured peers belong to another cluster waits for a member of its own.
-const DESERTED_MS: u64 = 10_000;
+const ISOLATED_MS: u64 = 10_000;

@@ -12,6 +12,13 @@ use troupemq_mqtt as mqtt;
 use troupemq_storage as storage;
 use troupemq_telemetry::{self as telemetry, warn_limited};
 
+/// Runs blocking work off the async threads.
+pub mod blocking {
+    #[doc(hidden)]
+    pub use crate::compat::beside;
+    pub use crate::env::blocking::{blocking, spawn_detached};
+}
+mod compat;
 mod env;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -33,8 +40,8 @@ mod transport;
 mod visibility;
 
 #[doc(hidden)]
-pub use env::random as chance;
-pub use env::{blocking, clock, random};
+pub use compat::{Lane, chance};
+pub use env::{clock, random};
 #[cfg(feature = "sim")]
 pub use env::{simulated, socket as transport_socket};
 pub use error::{ClusterError, SubmitError};
@@ -46,7 +53,7 @@ pub use protocol::ids::node_id;
 pub use protocol::peer_message::{self, PeerMessage};
 pub use protocol::version::Protocol;
 pub use settings::{ClusterSettings, Dns};
-pub use shard::submit::Lane;
+pub use shard::submit::PublishSequence;
 pub use status::{ClusterStatus, GroupStatus, Loss, MemberStatus};
 
 #[cfg(test)]

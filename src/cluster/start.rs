@@ -15,7 +15,7 @@ use crate::group::network::Network;
 use crate::group::{Group, raft_config};
 use crate::hooks::Hooks;
 use crate::leadership::{balancer, drain, fast_election, transfer};
-use crate::membership::bootstrap::{self, Word};
+use crate::membership::bootstrap::{self, Source};
 use crate::membership::removal::{self, remove_from_led};
 use crate::membership::{self, Empty, failure_detector, liveness, node_info, versions};
 use crate::protocol::control::{Control, Progress};
@@ -31,7 +31,7 @@ use crate::shard::Shard;
 use crate::shard::meta::Meta;
 use crate::shard::submit::{Proposer, proposer};
 use crate::state::queries::propose_meta;
-use crate::state::{Node, Parts};
+use crate::state::{ClusterState, Parts};
 use crate::storage::Storage;
 use crate::tasks::{compaction, shard_tick, visibility};
 use crate::transport::{Receiver, Tls, Transport};
@@ -43,7 +43,7 @@ const CONTROLS_MAX: usize = 1024;
 /// Bytes of queued messages that stay in memory although they are on disk, for connections that will take them at once; of all shards.
 const QUEUE_MEMORY_BYTES: usize = 24 * 1024 * 1024;
 
-impl Node {
+impl ClusterState {
     /// Loads all state, starts all groups and, in a cluster of several, the peer transport.
     pub async fn start(
         settings: ClusterSettings,
@@ -136,12 +136,12 @@ impl Node {
     fn spawn_tasks(self: &Arc<Self>, controls: mpsc::Receiver<(NodeId, Control)>) {
         for group in &self.groups {
             let shard = group.shard().and_then(|shard| self.shard(shard)).cloned();
-            let told = move |leads| {
+            let on_change = move |leads| {
                 if let Some(shard) = &shard {
                     shard.set_leads(leads);
                 }
             };
-            tokio::spawn(Arc::clone(group).watch_leader(self.cancel.clone(), told));
+            tokio::spawn(Arc::clone(group).watch_leader(self.cancel.clone(), on_change));
         }
         for (shard, proposer) in self.shards.iter().zip(&self.proposers) {
             let Some(group) = self.group_of(shard.id) else { continue };
@@ -186,7 +186,7 @@ async fn listen(settings: &ClusterSettings) -> Result<Option<Listener>, ClusterE
 
 /// What comes from peers. Holds the node weakly: the node owns the transport.
 struct Inbox {
-    node: Weak<Node>,
+    node: Weak<ClusterState>,
 }
 
 impl Receiver for Inbox {
@@ -220,7 +220,7 @@ impl Receiver for Inbox {
 
     fn progress(&self, from: NodeId, progress: Progress) {
         if let Some(node) = self.node.upgrade() {
-            visibility::heard(&node, from, progress);
+            visibility::on_progress(&node, from, progress);
         }
     }
 
@@ -238,14 +238,14 @@ impl Receiver for Inbox {
 
     fn link_down(&self, _peer: NodeId) {
         if let Some(node) = self.node.upgrade() {
-            node.link_bell.notify_one();
-            node.succession.bell.notify_one();
+            node.link_notify.notify_one();
+            node.failure_reports.notify.notify_one();
         }
     }
 }
 
 /// Handles what peers ask.
-async fn handle_controls(node: Arc<Node>, mut controls: mpsc::Receiver<(NodeId, Control)>) {
+async fn handle_controls(node: Arc<ClusterState>, mut controls: mpsc::Receiver<(NodeId, Control)>) {
     while let Some((from, control)) = controls.recv().await {
         match control {
             Control::Meta(commands) => {
@@ -258,32 +258,32 @@ async fn handle_controls(node: Arc<Node>, mut controls: mpsc::Receiver<(NodeId, 
             }
             Control::Join { name, address } => membership::admit(&node, from, PeerNode { name, address }, None),
             Control::JoinEmpty { name, address, process, groups } => {
-                membership::tell_terms(&node, from, process, &groups);
+                membership::send_terms(&node, from, process, &groups);
                 membership::admit(&node, from, PeerNode { name, address }, Some(Empty { process, groups }));
             }
             Control::Counted { group, index, process } => membership::counted(&node, from, group, index, process),
-            Control::Terms { process, groups } => membership::heard_terms(&node, from, process, groups),
-            Control::About(text) => node_info::heard(&node, from, &text),
-            Control::Forget { node: removed } => removal::asked(&node, from, removed),
+            Control::Terms { process, groups } => membership::record_terms(&node, from, process, groups),
+            Control::About(text) => node_info::on_message(&node, from, &text),
+            Control::Forget { node: removed } => removal::on_request(&node, from, removed),
             Control::Forgotten { node: removed, error } => {
                 if removed == node.id {
                     *node.operator.forgotten.lock() = Some(error.map_or(Ok(()), Err));
                 }
             }
-            Control::Transfer { group, to } => transfer::asked(&node, group, to),
+            Control::Transfer { group, to } => transfer::on_request(&node, group, to),
             Control::KeepLeading { group } => node.operator.keep(group),
             Control::Remove { node: removed } => remove_from_led(&node, removed),
-            Control::Cluster { id, members } => membership::find(&node, from, &id, members, Word::Joined).await,
-            Control::Founded { id, members } => membership::find(&node, from, &id, members, Word::Founded).await,
-            Control::PromiseRequest { founder } => membership::answer_promise(&node, from, &founder).await,
-            Control::Draining { draining } => drain::heard(&node, from, draining),
+            Control::Cluster { id, members } => membership::on_cluster_message(&node, from, &id, members, Source::Joined).await,
+            Control::Founded { id, members } => membership::on_cluster_message(&node, from, &id, members, Source::Founded).await,
+            Control::PromiseRequest { bootstrap_node } => membership::answer_vote_request(&node, from, &bootstrap_node).await,
+            Control::Draining { draining } => drain::on_message(&node, from, draining),
             Control::Rebalance => node.hooks.rebalance(),
             Control::PromiseReply { promised_to } => {
-                node.promises.lock().insert(from, promised_to);
+                node.bootstrap_votes.lock().insert(from, promised_to);
             }
-            Control::Gone { node: gone, lasts } => {
+            Control::Gone { node: gone, log_ends } => {
                 if node.meta.member(from).is_some() && node.meta.member(gone).is_some() {
-                    node.succession.heard(from, gone, lasts);
+                    node.failure_reports.record(from, gone, log_ends);
                 }
             }
         }

@@ -166,7 +166,7 @@ async fn where_nobody_knows_the_members_there_is_nothing_to_go_on_from() {
         }
         emptied.push(plan.start(node).await);
     }
-    let heard = || emptied.iter().all(|node| node.cluster.hears_majority());
+    let heard = || emptied.iter().all(|node| node.cluster.reaches_majority());
     let _ = tokio::time::timeout(ELECTIONS, wait_for("links", heard, String::new)).await;
     for node in &emptied {
         let loss = node.cluster.accept_loss();
@@ -259,11 +259,11 @@ async fn a_change_of_members_left_half_done_is_finished_by_whoever_leads() {
         let raft = group.raft.clone();
         let remove = ChangeMembers::RemoveVoters([removed].into());
         let half = tokio::spawn(async move { raft.change_membership(remove, true).await.map(drop) });
-        while !group.is_half_changed() && !half.is_finished() {
+        while !group.is_joint() && !half.is_finished() {
             tokio::task::yield_now().await;
         }
         half.abort();
-        if half.await.is_err_and(|error| error.is_cancelled()) && group.is_half_changed() {
+        if half.await.is_err_and(|error| error.is_cancelled()) && group.is_joint() {
             break;
         }
         attempts += 1;
@@ -324,9 +324,9 @@ async fn a_node_that_leaves_is_in_no_group_and_its_directory_says_so() {
     wait_voters(&nodes[0], 3).await;
     nodes[0].retain("a").await;
     let gone = nodes.pop().unwrap();
-    let told = parking_lot::Mutex::new(Vec::new());
-    assert_eq!(gone.cluster.leave(|text| told.lock().push(text)).await, Ok(()));
-    assert!(told.lock().iter().any(|text| text.contains("removed from all groups")), "{told:?}");
+    let reported = parking_lot::Mutex::new(Vec::new());
+    assert_eq!(gone.cluster.leave(|text| reported.lock().push(text)).await, Ok(()));
+    assert!(reported.lock().iter().any(|text| text.contains("removed from all groups")), "{reported:?}");
     assert!(nodes.iter().all(|node| voters(node).iter().all(|voters| !voters.contains(&gone.cluster.node()))));
     assert_eq!(nodes[0].cluster.members().len(), 2);
     // It does not come back by itself.
@@ -395,14 +395,14 @@ async fn a_node_that_is_started_anew_does_not_drain() {
     wait_voters(&nodes[0], 3).await;
     let stopping = nodes.pop().unwrap();
     let (id, before) = (stopping.cluster.node(), stopping.cluster.incarnation());
-    let about = |node: &TestNode| node.cluster.members().into_iter().find(|member| member.id == id).unwrap();
+    let info = |node: &TestNode| node.cluster.members().into_iter().find(|member| member.id == id).unwrap();
     stopping.cluster.begin_stop();
-    wait_for("word of the drain", || nodes.iter().all(|node| about(node).draining), String::new).await;
+    wait_for("word of the drain", || nodes.iter().all(|node| info(node).draining), String::new).await;
     drop(stopping);
     let again = plan.start(2).await;
     for node in &nodes {
-        wait_for("its new incarnation", || about(node).alive && about(node).incarnation > before, String::new).await;
-        assert!(!about(node).draining, "{:?}", about(node));
+        wait_for("its new incarnation", || info(node).alive && info(node).incarnation > before, String::new).await;
+        assert!(!info(node).draining, "{:?}", info(node));
     }
     again.ready().await;
 }
@@ -422,8 +422,8 @@ async fn leadership_goes_where_an_operator_wants_it_and_stays() {
     // Spread again, it would go elsewhere by now.
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert!(leads_all(), "{:?}", asked.cluster.status().groups);
-    let told = nodes[2].cluster.transfer_leadership(None, None, |_| {}).await.unwrap();
-    assert!(!told.contains(&name), "{told}");
+    let reported = nodes[2].cluster.transfer_leadership(None, None, |_| {}).await.unwrap();
+    assert!(!reported.contains(&name), "{reported}");
     for (to, group, word) in [(Some("nobody"), None, "there is no member"), (None, Some("9"), "meta, and 0 to 1")] {
         let refused = asked.cluster.transfer_leadership(to, group, |_| {}).await.unwrap_err();
         assert!(refused.contains(word), "{refused}");
@@ -465,9 +465,10 @@ async fn settings_that_differ_are_told_on_both_nodes() {
         ..plan.settings(node)
     };
     let (first, second) = (plan.start_with(0, settings(0, "1")).await, plan.start_with(1, settings(1, "2")).await);
-    let told = |node: &TestNode| node.cluster.warnings();
-    wait_for("warnings", || told(&first).len() == 1 && told(&second).len() == 1, || format!("{:?}", told(&first))).await;
-    assert!(told(&first)[0].contains("mqtt/x is 1 on node-0 and 2 on node-1"), "{:?}", told(&first));
+    let reported = |node: &TestNode| node.cluster.warnings();
+    wait_for("warnings", || reported(&first).len() == 1 && reported(&second).len() == 1, || format!("{:?}", reported(&first)))
+        .await;
+    assert!(reported(&first)[0].contains("mqtt/x is 1 on node-0 and 2 on node-1"), "{:?}", reported(&first));
     let versions = || first.cluster.members().iter().filter(|member| member.version.is_some()).count();
     assert_eq!(versions(), 2, "{:?}", first.cluster.members());
 }

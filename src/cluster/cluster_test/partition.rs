@@ -293,8 +293,8 @@ async fn a_node_that_stops_is_known_to_be_gone_at_once_and_its_peers_lead() {
     let gone = nodes[0].cluster.node();
     nodes[0].cluster.begin_stop();
     nodes[0].cluster.hand_over().await;
-    wait_for("end of leadership", || nodes[0].cluster.led().is_empty(), String::new).await;
-    nodes[0].cluster.say_goodbye().await;
+    wait_for("end of leadership", || nodes[0].cluster.led_groups().is_empty(), String::new).await;
+    nodes[0].cluster.announce_shutdown().await;
     // Told by `meta`, with all its links up.
     let known = || nodes[1..].iter().all(|node| !node.cluster.peers().contains(&gone));
     wait_for("death", known, String::new).await;
@@ -310,15 +310,16 @@ async fn a_draining_node_leads_nothing_and_replicates() {
     let nodes = plan.start_all().await;
     nodes[0].cluster.set_draining(true);
     nodes[0].cluster.hand_over().await;
-    wait_for("end of leadership", || nodes[0].cluster.led().is_empty(), String::new).await;
+    wait_for("end of leadership", || nodes[0].cluster.led_groups().is_empty(), String::new).await;
     assert!(!nodes[0].cluster.accepts_clients());
-    let told = || nodes[1].cluster.members().iter().any(|member| member.id == nodes[0].cluster.node() && member.draining);
-    wait_for("word of it", told, String::new).await;
+    let reported = || nodes[1].cluster.members().iter().any(|member| member.id == nodes[0].cluster.node() && member.draining);
+    wait_for("word of it", reported, String::new).await;
     nodes[1].retain("while it drains").await;
     wait_same_state(&[&nodes[2], &nodes[0], &nodes[1]]).await;
     // Nobody else is left that could lead with it: it does.
     nodes[1].cluster.shutdown().await;
-    wait_for("a leader", || !nodes[2].cluster.led().is_empty() || !nodes[0].cluster.led().is_empty(), String::new).await;
+    wait_for("a leader", || !nodes[2].cluster.led_groups().is_empty() || !nodes[0].cluster.led_groups().is_empty(), String::new)
+        .await;
     nodes[2].retain("two are left").await;
     nodes[0].cluster.set_draining(false);
     nodes[0].ready().await;

@@ -12,8 +12,8 @@ fn release(plan: &Plan, node: usize, max: u16) -> ClusterSettings {
     ClusterSettings { protocol: Protocol { max, raise_after_ms: 300 }, ..plan.settings(node) }
 }
 
-fn levels(nodes: &[&TestNode]) -> Vec<u16> {
-    nodes.iter().map(|node| node.cluster.level()).collect()
+fn cluster_versions(nodes: &[&TestNode]) -> Vec<u16> {
+    nodes.iter().map(|node| node.cluster.cluster_version()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -29,7 +29,7 @@ async fn a_cluster_is_rolled_to_the_next_release_and_uses_it_only_then() {
     }
     for rolled in 0..3 {
         nodes[rolled].retain(&format!("before/{rolled}")).await;
-        assert_eq!(levels(&nodes.iter().collect::<Vec<_>>()), [VERSION_MIN; 3]);
+        assert_eq!(cluster_versions(&nodes.iter().collect::<Vec<_>>()), [VERSION_MIN; 3]);
         let old = nodes.remove(rolled);
         old.cluster.shutdown().await;
         drop(old);
@@ -43,7 +43,7 @@ async fn a_cluster_is_rolled_to_the_next_release_and_uses_it_only_then() {
         }
     }
     let all: Vec<&TestNode> = nodes.iter().collect();
-    wait_for("higher level", || levels(&all) == [VERSION_MAX; 3], || format!("{:?}", levels(&all))).await;
+    wait_for("higher level", || cluster_versions(&all) == [VERSION_MAX; 3], || format!("{:?}", cluster_versions(&all))).await;
     nodes[0].retain("after").await;
     wait_same_state(&[&nodes[1], &nodes[2], &nodes[0]]).await;
     assert_eq!(nodes[0].retained(), 3 + 9 + 1);
@@ -53,7 +53,7 @@ async fn a_cluster_is_rolled_to_the_next_release_and_uses_it_only_then() {
     gone.cluster.shutdown().await;
     drop(gone);
     let back = plan.start_with(2, release(&plan, 2, VERSION_MIN)).await;
-    assert_eq!(back.cluster.level(), VERSION_MAX);
+    assert_eq!(back.cluster.cluster_version(), VERSION_MAX);
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     assert!(!back.cluster.status().ready, "what the cluster may use by now it does not know");
     back.cluster.shutdown().await;
@@ -86,7 +86,7 @@ async fn the_level_is_not_raised_while_a_member_is_away_that_may_go_back() {
     last.cluster.shutdown().await;
     drop(last);
     tokio::time::sleep(std::time::Duration::from_secs(14)).await;
-    assert_eq!(levels(&nodes.iter().collect::<Vec<_>>()), [VERSION_MIN; 2]);
+    assert_eq!(cluster_versions(&nodes.iter().collect::<Vec<_>>()), [VERSION_MIN; 2]);
     let back = plan.start_with(2, raised(2, VERSION_MIN)).await;
     back.ready().await;
 }

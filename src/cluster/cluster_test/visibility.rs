@@ -32,7 +32,7 @@ async fn what_is_acknowledged_as_effective_is_applied_on_every_node() {
         missed += nodes.iter().filter(|node| !has(node, &topic)).count();
     }
     assert_eq!(missed, 0);
-    assert!(nodes.iter().all(|node| node.cluster.left_out_total() == 0), "nobody was left out");
+    assert!(nodes.iter().all(|node| node.cluster.excluded_total() == 0), "nobody was left out");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

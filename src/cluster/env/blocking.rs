@@ -12,7 +12,7 @@ pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'stat
 }
 
 /// Runs `work`, for whose end nobody waits, where it may block.
-pub fn beside(work: impl FnOnce() + Send + 'static) {
+pub fn spawn_detached(work: impl FnOnce() + Send + 'static) {
     #[cfg(feature = "sim")]
     if super::simulated::is_on() {
         return work();

@@ -12,27 +12,27 @@ use crate::replica::NodeId;
 
 /// What a peer says of a group: its term, and the sets of voters of which each must agree, as it knows them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Word {
+pub struct TermReport {
     pub term: u64,
     pub voters: Vec<Vec<NodeId>>,
 }
 
 /// What this process was told of a group.
 #[derive(Debug, Default)]
-pub struct Words {
-    of: BTreeMap<NodeId, Word>,
+pub struct TermReports {
+    of: BTreeMap<NodeId, TermReport>,
 }
 
-impl Words {
-    pub fn told(&mut self, by: NodeId, word: Word) {
+impl TermReports {
+    pub fn record(&mut self, by: NodeId, report: TermReport) {
         let known = self.of.entry(by).or_default();
         // An older word may come later by another way.
-        let term = known.term.max(word.term);
-        *known = Word { term, voters: word.voters };
+        let term = known.term.max(report.term);
+        *known = TermReport { term, voters: report.voters };
     }
 
     /// A peer of a release that does not tell: it is trusted, as that release trusts.
-    pub fn tells_nothing(&mut self, peer: NodeId) {
+    pub fn record_legacy_peer(&mut self, peer: NodeId) {
         self.of.entry(peer).or_default();
     }
 
@@ -43,13 +43,13 @@ impl Words {
 
     /// Whether `own`, which came without data, may take something from this leader.
     pub fn may_follow(&self, own: NodeId, leader: NodeId, term: u64) -> bool {
-        let Some(word) = self.of.get(&leader) else { return false };
+        let Some(report) = self.of.get(&leader) else { return false };
         let enough = |voters: &Vec<NodeId>| {
             let others = voters.iter().filter(|voter| **voter != own);
-            let told = others.clone().filter(|voter| self.of.contains_key(voter)).count();
-            told * 2 > others.count()
+            let record = others.clone().filter(|voter| self.of.contains_key(voter)).count();
+            record * 2 > others.count()
         };
-        word.voters.iter().all(enough) && self.of.values().all(|word| word.term <= term)
+        report.voters.iter().all(enough) && self.of.values().all(|report| report.term <= term)
     }
 }
 
@@ -57,23 +57,23 @@ impl Words {
 mod tests {
     use super::*;
 
-    fn word(term: u64, voters: &[NodeId]) -> Word {
-        Word { term, voters: vec![voters.to_vec()] }
+    fn report(term: u64, voters: &[NodeId]) -> TermReport {
+        TermReport { term, voters: vec![voters.to_vec()] }
     }
 
     #[test]
     fn a_leader_that_was_stopped_gets_no_help_from_an_empty_replica() {
         let (own, paused, newer) = (3, 1, 2);
-        let mut words = Words::default();
-        assert!(!words.may_follow(own, paused, 3), "nobody told");
-        words.told(paused, word(3, &[1, 2, 3]));
-        assert!(!words.may_follow(own, paused, 3), "the other may know of a newer term");
-        words.told(newer, word(4, &[1, 2, 3]));
-        assert!(!words.may_follow(own, paused, 3));
-        assert!(words.may_follow(own, newer, 4));
-        words.told(newer, word(2, &[1, 2, 3]));
-        assert!(!words.may_follow(own, paused, 3), "terms never sink");
-        assert!(words.may_follow(own, paused, 5), "elected anew");
+        let mut term_reports = TermReports::default();
+        assert!(!term_reports.may_follow(own, paused, 3), "nobody told");
+        term_reports.record(paused, report(3, &[1, 2, 3]));
+        assert!(!term_reports.may_follow(own, paused, 3), "the other may know of a newer term");
+        term_reports.record(newer, report(4, &[1, 2, 3]));
+        assert!(!term_reports.may_follow(own, paused, 3));
+        assert!(term_reports.may_follow(own, newer, 4));
+        term_reports.record(newer, report(2, &[1, 2, 3]));
+        assert!(!term_reports.may_follow(own, paused, 3), "terms never sink");
+        assert!(term_reports.may_follow(own, paused, 5), "elected anew");
     }
 
     #[test]
@@ -89,31 +89,31 @@ mod tests {
             (&[1, 2, 3], &[1, 2], true),
             (&[1, 2, 3], &[1], false),
         ];
-        for (voters, told_by, expected) in cases {
-            let mut words = Words::default();
-            told_by.iter().for_each(|by| words.told(*by, word(7, voters)));
-            assert_eq!(words.may_follow(9, 1, 7), expected, "{voters:?} {told_by:?}");
+        for (voters, reported_by, expected) in cases {
+            let mut term_reports = TermReports::default();
+            reported_by.iter().for_each(|by| term_reports.record(*by, report(7, voters)));
+            assert_eq!(term_reports.may_follow(9, 1, 7), expected, "{voters:?} {reported_by:?}");
         }
     }
 
     #[test]
     fn each_set_of_a_change_under_way_counts() {
-        let mut words = Words::default();
-        let both = |term| Word { term, voters: vec![vec![1, 2, 9], vec![1, 4, 9]] };
-        words.told(1, both(7));
-        words.told(2, both(7));
-        assert!(!words.may_follow(9, 1, 7));
-        words.told(4, both(7));
-        assert!(words.may_follow(9, 1, 7));
+        let mut term_reports = TermReports::default();
+        let both = |term| TermReport { term, voters: vec![vec![1, 2, 9], vec![1, 4, 9]] };
+        term_reports.record(1, both(7));
+        term_reports.record(2, both(7));
+        assert!(!term_reports.may_follow(9, 1, 7));
+        term_reports.record(4, both(7));
+        assert!(term_reports.may_follow(9, 1, 7));
     }
 
     #[test]
     fn releases_before_are_followed_as_they_were() {
-        let mut words = Words::default();
-        words.tells_nothing(1);
-        assert!(words.may_follow(9, 1, 1));
-        words.told(2, word(4, &[1, 2, 9]));
-        assert!(!words.may_follow(9, 1, 3));
-        assert!(words.may_follow(9, 2, 4));
+        let mut term_reports = TermReports::default();
+        term_reports.record_legacy_peer(1);
+        assert!(term_reports.may_follow(9, 1, 1));
+        term_reports.record(2, report(4, &[1, 2, 9]));
+        assert!(!term_reports.may_follow(9, 1, 3));
+        assert!(term_reports.may_follow(9, 2, 4));
     }
 }

@@ -31,14 +31,14 @@ impl Failovers {
     pub fn step(&mut self, before: &LeaderView, view: &LeaderView, now_ms: u64) {
         let Some(leader) = served(view) else {
             if self.leader.is_some() && self.lost_ms.is_none() {
-                self.lost_ms = Some(before.heard_ms);
+                self.lost_ms = Some(before.contact_ms);
             }
             return;
         };
         let is_another = self.leader.is_some_and(|known| known != leader);
         self.changes += u64::from(is_another);
         self.leader = Some(leader);
-        let since_ms = self.lost_ms.take().or(is_another.then_some(before.heard_ms));
+        let since_ms = self.lost_ms.take().or(is_another.then_some(before.contact_ms));
         if let Some(since_ms) = since_ms {
             #[expect(clippy::cast_precision_loss, reason = "a metric; 2^53 ms are long")]
             self.seconds.observe(now_ms.saturating_sub(since_ms) as f64 / 1e3);
@@ -65,12 +65,12 @@ fn served(view: &LeaderView) -> Option<NodeId> {
 mod tests {
     use super::*;
 
-    fn led_by(leader: NodeId, heard_ms: u64) -> LeaderView {
-        LeaderView { leader: Some(leader), reachable: true, caught_up: true, heard_ms, ..LeaderView::default() }
+    fn led_by(leader: NodeId, contact_ms: u64) -> LeaderView {
+        LeaderView { leader: Some(leader), reachable: true, caught_up: true, contact_ms, ..LeaderView::default() }
     }
 
-    fn nobody(heard_ms: u64) -> LeaderView {
-        LeaderView { heard_ms, ..LeaderView::default() }
+    fn no_leader(contact_ms: u64) -> LeaderView {
+        LeaderView { contact_ms, ..LeaderView::default() }
     }
 
     /// Runs the views, each with its moment; tells the changes of leader, the number of fail-overs and their seconds together.
@@ -89,16 +89,19 @@ mod tests {
         let behind = LeaderView { caught_up: false, ..led_by(2, 2_400) };
         let cases = [
             // The start of a node.
-            (vec![(0, nobody(0)), (500, led_by(1, 500))], (0, 0, 0.0)),
-            (vec![(0, led_by(1, 0)), (1_000, led_by(1, 1_000)), (2_000, nobody(1_000)), (3_000, led_by(2, 3_000))], (1, 1, 2.0)),
+            (vec![(0, no_leader(0)), (500, led_by(1, 500))], (0, 0, 0.0)),
+            (
+                vec![(0, led_by(1, 0)), (1_000, led_by(1, 1_000)), (2_000, no_leader(1_000)), (3_000, led_by(2, 3_000))],
+                (1, 1, 2.0),
+            ),
             // The same leader again.
-            (vec![(1_000, led_by(1, 1_000)), (2_000, nobody(1_000)), (2_500, led_by(1, 2_500))], (0, 1, 1.5)),
+            (vec![(1_000, led_by(1, 1_000)), (2_000, no_leader(1_000)), (2_500, led_by(1, 2_500))], (0, 1, 1.5)),
             // There, but what was committed before is not applied yet.
-            (vec![(1_000, led_by(1, 1_000)), (2_000, nobody(1_000)), (2_400, behind), (2_600, led_by(2, 2_600))], (1, 1, 1.6)),
+            (vec![(1_000, led_by(1, 1_000)), (2_000, no_leader(1_000)), (2_400, behind), (2_600, led_by(2, 2_600))], (1, 1, 1.6)),
             // So quick that nobody saw the gap.
             (vec![(1_000, led_by(1, 900)), (1_050, led_by(2, 1_050))], (1, 1, 0.15)),
             // Without a leader still.
-            (vec![(1_000, led_by(1, 1_000)), (2_000, nobody(1_000)), (9_000, nobody(1_000))], (0, 0, 0.0)),
+            (vec![(1_000, led_by(1, 1_000)), (2_000, no_leader(1_000)), (9_000, no_leader(1_000))], (0, 0, 0.0)),
         ];
         for (views, (changes, count, seconds)) in cases {
             let (found_changes, found_count, found_seconds) = run(&views);

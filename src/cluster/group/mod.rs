@@ -34,7 +34,7 @@ use crate::settings::ClusterSettings;
 use crate::status::GroupStatus;
 use crate::storage::{LogStore, StateStore};
 
-use empty_replica::{Word, Words};
+use empty_replica::{TermReport, TermReports};
 use failover::Failovers;
 use network::Network;
 use placement::preferred_leader;
@@ -46,11 +46,11 @@ const KEPT_ENTRIES: u64 = 5_000;
 /// A snapshot is due after so many bytes of log as well, and the log behind the one before it is purged then: about twice as much is kept.
 pub const SNAPSHOT_LOG_BYTES: u64 = 32 * 1024 * 1024;
 /// Between looks at what no metric tells: whether the leader is still heard.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Between looks at how far the log is, while it moves: each entry moves it several times.
-const LOOK_AT_PROGRESS: Duration = Duration::from_millis(20);
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A snapshot and the removal of entries are waited for so long, each.
-const CUT_WAIT: Duration = Duration::from_secs(1);
+const PURGE_WAIT: Duration = Duration::from_secs(1);
 
 /// Who leads a group, as this node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -66,7 +66,7 @@ pub struct LeaderView {
     /// When it was last reachable, monotonic; 0 where it never was.
     pub reachable_ms: u64,
     /// When the leader was heard last, or a majority by this node that leads; monotonic, for `failover`.
-    pub heard_ms: u64,
+    pub contact_ms: u64,
 }
 
 impl LeaderView {
@@ -90,15 +90,15 @@ pub struct Group {
     applied: Arc<AppliedState>,
     transfers: Transfers,
     view: watch::Sender<LeaderView>,
-    heard: Mutex<Heard>,
+    contact: Mutex<LeaderContact>,
     /// Rung when another leader than before is heard.
-    heard_bell: Notify,
+    leader_notify: Notify,
     /// Whether this replica may vote: not while an emptied data directory is being filled again.
     may_vote: Arc<AtomicBool>,
     /// The index from which on a replica that came without data counts, by its leader's word; 0 = not told yet.
     counts_from: AtomicU64,
     /// What such a replica was told of terms.
-    words: Mutex<Words>,
+    term_reports: Mutex<TermReports>,
     /// A change of membership is under way.
     changing: Arc<AtomicBool>,
     /// For so long after a majority answered no other can lead.
@@ -108,7 +108,7 @@ pub struct Group {
 
 /// The leader whose append was taken last: the metrics may still tell of the one before.
 #[derive(Default)]
-struct Heard {
+struct LeaderContact {
     leader: Option<NodeId>,
     term: u64,
     at_ms: u64,
@@ -157,7 +157,7 @@ impl Group {
         let (stored, log) = (Arc::clone(&log), RaftLog::new(log));
         let machine = StateMachine::new(machine, state, stored, Arc::clone(&serving))
             .await
-            .and_then(|machine| machine.check_meets(&log).map(|()| machine))
+            .and_then(|machine| machine.check_no_gap(&log).map(|()| machine))
             .map_err(|error| ClusterError::Raft(format!("group {}: {error}", group_name(index))))?;
         let applied = machine.applied();
         let raft = Raft::build(node, config, network, log.clone(), machine)
@@ -174,11 +174,11 @@ impl Group {
             applied,
             transfers,
             view: watch::Sender::new(view),
-            heard: Mutex::default(),
-            heard_bell: Notify::new(),
+            contact: Mutex::default(),
+            leader_notify: Notify::new(),
             may_vote,
             counts_from: AtomicU64::new(0),
-            words: Mutex::default(),
+            term_reports: Mutex::default(),
             changing: Arc::default(),
             lease_ms,
             failovers: Mutex::default(),
@@ -227,19 +227,19 @@ impl Group {
     }
 
     /// What others told this replica, which came without data.
-    pub fn words(&self) -> parking_lot::MutexGuard<'_, Words> {
-        self.words.lock()
+    pub fn term_reports(&self) -> parking_lot::MutexGuard<'_, TermReports> {
+        self.term_reports.lock()
     }
 
     /// What this replica can tell of its term; `None` where it knows none, or has forgotten one.
-    pub fn word(&self) -> Option<Word> {
+    pub fn term_report(&self) -> Option<TermReport> {
         if !self.may_vote() {
             return None;
         }
         let metrics = self.metrics();
         let sets = metrics.membership_config.membership().get_joint_config();
         let voters: Vec<Vec<NodeId>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
-        (!voters.is_empty()).then_some(Word { term: metrics.current_term, voters })
+        (!voters.is_empty()).then_some(TermReport { term: metrics.current_term, voters })
     }
 
     /// Why the replica has stopped for good: storage failed.
@@ -248,14 +248,14 @@ impl Group {
     }
 
     /// Index of the entry that the replica's membership comes from, where all up to it is applied here.
-    pub fn settled_membership(&self) -> Option<u64> {
+    pub fn applied_membership(&self) -> Option<u64> {
         let metrics = self.metrics();
         let index = (*metrics.membership_config.log_id()).as_ref()?.index();
         metrics.last_applied.is_some_and(|applied| applied.index() >= index).then_some(index)
     }
 
     /// Whether two sets of voters decide: a change of membership has had its first step only.
-    pub fn is_half_changed(&self) -> bool {
+    pub fn is_joint(&self) -> bool {
         self.metrics().membership_config.membership().get_joint_config().len() > 1
     }
 
@@ -331,22 +331,25 @@ impl Group {
             _ => None,
         };
         // A chunk of a snapshot says no term; its end does.
-        if !self.may_vote() && (chunk || term.is_some()) && !self.words().may_follow(self.node, from, term.unwrap_or(u64::MAX)) {
+        if !self.may_vote()
+            && (chunk || term.is_some())
+            && !self.term_reports().may_follow(self.node, from, term.unwrap_or(u64::MAX))
+        {
             return Response::Refused(
                 "this replica lost its data and does not know yet whether that leader is deposed".to_owned(),
             );
         }
         let response = execute(&self.raft, &self.transfers, from, request).await;
         if !matches!(response, Response::Refused(_)) {
-            let mut heard = self.heard.lock();
-            if let Some(term) = term.filter(|term| *term >= heard.term) {
-                let is_new = heard.leader != Some(from) || heard.term != term;
-                *heard = Heard { leader: Some(from), term, at_ms: monotonic_ms() };
+            let mut contact = self.contact.lock();
+            if let Some(term) = term.filter(|term| *term >= contact.term) {
+                let is_new = contact.leader != Some(from) || contact.term != term;
+                *contact = LeaderContact { leader: Some(from), term, at_ms: monotonic_ms() };
                 if is_new {
-                    self.heard_bell.notify_one();
+                    self.leader_notify.notify_one();
                 }
-            } else if chunk && heard.leader == Some(from) {
-                heard.at_ms = monotonic_ms();
+            } else if chunk && contact.leader == Some(from) {
+                contact.at_ms = monotonic_ms();
             }
         }
         response
@@ -364,16 +367,16 @@ impl Group {
             let (view, read, progress) = {
                 let metrics = metrics.borrow_watched();
                 self.log.set_alone(alone_since(self.node, &metrics));
-                (self.look(&metrics), read_by_all(&metrics), (metrics.last_log_index, metrics.last_applied))
+                (self.leader_view(&metrics), read_by_all(&metrics), (metrics.last_log_index, metrics.last_applied))
             };
             let moves = seen.replace(progress) != Some(progress);
             self.log.release(read);
-            let mut is_settled = view.caught_up && view.reachable;
+            let mut is_stable = view.caught_up && view.reachable;
             self.view.send_if_modified(|known| {
                 // The time alone wakes nobody.
-                let timeless = |view: LeaderView| LeaderView { reachable_ms: 0, heard_ms: 0, ..view };
+                let timeless = |view: LeaderView| LeaderView { reachable_ms: 0, contact_ms: 0, ..view };
                 let modified = timeless(*known) != timeless(view);
-                is_settled &= !modified;
+                is_stable &= !modified;
                 self.failovers.lock().step(known, &view, monotonic_ms());
                 *known = view;
                 modified
@@ -383,12 +386,12 @@ impl Group {
                 changed(led);
             }
             // openraft's metrics change at each of its ticks (25 a second with the default heartbeat), also where nothing happens.
-            let patience = if is_settled && moves { LOOK_AT_PROGRESS } else { LOOK };
-            let changed_at_all = async { if is_settled { leadership.changed().await } else { metrics.changed().await } };
+            let patience = if is_stable && moves { PROGRESS_POLL_INTERVAL } else { POLL_INTERVAL };
+            let changed_at_all = async { if is_stable { leadership.changed().await } else { metrics.changed().await } };
             let is_over = tokio::select! {
                 biased;
-                looked = timeout(patience, changed_at_all) => matches!(looked, Ok(Err(_))),
-                () = self.heard_bell.notified() => false,
+                polled = timeout(patience, changed_at_all) => matches!(polled, Ok(Err(_))),
+                () = self.leader_notify.notified() => false,
                 // What holds the group keeps it running.
                 () = cancel.cancelled() => true,
             };
@@ -402,21 +405,21 @@ impl Group {
         }
     }
 
-    fn look(&self, metrics: &RaftMetrics<TypeConfig>) -> LeaderView {
+    fn leader_view(&self, metrics: &RaftMetrics<TypeConfig>) -> LeaderView {
         let own_term: CommittedLeaderIdOf<TypeConfig> = metrics.vote.leader_id().to_committed();
         let caught_up = metrics.last_applied.is_some_and(|applied| *applied.committed_leader_id() == own_term);
         let leading = metrics.state.is_leader() && metrics.current_leader == Some(self.node);
         let now_ms = monotonic_ms();
-        let (reachable, leased, heard_ms) = match metrics.current_leader {
+        let (reachable, leased, contact_ms) = match metrics.current_leader {
             Some(_) if leading => {
                 let acked_ms = self.acked_ms_ago(metrics);
-                let heard_ms = now_ms.saturating_sub(acked_ms);
-                (acked_ms < self.lease_ms.saturating_mul(2), acked_ms < self.lease_ms, heard_ms)
+                let contact_ms = now_ms.saturating_sub(acked_ms);
+                (acked_ms < self.lease_ms.saturating_mul(2), acked_ms < self.lease_ms, contact_ms)
             }
             Some(leader) if leader != self.node => {
-                let heard = self.heard.lock();
-                let of_it = heard.leader == Some(leader) && heard.term == metrics.current_term;
-                (of_it && now_ms.saturating_sub(heard.at_ms) < self.lease_ms * 2, false, heard.at_ms)
+                let contact = self.contact.lock();
+                let of_it = contact.leader == Some(leader) && contact.term == metrics.current_term;
+                (of_it && now_ms.saturating_sub(contact.at_ms) < self.lease_ms * 2, false, contact.at_ms)
             }
             _ => (false, false, 0),
         };
@@ -427,7 +430,7 @@ impl Group {
             caught_up,
             reachable,
             reachable_ms: if reachable { now_ms } else { self.view().reachable_ms },
-            heard_ms: if reachable { heard_ms } else { self.view().heard_ms },
+            contact_ms: if reachable { contact_ms } else { self.view().contact_ms },
         }
     }
 
@@ -453,7 +456,7 @@ impl Group {
     /// Removes the log up to this entry where all who replicate the group have it, as far as this node knows (one that does not lead knows of
     /// itself only). True when it is removed from the disk; else the caller comes again with the same entry: a snapshot must cover it first, and
     /// an entry that is being sent stays until it has been.
-    pub async fn cut_log(&self, through: u64) -> bool {
+    pub async fn purge_log(&self, through: u64) -> bool {
         let metrics = self.metrics();
         let has_it = |matched: &Option<LogId>| matched.is_some_and(|matched| matched.index() >= through);
         if has_it(&metrics.purged) {
@@ -480,7 +483,7 @@ impl Group {
     }
 
     async fn wait_for(&self, done: impl Fn(&RaftMetrics<TypeConfig>) -> bool + OptionalSend) -> Result<(), String> {
-        let waited = self.raft.wait(Some(CUT_WAIT)).metrics(done, "the log is cut").await;
+        let waited = self.raft.wait(Some(PURGE_WAIT)).metrics(done, "the log is cut").await;
         waited.map(|_| ()).map_err(|error| error.to_string())
     }
 
@@ -491,7 +494,7 @@ impl Group {
     }
 
     /// Drops the lease of a leader whose process is gone, for the sake of its successor, which stands for election if that is this node.
-    pub async fn succeed(&self, gone: NodeId, successor: NodeId) {
+    pub async fn replace_leader(&self, gone: NodeId, successor: NodeId) {
         let vote = self.metrics().vote;
         let outcome = if vote.is_committed() && *vote.leader_id().node_id() == gone {
             let request = TransferLeaderRequest::new(vote, successor, None);
@@ -517,7 +520,7 @@ impl Group {
             voters: metrics.membership_config.voter_ids().collect(),
             learners: metrics.membership_config.membership().learner_ids().collect(),
             lag: self.lag(),
-            changing: self.is_half_changed() || self.settled_membership().is_none(),
+            changing: self.is_joint() || self.applied_membership().is_none(),
             leader_changes: self.failovers.lock().changes(),
         }
     }

@@ -12,8 +12,8 @@ pub fn placement(group: u16, members: &BTreeSet<NodeId>, voters: &BTreeSet<NodeI
     let mut placed: BTreeSet<NodeId> = voters.intersection(members).copied().collect();
     let mut others: Vec<NodeId> = members.difference(&placed).copied().collect();
     others.sort_by_key(|&node| (weight(group, node), node));
-    let room = VOTERS_MAX.saturating_sub(placed.len());
-    placed.extend(others.into_iter().take(room));
+    let capacity = VOTERS_MAX.saturating_sub(placed.len());
+    placed.extend(others.into_iter().take(capacity));
     placed
 }
 

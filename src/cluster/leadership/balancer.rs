@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::group::Group;
 use crate::group::placement::preferred_leader;
 use crate::replica::NodeId;
-use crate::state::Node;
+use crate::state::ClusterState;
 
 use super::drain;
 
@@ -20,7 +20,7 @@ const CALM: Duration = Duration::from_secs(5);
 /// The next leader may be so many entries behind.
 const LAG_ENTRIES_MAX: u64 = 100;
 
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterState>) {
     let mut calm_since: Option<Instant> = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -40,15 +40,15 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-fn is_calm(node: &Node) -> bool {
+fn is_calm(node: &ClusterState) -> bool {
     let Some(transport) = &node.transport else { return false };
-    !node.leaves_work()
+    !node.is_draining_or_stopping()
         && node.not_ready_because().is_none()
         && node.meta.members().iter().all(|(id, member)| *id == node.id || member.alive && transport.connected(*id))
 }
 
 /// Who should lead a group this node leads, if not this node.
-fn should_lead(node: &Node, group: &Group) -> Option<NodeId> {
+fn should_lead(node: &ClusterState, group: &Group) -> Option<NodeId> {
     if !group.view().leads || node.operator.keeps(group.index) {
         return None;
     }

@@ -18,15 +18,15 @@ use tokio::time::Instant;
 
 use crate::group::Group;
 use crate::group::placement::preferred_leader;
-use crate::protocol::control::{Control, Lasts, LogEnd};
+use crate::protocol::control::{Control, LogEnd, LogEnds};
 use crate::replica::NodeId;
-use crate::state::Node;
+use crate::state::ClusterState;
 use crate::transport::Transport;
 
 use super::drain;
 
 /// Between looks, and so between two times the same is said.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Before the next voter stands for election.
 const ATTEMPT: Duration = Duration::from_millis(200);
 
@@ -37,62 +37,62 @@ struct Attempts {
     last: Instant,
 }
 
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else { return };
     let mut attempts: BTreeMap<u16, Attempts> = BTreeMap::new();
-    let mut told: BTreeMap<NodeId, Instant> = BTreeMap::new();
+    let mut reported: BTreeMap<NodeId, Instant> = BTreeMap::new();
     loop {
         tokio::select! {
             biased;
-            () = node.succession.bell.notified() => {}
-            () = tokio::time::sleep(LOOK) => {}
+            () = node.failure_reports.notify.notified() => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         let peers = transport.peers().into_iter();
         let gone: Vec<NodeId> = peers.filter(|peer| peer.refused).map(|peer| peer.id).collect();
-        node.succession.forget_all_but(&gone);
-        told.retain(|peer, _| gone.contains(peer));
+        node.failure_reports.forget_all_but(&gone);
+        reported.retain(|peer, _| gone.contains(peer));
         attempts.retain(|_, attempts| gone.contains(&attempts.of));
         for gone in gone {
-            let headless = headless(&node, gone, &mut attempts);
+            let leaderless = leaderless(&node, gone, &mut attempts);
             let counts = node.meta.member(gone).is_some_and(|member| member.alive);
-            if headless.is_empty() && !counts {
+            if leaderless.is_empty() && !counts {
                 continue;
             }
-            if told.get(&gone).is_none_or(|at| at.elapsed() >= LOOK) {
-                told.insert(gone, Instant::now());
-                let lasts = lasts(&headless).await;
-                node.succession.heard(node.id, gone, lasts.clone());
-                transport.broadcast_control(&Control::Gone { node: gone, lasts });
+            if reported.get(&gone).is_none_or(|at| at.elapsed() >= POLL_INTERVAL) {
+                reported.insert(gone, Instant::now());
+                let log_ends = log_ends(&leaderless).await;
+                node.failure_reports.record(node.id, gone, log_ends.clone());
+                transport.broadcast_control(&Control::Gone { node: gone, log_ends });
             }
             if counts {
-                node.link_bell.notify_one();
+                node.link_notify.notify_one();
             }
-            let said = node.succession.of(gone);
-            for group in headless {
-                succeed(&node, group, gone, &said, &mut attempts);
+            let reports = node.failure_reports.of(gone);
+            for group in leaderless {
+                replace_leader(&node, group, gone, &reports, &mut attempts);
             }
         }
     }
 }
 
 /// Whether a peer's process is gone: this node finds it so, and so does a majority of those that vote in `meta`.
-pub fn is_gone(node: &Node, peer: NodeId) -> bool {
+pub fn is_gone(node: &ClusterState, peer: NodeId) -> bool {
     let refused = |transport: &Arc<Transport>| transport.peers().iter().any(|known| known.id == peer && known.refused);
     if !node.transport.as_ref().is_some_and(refused) {
         return false;
     }
     let voters = node.meta_group().metrics().membership_config.voter_ids().collect();
-    is_majority(&voters, peer, |voter| node.succession.of(peer).contains_key(&voter))
+    is_majority(&voters, peer, |voter| node.failure_reports.of(peer).contains_key(&voter))
 }
 
 /// Whether a majority of the voters say that one is gone; its own word counts for nothing.
-fn is_majority(voters: &BTreeSet<NodeId>, gone: NodeId, says: impl Fn(NodeId) -> bool) -> bool {
-    voters.iter().filter(|voter| **voter != gone && says(**voter)).count() * 2 > voters.len()
+fn is_majority(voters: &BTreeSet<NodeId>, gone: NodeId, reported: impl Fn(NodeId) -> bool) -> bool {
+    voters.iter().filter(|voter| **voter != gone && reported(**voter)).count() * 2 > voters.len()
 }
 
 /// The groups that the peer led last, as far as this node knows, and in which it votes.
-fn headless<'a>(node: &'a Node, gone: NodeId, attempts: &mut BTreeMap<u16, Attempts>) -> Vec<&'a Arc<Group>> {
-    let mut headless = Vec::new();
+fn leaderless<'a>(node: &'a ClusterState, gone: NodeId, attempts: &mut BTreeMap<u16, Attempts>) -> Vec<&'a Arc<Group>> {
+    let mut leaderless = Vec::new();
     for group in node.groups.iter().filter(|group| group.may_vote()) {
         let metrics = group.metrics();
         let led = match metrics.current_leader {
@@ -102,33 +102,33 @@ fn headless<'a>(node: &'a Node, gone: NodeId, attempts: &mut BTreeMap<u16, Attem
         if !led {
             attempts.remove(&group.index);
         } else if metrics.membership_config.voter_ids().any(|voter| voter == node.id) {
-            headless.push(group);
+            leaderless.push(group);
         }
     }
-    headless
+    leaderless
 }
 
-async fn lasts(groups: &[&Arc<Group>]) -> Lasts {
-    let mut lasts = Lasts::new();
+async fn log_ends(groups: &[&Arc<Group>]) -> LogEnds {
+    let mut log_ends = LogEnds::new();
     for group in groups {
         if let Ok(last) = group.last_entry().await {
-            lasts.insert(group.index, last.map(|(term, index)| LogEnd { term, index }));
+            log_ends.insert(group.index, last.map(|(term, index)| LogEnd { term, index }));
         }
     }
-    lasts
+    log_ends
 }
 
 /// Has the successor stand for election, if it is known who that is.
-fn succeed(
-    node: &Node,
+fn replace_leader(
+    node: &ClusterState,
     group: &Arc<Group>,
     gone: NodeId,
-    said: &BTreeMap<NodeId, Lasts>,
+    reports: &BTreeMap<NodeId, LogEnds>,
     attempts: &mut BTreeMap<u16, Attempts>,
 ) {
     let metrics = group.metrics();
     let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
-    let ends = said.iter().filter_map(|(from, lasts)| Some((*from, *lasts.get(&group.index)?)));
+    let ends = reports.iter().filter_map(|(from, log_ends)| Some((*from, *log_ends.get(&group.index)?)));
     let candidates = candidates(group.index, &voters, gone, &ends.collect(), |voter| drain::is_draining(node, voter));
     if candidates.is_empty() {
         return;
@@ -150,7 +150,7 @@ fn succeed(
     }
     let group = Arc::clone(group);
     // The successor first waits for its own log to be flushed.
-    tokio::spawn(async move { group.succeed(gone, chosen).await });
+    tokio::spawn(async move { group.replace_leader(gone, chosen).await });
 }
 
 /// Who is to stand for election in which order; empty while no majority of the voters says that the leader is gone.
@@ -197,10 +197,10 @@ mod tests {
             (&five, &[2, 3, 4], 3),
             (&five, &[2, 3, 4, 5], 4),
         ];
-        for (voters, said_by, expected) in cases {
-            let ends = said_by.iter().map(|node| (*node, None)).collect();
-            assert_eq!(candidates(1, voters, 1, &ends, |_| false).len(), expected, "{voters:?} {said_by:?}");
-            assert_eq!(is_majority(voters, 1, |voter| said_by.contains(&voter)), expected > 0, "{voters:?} {said_by:?}");
+        for (voters, reported_by, expected) in cases {
+            let ends = reported_by.iter().map(|node| (*node, None)).collect();
+            assert_eq!(candidates(1, voters, 1, &ends, |_| false).len(), expected, "{voters:?} {reported_by:?}");
+            assert_eq!(is_majority(voters, 1, |voter| reported_by.contains(&voter)), expected > 0, "{voters:?} {reported_by:?}");
         }
     }
 

@@ -9,17 +9,22 @@ use crate::group::Group;
 use crate::protocol::control::{Control, FEATURES};
 use crate::protocol::ids::{group_name, node_id};
 use crate::replica::NodeId;
-use crate::state::Node;
-use crate::state::queries::{in_reach, leaderless, names};
+use crate::state::ClusterState;
+use crate::state::queries::{leaderless, names, reachability};
 
 use super::drain;
 
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Has another node lead: `to`, or the voter that is the least behind; the group of that name, or all that this node leads. Tells what it came
 /// to, or what is missing.
-pub async fn transfer(node: &Arc<Node>, to: Option<&str>, group: Option<&str>, told: impl Fn(String)) -> Result<String, String> {
+pub async fn transfer(
+    node: &Arc<ClusterState>,
+    to: Option<&str>,
+    group: Option<&str>,
+    report: impl Fn(String),
+) -> Result<String, String> {
     let groups = groups(node, group)?;
     if groups.is_empty()
         && let Some(leaderless) = leaderless(node)
@@ -46,21 +51,21 @@ pub async fn transfer(node: &Arc<Node>, to: Option<&str>, group: Option<&str>, t
             return Ok(led(node, &groups));
         }
         if Instant::now() >= until {
-            return Err(format!("{names} did not change hands in time: {}; ask again", in_reach(node)));
+            return Err(format!("{names} did not change hands in time: {}; ask again", reachability(node)));
         }
-        told(format!("hands over {names}"));
+        report(format!("hands over {names}"));
         for (group, _) in &left {
             match group.view().reachable_leader() {
                 Some(leader) if leader == node.id => hand_over(node, group, to).await?,
                 Some(leader) => ask(node, leader, group, to)?,
-                None => told(format!("waits for a leader of group {}: {}", group_name(group.index), in_reach(node))),
+                None => report(format!("waits for a leader of group {}: {}", group_name(group.index), reachability(node))),
             }
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-fn groups(node: &Node, group: Option<&str>) -> Result<Vec<Arc<Group>>, String> {
+fn groups(node: &ClusterState, group: Option<&str>) -> Result<Vec<Arc<Group>>, String> {
     let all = || node.groups.iter();
     match group {
         None => Ok(all().filter(|group| group.view().leads).cloned().collect()),
@@ -71,13 +76,13 @@ fn groups(node: &Node, group: Option<&str>) -> Result<Vec<Arc<Group>>, String> {
     }
 }
 
-fn member(node: &Node, name: &str) -> Result<NodeId, String> {
+fn member(node: &ClusterState, name: &str) -> Result<NodeId, String> {
     let id = node_id(name);
     match node.meta.member(id) {
         Some(_) if drain::is_draining(node, id) => {
             Err(format!("{name} drains or stops, so it leads nothing; end that there first (troupemq cluster undrain)"))
         }
-        Some(member) if member.alive && node.hears(id) => Ok(id),
+        Some(member) if member.alive && node.is_connected_to(id) => Ok(id),
         Some(_) => Err(format!("{name} is not in reach, so it cannot lead; start it first")),
         None => {
             let known: Vec<String> = node.meta.members().into_iter().map(|(_, member)| member.name).collect();
@@ -86,7 +91,7 @@ fn member(node: &Node, name: &str) -> Result<NodeId, String> {
     }
 }
 
-fn check_voter(node: &Node, group: &Group, to: NodeId) -> Result<(), String> {
+fn check_voter(node: &ClusterState, group: &Group, to: NodeId) -> Result<(), String> {
     if group.metrics().membership_config.voter_ids().any(|voter| voter == to) {
         return Ok(());
     }
@@ -94,14 +99,14 @@ fn check_voter(node: &Node, group: &Group, to: NodeId) -> Result<(), String> {
 }
 
 /// By the group's leader.
-async fn hand_over(node: &Node, group: &Group, to: Option<NodeId>) -> Result<(), String> {
+async fn hand_over(node: &ClusterState, group: &Group, to: Option<NodeId>) -> Result<(), String> {
     let Some(transport) = &node.transport else { return Err("this node is alone: there is no other to lead".to_owned()) };
     let successor = to.or_else(|| group.successor(|peer| transport.connected(peer) && !drain::is_draining(node, peer)));
     let Some(successor) = successor else {
         return Err(format!(
             "no other voter of group {} is in reach that does not drain: {}",
             group_name(group.index),
-            in_reach(node)
+            reachability(node)
         ));
     };
     if transport.version(successor) >= FEATURES {
@@ -110,7 +115,7 @@ async fn hand_over(node: &Node, group: &Group, to: Option<NodeId>) -> Result<(),
     group.raft.trigger().transfer_leader(successor).await.map_err(|error| error.to_string())
 }
 
-fn ask(node: &Node, leader: NodeId, group: &Group, to: Option<NodeId>) -> Result<(), String> {
+fn ask(node: &ClusterState, leader: NodeId, group: &Group, to: Option<NodeId>) -> Result<(), String> {
     let Some(transport) = &node.transport else { return Ok(()) };
     if transport.version(leader) < FEATURES {
         return Err(format!(
@@ -124,7 +129,7 @@ fn ask(node: &Node, leader: NodeId, group: &Group, to: Option<NodeId>) -> Result
 }
 
 /// A peer's operator asks.
-pub fn asked(node: &Arc<Node>, group: u16, to: Option<NodeId>) {
+pub fn on_request(node: &Arc<ClusterState>, group: u16, to: Option<NodeId>) {
     let Some(group) = node.groups.get(usize::from(group)).filter(|group| group.view().leads && to != Some(node.id)).cloned()
     else {
         return;
@@ -137,7 +142,7 @@ pub fn asked(node: &Arc<Node>, group: u16, to: Option<NodeId>) {
     });
 }
 
-fn led(node: &Node, groups: &[Arc<Group>]) -> String {
+fn led(node: &ClusterState, groups: &[Arc<Group>]) -> String {
     if groups.is_empty() {
         return format!("{} leads no group", node.settings.node_name);
     }

@@ -15,16 +15,16 @@ use crate::env::clock::monotonic_ms;
 use crate::leadership::fast_election;
 use crate::replica::meta::{Member, MetaCommand};
 use crate::replica::{Incarnation, NodeId};
-use crate::state::Node;
+use crate::state::ClusterState;
 use crate::state::queries::propose_meta;
 use crate::transport::PeerView;
 use crate::visibility::lease::GRANT_MS;
 
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Before a death is declared again that was not applied.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterState>) {
     // The term in which this node leads, and since when.
     let mut led: Option<(u64, u64)> = None;
     let mut before = None;
@@ -32,8 +32,8 @@ pub async fn run(node: Arc<Node>) {
     loop {
         tokio::select! {
             biased;
-            () = node.link_bell.notified() => {}
-            () = tokio::time::sleep(LOOK) => {}
+            () = node.link_notify.notified() => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         let view = node.meta_group().view();
         if let Some(leader) = view.leader.filter(|leader| *leader != node.id) {
@@ -49,14 +49,14 @@ pub async fn run(node: Arc<Node>) {
             Some((term, since_ms)) if term == view.term => since_ms,
             // Another may have led in between, for less than a look.
             _ => {
-                node.visibility.leases.lead_anew();
+                node.visibility.leases.start_term();
                 let now_ms = monotonic_ms();
                 led = Some((view.term, now_ms));
                 now_ms
             }
         };
         let led_ms = monotonic_ms().saturating_sub(since_ms);
-        declared.retain(|_, at| at.elapsed() < AGAIN);
+        declared.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
         let dead: Vec<MetaCommand> = dead_incarnations(&node, led_ms, predecessor)
             .into_iter()
             .filter(|incarnation| declared.insert(*incarnation, Instant::now()).is_none())
@@ -68,7 +68,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-fn dead_incarnations(node: &Node, led_ms: u64, predecessor: Option<NodeId>) -> Vec<(NodeId, Incarnation)> {
+fn dead_incarnations(node: &ClusterState, led_ms: u64, predecessor: Option<NodeId>) -> Vec<(NodeId, Incarnation)> {
     let Some(transport) = &node.transport else { return Vec::new() };
     let leases = &node.visibility.leases;
     leases.retain(|id, incarnation| !node.meta.is_dead(id, incarnation));
@@ -76,14 +76,14 @@ fn dead_incarnations(node: &Node, led_ms: u64, predecessor: Option<NodeId>) -> V
     let alive = node.meta.members().into_iter().filter(|(id, member)| *id != node.id && member.alive);
     let mut dead = Vec::new();
     for (id, Member { incarnation, .. }) in alive {
-        let judgement =
-            judge(peers.get(&id), incarnation, || fast_election::is_gone(node, id), led_ms, node.settings.silence_ms());
+        let liveness =
+            classify(peers.get(&id), incarnation, || fast_election::is_gone(node, id), led_ms, node.settings.silence_ms());
         let leased_by_another = led_ms <= GRANT_MS && predecessor != Some(id);
-        let is_dead = match judgement {
-            Judgement::Gone => leases.condemn(id, incarnation, true, monotonic_ms()),
-            Judgement::Silent => !leased_by_another && leases.condemn(id, incarnation, false, monotonic_ms()),
+        let is_dead = match liveness {
+            Liveness::Gone => leases.revoke(id, incarnation, true, monotonic_ms()),
+            Liveness::Silent => !leased_by_another && leases.revoke(id, incarnation, false, monotonic_ms()),
             // Declared once, it stays so: its lease was not renewed since.
-            Judgement::Alive => leases.is_condemned(id, incarnation),
+            Liveness::Alive => leases.is_revoked(id, incarnation),
         };
         if is_dead {
             dead.push((id, incarnation));
@@ -94,7 +94,7 @@ fn dead_incarnations(node: &Node, led_ms: u64, predecessor: Option<NodeId>) -> V
 
 /// What is known of an incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Judgement {
+enum Liveness {
     Alive,
     Silent,
     /// Its process is.
@@ -102,20 +102,20 @@ enum Judgement {
 }
 
 /// Judges one incarnation. A new leader knows how long a peer it heard before is silent; one it never heard gets as long from now.
-fn judge(
+fn classify(
     peer: Option<&PeerView>,
     incarnation: Incarnation,
     is_gone: impl Fn() -> bool,
     led_ms: u64,
     silence_ms: u64,
-) -> Judgement {
-    let silent = |silent_ms| if silent_ms > silence_ms { Judgement::Silent } else { Judgement::Alive };
+) -> Liveness {
+    let silent = |silent_ms| if silent_ms > silence_ms { Liveness::Silent } else { Liveness::Alive };
     let Some(peer) = peer else { return silent(led_ms) };
     let restarted = peer.connected && peer.incarnation.is_some_and(|known| known > incarnation);
     if restarted || (peer.refused && is_gone()) {
-        return Judgement::Gone;
+        return Liveness::Gone;
     }
-    if peer.connected { Judgement::Alive } else { silent(peer.silent_ms.unwrap_or(led_ms)) }
+    if peer.connected { Liveness::Alive } else { silent(peer.silent_ms.unwrap_or(led_ms)) }
 }
 
 #[cfg(test)]
@@ -139,26 +139,26 @@ mod tests {
     fn deaths_are_told_by_refusal_silence_and_restart() {
         let down = |refused, silent_ms| PeerView { connected: false, refused, silent_ms: Some(silent_ms), ..peer() };
         let cases = [
-            (Some(peer()), 7, false, Judgement::Alive),
-            (Some(peer()), 6, false, Judgement::Gone),
-            (Some(down(true, 10)), 7, true, Judgement::Gone),
+            (Some(peer()), 7, false, Liveness::Alive),
+            (Some(peer()), 6, false, Liveness::Gone),
+            (Some(down(true, 10)), 7, true, Liveness::Gone),
             // Refused by what only this node meets.
-            (Some(down(true, 10)), 7, false, Judgement::Alive),
-            (Some(down(true, 3001)), 7, false, Judgement::Silent),
-            (Some(down(false, 10)), 7, true, Judgement::Alive),
-            (Some(down(false, 3001)), 7, false, Judgement::Silent),
-            (None, 7, false, Judgement::Silent),
+            (Some(down(true, 10)), 7, false, Liveness::Alive),
+            (Some(down(true, 3001)), 7, false, Liveness::Silent),
+            (Some(down(false, 10)), 7, true, Liveness::Alive),
+            (Some(down(false, 3001)), 7, false, Liveness::Silent),
+            (None, 7, false, Liveness::Silent),
         ];
-        for (peer, incarnation, said, judgement) in cases {
-            assert_eq!(judge(peer.as_ref(), incarnation, || said, 5000, 3000), judgement, "{peer:?} {incarnation} {said}");
+        for (peer, incarnation, said, liveness) in cases {
+            assert_eq!(classify(peer.as_ref(), incarnation, || said, 5000, 3000), liveness, "{peer:?} {incarnation} {said}");
         }
     }
 
     #[test]
     fn a_new_leader_waits_for_a_peer_it_never_heard() {
         let silent = PeerView { connected: false, silent_ms: None, ..peer() };
-        assert_eq!(judge(Some(&silent), 7, || true, 2999, 3000), Judgement::Alive);
-        assert_eq!(judge(Some(&silent), 7, || true, 3001, 3000), Judgement::Silent);
-        assert_eq!(judge(None, 7, || true, 2999, 3000), Judgement::Alive);
+        assert_eq!(classify(Some(&silent), 7, || true, 2999, 3000), Liveness::Alive);
+        assert_eq!(classify(Some(&silent), 7, || true, 3001, 3000), Liveness::Silent);
+        assert_eq!(classify(None, 7, || true, 2999, 3000), Liveness::Alive);
     }
 }

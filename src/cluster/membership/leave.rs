@@ -16,10 +16,10 @@ use crate::protocol::control::{Control, FEATURES};
 use crate::protocol::ids::group_name;
 use crate::replica::NodeId;
 use crate::replica::meta::MetaCommand;
-use crate::state::queries::{in_reach, propose_meta};
-use crate::state::{Node, members};
+use crate::state::queries::{propose_meta, reachability};
+use crate::state::{ClusterState, members};
 
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const HAND_OVER: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LEADER_WAIT: Duration = Duration::from_secs(10);
@@ -57,7 +57,7 @@ pub enum LeaveError {
 }
 
 /// Whether the others can go on without this node. Nothing is changed.
-fn check(node: &Node) -> Result<(), LeaveError> {
+fn check(node: &ClusterState) -> Result<(), LeaveError> {
     if node.cluster_id().is_none() {
         return Err(LeaveError::NoCluster);
     }
@@ -68,29 +68,29 @@ fn check(node: &Node) -> Result<(), LeaveError> {
 }
 
 /// The same; between two leaders there is none for a moment.
-pub async fn wait_check(node: &Node) -> Result<(), LeaveError> {
+pub async fn wait_check(node: &ClusterState) -> Result<(), LeaveError> {
     let until = Instant::now() + LEADER_WAIT;
     loop {
         match check(node) {
-            Err(LeaveError::Leaderless { .. }) if Instant::now() < until => tokio::time::sleep(AGAIN / 5).await,
+            Err(LeaveError::Leaderless { .. }) if Instant::now() < until => tokio::time::sleep(RETRY_INTERVAL / 5).await,
             checked => return checked,
         }
     }
 }
 
-fn check_group(node: &Node, group: &Group) -> Result<(), LeaveError> {
+fn check_group(node: &ClusterState, group: &Group) -> Result<(), LeaveError> {
     let name = || group_name(group.index);
     let metrics = group.metrics();
     let known = members(&metrics);
     if group.view().reachable_leader().is_none() {
-        return Err(LeaveError::Leaderless { group: name(), reach: in_reach(node) });
+        return Err(LeaveError::Leaderless { group: name(), reach: reachability(node) });
     }
     let voters: Vec<NodeId> = metrics.membership_config.voter_ids().filter(|voter| *voter != node.id).collect();
     if voters.is_empty() {
         // Also where it is the only member of a group that it was the first to join.
         return Err(if known.len() == 1 { LeaveError::Alone } else { LeaveError::OnlyVoter { group: name() } });
     }
-    let is_here = |voter: &NodeId| node.hears(*voter) && node.meta.member(*voter).is_some_and(|member| member.alive);
+    let is_here = |voter: &NodeId| node.is_connected_to(*voter) && node.meta.member(*voter).is_some_and(|member| member.alive);
     let alive: Vec<NodeId> = voters.iter().copied().filter(is_here).collect();
     if alive.len() * 2 > voters.len() {
         return Ok(());
@@ -103,9 +103,9 @@ fn check_group(node: &Node, group: &Group) -> Result<(), LeaveError> {
 }
 
 /// Leaves. The node has no clients any more. Resolves when it is no member, and its data directory says so.
-pub async fn leave(node: &Arc<Node>, told: impl Fn(String)) -> Result<(), LeaveError> {
+pub async fn leave(node: &Arc<ClusterState>, report: impl Fn(String)) -> Result<(), LeaveError> {
     wait_check(node).await?;
-    let removed = depart(node, &told).await;
+    let removed = depart(node, &report).await;
     if let Err(error) = removed {
         node.operator.set_leaving(false);
         return Err(error);
@@ -118,34 +118,34 @@ pub async fn leave(node: &Arc<Node>, told: impl Fn(String)) -> Result<(), LeaveE
     }
 }
 
-async fn depart(node: &Arc<Node>, told: &impl Fn(String)) -> Result<(), LeaveError> {
+async fn depart(node: &Arc<ClusterState>, report: &impl Fn(String)) -> Result<(), LeaveError> {
     let until = Instant::now() + TIMEOUT;
     node.operator.set_leaving(true);
     *node.operator.forgotten.lock() = None;
-    told("hands leadership over".to_owned());
+    report("hands leadership over".to_owned());
     let _ = timeout(HAND_OVER, drain::hand_over(node)).await;
     // From now on nobody waits for this node, and what is left of its connections ends.
     while node.meta.member(node.id).is_some_and(|own| own.alive) {
         if Instant::now() >= until {
-            return Err(LeaveError::Unfinished(format!("the end of its incarnation was not agreed on: {}", in_reach(node))));
+            return Err(LeaveError::Unfinished(format!("the end of its incarnation was not agreed on: {}", reachability(node))));
         }
         let down = MetaCommand::NodeDown { node: node.id, incarnation: node.incarnation() };
         propose_meta(node, vec![down]).await;
-        tokio::time::sleep(AGAIN / 5).await;
+        tokio::time::sleep(RETRY_INTERVAL / 5).await;
     }
     let mut last = "no peer is in reach".to_owned();
     while Instant::now() < until {
         match helper(node)? {
             Some((peer, name)) => {
-                told(format!("is being removed from all groups by {name}"));
+                report(format!("is being removed from all groups by {name}"));
                 last = format!("{name} has not finished");
                 if let Some(transport) = &node.transport {
                     transport.send_control(peer, Control::Forget { node: node.id });
                 }
             }
-            None => told(format!("waits for a peer: {}", in_reach(node))),
+            None => report(format!("waits for a peer: {}", reachability(node))),
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
         match node.operator.forgotten.lock().take() {
             Some(Ok(())) => return Ok(()),
             Some(Err(error)) => last = error,
@@ -156,7 +156,7 @@ async fn depart(node: &Arc<Node>, told: &impl Fn(String)) -> Result<(), LeaveErr
 }
 
 /// The peer that removes this node: the leader of `meta` if it is another, else any that is alive.
-fn helper(node: &Node) -> Result<Option<(NodeId, String)>, LeaveError> {
+fn helper(node: &ClusterState) -> Result<Option<(NodeId, String)>, LeaveError> {
     let Some(transport) = &node.transport else { return Ok(None) };
     let leader = node.meta_group().view().reachable_leader().filter(|leader| *leader != node.id);
     let members = node.meta.members().into_iter();

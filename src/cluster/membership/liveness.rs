@@ -7,11 +7,11 @@ use std::time::Duration;
 use crate::env::blocking::blocking;
 use crate::env::clock::{monotonic_ms, wall_ms};
 use crate::replica::Incarnation;
-use crate::state::Node;
+use crate::state::ClusterState;
 
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterState>) {
     let mut meta_changed = node.meta.watch();
     loop {
         meta_changed.borrow_and_update();
@@ -28,25 +28,25 @@ pub async fn run(node: Arc<Node>) {
         }
         tokio::select! {
             biased;
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             changed = meta_changed.changed() => if changed.is_err() { return },
         }
     }
 }
 
-fn cut_off_ms(node: &Node) -> u64 {
+fn cut_off_ms(node: &ClusterState) -> u64 {
     node.meta_group().view().leaderless_ms(monotonic_ms())
 }
 
 /// The newest incarnation of this node that its replicas know; 0 where none is. One that lost its disk, and whose wall clock is behind what it was,
 /// begins with an older one, which `meta` and the shards refuse.
-fn newest_known(node: &Node) -> Incarnation {
+fn newest_known(node: &ClusterState) -> Incarnation {
     let in_shards = node.shards.iter().map(|shard| shard.state.read().newest_incarnation(node.id));
     in_shards.chain(node.meta.member(node.id).map(|member| member.incarnation)).max().unwrap_or(0)
 }
 
 /// The old incarnation's connections are over; a new one, newer than all known, is in force before they are told.
-async fn renew(node: &Node, newest: Incarnation, reason: &str) {
+async fn renew(node: &ClusterState, newest: Incarnation, reason: &str) {
     let storage = Arc::clone(&node.storage);
     match blocking(move || storage.renew_incarnation(wall_ms().max(newest.saturating_add(1)))).await {
         Ok(Ok(incarnation)) => {

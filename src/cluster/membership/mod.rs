@@ -53,12 +53,12 @@ use crate::raft::PeerNode;
 use crate::replica::NodeId;
 use crate::replica::meta::{Member, MetaCommand};
 use crate::state::queries::propose_meta;
-use crate::state::{Node, members};
+use crate::state::{ClusterState, members};
 
-use bootstrap::{Word, hear_of, promise};
+use bootstrap::{Source, cast_vote, on_cluster_seen};
 
 /// Between looks at whether this node is where it should be.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A change of a group's membership that does not go through is begun anew.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A learner so many entries behind may become a voter.
@@ -75,7 +75,7 @@ pub struct Empty {
 }
 
 /// Keeps this node a member of all groups and its incarnation known to `meta`.
-pub async fn keep_member(node: Arc<Node>) {
+pub async fn keep_member(node: Arc<ClusterState>) {
     let mut cluster_id = node.watch_cluster_id();
     if cluster_id.wait_for(Option::is_some).await.is_err() {
         return;
@@ -85,14 +85,14 @@ pub async fn keep_member(node: Arc<Node>) {
     loop {
         meta_changed.borrow_and_update();
         leader.borrow_and_update();
-        know_members(&node);
+        dial_members(&node);
         if node.operator.is_leaving() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         }
         ask_to_join(&node);
         allow_votes(&node).await;
-        note_others(&node).await;
+        store_other_members(&node).await;
         finish_changes(&node);
         if !node.is_established() && node.meta_group().view().reachable {
             let member = Member {
@@ -109,35 +109,35 @@ pub async fn keep_member(node: Arc<Node>) {
         }
         tokio::select! {
             biased;
-            _ = timeout(LOOK, leader.changed()) => {}
+            _ = timeout(POLL_INTERVAL, leader.changed()) => {}
             changed = meta_changed.changed() => if changed.is_err() { return },
         }
     }
 }
 
-pub async fn find(node: &Node, from: NodeId, id: &str, members: Vec<(String, String)>, word: Word) {
+pub async fn on_cluster_message(node: &ClusterState, from: NodeId, id: &str, members: Vec<(String, String)>, source: Source) {
     if let Some(transport) = &node.transport {
         for (name, address) in members {
             transport.ensure_peer(&name, &address);
         }
     }
-    if let Err(error) = hear_of(node, from, id, word).await {
+    if let Err(error) = on_cluster_seen(node, from, id, source).await {
         tracing::error!(%error, "the cluster id cannot be stored");
     }
 }
 
-pub async fn answer_promise(node: &Node, from: NodeId, founder: &str) {
-    if node_id(founder) != from {
+pub async fn answer_vote_request(node: &ClusterState, from: NodeId, bootstrap_node: &str) {
+    if node_id(bootstrap_node) != from {
         return;
     }
     if let Some(id) = node.cluster_id() {
-        tell_cluster(node, from, id);
+        send_cluster(node, from, id);
         return;
     }
-    match promise(node, founder).await {
+    match cast_vote(node, bootstrap_node).await {
         Ok(promised_to) => {
-            if promised_to != founder {
-                tracing::warn!(founder, promised_to, "refused a promise: given to another before");
+            if promised_to != bootstrap_node {
+                tracing::warn!(bootstrap_node, promised_to, "refused a promise: given to another before");
             }
             if let Some(transport) = &node.transport {
                 transport.send_control(from, Control::PromiseReply { promised_to });
@@ -147,16 +147,17 @@ pub async fn answer_promise(node: &Node, from: NodeId, founder: &str) {
     }
 }
 
-fn tell_cluster(node: &Node, to: NodeId, id: String) {
+fn send_cluster(node: &ClusterState, to: NodeId, id: String) {
     let members = node.raft_members().into_values().map(|member| (member.name, member.address)).collect();
     if let Some(transport) = &node.transport {
-        let founded = bootstrap::founded_itself(node) && transport.version(to) >= FEATURES;
-        transport.send_control(to, if founded { Control::Founded { id, members } } else { Control::Cluster { id, members } });
+        let bootstrapped = bootstrap::bootstrapped_itself(node) && transport.version(to) >= FEATURES;
+        transport
+            .send_control(to, if bootstrapped { Control::Founded { id, members } } else { Control::Cluster { id, members } });
     }
 }
 
 /// Dials everybody the groups and `meta` know.
-fn know_members(node: &Node) {
+fn dial_members(node: &ClusterState) {
     let Some(transport) = &node.transport else { return };
     for (_, member) in node.meta.members() {
         transport.ensure_peer(&member.name, &member.address);
@@ -167,16 +168,16 @@ fn know_members(node: &Node) {
     if node.is_established() {
         let groups = node.groups.iter().flat_map(|group| members(&group.metrics()).into_keys());
         let known: BTreeSet<NodeId> = node.meta.members().into_iter().map(|(id, _)| id).chain(groups).collect();
-        transport.forget_strangers(&known);
+        transport.forget_non_members(&known);
     }
 }
 
 /// Asks the peers while some group does not have this node as a member, as far as it knows.
-fn ask_to_join(node: &Node) {
+fn ask_to_join(node: &ClusterState) {
     let Some(transport) = &node.transport else { return };
     for group in node.groups.iter().filter(|group| !group.may_vote()) {
         let older = transport.peers().into_iter().filter(|peer| (1..FEATURES).contains(&transport.version(peer.id)));
-        older.for_each(|peer| group.words().tells_nothing(peer.id));
+        older.for_each(|peer| group.term_reports().record_legacy_peer(peer.id));
     }
     if node.groups.iter().any(|group| !group.may_vote() || misses(node, group)) {
         transport.broadcast(|version| Some(join(node, version)));
@@ -184,7 +185,7 @@ fn ask_to_join(node: &Node) {
 }
 
 /// This node's call for a cluster, and its wish to be a member.
-pub fn join(node: &Node, version: u16) -> Control {
+pub fn join(node: &ClusterState, version: u16) -> Control {
     let (name, address) = (node.settings.node_name.clone(), node.settings.advertised.clone());
     match &node.transport {
         Some(transport) if version >= FEATURES => {
@@ -195,7 +196,7 @@ pub fn join(node: &Node, version: u16) -> Control {
     }
 }
 
-fn misses(node: &Node, group: &Group) -> bool {
+fn misses(node: &ClusterState, group: &Group) -> bool {
     let metrics = group.metrics();
     let Some(known) = members(&metrics).remove(&node.id) else { return true };
     let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
@@ -208,7 +209,7 @@ fn misses(node: &Node, group: &Group) -> bool {
 }
 
 /// Gives replicas that came empty their votes back, each when it may have it (see above), and writes down when all have.
-async fn allow_votes(node: &Node) {
+async fn allow_votes(node: &ClusterState) {
     for group in node.groups.iter().filter(|group| !group.may_vote()) {
         let view = group.view();
         let applied = group.applied_index();
@@ -246,7 +247,7 @@ async fn allow_votes(node: &Node) {
 }
 
 /// Writes down who the other members are, for whoever is to say what becomes of this node's data while it is stopped.
-async fn note_others(node: &Node) {
+async fn store_other_members(node: &ClusterState) {
     let mut members = node.raft_members();
     if members.remove(&node.id).is_none() {
         // It knows of none yet, or is to be one.
@@ -266,14 +267,14 @@ async fn note_others(node: &Node) {
 }
 
 /// A leader of a release that does not say from where on an empty replica counts: then it counts when it has caught up.
-fn leader_is_older(node: &Node, group: &Group) -> bool {
+fn leader_is_older(node: &ClusterState, group: &Group) -> bool {
     let Some((transport, leader)) = node.transport.as_ref().zip(group.view().reachable_leader()) else { return false };
     let version = transport.version(leader);
     version > 0 && version < FEATURES && group.lag() == 0
 }
 
 /// The leader's word that this process is known to have come empty.
-pub fn counted(node: &Node, from: NodeId, group: u16, index: u64, process: u64) {
+pub fn counted(node: &ClusterState, from: NodeId, group: u16, index: u64, process: u64) {
     let meant = node.transport.as_ref().is_some_and(|transport| transport.process() == process);
     let group = node.groups.get(usize::from(group));
     if let Some(group) = group.filter(|group| meant && group.view().leader == Some(from)) {
@@ -282,35 +283,35 @@ pub fn counted(node: &Node, from: NodeId, group: u16, index: u64, process: u64) 
 }
 
 /// Tells a peer that came without data what this node knows of these groups.
-pub fn tell_terms(node: &Node, to: NodeId, process: u64, groups: &[u16]) {
-    let word = |index: &u16| {
-        let word = node.groups.get(usize::from(*index))?.word()?;
-        Some((*index, word.term, word.voters))
+pub fn send_terms(node: &ClusterState, to: NodeId, process: u64, groups: &[u16]) {
+    let term_report = |index: &u16| {
+        let term_report = node.groups.get(usize::from(*index))?.term_report()?;
+        Some((*index, term_report.term, term_report.voters))
     };
-    let groups: Vec<_> = groups.iter().filter_map(word).collect();
+    let groups: Vec<_> = groups.iter().filter_map(term_report).collect();
     if let Some(transport) = node.transport.as_ref().filter(|_| !groups.is_empty()) {
         transport.send_control(to, Control::Terms { process, groups });
     }
 }
 
-pub fn heard_terms(node: &Node, from: NodeId, process: u64, groups: Vec<(u16, u64, Vec<Vec<NodeId>>)>) {
+pub fn record_terms(node: &ClusterState, from: NodeId, process: u64, groups: Vec<(u16, u64, Vec<Vec<NodeId>>)>) {
     if node.transport.as_ref().is_none_or(|transport| transport.process() != process) {
         return;
     }
     for (index, term, voters) in groups {
         if let Some(group) = node.groups.get(usize::from(index)) {
-            group.words().told(from, empty_replica::Word { term, voters });
+            group.term_reports().record(from, empty_replica::TermReport { term, voters });
         }
     }
 }
 
-fn wants_vote(node: &Node, group: &Group, voters: &BTreeSet<NodeId>) -> bool {
+fn wants_vote(node: &ClusterState, group: &Group, voters: &BTreeSet<NodeId>) -> bool {
     let all = eligible(node, group, node.id);
     placement(group.index, &all, voters).contains(&node.id)
 }
 
 /// The members that may have a vote: those that have one, and of the others those alive. Of `asks` it is known.
-fn eligible(node: &Node, group: &Group, asks: NodeId) -> BTreeSet<NodeId> {
+fn eligible(node: &ClusterState, group: &Group, asks: NodeId) -> BTreeSet<NodeId> {
     let metrics = group.metrics();
     let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
     let alive = |id: &NodeId| *id == asks || node.meta.member(*id).is_some_and(|member| member.alive);
@@ -318,16 +319,16 @@ fn eligible(node: &Node, group: &Group, asks: NodeId) -> BTreeSet<NodeId> {
 }
 
 /// Makes a peer a member of the groups this node leads.
-pub fn admit(node: &Arc<Node>, from: NodeId, peer: PeerNode, empty: Option<Empty>) {
+pub fn admit(node: &Arc<ClusterState>, from: NodeId, peer: PeerNode, empty: Option<Empty>) {
     if node_id(&peer.name) != from {
         return;
     }
     let Some(id) = node.cluster_id() else { return };
-    tell_cluster(node, from, id);
+    send_cluster(node, from, id);
     for group in node.groups.iter().filter(|group| group.view().leads) {
         let is_empty = empty.as_ref().is_some_and(|empty| empty.groups.contains(&group.index));
         if let Some(empty) = empty.as_ref().filter(|_| is_empty) {
-            tell_counted(node, group, from, empty.process);
+            send_counted(node, group, from, empty.process);
         }
         let Some(change) = group.begin_change() else { continue };
         let placed = eligible(node, group, from);
@@ -345,8 +346,8 @@ pub fn admit(node: &Arc<Node>, from: NodeId, peer: PeerNode, empty: Option<Empty
 
 /// Does the second step of changes of membership in the groups this node leads, where whoever did the first is gone or gave up. Until then
 /// nothing is agreed on without a majority both of the voters before the change and of those after it.
-fn finish_changes(node: &Node) {
-    for group in node.groups.iter().filter(|group| group.view().leads && group.is_half_changed()) {
+fn finish_changes(node: &ClusterState) {
+    for group in node.groups.iter().filter(|group| group.view().leads && group.is_joint()) {
         let Some(change) = group.begin_change() else { continue };
         let group = Arc::clone(group);
         tokio::spawn(async move {
@@ -362,10 +363,10 @@ fn finish_changes(node: &Node) {
 }
 
 /// Tells an empty peer that has no vote in this group, by what is committed, from where on it counts.
-fn tell_counted(node: &Node, group: &Group, peer: NodeId, process: u64) {
+fn send_counted(node: &ClusterState, group: &Group, peer: NodeId, process: u64) {
     let metrics = group.metrics();
     let is_learner = members(&metrics).contains_key(&peer) && !metrics.membership_config.voter_ids().any(|voter| voter == peer);
-    if let (true, Some(index), Some(transport)) = (is_learner, group.settled_membership(), &node.transport) {
+    if let (true, Some(index), Some(transport)) = (is_learner, group.applied_membership(), &node.transport) {
         transport.send_control(peer, Control::Counted { group: group.index, index, process });
     }
 }

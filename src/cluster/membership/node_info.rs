@@ -8,63 +8,62 @@ use tokio::time::Instant;
 
 use crate::protocol::control::{Control, FEATURES};
 use crate::replica::NodeId;
-use crate::state::Node;
-use crate::state::peers::About;
+use crate::state::ClusterState;
+use crate::state::peers::NodeInfo;
 
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Said again after so long: what was sent may be lost.
-const AGAIN: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// A longer one is ignored, bytes.
 const BYTES_MAX: usize = 64 * 1024;
 
 /// Tells each peer, when a link to it comes up and now and then.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else { return };
-    let Ok(about) = serde_json::to_string(&About::of(&node)) else { return };
-    let mut told: HashMap<NodeId, (u64, Instant)> = HashMap::new();
+    let Ok(info) = serde_json::to_string(&NodeInfo::of(&node)) else { return };
+    let mut sent: HashMap<NodeId, (u64, Instant)> = HashMap::new();
     loop {
         for peer in transport.peers() {
             let epoch = transport.link_epoch(peer.id);
-            let known = told.get(&peer.id).is_some_and(|(at, when)| *at == epoch && when.elapsed() < AGAIN);
-            if !known && transport.version(peer.id) >= FEATURES && transport.send_control(peer.id, Control::About(about.clone()))
-            {
-                told.insert(peer.id, (epoch, Instant::now()));
+            let known = sent.get(&peer.id).is_some_and(|(at, when)| *at == epoch && when.elapsed() < RETRY_INTERVAL);
+            if !known && transport.version(peer.id) >= FEATURES && transport.send_control(peer.id, Control::About(info.clone())) {
+                sent.insert(peer.id, (epoch, Instant::now()));
             }
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// A peer's word; what differs is logged when it is new.
-pub fn heard(node: &Node, from: NodeId, text: &str) {
+pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
     if text.len() > BYTES_MAX {
         return;
     }
-    let about: About = match serde_json::from_str(text) {
-        Ok(about) => about,
+    let info: NodeInfo = match serde_json::from_str(text) {
+        Ok(info) => info,
         Err(error) => {
             tracing::debug!(from, %error, "what a peer says of itself is not understood");
             return;
         }
     };
-    let known = node.operator.abouts.lock().insert(from, about.clone());
-    if known.as_ref() == Some(&about) {
+    let known = node.operator.peer_info.lock().insert(from, info.clone());
+    if known.as_ref() == Some(&info) {
         return;
     }
     let name = node.name_of(from);
-    for (setting, here, there) in About::of(node).differences(&about) {
+    for (setting, here, there) in NodeInfo::of(node).differences(&info) {
         tracing::warn!(setting, here, there, peer = name, "a setting differs between nodes; give all nodes the same");
     }
 }
 
 /// For operators: the settings of members that differ from this node's.
-pub fn warnings(node: &Node) -> Vec<String> {
-    let own = About::of(node);
-    let abouts = node.operator.abouts.lock();
-    let of_members = abouts.iter().filter(|(id, _)| node.meta.member(**id).is_some());
-    let told = of_members.flat_map(|(id, about)| {
+pub fn warnings(node: &ClusterState) -> Vec<String> {
+    let own = NodeInfo::of(node);
+    let peer_info = node.operator.peer_info.lock();
+    let of_members = peer_info.iter().filter(|(id, _)| node.meta.member(**id).is_some());
+    let sent = of_members.flat_map(|(id, info)| {
         let name = node.name_of(*id);
-        own.differences(about).into_iter().map(move |(setting, here, there)| {
+        own.differences(info).into_iter().map(move |(setting, here, there)| {
             format!("setting {setting} is {here} on {} and {there} on {name}: give all nodes the same", node.settings.node_name)
         })
     });
@@ -75,5 +74,5 @@ pub fn warnings(node: &Node) -> Vec<String> {
             node.settings.node_name
         )
     });
-    told.chain(plain).collect()
+    sent.chain(plain).collect()
 }

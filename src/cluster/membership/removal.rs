@@ -10,11 +10,11 @@ use crate::group::Group;
 use crate::protocol::control::Control;
 use crate::replica::NodeId;
 use crate::replica::meta::MetaCommand;
-use crate::state::queries::{in_reach, leaderless, names, propose_meta};
-use crate::state::{Node, members};
+use crate::state::queries::{leaderless, names, propose_meta, reachability};
+use crate::state::{ClusterState, members};
 
 /// Between two attempts; leaders may change meanwhile.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// A node that fell silent is declared dead within this.
 const DECLARED: Duration = Duration::from_secs(10);
@@ -34,61 +34,62 @@ pub enum RemoveError {
 
 /// Removes a stopped node from all groups, then from `meta`. Asked for again it goes on where it stopped. No majority is lost by it: the others
 /// have one, or nothing is removed.
-pub async fn remove(node: &Arc<Node>, id: NodeId, told: impl Fn(String)) -> Result<(), RemoveError> {
+pub async fn remove(node: &Arc<ClusterState>, id: NodeId, report: impl Fn(String)) -> Result<(), RemoveError> {
     wait_declared(node, id).await;
     match node.meta.member(id) {
         None if !is_anywhere(node, id) => return Err(RemoveError::NotAMember),
         // It is about to join, or somebody's leftover.
-        None if node.hears(id) => return Err(RemoveError::Alive),
-        Some(member) if member.alive && node.hears(id) => return Err(RemoveError::Alive),
+        None if node.is_connected_to(id) => return Err(RemoveError::Alive),
+        Some(member) if member.alive && node.is_connected_to(id) => return Err(RemoveError::Alive),
         // Silent, and nobody is there to declare it dead.
-        Some(member) if member.alive => return Err(RemoveError::Timeout(missing(node, id))),
+        Some(member) if member.alive => return Err(RemoveError::Timeout(obstacle(node, id))),
         _ => {}
     }
     let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
         let holding: Vec<&Arc<Group>> = node.groups.iter().filter(|group| holds(group, id)).collect();
         if !holding.is_empty() {
-            told(format!("removes it from {}", names(&holding)));
+            report(format!("removes it from {}", names(&holding)));
             if let Some(transport) = &node.transport {
                 transport.broadcast_control(&Control::Remove { node: id });
             }
             remove_from_led(node, id);
         } else if node.meta.member(id).is_some() {
-            told("removes it from the list of members".to_owned());
+            report("removes it from the list of members".to_owned());
             propose_meta(node, vec![MetaCommand::NodeRemoved { node: id }]).await;
         } else {
             return Ok(());
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
         if node.meta.member(id).is_some_and(|member| member.alive) {
             return Err(RemoveError::Alive);
         }
     }
-    Err(RemoveError::Timeout(missing(node, id)))
+    Err(RemoveError::Timeout(obstacle(node, id)))
 }
 
 /// A node that ended a moment ago is not declared dead yet. Without a majority it never is.
-async fn wait_declared(node: &Node, id: NodeId) {
+async fn wait_declared(node: &ClusterState, id: NodeId) {
     let until = Instant::now() + DECLARED;
-    let may_be_declared = || node.meta.member(id).is_some_and(|member| member.alive) && !node.hears(id) && !node.is_minority();
+    let may_be_declared =
+        || node.meta.member(id).is_some_and(|member| member.alive) && !node.is_connected_to(id) && !node.is_minority();
     while may_be_declared() && Instant::now() < until {
-        tokio::time::sleep(AGAIN / 5).await;
+        tokio::time::sleep(RETRY_INTERVAL / 5).await;
     }
 }
 
 /// Whether some group has it as a member.
-fn is_anywhere(node: &Node, id: NodeId) -> bool {
+fn is_anywhere(node: &ClusterState, id: NodeId) -> bool {
     node.groups.iter().any(|group| holds(group, id))
 }
 
 /// Whether it is a member as far as this replica knows; a change that is not committed may yet be undone.
 fn holds(group: &Group, id: NodeId) -> bool {
-    members(&group.metrics()).contains_key(&id) || group.settled_membership().is_none()
+    members(&group.metrics()).contains_key(&id) || group.applied_membership().is_none()
 }
 
 /// What keeps a removal from going on, in words.
-fn missing(node: &Node, id: NodeId) -> String {
+fn obstacle(node: &ClusterState, id: NodeId) -> String {
     if let Some(leaderless) = leaderless(node) {
         return leaderless;
     }
@@ -96,15 +97,15 @@ fn missing(node: &Node, id: NodeId) -> String {
     format!(
         "{} not changed in time: {}",
         if holding.is_empty() { "the list of members is".to_owned() } else { format!("{} are", names(&holding)) },
-        in_reach(node)
+        reachability(node)
     )
 }
 
 /// Removes a node from the groups this node leads, unless it is alive.
-pub fn remove_from_led(node: &Arc<Node>, id: NodeId) {
+pub fn remove_from_led(node: &Arc<ClusterState>, id: NodeId) {
     match node.meta.member(id) {
         Some(member) if member.alive => return,
-        None if node.hears(id) => return,
+        None if node.is_connected_to(id) => return,
         _ => {}
     }
     for group in node.groups.iter().filter(|group| group.view().leads) {
@@ -132,7 +133,7 @@ async fn remove_from(group: &Group, id: NodeId, name: &str) -> Result<(), String
 }
 
 /// A peer asks for a removal and is told what it came to.
-pub fn asked(node: &Arc<Node>, from: NodeId, id: NodeId) {
+pub fn on_request(node: &Arc<ClusterState>, from: NodeId, id: NodeId) {
     if node.operator.removals.lock().insert(id, ()).is_some() {
         return;
     }

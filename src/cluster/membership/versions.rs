@@ -16,37 +16,37 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::replica::meta::MetaCommand;
-use crate::state::Node;
-use crate::state::queries::{is_raising, propose_meta, spoken_by_all};
+use crate::state::ClusterState;
+use crate::state::queries::{common_version, is_raising, propose_meta};
 
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The same in a new cluster, whose founder is not ready before.
-const LOOK_FOUNDED: Duration = Duration::from_millis(20);
+const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Keeps the level, and this node to it.
-pub async fn run(node: Arc<Node>) {
-    let mut higher = Higher::default();
+pub async fn run(node: Arc<ClusterState>) {
+    let mut timer = UpgradeTimer::default();
     loop {
-        let level = node.level();
+        let current = node.cluster_version();
         if let Some(transport) = &node.transport {
-            transport.set_versions(level, node.settings.protocol.max);
+            transport.set_versions(current, node.settings.protocol.max);
         }
-        let wait = if node.founded.load(Ordering::Acquire) { 0 } else { node.settings.protocol.raise_after_ms };
-        let due = higher.due(spoken_by_all(&node).filter(|all| *all > level), Instant::now(), Duration::from_millis(wait));
+        let wait = if node.bootstrapped.load(Ordering::Acquire) { 0 } else { node.settings.protocol.raise_after_ms };
+        let due = timer.due(common_version(&node).filter(|all| *all > current), Instant::now(), Duration::from_millis(wait));
         if let Some(all) = due.filter(|_| node.meta_group().view().leads) {
-            tracing::info!(from = level, to = all, "all members speak a newer version: the cluster uses it from now on");
+            tracing::info!(from = current, to = all, "all members speak a newer version: the cluster uses it from now on");
             propose_meta(&node, vec![MetaCommand::Raise { level: all }]).await;
         }
         let is_new = node.cluster_id().is_none() || is_raising(&node);
-        tokio::time::sleep(if is_new { LOOK_FOUNDED } else { LOOK }).await;
+        tokio::time::sleep(if is_new { BOOTSTRAP_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
 
 /// Since when all members speak a version above the level.
 #[derive(Debug, Default)]
-struct Higher(Option<(u16, Instant)>);
+struct UpgradeTimer(Option<(u16, Instant)>);
 
-impl Higher {
+impl UpgradeTimer {
     /// The version, once it has been the same for `wait`.
     fn due(&mut self, spoken: Option<u16>, now: Instant, wait: Duration) -> Option<u16> {
         self.0 = spoken.map(|all| match self.0 {
@@ -66,7 +66,7 @@ mod tests {
         let wait = Duration::from_secs(60);
         let began = Instant::now();
         let at = |seconds| began + Duration::from_secs(seconds);
-        let mut higher = Higher::default();
+        let mut timer = UpgradeTimer::default();
         for (seconds, spoken, due) in [
             (0, Some(3), None),
             (59, Some(3), None),
@@ -79,7 +79,7 @@ mod tests {
             (181, Some(4), None),
             (182, Some(4), Some(4)),
         ] {
-            assert_eq!(higher.due(spoken, at(seconds), wait), due, "at {seconds} s");
+            assert_eq!(timer.due(spoken, at(seconds), wait), due, "at {seconds} s");
         }
     }
 }

@@ -22,7 +22,7 @@ pub enum Control {
     /// There is a cluster; these are its members as (name, address).
     Cluster { id: String, members: Vec<(String, String)> },
     /// The founder to be asks for a written promise.
-    PromiseRequest { founder: String },
+    PromiseRequest { bootstrap_node: String },
     /// The promise, or to whom it was given before.
     PromiseReply { promised_to: String },
     // What follows is told to peers that speak `FEATURES` or more.
@@ -45,7 +45,7 @@ pub enum Control {
     /// Nodes with more clients than their share are to part with the excess.
     Rebalance,
     /// A member's process is gone, as the sender sees it, and so far the sender's logs go of the groups it led.
-    Gone { node: NodeId, lasts: Lasts },
+    Gone { node: NodeId, log_ends: LogEnds },
     /// To that process of the receiver, which came without data: group, term and sets of voters, as the sender knows them (`emptied`).
     Terms { process: u64, groups: Vec<(u16, u64, Vec<Vec<NodeId>>)> },
     /// As `Cluster`, from the node that founded it: a promise given to the sender is kept, and the receiver has votes in this cluster.
@@ -79,7 +79,7 @@ impl Control {
 }
 
 /// Last entries of groups, by the group's index; `None` = an empty log.
-pub type Lasts = BTreeMap<u16, Option<LogEnd>>;
+pub type LogEnds = BTreeMap<u16, Option<LogEnd>>;
 
 /// The last entry of a log; the greater has seen more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -83,7 +83,7 @@ pub enum PeerMessage {
 
 impl PeerMessage {
     /// Takes a large payload out, to be sent behind the message; empty where there is none.
-    pub fn cut(&mut self) -> Bytes {
+    pub fn take_payload(&mut self) -> Bytes {
         match self.message_mut() {
             Some(message) if message.payload.len() > INLINE_BYTES_MAX => {
                 let payload = message.payload.clone();
@@ -95,7 +95,7 @@ impl PeerMessage {
     }
 
     /// Puts the payload back.
-    pub fn fill(&mut self, payload: Bytes) {
+    pub fn set_payload(&mut self, payload: Bytes) {
         if let Some(message) = self.message_mut() {
             *message = with_payload(message, payload);
         }

@@ -78,7 +78,7 @@ fn released_encodings_are_as_they_were() {
         ("join", hex(&Outbound::Control(join))),
         ("remove", hex(&Outbound::Control(Control::Remove { node: 9 }))),
         ("cluster", hex(&Outbound::Control(Control::Cluster { id: "i".into(), members: vec![("n".into(), "n:1".into())] }))),
-        ("promise request", hex(&Outbound::Control(Control::PromiseRequest { founder: "n".into() }))),
+        ("promise request", hex(&Outbound::Control(Control::PromiseRequest { bootstrap_node: "n".into() }))),
         ("promise reply", hex(&Outbound::Control(Control::PromiseReply { promised_to: "n".into() }))),
     ];
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-tests/fixtures/format-2/encodings.txt");

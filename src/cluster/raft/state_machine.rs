@@ -188,7 +188,7 @@ impl StateMachine {
 
     /// Refuses a state that ends before the log begins: entries between are on no disk here. The log is purged only behind what the state has
     /// flushed, so the state was damaged.
-    pub fn check_meets(&self, log: &RaftLog) -> io::Result<()> {
+    pub fn check_no_gap(&self, log: &RaftLog) -> io::Result<()> {
         let (purged, applied) = (log.purged()?, self.state.progress.lock().applied.log_id);
         if purged.is_none_or(|purged| applied.is_some_and(|applied| applied.index() >= purged.index())) {
             return Ok(());
@@ -213,19 +213,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         let mut responders = Vec::new();
-        let mut untold = 0;
+        let mut unpublished = 0;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             self.state.apply(&entry);
             responders.extend(responder);
-            untold += 1;
-            if untold == APPLY_ENTRIES_MAX || self.state.is_far_ahead() {
+            unpublished += 1;
+            if unpublished == APPLY_ENTRIES_MAX || self.state.is_far_ahead() {
                 self.state.publish()?;
-                untold = 0;
+                unpublished = 0;
                 responders.drain(..).for_each(|responder| responder.send(()));
             }
         }
-        if untold > 0 {
+        if unpublished > 0 {
             self.state.publish()?;
         }
         responders.into_iter().for_each(|responder| responder.send(()));

@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::env::blocking::{beside, blocking};
+use crate::env::blocking::{blocking, spawn_detached};
 use crate::protocol::ids::group_name;
 use crate::replica::NodeId;
 use crate::replica::state::Record;
@@ -144,7 +144,7 @@ impl Transfers {
 /// Drops transfers where it may block.
 fn discard(transfers: Vec<Transfer>) {
     if !transfers.is_empty() {
-        beside(move || drop(transfers));
+        spawn_detached(move || drop(transfers));
     }
 }
 

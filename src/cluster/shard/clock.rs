@@ -32,13 +32,13 @@ impl ShardClock {
     }
 
     /// The time at this moment of the monotonic clock, and no less than `told_ms`.
-    fn at(&self, told_ms: u64, monotonic_ms: u64) -> u64 {
+    fn at(&self, observed_ms: u64, monotonic_ms: u64) -> u64 {
         let mut last = self.last.lock();
         let gone_on = last.map_or(0, |last| last.at_ms.saturating_add(monotonic_ms.saturating_sub(last.monotonic_ms)));
-        if told_ms > gone_on {
-            *last = Some(Last { at_ms: told_ms, monotonic_ms });
+        if observed_ms > gone_on {
+            *last = Some(Last { at_ms: observed_ms, monotonic_ms });
         }
-        told_ms.max(gone_on)
+        observed_ms.max(gone_on)
     }
 }
 

@@ -19,25 +19,25 @@ use crate::storage::{StateStore, StorageError};
 /// The record the state is kept in.
 const RECORD_KEY: &[u8] = b"meta";
 /// That of the level, a u16, big endian.
-const LEVEL_KEY: &[u8] = b"meta level";
+const VERSION_KEY: &[u8] = b"meta level";
 
 /// The replicated state, and a bell for its changes.
 pub struct Meta {
     state: RwLock<MetaState>,
     changed: watch::Sender<()>,
     /// What is applied happens now; else it is history, which a node reads that starts or is filled.
-    follows: AtomicBool,
+    is_current: AtomicBool,
 }
 
 impl Meta {
     pub fn load(store: &dyn StateStore) -> Result<Arc<Self>, StorageError> {
         let state = read(&mut |visit| store.load(visit))?;
-        Ok(Arc::new(Self { state: RwLock::new(state), changed: watch::Sender::new(()), follows: AtomicBool::new(false) }))
+        Ok(Arc::new(Self { state: RwLock::new(state), changed: watch::Sender::new(()), is_current: AtomicBool::new(false) }))
     }
 
     /// Whether the replica has all that is committed, as far as this node knows.
-    pub fn set_follows(&self, follows: bool) {
-        self.follows.store(follows, Ordering::Relaxed);
+    pub fn set_current(&self, is_current: bool) {
+        self.is_current.store(is_current, Ordering::Relaxed);
     }
 
     /// Wakes after entries were applied.
@@ -54,7 +54,7 @@ impl Meta {
     }
 
     /// The version that all members are known to speak; 0 where that was never written.
-    pub fn level(&self) -> u16 {
+    pub fn cluster_version(&self) -> u16 {
         self.state.read().level
     }
 
@@ -73,7 +73,7 @@ fn names(state: &MetaState) -> BTreeMap<NodeId, String> {
 }
 
 /// For operators, unless it is history.
-fn tell<'a>(event: &MetaEvent, name: impl Fn(NodeId) -> Option<&'a String>, is_news: bool) {
+fn log_event<'a>(event: &MetaEvent, name: impl Fn(NodeId) -> Option<&'a String>, is_news: bool) {
     let (id, what) = match event {
         MetaEvent::Up { node, .. } => (*node, "a member is up"),
         MetaEvent::Down { node, .. } => (*node, "a member is down"),
@@ -93,12 +93,12 @@ impl Machine for Meta {
             tracing::error!(index, "an entry of another group is ignored");
             return;
         };
-        let is_news = self.follows.load(Ordering::Relaxed);
+        let is_news = self.is_current.load(Ordering::Relaxed);
         let mut state = self.state.write();
         for command in commands {
             let names = names(&state);
             for event in state.apply(command) {
-                tell(&event, |id| state.members.get(&id).map(|member| &member.name).or_else(|| names.get(&id)), is_news);
+                log_event(&event, |id| state.members.get(&id).map(|member| &member.name).or_else(|| names.get(&id)), is_news);
             }
         }
     }
@@ -106,8 +106,8 @@ impl Machine for Meta {
     fn take_changes(&self) -> io::Result<Changes> {
         Ok(match encode(&*self.state.read()) {
             Ok(value) => {
-                let level = self.level();
-                let raised = (level > 0).then(|| (LEVEL_KEY.to_vec(), Some(level.to_be_bytes().to_vec())));
+                let level = self.cluster_version();
+                let raised = (level > 0).then(|| (VERSION_KEY.to_vec(), Some(level.to_be_bytes().to_vec())));
                 [(RECORD_KEY.to_vec(), Some(value))].into_iter().chain(raised).collect()
             }
             Err(error) => {
@@ -149,7 +149,7 @@ fn read(load: &mut Load<'_>) -> Result<MetaState, StorageError> {
     load(&mut |key, value| {
         if key == RECORD_KEY {
             state = decode(value).map_err(|error| StorageError::Engine(format!("meta: {error}")))?;
-        } else if key == LEVEL_KEY {
+        } else if key == VERSION_KEY {
             let bytes = value.try_into().map_err(|_| StorageError::Engine("meta: the level is no number".to_owned()))?;
             level = u16::from_be_bytes(bytes);
         }

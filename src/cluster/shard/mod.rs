@@ -36,7 +36,7 @@ pub struct Shard {
     pub submitter: Arc<Submitter>,
     pub clock: Arc<ShardClock>,
     /// What was applied and is not told yet.
-    untold: Mutex<Untold>,
+    unpublished: Mutex<Unpublished>,
     leads: AtomicBool,
     hooks: Arc<dyn Hooks>,
     visibility: Arc<Visibility>,
@@ -78,7 +78,7 @@ impl StoredRecords for Records {
 
 /// What entries told, and to whom they matter.
 #[derive(Default)]
-struct Untold {
+struct Unpublished {
     applied: Applied,
     /// Of the last of them.
     index: u64,
@@ -86,7 +86,7 @@ struct Untold {
     origins: Vec<NodeId>,
 }
 
-impl Untold {
+impl Unpublished {
     fn add_origins(&mut self, proposal: &Proposal, own: NodeId) {
         for batch in &proposal.batches {
             let waits = || batch.commands.iter().any(Command::is_acknowledged_as_effective);
@@ -125,7 +125,7 @@ impl Shard {
             state: RwLock::new(state),
             submitter: Arc::new(Submitter::new(id, node, incarnation)),
             clock,
-            untold: Mutex::default(),
+            unpublished: Mutex::default(),
             leads: AtomicBool::new(false),
             hooks,
             visibility,
@@ -157,16 +157,16 @@ impl Machine for Shard {
         };
         let mut applied = self.state.write().apply(index, proposal);
         self.clock.follow(proposal.at_ms);
-        let mut untold = self.untold.lock();
-        untold.applied.answers.append(&mut applied.answers);
-        untold.applied.events.append(&mut applied.events);
-        untold.index = index;
-        untold.add_origins(proposal, self.node);
+        let mut unpublished = self.unpublished.lock();
+        unpublished.applied.answers.append(&mut applied.answers);
+        unpublished.applied.events.append(&mut applied.events);
+        unpublished.index = index;
+        unpublished.add_origins(proposal, self.node);
     }
 
     fn take_changes(&self) -> io::Result<Changes> {
         let mut state = self.state.write();
-        whole(&state)?;
+        check_intact(&state)?;
         Ok(state.take_changes())
     }
 
@@ -181,14 +181,14 @@ impl Machine for Shard {
     fn publish(&self) -> io::Result<()> {
         let filling = {
             let mut state = self.state.write();
-            whole(&state)?;
+            check_intact(&state)?;
             state.take_filling()
         };
         // All nodes see it; one tells.
         if let Some(owner) = filling.filter(|_| self.leads()) {
             warn_limited!(NEARLY_FULL, %owner, "a queue has reached 80 % of its limit; when it is full messages are dropped");
         }
-        let Untold { applied: Applied { answers, events }, index, origins } = std::mem::take(&mut *self.untold.lock());
+        let Unpublished { applied: Applied { answers, events }, index, origins } = std::mem::take(&mut *self.unpublished.lock());
         if !events.is_empty() {
             self.hooks.applied(self.id, &events, self.leads());
         }
@@ -205,7 +205,7 @@ impl Machine for Shard {
             &mut |key: &[u8], value: &[u8]| state.load(key, value).map_err(|error| StorageError::Engine(error.to_string()));
         incoming.load(load).map_err(io::Error::other)?;
         state.finish_load();
-        whole(&state)?;
+        check_intact(&state)?;
         incoming.flush().map_err(io::Error::other)?;
         let mut present = self.state.write();
         // Under the lock: whoever looks into the store while he reads the state finds that state's records.
@@ -222,7 +222,7 @@ impl Machine for Shard {
 }
 
 /// What was applied without a message it needed must not get out: the group stops.
-fn whole(state: &State) -> io::Result<()> {
+fn check_intact(state: &State) -> io::Result<()> {
     state.failure().map_or(Ok(()), |error| Err(io::Error::other(error.clone())))
 }
 

@@ -17,9 +17,9 @@ use openraft::vote::RaftLeaderId;
 use troupemq_core::signal::{ConnectionFacts, Initiator, TlsNames};
 
 #[derive(Default)]
-struct Told(Mutex<Vec<Event>>);
+struct Replies(Mutex<Vec<Event>>);
 
-impl Hooks for Told {
+impl Hooks for Replies {
     fn shard_loaded(&self, _: ShardId, _: &State) {}
 
     fn applied(&self, _: ShardId, events: &[Event], _: bool) {
@@ -87,7 +87,7 @@ impl StateStore for Fragile {
 struct Rig {
     shard: Arc<Shard>,
     machine: StateMachine,
-    told: Arc<Told>,
+    told: Arc<Replies>,
     store: Arc<Fragile>,
     index: u64,
 }
@@ -101,7 +101,7 @@ impl Rig {
             full: AtomicBool::new(false),
             writes: AtomicUsize::new(0),
         });
-        let told = Arc::new(Told::default());
+        let told = Arc::new(Replies::default());
         let visibility = Arc::new(Visibility::new(1, 1, None));
         let shard = Shard::load(ShardId(0), 1, 1, Arc::clone(&store) as _, 0, Arc::clone(&told) as _, visibility).unwrap();
         let log = storage.log(1).unwrap();
@@ -254,7 +254,7 @@ async fn a_message_that_comes_and_goes_is_never_written() {
     let changes = rig.shard.take_changes().unwrap();
     let kinds: Vec<_> = changes.iter().map(|(key, value)| (key[0], value.is_some())).collect();
     assert_eq!(kinds.len(), 3, "the head, the queue's head and the message that stays: {kinds:?}");
-    assert!(kinds.iter().all(|(_, is_there)| *is_there), "nothing is deleted that was never there: {kinds:?}");
+    assert!(kinds.iter().all(|(_, is_active)| *is_active), "nothing is deleted that was never there: {kinds:?}");
 }
 
 /// The changes of a write that failed are lost to a later one: it must not say that the store has them.

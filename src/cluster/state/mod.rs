@@ -31,13 +31,13 @@ use crate::transport::{PeerView, Transport};
 use crate::visibility::Visibility;
 
 use operator::Operator;
-use peers::Succession;
+use peers::FailureReports;
 
 /// A peer nothing was heard of for so long does not count for a majority in reach.
-const UNHEARD_MS: u64 = 2_000;
+const UNREACHABLE_MS: u64 = 2_000;
 
 /// Everything the cluster part of a node consists of.
-pub struct Node {
+pub struct ClusterState {
     pub id: NodeId,
     pub settings: ClusterSettings,
     pub storage: Arc<Storage>,
@@ -53,18 +53,18 @@ pub struct Node {
     pub meta: Arc<Meta>,
     pub visibility: Arc<Visibility>,
     /// This process founded the cluster: no release before has seen it.
-    pub founded: AtomicBool,
+    pub bootstrapped: AtomicBool,
     cluster_id: watch::Sender<Option<String>>,
     /// Rung when a link to a peer breaks.
-    pub link_bell: Notify,
-    pub succession: Succession,
+    pub link_notify: Notify,
+    pub failure_reports: FailureReports,
     /// Events in outboxes that are not taken by all, looked at in each tick.
-    pub untaken: AtomicUsize,
+    pub unconsumed: AtomicUsize,
     pub controls: mpsc::Sender<(NodeId, Control)>,
     /// When this node heard of a cluster that may be the one its founder founded; it waits a little for the founder's word.
-    pub heard_of_cluster: Mutex<Option<tokio::time::Instant>>,
+    pub cluster_seen_at: Mutex<Option<tokio::time::Instant>>,
     /// Promises received, as founder to be.
-    pub promises: Mutex<BTreeMap<NodeId, String>>,
+    pub bootstrap_votes: Mutex<BTreeMap<NodeId, String>>,
     /// Looked at now and then, so that asking costs nothing.
     ready: AtomicBool,
     was_ready: AtomicBool,
@@ -72,7 +72,7 @@ pub struct Node {
     pub stopping: AtomicBool,
     /// An operator wants it to have no clients and to lead nothing.
     draining: AtomicBool,
-    pub drain_bell: Notify,
+    pub drain_notify: Notify,
     /// Peers that stop or drain, and when they said so.
     pub draining_peers: Mutex<BTreeMap<NodeId, (u64, Option<Incarnation>)>>,
     /// Whether too few members are in reach for anything to be agreed on.
@@ -81,7 +81,7 @@ pub struct Node {
     /// What readiness waits for, and since when.
     waiting_for: Mutex<Option<(String, u64)>>,
     /// Whether the log said last that clients may come; a planned hand-over changes nothing.
-    told_ready: Mutex<Option<bool>>,
+    logged_ready: Mutex<Option<bool>>,
     pub cancel: CancellationToken,
 }
 
@@ -101,7 +101,7 @@ pub struct Parts {
     pub controls: mpsc::Sender<(NodeId, Control)>,
 }
 
-impl Node {
+impl ClusterState {
     pub fn new(parts: Parts) -> Self {
         let Parts { id, settings, storage, hooks, transport, identity, groups, shards, proposers, meta, visibility, controls } =
             parts;
@@ -117,24 +117,24 @@ impl Node {
             proposers,
             meta,
             visibility,
-            founded: AtomicBool::new(false),
+            bootstrapped: AtomicBool::new(false),
             cluster_id: watch::Sender::new(identity.cluster_id),
-            link_bell: Notify::new(),
-            succession: Succession::default(),
-            untaken: AtomicUsize::new(0),
+            link_notify: Notify::new(),
+            failure_reports: FailureReports::default(),
+            unconsumed: AtomicUsize::new(0),
             controls,
-            heard_of_cluster: Mutex::default(),
-            promises: Mutex::default(),
+            cluster_seen_at: Mutex::default(),
+            bootstrap_votes: Mutex::default(),
             ready: AtomicBool::new(false),
             was_ready: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             draining: AtomicBool::new(false),
-            drain_bell: Notify::new(),
+            drain_notify: Notify::new(),
             draining_peers: Mutex::default(),
             minority: watch::Sender::new(false),
             operator: Operator::default(),
             waiting_for: Mutex::default(),
-            told_ready: Mutex::default(),
+            logged_ready: Mutex::default(),
             cancel: CancellationToken::new(),
         }
     }
@@ -149,7 +149,7 @@ impl Node {
     }
 
     /// Whether this node is to lead nothing and to have no clients: it stops, leaves, or an operator drains it.
-    pub fn leaves_work(&self) -> bool {
+    pub fn is_draining_or_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed) || self.is_draining() || self.operator.is_leaving()
     }
 
@@ -159,23 +159,23 @@ impl Node {
 
     pub fn set_draining(&self, draining: bool) {
         self.draining.store(draining, Ordering::Relaxed);
-        self.drain_bell.notify_one();
+        self.drain_notify.notify_one();
     }
 
     /// The node is about to end.
     pub fn begin_stop(&self) {
         self.stopping.store(true, Ordering::Relaxed);
-        self.drain_bell.notify_one();
+        self.drain_notify.notify_one();
     }
 
     /// Whether a majority of the members that decide on `meta` was heard lately. Links that were cut are up for a while yet.
-    pub fn hears_majority(&self) -> bool {
+    pub fn reaches_majority(&self) -> bool {
         let Some(transport) = &self.transport else { return true };
         let voters: Vec<NodeId> = self.meta_group().metrics().membership_config.voter_ids().collect();
-        let heard = |peer: &&PeerView| peer.connected && peer.silent_ms.is_some_and(|silent| silent < UNHEARD_MS);
+        let recent = |peer: &&PeerView| peer.connected && peer.silent_ms.is_some_and(|silent| silent < UNREACHABLE_MS);
         let peers = transport.peers();
-        let heard = peers.iter().filter(heard).filter(|peer| voters.contains(&peer.id)).count();
-        voters.is_empty() || (heard + usize::from(voters.contains(&self.id))) * 2 > voters.len()
+        let recent = peers.iter().filter(recent).filter(|peer| voters.contains(&peer.id)).count();
+        voters.is_empty() || (recent + usize::from(voters.contains(&self.id))) * 2 > voters.len()
     }
 
     /// Whether too few members are in reach for anything to be agreed on.
@@ -221,7 +221,7 @@ impl Node {
     }
 
     /// Whether a member can be alive as far as this node can tell: without a majority `meta` cannot say that one is not.
-    pub fn hears(&self, member: NodeId) -> bool {
+    pub fn is_connected_to(&self, member: NodeId) -> bool {
         member == self.id || self.transport.as_ref().is_some_and(|transport| transport.connected(member))
     }
 
@@ -238,13 +238,13 @@ impl Node {
     }
 
     /// Whether there may be others: configured ones, or those a name has.
-    pub fn looks_for_others(&self) -> bool {
+    pub fn has_discovery(&self) -> bool {
         self.settings.dns.is_some() || self.transport.as_ref().is_some_and(|transport| transport.other_seeds() > 0)
     }
 
     /// Whether no other is configured, and the name of the cluster has addresses of this node only.
-    pub fn is_named_alone(&self) -> bool {
-        self.transport.as_ref().is_some_and(|transport| transport.is_named_alone() && transport.other_seeds() == 0)
+    pub fn resolves_to_self_only(&self) -> bool {
+        self.transport.as_ref().is_some_and(|transport| transport.resolves_to_self_only() && transport.other_seeds() == 0)
     }
 
     pub fn cluster_id(&self) -> Option<String> {
@@ -256,10 +256,10 @@ impl Node {
     }
 
     /// Belongs to a cluster from now on, durably. Another one's id is refused. It has votes there if it is the one `founded` with its promise.
-    pub async fn set_cluster_id(&self, id: &str, founded: bool) -> Result<(), ClusterError> {
+    pub async fn set_cluster_id(&self, id: &str, bootstrapped: bool) -> Result<(), ClusterError> {
         let storage = Arc::clone(&self.storage);
         let stored = id.to_owned();
-        blocking(move || storage.set_cluster_id(&stored, founded))
+        blocking(move || storage.set_cluster_id(&stored, bootstrapped))
             .await
             .map_err(|error| ClusterError::Raft(error.to_string()))??;
         if let Some(transport) = &self.transport {
@@ -270,8 +270,8 @@ impl Node {
     }
 
     /// The version that all members are known to speak.
-    pub fn level(&self) -> u16 {
-        self.meta.level().max(VERSION_MIN)
+    pub fn cluster_version(&self) -> u16 {
+        self.meta.cluster_version().max(VERSION_MIN)
     }
 
     pub fn meta_group(&self) -> &Arc<Group> {
@@ -314,8 +314,8 @@ impl Node {
     pub fn not_ready_because(&self) -> Option<String> {
         if self.cluster_id().is_none() {
             return Some(match self.storage.identity().promised_to {
-                Some(founder) if founder != self.settings.node_name => {
-                    format!("{founder}, to which this node promised itself, to found the cluster")
+                Some(bootstrap_node) if bootstrap_node != self.settings.node_name => {
+                    format!("{bootstrap_node}, to which this node promised itself, to found the cluster")
                 }
                 _ if self.settings.expected_nodes.is_none() => {
                     "a cluster to join: without <expected-nodes> this node founds none".to_owned()
@@ -356,7 +356,7 @@ impl Node {
         if !self.was_ready.load(Ordering::Relaxed) && queries::is_raising(self) {
             return Some("the new cluster's protocol version".to_owned());
         }
-        (!self.visibility.is_level(self.incarnation())).then(|| "what the other nodes have acknowledged".to_owned())
+        (!self.visibility.is_caught_up(self.incarnation())).then(|| "what the other nodes have acknowledged".to_owned())
     }
 
     pub fn is_ready(&self) -> bool {
@@ -376,7 +376,7 @@ impl Node {
 
     /// Updates what readiness waits for and since when.
     pub fn waiting(&self) -> Option<(String, u64)> {
-        let minority = !self.hears_majority();
+        let minority = !self.reaches_majority();
         self.minority.send_if_modified(|known| std::mem::replace(known, minority) != minority);
         let reason = self.not_ready_because();
         let mut waiting = self.waiting_for.lock();
@@ -388,20 +388,20 @@ impl Node {
         }
         self.ready.store(waiting.is_none(), Ordering::Relaxed);
         self.was_ready.fetch_or(waiting.is_none(), Ordering::Relaxed);
-        self.tell_readiness(waiting.as_ref());
+        self.log_readiness(waiting.as_ref());
         let meta = self.meta_group();
-        self.meta.set_follows(meta.view().caught_up && meta.lag() == 0);
+        self.meta.set_current(meta.view().caught_up && meta.lag() == 0);
         waiting.clone()
     }
 
     /// In the log, where readiness changes: not for a leadership that is handed over, during which clients are taken all the same.
-    fn tell_readiness(&self, waiting: Option<&(String, u64)>) {
+    fn log_readiness(&self, waiting: Option<&(String, u64)>) {
         if self.cancel.is_cancelled() || self.stopping.load(Ordering::Relaxed) {
             return;
         }
         let refuses = self.is_draining() || *self.minority.borrow() || !self.was_ready.load(Ordering::Relaxed);
         let is_ready = waiting.is_none_or(|(_, since)| !refuses && wall_ms().saturating_sub(*since) < GRACE_MS);
-        if self.told_ready.lock().replace(is_ready) == Some(is_ready) {
+        if self.logged_ready.lock().replace(is_ready) == Some(is_ready) {
             return;
         }
         match waiting {

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::replica::NodeId;
 
-use super::peers::About;
+use super::peers::NodeInfo;
 
 /// Leadership stays where an operator put it for so long; then it is spread again.
 const KEEP: Duration = Duration::from_secs(600);
@@ -25,7 +25,7 @@ pub struct Operator {
     /// Groups that this node is to lead, and since when.
     kept: Mutex<BTreeMap<u16, Instant>>,
     /// What the peers said of themselves.
-    pub abouts: Mutex<BTreeMap<NodeId, About>>,
+    pub peer_info: Mutex<BTreeMap<NodeId, NodeInfo>>,
     /// Groups in which data that only lost disks held is given up.
     pub loss_accepted: Mutex<BTreeSet<u16>>,
 }

@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::protocol::control::Lasts;
+use crate::protocol::control::LogEnds;
 use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
 use crate::replica::NodeId;
 
-use super::Node;
+use super::ClusterState;
 
 /// Fields that are not there have their default: other releases say more or less.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct About {
+pub struct NodeInfo {
     /// Version of the program.
     pub program: String,
     /// Versions of the protocol between nodes, lowest and highest.
@@ -26,8 +26,8 @@ pub struct About {
     pub must_agree: Vec<(String, String)>,
 }
 
-impl About {
-    pub fn of(node: &Node) -> Self {
+impl NodeInfo {
+    pub fn of(node: &ClusterState) -> Self {
         Self {
             program: env!("CARGO_PKG_VERSION").to_owned(),
             protocol: (VERSION_MIN, VERSION_MAX),
@@ -47,36 +47,36 @@ impl About {
 }
 
 /// What was said longer ago does not count.
-const TESTIMONY_MAX_AGE: Duration = Duration::from_secs(1);
+const REPORT_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// What nodes say of peers that are gone.
 #[derive(Default)]
-pub struct Succession {
-    said: Mutex<BTreeMap<NodeId, Testimonies>>,
-    pub bell: Notify,
+pub struct FailureReports {
+    by_node: Mutex<BTreeMap<NodeId, Reports>>,
+    pub notify: Notify,
 }
 
 /// By who said it, and when.
-type Testimonies = BTreeMap<NodeId, (Instant, Lasts)>;
+type Reports = BTreeMap<NodeId, (Instant, LogEnds)>;
 
-impl Succession {
+impl FailureReports {
     /// A member says that another's process is gone.
-    pub fn heard(&self, from: NodeId, gone: NodeId, lasts: Lasts) {
-        self.said.lock().entry(gone).or_default().insert(from, (Instant::now(), lasts));
-        self.bell.notify_one();
+    pub fn record(&self, from: NodeId, gone: NodeId, log_ends: LogEnds) {
+        self.by_node.lock().entry(gone).or_default().insert(from, (Instant::now(), log_ends));
+        self.notify.notify_one();
     }
 
-    pub fn of(&self, gone: NodeId) -> BTreeMap<NodeId, Lasts> {
-        let mut said = self.said.lock();
-        let Some(testimonies) = said.get_mut(&gone) else { return BTreeMap::new() };
-        testimonies.retain(|_, (at, _)| at.elapsed() < TESTIMONY_MAX_AGE);
-        testimonies.iter().map(|(from, (_, lasts))| (*from, lasts.clone())).collect()
+    pub fn of(&self, gone: NodeId) -> BTreeMap<NodeId, LogEnds> {
+        let mut by_node = self.by_node.lock();
+        let Some(reports) = by_node.get_mut(&gone) else { return BTreeMap::new() };
+        reports.retain(|_, (at, _)| at.elapsed() < REPORT_MAX_AGE);
+        reports.iter().map(|(from, (_, log_ends))| (*from, log_ends.clone())).collect()
     }
 
     pub fn forget_all_but(&self, gone: &[NodeId]) {
-        self.said.lock().retain(|node, testimonies| {
-            gone.contains(node) || testimonies.values().any(|(at, _)| at.elapsed() < TESTIMONY_MAX_AGE)
-        });
+        self.by_node
+            .lock()
+            .retain(|node, reports| gone.contains(node) || reports.values().any(|(at, _)| at.elapsed() < REPORT_MAX_AGE));
     }
 }
 
@@ -84,35 +84,35 @@ impl Succession {
 mod tests {
     use super::*;
 
-    fn about(settings: &[(&str, &str)]) -> About {
+    fn info(settings: &[(&str, &str)]) -> NodeInfo {
         let must_agree = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        About { must_agree, ..About::default() }
+        NodeInfo { must_agree, ..NodeInfo::default() }
     }
 
     #[test]
     fn only_what_both_name_can_differ() {
-        let here = about(&[("a", "1"), ("b", "2"), ("new", "x")]);
-        let there = about(&[("a", "1"), ("b", "3"), ("old", "y")]);
+        let here = info(&[("a", "1"), ("b", "2"), ("new", "x")]);
+        let there = info(&[("a", "1"), ("b", "3"), ("old", "y")]);
         assert_eq!(here.differences(&there), [("b".to_owned(), "2".to_owned(), "3".to_owned())]);
         assert!(here.differences(&here).is_empty());
     }
 
     #[test]
     fn another_release_may_say_more_or_less() {
-        let more: About = serde_json::from_str(r#"{"program":"9.9","mood":"good"}"#).unwrap();
+        let more: NodeInfo = serde_json::from_str(r#"{"program":"9.9","mood":"good"}"#).unwrap();
         assert_eq!((more.program.as_str(), more.must_agree.len()), ("9.9", 0));
     }
 
     #[test]
     fn what_was_said_long_ago_does_not_count() {
-        let succession = Succession::default();
-        succession.heard(2, 1, Lasts::new());
-        assert_eq!(succession.of(1).len(), 1);
-        assert_eq!(succession.of(3).len(), 0);
-        let long_ago = Instant::now().checked_sub(TESTIMONY_MAX_AGE * 2).unwrap();
-        succession.said.lock().get_mut(&1).unwrap().get_mut(&2).unwrap().0 = long_ago;
-        assert_eq!(succession.of(1).len(), 0);
-        succession.forget_all_but(&[]);
-        assert!(succession.said.lock().is_empty());
+        let failure_reports = FailureReports::default();
+        failure_reports.record(2, 1, LogEnds::new());
+        assert_eq!(failure_reports.of(1).len(), 1);
+        assert_eq!(failure_reports.of(3).len(), 0);
+        let long_ago = Instant::now().checked_sub(REPORT_MAX_AGE * 2).unwrap();
+        failure_reports.by_node.lock().get_mut(&1).unwrap().get_mut(&2).unwrap().0 = long_ago;
+        assert_eq!(failure_reports.of(1).len(), 0);
+        failure_reports.forget_all_but(&[]);
+        assert!(failure_reports.by_node.lock().is_empty());
     }
 }

@@ -15,7 +15,7 @@ use crate::raft::Payload;
 use crate::replica::NodeId;
 use crate::replica::meta::MetaCommand;
 
-use super::{Node, members};
+use super::{ClusterState, members};
 
 /// How long the leader waits for its own `meta` proposal to be applied.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -23,8 +23,8 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Hands meta commands to the leader. Whether they are applied is seen in the state; they are proposed again until then.
 ///
 /// What some member's release cannot read is not proposed.
-pub async fn propose_meta(node: &Node, mut commands: Vec<MetaCommand>) {
-    commands.retain(|command| command.since() <= node.level());
+pub async fn propose_meta(node: &ClusterState, mut commands: Vec<MetaCommand>) {
+    commands.retain(|command| command.since() <= node.cluster_version());
     let group = node.meta_group();
     match group.view().leader {
         Some(leader) if leader == node.id => {
@@ -43,15 +43,15 @@ pub async fn propose_meta(node: &Node, mut commands: Vec<MetaCommand>) {
 }
 
 /// The groups of which no leader is in reach, in words; `None` where there are none.
-pub fn leaderless(node: &Node) -> Option<String> {
+pub fn leaderless(node: &ClusterState) -> Option<String> {
     let leaderless: Vec<&Arc<Group>> = node.groups.iter().filter(|group| group.view().reachable_leader().is_none()).collect();
-    (!leaderless.is_empty()).then(|| format!("there is no leader in reach of {}: {}", names(&leaderless), in_reach(node)))
+    (!leaderless.is_empty()).then(|| format!("there is no leader in reach of {}: {}", names(&leaderless), reachability(node)))
 }
 
 /// Which voters of `meta` this node can talk to.
-pub fn in_reach(node: &Node) -> String {
+pub fn reachability(node: &ClusterState) -> String {
     let voters: Vec<NodeId> = node.meta_group().metrics().membership_config.voter_ids().collect();
-    let (here, gone): (Vec<NodeId>, Vec<NodeId>) = voters.iter().partition(|voter| node.hears(**voter));
+    let (here, gone): (Vec<NodeId>, Vec<NodeId>) = voters.iter().partition(|voter| node.is_connected_to(**voter));
     let names = |ids: &[NodeId]| ids.iter().map(|id| node.name_of(*id)).collect::<Vec<_>>().join(", ");
     let all = format!("{} of {} voters are in reach", here.len(), voters.len());
     if gone.is_empty() { all } else { format!("{all}, {} not; start what is missing", names(&gone)) }
@@ -68,14 +68,14 @@ pub fn names(groups: &[&Arc<Group>]) -> String {
 }
 
 /// Whether this node founded the cluster and is about to raise its level. Another leader of `meta` waits its time, which nobody is to wait for.
-pub fn is_raising(node: &Node) -> bool {
-    node.founded.load(Ordering::Acquire)
+pub fn is_raising(node: &ClusterState) -> bool {
+    node.bootstrapped.load(Ordering::Acquire)
         && node.meta_group().view().leads
-        && spoken_by_all(node).is_some_and(|all| all > node.level())
+        && common_version(node).is_some_and(|all| all > node.cluster_version())
 }
 
 /// The newest version that every member speaks, if this node has met them all.
-pub fn spoken_by_all(node: &Node) -> Option<u16> {
+pub fn common_version(node: &ClusterState) -> Option<u16> {
     node.cluster_id()?;
     let in_groups = node.groups.iter().flat_map(|group| members(&group.metrics()).into_keys());
     let all: BTreeSet<NodeId> = node.meta.members().into_iter().map(|(id, _)| id).chain(in_groups).collect();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::env::blocking::blocking;
 use crate::group::Group;
-use crate::state::Node;
+use crate::state::ClusterState;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// A log that grew less since it was cut is left alone.
@@ -53,7 +53,7 @@ impl Seen {
     }
 }
 
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterState>) {
     // The bytes cut when all logs were compacted last; what earlier processes left is cut and compacted once.
     let mut compacted_bytes = (node.storage.log_table_bytes() < COMPACT_BYTES).then_some(0);
     let at_start = Seen { cut_bytes: compacted_bytes, ..Seen::default() };
@@ -67,7 +67,7 @@ pub async fn run(node: Arc<Node>) {
             quiet &= bytes - seen.bytes < QUIET_BYTES;
             if all_here
                 && let Some((through, _)) = seen.next_cut(bytes, last)
-                && group.cut_log(through).await
+                && group.purge_log(through).await
             {
                 seen.cut();
             }
@@ -91,12 +91,12 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// All members are alive and in reach: nobody is going to ask for what has been applied for some time.
-fn all_here(node: &Node) -> bool {
+fn all_here(node: &ClusterState) -> bool {
     let here = |id| node.transport.as_ref().is_some_and(|transport| transport.connected(id));
     node.is_ready() && node.meta.members().iter().all(|(id, member)| *id == node.id || (member.alive && here(*id)))
 }
 
-async fn compact_state(node: &Node, group: &Group) {
+async fn compact_state(node: &ClusterState, group: &Group) {
     let Ok(state) = node.storage.state(group.index) else { return };
     done("state", blocking(move || state.compact()).await);
 }

@@ -9,13 +9,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::env::blocking::beside;
+use crate::env::blocking::spawn_detached;
 use crate::group::{Group, SNAPSHOT_LOG_BYTES};
 use crate::plant::{Plant, is_planted};
 use crate::protocol::ids::META_GROUP;
 use crate::replica::{Command, Incarnation, NodeId, Position, ShardId};
 use crate::shard::Shard;
-use crate::state::Node;
+use crate::state::ClusterState;
 
 const TICK: Duration = Duration::from_millis(100);
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,14 +29,14 @@ const EXPIRE_ENTRIES: usize = 10_000;
 
 /// What is submitted for one shard and has no outcome yet.
 #[derive(Default)]
-struct InHand {
+struct InFlight {
     expire: bool,
     trim: bool,
     dead: HashSet<(NodeId, Incarnation)>,
 }
 
-pub async fn run(node: Arc<Node>) {
-    let in_hand: Vec<Arc<Mutex<InHand>>> = node.shards.iter().map(|_| Arc::default()).collect();
+pub async fn run(node: Arc<ClusterState>) {
+    let in_flight: Vec<Arc<Mutex<InFlight>>> = node.shards.iter().map(|_| Arc::default()).collect();
     let (mut trimmed, mut flushed) = (Instant::now(), Instant::now());
     let flushing = Arc::new(AtomicBool::new(false));
     let mut logged: Vec<Logged> = node.groups.iter().map(|_| Logged::default()).collect();
@@ -56,13 +56,13 @@ pub async fn run(node: Arc<Node>) {
             flushed = Instant::now();
             flush_state(&node, &flushing);
         }
-        node.untaken.store(untaken(&node), Ordering::Relaxed);
-        for (shard, in_hand) in node.shards.iter().zip(&in_hand) {
+        node.unconsumed.store(unconsumed(&node), Ordering::Relaxed);
+        for (shard, in_flight) in node.shards.iter().zip(&in_flight) {
             if shard.leads() {
-                expire(&node, shard, in_hand);
-                end_dead(&node, shard, in_hand);
+                expire(&node, shard, in_flight);
+                end_dead(&node, shard, in_flight);
                 if trim {
-                    trim_outbox(&node, shard, in_hand);
+                    trim_outbox(&node, shard, in_flight);
                 }
             }
         }
@@ -72,12 +72,12 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-fn expire(node: &Arc<Node>, shard: &Arc<Shard>, in_hand: &Arc<Mutex<InHand>>) {
+fn expire(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
     let Some(first) = due(shard) else { return };
-    if std::mem::replace(&mut in_hand.lock().expire, true) {
+    if std::mem::replace(&mut in_flight.lock().expire, true) {
         return;
     }
-    let (node, shard, in_hand) = (Arc::clone(node), Arc::clone(shard), Arc::clone(in_hand));
+    let (node, shard, in_flight) = (Arc::clone(node), Arc::clone(shard), Arc::clone(in_flight));
     // One after the other without waiting for the tick: many messages may expire in one moment.
     tokio::spawn(async move {
         let mut next = Some(first);
@@ -89,7 +89,7 @@ fn expire(node: &Arc<Node>, shard: &Arc<Shard>, in_hand: &Arc<Mutex<InHand>>) {
             }
             next = due(&shard);
         }
-        in_hand.lock().expire = false;
+        in_flight.lock().expire = false;
     });
 }
 
@@ -102,72 +102,72 @@ fn due(shard: &Shard) -> Option<Command> {
 }
 
 /// Submits the end of incarnations with connections here that `meta` knows to be dead.
-fn end_dead(node: &Arc<Node>, shard: &Arc<Shard>, in_hand: &Arc<Mutex<InHand>>) {
+fn end_dead(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
     if is_planted(Plant::NodeDownNotProposed) {
         return;
     }
     let known = shard.state.read().incarnations();
     for (of, incarnation) in known {
-        if node.meta.is_dead(of, incarnation) && in_hand.lock().dead.insert((of, incarnation)) {
+        if node.meta.is_dead(of, incarnation) && in_flight.lock().dead.insert((of, incarnation)) {
             let command = Command::NodeDown { node: of, incarnation };
-            submit(node, shard, command, in_hand, move |in_hand| {
-                in_hand.dead.remove(&(of, incarnation));
+            submit(node, shard, command, in_flight, move |in_flight| {
+                in_flight.dead.remove(&(of, incarnation));
             });
         }
     }
 }
 
-fn trim_outbox(node: &Arc<Node>, shard: &Arc<Shard>, in_hand: &Arc<Mutex<InHand>>) {
-    let through = taken_by_all(node, shard.id);
+fn trim_outbox(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
+    let through = consumed_by_all(node, shard.id);
     let (last, trimmed) = shard.state.read().outbox_bounds();
     let through = through.min(last);
-    if through > trimmed && !std::mem::replace(&mut in_hand.lock().trim, true) {
-        submit(node, shard, Command::TrimOutbox { through }, in_hand, |in_hand| in_hand.trim = false);
+    if through > trimmed && !std::mem::replace(&mut in_flight.lock().trim, true) {
+        submit(node, shard, Command::TrimOutbox { through }, in_flight, |in_flight| in_flight.trim = false);
     }
 }
 
 /// Events in all outboxes that some shard has not taken.
-fn untaken(node: &Node) -> usize {
+fn unconsumed(node: &ClusterState) -> usize {
     let of = |shard: &Arc<Shard>| {
         // Before the lock: it asks every shard's state, and no lock is taken twice.
-        let through = taken_by_all(node, shard.id);
+        let through = consumed_by_all(node, shard.id);
         shard.state.read().outbox_len_after(through)
     };
     node.shards.iter().map(of).sum()
 }
 
 /// How far every shard has taken a shard's outbox. A replica here may be behind: then it says less, never more.
-fn taken_by_all(node: &Node, source: ShardId) -> Position {
+fn consumed_by_all(node: &ClusterState, source: ShardId) -> Position {
     node.shards.iter().map(|shard| shard.state.read().taken(source)).min().unwrap_or_default()
 }
 
 fn submit(
-    node: &Arc<Node>,
+    node: &Arc<ClusterState>,
     shard: &Arc<Shard>,
     command: Command,
-    in_hand: &Arc<Mutex<InHand>>,
-    done: impl FnOnce(&mut InHand) + Send + 'static,
+    in_flight: &Arc<Mutex<InFlight>>,
+    done: impl FnOnce(&mut InFlight) + Send + 'static,
 ) {
     let Some(group) = node.group_of(shard.id) else { return };
     let submitted = shard.submitter.submit(command, &group.view(), None);
-    let in_hand = Arc::clone(in_hand);
+    let in_flight = Arc::clone(in_flight);
     tokio::spawn(async move {
         if let Ok(outcome) = submitted {
             let _ = outcome.await;
         }
-        done(&mut in_hand.lock());
+        done(&mut in_flight.lock());
     });
 }
 
 /// Writes what all groups have applied to their states and flushes it, unless that is under way. A failure stops the storage, which everybody
 /// notices.
-fn flush_state(node: &Arc<Node>, flushing: &Arc<AtomicBool>) {
+fn flush_state(node: &Arc<ClusterState>, flushing: &Arc<AtomicBool>) {
     let Ok(state) = node.storage.state(META_GROUP) else { return };
     if flushing.swap(true, Ordering::AcqRel) {
         return;
     }
     let (node, flushing) = (Arc::clone(node), Arc::clone(flushing));
-    beside(move || {
+    spawn_detached(move || {
         let written = node.groups.iter().try_for_each(|group| group.write_state());
         if let Err(error) = written.and_then(|()| state.flush().map_err(std::io::Error::other)) {
             tracing::debug!(%error, "the state was not flushed");

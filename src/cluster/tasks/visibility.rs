@@ -10,24 +10,24 @@ use crate::env::clock::monotonic_ms;
 use crate::leadership::fast_election;
 use crate::protocol::control::Progress;
 use crate::replica::{Incarnation, NodeId, ShardId};
-use crate::state::Node;
-use crate::visibility::{Becoming, STALE_MS, Warning};
+use crate::state::ClusterState;
+use crate::visibility::{CatchUp, STALE_MS, Warning};
 
 /// A node becomes level without the word of peers that do not answer for so long.
-const LEVEL_MS_MAX: u64 = 5_000;
+const CATCH_UP_MS_MAX: u64 = 5_000;
 
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-const LOOK_UNTIL_LEVEL: Duration = Duration::from_millis(20);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Looks after waits and peers until the node stops.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterState>) {
     let mut meta_changed = node.meta.watch();
     loop {
         meta_changed.borrow_and_update();
-        look(&node);
-        let level = node.visibility.is_level(node.incarnation());
-        let pause = if level { LOOK } else { LOOK_UNTIL_LEVEL };
+        poll(&node);
+        let caught_up = node.visibility.is_caught_up(node.incarnation());
+        let pause = if caught_up { POLL_INTERVAL } else { CATCH_UP_POLL_INTERVAL };
         tokio::select! {
             biased;
             () = tokio::time::sleep(pause) => {}
@@ -37,21 +37,21 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// A peer's word.
-pub fn heard(node: &Node, from: NodeId, progress: Progress) {
+pub fn on_progress(node: &ClusterState, from: NodeId, progress: Progress) {
     let visibility = &node.visibility;
     match progress {
         Progress::Applied { shard, index } => visibility.peer_applied(from, shard, index),
         Progress::Ask => {
             // In this order: what is acknowledged without the peer is among the positions.
-            let counts = visibility.counts_for(from);
-            visibility.tell_applied(from, Progress::Positions { counts, applied: positions(node) });
+            let counts = visibility.counted_incarnation(from);
+            visibility.send_applied(from, Progress::Positions { counts, applied: positions(node) });
         }
         Progress::Positions { counts, applied } => {
             for (shard, index) in (0..).zip(&applied) {
                 visibility.peer_applied(from, ShardId(shard), *index);
             }
             visibility.readmit(from, &applied);
-            visibility.becoming.lock().told(from, counts == node.incarnation(), applied);
+            visibility.catch_up.lock().record_position(from, counts == node.incarnation(), applied);
         }
         Progress::Renew { sent_ms } => {
             let alive = node.meta.member(from).filter(|member| member.alive);
@@ -71,35 +71,35 @@ pub fn heard(node: &Node, from: NodeId, progress: Progress) {
         Progress::Hold => {
             let incarnation = node.incarnation();
             // Said when it was told before: what was being read then is done with.
-            let mut becoming = visibility.becoming.lock();
-            if visibility.level.swap(0, Ordering::AcqRel) == 0 {
-                becoming.held(from);
+            let mut catch_up = visibility.catch_up.lock();
+            if visibility.caught_up.swap(0, Ordering::AcqRel) == 0 {
+                catch_up.record_pause(from);
                 visibility.send(from, Progress::Held { incarnation });
             } else {
                 tracing::warn!(from = node.name_of(from), "this node is behind: its clients wait until it has caught up");
-                *becoming = Becoming::default();
+                *catch_up = CatchUp::default();
             }
         }
         Progress::Held { incarnation } => {
-            visibility.holding.lock().insert(from, (incarnation, monotonic_ms()));
+            visibility.paused.lock().insert(from, (incarnation, monotonic_ms()));
             // Everything said to it before is void: it waits for this.
             visibility.send(from, Progress::Positions { counts: 0, applied: positions(node) });
         }
     }
 }
 
-fn look(node: &Node) {
+fn poll(node: &ClusterState) {
     let visibility = &node.visibility;
     if visibility.transport.is_none() {
         return;
     }
     let now_ms = monotonic_ms();
-    let stopped_ms = now_ms.saturating_sub(visibility.looked_ms.load(Ordering::Acquire));
+    let stopped_ms = now_ms.saturating_sub(visibility.polled_ms.load(Ordering::Acquire));
     if stopped_ms > STALE_MS {
         tracing::warn!(stopped_ms, "this node was stopped: its clients wait until it knows what was acknowledged meanwhile");
-        visibility.level.store(0, Ordering::Release);
+        visibility.caught_up.store(0, Ordering::Release);
     }
-    visibility.looked_ms.store(now_ms, Ordering::Release);
+    visibility.polled_ms.store(now_ms, Ordering::Release);
     let meta = node.meta_group();
     visibility.lease.lead(if meta.view().leads { meta.led_until_ms() } else { 0 });
     if visibility.lease.is_due(now_ms)
@@ -118,39 +118,39 @@ fn look(node: &Node) {
         .map(|(id, member)| (id, member.incarnation))
         .collect();
     if *visibility.alive.read() != alive {
-        visibility.members_are(alive);
+        visibility.set_members(alive);
     }
-    visibility.look_at_late(now_ms, |peer| fast_election::is_gone(node, peer), || positions(node));
-    if !visibility.is_level(node.incarnation()) {
-        become_level(node, now_ms);
+    visibility.check_lagging(now_ms, |peer| fast_election::is_gone(node, peer), || positions(node));
+    if !visibility.is_caught_up(node.incarnation()) {
+        check_caught_up(node, now_ms);
     }
 }
 
-fn become_level(node: &Node, now_ms: u64) {
+fn check_caught_up(node: &ClusterState, now_ms: u64) {
     let visibility = &node.visibility;
     let incarnation = node.incarnation();
-    let mut becoming = visibility.becoming.lock();
-    if becoming.since_ms == 0 || !node.is_established() {
-        let unaware = std::mem::take(&mut becoming.unaware);
-        *becoming = Becoming { since_ms: now_ms, unaware, ..Becoming::default() };
+    let mut catch_up = visibility.catch_up.lock();
+    if catch_up.since_ms == 0 || !node.is_established() {
+        let unaware = std::mem::take(&mut catch_up.unaware);
+        *catch_up = CatchUp { since_ms: now_ms, unaware, ..CatchUp::default() };
         if !node.is_established() {
             return;
         }
     }
-    let mut late = now_ms.saturating_sub(becoming.since_ms) > LEVEL_MS_MAX;
-    if late && !becoming.unaware.is_empty() {
+    let mut late = now_ms.saturating_sub(catch_up.since_ms) > CATCH_UP_MS_MAX;
+    if late && !catch_up.unaware.is_empty() {
         // Their answer was lost with a link; by now they go by no word of before.
-        becoming.unaware.clear();
-        becoming.since_ms = now_ms;
+        catch_up.unaware.clear();
+        catch_up.since_ms = now_ms;
         late = false;
     }
     let own = positions(node);
-    let mut level = true;
+    let mut caught_up = true;
     for peer in visibility.alive.read().keys() {
-        match becoming.positions.get(peer) {
-            Some(applied) => level &= own.iter().zip(applied).all(|(own, applied)| own >= applied),
+        match catch_up.positions.get(peer) {
+            Some(applied) => caught_up &= own.iter().zip(applied).all(|(own, applied)| own >= applied),
             None => {
-                level &= late;
+                caught_up &= late;
                 visibility.send(*peer, Progress::Ask);
                 if late && visibility.may_warn(Warning::NoPosition, *peer) {
                     tracing::warn!(
@@ -161,14 +161,14 @@ fn become_level(node: &Node, now_ms: u64) {
             }
         }
     }
-    if level {
-        *becoming = Becoming::default();
-        visibility.level.store(incarnation, Ordering::Release);
+    if caught_up {
+        *catch_up = CatchUp::default();
+        visibility.caught_up.store(incarnation, Ordering::Release);
     }
 }
 
 /// How far this node has applied each shard: by its own count, or by openraft's where a snapshot or a restart told nothing.
-fn positions(node: &Node) -> Vec<u64> {
+fn positions(node: &ClusterState) -> Vec<u64> {
     let of = |(shard, counted): (u16, &AtomicU64)| {
         let counted = counted.load(Ordering::Acquire);
         let group = node.group_of(ShardId(shard));

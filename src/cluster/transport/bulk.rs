@@ -135,7 +135,7 @@ impl Assembly {
         if self.payload.len() < self.bytes_total {
             return Ok(Err(self));
         }
-        self.message.fill(Bytes::from(self.payload));
+        self.message.set_payload(Bytes::from(self.payload));
         Ok(Ok(self.message))
     }
 }

@@ -14,7 +14,7 @@ fn publish(publisher: &str, bytes: usize) -> PeerMessage {
 }
 
 fn push(bulk: &mut Bulk, mut message: PeerMessage) -> bool {
-    let payload = message.cut();
+    let payload = message.take_payload();
     assert!(bulk.concerns(&payload, message.publisher()));
     bulk.push(message, payload).unwrap()
 }
@@ -75,7 +75,7 @@ fn pieces_that_do_not_fit_end_the_connection() {
 fn so_many_bytes_may_wait_and_no_more() {
     let mut bulk = Bulk::default();
     let mut message = publish("p", LARGE);
-    message.cut();
+    message.take_payload();
     let payload = Bytes::from(vec![0; BULK_BYTES_MAX / 2]);
     assert!(bulk.push(message.clone(), payload.clone()).unwrap());
     assert!(bulk.push(message.clone(), payload.clone()).unwrap());

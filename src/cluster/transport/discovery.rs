@@ -39,11 +39,11 @@ pub(super) async fn run(transport: Arc<Transport>, dns: Dns) {
         let failed = resolved.is_err();
         match resolved {
             Ok(addresses) => {
-                transport.named_alone.store(is_only(&watched, &addresses), Ordering::Release);
+                transport.resolves_to_self.store(is_only(&watched, &addresses), Ordering::Release);
                 follow(&transport, &mut watched, &addresses);
             }
             Err(error) => {
-                transport.named_alone.store(false, Ordering::Release);
+                transport.resolves_to_self.store(false, Ordering::Release);
                 if transport.may_warn(format!("{} {error}", dns.name)) {
                     tracing::warn!(name = dns.name, %error, "the nodes of the cluster cannot be resolved");
                 }
@@ -97,7 +97,7 @@ fn follow(transport: &Arc<Transport>, watched: &mut BTreeMap<SocketAddr, Watch>,
         tokio::spawn(async move {
             tokio::select! {
                 () = cancel.cancelled() => {}
-                () = seed::look(&transport, &seed) => is_own.store(true, Ordering::Release),
+                () = seed::probe(&transport, &seed) => is_own.store(true, Ordering::Release),
             }
         });
     }

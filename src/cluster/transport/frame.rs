@@ -14,7 +14,7 @@ use crate::raft::rpc::{Request, Response};
 /// Largest frame; a longer one ends the connection before anything is allocated for it.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Largest frame of a peer that has not proved itself yet.
-const HELLO_FRAME_BYTES_MAX: usize = 8 * 1024;
+const HANDSHAKE_FRAME_BYTES_MAX: usize = 8 * 1024;
 /// Bytes of a read buffer grown at a time, so that a length alone costs the sender's bytes, not ours.
 const READ_STEP_BYTES: usize = 256 * 1024;
 
@@ -80,8 +80,8 @@ pub async fn read_frame<T: for<'de> Deserialize<'de>>(from: &mut (impl AsyncRead
 }
 
 /// Reads one frame of the hello.
-pub async fn read_hello_frame<T: for<'de> Deserialize<'de>>(from: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
-    decode_small(&read_frame_bytes(from, HELLO_FRAME_BYTES_MAX).await?)
+pub async fn read_handshake_frame<T: for<'de> Deserialize<'de>>(from: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
+    decode_small(&read_frame_bytes(from, HANDSHAKE_FRAME_BYTES_MAX).await?)
 }
 
 /// Reads one frame's content.

@@ -25,7 +25,7 @@ use crate::protocol::codec::encode;
 use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
 use crate::replica::Incarnation;
 
-use super::frame::{Class, read_hello_frame, write_frame};
+use super::frame::{Class, read_handshake_frame, write_frame};
 
 /// Who a node says it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,7 +108,7 @@ pub enum Refusal {
 
 /// Why an exchange came to nothing.
 #[derive(Debug, thiserror::Error)]
-pub enum HelloError {
+pub enum HandshakeError {
     #[error("{0}")]
     Io(#[from] io::Error),
     /// As a node without TLS does that knows nothing of it, or one that ends.
@@ -133,22 +133,22 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     class: Class,
     secret: &str,
     versions: Versions,
-) -> Result<Introduction, HelloError> {
+) -> Result<Introduction, HandshakeError> {
     let hello = Hello { version_min: versions.min, version_max: versions.max, class, who: us, nonce: random::random() };
     write_frame(stream, &hello).await?;
-    let (version, who, nonce) = match read_hello_frame(stream).await? {
+    let (version, who, nonce) = match read_handshake_frame(stream).await? {
         Challenge::Challenge { version, who, nonce } => (version, who, nonce),
-        Challenge::Refused(refusal) => return Err(HelloError::RefusedByPeer(refusal)),
+        Challenge::Refused(refusal) => return Err(HandshakeError::RefusedByPeer(refusal)),
     };
     if !(versions.min..=versions.max).contains(&version) {
-        return Err(HelloError::Refused(versions.refusal(version, version)));
+        return Err(HandshakeError::Refused(versions.refusal(version, version)));
     }
     let transcript = transcript(&hello, version, &who, &nonce)?;
     write_frame(stream, &Proof { mac: mac_bytes(secret, "dialer", &transcript) }).await?;
-    match read_hello_frame(stream).await? {
+    match read_handshake_frame(stream).await? {
         Verdict::Welcome { mac } if verify(secret, "acceptor", &transcript, &mac) => Ok(Introduction { version, ..who }),
-        Verdict::Welcome { .. } => Err(HelloError::Refused(Refusal::Secret)),
-        Verdict::Refused(refusal) => Err(HelloError::RefusedByPeer(refusal)),
+        Verdict::Welcome { .. } => Err(HandshakeError::Refused(Refusal::Secret)),
+        Verdict::Refused(refusal) => Err(HandshakeError::RefusedByPeer(refusal)),
     }
 }
 
@@ -159,17 +159,17 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     secret: &str,
     versions: Versions,
     admit: impl FnOnce(&Introduction) -> Result<(), Refusal>,
-) -> Result<(Introduction, Class), HelloError> {
-    let hello: Hello = read_hello_frame(stream).await?;
+) -> Result<(Introduction, Class), HandshakeError> {
+    let hello: Hello = read_handshake_frame(stream).await?;
     let Some(version) = versions.common(&hello) else {
         let refusal = versions.refusal(hello.version_min, hello.version_max);
         write_frame(stream, &Challenge::Refused(refusal.clone())).await?;
-        return Err(HelloError::Refused(refusal));
+        return Err(HandshakeError::Refused(refusal));
     };
     let nonce: [u8; 32] = random::random();
     let transcript = transcript(&hello, version, &us, &nonce)?;
     write_frame(stream, &Challenge::Challenge { version, who: us, nonce }).await?;
-    let proof: Proof = read_hello_frame(stream).await?;
+    let proof: Proof = read_handshake_frame(stream).await?;
     let verdict = if verify(secret, "dialer", &transcript, &proof.mac) { admit(&hello.who) } else { Err(Refusal::Secret) };
     match verdict {
         Ok(()) => {
@@ -178,7 +178,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         }
         Err(refusal) => {
             write_frame(stream, &Verdict::Refused(refusal.clone())).await?;
-            Err(HelloError::Refused(refusal))
+            Err(HandshakeError::Refused(refusal))
         }
     }
 }
@@ -250,7 +250,7 @@ mod tests {
         dialer_secret: &str,
         acceptor_secret: &str,
         admit: Result<(), Refusal>,
-    ) -> (Result<Introduction, HelloError>, Result<(Introduction, Class), HelloError>) {
+    ) -> (Result<Introduction, HandshakeError>, Result<(Introduction, Class), HandshakeError>) {
         let (mut a, mut b) = tokio::io::duplex(16 * 1024);
         tokio::join!(
             dial(&mut a, who("a"), Class::Messages, dialer_secret, ALL),
@@ -269,29 +269,29 @@ mod tests {
     #[tokio::test]
     async fn another_secret_is_refused_with_the_reason_on_both_sides() {
         let (dialer, acceptor) = exchange("s", "t", Ok(())).await;
-        assert!(matches!(dialer, Err(HelloError::RefusedByPeer(Refusal::Secret))));
-        assert!(matches!(acceptor, Err(HelloError::Refused(Refusal::Secret))));
+        assert!(matches!(dialer, Err(HandshakeError::RefusedByPeer(Refusal::Secret))));
+        assert!(matches!(acceptor, Err(HandshakeError::Refused(Refusal::Secret))));
     }
 
     #[tokio::test]
     async fn a_refusal_of_the_acceptor_reaches_the_dialer() {
         let clash = Refusal::NameClash { name: "a".into() };
         let (dialer, _) = exchange("s", "s", Err(clash.clone())).await;
-        assert!(matches!(dialer, Err(HelloError::RefusedByPeer(reason)) if reason == clash));
+        assert!(matches!(dialer, Err(HandshakeError::RefusedByPeer(reason)) if reason == clash));
     }
 
     #[tokio::test]
     async fn an_acceptor_without_the_secret_cannot_pose() {
         let (mut a, mut b) = tokio::io::duplex(16 * 1024);
         let impostor = async {
-            let _: Hello = read_hello_frame(&mut b).await.unwrap();
+            let _: Hello = read_handshake_frame(&mut b).await.unwrap();
             let challenge = Challenge::Challenge { version: VERSION_MAX, who: who("b"), nonce: [0; 32] };
             write_frame(&mut b, &challenge).await.unwrap();
-            let proof: Proof = read_hello_frame(&mut b).await.unwrap();
+            let proof: Proof = read_handshake_frame(&mut b).await.unwrap();
             write_frame(&mut b, &Verdict::Welcome { mac: proof.mac }).await.unwrap();
         };
         let (dialer, ()) = tokio::join!(dial(&mut a, who("a"), Class::Consensus, "s", ALL), impostor);
-        assert!(matches!(dialer, Err(HelloError::Refused(Refusal::Secret))));
+        assert!(matches!(dialer, Err(HandshakeError::Refused(Refusal::Secret))));
     }
 
     #[test]
@@ -322,8 +322,11 @@ mod tests {
             assert_eq!(dialed.as_ref().ok().map(|who| who.version), common);
             assert_eq!(accepted.as_ref().ok().map(|(who, _)| who.version), common);
             if common.is_none() {
-                assert!(matches!(dialed, Err(HelloError::RefusedByPeer(Refusal::Version { ours_min: 3, theirs_max: 2, .. }))));
-                assert!(matches!(accepted, Err(HelloError::Refused(Refusal::Version { .. }))));
+                assert!(matches!(
+                    dialed,
+                    Err(HandshakeError::RefusedByPeer(Refusal::Version { ours_min: 3, theirs_max: 2, .. }))
+                ));
+                assert!(matches!(accepted, Err(HandshakeError::Refused(Refusal::Version { .. }))));
             }
         }
     }

@@ -21,7 +21,7 @@ use crate::telemetry::PeerLinkSample;
 
 use super::bulk::Bulk;
 use super::frame::{Class, Inbound, Outbound, frame, read_frame};
-use super::handshake::{self, HelloError, Introduction};
+use super::handshake::{self, HandshakeError, Introduction};
 use super::peer::Peer;
 use super::relay::{self, Connection};
 use super::{CallError, Transport, tls};
@@ -33,7 +33,7 @@ const QUEUE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Frames written between two flushes.
 const WRITE_FRAMES_MAX: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -51,14 +51,14 @@ pub(super) struct Link {
     queued_bytes: Arc<AtomicUsize>,
     /// Messages with large payloads, and what must not overtake them.
     bulk: Mutex<Bulk>,
-    bulk_bell: Notify,
+    bulk_notify: Notify,
     calls: Mutex<BTreeMap<u64, oneshot::Sender<Response>>>,
     next_call: AtomicU64,
     epoch: AtomicU64,
     refused: AtomicBool,
     relayed: AtomicBool,
     encrypted: AtomicBool,
-    heard_ms: AtomicU64,
+    contact_ms: AtomicU64,
     /// Written since the start of the process.
     sent_bytes: AtomicU64,
 }
@@ -80,7 +80,7 @@ impl Link {
 
     /// Since anything came on the connection.
     pub fn silent_ms(&self) -> u64 {
-        monotonic_ms().saturating_sub(self.heard_ms.load(Ordering::Relaxed))
+        monotonic_ms().saturating_sub(self.contact_ms.load(Ordering::Relaxed))
     }
 
     /// The last attempt to connect found nothing listening.
@@ -124,7 +124,7 @@ impl Link {
         if !self.is_up() {
             return false;
         }
-        let payload = message.cut();
+        let payload = message.take_payload();
         let mut bulk = self.bulk.lock();
         if !bulk.concerns(&payload, message.publisher()) {
             drop(bulk);
@@ -135,7 +135,7 @@ impl Link {
             false
         });
         drop(bulk);
-        self.bulk_bell.notify_one();
+        self.bulk_notify.notify_one();
         queued
     }
 
@@ -189,13 +189,13 @@ impl Link {
     }
 
     /// With `says_turn` the first frame is the connection's number.
-    fn up(&self, relayed: bool, encrypted: bool, says_turn: bool) -> mpsc::Receiver<Vec<u8>> {
+    fn up(&self, relayed: bool, encrypted: bool, sends_number: bool) -> mpsc::Receiver<Vec<u8>> {
         let (sender, receiver) = mpsc::channel(QUEUE_FRAMES_MAX);
         let mut queue = self.queue.lock();
         self.queued_bytes.store(0, Ordering::Relaxed);
         *self.bulk.lock() = Bulk::default();
         let epoch = self.epoch.fetch_add(1, Ordering::Release) + 1;
-        if says_turn && let Ok(turn) = frame(&Outbound::Turn(epoch)) {
+        if sends_number && let Ok(turn) = frame(&Outbound::Turn(epoch)) {
             self.queued_bytes.store(turn.len(), Ordering::Relaxed);
             let _ = sender.try_send(turn);
         }
@@ -203,7 +203,7 @@ impl Link {
         self.refused.store(false, Ordering::Relaxed);
         self.relayed.store(relayed, Ordering::Relaxed);
         self.encrypted.store(encrypted, Ordering::Relaxed);
-        self.heard_ms.store(monotonic_ms(), Ordering::Relaxed);
+        self.contact_ms.store(monotonic_ms(), Ordering::Relaxed);
         receiver
     }
 
@@ -270,7 +270,7 @@ async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
             Err(error) => {
                 // A stale address that refuses says nothing of the peer.
                 if worked_last {
-                    let refused = matches!(&error, HelloError::Io(e) if e.kind() == io::ErrorKind::ConnectionRefused)
+                    let refused = matches!(&error, HandshakeError::Io(e) if e.kind() == io::ErrorKind::ConnectionRefused)
                         && (peer.link(class).is_refused() || peer.silent_ms().is_none_or(|silent| silent < ENDED_MS));
                     peer.link(class).refused.store(refused, Ordering::Relaxed);
                     if refused {
@@ -280,7 +280,7 @@ async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
                 transport.log_refusal(&peer.name, None, &error);
                 // Also where nothing listens: a firewall may say so, and a peer that has ended is out of reach for the others too. But one that
                 // is just starting answers in a moment, and a node that goes a long way itself passes nothing on.
-                if matches!(error, HelloError::Io(_)) && attempt > 0 && peer.silent_ms().is_some() {
+                if matches!(error, HandshakeError::Io(_)) && attempt > 0 && peer.silent_ms().is_some() {
                     next = relay::find(transport, peer, class).await;
                     if next.is_some() {
                         continue;
@@ -295,9 +295,13 @@ async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
 }
 
 /// Connects and introduces this node; the name is resolved anew.
-pub(super) async fn connect(transport: &Transport, address: &str, class: Class) -> Result<(Stream, Introduction), HelloError> {
+pub(super) async fn connect(
+    transport: &Transport,
+    address: &str,
+    class: Class,
+) -> Result<(Stream, Introduction), HandshakeError> {
     let met = introduce(transport, open(address).await?, class, true).await;
-    if transport.goes_on_plain(&met) {
+    if transport.falls_back_to_plain(&met) {
         return introduce(transport, open(address).await?, class, false).await;
     }
     met
@@ -315,27 +319,27 @@ pub(super) async fn introduce(
     mut stream: Stream,
     class: Class,
     wanted: bool,
-) -> Result<(Stream, Introduction), HelloError> {
+) -> Result<(Stream, Introduction), HandshakeError> {
     if let Some(tls) = transport.tls.as_ref().filter(|_| wanted) {
         stream = tls.dial(stream).await?;
     }
     let names = stream.peer_names();
     let hello = handshake::dial(&mut stream, transport.introduction(), class, &transport.secret, transport.versions());
     // In TLS 1.3 the peer looks at this node's certificate after the handshake is over here.
-    let who = timeout(HELLO_TIMEOUT, hello).await.map_err(io::Error::from)?.map_err(tls::told)?;
-    transport.check_name(names.as_deref(), &who.name).map_err(HelloError::Refused)?;
+    let who = timeout(HANDSHAKE_TIMEOUT, hello).await.map_err(io::Error::from)?.map_err(tls::classify_error)?;
+    transport.check_name(names.as_deref(), &who.name).map_err(HandshakeError::Refused)?;
     Ok((stream, who))
 }
 
 /// Serves a connection until it ends; returns a better one if that is why.
 async fn serve_link(transport: &Transport, peer: &Peer, class: Class, connection: Connection) -> Option<Connection> {
-    let says_turn = |who: &Introduction| class == Class::Messages && who.version >= FEATURES;
+    let sends_number = |who: &Introduction| class == Class::Messages && who.version >= FEATURES;
     let Connection { stream, who, relayed, queue } = connection;
-    let says = says_turn(&who);
+    let numbered = sends_number(&who);
     peer.met(who);
     let link = peer.link(class);
     let encrypted = stream.is_encrypted();
-    let mut queue = queue.unwrap_or_else(|| link.up(relayed, encrypted, says));
+    let mut queue = queue.unwrap_or_else(|| link.up(relayed, encrypted, numbered));
     tracing::info!(peer = peer.name, ?class, relayed, encrypted, "peer link is up");
     if class == Class::Messages
         && let Some(receiver) = transport.receiver.get()
@@ -348,7 +352,7 @@ async fn serve_link(transport: &Transport, peer: &Peer, class: Class, connection
     // From a way that works to the direct one.
     let in_order = relayed && next.as_ref().is_some_and(|next| !next.relayed);
     if in_order && let Some(next) = next.as_mut() {
-        next.queue = Some(link.up(next.relayed, next.stream.is_encrypted(), says_turn(&next.who)));
+        next.queue = Some(link.up(next.relayed, next.stream.is_encrypted(), sends_number(&next.who)));
         // What is on its way arrives before what the other connection brings.
         let _ = timeout(FINISH_MAX, finish(&mut read, &mut write, &mut queue)).await;
         tracing::info!(peer = peer.name, ?class, "a peer is reached directly again");
@@ -425,8 +429,8 @@ async fn read_answers(transport: &Transport, peer: &Peer, link: &Link, read: imp
         let inbound = timeout(transport.silence, read_frame(&mut read))
             .await
             .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the peer is silent"))??;
-        peer.heard();
-        link.heard_ms.store(monotonic_ms(), Ordering::Relaxed);
+        peer.record_contact();
+        link.contact_ms.store(monotonic_ms(), Ordering::Relaxed);
         match inbound {
             Inbound::Answer { id, response } => link.answered(id, response),
             Inbound::Pong => {}
@@ -457,7 +461,7 @@ async fn write_frames(
                 }
             }
             () = std::future::ready(()), if bulk_waits => {}
-            () = link.bulk_bell.notified() => {}
+            () = link.bulk_notify.notified() => {}
             () = leave.notified() => return Ok(()),
             _ = pings.tick() => {}
         }

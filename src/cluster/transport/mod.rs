@@ -37,12 +37,12 @@ use crate::settings::Dns;
 use crate::telemetry::{PeerLinkSample, RateLimited};
 
 use frame::{Class, Outbound};
-use handshake::{HelloError, Introduction, Refusal, Versions};
+use handshake::{HandshakeError, Introduction, Refusal, Versions};
 use peer::Peer;
 pub use tls::Tls;
 
 /// A peer that is no member is remembered for so long after it was last heard.
-const STRANGER_MS_MAX: u64 = 60_000;
+const NON_MEMBER_MS_MAX: u64 = 60_000;
 /// A link that works is heard more often: by pings.
 const QUIET_MS: u64 = 700;
 /// Minimum time between two identical warnings.
@@ -126,7 +126,7 @@ pub struct Transport {
     seeds: AtomicUsize,
     own_seeds: AtomicUsize,
     /// The last answer of the name service had addresses of this node only.
-    named_alone: AtomicBool,
+    resolves_to_self: AtomicBool,
     /// The cluster of a peer that proved itself with our secret but belongs elsewhere.
     foreign_cluster: OnceLock<String>,
 }
@@ -162,7 +162,7 @@ impl Transport {
             warnings_reset: RateLimited::new(WARNING_INTERVAL),
             seeds: AtomicUsize::new(0),
             own_seeds: AtomicUsize::new(0),
-            named_alone: AtomicBool::new(false),
+            resolves_to_self: AtomicBool::new(false),
             foreign_cluster: OnceLock::new(),
         })
     }
@@ -302,8 +302,8 @@ impl Transport {
     }
 
     /// Dials peers no more that are no members and were not heard of for long.
-    pub fn forget_strangers(&self, members: &BTreeSet<NodeId>) {
-        let is_gone = |peer: &Peer| !members.contains(&peer.id) && peer.is_gone(STRANGER_MS_MAX);
+    pub fn forget_non_members(&self, members: &BTreeSet<NodeId>) {
+        let is_gone = |peer: &Peer| !members.contains(&peer.id) && peer.is_gone(NON_MEMBER_MS_MAX);
         if self.peers.read().values().any(|peer| is_gone(peer)) {
             self.peers.write().retain(|_, peer| {
                 let gone = is_gone(peer);
@@ -358,8 +358,8 @@ impl Transport {
     }
 
     /// Whether the name of the cluster stands for this node and nobody else, as far as the name service knows.
-    pub fn is_named_alone(&self) -> bool {
-        self.named_alone.load(Ordering::Acquire)
+    pub fn resolves_to_self_only(&self) -> bool {
+        self.resolves_to_self.load(Ordering::Acquire)
     }
 
     /// The cluster of a peer that was configured together with this node and belongs to another cluster.
@@ -368,8 +368,8 @@ impl Transport {
     }
 
     /// Whether a peer that was dialed with TLS is to be dialed without.
-    fn goes_on_plain(&self, met: &Result<(Stream, Introduction), HelloError>) -> bool {
-        let is_plain = matches!(met, Err(HelloError::Ended(_) | HelloError::RefusedByPeer(Refusal::Tls)));
+    fn falls_back_to_plain(&self, met: &Result<(Stream, Introduction), HandshakeError>) -> bool {
+        let is_plain = matches!(met, Err(HandshakeError::Ended(_) | HandshakeError::RefusedByPeer(Refusal::Tls)));
         is_plain && self.tls.as_ref().is_some_and(|tls| tls.is_optional())
     }
 
@@ -406,12 +406,12 @@ impl Transport {
     }
 
     /// Logs why a peer and this node do not talk, now and then.
-    fn log_refusal(&self, peer: &str, address: Option<SocketAddr>, reason: &HelloError) {
+    fn log_refusal(&self, peer: &str, address: Option<SocketAddr>, reason: &HandshakeError) {
         // Only a peer that proved itself counts, so that nobody without the secret can make a node believe it.
-        if let HelloError::Refused(Refusal::ClusterId { dialer, .. }) = reason {
+        if let HandshakeError::Refused(Refusal::ClusterId { dialer, .. }) = reason {
             let _ = self.foreign_cluster.set(dialer.clone());
         }
-        if matches!(reason, HelloError::Io(_) | HelloError::Ended(_)) {
+        if matches!(reason, HandshakeError::Io(_) | HandshakeError::Ended(_)) {
             tracing::debug!(peer, address = address.map(tracing::field::display), %reason, "peer connection failed");
         } else if self.may_warn(format!("{peer} {reason}")) {
             tracing::warn!(peer, address = address.map(tracing::field::display), %reason, "peer connection refused");

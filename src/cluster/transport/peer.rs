@@ -25,7 +25,7 @@ pub(super) struct Peer {
     /// The one that worked last comes first.
     addresses: Mutex<Vec<String>>,
     who: Mutex<Option<Introduction>>,
-    heard_ms: AtomicU64,
+    contact_ms: AtomicU64,
     known_since_ms: u64,
     /// Ends its links for good.
     pub cancel: CancellationToken,
@@ -44,7 +44,7 @@ impl Peer {
             name: name.to_owned(),
             addresses: Mutex::new(vec![address.to_owned()]),
             who: Mutex::default(),
-            heard_ms: AtomicU64::new(0),
+            contact_ms: AtomicU64::new(0),
             known_since_ms: monotonic_ms(),
             cancel: CancellationToken::new(),
             dialed_in: AtomicUsize::new(0),
@@ -87,7 +87,7 @@ impl Peer {
 
     pub fn met(&self, who: Introduction) {
         *self.who.lock() = Some(who);
-        self.heard();
+        self.record_contact();
     }
 
     /// A connection begins to bring messages; false where a newer one did before.
@@ -113,26 +113,26 @@ impl Peer {
         self.who.lock().clone()
     }
 
-    pub fn heard(&self) {
-        self.heard_ms.store(monotonic_ms(), Ordering::Relaxed);
+    pub fn record_contact(&self) {
+        self.contact_ms.store(monotonic_ms(), Ordering::Relaxed);
     }
 
     pub fn silent_ms(&self) -> Option<u64> {
-        match self.heard_ms.load(Ordering::Relaxed) {
+        match self.contact_ms.load(Ordering::Relaxed) {
             0 => None,
-            heard => Some(monotonic_ms().saturating_sub(heard)),
+            record_contact => Some(monotonic_ms().saturating_sub(record_contact)),
         }
     }
 
     /// Nothing connects it with this node, and nothing was heard of it for so long.
     pub fn is_gone(&self, for_ms: u64) -> bool {
         let connected = self.messages.is_up() || self.consensus.is_up() || self.dialed_in.load(Ordering::Relaxed) > 0;
-        let since_ms = self.heard_ms.load(Ordering::Relaxed).max(self.known_since_ms);
+        let since_ms = self.contact_ms.load(Ordering::Relaxed).max(self.known_since_ms);
         !connected && monotonic_ms().saturating_sub(since_ms) > for_ms
     }
 
     /// A process of it is there and answers: it was heard within `ms`.
-    pub fn is_there(&self, ms: u64) -> bool {
+    pub fn is_active(&self, ms: u64) -> bool {
         let connected = self.messages.is_up() || self.consensus.is_up() || self.dialed_in.load(Ordering::Relaxed) > 0;
         connected && self.silent_ms().is_some_and(|silent| silent < ms)
     }

@@ -19,9 +19,9 @@ use crate::protocol::control::FEATURES;
 use crate::protocol::ids::node_id;
 
 use super::Transport;
-use super::frame::{Class, read_hello_frame, write_frame};
-use super::handshake::{HelloError, Introduction};
-use super::link::{HELLO_TIMEOUT, connect, introduce};
+use super::frame::{Class, read_handshake_frame, write_frame};
+use super::handshake::{HandshakeError, Introduction};
+use super::link::{HANDSHAKE_TIMEOUT, connect, introduce};
 use super::peer::Peer;
 
 /// Bytes of one peer's connections passed on at a time, each with two sockets and two small buffers.
@@ -32,11 +32,11 @@ const ATTEMPT: Duration = Duration::from_millis(1_500);
 /// some would be lost that a short cut only delays.
 const SUSPECT_CONSENSUS_MS: u64 = 1_000;
 const SUSPECT_MESSAGES_MS: u64 = 1_500;
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A peer that answers the long way within this answers pings on a link that works.
 const CONFIRM: Duration = Duration::from_millis(600);
 /// Between attempts to find a way for a silent link.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Between attempts to go back to the direct way.
 const BACK: Duration = Duration::from_secs(3);
 const BUFFER_BYTES: usize = 16 * 1024;
@@ -89,21 +89,21 @@ fn speaks(peer: &Peer) -> bool {
     peer.who().is_some_and(|who| who.version >= FEATURES)
 }
 
-async fn dial(transport: &Transport, via: &Peer, peer: &Peer, class: Class) -> Result<(Stream, Introduction), HelloError> {
+async fn dial(transport: &Transport, via: &Peer, peer: &Peer, class: Class) -> Result<(Stream, Introduction), HandshakeError> {
     let met = introduce(transport, through(transport, via, peer).await?, class, true).await;
-    if transport.goes_on_plain(&met) {
+    if transport.falls_back_to_plain(&met) {
         return introduce(transport, through(transport, via, peer).await?, class, false).await;
     }
     met
 }
 
 /// A connection that ends at the peer: with TLS its handshake is with the peer, and who passes the bytes on cannot read them.
-async fn through(transport: &Transport, via: &Peer, peer: &Peer) -> Result<Stream, HelloError> {
+async fn through(transport: &Transport, via: &Peer, peer: &Peer) -> Result<Stream, HandshakeError> {
     let (mut stream, _) = connect(transport, &via.address(0).0, Class::Relay).await?;
     write_frame(&mut stream, &Wanted { name: peer.name.clone() }).await?;
-    match read_hello_frame(&mut stream).await? {
+    match read_handshake_frame(&mut stream).await? {
         Verdict::Through => Ok(stream),
-        Verdict::OutOfReach => Err(HelloError::Io(io::ErrorKind::HostUnreachable.into())),
+        Verdict::OutOfReach => Err(HandshakeError::Io(io::ErrorKind::HostUnreachable.into())),
     }
 }
 
@@ -117,7 +117,7 @@ pub(super) async fn better(transport: &Transport, peer: &Peer, class: Class, rel
     let mut tried_back = Instant::now();
     let mut attempt = 0;
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let is_silent = || link.silent_ms() >= suspect_ms;
         if is_silent() {
             if let Some(connection) = find(transport, peer, class).await {
@@ -128,7 +128,7 @@ pub(super) async fn better(transport: &Transport, peer: &Peer, class: Class, rel
                     return connection;
                 }
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
         if relayed && (is_silent() || tried_back.elapsed() >= BACK) {
             if let Some(direct) = back(transport, peer, class, attempt).await {
@@ -158,7 +158,7 @@ async fn back(transport: &Transport, peer: &Peer, class: Class, attempt: usize) 
 
 /// Passes a peer's bytes on to the node it wants, until either ends the connection or nothing passes for too long.
 pub(super) async fn serve(transport: &Transport, mut from: Stream) -> io::Result<()> {
-    let wanted: Wanted = timeout(HELLO_TIMEOUT, read_hello_frame(&mut from)).await??;
+    let wanted: Wanted = timeout(HANDSHAKE_TIMEOUT, read_handshake_frame(&mut from)).await??;
     let Some(_permit) = transport.relayed.try_acquire().ok() else {
         return write_frame(&mut from, &Verdict::OutOfReach).await;
     };

@@ -9,7 +9,7 @@ use crate::replica::NodeId;
 
 use super::Transport;
 use super::frame::Class;
-use super::handshake::{HelloError, Refusal};
+use super::handshake::{HandshakeError, Refusal};
 use super::link::connect;
 
 /// Between attempts at an address nobody answered yet.
@@ -23,14 +23,14 @@ pub(super) async fn watch(transport: Arc<Transport>, seed: String) {
     tokio::select! {
         biased;
         () = cancel.cancelled() => {}
-        () = look(&transport, &seed) => {
+        () = probe(&transport, &seed) => {
             transport.own_seeds.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
 /// Looks who is there, for ever; returns where that is this node.
-pub(super) async fn look(transport: &Arc<Transport>, seed: &str) {
+pub(super) async fn probe(transport: &Arc<Transport>, seed: &str) {
     let mut found: Option<NodeId> = None;
     loop {
         if found.is_some_and(|node| transport.connected(node)) {
@@ -43,7 +43,7 @@ pub(super) async fn look(transport: &Arc<Transport>, seed: &str) {
                 transport.ensure_peer(&who.name, &who.address);
                 found = Some(node_id(&who.name));
             }
-            Err(HelloError::RefusedByPeer(Refusal::Itself)) => return,
+            Err(HandshakeError::RefusedByPeer(Refusal::Itself)) => return,
             Err(error) => transport.log_refusal(seed, None, &error),
         }
         tokio::time::sleep(RETRY).await;

@@ -20,24 +20,24 @@ use crate::protocol::peer_message::PeerMessage;
 
 use super::bulk::{Assembly, invalid};
 use super::frame::{Class, Inbound, Outbound, frame, read_frame};
-use super::handshake::{self, HelloError, Introduction, Refusal};
-use super::link::HELLO_TIMEOUT;
+use super::handshake::{self, HandshakeError, Introduction, Refusal};
+use super::link::HANDSHAKE_TIMEOUT;
 use super::peer::Peer;
 use super::{Receiver, Transport, relay, tls};
 
 /// Connections that have not proved themselves yet, TLS handshakes included. With one more the oldest goes: who knows the secret needs two round trips,
 /// three or four with TLS, so that connections that only stand there keep no peer out.
-const STRANGERS_MAX: usize = 64;
+const HANDSHAKES_MAX: usize = 64;
 /// Calls of one peer being executed; more wait in the socket.
 const CALLS_MAX: usize = 256;
 /// Answers waiting to be written to one peer.
 const ANSWERS_MAX: usize = 1024;
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// A process heard within this time, three pings, is there: another one under its name is a mistake.
-const THERE_MS: u64 = 1_500;
+const ACTIVE_MS: u64 = 1_500;
 
 pub(super) async fn serve(transport: Arc<Transport>, listener: Listener) {
-    let strangers = Arc::<Mutex<Strangers>>::default();
+    let handshakes = Arc::<Mutex<Handshakes>>::default();
     let cancel = transport.cancel.clone();
     loop {
         let accepted = tokio::select! {
@@ -54,65 +54,65 @@ pub(super) async fn serve(transport: Arc<Transport>, listener: Listener) {
                 continue;
             }
         };
-        let stranger = Stranger::enter(&strangers);
+        let pending = Handshake::enter(&handshakes);
         let transport = Arc::clone(&transport);
         let cancel = cancel.clone();
         tokio::spawn(async move {
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => {}
-                () = serve_peer(&transport, stream, address, stranger) => {}
+                () = serve_peer(&transport, stream, address, pending) => {}
             }
         });
     }
 }
 
 #[derive(Default)]
-struct Strangers {
+struct Handshakes {
     entered: u64,
     /// By when they came.
     here: BTreeMap<u64, CancellationToken>,
 }
 
 /// One of them, until dropped.
-struct Stranger {
+struct Handshake {
     number: u64,
-    goes: CancellationToken,
-    among: Arc<Mutex<Strangers>>,
+    cancel: CancellationToken,
+    all: Arc<Mutex<Handshakes>>,
 }
 
-impl Stranger {
-    fn enter(among: &Arc<Mutex<Strangers>>) -> Self {
-        let mut strangers = among.lock();
-        while strangers.here.len() >= STRANGERS_MAX
-            && let Some((_, oldest)) = strangers.here.pop_first()
+impl Handshake {
+    fn enter(all: &Arc<Mutex<Handshakes>>) -> Self {
+        let mut handshakes = all.lock();
+        while handshakes.here.len() >= HANDSHAKES_MAX
+            && let Some((_, oldest)) = handshakes.here.pop_first()
         {
             oldest.cancel();
         }
-        strangers.entered += 1;
-        let (number, goes) = (strangers.entered, CancellationToken::new());
-        strangers.here.insert(number, goes.clone());
-        Self { number, goes, among: Arc::clone(among) }
+        handshakes.entered += 1;
+        let (number, cancel) = (handshakes.entered, CancellationToken::new());
+        handshakes.here.insert(number, cancel.clone());
+        Self { number, cancel, all: Arc::clone(all) }
     }
 }
 
-impl Drop for Stranger {
+impl Drop for Handshake {
     fn drop(&mut self) {
-        self.among.lock().here.remove(&self.number);
+        self.all.lock().here.remove(&self.number);
     }
 }
 
-async fn serve_peer(transport: &Arc<Transport>, stream: Stream, address: SocketAddr, stranger: Stranger) {
+async fn serve_peer(transport: &Arc<Transport>, stream: Stream, address: SocketAddr, pending: Handshake) {
     let _ = stream.set_nodelay();
     let result = tokio::select! {
         biased;
-        () = stranger.goes.cancelled() => return,
+        () = pending.cancel.cancelled() => return,
         met = meet(transport, stream) => met,
     };
-    drop(stranger);
+    drop(pending);
     let (stream, who, class) = match result {
         Ok(met) => met,
-        Err(HelloError::Refused(Refusal::Itself)) => return,
+        Err(HandshakeError::Refused(Refusal::Itself)) => return,
         Err(error) => {
             transport.log_refusal(&address.ip().to_string(), Some(address), &error);
             return;
@@ -139,20 +139,20 @@ async fn serve_peer(transport: &Arc<Transport>, stream: Stream, address: SocketA
 }
 
 /// Shakes hands, where this node has TLS, and answers the hello.
-pub(super) async fn meet(transport: &Transport, stream: Stream) -> Result<(Stream, Introduction, Class), HelloError> {
+pub(super) async fn meet(transport: &Transport, stream: Stream) -> Result<(Stream, Introduction, Class), HandshakeError> {
     let mut stream = tls::accept(transport.tls.as_deref(), stream).await?;
     let names = stream.peer_names();
     let hello = handshake::accept(&mut stream, transport.introduction(), &transport.secret, transport.versions(), |who| {
         admit(transport, who)?;
         transport.check_name(names.as_deref(), &who.name)
     });
-    let (who, class) = timeout(HELLO_TIMEOUT, hello).await.map_err(io::Error::from)?.map_err(tls::told)?;
+    let (who, class) = timeout(HANDSHAKE_TIMEOUT, hello).await.map_err(io::Error::from)?.map_err(tls::classify_error)?;
     Ok((stream, who, class))
 }
 
 /// How long one message may hold up the next while this node is pressed.
-const PRESSED_LOOK: Duration = Duration::from_millis(1);
-const PRESSED_LOOKS_MAX: u32 = 20;
+const BACKPRESSURE_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const BACKPRESSURE_POLLS_MAX: u32 = 20;
 
 /// Whether a peer that knows the secret belongs here.
 fn admit(transport: &Transport, who: &Introduction) -> Result<(), Refusal> {
@@ -174,7 +174,7 @@ fn admit(transport: &Transport, who: &Introduction) -> Result<(), Refusal> {
     // A process that ended took its connections with it, or fell silent: one that is still heard is another node of that name.
     if let Some(peer) = transport.peer(node_id(&who.name)) {
         let another = peer.name != who.name || peer.who().is_some_and(|known| known.process != who.process);
-        if another && peer.is_there(THERE_MS) {
+        if another && peer.is_active(ACTIVE_MS) {
             return Err(clash());
         }
     }
@@ -212,9 +212,9 @@ async fn read_frames(
         let outbound = timeout(transport.silence, read_frame(&mut read))
             .await
             .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the peer is silent"))??;
-        peer.heard();
+        peer.record_contact();
         if turn.is_some_and(|turn| !peer.is_newest(turn)) {
-            return Err(followed());
+            return Err(superseded());
         }
         match outbound {
             Outbound::Call { id, group, request } => {
@@ -246,7 +246,7 @@ async fn read_frames(
             Outbound::Turn(number) => {
                 let own = (process, number);
                 if !peer.takes_over(own) {
-                    return Err(followed());
+                    return Err(superseded());
                 }
                 turn = Some(own);
             }
@@ -259,17 +259,17 @@ async fn read_frames(
 }
 
 /// A message on it would come behind later ones.
-fn followed() -> io::Error {
+fn superseded() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "the peer has dialed another since")
 }
 
 async fn take_message(peer: &Peer, receiver: &Arc<dyn Receiver>, message: PeerMessage) {
     receiver.message(peer.id, message);
     // Bounded, since the same connection brings commands for shards.
-    let mut looks = 0;
-    while receiver.pressed() && looks < PRESSED_LOOKS_MAX {
-        looks += 1;
-        tokio::time::sleep(PRESSED_LOOK).await;
+    let mut polls = 0;
+    while receiver.pressed() && polls < BACKPRESSURE_POLLS_MAX {
+        polls += 1;
+        tokio::time::sleep(BACKPRESSURE_POLL_INTERVAL).await;
     }
 }
 
@@ -347,15 +347,15 @@ mod tests {
 
     #[test]
     fn strangers_that_only_stand_there_keep_nobody_out() {
-        let among = Arc::<Mutex<Strangers>>::default();
-        let mut here: Vec<Stranger> = (0..STRANGERS_MAX).map(|_| Stranger::enter(&among)).collect();
-        assert!(here.iter().all(|stranger| !stranger.goes.is_cancelled()));
+        let all = Arc::<Mutex<Handshakes>>::default();
+        let mut here: Vec<Handshake> = (0..HANDSHAKES_MAX).map(|_| Handshake::enter(&all)).collect();
+        assert!(here.iter().all(|pending| !pending.cancel.is_cancelled()));
         drop(here.remove(5));
-        here.push(Stranger::enter(&among));
-        assert!(!here[0].goes.is_cancelled(), "there was room");
-        let newest = Stranger::enter(&among);
-        assert!(here[0].goes.is_cancelled() && !here[1].goes.is_cancelled() && !newest.goes.is_cancelled());
+        here.push(Handshake::enter(&all));
+        assert!(!here[0].cancel.is_cancelled(), "there was room");
+        let newest = Handshake::enter(&all);
+        assert!(here[0].cancel.is_cancelled() && !here[1].cancel.is_cancelled() && !newest.cancel.is_cancelled());
         drop(here);
-        assert_eq!(among.lock().here.len(), 1);
+        assert_eq!(all.lock().here.len(), 1);
     }
 }

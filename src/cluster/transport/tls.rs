@@ -23,21 +23,21 @@ use crate::config::tls::{self, Fault, Files, NodeConfig, TlsError, names};
 use crate::env::clock::wall_ms;
 use crate::env::socket::Stream;
 
-use super::handshake::{self, HelloError, Refusal};
-use super::link::HELLO_TIMEOUT;
+use super::handshake::{self, HandshakeError, Refusal};
+use super::link::HANDSHAKE_TIMEOUT;
 
 /// Between two looks at the files (spec/hivemq.md 1.4).
 const PERIOD: Duration = Duration::from_secs(10);
 /// A certificate that ends within this is told of.
-const ENDS_SOON_S: i64 = 3 * 24 * 3_600;
+const EXPIRY_WARNING_S: i64 = 3 * 24 * 3_600;
 /// Between two such lines in the log.
-const ENDS_AGAIN: Duration = Duration::from_secs(3_600);
+const EXPIRY_LOG_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The first byte of a TLS record with a handshake.
 const HANDSHAKE: u8 = 22;
 /// A TLS record that holds a fatal alert, insufficient_security, which rustls never sends: a node without TLS says with it that it has none.
 const NO_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 71];
 /// Between two looks at the head of a dialer's first record, where it comes in parts.
-const HEAD_AGAIN: Duration = Duration::from_millis(5);
+const PEEK_INTERVAL: Duration = Duration::from_millis(5);
 /// After a refusal, how long and how much is read and thrown away, so that the peer gets the reason and not a reset.
 const LINGER: Duration = Duration::from_millis(300);
 const LINGER_BYTES_MAX: u64 = 64 * 1024;
@@ -47,7 +47,7 @@ pub struct Tls {
     settings: NodeTlsSettings,
     current: RwLock<NodeConfig>,
     /// When the own certificate ends, seconds since 1970.
-    ends_s: AtomicI64,
+    expires_s: AtomicI64,
     /// A fingerprint of the files' content, or why there was none.
     seen: Mutex<Result<u128, TlsError>>,
 }
@@ -59,25 +59,25 @@ impl Tls {
     /// Files that no handshake can be made with.
     pub fn load(settings: NodeTlsSettings) -> Result<Self, TlsError> {
         let files = Files::read(&settings.files)?;
-        let (config, ends_s) = build(&settings, &files)?;
+        let (config, expires_s) = build(&settings, &files)?;
         Ok(Self {
             current: RwLock::new(config),
-            ends_s: AtomicI64::new(ends_s),
+            expires_s: AtomicI64::new(expires_s),
             seen: Mutex::new(Ok(files.fingerprint())),
             settings,
         })
     }
 
     /// Takes changed files up; `None` where nothing has changed since the last call, each change gives its outcome once. Blocks.
-    fn look(&self) -> Option<Result<(), TlsError>> {
+    fn reload(&self) -> Option<Result<(), TlsError>> {
         let files = Files::read(&self.settings.files);
         let now = files.as_ref().map(Files::fingerprint).map_err(Clone::clone);
         if std::mem::replace(&mut *self.seen.lock(), now.clone()) == now {
             return None;
         }
-        Some(files.and_then(|files| build(&self.settings, &files)).map(|(config, ends_s)| {
+        Some(files.and_then(|files| build(&self.settings, &files)).map(|(config, expires_s)| {
             *self.current.write() = config;
-            self.ends_s.store(ends_s, Ordering::Relaxed);
+            self.expires_s.store(expires_s, Ordering::Relaxed);
         }))
     }
 
@@ -95,24 +95,24 @@ impl Tls {
     }
 
     /// Shakes hands with a node that was dialed.
-    pub(super) async fn dial(&self, stream: Stream) -> Result<Stream, HelloError> {
+    pub(super) async fn dial(&self, stream: Stream) -> Result<Stream, HandshakeError> {
         let config = Arc::clone(&self.current.read().client);
         // Not sent, and not looked at: who the peer is, it says in its hello.
         let name = ServerName::IpAddress(std::net::Ipv4Addr::UNSPECIFIED.into());
         match timeout(self.limit(), TlsConnector::from(config).connect(name, stream)).await.map_err(io::Error::from)? {
             Ok(stream) => Ok(Stream::Tls(Box::new(TlsStream::Client(stream)))),
-            Err(error) if is_end(&error) => Err(HelloError::Ended(error)),
-            Err(error) => Err(told(HelloError::Io(error))),
+            Err(error) if is_end(&error) => Err(HandshakeError::Ended(error)),
+            Err(error) => Err(classify_error(HandshakeError::Io(error))),
         }
     }
 
-    async fn shake_hands(&self, stream: Stream) -> Result<Stream, HelloError> {
+    async fn accept_tls(&self, stream: Stream) -> Result<Stream, HandshakeError> {
         let config = Arc::clone(&self.current.read().server);
         match TlsAcceptor::from(config).accept(stream).into_fallible().await {
             Ok(stream) => Ok(Stream::Tls(Box::new(TlsStream::Server(stream)))),
             Err((error, stream)) => {
                 linger(stream).await;
-                Err(told(HelloError::Io(error)))
+                Err(classify_error(HandshakeError::Io(error)))
             }
         }
     }
@@ -122,16 +122,16 @@ impl Tls {
     }
 
     /// Says when the own certificate is about to end, or has ended.
-    fn tell_end(&self, now_s: i64) -> bool {
-        let (ends_s, path) = (self.ends_s.load(Ordering::Relaxed), self.settings.files.keystore.path.display());
-        let left_s = ends_s.saturating_sub(now_s);
+    fn log_expiry(&self, now_s: i64) -> bool {
+        let (expires_s, path) = (self.expires_s.load(Ordering::Relaxed), self.settings.files.keystore.path.display());
+        let left_s = expires_s.saturating_sub(now_s);
         if left_s <= 0 {
             tracing::error!(%path, "this node's certificate has expired: other nodes refuse its new connections; renew it, it is taken up without a restart");
-        } else if left_s < ENDS_SOON_S {
+        } else if left_s < EXPIRY_WARNING_S {
             let hours = left_s / 3_600;
             tracing::warn!(%path, hours, "this node's certificate ends soon; renew it, it is taken up without a restart");
         }
-        left_s < ENDS_SOON_S
+        left_s < EXPIRY_WARNING_S
     }
 }
 
@@ -144,21 +144,21 @@ fn build(settings: &NodeTlsSettings, files: &Files) -> Result<(NodeConfig, i64),
 /// Looks for changed files until the transport stops. New connections are made with them; those that are there go on. A file that cannot be used is
 /// told of once, and what was read before goes on to be used.
 pub(super) async fn watch(tls: Arc<Tls>, cancel: CancellationToken) {
-    let mut told_end: Option<Instant> = None;
+    let mut expiry_logged: Option<Instant> = None;
     loop {
-        if told_end.is_none_or(|at| at.elapsed() >= ENDS_AGAIN) {
+        if expiry_logged.is_none_or(|at| at.elapsed() >= EXPIRY_LOG_INTERVAL) {
             let now_s = i64::try_from(wall_ms() / 1_000).unwrap_or(i64::MAX);
-            told_end = tls.tell_end(now_s).then(Instant::now);
+            expiry_logged = tls.log_expiry(now_s).then(Instant::now);
         }
         tokio::select! {
             () = cancel.cancelled() => return,
             () = tokio::time::sleep(PERIOD) => {}
         }
-        let looking = Arc::clone(&tls);
-        match tokio::task::spawn_blocking(move || looking.look()).await {
+        let reloading = Arc::clone(&tls);
+        match tokio::task::spawn_blocking(move || reloading.reload()).await {
             Ok(None) => {}
             Ok(Some(Ok(()))) => {
-                told_end = None;
+                expiry_logged = None;
                 tracing::info!("TLS files of the cluster have changed; new connections between nodes are made with them");
             }
             Ok(Some(Err(error))) => {
@@ -170,20 +170,20 @@ pub(super) async fn watch(tls: Arc<Tls>, cancel: CancellationToken) {
 }
 
 /// A connection that was accepted, behind its handshake where there is to be one. Without TLS configured a node knows one that is dialed with TLS.
-pub(super) async fn accept(tls: Option<&Tls>, mut stream: Stream) -> Result<Stream, HelloError> {
-    let limit = tls.map_or(HELLO_TIMEOUT, Tls::limit);
+pub(super) async fn accept(tls: Option<&Tls>, mut stream: Stream) -> Result<Stream, HandshakeError> {
+    let limit = tls.map_or(HANDSHAKE_TIMEOUT, Tls::limit);
     let accepting = async {
         match (tls, begins_with_tls(&stream).await?) {
-            (Some(tls), true) => tls.shake_hands(stream).await,
+            (Some(tls), true) => tls.accept_tls(stream).await,
             (Some(tls), false) if !tls.is_optional() => {
                 handshake::refuse(&mut stream, Refusal::Plain).await?;
                 linger(stream).await;
-                Err(HelloError::Refused(Refusal::Plain))
+                Err(HandshakeError::Refused(Refusal::Plain))
             }
             (None, true) => {
                 stream.write_all(&NO_TLS_ALERT).await?;
                 linger(stream).await;
-                Err(HelloError::Refused(Refusal::Tls))
+                Err(HandshakeError::Refused(Refusal::Tls))
             }
             (_, false) => Ok(stream),
         }
@@ -202,7 +202,7 @@ async fn begins_with_tls(stream: &Stream) -> io::Result<bool> {
             [first, ..] if *first != HANDSHAKE => return Ok(false),
             // The lower part of the version of a record; in the length of a hello that byte is 0.
             [_, _, third] => return Ok(*third != 0),
-            _ => tokio::time::sleep(HEAD_AGAIN).await,
+            _ => tokio::time::sleep(PEEK_INTERVAL).await,
         }
     }
 }
@@ -222,17 +222,17 @@ fn is_end(error: &io::Error) -> bool {
 }
 
 /// Names what TLS has to say in an error of the socket.
-pub(super) fn told(error: HelloError) -> HelloError {
-    let HelloError::Io(io) = error else { return error };
-    let Some(error) = io.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else { return HelloError::Io(io) };
+pub(super) fn classify_error(error: HandshakeError) -> HandshakeError {
+    let HandshakeError::Io(io) = error else { return error };
+    let Some(error) = io.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else { return HandshakeError::Io(io) };
     match error {
-        rustls::Error::InvalidCertificate(error) => HelloError::Certificate { fault: Fault::of(error) },
-        rustls::Error::AlertReceived(AlertDescription::InsufficientSecurity) => HelloError::RefusedByPeer(Refusal::Tls),
+        rustls::Error::InvalidCertificate(error) => HandshakeError::Certificate { fault: Fault::of(error) },
+        rustls::Error::AlertReceived(AlertDescription::InsufficientSecurity) => HandshakeError::RefusedByPeer(Refusal::Tls),
         rustls::Error::AlertReceived(alert) => match Fault::of_alert(*alert) {
-            Some(fault) => HelloError::OwnCertificate { fault },
-            None => HelloError::Tls(error.clone()),
+            Some(fault) => HandshakeError::OwnCertificate { fault },
+            None => HandshakeError::Tls(error.clone()),
         },
-        other => HelloError::Tls(other.clone()),
+        other => HandshakeError::Tls(other.clone()),
     }
 }
 

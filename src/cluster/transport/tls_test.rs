@@ -7,8 +7,8 @@ use crate::transport::frame::Class;
 use crate::transport::handshake::Introduction;
 use crate::transport::{Transport, link, server};
 
-type Dialed = Result<(Stream, Introduction), HelloError>;
-type Accepted = Result<(Stream, Introduction, Class), HelloError>;
+type Dialed = Result<(Stream, Introduction), HandshakeError>;
+type Accepted = Result<(Stream, Introduction, Class), HandshakeError>;
 
 struct Rig {
     directory: TempDir,
@@ -105,11 +105,11 @@ async fn a_plain_node_and_one_with_tls_tell_each_other_why_they_do_not_talk() {
     let rig = Rig::new();
     let (plain, secure) = (node("a", None), rig.node("b"));
     let (dialed, accepted) = meet(&plain, &secure).await;
-    assert!(matches!(dialed, Err(HelloError::RefusedByPeer(Refusal::Plain))), "{:?}", dialed.err());
-    assert!(matches!(accepted, Err(HelloError::Refused(Refusal::Plain))), "{:?}", accepted.err());
+    assert!(matches!(dialed, Err(HandshakeError::RefusedByPeer(Refusal::Plain))), "{:?}", dialed.err());
+    assert!(matches!(accepted, Err(HandshakeError::Refused(Refusal::Plain))), "{:?}", accepted.err());
     let (dialed, accepted) = meet(&secure, &plain).await;
-    assert!(matches!(dialed, Err(HelloError::RefusedByPeer(Refusal::Tls))), "{:?}", dialed.err());
-    assert!(matches!(accepted, Err(HelloError::Refused(Refusal::Tls))), "{:?}", accepted.err());
+    assert!(matches!(dialed, Err(HandshakeError::RefusedByPeer(Refusal::Tls))), "{:?}", dialed.err());
+    assert!(matches!(accepted, Err(HandshakeError::Refused(Refusal::Tls))), "{:?}", accepted.err());
     for refusal in [Refusal::Plain, Refusal::Tls] {
         assert!(refusal.to_string().contains("configure <cluster><transport><tcp><tls> on all nodes"), "{refusal}");
     }
@@ -117,8 +117,8 @@ async fn a_plain_node_and_one_with_tls_tell_each_other_why_they_do_not_talk() {
 
 /// What a fault of the certificate of one end is called at each of them.
 async fn both_call_it(fault: &Fault, faulty: &Transport, good: &Transport) {
-    let own = |error: &HelloError| matches!(error, HelloError::OwnCertificate { fault: found } if found == fault);
-    let others = |error: &HelloError| matches!(error, HelloError::Certificate { fault: found } if found == fault);
+    let own = |error: &HandshakeError| matches!(error, HandshakeError::OwnCertificate { fault: found } if found == fault);
+    let others = |error: &HandshakeError| matches!(error, HandshakeError::Certificate { fault: found } if found == fault);
     let (dialed, accepted) = meet(faulty, good).await;
     let (dialed, accepted) = (dialed.err().unwrap(), accepted.err().unwrap());
     assert!(own(&dialed) && others(&accepted), "{fault:?} dials: {dialed} | {accepted}");
@@ -157,10 +157,10 @@ async fn a_certificate_is_for_the_name_that_the_node_says() {
         text.starts_with("the certificate of posing is for other; allowed: posing; ") && text.contains("<hostname-verification>")
     };
     let (dialed, accepted) = meet(&posing, &good).await;
-    assert!(matches!(&dialed, Err(HelloError::RefusedByPeer(refusal)) if expected(refusal)), "{:?}", dialed.err());
-    assert!(matches!(&accepted, Err(HelloError::Refused(refusal)) if expected(refusal)), "{:?}", accepted.err());
+    assert!(matches!(&dialed, Err(HandshakeError::RefusedByPeer(refusal)) if expected(refusal)), "{:?}", dialed.err());
+    assert!(matches!(&accepted, Err(HandshakeError::Refused(refusal)) if expected(refusal)), "{:?}", accepted.err());
     let (dialed, _) = meet(&good, &posing).await;
-    assert!(matches!(&dialed, Err(HelloError::Refused(refusal)) if expected(refusal)), "{:?}", dialed.err());
+    assert!(matches!(&dialed, Err(HandshakeError::Refused(refusal)) if expected(refusal)), "{:?}", dialed.err());
 
     // Within the domain of the nodes, also of all of them; and any, where that is wanted.
     let lax = |settings: NodeTlsSettings| NodeTlsSettings { hostname_verification: false, ..settings };
@@ -223,7 +223,7 @@ async fn a_release_without_tls_is_dialed_without_where_that_is_allowed() {
             met = old => assert!(met && is_met),
             dialed = dialing => {
                 assert!(!is_met, "{:?}", dialed.err());
-                assert!(matches!(dialed, Err(HelloError::Ended(_))), "{:?}", dialed.err());
+                assert!(matches!(dialed, Err(HandshakeError::Ended(_))), "{:?}", dialed.err());
             }
         }
     }
@@ -249,7 +249,7 @@ async fn who_says_nothing_or_nonsense_is_given_up() {
         let (stream, _) = listener.accept().await.unwrap();
         let error = accept(Some(&tls), Stream::Tcp(stream)).await.err().unwrap();
         if let Some(kind) = kind {
-            assert!(matches!(&error, HelloError::Io(io) if io.kind() == kind), "{said:?}: {error}");
+            assert!(matches!(&error, HandshakeError::Io(io) if io.kind() == kind), "{said:?}: {error}");
         }
     }
     // The length of a plain hello may look like the head of a handshake.
@@ -259,11 +259,11 @@ async fn who_says_nothing_or_nonsense_is_given_up() {
     // Whoever only looks whether somebody listens is no fault.
     drop(TcpStream::connect(&address).await.unwrap());
     let error = accept(Some(&tls), Stream::Tcp(listener.accept().await.unwrap().0)).await.err().unwrap();
-    assert!(matches!(error, HelloError::Io(_)), "{error}");
+    assert!(matches!(error, HandshakeError::Io(_)), "{error}");
     // A node that is dialed and never answers.
     let dialing = TcpStream::connect(&address).await.unwrap();
     let error = tls.dial(Stream::Tcp(dialing)).await.err().unwrap();
-    assert!(matches!(&error, HelloError::Io(io) if io.kind() == io::ErrorKind::TimedOut), "{error}");
+    assert!(matches!(&error, HandshakeError::Io(io) if io.kind() == io::ErrorKind::TimedOut), "{error}");
 }
 
 #[tokio::test]
@@ -274,12 +274,12 @@ async fn changed_files_serve_new_connections_and_broken_ones_are_told_of_once() 
     let (old, old_end) = meet(&a, &b).await;
     let (mut old, mut old_end) = (old.unwrap().0, old_end.unwrap().0);
     let tls = b.tls.as_ref().unwrap();
-    assert!(tls.look().is_none(), "nothing has changed");
+    assert!(tls.reload().is_none(), "nothing has changed");
 
     let renewed = rig.ca.node(&["b", "renewed"], 2);
     put(rig.directory.path(), "b.pem", renewed.pem());
-    assert!(tls.look().unwrap().is_ok());
-    assert!(tls.look().is_none());
+    assert!(tls.reload().unwrap().is_ok());
+    assert!(tls.reload().is_none());
     let renewed_names = Some(vec!["b".to_owned(), "renewed".to_owned()]);
     assert_eq!(names(&meet(&a, &b).await.0), renewed_names, "dialed");
     let (_, accepted) = meet(&b, &a).await;
@@ -290,12 +290,12 @@ async fn changed_files_serve_new_connections_and_broken_ones_are_told_of_once() 
 
     // Half a change, and none.
     put(rig.directory.path(), "b.pem", renewed.certificate.pem());
-    assert!(tls.look().unwrap().is_err());
-    assert!(tls.look().is_none());
+    assert!(tls.reload().unwrap().is_err());
+    assert!(tls.reload().is_none());
     assert_eq!(names(&meet(&a, &b).await.0), renewed_names);
     std::fs::remove_file(rig.directory.path().join("b.pem")).unwrap();
-    assert!(tls.look().unwrap().is_err());
-    assert!(tls.look().is_none());
+    assert!(tls.reload().unwrap().is_err());
+    assert!(tls.reload().is_none());
 
     // Another authority, first beside the old one, then in its place.
     let other = Ca::new("other");
@@ -304,13 +304,13 @@ async fn changed_files_serve_new_connections_and_broken_ones_are_told_of_once() 
         put(rig.directory.path(), &format!("{node}-ca.pem"), &both);
     }
     put(rig.directory.path(), "b.pem", other.node(&["b"], 1).pem());
-    assert!(tls.look().unwrap().is_ok() && a.tls.as_ref().unwrap().look().unwrap().is_ok());
+    assert!(tls.reload().unwrap().is_ok() && a.tls.as_ref().unwrap().reload().unwrap().is_ok());
     assert!(meet(&a, &b).await.0.is_ok() && meet(&b, &a).await.0.is_ok());
     put(rig.directory.path(), "b-ca.pem", other.certificate.pem());
-    assert!(tls.look().unwrap().is_ok());
+    assert!(tls.reload().unwrap().is_ok());
     let (dialed, accepted) = meet(&b, &a).await;
-    assert!(matches!(dialed, Err(HelloError::Certificate { fault: Fault::Untrusted })), "{:?}", dialed.err());
-    assert!(matches!(accepted, Err(HelloError::OwnCertificate { fault: Fault::Untrusted })), "{:?}", accepted.err());
+    assert!(matches!(dialed, Err(HandshakeError::Certificate { fault: Fault::Untrusted })), "{:?}", dialed.err());
+    assert!(matches!(accepted, Err(HandshakeError::OwnCertificate { fault: Fault::Untrusted })), "{:?}", accepted.err());
 }
 
 #[test]
@@ -319,8 +319,12 @@ fn the_end_of_the_own_certificate_is_told() {
     let (far, past) = (rig.ca.node(&["a"], 1), rig.ca.expired_node(&["b"]));
     let now_s = i64::try_from(wall_ms() / 1_000).unwrap();
     let far = Tls::load(rig.settings("a", &far)).unwrap();
-    let ends_s = far.ends_s.load(Ordering::Relaxed);
-    assert!(!far.tell_end(now_s) && !far.tell_end(ends_s - ENDS_SOON_S) && far.tell_end(ends_s - ENDS_SOON_S + 1));
-    assert!(far.tell_end(ends_s + 1));
-    assert!(Tls::load(rig.settings("b", &past)).unwrap().tell_end(now_s));
+    let expires_s = far.expires_s.load(Ordering::Relaxed);
+    assert!(
+        !far.log_expiry(now_s)
+            && !far.log_expiry(expires_s - EXPIRY_WARNING_S)
+            && far.log_expiry(expires_s - EXPIRY_WARNING_S + 1)
+    );
+    assert!(far.log_expiry(expires_s + 1));
+    assert!(Tls::load(rig.settings("b", &past)).unwrap().log_expiry(now_s));
 }

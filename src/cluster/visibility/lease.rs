@@ -34,14 +34,14 @@ pub struct Given {
 struct Inner {
     at_ms: BTreeMap<NodeId, u64>,
     /// Declared dead, applied or not: they get no lease any more.
-    condemned: BTreeSet<(NodeId, Incarnation)>,
+    revoked: BTreeSet<(NodeId, Incarnation)>,
 }
 
 impl Given {
     /// Gives a lease from now on, unless the incarnation is declared dead.
     pub fn give(&self, to: NodeId, incarnation: Incarnation, now_ms: u64) -> bool {
         let mut inner = self.inner.lock();
-        let gives = !inner.condemned.contains(&(to, incarnation));
+        let gives = !inner.revoked.contains(&(to, incarnation));
         if gives {
             inner.at_ms.insert(to, now_ms);
         }
@@ -49,29 +49,29 @@ impl Given {
     }
 
     /// Gives none any more, where none may still run; `certain`: nobody is left to hold it. False: not yet.
-    pub fn condemn(&self, node: NodeId, incarnation: Incarnation, certain: bool, now_ms: u64) -> bool {
+    pub fn revoke(&self, node: NodeId, incarnation: Incarnation, certain: bool, now_ms: u64) -> bool {
         let mut inner = self.inner.lock();
         let runs = inner.at_ms.get(&node).is_some_and(|at_ms| now_ms.saturating_sub(*at_ms) <= GRANT_MS);
-        let condemns = certain || !runs;
-        if condemns {
-            inner.condemned.insert((node, incarnation));
+        let revokes = certain || !runs;
+        if revokes {
+            inner.revoked.insert((node, incarnation));
         }
-        condemns
+        revokes
     }
 
     /// An incarnation that was declared dead is to be declared so until it is.
-    pub fn is_condemned(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        self.inner.lock().condemned.contains(&(node, incarnation))
+    pub fn is_revoked(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.inner.lock().revoked.contains(&(node, incarnation))
     }
 
     /// This node leads anew: what it declared before and is not applied is void, and others may have given leases meanwhile.
-    pub fn lead_anew(&self) {
-        self.inner.lock().condemned.clear();
+    pub fn start_term(&self) {
+        self.inner.lock().revoked.clear();
     }
 
     /// Forgets those that are dead by now.
     pub fn retain(&self, is_alive: impl Fn(NodeId, Incarnation) -> bool) {
-        self.inner.lock().condemned.retain(|(node, incarnation)| is_alive(*node, *incarnation));
+        self.inner.lock().revoked.retain(|(node, incarnation)| is_alive(*node, *incarnation));
     }
 }
 
@@ -128,17 +128,17 @@ mod tests {
     fn nobody_is_declared_dead_whose_lease_may_run() {
         let given = Given::default();
         assert!(given.give(2, 7, 1_000));
-        assert!(!given.condemn(2, 7, false, 1_000 + GRANT_MS));
+        assert!(!given.revoke(2, 7, false, 1_000 + GRANT_MS));
         assert!(given.give(2, 7, 2_000));
-        assert!(!given.condemn(2, 7, false, 1_001 + GRANT_MS));
-        assert!(given.condemn(2, 7, false, 2_001 + GRANT_MS));
+        assert!(!given.revoke(2, 7, false, 1_001 + GRANT_MS));
+        assert!(given.revoke(2, 7, false, 2_001 + GRANT_MS));
         assert!(!given.give(2, 7, 9_000), "not after it was declared dead");
         assert!(given.give(2, 8, 9_000));
-        assert!(given.condemn(2, 8, true, 9_000), "a process that is gone holds nothing");
+        assert!(given.revoke(2, 8, true, 9_000), "a process that is gone holds nothing");
         given.retain(|_, incarnation| incarnation != 7);
-        assert!(!given.is_condemned(2, 7) && given.is_condemned(2, 8));
-        given.lead_anew();
-        assert!(!given.is_condemned(2, 8), "another leader may have given it a lease");
+        assert!(!given.is_revoked(2, 7) && given.is_revoked(2, 8));
+        given.start_term();
+        assert!(!given.is_revoked(2, 8), "another leader may have given it a lease");
         assert!(given.give(2, 8, 9_100));
     }
 

@@ -35,9 +35,9 @@ use crate::transport::Transport;
 use ledger::Ledger;
 
 /// A peer that keeps an acknowledgement waiting for so long is to hold its clients until it has caught up.
-const LEAVE_OUT_MS: u64 = 2_000;
+const EXCLUDE_AFTER_MS: u64 = 2_000;
 /// So old a word of a peer that it holds its clients is of no use.
-const HELD_MS_MAX: u64 = 500;
+const PAUSED_MS_MAX: u64 = 500;
 /// What is not effective everywhere by then is not acknowledged.
 pub const EVERYWHERE_MAX: Duration = Duration::from_secs(10);
 /// A peer that keeps an acknowledgement waiting for so long is asked how far it is.
@@ -57,18 +57,18 @@ pub struct Visibility {
     /// Peers by what `meta` says.
     pub alive: RwLock<BTreeMap<NodeId, Incarnation>>,
     /// Alive, but left out until they are as far as this in each shard.
-    left_out: Mutex<BTreeMap<NodeId, Vec<u64>>>,
-    left_out_total: AtomicU64,
+    excluded: Mutex<BTreeMap<NodeId, Vec<u64>>>,
+    excluded_total: AtomicU64,
     /// Peers that hold their clients, and when they said so.
-    pub holding: Mutex<Holding>,
+    pub paused: Mutex<PausedPeers>,
     /// The right to serve that this node has, and what it gave to others.
     pub lease: lease::Held,
     pub leases: lease::Given,
     /// The incarnation that is level, 0 = none.
-    pub level: AtomicU64,
-    pub becoming: Mutex<Becoming>,
+    pub caught_up: AtomicU64,
+    pub catch_up: Mutex<CatchUp>,
     /// When `run` looked last.
-    pub looked_ms: AtomicU64,
+    pub polled_ms: AtomicU64,
     /// Limits each kind of warning per peer.
     warned: Mutex<BTreeMap<(Warning, NodeId), RateLimited>>,
 }
@@ -83,11 +83,11 @@ pub enum Warning {
     NoPosition,
 }
 
-type Holding = BTreeMap<NodeId, (Incarnation, u64)>;
+type PausedPeers = BTreeMap<NodeId, (Incarnation, u64)>;
 
 /// On the way to being level.
 #[derive(Default)]
-pub struct Becoming {
+pub struct CatchUp {
     pub since_ms: u64,
     /// How far the peers said they are.
     pub positions: BTreeMap<NodeId, Vec<u64>>,
@@ -95,15 +95,15 @@ pub struct Becoming {
     pub unaware: BTreeMap<NodeId, u32>,
 }
 
-impl Becoming {
+impl CatchUp {
     /// A peer may leave this node out from now on: where it was when it counted this node is no measure any more.
-    pub fn held(&mut self, by: NodeId) {
+    pub fn record_pause(&mut self, by: NodeId) {
         self.positions.remove(&by);
         *self.unaware.entry(by).or_default() += 1;
     }
 
     /// A peer said how far it is, and whether it counted this node then.
-    pub fn told(&mut self, by: NodeId, counts: bool, applied: Vec<u64>) {
+    pub fn record_position(&mut self, by: NodeId, counts: bool, applied: Vec<u64>) {
         let unaware = self.unaware.get(&by).copied().unwrap_or(0);
         if counts && unaware == 0 {
             self.positions.insert(by, applied);
@@ -124,14 +124,14 @@ impl Visibility {
             ledgers: (0..shards).map(|_| Mutex::default()).collect(),
             counted: RwLock::new(Arc::new([])),
             alive: RwLock::default(),
-            left_out: Mutex::default(),
-            left_out_total: AtomicU64::new(0),
-            holding: Mutex::default(),
+            excluded: Mutex::default(),
+            excluded_total: AtomicU64::new(0),
+            paused: Mutex::default(),
             lease: lease::Held::default(),
             leases: lease::Given::default(),
-            level: AtomicU64::new(0),
-            becoming: Mutex::default(),
-            looked_ms: AtomicU64::new(monotonic_ms()),
+            caught_up: AtomicU64::new(0),
+            catch_up: Mutex::default(),
+            polled_ms: AtomicU64::new(monotonic_ms()),
             warned: Mutex::default(),
         }
     }
@@ -156,12 +156,12 @@ impl Visibility {
             applied.fetch_max(index, Ordering::AcqRel);
         }
         // Not sent: the origin asks.
-        origins.iter().for_each(|origin| self.tell_applied(*origin, Progress::Applied { shard, index }));
+        origins.iter().for_each(|origin| self.send_applied(*origin, Progress::Applied { shard, index }));
     }
 
     /// Whether an incarnation of this node knows all that was acknowledged before it counted.
-    pub fn is_level(&self, incarnation: Incarnation) -> bool {
-        self.transport.is_none() || self.level.load(Ordering::Acquire) == incarnation
+    pub fn is_caught_up(&self, incarnation: Incarnation) -> bool {
+        self.transport.is_none() || self.caught_up.load(Ordering::Acquire) == incarnation
     }
 
     /// Whether this node may have missed what was acknowledged, though it serves clients: it was stopped for a moment, is cut off, or behind.
@@ -171,13 +171,13 @@ impl Visibility {
         }
         let now_ms = monotonic_ms();
         // In this order: `look` says first that the node is not level, then that it looked.
-        let stopped = now_ms.saturating_sub(self.looked_ms.load(Ordering::Acquire)) > STALE_MS;
-        stopped || self.level.load(Ordering::Acquire) == 0 || !self.lease.runs(now_ms)
+        let stopped = now_ms.saturating_sub(self.polled_ms.load(Ordering::Acquire)) > STALE_MS;
+        stopped || self.caught_up.load(Ordering::Acquire) == 0 || !self.lease.runs(now_ms)
     }
 
     /// How often a peer was left out.
-    pub fn left_out_total(&self) -> u64 {
-        self.left_out_total.load(Ordering::Relaxed)
+    pub fn excluded_total(&self) -> u64 {
+        self.excluded_total.load(Ordering::Relaxed)
     }
 
     /// Whether to log this warning now. Uses tokio's clock, which the simulator controls.
@@ -195,7 +195,7 @@ impl Visibility {
 
     /// Says how far this node is, unless messages to the peer may be lost now: what it acknowledges by that, publishes here must reach. It asks
     /// again.
-    pub fn tell_applied(&self, to: NodeId, progress: Progress) {
+    pub fn send_applied(&self, to: NodeId, progress: Progress) {
         if !self.transport.as_ref().is_some_and(|transport| transport.messages_are_behind(to)) {
             self.send(to, progress);
         }
@@ -204,19 +204,19 @@ impl Visibility {
     /// Takes over who counts, and releases what waited for others.
     fn count(&self) {
         let alive = self.alive.read().clone();
-        let mut left_out = self.left_out.lock();
-        left_out.retain(|peer, _| alive.contains_key(peer));
-        let counted: Arc<[NodeId]> = alive.into_keys().filter(|peer| !left_out.contains_key(peer)).collect();
-        drop(left_out);
+        let mut excluded = self.excluded.lock();
+        excluded.retain(|peer, _| alive.contains_key(peer));
+        let counted: Arc<[NodeId]> = alive.into_keys().filter(|peer| !excluded.contains_key(peer)).collect();
+        drop(excluded);
         *self.counted.write() = Arc::clone(&counted);
         for ledger in &self.ledgers {
             let released = ledger.lock().release(&counted);
-            tell(released);
+            wake(released);
         }
     }
 
     /// The incarnations that are alive. One that is new begins anew.
-    pub fn members_are(&self, alive: BTreeMap<NodeId, Incarnation>) {
+    pub fn set_members(&self, alive: BTreeMap<NodeId, Incarnation>) {
         let before = std::mem::replace(&mut *self.alive.write(), alive.clone());
         for (peer, incarnation) in alive {
             if before.get(&peer) != Some(&incarnation) {
@@ -240,7 +240,7 @@ impl Visibility {
             let counted = Arc::clone(&self.counted.read());
             ledger.release(&counted)
         };
-        tell(released);
+        wake(released);
     }
 
     /// Whether a peer, by what it said last, is of a release that knows leases.
@@ -250,29 +250,30 @@ impl Visibility {
 
     /// The incarnation of a peer that counts, 0 where none does. A peer that hears so may become level by it: its word that it holds its clients
     /// is used up.
-    pub fn counts_for(&self, peer: NodeId) -> Incarnation {
-        let mut holding = self.holding.lock();
+    pub fn counted_incarnation(&self, peer: NodeId) -> Incarnation {
+        let mut paused = self.paused.lock();
         if !self.counted.read().contains(&peer) {
             return 0;
         }
-        holding.remove(&peer);
+        paused.remove(&peer);
         self.alive.read().get(&peer).copied().unwrap_or(0)
     }
 
     /// Whether the incarnation of a peer that counts said lately that it reads from no client.
-    fn holds(&self, holding: &Holding, peer: NodeId, now_ms: u64) -> bool {
+    fn is_paused(&self, paused: &PausedPeers, peer: NodeId, now_ms: u64) -> bool {
         let alive = self.alive.read().get(&peer).copied();
-        let held = holding.get(&peer).copied();
-        held.is_some_and(|(incarnation, at_ms)| Some(incarnation) == alive && now_ms.saturating_sub(at_ms) < HELD_MS_MAX)
+        let record_pause = paused.get(&peer).copied();
+        record_pause
+            .is_some_and(|(incarnation, at_ms)| Some(incarnation) == alive && now_ms.saturating_sub(at_ms) < PAUSED_MS_MAX)
     }
 
     /// A peer that is as far as it was to come counts again.
     pub fn readmit(&self, peer: NodeId, applied: &[u64]) {
         let caught_up = |target: &Vec<u64>| target.iter().zip(applied).all(|(target, applied)| applied >= target);
         let readmitted = {
-            let mut left_out = self.left_out.lock();
-            let caught_up = left_out.get(&peer).is_some_and(caught_up);
-            caught_up && left_out.remove(&peer).is_some()
+            let mut excluded = self.excluded.lock();
+            let caught_up = excluded.get(&peer).is_some_and(caught_up);
+            caught_up && excluded.remove(&peer).is_some()
         };
         if readmitted {
             self.count();
@@ -280,13 +281,13 @@ impl Visibility {
     }
 
     /// Asks peers that keep acknowledgements waiting, and leaves out those that do so for too long.
-    pub fn look_at_late(&self, now_ms: u64, is_gone: impl Fn(NodeId) -> bool, positions: impl FnOnce() -> Vec<u64>) {
+    pub fn check_lagging(&self, now_ms: u64, is_gone: impl Fn(NodeId) -> bool, positions: impl FnOnce() -> Vec<u64>) {
         let counted = Arc::clone(&self.counted.read());
-        let (mut late, mut too_late): (Vec<NodeId>, Vec<NodeId>) = (self.left_out.lock().keys().copied().collect(), Vec::new());
+        let (mut late, mut too_late): (Vec<NodeId>, Vec<NodeId>) = (self.excluded.lock().keys().copied().collect(), Vec::new());
         for ledger in &self.ledgers {
             let ledger = ledger.lock();
             late.extend(ledger.late(&counted, now_ms.saturating_sub(ASK_MS)));
-            too_late.extend(ledger.late(&counted, now_ms.saturating_sub(LEAVE_OUT_MS)));
+            too_late.extend(ledger.late(&counted, now_ms.saturating_sub(EXCLUDE_AFTER_MS)));
         }
         late.sort_unstable();
         late.dedup();
@@ -304,15 +305,15 @@ impl Visibility {
         too_late.dedup();
         too_late.iter().filter(|peer| self.knows_leases(**peer)).for_each(|peer| self.send(*peer, Progress::Hold));
         // Until they do not count, so that none is told meanwhile that it does.
-        let holding = self.holding.lock();
-        too_late.retain(|peer| is_gone(*peer) || !self.knows_leases(*peer) || self.holds(&holding, *peer, now_ms));
+        let paused = self.paused.lock();
+        too_late.retain(|peer| is_gone(*peer) || !self.knows_leases(*peer) || self.is_paused(&paused, *peer, now_ms));
         if too_late.is_empty() {
             return;
         }
         let positions = positions();
         for peer in too_late {
-            self.left_out.lock().insert(peer, positions.clone());
-            self.left_out_total.fetch_add(1, Ordering::Relaxed);
+            self.excluded.lock().insert(peer, positions.clone());
+            self.excluded_total.fetch_add(1, Ordering::Relaxed);
             if self.may_warn(Warning::Lagging, peer) {
                 tracing::warn!(
                     peer = self.name(peer),
@@ -324,7 +325,7 @@ impl Visibility {
     }
 }
 
-fn tell(released: Vec<oneshot::Sender<()>>) {
+fn wake(released: Vec<oneshot::Sender<()>>) {
     for waiter in released {
         let _ = waiter.send(());
     }
@@ -336,22 +337,22 @@ mod tests {
 
     #[test]
     fn what_a_peer_said_before_it_knew_that_this_node_holds_its_clients_makes_nobody_level() {
-        let mut becoming = Becoming::default();
-        becoming.told(2, true, vec![5]);
-        becoming.told(3, true, vec![6]);
-        becoming.held(2);
-        assert_eq!(becoming.positions.keys().copied().collect::<Vec<_>>(), [3]);
-        becoming.held(2);
+        let mut catch_up = CatchUp::default();
+        catch_up.record_position(2, true, vec![5]);
+        catch_up.record_position(3, true, vec![6]);
+        catch_up.record_pause(2);
+        assert_eq!(catch_up.positions.keys().copied().collect::<Vec<_>>(), [3]);
+        catch_up.record_pause(2);
         // Under way since before.
-        becoming.told(2, true, vec![5]);
-        assert!(!becoming.positions.contains_key(&2));
-        becoming.told(2, false, vec![7]);
-        becoming.told(2, true, vec![7]);
-        assert!(!becoming.positions.contains_key(&2), "it was said twice");
-        becoming.told(2, false, vec![7]);
-        assert!(!becoming.positions.contains_key(&2));
-        becoming.told(2, true, vec![8]);
-        assert_eq!(becoming.positions.get(&2), Some(&vec![8]));
+        catch_up.record_position(2, true, vec![5]);
+        assert!(!catch_up.positions.contains_key(&2));
+        catch_up.record_position(2, false, vec![7]);
+        catch_up.record_position(2, true, vec![7]);
+        assert!(!catch_up.positions.contains_key(&2), "it was said twice");
+        catch_up.record_position(2, false, vec![7]);
+        assert!(!catch_up.positions.contains_key(&2));
+        catch_up.record_position(2, true, vec![8]);
+        assert_eq!(catch_up.positions.get(&2), Some(&vec![8]));
     }
 
     #[test]
@@ -359,16 +360,16 @@ mod tests {
         let visibility = Visibility::new(1, 1, None);
         visibility.alive.write().insert(2, 7);
         visibility.count();
-        visibility.holding.lock().insert(2, (7, 100));
-        let holds = |visibility: &Visibility| visibility.holds(&visibility.holding.lock(), 2, 200);
-        assert!(holds(&visibility));
-        assert_eq!(visibility.counts_for(2), 7);
-        assert!(!holds(&visibility));
+        visibility.paused.lock().insert(2, (7, 100));
+        let is_paused = |visibility: &Visibility| visibility.is_paused(&visibility.paused.lock(), 2, 200);
+        assert!(is_paused(&visibility));
+        assert_eq!(visibility.counted_incarnation(2), 7);
+        assert!(!is_paused(&visibility));
         // One that does not count keeps it.
-        visibility.holding.lock().insert(2, (7, 100));
-        visibility.left_out.lock().insert(2, vec![1]);
+        visibility.paused.lock().insert(2, (7, 100));
+        visibility.excluded.lock().insert(2, vec![1]);
         visibility.count();
-        assert_eq!(visibility.counts_for(2), 0);
-        assert!(holds(&visibility));
+        assert_eq!(visibility.counted_incarnation(2), 0);
+        assert!(is_paused(&visibility));
     }
 }

@@ -7,5 +7,5 @@ pub mod sequence;
 pub mod submitter;
 
 pub use proposer::Proposer;
-pub use sequence::Lane;
+pub use sequence::PublishSequence;
 pub use submitter::Submitter;

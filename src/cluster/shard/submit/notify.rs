@@ -8,42 +8,42 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 #[derive(Default)]
-pub(super) struct Bell {
+pub(super) struct Notifier {
     notify: Notify,
     /// A `Ringer` exists.
     is_due: AtomicBool,
 }
 
-impl Bell {
-    pub(super) fn ring(&self) {
+impl Notifier {
+    pub(super) fn wake(&self) {
         self.notify.notify_one();
     }
 
     /// Rings when the tasks that are ready on this thread have had their turn. Woken at once, the submitter would take the processor from them and
     /// send one command where they bring dozens. No time is waited for.
-    pub(super) fn ring_after_turn(self: &Arc<Self>) {
+    pub(super) fn wake_deferred(self: &Arc<Self>) {
         if self.is_due.swap(true, Ordering::AcqRel) {
             return;
         }
-        let ringer = Ringer(Arc::clone(self));
+        let guard = NotifyOnDrop(Arc::clone(self));
         if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn(async move { drop(ringer) });
+            runtime.spawn(async move { drop(guard) });
         }
     }
 
-    pub(super) fn rung(&self) -> Notified<'_> {
+    pub(super) fn notified(&self) -> Notified<'_> {
         self.notify.notified()
     }
 }
 
 /// Rings as it is dropped: so also where there is no runtime, or it stops.
-struct Ringer(Arc<Bell>);
+struct NotifyOnDrop(Arc<Notifier>);
 
-impl Drop for Ringer {
+impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
         // A swap, to see all that those submitted who found it due.
         self.0.is_due.swap(false, Ordering::AcqRel);
-        self.0.ring();
+        self.0.wake();
     }
 }
 
@@ -53,28 +53,28 @@ mod tests {
 
     use super::*;
 
-    fn has_rung(bell: &Bell) -> bool {
-        bell.rung().now_or_never().is_some()
+    fn was_woken(notifier: &Notifier) -> bool {
+        notifier.notified().now_or_never().is_some()
     }
 
     #[tokio::test]
     async fn it_rings_once_after_each_turn() {
-        let bell = Arc::new(Bell::default());
+        let notifier = Arc::new(Notifier::default());
         for _ in 0..2 {
-            bell.ring_after_turn();
-            bell.ring_after_turn();
-            assert!(!has_rung(&bell));
+            notifier.wake_deferred();
+            notifier.wake_deferred();
+            assert!(!was_woken(&notifier));
             tokio::task::yield_now().await;
-            assert_eq!([has_rung(&bell), has_rung(&bell)], [true, false]);
+            assert_eq!([was_woken(&notifier), was_woken(&notifier)], [true, false]);
         }
     }
 
     #[test]
     fn it_rings_where_the_runtime_stops_or_there_is_none() {
-        let bell = Arc::new(Bell::default());
-        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async { bell.ring_after_turn() });
-        assert!(has_rung(&bell));
-        bell.ring_after_turn();
-        assert!(has_rung(&bell));
+        let notifier = Arc::new(Notifier::default());
+        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async { notifier.wake_deferred() });
+        assert!(was_woken(&notifier));
+        notifier.wake_deferred();
+        assert!(was_woken(&notifier));
     }
 }

@@ -22,7 +22,7 @@ use crate::replica::command::PartCommand;
 use crate::replica::event::{Answer, Outcome};
 use crate::replica::{Batch, Command, ConnectionRef, Incarnation, NodeId};
 
-use super::Lane;
+use super::PublishSequence;
 
 /// Commands waiting for one shard.
 pub const PENDING_COMMANDS_MAX: usize = 64 * 1024;
@@ -40,23 +40,23 @@ pub const GIVE_UP_MS: u64 = 10_000;
 
 /// The outcome of a command and the index of the entry it was applied with (0 where it was refused without one).
 #[derive(Debug, Clone, PartialEq)]
-pub struct Settled {
+pub struct Completed {
     pub outcome: Outcome,
     pub index: u64,
 }
 
 /// Who waits for an outcome.
 pub struct Waiter {
-    answer: oneshot::Sender<Result<Settled, SubmitError>>,
+    answer: oneshot::Sender<Result<Completed, SubmitError>>,
     /// What of the same connection must not be stored where this is not.
-    lane: Option<Arc<Lane>>,
+    sequence: Option<Arc<PublishSequence>>,
     /// What the command does ends with this process, so nobody is promised more.
     is_volatile: bool,
 }
 
 impl Waiter {
-    pub fn new(answer: oneshot::Sender<Result<Settled, SubmitError>>, lane: Option<Arc<Lane>>) -> Self {
-        Self { answer, lane, is_volatile: false }
+    pub fn new(answer: oneshot::Sender<Result<Completed, SubmitError>>, sequence: Option<Arc<PublishSequence>>) -> Self {
+        Self { answer, sequence, is_volatile: false }
     }
 
     /// Is content with an outcome that a crash of this node undoes.
@@ -65,21 +65,21 @@ impl Waiter {
         Self { is_volatile: true, ..self }
     }
 
-    fn is_behind_a_gap(&self) -> bool {
-        self.lane.as_ref().is_some_and(|lane| lane.is_broken())
+    fn follows_failure(&self) -> bool {
+        self.sequence.as_ref().is_some_and(|sequence| sequence.is_broken())
     }
 
     /// What it is to be told. Its lane breaks at once, under the lock under which commands are taken in.
-    fn failed(self, error: SubmitError) -> (Self, Result<Settled, SubmitError>) {
-        if let Some(lane) = &self.lane {
-            lane.break_off();
+    fn failed(self, error: SubmitError) -> (Self, Result<Completed, SubmitError>) {
+        if let Some(sequence) = &self.sequence {
+            sequence.mark_broken();
         }
         (self, Err(error))
     }
 }
 
 /// Waiters and what to tell them, to be told outside of any lock.
-pub type Told = Vec<(Waiter, Result<Settled, SubmitError>)>;
+pub type Replies = Vec<(Waiter, Result<Completed, SubmitError>)>;
 
 /// The queue of one shard.
 pub struct Pending {
@@ -182,11 +182,11 @@ impl Pending {
     ///
     /// Nothing is taken in behind a message of the same lane that was not stored.
     pub fn push(&mut self, command: Cut, waiter: Option<Waiter>, now_ms: u64) -> Result<(), SubmitError> {
-        if waiter.as_ref().is_some_and(Waiter::is_behind_a_gap) {
+        if waiter.as_ref().is_some_and(Waiter::follows_failure) {
             return Err(SubmitError::Unavailable);
         }
-        let lane = waiter.as_ref().and_then(|waiter| waiter.lane.clone());
-        self.take_in(command, waiter, now_ms).inspect_err(|_| lane.iter().for_each(|lane| lane.break_off()))
+        let sequence = waiter.as_ref().and_then(|waiter| waiter.sequence.clone());
+        self.enqueue(command, waiter, now_ms).inspect_err(|_| sequence.iter().for_each(|sequence| sequence.mark_broken()))
     }
 
     /// How much of what may wait does, by the resource that is nearest to its limit.
@@ -198,7 +198,7 @@ impl Pending {
             .max(share(self.bulk_bytes, PENDING_BULK_BYTES_MAX))
     }
 
-    fn take_in(&mut self, command: Cut, waiter: Option<Waiter>, now_ms: u64) -> Result<(), SubmitError> {
+    fn enqueue(&mut self, command: Cut, waiter: Option<Waiter>, now_ms: u64) -> Result<(), SubmitError> {
         let (command, body) = match command {
             Cut::Small(command) => (command, Bytes::new()),
             Cut::Large { command, body } => (command, body),
@@ -236,10 +236,10 @@ impl Pending {
 
     /// Whether there is a batch to be sent: otherwise an answer has to come first.
     pub fn has_next(&self) -> bool {
-        self.resend < self.sent.len() || (self.has_room() && !(self.unsent.is_empty() && self.bulk.is_empty()))
+        self.resend < self.sent.len() || (self.has_capacity() && !(self.unsent.is_empty() && self.bulk.is_empty()))
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         let sum = |of: fn(&Sent) -> usize| self.sent.iter().map(of).sum::<usize>();
         let is_little = || sum(|sent| sent.waiters.len()) < COMMANDS_MAX && sum(|sent| sent.bytes + sent.bulk_bytes) < BYTES_MAX;
         self.sent.len() < WINDOW_LARGE_BATCHES || (self.sent.len() < WINDOW_BATCHES && is_little())
@@ -327,8 +327,8 @@ impl Pending {
     }
 
     /// Outcomes applied here. What is applied by `applied_seq` but has none among `answers` was skipped by a snapshot.
-    pub fn complete(&mut self, answers: Vec<Answer>, applied_seq: u64, now_ms: u64) -> Told {
-        let mut told = Told::new();
+    pub fn complete(&mut self, answers: Vec<Answer>, applied_seq: u64, now_ms: u64) -> Replies {
+        let mut replies = Replies::new();
         let mut applied_seq = applied_seq;
         for answer in answers {
             if answer.node != self.node || answer.incarnation != self.incarnation {
@@ -336,7 +336,7 @@ impl Pending {
             }
             applied_seq = applied_seq.max(answer.seq);
             if let Some(waiter) = self.waiter(answer.seq) {
-                told.push((waiter, Ok(Settled { outcome: answer.outcome, index: answer.index })));
+                replies.push((waiter, Ok(Completed { outcome: answer.outcome, index: answer.index })));
             }
         }
         while let Some(front) = self.sent.front() {
@@ -349,9 +349,9 @@ impl Pending {
             self.bytes -= done.bytes;
             self.bulk_bytes -= done.bulk_bytes;
             self.progress_ms = now_ms;
-            told.extend(done.waiters.into_iter().flatten().map(|waiter| waiter.failed(SubmitError::Unknown)));
+            replies.extend(done.waiters.into_iter().flatten().map(|waiter| waiter.failed(SubmitError::Unknown)));
         }
-        told
+        replies
     }
 
     fn waiter(&mut self, seq: u64) -> Option<Waiter> {
@@ -362,47 +362,47 @@ impl Pending {
 
     /// Answers who has waited too long: withdrawn if never sent, of unknown outcome otherwise (the command stays and may yet apply).
     /// Commands nobody waits for stay.
-    pub fn give_up(&mut self, now_ms: u64) -> Told {
+    pub fn give_up(&mut self, now_ms: u64) -> Replies {
         let late = |submitted_ms: u64| now_ms.saturating_sub(submitted_ms) >= GIVE_UP_MS;
-        let mut told = Told::new();
+        let mut replies = Replies::new();
         for sent in self.sent.iter_mut().filter(|sent| late(sent.submitted_ms)) {
             let waiters = sent.waiters.iter_mut().filter_map(Option::take);
-            told.extend(waiters.map(|waiter| waiter.failed(SubmitError::Unknown)));
+            replies.extend(waiters.map(|waiter| waiter.failed(SubmitError::Unknown)));
         }
         let unsent_late = self.unsent.front().is_some_and(|oldest| late(oldest.submitted_ms));
         if unsent_late {
-            self.give_up_unsent(late, &mut told);
+            self.give_up_unsent(late, &mut replies);
         }
         // Behind a large payload a command waits for as long as that moves.
         let stalled = late(self.progress_ms);
         if stalled || unsent_late {
-            self.give_up_bulk(|submitted_ms| stalled && late(submitted_ms), &mut told);
+            self.give_up_bulk(|submitted_ms| stalled && late(submitted_ms), &mut replies);
         }
-        told
+        replies
     }
 
-    fn give_up_unsent(&mut self, late: impl Fn(u64) -> bool, told: &mut Told) {
+    fn give_up_unsent(&mut self, late: impl Fn(u64) -> bool, replies: &mut Replies) {
         for mut unsent in std::mem::take(&mut self.unsent) {
             match unsent.waiter.take() {
-                Some(waiter) if late(unsent.submitted_ms) || waiter.is_behind_a_gap() => {
+                Some(waiter) if late(unsent.submitted_ms) || waiter.follows_failure() => {
                     self.commands -= 1;
                     self.bytes -= unsent.bytes;
-                    told.push(waiter.failed(SubmitError::Unavailable));
+                    replies.push(waiter.failed(SubmitError::Unavailable));
                 }
                 waiter => self.unsent.push_back(Unsent { waiter, ..unsent }),
             }
         }
     }
 
-    fn give_up_bulk(&mut self, late: impl Fn(u64) -> bool, told: &mut Told) {
+    fn give_up_bulk(&mut self, late: impl Fn(u64) -> bool, replies: &mut Replies) {
         for mut bulk in std::mem::take(&mut self.bulk) {
             match bulk.last.waiter.take() {
-                Some(waiter) if late(bulk.last.submitted_ms) || waiter.is_behind_a_gap() => {
+                Some(waiter) if late(bulk.last.submitted_ms) || waiter.follows_failure() => {
                     self.commands -= 1;
                     self.bytes -= bulk.last.bytes;
                     self.bulk_bytes -= bulk.body.len() - bulk.sent;
                     self.forget_publisher(bulk.publisher.as_ref());
-                    told.push(waiter.failed(SubmitError::Unavailable));
+                    replies.push(waiter.failed(SubmitError::Unavailable));
                     if bulk.begun {
                         // What was sent of it is of no use.
                         let command = Command::Part(PartCommand { bytes_total: 0, offset: 0, bytes: Bytes::new() });
@@ -428,13 +428,13 @@ impl Pending {
     }
 
     /// A new incarnation: everything of the old one is void.
-    pub fn renew(&mut self, incarnation: Incarnation) -> Told {
+    pub fn renew(&mut self, incarnation: Incarnation) -> Replies {
         let sent = self.sent.drain(..).flat_map(|sent| sent.waiters).flatten();
         let unsent = self.unsent.drain(..).filter_map(|unsent| unsent.waiter);
         let bulk = self.bulk.drain(..).filter_map(|bulk| bulk.last.waiter);
-        let told = sent.chain(unsent).chain(bulk).map(|waiter| waiter.failed(SubmitError::Unknown)).collect();
+        let replies = sent.chain(unsent).chain(bulk).map(|waiter| waiter.failed(SubmitError::Unknown)).collect();
         *self = Self::new(self.node, incarnation);
-        told
+        replies
     }
 }
 
@@ -455,8 +455,8 @@ fn publisher(command: &Command) -> Option<ByteString> {
 }
 
 /// Tells waiters; one that is gone is no matter.
-pub fn tell(told: Told) {
-    for (waiter, result) in told {
+pub fn send_replies(replies: Replies) {
+    for (waiter, result) in replies {
         let _ = waiter.answer.send(result);
     }
 }

@@ -4,7 +4,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use super::*;
 use crate::replica::body;
 
-type Waiting = Receiver<Result<Settled, SubmitError>>;
+type Waiting = Receiver<Result<Completed, SubmitError>>;
 
 fn command() -> Command {
     Command::Expire { limit: 1 }
@@ -67,12 +67,12 @@ fn an_answer_reaches_its_waiter_and_frees_the_place() {
     let mut a = push(&mut pending, 0);
     let mut b = push(&mut pending, 0);
     send(&mut pending);
-    tell(pending.complete(vec![answer(1)], 1, 5));
-    assert_eq!(a.try_recv().unwrap(), Ok(Settled { outcome: Outcome::Done, index: 11 }));
+    send_replies(pending.complete(vec![answer(1)], 1, 5));
+    assert_eq!(a.try_recv().unwrap(), Ok(Completed { outcome: Outcome::Done, index: 11 }));
     assert_eq!(b.try_recv(), Err(TryRecvError::Empty));
     assert_eq!(pending.len(), 2);
-    tell(pending.complete(vec![answer(2)], 2, 6));
-    assert_eq!(b.try_recv().unwrap(), Ok(Settled { outcome: Outcome::Done, index: 12 }));
+    send_replies(pending.complete(vec![answer(2)], 2, 6));
+    assert_eq!(b.try_recv().unwrap(), Ok(Completed { outcome: Outcome::Done, index: 12 }));
     assert!(pending.is_empty());
     assert_eq!(pending.progress_ms(), 6);
 }
@@ -84,7 +84,7 @@ fn answers_for_others_are_none_of_ours() {
     send(&mut pending);
     let other_node = Answer { node: 2, ..answer(1) };
     let other_run = Answer { incarnation: 99, ..answer(1) };
-    tell(pending.complete(vec![other_node, other_run], 0, 0));
+    send_replies(pending.complete(vec![other_node, other_run], 0, 0));
     assert_eq!(a.try_recv(), Err(TryRecvError::Empty));
 }
 
@@ -98,7 +98,7 @@ fn a_rewind_sends_the_same_batches_again() {
     let _c = push(&mut pending, 0);
     pending.rewind();
     assert_eq!(send(&mut pending), Some((1, 1)));
-    tell(pending.complete(vec![answer(1)], 1, 0));
+    send_replies(pending.complete(vec![answer(1)], 1, 0));
     assert_eq!(send(&mut pending), Some((2, 1)));
     assert_eq!(send(&mut pending), Some((3, 1)));
 }
@@ -123,7 +123,7 @@ fn the_window_makes_later_commands_go_together() {
         .collect();
     let _more: Vec<_> = (0..10).map(|_| push(&mut pending, 0)).collect();
     assert_eq!(send(&mut pending), None);
-    tell(pending.complete(vec![answer(1)], 1, 0));
+    send_replies(pending.complete(vec![answer(1)], 1, 0));
     assert_eq!(send(&mut pending), Some((waiting.len() as u64 + 1, 10)));
 }
 
@@ -133,7 +133,7 @@ fn what_a_snapshot_skipped_is_unknown() {
     let mut a = push(&mut pending, 0);
     send(&mut pending);
     let mut b = push(&mut pending, 0);
-    tell(pending.complete(Vec::new(), 1, 0));
+    send_replies(pending.complete(Vec::new(), 1, 0));
     assert_eq!(a.try_recv().unwrap(), Err(SubmitError::Unknown));
     assert_eq!(b.try_recv(), Err(TryRecvError::Empty));
 }
@@ -146,9 +146,9 @@ fn giving_up_withdraws_only_what_was_never_sent() {
     let mut late = push(&mut pending, 0);
     pending.push(Cut::Small(command()), None, 0).unwrap();
     let mut young = push(&mut pending, GIVE_UP_MS);
-    tell(pending.give_up(GIVE_UP_MS - 1));
+    send_replies(pending.give_up(GIVE_UP_MS - 1));
     assert_eq!(sent.try_recv(), Err(TryRecvError::Empty));
-    tell(pending.give_up(GIVE_UP_MS));
+    send_replies(pending.give_up(GIVE_UP_MS));
     assert_eq!(sent.try_recv().unwrap(), Err(SubmitError::Unknown));
     assert_eq!(late.try_recv().unwrap(), Err(SubmitError::Unavailable));
     assert_eq!(young.try_recv(), Err(TryRecvError::Empty));
@@ -163,7 +163,7 @@ fn a_new_incarnation_begins_at_one_and_the_old_is_unknown() {
     let mut a = push(&mut pending, 0);
     send(&mut pending);
     let mut b = push(&mut pending, 0);
-    tell(pending.renew(101));
+    send_replies(pending.renew(101));
     assert_eq!(a.try_recv().unwrap(), Err(SubmitError::Unknown));
     assert_eq!(b.try_recv().unwrap(), Err(SubmitError::Unknown));
     let _c = push(&mut pending, 0);
@@ -242,7 +242,7 @@ fn a_large_payload_goes_in_parts_between_which_others_go_on_but_not_its_publishe
     assert_eq!(send_shown(&mut pending), [part(2)]);
     assert_eq!(send_shown(&mut pending), [&part(3), "whole", "small"]);
     // Seqs 1 to 3, 4 and 5, 6, 7 to 9.
-    tell(pending.complete(vec![answer(8)], 9, 1));
+    send_replies(pending.complete(vec![answer(8)], 9, 1));
     assert_eq!(whole.try_recv().unwrap().unwrap().outcome, Outcome::Done);
     assert!(pending.is_empty());
     assert_eq!((pending.bytes, pending.bulk_bytes, pending.bulk_publishers.len()), (0, 0, 0));
@@ -266,17 +266,17 @@ fn a_large_payload_is_given_up_only_when_nothing_moves_and_what_was_sent_of_it_i
     let mut whole = push_large(&mut pending, large("p", PART_BYTES * 10), 0);
     let mut behind = push_large(&mut pending, large("p", 10), 0);
     send(&mut pending);
-    tell(pending.complete(Vec::new(), 1, GIVE_UP_MS * 3));
-    tell(pending.give_up(GIVE_UP_MS * 3 + 1));
+    send_replies(pending.complete(Vec::new(), 1, GIVE_UP_MS * 3));
+    send_replies(pending.give_up(GIVE_UP_MS * 3 + 1));
     assert_eq!(whole.try_recv(), Err(TryRecvError::Empty), "it moves");
     let mut next = push_large(&mut pending, large("q", LARGE), GIVE_UP_MS * 4);
-    tell(pending.give_up(GIVE_UP_MS * 4));
+    send_replies(pending.give_up(GIVE_UP_MS * 4));
     assert_eq!(whole.try_recv().unwrap(), Err(SubmitError::Unavailable));
     assert_eq!(behind.try_recv().unwrap(), Err(SubmitError::Unavailable));
     assert_eq!(next.try_recv(), Err(TryRecvError::Empty), "it is young");
     assert_eq!(send_shown(&mut pending), ["0 of 0", &format!("0 of {LARGE}")]);
     assert_eq!(pending.bulk_bytes, LARGE);
-    tell(pending.renew(101));
+    send_replies(pending.renew(101));
     assert_eq!(next.try_recv().unwrap(), Err(SubmitError::Unknown));
 }
 
@@ -299,9 +299,9 @@ fn message(publisher: &str) -> Cut {
     small
 }
 
-fn push_in(pending: &mut Pending, command: Cut, lane: &Arc<Lane>, now_ms: u64) -> Result<Waiting, SubmitError> {
+fn push_in(pending: &mut Pending, command: Cut, sequence: &Arc<PublishSequence>, now_ms: u64) -> Result<Waiting, SubmitError> {
     let (waiter, waiting) = oneshot::channel();
-    pending.push(command, Some(Waiter::new(waiter, Some(Arc::clone(lane)))), now_ms).map(|()| waiting)
+    pending.push(command, Some(Waiter::new(waiter, Some(Arc::clone(sequence)))), now_ms).map(|()| waiting)
 }
 
 #[test]
@@ -315,7 +315,7 @@ fn behind_a_message_that_is_given_up_nothing_of_its_connection_goes_in() {
     let mut of_other = push_in(&mut pending, message("q"), &other, GIVE_UP_MS - 1).unwrap();
     // The client came back, and sends from the oldest on that is not acknowledged.
     let mut resent = push_in(&mut pending, message("p"), &again, GIVE_UP_MS - 1).unwrap();
-    tell(pending.give_up(GIVE_UP_MS));
+    send_replies(pending.give_up(GIVE_UP_MS));
     for waiting in [&mut first, &mut second, &mut large_one, &mut third] {
         assert_eq!(waiting.try_recv().unwrap(), Err(SubmitError::Unavailable));
     }
@@ -331,24 +331,24 @@ fn behind_a_message_that_is_given_up_nothing_of_its_connection_goes_in() {
 #[test]
 fn a_lane_breaks_with_the_first_failure_of_any_kind() {
     // Unknown after it was sent, skipped by a snapshot, void with its incarnation.
-    let fail: [fn(&mut Pending) -> Told; 3] =
+    let fail: [fn(&mut Pending) -> Replies; 3] =
         [|pending| pending.give_up(GIVE_UP_MS), |pending| pending.complete(Vec::new(), 1, 0), |pending| pending.renew(101)];
     for fail in fail {
-        let (mut pending, lane) = (pending(), Arc::default());
-        let mut waiting = push_in(&mut pending, message("p"), &lane, 0).unwrap();
+        let (mut pending, sequence) = (pending(), Arc::default());
+        let mut waiting = push_in(&mut pending, message("p"), &sequence, 0).unwrap();
         send(&mut pending);
-        let told = fail(&mut pending);
-        assert!(lane.is_broken(), "before anything else is taken in");
-        tell(told);
+        let replies = fail(&mut pending);
+        assert!(sequence.is_broken(), "before anything else is taken in");
+        send_replies(replies);
         assert_eq!(waiting.try_recv().unwrap(), Err(SubmitError::Unknown));
-        assert!(push_in(&mut pending, message("p"), &lane, 0).is_err());
+        assert!(push_in(&mut pending, message("p"), &sequence, 0).is_err());
     }
-    let (mut pending, lane) = (pending(), Arc::default());
+    let (mut pending, sequence) = (pending(), Arc::default());
     for _ in 0..PENDING_COMMANDS_MAX {
         pending.push(Cut::Small(command()), None, 0).unwrap();
     }
-    assert_eq!(push_in(&mut pending, message("p"), &lane, 0).err(), Some(SubmitError::Overloaded));
-    assert!(lane.is_broken());
+    assert_eq!(push_in(&mut pending, message("p"), &sequence, 0).err(), Some(SubmitError::Overloaded));
+    assert!(sequence.is_broken());
 }
 
 #[test]

@@ -18,7 +18,7 @@ const QUEUE_BATCHES_MAX: usize = 1024;
 const IN_FLIGHT_MAX: usize = 2;
 /// A second proposal goes beside the first once it is one part in so many of a full one. An entry costs three nodes as much as several connects
 /// do, whatever is in it: a few commands are served sooner by waiting for the first and going with all that come meanwhile.
-const BESIDE_PART: usize = 8;
+const PARALLEL_FRACTION: usize = 8;
 /// Before a proposal is made again that a leader without its quorum, or about to hand over, refused.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 
@@ -66,10 +66,10 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
             let Some(next) = propose(&raft, Arc::new(pack(&mut waiting, clock.now_ms()))).await else { return };
             in_flight.push_back(next);
         }
-        let room = in_flight.len() < IN_FLIGHT_MAX && waiting.len() < QUEUE_BATCHES_MAX;
+        let capacity = in_flight.len() < IN_FLIGHT_MAX && waiting.len() < QUEUE_BATCHES_MAX;
         tokio::select! {
             biased;
-            batch = queue.recv(), if room => match batch {
+            batch = queue.recv(), if capacity => match batch {
                 Some(batch) => waiting.push_back(batch),
                 None => return,
             },
@@ -93,8 +93,8 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
 fn is_due(waiting: &VecDeque<Batch>, in_flight: usize) -> bool {
     let commands = || waiting.iter().flat_map(|batch| batch.commands.iter());
     let is_much = || {
-        commands().count() >= COMMANDS_MAX / BESIDE_PART
-            || commands().map(command_bytes).sum::<usize>() >= BYTES_MAX / BESIDE_PART
+        commands().count() >= COMMANDS_MAX / PARALLEL_FRACTION
+            || commands().map(command_bytes).sum::<usize>() >= BYTES_MAX / PARALLEL_FRACTION
     };
     !waiting.is_empty() && (in_flight == 0 || (in_flight < IN_FLIGHT_MAX && is_much()))
 }

@@ -11,14 +11,14 @@ use futures_util::task::AtomicWaker;
 
 /// The lane of one connection.
 #[derive(Debug, Default)]
-pub struct Lane {
+pub struct PublishSequence {
     broken: AtomicBool,
     waker: AtomicWaker,
 }
 
-impl Lane {
+impl PublishSequence {
     /// Something of it is not stored, or not known to be.
-    pub fn break_off(&self) {
+    pub fn mark_broken(&self) {
         if !self.broken.swap(true, Ordering::AcqRel) {
             self.waker.wake();
         }

@@ -19,9 +19,9 @@ use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId};
 use crate::telemetry::RateLimited;
 use crate::transport::Transport;
 
-use super::notify::Bell;
-use super::pending::{Pending, Settled, Waiter, tell};
-use super::{Lane, Proposer};
+use super::notify::Notifier;
+use super::pending::{Completed, Pending, Waiter, send_replies};
+use super::{Proposer, PublishSequence};
 
 /// Nothing applied for so long while something is pending: it is sent again.
 const STALL_MS: u64 = 1_000;
@@ -38,7 +38,7 @@ pub struct Submitter {
     shard: ShardId,
     node: NodeId,
     pending: Mutex<Pending>,
-    bell: Arc<Bell>,
+    notifier: Arc<Notifier>,
     closed: AtomicBool,
 }
 
@@ -48,7 +48,7 @@ impl Submitter {
             shard,
             node,
             pending: Mutex::new(Pending::new(node, incarnation)),
-            bell: Arc::default(),
+            notifier: Arc::default(),
             closed: AtomicBool::new(false),
         }
     }
@@ -58,11 +58,11 @@ impl Submitter {
         &self,
         command: Command,
         leader: &LeaderView,
-        lane: Option<&Arc<Lane>>,
-    ) -> Result<oneshot::Receiver<Result<Settled, SubmitError>>, SubmitError> {
-        let submitted = self.take_in(command, leader, |answer| Waiter::new(answer, lane.map(Arc::clone)));
-        if let (Err(_), Some(lane)) = (&submitted, lane) {
-            lane.break_off();
+        sequence: Option<&Arc<PublishSequence>>,
+    ) -> Result<oneshot::Receiver<Result<Completed, SubmitError>>, SubmitError> {
+        let submitted = self.enqueue(command, leader, |answer| Waiter::new(answer, sequence.map(Arc::clone)));
+        if let (Err(_), Some(sequence)) = (&submitted, sequence) {
+            sequence.mark_broken();
         }
         submitted
     }
@@ -72,21 +72,21 @@ impl Submitter {
         &self,
         command: Command,
         leader: &LeaderView,
-    ) -> Result<oneshot::Receiver<Result<Settled, SubmitError>>, SubmitError> {
-        self.take_in(command, leader, |answer| Waiter::new(answer, None).of_volatile())
+    ) -> Result<oneshot::Receiver<Result<Completed, SubmitError>>, SubmitError> {
+        self.enqueue(command, leader, |answer| Waiter::new(answer, None).of_volatile())
     }
 
-    fn take_in(
+    fn enqueue(
         &self,
         command: Command,
         leader: &LeaderView,
-        waiter: impl FnOnce(oneshot::Sender<Result<Settled, SubmitError>>) -> Waiter,
-    ) -> Result<oneshot::Receiver<Result<Settled, SubmitError>>, SubmitError> {
+        waiter: impl FnOnce(oneshot::Sender<Result<Completed, SubmitError>>) -> Waiter,
+    ) -> Result<oneshot::Receiver<Result<Completed, SubmitError>>, SubmitError> {
         let (answer, waiting) = oneshot::channel();
         let is_end = command.is_end();
         let command = body::cut(command);
         if self.is_too_large(&command) {
-            let _ = answer.send(Ok(Settled { outcome: Outcome::Refused(ReasonCode::QuotaExceeded), index: 0 }));
+            let _ = answer.send(Ok(Completed { outcome: Outcome::Refused(ReasonCode::QuotaExceeded), index: 0 }));
             return Ok(waiting);
         }
         if self.closed.load(Ordering::Acquire) {
@@ -121,7 +121,7 @@ impl Submitter {
             pending.has_next()
         };
         if has_next {
-            self.bell.ring_after_turn();
+            self.notifier.wake_deferred();
         }
         Ok(())
     }
@@ -145,25 +145,25 @@ impl Submitter {
 
     /// This node's replica applied entries: tells whoever waited for them.
     pub fn complete(&self, answers: Vec<Answer>, applied_seq: impl FnOnce(NodeId, Incarnation) -> u64) {
-        let (told, has_next) = {
+        let (replies, has_next) = {
             let mut pending = self.pending.lock();
             if pending.is_empty() {
                 return;
             }
             let applied_seq = applied_seq(self.node, pending.incarnation());
-            let told = pending.complete(answers, applied_seq, monotonic_ms());
-            (told, pending.has_next())
+            let replies = pending.complete(answers, applied_seq, monotonic_ms());
+            (replies, pending.has_next())
         };
-        tell(told);
+        send_replies(replies);
         if has_next {
-            self.bell.ring();
+            self.notifier.wake();
         }
     }
 
     /// Voids what the old incarnation submitted.
     pub fn renew(&self, incarnation: Incarnation) {
-        let told = self.pending.lock().renew(incarnation);
-        tell(told);
+        let replies = self.pending.lock().renew(incarnation);
+        send_replies(replies);
     }
 
     /// The node stops: nothing is taken in any more, and what waits will not be heard of.
@@ -175,7 +175,7 @@ impl Submitter {
 
     /// A link came up: looks at once whether something is to be sent again.
     pub fn wake(&self) {
-        self.bell.ring();
+        self.notifier.wake();
     }
 
     /// Commands without an outcome yet.
@@ -211,9 +211,9 @@ impl Submitter {
             let pause = if sent_all { TICK } else { RETRY };
             tokio::select! {
                 biased;
-                () = self.bell.rung(), if sent_all => {}
+                () = self.notifier.notified(), if sent_all => {}
                 changed = leader.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(pause) => self.look_at_clock(&mut rewound_ms),
+                () = tokio::time::sleep(pause) => self.check_timeouts(&mut rewound_ms),
             }
         }
     }
@@ -239,7 +239,7 @@ impl Submitter {
         }
     }
 
-    fn look_at_clock(&self, rewound_ms: &mut u64) {
+    fn check_timeouts(&self, rewound_ms: &mut u64) {
         let now_ms = monotonic_ms();
         let mut pending = self.pending.lock();
         if pending.is_empty() {
@@ -249,9 +249,9 @@ impl Submitter {
             *rewound_ms = now_ms;
             pending.rewind();
         }
-        let told = pending.give_up(now_ms);
+        let replies = pending.give_up(now_ms);
         drop(pending);
-        tell(told);
+        send_replies(replies);
     }
 }
 
