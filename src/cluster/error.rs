@@ -1,6 +1,6 @@
 //! Errors of cluster startup and command submission.
 
-/// Why the cluster part cannot start.
+/// Why the cluster cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     #[error("cluster is stopped")]
@@ -22,13 +22,14 @@ pub enum ClusterError {
 /// Why a command has no outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
-    /// No majority in reach, or not a member yet: refuse with 0x88.
-    #[error("the shard has no leader in reach")]
+    /// No majority is reachable, or this node is not a member yet. Refuse the client with 0x88.
+    #[error("the shard has no reachable leader")]
     Unavailable,
-    /// Too much is waiting already: refuse with 0x89, or stop reading the client.
-    #[error("too many commands wait for the shard")]
+    /// Too many commands are pending. Refuse the client with 0x89, or stop reading from it.
+    #[error("too many commands are pending for the shard")]
     Overloaded,
-    /// Applied for sure or not at all, unknown which (a snapshot skipped the answer, or the incarnation was lost).
+    /// The command may or may not be applied: it timed out, a snapshot skipped its outcome, or the
+    /// incarnation ended.
     #[error("the outcome of the command is unknown")]
     Unknown,
 }

@@ -1,4 +1,4 @@
-//! What a stranger, or a peer gone wrong, sends to the port for nodes.
+//! Fuzz target for the cluster port: input from an unauthenticated or faulty peer.
 
 use std::io;
 use std::pin::Pin;
@@ -27,13 +27,13 @@ pub fn peer_frame(data: &[u8]) {
     }
 }
 
-/// The bytes behind a length and a format version that are right.
+/// Prefixes the bytes with a valid length and format version.
 fn framed(body: &[u8]) -> Vec<u8> {
     let len = u32::try_from(body.len() + 1).unwrap_or(u32::MAX).to_le_bytes();
     [&len[..], &[1], body].concat()
 }
 
-/// What can be read can be written, and reads as the same.
+/// Checks that a decoded frame encodes and decodes to the same value.
 fn survives<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
     let read = |mut bytes: &[u8]| read_frame::<T>(&mut bytes).now_or_never();
     let Some(Ok(value)) = read(bytes) else { return };
@@ -42,7 +42,7 @@ fn survives<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
     assert_eq!(frame(&value).expect("again"), again);
 }
 
-/// Without the secret no exchange succeeds, on either side.
+/// Checks that no handshake succeeds without the secret, in either role.
 fn handshake_fails(bytes: &[u8]) {
     let us = || Introduction {
         version: 0,
@@ -56,7 +56,7 @@ fn handshake_fails(bytes: &[u8]) {
     let mut peer = ScriptedPeer { sends: bytes, got: 0 };
     let outcome = handshake::accept(&mut peer, us(), "secret", ALL, |_| Ok(())).now_or_never();
     assert!(matches!(outcome, Some(Err(_))));
-    // A stranger costs no more than a few small frames.
+    // An unauthenticated peer gets only a few small frames.
     assert!(peer.got <= 4096);
     let mut peer = ScriptedPeer { sends: bytes, got: 0 };
     let outcome = handshake::dial(&mut peer, us(), Class::Messages, "secret", ALL).now_or_never();
@@ -64,7 +64,7 @@ fn handshake_fails(bytes: &[u8]) {
     assert!(peer.got <= 4096);
 }
 
-/// A socket whose peer says what it has to say whatever it is told.
+/// A socket that plays back fixed bytes and counts the bytes written to it.
 struct ScriptedPeer<'a> {
     sends: &'a [u8],
     got: usize,

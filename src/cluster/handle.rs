@@ -1,4 +1,4 @@
-//! The cluster as the rest of the process sees it.
+//! The public handle to the cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,8 @@ pub use crate::compat::GOODBYE;
 pub use crate::error::{ClusterError, SubmitError};
 pub use crate::status::{ClusterStatus, GroupStatus, Loss, MemberStatus};
 
-/// The running cluster part of this node; clone freely. When the last clone goes, everything stops, as in a crash.
+/// A cheaply cloneable handle to the running cluster. Dropping the last clone stops everything, as
+/// in a crash.
 #[derive(Clone)]
 pub struct Cluster {
     inner: Arc<Inner>,
@@ -56,12 +57,13 @@ impl Drop for Inner {
     }
 }
 
-/// How long others may take to take leadership over, and to take note of the end.
+/// Shutdown timeouts for the leadership transfer and, below, for announcing the shutdown.
 pub const HAND_OVER: Duration = Duration::from_secs(2);
 pub const ANNOUNCE_SHUTDOWN: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Starts peer transport, founding or joining, and all groups. Returns at once; `status().ready` tells when clients may come.
+    /// Starts the peer transport, all groups, and bootstrap or join. Does not wait for readiness:
+    /// see `status().ready`.
     pub async fn start(settings: ClusterSettings, storage: Arc<Storage>, hooks: Arc<dyn Hooks>) -> Result<Self, ClusterError> {
         let node = ClusterState::start(settings, storage, hooks).await?;
         Ok(Self { inner: Arc::new(Inner { node }) })
@@ -71,12 +73,12 @@ impl Cluster {
         self.inner.node.id
     }
 
-    /// The incarnation connections are to be registered with now.
+    /// The incarnation to register new connections with.
     pub fn incarnation(&self) -> Incarnation {
         self.inner.node.incarnation()
     }
 
-    /// The version that all members are known to speak (`versions`): newer kinds of commands are not taken.
+    /// The newest protocol version that all members support. Newer kinds of commands are refused.
     pub fn cluster_version(&self) -> u16 {
         self.inner.node.cluster_version()
     }
@@ -85,15 +87,19 @@ impl Cluster {
         self.inner.node.settings.shards
     }
 
-    /// Submits a command; resolves when this node's own replica has applied it. Survives a change of leader; exactly once.
-    /// Without a leader for 5 s it is refused at once; one that waits is answered after 10 s, with `Unavailable` if it was never sent,
-    /// with `Unknown` if it may yet apply. After `Unknown` for a `Connect`, submit the `Disconnect` of that connection: commands of a
-    /// node apply in the order it submitted them.
+    /// Submits a command, and resolves when the local replica has applied it. The command takes
+    /// effect exactly once, even across leader changes.
+    ///
+    /// After 5 s without a leader, commands are refused at once. A pending command fails after 10
+    /// s: with `Unavailable` if it was never sent, and with `Unknown` if it may still apply. After
+    /// `Unknown` for a `Connect`, submit that connection's `Disconnect`: a node's commands apply in
+    /// submission order.
     pub fn submit(&self, shard: ShardId, command: Command) -> impl Future<Output = Result<Outcome, SubmitError>> + Send + use<> {
         self.submit_in_sequence(shard, command, None)
     }
 
-    /// The same for what ends with this process in any case: where this node is the only one, it is not flushed before it is answered.
+    /// Like `submit`, for a command whose effect ends with this process. On a single node, the
+    /// outcome does not wait for fsync.
     pub fn submit_volatile(
         &self,
         shard: ShardId,
@@ -108,7 +114,8 @@ impl Cluster {
         async move { submitted?.await.unwrap_or(Err(SubmitError::Unknown)).map(|completed| completed.outcome) }
     }
 
-    /// The same for what a connection publishes: nothing goes in behind what failed.
+    /// Like `submit`, for a connection's publishes. Once one command of the sequence fails, later
+    /// ones are refused.
     pub fn submit_in_sequence(
         &self,
         shard: ShardId,
@@ -119,8 +126,8 @@ impl Cluster {
         async move { submitted?.await.unwrap_or(Err(SubmitError::Unknown)).map(|completed| completed.outcome) }
     }
 
-    /// The same, but resolves only when the replicas of all nodes that serve clients have applied the command, as far as these are in touch
-    /// (see `visibility`); only for commands that are acknowledged as effective.
+    /// Like `submit`, but resolves only when all nodes that serve clients have applied the command
+    /// (see `visibility`). Only for commands that are acknowledged as effective.
     pub fn submit_everywhere(
         &self,
         shard: ShardId,
@@ -129,14 +136,14 @@ impl Cluster {
         self.submit_everywhere_in_sequence(shard, command, None)
     }
 
-    /// As `submit_everywhere` and `submit_in_lane`.
+    /// Combines `submit_everywhere` and `submit_in_sequence`.
     pub fn submit_everywhere_in_sequence(
         &self,
         shard: ShardId,
         command: Command,
         sequence: Option<&Arc<PublishSequence>>,
     ) -> impl Future<Output = Result<Outcome, SubmitError>> + Send + use<> {
-        debug_assert!(command.is_acknowledged_as_effective(), "nobody would say that it is applied");
+        debug_assert!(command.is_acknowledged_as_effective(), "peers do not report applying this kind of command");
         let submitted = self.enqueue(shard, command, sequence);
         let visibility = Arc::clone(&self.inner.node.visibility);
         async move {
@@ -144,7 +151,8 @@ impl Cluster {
             if let Some(applied) = visibility.everywhere(shard, completed.index)
                 && !is_planted(Plant::SubackNotVisible)
             {
-                // An error within is the end of this node. What some node does not know is not acknowledged.
+                // An inner error means that this node is stopping. On a timeout some node lacks the
+                // command, so it is not acknowledged.
                 timeout(EVERYWHERE_MAX, applied).await.map_err(|_| SubmitError::Unknown)?.ok();
             }
             Ok(completed.outcome)
@@ -158,7 +166,7 @@ impl Cluster {
         sequence: Option<&Arc<PublishSequence>>,
     ) -> Result<oneshot::Receiver<Result<Completed, SubmitError>>, SubmitError> {
         match self.shard(shard) {
-            // Some member is of a release that cannot read the other.
+            // A newer command is refused, because some member could not decode it.
             Some((shard, group)) if command.since() <= self.cluster_version() => {
                 shard.submitter.submit(command, &group.view(), sequence)
             }
@@ -169,42 +177,44 @@ impl Cluster {
         }
     }
 
-    /// Takes a `Connect` back that was not sent yet; false where it may take effect.
+    /// Withdraws a `Connect` that has not been sent. Returns false if it may still take effect.
     pub fn withdraw_connect(&self, shard: ShardId, connection: ConnectionRef) -> bool {
         self.shard(shard).is_some_and(|(shard, _)| shard.submitter.withdraw_connect(connection))
     }
 
-    /// Whether this node may know less than the others have acknowledged meanwhile: it was stopped for a moment, is cut off, or behind. What
-    /// its clients send must wait.
+    /// Whether this node may lack commands that other nodes have acknowledged, because it was
+    /// paused, is partitioned or lags. Its clients' packets must wait.
     pub fn is_stale(&self) -> bool {
         self.inner.node.visibility.is_stale()
     }
 
-    /// Whether this node's replicas of all shards hold what was committed before their present leaders led. After a start they come to that one by
-    /// one: before, what is subscribed to is not known as a whole.
+    /// Whether all local shard replicas hold everything committed before their current leaders'
+    /// terms. Until then, the node does not know all subscriptions.
     pub fn has_caught_up(&self) -> bool {
         let mut groups = self.inner.node.groups.iter().filter(|group| group.shard().is_some());
         groups.all(|group| group.view().caught_up)
     }
 
-    /// Events in outboxes that some shard has not taken, as of 0.1 s ago. A position in which nothing matched is stored once a second only: what a
-    /// second brings may be among them.
+    /// Outbox events that some shard has not consumed, sampled every 0.1 s. A consumer that matched
+    /// nothing stores its position only once a second, so this may include up to a second of such
+    /// events.
     pub fn unconsumed_events(&self) -> usize {
         self.inner.node.unconsumed.load(Ordering::Relaxed)
     }
 
-    /// How often a node was left out of what is acknowledged, since it did not answer.
+    /// How often a lagging peer was excluded from acknowledgement waits.
     pub fn excluded_total(&self) -> u64 {
         self.inner.node.visibility.excluded_total()
     }
 
-    /// Submits without waiting: acknowledgements of deliveries.
+    /// Submits a command without waiting for its outcome. Used for delivery acknowledgements.
     pub fn submit_nowait(&self, shard: ShardId, command: Command) -> Result<(), SubmitError> {
         let (shard, _) = self.shard(shard).ok_or(SubmitError::Unavailable)?;
         shard.submitter.submit_nowait(command)
     }
 
-    /// Reads this node's replica of a shard; keep it short. `None` where the replica has failed: what it says is not to be acted on.
+    /// Reads the local replica of a shard under its lock, so `f` must be short. Returns `None` if
+    /// the replica has failed.
     pub fn read<R>(&self, shard: ShardId, f: impl FnOnce(&State) -> R) -> Option<R> {
         let (shard, _) = self.shard(shard)?;
         shard.read(f)
@@ -215,23 +225,25 @@ impl Cluster {
         self.shard(shard).is_some_and(|(shard, _)| shard.leads())
     }
 
-    /// The shard's leader, if it is in reach.
+    /// The shard's leader, if it is reachable.
     pub fn leader(&self, shard: ShardId) -> Option<NodeId> {
         self.shard(shard).and_then(|(_, group)| group.view().reachable_leader())
     }
 
-    /// Sends to a peer, in order; false where the link is down or its buffer full.
+    /// Sends a message to a peer, in order. Returns false if the link is down or its buffer is
+    /// full.
     #[must_use]
     pub fn send(&self, node: NodeId, message: PeerMessage) -> bool {
         self.inner.node.transport.as_ref().is_some_and(|transport| transport.send(node, message))
     }
 
-    /// Ends this node: its disk does not hold what it should. Whoever asks `failure` learns that the storage has stopped.
+    /// Stops this node because its stored data is inconsistent. `failure` then reports that storage
+    /// has stopped.
     pub fn stop_storage(&self, why: String) {
         self.inner.node.storage.stop(why);
     }
 
-    /// Whether a majority of the members that decide was heard lately.
+    /// Whether this node had recent contact with a majority of the `meta` voters.
     pub fn reaches_majority(&self) -> bool {
         self.inner.node.reaches_majority()
     }
@@ -248,29 +260,31 @@ impl Cluster {
         members.filter(|(id, member)| *id != node.id && member.alive).map(|(id, _)| id).collect()
     }
 
-    /// Whether every peer is reached without a third node's help.
+    /// Whether no link goes through a relay.
     #[cfg(test)]
     pub fn links_are_direct(&self) -> bool {
         self.inner.node.transport.as_ref().is_some_and(|transport| transport.is_direct())
     }
 
-    /// `status().ready` without the rest: cheap enough for each CONNECT.
+    /// Whether this node is ready. Cheap enough to call for each CONNECT.
     pub fn is_ready(&self) -> bool {
         self.inner.node.is_ready()
     }
 
-    /// Whether a CONNECT is worth proposing: ready, or so recently that a leader may be there in a moment.
+    /// Whether to accept a CONNECT: the node is ready, or was so recently that a new leader is
+    /// likely to appear.
     pub fn accepts_clients(&self) -> bool {
         self.inner.node.accepts_clients()
     }
 
-    /// Why a group of this node has stopped for good: its storage failed, and the process should end.
+    /// The storage error that stopped a group permanently. The process should exit.
     pub fn failure(&self) -> Option<String> {
         self.inner.node.groups.iter().find_map(|group| group.failure())
     }
 
-    /// Why this node must not serve where it was started: its data belong to another cluster than the nodes it is configured with. Known at once
-    /// where it is the only member of its own, and after a while where none of the other members is there.
+    /// Explains why this node must not serve, if its data belongs to a different cluster than its
+    /// configured peers. This is known at once if it is its cluster's only member, and otherwise
+    /// after `ISOLATED_MS` without any other member.
     pub fn cluster_mismatch(&self) -> Option<String> {
         let node = &self.inner.node;
         let transport = node.transport.as_ref()?;
@@ -280,8 +294,8 @@ impl Cluster {
             && node.waiting().is_some_and(|(_, since_ms)| wall_ms().saturating_sub(since_ms) >= ISOLATED_MS);
         (alone || isolated).then(|| {
             format!(
-                "the data directory belongs to cluster {own}, of which no other member is there, but the configured nodes belong to cluster \
-                 {foreign}; use another --data directory, or take those nodes out of the configuration"
+                "the data directory belongs to cluster {own}, which has no other reachable member, but the configured nodes \
+                 belong to cluster {foreign}; use another --data directory, or remove those nodes from the configuration"
             )
         })
     }
@@ -307,25 +321,25 @@ impl Cluster {
         }
     }
 
-    /// Both links to every other node; none in a cluster of one.
+    /// Samples of both links to every peer. Empty on a single node.
     pub fn links(&self) -> Vec<PeerLinkSample> {
         self.inner.node.transport.as_ref().map_or_else(Vec::new, |transport| transport.links())
     }
 
-    /// How long groups had no leader that this node could follow, seconds; of all groups.
+    /// Failover durations of all groups, in seconds.
     pub fn failover_seconds(&self) -> Tally {
         let mut seconds = Tally::new(SECONDS);
         self.inner.node.groups.iter().for_each(|group| seconds.add(group.failovers().seconds()));
         seconds
     }
 
-    /// The fullest part of what may wait for a shard, as a share of its limit: commands, or bytes.
+    /// The fill ratio of the fullest shard's pending queue, by commands or bytes.
     pub fn backlog(&self) -> f64 {
         let fullest = self.inner.node.shards.iter().map(|shard| shard.submitter.fullness());
         fullest.fold(0.0, f64::max)
     }
 
-    /// All members, by `meta`.
+    /// All members recorded in `meta`.
     pub fn members(&self) -> Vec<MemberStatus> {
         let node = &self.inner.node;
         let peer_info = node.operator.peer_info.lock();
@@ -351,23 +365,25 @@ impl Cluster {
         self.shard(shard).map_or(0, |(shard, _)| shard.submitter.pending_count())
     }
 
-    /// Removes a stopped node for good: it counts for no majority any more. (A node that comes back under its name joins anew.) `told` hears how
-    /// far it is.
+    /// Removes a stopped node permanently, so that it no longer counts towards any majority. A node
+    /// that returns under the same name joins as a new member. `report` receives progress messages.
     pub async fn remove_member(&self, node: NodeId, report: impl Fn(String)) -> Result<(), RemoveError> {
         removal::remove(&self.inner.node, node, report).await
     }
 
-    /// Whether this node can leave without the others losing their majority; a leader that is missing is waited for, for a while.
+    /// Checks that the other nodes keep their majority if this node leaves. Waits briefly for a
+    /// missing leader.
     pub async fn check_leave(&self) -> Result<(), LeaveError> {
         leave::wait_check(&self.inner.node).await
     }
 
-    /// This node, which has no clients any more, leaves for good; on success the process is to end.
+    /// Leaves the cluster permanently. The node must have no clients. On success the process should
+    /// exit.
     pub async fn leave(&self, report: impl Fn(String)) -> Result<(), LeaveError> {
         leave::leave(&self.inner.node, report).await
     }
 
-    /// How many members there are, and how many may be lost: for operators.
+    /// A sentence for operators: how many members remain, and how many may fail.
     pub fn members_left(&self) -> String {
         let node = &self.inner.node;
         let count = node.meta.members().iter().filter(|(id, _)| *id != node.id || !node.operator.is_leaving()).count();
@@ -380,7 +396,7 @@ impl Cluster {
         }
     }
 
-    /// Has another node lead; tells who leads then, or what is missing.
+    /// Transfers leadership. Returns a description of the new leaders, or of the obstacle.
     pub async fn transfer_leadership(
         &self,
         to: Option<&str>,
@@ -390,7 +406,8 @@ impl Cluster {
         transfer::transfer(&self.inner.node, to, group, report).await
     }
 
-    /// Replicas of this node that came without data vote as they are: what only lost disks held is given up.
+    /// Lets this node's empty replicas vote with the data they have. Data that only lost disks held
+    /// is given up.
     pub fn accept_loss(&self) -> Loss {
         let node = &self.inner.node;
         let mut loss = Loss::default();
@@ -412,17 +429,17 @@ impl Cluster {
         loss
     }
 
-    /// Which voters this node can talk to, in words.
+    /// A sentence for operators: which voters are reachable.
     pub fn reachability(&self) -> String {
         reachability(&self.inner.node)
     }
 
-    /// What an operator should know of: settings that differ between nodes.
+    /// Warnings for operators: settings that differ between nodes, and unencrypted links.
     pub fn warnings(&self) -> Vec<String> {
         node_info::warnings(&self.inner.node)
     }
 
-    /// The node is about to end: from now on it leads nothing, as far as others can.
+    /// Starts the shutdown. From now on this node leads only groups that no other node can lead.
     pub fn begin_stop(&self) {
         self.inner.node.begin_stop();
     }
@@ -432,7 +449,8 @@ impl Cluster {
         drain::hand_over(&self.inner.node).await;
     }
 
-    /// Tells the cluster that this node's incarnation is over; its connections should be. Resolves when that is applied here.
+    /// Ends this node's incarnation in the cluster, and resolves when that is applied locally.
+    /// Close the connections first.
     pub async fn announce_shutdown(&self) {
         if self.inner.node.transport.is_some() {
             drain::announce_shutdown(&self.inner.node).await;
@@ -444,7 +462,7 @@ impl Cluster {
         self.inner.node.close().await;
     }
 
-    /// Hands leadership over, says goodbye, flushes, closes: for nodes without clients.
+    /// Transfers leadership, announces the shutdown, flushes and closes. For nodes without clients.
     pub async fn shutdown(&self) {
         self.begin_stop();
         let _ = timeout(HAND_OVER, self.hand_over()).await;
@@ -452,7 +470,8 @@ impl Cluster {
         self.close().await;
     }
 
-    /// Refuses clients and leads nothing from now on, or does so no more. Forgotten with the process.
+    /// Starts or ends a drain. A draining node refuses clients and gives up leadership. Not
+    /// persisted.
     pub fn set_draining(&self, draining: bool) {
         self.inner.node.set_draining(draining);
     }
@@ -461,7 +480,7 @@ impl Cluster {
         self.inner.node.is_draining()
     }
 
-    /// Whether this node stops or drains.
+    /// Whether this node is draining, stopping or leaving.
     pub fn is_draining_or_stopping(&self) -> bool {
         self.inner.node.is_draining_or_stopping()
     }
@@ -472,7 +491,7 @@ impl Cluster {
         led.map(|group| group_name(group.index)).collect()
     }
 
-    /// Asks every node, this one too, to part with the clients it has beyond its share.
+    /// Asks every node, including this one, to disconnect the clients above its share.
     pub fn rebalance(&self) {
         let node = &self.inner.node;
         if let Some(transport) = &node.transport {
@@ -481,7 +500,7 @@ impl Cluster {
         node.hooks.rebalance();
     }
 
-    /// Connections that came in, of each node that is to have clients.
+    /// The number of connections on each node that accepts clients.
     pub fn clients_by_node(&self) -> BTreeMap<NodeId, u64> {
         let node = &self.inner.node;
         let members = node.meta.members().into_iter();
@@ -497,7 +516,7 @@ impl Cluster {
         clients
     }
 
-    /// Resolves once too few members are in reach for anything to be agreed on.
+    /// Resolves once no majority is reachable.
     pub fn minority(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut minority = self.inner.node.watch_minority();
         async move {
@@ -522,5 +541,6 @@ impl Cluster {
     }
 }
 
-/// How long a node whose configured peers belong to another cluster waits for a member of its own.
+/// How long a node whose configured peers belong to another cluster waits for a member of its own
+/// cluster.
 const ISOLATED_MS: u64 = 10_000;

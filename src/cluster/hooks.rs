@@ -1,28 +1,28 @@
-//! What the cluster tells the rooms to its right: they implement this, `broker` hands it in.
+//! Callbacks from the cluster to the server, which implements them.
 
 use crate::protocol::peer_message::PeerMessage;
 use crate::replica::event::Event;
 use crate::replica::{NodeId, ShardId, State};
 
-/// Called from the cluster's own threads; must return quickly and never block on a client.
+/// Called from the cluster's threads. Methods must return quickly and never block on a client.
 pub trait Hooks: Send + Sync + 'static {
-    /// The shard's replica on this node was loaded or replaced as a whole (start, snapshot).
+    /// The local replica of the shard was loaded at startup or replaced by a snapshot.
     fn shard_loaded(&self, shard: ShardId, state: &State);
-    /// Events of an applied entry, in log order; never called concurrently for one shard. `leads` = this node leads the shard.
-    /// The answers to this node's own submissions are completed after this returns, so a client's CONNACK or SUBACK
-    /// finds routing up to date.
+    /// Events of applied entries, in log order. Never called concurrently for one shard. `leads` is
+    /// true if this node leads the shard. Local submissions complete after this returns, so routing
+    /// is up to date when a CONNACK or SUBACK is sent.
     fn applied(&self, shard: ShardId, events: &[Event], leads: bool);
-    /// This node began or ceased to lead the shard.
+    /// This node gained or lost leadership of the shard.
     fn leadership(&self, shard: ShardId, leads: bool);
-    /// A peer's message (`Commands` are handled by the cluster itself).
+    /// A message from a peer. The cluster handles `Commands` itself.
     fn peer_message(&self, from: NodeId, message: PeerMessage);
-    /// Whether so much waits for this node's clients that messages of peers should not be read for a moment.
+    /// Whether this node is backpressured, so that reads from peers should pause briefly.
     fn pressed(&self) -> bool {
         false
     }
-    /// An operator asks nodes with more clients than their share to part with the excess.
+    /// An operator asked nodes with more than their share of clients to disconnect the excess.
     fn rebalance(&self) {}
-    /// This node's incarnation was declared dead by the others, or it lost its majority for too long: all connections must close.
-    /// Afterwards a new incarnation is in force.
+    /// This node's incarnation was declared dead, or it had no majority for too long. All
+    /// connections must close. A new incarnation is already in force.
     fn incarnation_lost(&self);
 }

@@ -1,5 +1,7 @@
-//! The openraft adapter over `replica`, node-to-node transport, membership and founding, submission of commands, forwarding of
-//! publishes.
+//! Replication and clustering: Raft groups over openraft, the peer transport, membership, failure
+//! detection and exactly-once command submission.
+//!
+//! The modules form layers, listed in ARCHITECTURE.md. Each imports only from lower layers.
 
 #![cfg_attr(
     test,

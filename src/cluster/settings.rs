@@ -1,4 +1,4 @@
-//! What the cluster room needs of the configuration.
+//! The settings of the cluster crate.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,18 +9,19 @@ use crate::protocol::version::Protocol;
 /// Settings of this node's part in the cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterSettings {
-    /// False: a cluster of one, no peer transport is opened.
+    /// If false, this is a single node without a peer transport.
     pub enabled: bool,
     pub node_name: String,
     /// Where the peer transport listens.
     pub bind: Option<SocketAddr>,
-    /// `host:port` other nodes reach this one at.
+    /// The `host:port` at which other nodes reach this one.
     pub advertised: String,
     /// `host:port` of the other nodes (this node's own may be among them).
     pub seeds: Vec<String>,
-    /// A name whose addresses are nodes, beside the seeds.
+    /// A DNS name whose addresses are nodes, in addition to the seeds.
     pub dns: Option<Dns>,
-    /// Number of nodes that found the cluster; `None`: this one founds none. A list of seeds that leaves this node out does not make it less.
+    /// The number of nodes expected at bootstrap. With `None`, this node never bootstraps. A seed
+    /// list that omits this node does not lower the count.
     pub expected_nodes: Option<usize>,
     pub secret: String,
     /// TLS with peers.
@@ -30,10 +31,11 @@ pub struct ClusterSettings {
     /// Election timeout is drawn from this range, ms.
     pub election_min_ms: u64,
     pub election_max_ms: u64,
-    /// For so long a node keeps its clients without a leader of `meta` in reach.
+    /// How long a node keeps its clients while no leader of `meta` is reachable.
     pub close_without_majority_ms: u64,
     pub protocol: Protocol,
-    /// Settings that are to be the same on every node, by their names in config.xml; where they differ it is told.
+    /// Settings that must be equal on all nodes, by their names in config.xml. Differences are
+    /// logged.
     pub must_agree: Vec<(String, String)>,
 }
 
@@ -44,21 +46,22 @@ pub struct Dns {
     /// Each address is a node at this port.
     pub port: u16,
     pub timeout: Duration,
-    /// Between two looks.
+    /// Time between lookups.
     pub interval: Duration,
 }
 
-/// Silence of a peer shorter than this is never taken for its death.
+/// A peer is never declared dead for a shorter silence.
 pub const SILENCE_MS_MIN: u64 = 3_000;
 
 impl ClusterSettings {
-    /// A peer nothing is heard of for so long is dead.
+    /// A peer that is silent for this long is declared dead.
     pub fn silence_ms(&self) -> u64 {
         (self.election_max_ms * 2).max(SILENCE_MS_MIN)
     }
 
-    /// A node that hears no leader of `meta` for so long gives its incarnation up: its connections close.
-    /// Not before two elections could be over, or every change of leader would cost clients their connections.
+    /// How long a node may have no leader of `meta` before it ends its incarnation and closes its
+    /// connections. At least two election timeouts, or every leader change would disconnect
+    /// clients.
     pub fn majority_lost_ms(&self) -> u64 {
         self.close_without_majority_ms.max(self.election_max_ms * 2)
     }

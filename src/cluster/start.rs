@@ -37,14 +37,16 @@ use crate::tasks::{compaction, shard_tick, visibility};
 use crate::transport::{Receiver, Tls, Transport};
 use crate::visibility::Visibility;
 
-/// Control messages waiting to be handled; they are sent again, so a lost one is no matter.
+/// Capacity of the control message queue. Senders repeat their messages, so dropping one is
+/// harmless.
 const CONTROLS_MAX: usize = 1024;
 
-/// Bytes of queued messages that stay in memory although they are on disk, for connections that will take them at once; of all shards.
+/// Memory for stored queue messages that connections are about to read, shared by all shards.
 const QUEUE_MEMORY_BYTES: usize = 24 * 1024 * 1024;
 
 impl ClusterState {
-    /// Loads all state, starts all groups and, in a cluster of several, the peer transport.
+    /// Loads the stored state, and starts all groups and, if clustering is enabled, the peer
+    /// transport.
     pub async fn start(
         settings: ClusterSettings,
         storage: Arc<Storage>,
@@ -54,7 +56,7 @@ impl ClusterState {
         let id = node_id(&settings.node_name);
         let listener = listen(&settings).await?;
         let tls = match settings.tls.clone().filter(|_| listener.is_some()) {
-            // Files are read, and passwords stretched.
+            // This reads files and derives keys from passwords, so it blocks.
             Some(tls) => Some(tokio::task::spawn_blocking(|| Tls::load(tls)).await.map_err(|_| ClusterError::Stopped)??),
             None => None,
         };
@@ -77,7 +79,8 @@ impl ClusterState {
             transport.set_versions(VERSION_MIN, settings.protocol.max);
         }
         let config = raft_config(&settings)?;
-        // Until it is known to be one that was there before, or to found, its votes could undo what it forgot (see `membership`).
+        // A replica votes only if it is known to have kept its data. Otherwise its vote could undo
+        // commits that it forgot (see `membership`).
         let was_there = |group| identity.cluster_id.is_some() && storage.votes_in(group);
         let may_vote = |group| Arc::new(AtomicBool::new(was_there(group) || transport.is_none()));
         let network = |group| Network { transport: transport.clone(), node: id, group, may_vote: may_vote(group) };
@@ -184,7 +187,7 @@ async fn listen(settings: &ClusterSettings) -> Result<Option<Listener>, ClusterE
     Ok(Some(listener))
 }
 
-/// What comes from peers. Holds the node weakly: the node owns the transport.
+/// Receives traffic from peers. Holds the state weakly, because the state owns the transport.
 struct Inbox {
     node: Weak<ClusterState>,
 }
@@ -205,7 +208,7 @@ impl Receiver for Inbox {
         let Some(node) = self.node.upgrade() else { return };
         match message {
             PeerMessage::Commands { shard, batch } => {
-                // Not taken (full) or not proposed (no leader): the origin sends again.
+                // If the queue is full or this node does not lead, the origin resends the batch.
                 if let Some(proposer) = node.proposers.get(usize::from(shard.0)) {
                     proposer.offer(batch);
                 }
@@ -244,7 +247,7 @@ impl Receiver for Inbox {
     }
 }
 
-/// Handles what peers ask.
+/// Dispatches control messages from peers.
 async fn handle_controls(node: Arc<ClusterState>, mut controls: mpsc::Receiver<(NodeId, Control)>) {
     while let Some((from, control)) = controls.recv().await {
         match control {

@@ -9,12 +9,13 @@ pub struct ClusterStatus {
     pub node_name: String,
     pub incarnation: Incarnation,
     pub cluster_id: Option<String>,
-    /// (id, name, address, alive: by `meta`, and this node has a link to it)
+    /// (id, name, address, alive). Alive means alive in `meta` and connected to this node.
     pub members: Vec<(NodeId, String, String, bool)>,
     pub groups: Vec<GroupStatus>,
-    /// Member, every group has a leader in reach, and this node has caught up: clients may come.
+    /// Whether clients may connect: this node is a member and has caught up, and every group has a
+    /// reachable leader.
     pub ready: bool,
-    /// What readiness waits for, in words, and since when (wall clock ms).
+    /// What the node waits for before it is ready, and since when (wall clock, ms).
     pub waiting_for: Option<(String, u64)>,
 }
 
@@ -31,40 +32,40 @@ pub struct GroupStatus {
     pub voters: Vec<NodeId>,
     /// Replicas without a vote.
     pub learners: Vec<NodeId>,
-    /// Committed entries, as far as this node knows, that its replica has not applied.
+    /// Entries that this node knows to be committed and has not applied.
     pub lag: u64,
-    /// A change of its members is under way: what `voters` says is not agreed on yet.
+    /// A membership change is in progress, so `voters` is not final.
     pub changing: bool,
-    /// How often this node met another leader than before.
+    /// Number of leader changes that this node has observed.
     pub leader_changes: u64,
 }
 
-/// A member: what `meta` says of it, and what this node sees.
+/// A member, as recorded in `meta` and as seen from this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberStatus {
     pub id: NodeId,
     pub name: String,
     pub address: String,
     pub incarnation: Incarnation,
-    /// By `meta`.
+    /// Alive according to `meta`.
     pub alive: bool,
-    /// There is a link to it, or it is this node.
+    /// This node has a link to it, or is this member.
     pub connected: bool,
-    /// It stops or drains: nothing is handed to it.
+    /// It is stopping or draining, and takes no leadership.
     pub draining: bool,
-    /// Version of its program, and of the protocols it speaks (lowest, highest), where it said so.
+    /// Its program version and its (lowest, highest) protocol versions, if it has reported them.
     pub version: Option<(String, (u16, u16))>,
 }
 
-/// What comes of it, group by group, when an operator gives up what only lost disks held: see `Cluster::accept_loss`.
+/// The result of `Cluster::accept_loss`, as lists of group names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Loss {
-    /// This replica votes as it is.
+    /// The local replica now votes with the data it has.
     pub accepted: Vec<String>,
-    /// A leader in reach fills this replica: nothing is given up.
+    /// A reachable leader is refilling the local replica, so nothing is lost.
     pub led: Vec<String>,
-    /// This replica has its vote, and there is no leader in reach.
+    /// The local replica already votes, but no leader is reachable.
     pub waiting: Vec<String>,
-    /// Nobody in reach knows who votes: nothing can go on.
+    /// No reachable node knows the voters, so the group cannot recover.
     pub hopeless: Vec<String>,
 }

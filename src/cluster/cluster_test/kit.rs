@@ -1,4 +1,4 @@
-//! Starting nodes and watching what they tell.
+//! Test helpers that start nodes and record their hook calls.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use crate::{Cluster, ClusterSettings, Hooks, PeerMessage};
 
 pub const SHARDS: u16 = 2;
 
-/// What a node's hooks were told.
+/// The recorded hook calls of a node.
 #[derive(Default)]
 pub struct Recorder {
     pub loaded: AtomicU32,
@@ -57,15 +57,15 @@ pub struct TestNode {
     pub hooks: Arc<Recorder>,
 }
 
-/// An address that was free a moment ago and that this process gives to nobody else. Below the range from which the kernel gives ports to
-/// outgoing connections and to listeners without a port: while nothing listens there, none of those may be given it.
+/// Returns an address that was just free and is unique in this process. It lies below the kernel's
+/// ephemeral port range, so no outgoing connection can take it.
 pub fn free_address() -> SocketAddr {
     const PORTS: std::ops::Range<u32> = 12_000..31_900;
     static GIVEN: AtomicU32 = AtomicU32::new(0);
     loop {
         let given = GIVEN.fetch_add(1, Ordering::Relaxed);
         assert!(given < PORTS.len() as u32, "no free port in {PORTS:?}");
-        // Test runs at the same time start at different places.
+        // Concurrent test runs start at different ports.
         let port = PORTS.start + (std::process::id() * 997 + given) % PORTS.len() as u32;
         if let Ok(listener) = std::net::TcpListener::bind(("127.0.0.1", u16::try_from(port).unwrap())) {
             return listener.local_addr().unwrap();
@@ -106,7 +106,8 @@ impl Plan {
             secret: "a secret".to_owned(),
             tls: None,
             shards: SHARDS,
-            // Shorter than the defaults, and long enough for a vote and its flush on a machine that does other things.
+            // Shorter than the defaults, and long enough for a vote and its flush on a machine that
+            // does other things.
             heartbeat_ms: 150,
             election_min_ms: 600,
             election_max_ms: 1_200,
@@ -127,7 +128,7 @@ impl Plan {
         TestNode { cluster, hooks }
     }
 
-    /// Opens the directory when the last task of the node that was there has gone.
+    /// Opens the directory once the previous node's last task has ended.
     pub async fn open(&self, node: usize) -> Result<Storage, StorageError> {
         let path = self.path(node);
         std::fs::create_dir_all(&path).unwrap();
@@ -143,7 +144,8 @@ impl Plan {
         }
     }
 
-    /// Removes the directory when the last task of the node that was there has gone: before that it could be written again.
+    /// Removes the directory once the previous node's last task has ended, so that nothing writes
+    /// to it again.
     pub async fn wipe(&self, node: usize) {
         match self.open(node).await {
             Ok(_) | Err(StorageError::Left { .. }) => std::fs::remove_dir_all(self.path(node)).unwrap(),
@@ -208,7 +210,8 @@ pub fn retain_bytes(topic: &str, payload_bytes: usize) -> Command {
     }
 }
 
-/// Waits for a condition; panics with a description after a minute, in which a busy machine gets there too.
+/// Waits for a condition. Panics with a description after a minute, which is enough on a busy
+/// machine.
 pub async fn wait_for(what: &str, condition: impl Fn() -> bool, state: impl Fn() -> String) {
     let until = Instant::now() + Duration::from_secs(60);
     while !condition() {
@@ -227,7 +230,7 @@ pub async fn wait_same_state(nodes: &[&TestNode]) {
     wait_for("same state", same, || format!("{:?}", digests())).await;
 }
 
-/// Log lines of a failing test: set RUST_LOG.
+/// Enables logging. Set `RUST_LOG` to see it.
 pub fn log() {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();

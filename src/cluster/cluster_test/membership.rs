@@ -1,4 +1,4 @@
-//! Nodes that come, move, lose their disk and leave.
+//! Tests of nodes that join, move, lose their disk and leave.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -72,7 +72,8 @@ async fn an_empty_voter_elects_nobody_who_lacks_what_was_acknowledged() {
     stale.retain("more").await;
     wait_same_state(&[&first, &empty, &stale]).await;
     assert_eq!(empty.retained(), 11, "nothing is lost");
-    // Its votes first: a leader that learns late of the loss takes them away, and gives them back when the replica is filled.
+    // Its votes first: a leader that learns late of the loss takes them away, and gives them back
+    // when the replica is filled.
     wait_for("votes", || may_vote(&empty), String::new).await;
     // On each: a change that only the leader knows to be through would be lost with it.
     for node in [&first, &empty, &stale] {
@@ -91,7 +92,7 @@ async fn an_empty_voter_elects_nobody_who_lacks_what_was_acknowledged() {
     assert!(may_vote(&again), "a restart takes nothing back");
 }
 
-/// Two disks are lost, and the founder to be fails when it has the promise of the other.
+/// Two disks are lost, and the bootstrap candidate fails after it has the other node's vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_emptied_voter_that_promised_itself_to_a_founder_has_no_vote_in_the_old_cluster() {
     log();
@@ -145,7 +146,7 @@ async fn an_operator_can_give_up_what_only_lost_disks_held() {
     wait_for("votes", || may_vote(&empty), String::new).await;
 }
 
-/// Every node's data was set aside: nobody knows the members any more.
+/// Every node's data was set aside, so no node knows the members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn where_nobody_knows_the_members_there_is_nothing_to_go_on_from() {
     log();
@@ -173,7 +174,7 @@ async fn where_nobody_knows_the_members_there_is_nothing_to_go_on_from() {
         assert_eq!((loss.hopeless.len(), loss.accepted.len()), (usize::from(SHARDS) + 1, 0), "{loss:?}");
         assert!(!may_vote(node));
     }
-    // As an operator is told to.
+    // As the operator is instructed to do.
     drop(emptied);
     for node in 0..3 {
         let path = plan.path(node);
@@ -187,7 +188,8 @@ async fn where_nobody_knows_the_members_there_is_nothing_to_go_on_from() {
     }
 }
 
-/// One of four is away; one more loses its disk while it leads a group, which waits for the one that is away. All are killed and started again.
+/// One of four is away; one more loses its disk while it leads a group, which waits for the one
+/// that is away. All are killed and started again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn votes_that_an_emptied_replica_has_again_outlive_a_restart_of_all() {
     log();
@@ -253,7 +255,8 @@ async fn a_change_of_members_left_half_done_is_finished_by_whoever_leads() {
     let leader = nodes.iter().position(leads).unwrap();
     let removed = nodes[(leader + 1) % 3].cluster.node();
     let group = Arc::clone(&nodes[leader].cluster.groups()[1]);
-    // As where the process that leads ends between the two steps. Where both are done before anybody sees the first, it goes back and forth again.
+    // Simulates a leader that stops between the two steps. If both steps finish before the first is
+    // observed, the change is reversed and repeated.
     let mut attempts = 0;
     loop {
         let raft = group.raft.clone();
@@ -306,7 +309,8 @@ async fn a_node_that_moved_is_found_at_its_new_address() {
         in_meta && in_groups
     };
     wait_for("new address", || known(&nodes[0]) && known(&nodes[1]), || format!("{:?}", nodes[0].cluster.members())).await;
-    // One that starts later has it from the others, or from its own log: its configuration has the old one.
+    // One that starts later has it from the others, or from its own log: its configuration has the
+    // old one.
     drop(nodes.remove(0));
     let again = plan.start(0).await;
     again.ready().await;

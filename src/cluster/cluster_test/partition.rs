@@ -1,3 +1,5 @@
+//! Tests of network partitions, slow links and relays.
+
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -86,7 +88,8 @@ impl Wired {
         }
     }
 
-    /// Not at one moment: a machine that holds a node up for a second has it look anew at what the others acknowledged, with whole wires too.
+    /// Waits for each node separately, because a busy machine can pause a node for a second and
+    /// force it to catch up even without a fault.
     async fn all_serve(&self) {
         let serves = |node: &TestNode| node.cluster.is_ready() && !node.cluster.is_stale();
         let waits = |node: &TestNode| (node.cluster.is_stale(), node.cluster.status().waiting_for);
@@ -97,7 +100,8 @@ impl Wired {
         wait_for("three nodes that serve", || self.nodes.iter().all(serves), states).await;
     }
 
-    /// One pair cannot talk for long, or only in one direction: all three serve on, and what they acknowledge is true.
+    /// One pair cannot talk for long, or only in one direction: all three serve on, and what they
+    /// acknowledge is true.
     async fn serves_on_without_a_pair(&self, cut: impl Fn(&Self)) {
         self.acknowledges_everywhere("before", 1).await;
         cut(self);
@@ -128,7 +132,7 @@ async fn a_pair_that_cannot_talk_is_heard_through_the_third() {
     wired.serves_on_without_a_pair(|wired| wired.each_wire_between(0, 1, Wire::cut)).await;
 }
 
-/// The pair's handshakes go through the third, which has only passed their bytes on.
+/// The pair's handshakes run end to end through the relay.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pair_with_tls_is_heard_through_the_third() {
     log();
@@ -189,7 +193,7 @@ async fn a_pair_of_which_one_does_not_hear_the_other_is_heard_through_the_third(
     wired.serves_on_without_a_pair(cut).await;
 }
 
-/// `../shared/cases.md`, row 17, without clients.
+/// All links fail briefly at the same time, without clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blips_of_all_links_at_once_heal_without_help() {
     log();
@@ -244,7 +248,7 @@ async fn no_leader_changes_while_one_link_is_slow() {
             number += 1;
         }
     }
-    // Handed over to spread it, if at all: no election nobody asked for.
+    // Only the balancer may move leadership. There must be no unrequested election.
     let elections: u64 = wired.terms().iter().zip(&before).map(|(after, before)| after - before).sum();
     let handed_over = u64::from(SHARDS) + 1;
     tracing::info!(elections, number, "while one link was slow");
@@ -261,7 +265,7 @@ async fn a_node_without_a_majority_says_so_and_takes_no_clients_at_once() {
     wired.nodes[0].cluster.minority().await;
     // What was on its way when the wires were cut may be read late, on a busy machine after this.
     let waits = || wired.nodes[0].cluster.status().waiting_for.map(|(what, _)| what);
-    let alone = || waits().as_deref() == Some("a majority of the nodes in reach");
+    let alone = || waits().as_deref() == Some("a majority of the nodes to be reachable");
     let refuses = || !wired.nodes[0].cluster.accepts_clients() && !wired.nodes[0].cluster.is_ready();
     wait_for("knowledge of being alone", || alone() && refuses(), || format!("{:?}", waits())).await;
     tracing::info!(took = ?begun.elapsed(), "knows that it is alone");
@@ -295,7 +299,7 @@ async fn a_node_that_stops_is_known_to_be_gone_at_once_and_its_peers_lead() {
     nodes[0].cluster.hand_over().await;
     wait_for("end of leadership", || nodes[0].cluster.led_groups().is_empty(), String::new).await;
     nodes[0].cluster.announce_shutdown().await;
-    // Told by `meta`, with all its links up.
+    // `meta` reports this while all links are still up.
     let known = || nodes[1..].iter().all(|node| !node.cluster.peers().contains(&gone));
     wait_for("death", known, String::new).await;
     assert_eq!(nodes[0].hooks.lost.load(Ordering::Relaxed), 0, "its clients were told by itself");
@@ -316,7 +320,7 @@ async fn a_draining_node_leads_nothing_and_replicates() {
     wait_for("word of it", reported, String::new).await;
     nodes[1].retain("while it drains").await;
     wait_same_state(&[&nodes[2], &nodes[0], &nodes[1]]).await;
-    // Nobody else is left that could lead with it: it does.
+    // No other node can lead, so the draining node does.
     nodes[1].cluster.shutdown().await;
     wait_for("a leader", || !nodes[2].cluster.led_groups().is_empty() || !nodes[0].cluster.led_groups().is_empty(), String::new)
         .await;

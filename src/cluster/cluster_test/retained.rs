@@ -1,4 +1,4 @@
-//! Retained messages are the same on all nodes, whoever published at the same moment.
+//! Tests that concurrent retained publishes converge on all nodes.
 
 use futures_util::future::join_all;
 

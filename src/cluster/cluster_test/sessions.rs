@@ -1,4 +1,4 @@
-//! What the leaders of shards do by themselves, seen by the sessions.
+//! Tests of the commands that shard leaders submit on their own, and their effect on sessions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

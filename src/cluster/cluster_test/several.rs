@@ -1,3 +1,5 @@
+//! Tests of replication and failover in a cluster of several nodes.
+
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -12,7 +14,8 @@ fn leader_of(nodes: &[TestNode], shard: ShardId) -> Option<usize> {
     nodes.iter().position(|node| node.cluster.leads(shard))
 }
 
-/// The other nodes that `meta` knows to be alive; `status` also asks whether there is a link to them.
+/// The other nodes that `meta` knows to be alive; `status` also asks whether there is a link to
+/// them.
 fn alive(node: &TestNode) -> BTreeSet<NodeId> {
     node.cluster.peers().into_iter().collect()
 }
@@ -93,7 +96,8 @@ async fn the_lease_of_a_leader_whose_process_is_gone_is_not_waited_for() {
     let plan = Plan::new(3, Mode::File);
     let mut nodes = Vec::new();
     for node in 0..3 {
-        // Longer than anything here waits: whoever waits for the lease, or for an election timeout, fails.
+        // Longer than any wait in this test, so waiting for the lease or an election timeout fails
+        // it.
         let patient = ClusterSettings { election_min_ms: 120_000, election_max_ms: 240_000, ..plan.settings(node) };
         nodes.push(plan.start_with(node, patient).await);
     }
@@ -361,7 +365,7 @@ async fn a_stopped_node_can_be_removed_and_comes_back_as_a_new_one() {
     assert_eq!(back.retained(), 3);
 }
 
-/// Says what three nodes do together; run by hand with --ignored --nocapture.
+/// Measures the throughput of three nodes. Run it with `--ignored --nocapture`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a measurement"]
 async fn measure_commands_per_second() {

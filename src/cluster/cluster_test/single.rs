@@ -1,3 +1,5 @@
+//! Tests of a single node.
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

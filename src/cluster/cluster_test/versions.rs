@@ -1,7 +1,8 @@
-//! Nodes of two releases in one cluster: the older one speaks the protocol version before and knows no newer kinds of messages and commands.
+//! Tests of mixed releases. The older node is limited to the previous protocol version.
 //!
-//! The same program plays both, so this shows that a newer node keeps to what an older one knows, not that an older program takes it: for that
-//! the black-box tests start from the older program's data, and roll its processes where they are given its binary.
+//! One program plays both roles, so these tests show only that a newer node sends nothing that an
+//! older one lacks. The black-box tests start from an older program's data, and roll its processes
+//! if given its binary.
 
 use super::kit::{Plan, TestNode, wait_for, wait_same_state};
 use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
@@ -48,7 +49,7 @@ async fn a_cluster_is_rolled_to_the_next_release_and_uses_it_only_then() {
     wait_same_state(&[&nodes[1], &nodes[2], &nodes[0]]).await;
     assert_eq!(nodes[0].retained(), 3 + 9 + 1);
 
-    // The level is stored, and holds for who comes back.
+    // The cluster version is stored, and applies to a node that returns.
     let gone = nodes.remove(2);
     gone.cluster.shutdown().await;
     drop(gone);

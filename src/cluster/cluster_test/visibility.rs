@@ -1,4 +1,4 @@
-//! What is acknowledged is there on every node.
+//! Tests that acknowledged commands are applied on every node.
 
 use std::time::{Duration, Instant};
 

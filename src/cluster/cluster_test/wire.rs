@@ -1,5 +1,5 @@
-//! A wire between two nodes that can be cut, in one direction or both, made slow, or made to refuse. Cut, its connections stay open and nothing
-//! passes, as with a pulled cable.
+//! A proxy between two nodes that can drop traffic in one or both directions, delay it, or refuse
+//! connections. When it is cut, connections stay open and nothing passes, as with a pulled cable.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! What waits for the disk runs beside the async threads; in a simulated node, which has one thread, at once.
+//! Runs blocking work off the async threads. A simulated node has one thread and runs it inline.
 
 use tokio::task::JoinError;
 
-/// Runs `work` where it may block.
+/// Runs `work` on a thread that may block, and returns its result.
 pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> Result<R, JoinError> {
     #[cfg(feature = "sim")]
     if super::simulated::is_on() {
@@ -11,7 +11,7 @@ pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'stat
     tokio::task::spawn_blocking(work).await
 }
 
-/// Runs `work`, for whose end nobody waits, where it may block.
+/// Runs `work` on a thread that may block, without waiting for it.
 pub fn spawn_detached(work: impl FnOnce() + Send + 'static) {
     #[cfg(feature = "sim")]
     if super::simulated::is_on() {

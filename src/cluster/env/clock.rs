@@ -1,10 +1,10 @@
-//! The clocks of this room: wall clock only to stamp, monotonic milliseconds for durations.
+//! The crate's clocks: the wall clock for timestamps only, and a monotonic clock for durations.
 
 use std::sync::OnceLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// Wall clock, milliseconds since 1970.
-#[expect(clippy::disallowed_methods, reason = "the one place where it is read")]
+#[expect(clippy::disallowed_methods, reason = "this is the only place that reads the wall clock")]
 pub fn wall_ms() -> u64 {
     #[cfg(feature = "sim")]
     if let Some(ms) = super::simulated::wall_ms() {
@@ -14,7 +14,7 @@ pub fn wall_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Milliseconds since some moment early in this process; at least 1, so 0 can mean never.
+/// Milliseconds since the first call in this process. Always at least 1, so 0 can mean "never".
 pub fn monotonic_ms() -> u64 {
     #[cfg(feature = "sim")]
     if let Some(ms) = super::simulated::monotonic_ms() {

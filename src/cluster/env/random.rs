@@ -1,9 +1,10 @@
-//! Randomness of this room: drawn here only, so that a simulated node can be given a seed.
+//! The crate's only source of randomness, so that the simulator can seed it.
 
 use rand::Rng;
 use rand::distr::{Distribution, StandardUniform};
 
-/// The hasher of a map whose order of iteration others can see: any, and in a simulated node always the same.
+/// A hasher for maps whose iteration order is observable. It is random, but fixed in a simulated
+/// node.
 pub fn hasher() -> ahash::RandomState {
     #[cfg(feature = "sim")]
     if super::simulated::is_on() {
@@ -12,7 +13,7 @@ pub fn hasher() -> ahash::RandomState {
     ahash::RandomState::new()
 }
 
-/// A value drawn at random.
+/// Returns a random value.
 pub fn random<T>() -> T
 where
     StandardUniform: Distribution<T>,

@@ -1,5 +1,7 @@
-//! What a simulated node is given in the place of the machine's clocks, chance, threads and sockets. Everything of a simulated node runs on one
-//! thread; `sim` puts this there before each turn of a node and takes it away afterwards.
+//! The simulator's replacements for clocks, randomness, threads and sockets.
+//!
+//! All of a simulated node runs on one thread. The simulator installs the node's `Turn` before it
+//! runs the node, and removes it afterwards.
 
 use std::cell::RefCell;
 use std::io;
@@ -12,22 +14,23 @@ use tokio::time::Instant;
 
 use super::socket::{Listener, Stream};
 
-/// Entries after which a snapshot is due, and entries kept behind it: few, so that snapshots are sent in minutes.
+/// (entries between snapshots, entries kept before one). Both are small, so that short runs send
+/// snapshots.
 pub(crate) const LOG_ENTRIES: (u64, u64) = (200, 50);
 
 /// The network as a node sees it.
 pub trait Net {
-    /// Begins to listen at an address of the node whose turn it is.
+    /// Listens on an address of the current node.
     fn listen(&self, address: SocketAddr) -> io::Result<Listener>;
-    /// Connects from the node whose turn it is.
+    /// Connects from the current node.
     fn connect(&self, address: &str) -> Box<dyn Future<Output = io::Result<Stream>> + Send + Unpin>;
 }
 
-/// A node while its turn lasts.
+/// The environment of the node that is currently running.
 pub struct Turn {
     /// When its process started, by its own monotonic clock.
     pub origin: Instant,
-    /// Its wall clock then, ms since 1970; a jump changes it.
+    /// Its wall clock at `origin`, in ms since 1970. A clock jump changes it.
     pub wall_ms_at_origin: u64,
     pub rng: StdRng,
     pub net: Rc<dyn Net>,
@@ -47,7 +50,7 @@ thread_local! {
     static TURN: RefCell<Option<Turn>> = const { RefCell::new(None) };
 }
 
-/// Puts a node's turn in place, or none; returns the one before.
+/// Installs a node's environment, or none. Returns the previous one.
 pub fn swap(turn: Option<Turn>) -> Option<Turn> {
     TURN.replace(turn)
 }

@@ -1,4 +1,4 @@
-//! TCP between nodes, and TLS over it; in a simulated node a stream of the simulated network.
+//! Sockets between nodes: TCP, TLS, or a stream of the simulated network.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,9 +30,9 @@ pub enum Listener {
 /// A connection with a peer.
 pub enum Stream {
     Tcp(TcpStream),
-    /// Over TCP, or over the TLS of a connection with a third node that passes the bytes on.
+    /// Over TCP, or nested in the TLS connection to a relay.
     Tls(Box<TlsStream<Self>>),
-    /// With it whether what was not delivered is to be lost once the stream is dropped.
+    /// The flag says whether to discard undelivered data when the stream is dropped.
     #[cfg(feature = "sim")]
     Simulated(DuplexStream, Arc<AtomicBool>),
 }
@@ -53,7 +53,8 @@ pub enum Writing {
     Simulated(tokio::io::WriteHalf<DuplexStream>, Arc<AtomicBool>),
 }
 
-/// A TLS session that both sides of its connection use. The one task of a connection polls them, so nobody waits for the lock.
+/// A TLS session shared by the two halves of a connection. One task polls both, so the lock is
+/// uncontended.
 pub struct Shared(Arc<Mutex<TlsStream<Stream>>>);
 
 impl Listener {
@@ -90,7 +91,7 @@ impl Stream {
         TcpStream::connect(address).await.map(Self::Tcp)
     }
 
-    /// The socket at the bottom; `None` in a simulated node.
+    /// The underlying socket. `None` in a simulated node.
     pub fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Tcp(stream) => Some(stream),
@@ -111,7 +112,7 @@ impl Stream {
         Some(shown.map_or_else(Vec::new, |own| names::of(own)))
     }
 
-    /// Small frames go at once.
+    /// Disables Nagle's algorithm.
     pub fn set_nodelay(&self) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => stream.set_nodelay(true),
@@ -141,7 +142,7 @@ impl Stream {
 }
 
 impl Writing {
-    /// What the peer has not acknowledged when the connection is dropped is not sent any more.
+    /// Makes closing the connection discard all data that the peer has not acknowledged.
     pub fn discard_unsent(&self) -> io::Result<()> {
         match self {
             Self::Tcp(write) => socket2::SockRef::from(write.as_ref()).set_linger(Some(Duration::ZERO)),
@@ -158,7 +159,7 @@ impl Writing {
     }
 }
 
-/// Hands a call on to whichever carries the bytes.
+/// Forwards a call to the underlying stream.
 macro_rules! on_either {
     ($self:ident, $inner:ident => $call:expr) => {
         match $self.get_mut() {
@@ -187,7 +188,7 @@ macro_rules! writes {
                 on_either!(self, inner => Pin::new(inner).poll_write(cx, bytes))
             }
 
-            /// Several records of TLS at a time.
+            /// Writes several TLS records at once.
             fn poll_write_vectored(
                 self: Pin<&mut Self>,
                 cx: &mut Context<'_>,

@@ -1,23 +1,27 @@
-//! Whom a replica that came without data may follow.
+//! Decides which leader an empty replica may follow.
 //!
-//! It has forgotten its term. A leader that was stopped meanwhile, and wakes, could gather a majority with it for a term that is over, and
-//! what a newer leader committed with the help of the forgotten replica would be lost. So it takes nothing from a leader until a majority of the
-//! other voters, as the leader knows them, has told its terms since this process began (`Control::Terms`), and the leader's is none of the lower
-//! ones. A newer leader was elected by a majority of the voters: besides the forgotten replica itself too few others know nothing of it to be a
-//! majority of them. Who came without data itself tells nothing.
+//! An empty replica has forgotten its term. A deposed leader that was paused could form a majority
+//! with it in an old term, and entries that a newer leader committed with this replica's help would
+//! be lost. So the replica accepts nothing from a leader until a majority of the other voters, as
+//! that leader knows them, have reported their terms to this process (`Control::Terms`), and no
+//! reported term is higher than the leader's.
+//!
+//! A newer leader was elected by a majority, so any majority of the other voters includes one that
+//! knows its term. Empty replicas report nothing.
 
 use std::collections::BTreeMap;
 
 use crate::replica::NodeId;
 
-/// What a peer says of a group: its term, and the sets of voters of which each must agree, as it knows them.
+/// A peer's report on a group: its term and its voter sets. A decision needs a majority of each
+/// set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TermReport {
     pub term: u64,
     pub voters: Vec<Vec<NodeId>>,
 }
 
-/// What this process was told of a group.
+/// The reports that this process has received for one group.
 #[derive(Debug, Default)]
 pub struct TermReports {
     of: BTreeMap<NodeId, TermReport>,
@@ -26,22 +30,22 @@ pub struct TermReports {
 impl TermReports {
     pub fn record(&mut self, by: NodeId, report: TermReport) {
         let known = self.of.entry(by).or_default();
-        // An older word may come later by another way.
+        // An older report may arrive later over another route.
         let term = known.term.max(report.term);
         *known = TermReport { term, voters: report.voters };
     }
 
-    /// A peer of a release that does not tell: it is trusted, as that release trusts.
+    /// Records a peer whose release sends no reports. It is trusted, as in that release.
     pub fn record_legacy_peer(&mut self, peer: NodeId) {
         self.of.entry(peer).or_default();
     }
 
-    /// Whether some peer has told who votes, or is of a release that tells nothing.
+    /// Whether any peer has reported, or runs a release that sends no reports.
     pub fn is_any(&self) -> bool {
         !self.of.is_empty()
     }
 
-    /// Whether `own`, which came without data, may take something from this leader.
+    /// Whether the empty replica `own` may accept data from this leader.
     pub fn may_follow(&self, own: NodeId, leader: NodeId, term: u64) -> bool {
         let Some(report) = self.of.get(&leader) else { return false };
         let enough = |voters: &Vec<NodeId>| {
@@ -85,7 +89,7 @@ mod tests {
             (&[1, 2, 9], &[1, 5, 6], false),
             (&[1, 2, 3, 4, 9], &[1, 2], false),
             (&[1, 2, 3, 4, 9], &[1, 2, 4], true),
-            // It is no voter: whoever leads has such a majority.
+            // The empty replica is not a voter, so any leader has such a majority.
             (&[1, 2, 3], &[1, 2], true),
             (&[1, 2, 3], &[1], false),
         ];

@@ -1,20 +1,21 @@
-//! How long a group had no leader that this node could follow.
+//! Measures how long a group had no usable leader.
 //!
-//! A fail-over begins when the leader was heard last, which is before anybody misses it, and ends when there is a leader in reach and all that
-//! its predecessors committed is applied here: from then on this node serves the group's clients. What was never served yet, since the node
-//! starts, is no fail-over. A planned hand-over is one, and a short one.
+//! A failover starts at the last contact with the old leader, which is before its loss is detected.
+//! It ends when a leader is reachable and everything its predecessors committed is applied locally,
+//! since clients are served again from then on. The wait at startup is not a failover. A planned
+//! transfer counts as a short one.
 
 use crate::replica::NodeId;
 use crate::telemetry::tally::{SECONDS, Tally};
 
 use super::LeaderView;
 
-/// Watches one group.
+/// Failover statistics of one group.
 #[derive(Debug)]
 pub struct Failovers {
-    /// The leader served last.
+    /// The last usable leader.
     leader: Option<NodeId>,
-    /// When the one before was heard last, while there is none; monotonic.
+    /// Monotonic time of the last contact with the old leader, while there is no new one.
     lost_ms: Option<u64>,
     changes: u64,
     seconds: Tally,
@@ -27,7 +28,7 @@ impl Default for Failovers {
 }
 
 impl Failovers {
-    /// What was seen before, and what is seen at `now_ms`.
+    /// Records the change from `before` to `view` at `now_ms`.
     pub fn step(&mut self, before: &LeaderView, view: &LeaderView, now_ms: u64) {
         let Some(leader) = served(view) else {
             if self.leader.is_some() && self.lost_ms.is_none() {
@@ -40,23 +41,23 @@ impl Failovers {
         self.leader = Some(leader);
         let since_ms = self.lost_ms.take().or(is_another.then_some(before.contact_ms));
         if let Some(since_ms) = since_ms {
-            #[expect(clippy::cast_precision_loss, reason = "a metric; 2^53 ms are long")]
+            #[expect(clippy::cast_precision_loss, reason = "a metric, and far below 2^53 ms")]
             self.seconds.observe(now_ms.saturating_sub(since_ms) as f64 / 1e3);
         }
     }
 
-    /// How often another leader than before was met.
+    /// Number of leader changes observed.
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Durations, seconds.
+    /// Failover durations in seconds.
     pub fn seconds(&self) -> &Tally {
         &self.seconds
     }
 }
 
-/// The leader, if this node can serve clients of the group by it.
+/// The leader, if this node can serve the group's clients through it.
 fn served(view: &LeaderView) -> Option<NodeId> {
     view.leader.filter(|_| view.reachable && view.caught_up)
 }
@@ -73,7 +74,8 @@ mod tests {
         LeaderView { contact_ms, ..LeaderView::default() }
     }
 
-    /// Runs the views, each with its moment; tells the changes of leader, the number of fail-overs and their seconds together.
+    /// Feeds in timed views. Returns the leader changes, the number of failovers and their total
+    /// seconds.
     fn run(views: &[(u64, LeaderView)]) -> (u64, u64, f64) {
         let mut failovers = Failovers::default();
         let mut before = LeaderView::default();
@@ -96,11 +98,11 @@ mod tests {
             ),
             // The same leader again.
             (vec![(1_000, led_by(1, 1_000)), (2_000, no_leader(1_000)), (2_500, led_by(1, 2_500))], (0, 1, 1.5)),
-            // There, but what was committed before is not applied yet.
+            // A new leader, but earlier commits are not applied yet.
             (vec![(1_000, led_by(1, 1_000)), (2_000, no_leader(1_000)), (2_400, behind), (2_600, led_by(2, 2_600))], (1, 1, 1.6)),
-            // So quick that nobody saw the gap.
+            // The change is so fast that no gap is observed.
             (vec![(1_000, led_by(1, 900)), (1_050, led_by(2, 1_050))], (1, 1, 0.15)),
-            // Without a leader still.
+            // Still no leader.
             (vec![(1_000, led_by(1, 1_000)), (2_000, no_leader(1_000)), (9_000, no_leader(1_000))], (0, 0, 0.0)),
         ];
         for (views, (changes, count, seconds)) in cases {

@@ -1,4 +1,4 @@
-//! One Raft group on this node: its replica, and who leads it as far as this node can tell.
+//! One Raft group on this node: its replica, and this node's view of its leader.
 
 pub mod empty_replica;
 pub mod failover;
@@ -39,43 +39,48 @@ use failover::Failovers;
 use network::Network;
 use placement::preferred_leader;
 
-/// Building a snapshot is flushing the state, so it is done often and the log stays short.
+/// Entries between snapshots. A snapshot is only a state flush, so frequent ones are cheap and keep
+/// the log short.
 const SNAPSHOT_ENTRIES: u64 = 5_000;
-/// Entries kept behind a snapshot, for followers that were away for a moment.
+/// Entries kept before a snapshot, for followers that were briefly away.
 const KEPT_ENTRIES: u64 = 5_000;
-/// A snapshot is due after so many bytes of log as well, and the log behind the one before it is purged then: about twice as much is kept.
+/// A snapshot is also due after this many log bytes. The log is then purged up to the previous
+/// snapshot, so about twice as much is kept.
 pub const SNAPSHOT_LOG_BYTES: u64 = 32 * 1024 * 1024;
-/// Between looks at what no metric tells: whether the leader is still heard.
+/// Interval of checks for contact with the leader, which openraft's metrics do not report.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Between looks at how far the log is, while it moves: each entry moves it several times.
+/// Interval of log position checks while the log grows. Each entry changes the metrics several
+/// times.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A snapshot and the removal of entries are waited for so long, each.
+/// Timeout for a snapshot and for a purge, each.
 const PURGE_WAIT: Duration = Duration::from_secs(1);
 
-/// Who leads a group, as this node sees it.
+/// This node's view of a group's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LeaderView {
     pub leader: Option<NodeId>,
     pub term: u64,
-    /// This node leads, has applied everything its predecessors committed, and no other can lead yet.
+    /// This node leads, has applied everything its predecessors committed, and holds the leader
+    /// lease.
     pub leads: bool,
-    /// An entry of the leader's own term is applied here, and so everything committed before it led.
+    /// An entry of the leader's term is applied locally, and so is everything committed before it.
     pub caught_up: bool,
-    /// The leader was heard lately; or this node leads and was heard by a majority lately.
+    /// The leader had recent contact with this node or, if this node leads, with a majority.
     pub reachable: bool,
-    /// When it was last reachable, monotonic; 0 where it never was.
+    /// Monotonic time at which a leader was last reachable, or at which the group started.
     pub reachable_ms: u64,
-    /// When the leader was heard last, or a majority by this node that leads; monotonic, for `failover`.
+    /// Monotonic time of the last contact with the leader or, if this node leads, with a majority.
+    /// Used by `failover`.
     pub contact_ms: u64,
 }
 
 impl LeaderView {
-    /// For how long there has been no leader in reach.
+    /// How long no leader has been reachable.
     pub fn leaderless_ms(&self, now_ms: u64) -> u64 {
         if self.reachable { 0 } else { now_ms.saturating_sub(self.reachable_ms) }
     }
 
-    /// The leader, if it is in reach.
+    /// The leader, if it is reachable.
     pub fn reachable_leader(&self) -> Option<NodeId> {
         self.leader.filter(|_| self.reachable)
     }
@@ -91,22 +96,23 @@ pub struct Group {
     transfers: Transfers,
     view: watch::Sender<LeaderView>,
     contact: Mutex<LeaderContact>,
-    /// Rung when another leader than before is heard.
+    /// Notified on first contact with a new leader.
     leader_notify: Notify,
-    /// Whether this replica may vote: not while an emptied data directory is being filled again.
+    /// Whether this replica may vote. False while an empty replica is being refilled.
     may_vote: Arc<AtomicBool>,
-    /// The index from which on a replica that came without data counts, by its leader's word; 0 = not told yet.
+    /// The index that an empty replica must apply before it votes, as set by its leader. 0 if not
+    /// yet known.
     counts_from: AtomicU64,
-    /// What such a replica was told of terms.
+    /// The terms that peers reported to an empty replica.
     term_reports: Mutex<TermReports>,
-    /// A change of membership is under way.
+    /// A membership change is in progress.
     changing: Arc<AtomicBool>,
-    /// For so long after a majority answered no other can lead.
+    /// The leader lease: no other node can lead for this long after a majority responded.
     lease_ms: u64,
     failovers: Mutex<Failovers>,
 }
 
-/// The leader whose append was taken last: the metrics may still tell of the one before.
+/// The leader whose append was accepted last. The metrics may still name the previous one.
 #[derive(Default)]
 struct LeaderContact {
     leader: Option<NodeId>,
@@ -114,21 +120,22 @@ struct LeaderContact {
     at_ms: u64,
 }
 
-/// The last entry that is applied here and, as far as this node knows, stored by everyone it replicates to: nobody will read it again soon.
+/// The last entry that is applied locally and stored by all followers, as far as this node knows.
+/// It will not be read again soon.
 fn read_by_all(metrics: &RaftMetrics<TypeConfig>) -> u64 {
     let index = |id: &Option<LogId>| id.map_or(0, |id| id.index());
     let followers = metrics.replication.iter().flat_map(|all| all.values().map(index));
     followers.chain([index(&metrics.last_applied)]).min().unwrap_or(0)
 }
 
-/// The entry that made this node the only member, voter or not, if it is.
+/// The index of the entry that made this node the only member, if it is the only one.
 fn alone_since(node: NodeId, metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
     let stored = &metrics.membership_config;
     let is_alone = stored.nodes().map(|(&id, _)| id).eq([node]) && stored.voter_ids().eq([node]);
     is_alone.then(|| stored.log_id().as_ref().map_or(0, |id| id.index()))
 }
 
-/// Held while a change of membership is under way.
+/// A guard that is held during a membership change.
 pub struct Change {
     changing: Arc<AtomicBool>,
 }
@@ -185,7 +192,7 @@ impl Group {
         }))
     }
 
-    /// As operators see it.
+    /// The group's name as shown to operators.
     pub fn name(&self) -> String {
         group_name(self.index)
     }
@@ -203,8 +210,8 @@ impl Group {
         self.view.subscribe()
     }
 
-    /// A replica without a vote neither grants one nor stands for election: there it would have its own. (openraft's switch for elections is not
-    /// used for it: others turn it for reasons of theirs.)
+    /// A replica that may not vote neither grants votes nor stands for election, where it would
+    /// vote for itself. This does not use openraft's election switch, which drain controls.
     pub fn set_may_vote(&self, may: bool) {
         self.may_vote.store(may, Ordering::Relaxed);
     }
@@ -213,7 +220,8 @@ impl Group {
         self.may_vote.load(Ordering::Relaxed)
     }
 
-    /// Whether this replica stands for election. One that leads goes on until it hands over.
+    /// Sets whether this replica stands for election. A current leader keeps leading until it
+    /// transfers.
     pub fn set_may_lead(&self, may: bool) {
         self.raft.runtime_config().elect(may);
     }
@@ -226,12 +234,13 @@ impl Group {
         Some(self.counts_from.load(Ordering::Relaxed)).filter(|index| *index > 0)
     }
 
-    /// What others told this replica, which came without data.
+    /// The terms that peers reported to this replica while it was empty.
     pub fn term_reports(&self) -> parking_lot::MutexGuard<'_, TermReports> {
         self.term_reports.lock()
     }
 
-    /// What this replica can tell of its term; `None` where it knows none, or has forgotten one.
+    /// This replica's term and voters. `None` if it knows none, or is empty and may have forgotten
+    /// a term.
     pub fn term_report(&self) -> Option<TermReport> {
         if !self.may_vote() {
             return None;
@@ -242,24 +251,24 @@ impl Group {
         (!voters.is_empty()).then_some(TermReport { term: metrics.current_term, voters })
     }
 
-    /// Why the replica has stopped for good: storage failed.
+    /// The error that stopped the replica permanently, after a storage failure.
     pub fn failure(&self) -> Option<String> {
         self.metrics().running_state.err().map(|error| error.to_string())
     }
 
-    /// Index of the entry that the replica's membership comes from, where all up to it is applied here.
+    /// The index of the current membership entry, if it is applied locally.
     pub fn applied_membership(&self) -> Option<u64> {
         let metrics = self.metrics();
         let index = (*metrics.membership_config.log_id()).as_ref()?.index();
         metrics.last_applied.is_some_and(|applied| applied.index() >= index).then_some(index)
     }
 
-    /// Whether two sets of voters decide: a change of membership has had its first step only.
+    /// Whether the group is in joint consensus: only the first step of a membership change is done.
     pub fn is_joint(&self) -> bool {
         self.metrics().membership_config.membership().get_joint_config().len() > 1
     }
 
-    /// Of the last entry in the log, committed or not.
+    /// The index of the last log entry, committed or not.
     pub fn last_index(&self) -> u64 {
         self.metrics().last_log_index.unwrap_or(0)
     }
@@ -268,25 +277,25 @@ impl Group {
         self.metrics().last_applied.map_or(0, |id| id.index())
     }
 
-    /// `None` while another change of membership is under way.
+    /// Returns `None` while another membership change is in progress.
     pub fn begin_change(&self) -> Option<Change> {
         let begun = !self.changing.swap(true, Ordering::AcqRel);
         begun.then(|| Change { changing: Arc::clone(&self.changing) })
     }
 
-    /// Committed entries this replica has not applied, as far as it knows.
+    /// Entries that this replica knows to be committed and has not applied.
     pub fn lag(&self) -> u64 {
         let metrics = self.metrics();
         let committed = metrics.cluster_committed.map_or(0, |id| id.index());
         committed.saturating_sub(metrics.last_applied.map_or(0, |id| id.index()))
     }
 
-    /// Leads as far as openraft is concerned, whether or not it could commit anything.
+    /// Whether openraft considers this node the leader, even if it cannot commit.
     pub fn is_leader(&self) -> bool {
         self.metrics().state.is_leader()
     }
 
-    /// The connected voter that is the least behind, if this node leads; of several the one that should lead.
+    /// The most up-to-date connected voter, if this node leads. Ties go to the preferred leader.
     pub fn successor(&self, connected: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let metrics = self.metrics();
         if !metrics.state.is_leader() {
@@ -299,12 +308,12 @@ impl Group {
         voters.into_iter().max_by_key(|voter| (replication.get(voter).copied().flatten(), Some(*voter) == preferred))
     }
 
-    /// Writes what was applied to the state, without flushing it. Blocks on the disk.
+    /// Writes the applied state to the store without flushing it. Blocks on the disk.
     pub fn write_state(&self) -> std::io::Result<()> {
         self.applied.write().map(|_| ())
     }
 
-    /// How often its leader changed, and how long it had none: read while nothing else is.
+    /// Locks and returns the failover statistics.
     pub fn failovers(&self) -> parking_lot::MutexGuard<'_, Failovers> {
         self.failovers.lock()
     }
@@ -319,7 +328,7 @@ impl Group {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Executes a peer's call.
+    /// Executes a peer's RPC.
     pub async fn execute(&self, from: NodeId, request: Request) -> Response {
         if request.is_for_election() && !self.may_vote() {
             return Response::Refused("this replica lost its data and is being filled again".to_owned());
@@ -330,7 +339,7 @@ impl Group {
             Request::SnapshotEnd { vote, .. } => Some(vote.leader_id().term),
             _ => None,
         };
-        // A chunk of a snapshot says no term; its end does.
+        // A snapshot chunk carries no term. Only the final message does.
         if !self.may_vote()
             && (chunk || term.is_some())
             && !self.term_reports().may_follow(self.node, from, term.unwrap_or(u64::MAX))
@@ -355,7 +364,8 @@ impl Group {
         response
     }
 
-    /// Keeps the view of the leader up to date and tells each change of `leads`, until the group or its node stops.
+    /// Keeps the leader view up to date and calls `changed` when `leads` changes. Runs until the
+    /// group or the node stops.
     pub async fn watch_leader(self: Arc<Self>, cancel: CancellationToken, changed: impl Fn(bool) + Send + 'static) {
         use openraft::async_runtime::watch::WatchReceiver;
         let mut metrics = self.raft.metrics();
@@ -373,7 +383,7 @@ impl Group {
             self.log.release(read);
             let mut is_stable = view.caught_up && view.reachable;
             self.view.send_if_modified(|known| {
-                // The time alone wakes nobody.
+                // A change of the timestamps alone does not wake the watchers.
                 let timeless = |view: LeaderView| LeaderView { reachable_ms: 0, contact_ms: 0, ..view };
                 let modified = timeless(*known) != timeless(view);
                 is_stable &= !modified;
@@ -385,14 +395,15 @@ impl Group {
                 led = view.leads;
                 changed(led);
             }
-            // openraft's metrics change at each of its ticks (25 a second with the default heartbeat), also where nothing happens.
+            // openraft's metrics change on every tick (25 per second with the default heartbeat),
+            // even when idle.
             let patience = if is_stable && moves { PROGRESS_POLL_INTERVAL } else { POLL_INTERVAL };
             let changed_at_all = async { if is_stable { leadership.changed().await } else { metrics.changed().await } };
             let is_over = tokio::select! {
                 biased;
                 polled = timeout(patience, changed_at_all) => matches!(polled, Ok(Err(_))),
                 () = self.leader_notify.notified() => false,
-                // What holds the group keeps it running.
+                // This task holds the group, so it must end for the group to be dropped.
                 () = cancel.cancelled() => true,
             };
             if is_over {
@@ -434,7 +445,7 @@ impl Group {
         }
     }
 
-    /// How long ago the youngest append was sent that a majority answered; 0 for the only voter.
+    /// Age of the newest append that a majority acknowledged. 0 for a single voter.
     fn acked_ms_ago(&self, metrics: &RaftMetrics<TypeConfig>) -> u64 {
         if metrics.membership_config.voter_ids().all(|voter| voter == self.node) {
             return 0;
@@ -443,7 +454,7 @@ impl Group {
         ago.map_or(u64::MAX, |ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// Until when nobody else can lead, if this node does, monotonic; 0 if not.
+    /// Monotonic time at which this node's leader lease ends. 0 if it does not lead.
     pub fn led_until_ms(&self) -> u64 {
         let metrics = self.metrics();
         if !metrics.state.is_leader() || metrics.current_leader != Some(self.node) {
@@ -453,9 +464,10 @@ impl Group {
         monotonic_ms().saturating_add(self.lease_ms).saturating_sub(ago)
     }
 
-    /// Removes the log up to this entry where all who replicate the group have it, as far as this node knows (one that does not lead knows of
-    /// itself only). True when it is removed from the disk; else the caller comes again with the same entry: a snapshot must cover it first, and
-    /// an entry that is being sent stays until it has been.
+    /// Purges the log up to `through` if all replicas have that entry. A follower checks only
+    /// itself. Returns true once the entries are removed from disk. Otherwise the caller retries
+    /// with the same index: a snapshot must cover it first, and an entry stays while it is being
+    /// sent.
     pub async fn purge_log(&self, through: u64) -> bool {
         let metrics = self.metrics();
         let has_it = |matched: &Option<LogId>| matched.is_some_and(|matched| matched.index() >= through);
@@ -472,35 +484,37 @@ impl Group {
                 self.wait_for(|metrics| has_it(&metrics.snapshot)).await?;
             }
             trigger.purge_log(through).await.map_err(|error| error.to_string())?;
-            // The request returns before anything is removed, and what is compacted before that gives nothing back.
+            // The request returns before anything is removed, and compacting before that would free
+            // nothing.
             self.wait_for(|metrics| has_it(&metrics.purged)).await
         };
         let cut: Result<(), String> = cut.await;
         if let Err(error) = &cut {
-            tracing::debug!(group = self.name(), through, error, "the log is not cut yet");
+            tracing::debug!(group = self.name(), through, error, "log not purged yet");
         }
         cut.is_ok()
     }
 
     async fn wait_for(&self, done: impl Fn(&RaftMetrics<TypeConfig>) -> bool + OptionalSend) -> Result<(), String> {
-        let waited = self.raft.wait(Some(PURGE_WAIT)).metrics(done, "the log is cut").await;
+        let waited = self.raft.wait(Some(PURGE_WAIT)).metrics(done, "log purge").await;
         waited.map(|_| ()).map_err(|error| error.to_string())
     }
 
-    /// Term and index of the last entry this replica holds; `None` where it holds none.
+    /// Term and index of this replica's last entry, if it has one.
     pub async fn last_entry(&self) -> Result<Option<(u64, u64)>, std::io::Error> {
         let state = self.log.clone().get_log_state().await?;
         Ok(state.last_log_id.map(|last| (last.committed_leader_id().term, last.index())))
     }
 
-    /// Drops the lease of a leader whose process is gone, for the sake of its successor, which stands for election if that is this node.
+    /// Drops the lease of a leader whose process is gone. If this node is the successor, it stands
+    /// for election.
     pub async fn replace_leader(&self, gone: NodeId, successor: NodeId) {
         let vote = self.metrics().vote;
         let outcome = if vote.is_committed() && *vote.leader_id().node_id() == gone {
             let request = TransferLeaderRequest::new(vote, successor, None);
             self.raft.handle_transfer_leader(request).await.map_err(|error| error.to_string()).map(|taken| format!("{taken:?}"))
         } else if successor == self.node {
-            // Another has stood before and was not elected; the lease was dropped for it.
+            // An earlier candidate was not elected. The lease was already dropped for it.
             self.raft.trigger().elect(false).await.map_err(|error| error.to_string()).map(|()| "again".to_owned())
         } else {
             return;
@@ -526,7 +540,7 @@ impl Group {
     }
 }
 
-/// openraft's configuration for all groups of a node.
+/// The openraft configuration for all groups of a node.
 pub fn raft_config(settings: &ClusterSettings) -> Result<Arc<Config>, ClusterError> {
     #[cfg(feature = "sim")]
     let (snapshot_entries, kept_entries) =
@@ -544,11 +558,13 @@ pub fn raft_config(settings: &ClusterSettings) -> Result<Arc<Config>, ClusterErr
         replication_lag_threshold: snapshot_entries * 2,
         purge_batch_size: 256,
         enable_pre_vote: Some(true),
-        // A restarted leader may hold less than it had applied: it must be elected anew, and append an entry of its own term.
+        // A restarted leader may hold less than it had applied, so it must be re-elected and append
+        // an entry of its new term.
         enable_leader_restore: Some(false),
-        // A node whose volume was lost, or that keeps its data in memory, comes back empty under its name and is filled again.
+        // A node that lost its volume, or stores data in memory, returns empty under the same name
+        // and is refilled.
         allow_log_reversion: Some(true),
-        // Times of single entries, which nobody looks at.
+        // Per-entry timings, which are not used.
         log_stage_capacity: Some(8),
         backoff: "50ms 100ms ...1s".to_owned(),
         ..Config::default()

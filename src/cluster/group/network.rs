@@ -26,20 +26,22 @@ use crate::raft::type_config::{PeerNode, SnapshotMeta, TypeConfig, Vote};
 use crate::replica::NodeId;
 use crate::transport::{CallError, Transport};
 
-/// An append with entries may wait for a flush on a busy disk; a dead link ends it at once anyway.
+/// Minimum timeout of an append with entries, which may wait for a busy disk. A broken link fails
+/// it at once.
 const APPEND_TIMEOUT_MIN: Duration = Duration::from_secs(2);
-/// Appends of one group on their way to one peer. Those of all groups together must fit into the queue of a link.
+/// Appends in flight per group and peer. Those of all groups must fit into a link's queue.
 const APPENDS_IN_FLIGHT_MAX: usize = 8;
-/// Installing reads the whole state, for as long as that takes; a receiver that dies breaks the link, which ends the call at once.
+/// Installing reads the whole state, which may take very long. If the receiver dies, the broken
+/// link fails the call at once.
 const SNAPSHOT_INSTALL_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// One chunk on its way and onto a busy disk. The whole may take any time.
+/// Timeout for sending one chunk and writing it to a busy disk. The whole transfer has no limit.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
 type AppendError = RPCError<TypeConfig>;
-/// Answers to a stream of appends, in its order.
+/// Responses to a stream of appends, in request order.
 type Appended<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, AppendError>>;
 
-/// Makes the callers of one group; without a transport (a cluster of one) none is ever asked for.
+/// Creates the RPC clients of one group. A single node has no transport and needs none.
 pub struct Network {
     pub transport: Option<Arc<Transport>>,
     pub node: NodeId,
@@ -60,7 +62,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// Calls one peer for one group.
+/// The RPC client for one peer and group.
 pub struct Caller {
     transport: Option<Arc<Transport>>,
     node: NodeId,
@@ -72,7 +74,7 @@ pub struct Caller {
 impl Caller {
     async fn call(&self, kind: RPCTypes, request: Request, timeout: Duration) -> Result<Response, RPCError<TypeConfig>> {
         if request.is_for_election() && !self.may_vote.load(Ordering::Relaxed) {
-            return Err(Unreachable::from_string("this replica has no vote: it does not stand for election").into());
+            return Err(Unreachable::from_string("an empty replica does not stand for election").into());
         }
         let Some(transport) = &self.transport else {
             return Err(Unreachable::from_string("no peer transport").into());
@@ -86,7 +88,7 @@ impl Caller {
         }
     }
 
-    /// Puts an append on its way, before this returns; what is awaited is the answer.
+    /// Sends an append before it returns. The future yields the response.
     fn begin_append<'s>(
         &'s self,
         rpc: AppendEntriesRequest<TypeConfig>,
@@ -95,7 +97,7 @@ impl Caller {
         let prev = rpc.prev_log_id;
         let last = rpc.entries.last().map_or(prev, |entry| Some(entry.log_id()));
         let mut call = self.call(RPCTypes::AppendEntries, Request::Append(rpc), timeout).boxed();
-        // A call queues its frame when it is polled first.
+        // A call queues its frame on the first poll.
         let answered = (&mut call).now_or_never();
         async move {
             let answer = match answered {
@@ -111,18 +113,19 @@ impl Caller {
         .boxed()
     }
 
-    /// Sends all chunks, each when the one before was taken; returns how many.
+    /// Sends the chunks one by one, each after the previous one is acknowledged. Returns their
+    /// number.
     async fn send_chunks(&self, transfer: u64, reader: &mut ChunkReader) -> Result<u32, RPCError<TypeConfig>> {
         let mut ordinal = 0;
         let mut progress = Progress::default();
-        tracing::info!(group = group_name(self.group), to = self.target, "sends a snapshot");
+        tracing::info!(group = group_name(self.group), to = self.target, "sending snapshot");
         loop {
             let records = match reader.next().await {
                 Ok(Some(records)) => records,
                 // The receiver learns of the transfer by its first chunk.
                 Ok(None) if ordinal == 0 => Vec::new(),
                 Ok(None) => {
-                    tracing::info!(group = group_name(self.group), to = self.target, %progress, "sent a snapshot, waits for it to be installed");
+                    tracing::info!(group = group_name(self.group), to = self.target, %progress, "snapshot sent; waiting for the peer to install it");
                     return Ok(ordinal);
                 }
                 Err(error) => return Err(NetworkError::new(&error).into()),
@@ -130,7 +133,7 @@ impl Caller {
             let last = records.is_empty();
             let bytes = records.iter().map(|(key, value)| key.len() + value.len()).sum();
             if progress.add(records.len(), bytes) {
-                tracing::info!(group = group_name(self.group), to = self.target, %progress, "sends a snapshot");
+                tracing::info!(group = group_name(self.group), to = self.target, %progress, "sending snapshot");
             }
             let request = Request::SnapshotChunk { transfer, ordinal, records };
             match self.call(RPCTypes::InstallSnapshot, request, SNAPSHOT_CHUNK_TIMEOUT).await? {
@@ -150,7 +153,8 @@ impl Caller {
         meta: SnapshotMeta,
         data: SnapshotData,
     ) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // No number of an earlier life of this process, of which the receiver may hold a part.
+        // Random, so that it differs from any partial transfer that the receiver holds from before
+        // a restart.
         let transfer = random::random::<u64>();
         let SnapshotData::Reading(mut reader) = data else {
             return Err(NetworkError::from_string("the snapshot has no records to send").into());
@@ -179,9 +183,9 @@ impl RaftNetworkV2<TypeConfig> for Caller {
         }
     }
 
-    /// Sends the next appends while earlier ones wait for the follower's flush: its next flush takes them all, and the news of what is
-    /// committed does not wait for a flush at all. The peer takes appends in the order of the one connection they come on; answers are
-    /// matched by number, and told in that order.
+    /// Pipelines appends while earlier ones wait for the follower's flush. Its next flush then
+    /// covers them all, and commit updates do not wait for a flush. The peer handles appends in
+    /// connection order. Responses are matched by id and yielded in request order.
     fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Result<Appended<'s>, AppendError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -192,7 +196,7 @@ impl RaftNetworkV2<TypeConfig> for Caller {
         let answers = stream::unfold(Some(answers.boxed()), |answers| async {
             let mut answers = answers?;
             let answer = answers.next().await?;
-            // What was sent after one that failed is taken back by beginning anew.
+            // After a failure the stream ends, and openraft resends the later appends.
             let goes_on = matches!(answer, Ok(Ok(_)));
             Some((answer, goes_on.then_some(answers)))
         });
@@ -248,5 +252,5 @@ impl RaftNetworkV2<TypeConfig> for Caller {
 }
 
 fn wrong_answer() -> RPCError<TypeConfig> {
-    NetworkError::from_string("the peer answered something else").into()
+    NetworkError::from_string("unexpected response from the peer").into()
 }

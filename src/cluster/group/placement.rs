@@ -1,13 +1,15 @@
-//! Which members replicate a group as voters.
+//! Chooses the voters and the preferred leader of a group.
 
 use std::collections::BTreeSet;
 
 use crate::replica::NodeId;
 
-/// More voters only make each commit slower; further members replicate as learners, so that every node can route on its own.
+/// More voters would only slow down commits. Further members replicate as learners, so that every
+/// node can route locally.
 pub const VOTERS_MAX: usize = 5;
 
-/// The voters of a group: those it has, filled up to five from the other members in an order that differs between groups.
+/// Keeps a group's current voters and fills up to `VOTERS_MAX` from the other members, in an order
+/// that differs per group.
 pub fn placement(group: u16, members: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let mut placed: BTreeSet<NodeId> = voters.intersection(members).copied().collect();
     let mut others: Vec<NodeId> = members.difference(&placed).copied().collect();

@@ -1,4 +1,5 @@
-//! Spreads leadership: each node hands the shards it leads to the member that should lead them, once the cluster is calm.
+//! Balances leadership. Once the cluster is stable, each node transfers the groups it leads to
+//! their preferred leaders.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use crate::state::ClusterState;
 
 use super::drain;
 
-/// Between two transfers of one node.
+/// Minimum time between two transfers by one node.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// All members alive and connected, and every leader in place, for so long.
+/// All members must be alive and connected, and all groups must have a leader, for this long.
 const CALM: Duration = Duration::from_secs(5);
-/// The next leader may be so many entries behind.
+/// Maximum replication lag of the next leader, in entries.
 const LAG_ENTRIES_MAX: u64 = 100;
 
 pub async fn run(node: Arc<ClusterState>) {
@@ -32,9 +33,9 @@ pub async fn run(node: Arc<ClusterState>) {
             continue;
         }
         if let Some((group, to)) = node.groups.iter().find_map(|group| Some((group, should_lead(&node, group)?))) {
-            tracing::info!(group = group.name(), to = node.name_of(to), "hands leadership over to spread it");
+            tracing::info!(group = group.name(), to = node.name_of(to), "transferring leadership to balance it");
             if let Err(error) = group.raft.trigger().transfer_leader(to).await {
-                tracing::debug!(%error, "leadership was not handed over");
+                tracing::debug!(%error, "leadership transfer failed");
             }
         }
     }
@@ -47,7 +48,8 @@ fn is_calm(node: &ClusterState) -> bool {
         && node.meta.members().iter().all(|(id, member)| *id == node.id || member.alive && transport.connected(*id))
 }
 
-/// Who should lead a group this node leads, if not this node.
+/// The preferred leader of a group that this node leads, if that is another node and it has caught
+/// up.
 fn should_lead(node: &ClusterState, group: &Group) -> Option<NodeId> {
     if !group.view().leads || node.operator.keeps(group.index) {
         return None;

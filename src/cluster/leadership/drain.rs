@@ -1,7 +1,8 @@
-//! Leaving the work to others for a while: a node that is told to stop or to drain leads nothing, and is led no clients to.
+//! Drain: moves leadership off a node that is stopping or draining.
 //!
-//! It goes on replicating and voting. It hands over what it leads, does not stand for election (unless nobody else can lead for
-//! `LEADERLESS`), and its peers, whom it tells, hand nothing to it. Nothing of that outlives the process.
+//! The node keeps replicating and voting. It transfers the groups it leads, and stands for election
+//! only if a group has had no leader for `LEADERLESS_ELECTIONS` timeouts. It notifies its peers, so
+//! that they transfer nothing to it. The drain state is not persisted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +15,19 @@ use crate::replica::meta::MetaCommand;
 use crate::state::ClusterState;
 use crate::state::queries::propose_meta;
 
-/// Between looks at what is led; leadership that was not taken is handed over again.
+/// Interval of leadership checks. A transfer that did not complete is repeated.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const POLL: Duration = Duration::from_millis(20);
-/// Peers are told again, and forget who does not tell them any more.
+/// The drain is announced every `ANNOUNCE_MS`. Peers forget it after `FORGET_MS` without an
+/// announcement.
 const ANNOUNCE_MS: u64 = 1_000;
 const FORGET_MS: u64 = 5_000;
-/// Longest election timeouts without a leader after which a leaving node stands for election after all.
+/// A draining node stands for election after this many maximum election timeouts without a leader.
 const LEADERLESS_ELECTIONS: u64 = 3;
-/// Between looks at whether a goodbye was applied.
+/// Interval at which the shutdown is proposed until it is applied.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Keeps a node that leaves its work to others from leading, until the node stops.
+/// Keeps this node from leading while it drains or stops. Runs until the node stops.
 pub async fn run(node: Arc<ClusterState>) {
     let mut announced_ms = None;
     let mut asked = vec![None; node.groups.len()];
@@ -53,7 +55,7 @@ pub async fn run(node: Arc<ClusterState>) {
     }
 }
 
-/// A peer says whether work may be handed to it.
+/// Records whether a peer is draining.
 pub fn on_message(node: &ClusterState, from: NodeId, draining: bool) {
     let incarnation = node.meta.member(from).map(|member| member.incarnation);
     let mut peers = node.draining_peers.lock();
@@ -64,19 +66,20 @@ pub fn on_message(node: &ClusterState, from: NodeId, draining: bool) {
     }
 }
 
-/// Whether a member, this node or another, is to be left without work.
+/// Whether a member, which may be this node, is draining or stopping.
 pub fn is_draining(node: &ClusterState, member: NodeId) -> bool {
     if member == node.id {
         return node.is_draining_or_stopping();
     }
-    // What a process said holds for it, not for the one that is started in its place.
+    // An announcement applies to one incarnation, not to a process that replaces it.
     let incarnation = node.meta.member(member).map(|member| member.incarnation);
     let announced = node.draining_peers.lock().get(&member).copied();
     announced.is_some_and(|(announced_ms, of)| of == incarnation && monotonic_ms().saturating_sub(announced_ms) < FORGET_MS)
 }
 
-/// Waits until a node that leaves its work leads no group that another could lead, and whoever leads instead has committed something: before that
-/// nothing else is committed either, and clients that are sent away would wait for it elsewhere, for the ends of their connections first.
+/// Waits until this node leads no group that another node could lead, and each new leader has
+/// committed an entry. Until then nothing else commits, so disconnected clients would only wait on
+/// other nodes.
 pub async fn hand_over(node: &ClusterState) {
     if node.transport.is_none() {
         return;
@@ -91,7 +94,7 @@ pub async fn hand_over(node: &ClusterState) {
     }
 }
 
-/// A successor that a group was asked to have, in the term that it was led in.
+/// A leadership transfer that was requested in `term`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Successor {
     term: u64,
@@ -100,8 +103,9 @@ struct Successor {
 }
 
 impl Successor {
-    /// Whom to ask now: for `patience_ms` the same, if it `is_able` to lead. Two that are asked at a time are candidates of one term, and may
-    /// share the votes; then nobody leads for an election timeout.
+    /// Picks the transfer target. Keeps the previous one for `patience_ms` if it `is_able` to lead:
+    /// two targets would be candidates in the same term and could split the vote, which costs an
+    /// election timeout.
     fn next(before: Option<Self>, now: Self, patience_ms: u64, is_able: impl Fn(NodeId) -> bool) -> Self {
         let goes_on =
             |before: &Self| before.term == now.term && now.since_ms - before.since_ms < patience_ms && is_able(before.to);
@@ -113,11 +117,11 @@ async fn hand_over_once(node: &ClusterState, asked: &mut [Option<Successor>], no
     for (group, asked) in node.groups.iter().zip(asked) {
         let Some(best) = successor(node, group) else { continue };
         let now = Successor { term: group.metrics().current_term, to: best, since_ms: now_ms };
-        // A successor waits for its log to be flushed for as long as the shortest election timeout.
+        // The successor waits up to the minimum election timeout for its log to be flushed.
         let next = Successor::next(*asked, now, node.settings.election_min_ms, |peer| is_able(node, peer));
         *asked = Some(next);
         if let Err(error) = group.raft.trigger().transfer_leader(next.to).await {
-            tracing::debug!(group = group.name(), %error, "leadership was not handed over");
+            tracing::debug!(group = group.name(), %error, "leadership transfer failed");
         }
     }
 }
@@ -126,12 +130,13 @@ fn is_able(node: &ClusterState, peer: NodeId) -> bool {
     node.transport.as_ref().is_some_and(|transport| transport.connected(peer)) && !is_draining(node, peer)
 }
 
-/// Nodes that all stop or drain would hand leadership round and round: each keeps what only another of them could take.
+/// Skips draining peers. Otherwise nodes that all drain would pass leadership around forever.
 fn successor(node: &ClusterState, group: &Group) -> Option<NodeId> {
     group.successor(|peer| is_able(node, peer))
 }
 
-/// Has this node's incarnation declared dead by its own wish, so that the others need not notice; returns when that is applied here.
+/// Proposes the end of this node's incarnation, so that peers need not detect it. Returns when that
+/// is applied locally.
 pub async fn announce_shutdown(node: &ClusterState) {
     let mut meta_changed = node.meta.watch();
     loop {

@@ -1,14 +1,18 @@
-//! A leader whose process is gone has a successor at once, and not only when its lease and an election timeout are over.
+//! Fast election: replaces a crashed leader without waiting for its lease and an election timeout.
 //!
-//! A node that finds a peer's process gone (its connections ended, and nothing listens at its address any more) tells all others, with the
-//! last entry it holds of each group that the peer leads (`Control::Gone`). One node's word proves nothing: a firewall between the two may refuse
-//! the connection. A majority's is also what declares an incarnation dead at once (`failure_detector`). Once a majority of a group's voters say the same, the lease
-//! protects nobody: without that majority the leader commits nothing, whatever it is. The voter with the longest log, among equals the one
-//! that is preferred, stands for election as if the leader had handed over to it; the others drop the lease. All see the same words, so
-//! they choose the same one and votes are not split. Should it not be elected, the next one tries. One that stops or drains stands only where nobody
-//! else can be elected: it would hand over again at once.
+//! A node finds a peer's process gone when its connections have ended and its address refuses new
+//! ones. It then sends all nodes a failure report with its last entry in each group that the peer
+//! leads (`Control::Gone`). One report proves nothing, since a firewall may cause the refusal. Once
+//! a majority of a group's voters report the same, the leader can commit nothing and its lease
+//! protects nothing. A majority also lets `failure_detector` declare the incarnation dead at once.
 //!
-//! Silence is another matter: it says nothing of the process, and the lease is waited for.
+//! The voter with the longest log then stands for election as if the leader had transferred to it,
+//! and the others drop the lease. Ties go to the preferred leader. All nodes see the same reports
+//! and choose the same candidate, so votes do not split. If it loses, the next one tries. A
+//! stopping or draining node stands only if no other can win, since it would transfer leadership
+//! again at once.
+//!
+//! A silent leader may still be running, so its lease is always waited for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,12 +29,12 @@ use crate::transport::Transport;
 
 use super::drain;
 
-/// Between looks, and so between two times the same is said.
+/// Interval of checks, and of repeated reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Before the next voter stands for election.
 const ATTEMPT: Duration = Duration::from_millis(200);
 
-/// Elections that were begun for a group.
+/// The elections started for one group.
 struct Attempts {
     of: NodeId,
     count: usize,
@@ -75,7 +79,7 @@ pub async fn run(node: Arc<ClusterState>) {
     }
 }
 
-/// Whether a peer's process is gone: this node finds it so, and so does a majority of those that vote in `meta`.
+/// Whether a peer's process is gone, according to this node and a majority of the `meta` voters.
 pub fn is_gone(node: &ClusterState, peer: NodeId) -> bool {
     let refused = |transport: &Arc<Transport>| transport.peers().iter().any(|known| known.id == peer && known.refused);
     if !node.transport.as_ref().is_some_and(refused) {
@@ -85,12 +89,12 @@ pub fn is_gone(node: &ClusterState, peer: NodeId) -> bool {
     is_majority(&voters, peer, |voter| node.failure_reports.of(peer).contains_key(&voter))
 }
 
-/// Whether a majority of the voters say that one is gone; its own word counts for nothing.
+/// Whether a majority of the voters report `gone`. A report from that node itself does not count.
 fn is_majority(voters: &BTreeSet<NodeId>, gone: NodeId, reported: impl Fn(NodeId) -> bool) -> bool {
     voters.iter().filter(|voter| **voter != gone && reported(**voter)).count() * 2 > voters.len()
 }
 
-/// The groups that the peer led last, as far as this node knows, and in which it votes.
+/// The groups that the peer led last, as far as this node knows, and in which this node votes.
 fn leaderless<'a>(node: &'a ClusterState, gone: NodeId, attempts: &mut BTreeMap<u16, Attempts>) -> Vec<&'a Arc<Group>> {
     let mut leaderless = Vec::new();
     for group in node.groups.iter().filter(|group| group.may_vote()) {
@@ -118,7 +122,7 @@ async fn log_ends(groups: &[&Arc<Group>]) -> LogEnds {
     log_ends
 }
 
-/// Has the successor stand for election, if it is known who that is.
+/// Starts the successor's election, if enough reports have arrived to choose one.
 fn replace_leader(
     node: &ClusterState,
     group: &Arc<Group>,
@@ -142,18 +146,15 @@ fn replace_leader(
     attempts.insert(group.index, Attempts { of: gone, count: count + 1, last: Instant::now() });
     let chosen = candidates[count % candidates.len()];
     if chosen == node.id {
-        tracing::info!(
-            group = group.name(),
-            gone = node.name_of(gone),
-            "the leader's process is gone: this node stands for election"
-        );
+        tracing::info!(group = group.name(), gone = node.name_of(gone), "the leader's process is gone; standing for election");
     }
     let group = Arc::clone(group);
     // The successor first waits for its own log to be flushed.
     tokio::spawn(async move { group.replace_leader(gone, chosen).await });
 }
 
-/// Who is to stand for election in which order; empty while no majority of the voters says that the leader is gone.
+/// The candidates, in the order in which they stand. Empty until a majority of the voters report
+/// the leader gone.
 fn candidates(
     group: u16,
     voters: &BTreeSet<NodeId>,
@@ -168,7 +169,7 @@ fn candidates(
     let alive: BTreeSet<NodeId> = candidates.iter().copied().collect();
     let preferred = preferred_leader(group, &alive);
     let end = |voter: NodeId| ends.get(&voter).copied().flatten();
-    // A majority holds no more than it: those would vote for it.
+    // A candidate can win if a majority's logs are no longer than its own.
     let can_win = |voter: NodeId| alive.iter().filter(|other| end(**other) <= end(voter)).count() * 2 > voters.len();
     candidates
         .sort_by_key(|&voter| (!can_win(voter), drains(voter), std::cmp::Reverse(end(voter)), Some(voter) != preferred, voter));
@@ -190,7 +191,7 @@ mod tests {
         let cases: [(&BTreeSet<NodeId>, &[NodeId], usize); 7] = [
             (&three, &[2], 0),
             (&three, &[2, 3], 2),
-            // The leader's own word, and that of nodes that do not vote, count for nothing.
+            // Reports from the leader itself and from non-voters do not count.
             (&three, &[1, 2], 0),
             (&three, &[2, 7, 8], 0),
             (&five, &[2, 3], 0),
@@ -209,7 +210,7 @@ mod tests {
         let voters: BTreeSet<NodeId> = [1, 2, 3].into();
         assert_eq!(candidates(4, &voters, 1, &ends(&[(2, 5, 9), (3, 5, 10)]), |_| false), [3, 2]);
         assert_eq!(candidates(4, &voters, 1, &ends(&[(2, 6, 1), (3, 5, 10)]), |_| false), [2, 3]);
-        // Groups 4 and 5 differ in whom they prefer of the two that are left.
+        // Groups 4 and 5 prefer different nodes among the two that remain.
         assert_eq!(candidates(4, &voters, 1, &ends(&[(2, 5, 9), (3, 5, 9)]), |_| false), [2, 3]);
         assert_eq!(candidates(5, &voters, 1, &ends(&[(2, 5, 9), (3, 5, 9)]), |_| false), [3, 2]);
     }

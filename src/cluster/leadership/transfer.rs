@@ -1,4 +1,4 @@
-//! Leadership goes where an operator wants it.
+//! Transfers leadership at an operator's request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use super::drain;
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Has another node lead: `to`, or the voter that is the least behind; the group of that name, or all that this node leads. Tells what it came
-/// to, or what is missing.
+/// Transfers the named group, or all groups that this node leads, to `to` or to the most up-to-date
+/// voter. Returns a description of the new leaders, or of the obstacle.
 pub async fn transfer(
     node: &Arc<ClusterState>,
     to: Option<&str>,
@@ -51,14 +51,14 @@ pub async fn transfer(
             return Ok(led(node, &groups));
         }
         if Instant::now() >= until {
-            return Err(format!("{names} did not change hands in time: {}; ask again", reachability(node)));
+            return Err(format!("timed out transferring leadership of {names}: {}; repeat the command", reachability(node)));
         }
-        report(format!("hands over {names}"));
+        report(format!("transferring leadership of {names}"));
         for (group, _) in &left {
             match group.view().reachable_leader() {
                 Some(leader) if leader == node.id => hand_over(node, group, to).await?,
                 Some(leader) => ask(node, leader, group, to)?,
-                None => report(format!("waits for a leader of group {}: {}", group_name(group.index), reachability(node))),
+                None => report(format!("waiting for a leader of group {}: {}", group_name(group.index), reachability(node))),
             }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -80,13 +80,13 @@ fn member(node: &ClusterState, name: &str) -> Result<NodeId, String> {
     let id = node_id(name);
     match node.meta.member(id) {
         Some(_) if drain::is_draining(node, id) => {
-            Err(format!("{name} drains or stops, so it leads nothing; end that there first (troupemq cluster undrain)"))
+            Err(format!("{name} is draining or stopping and cannot lead; run `troupemq cluster undrain` on it first"))
         }
         Some(member) if member.alive && node.is_connected_to(id) => Ok(id),
-        Some(_) => Err(format!("{name} is not in reach, so it cannot lead; start it first")),
+        Some(_) => Err(format!("{name} is not reachable and cannot lead; start it first")),
         None => {
             let known: Vec<String> = node.meta.members().into_iter().map(|(_, member)| member.name).collect();
-            Err(format!("there is no member {name}; there are: {}", known.join(", ")))
+            Err(format!("there is no member {name}; the members are: {}", known.join(", ")))
         }
     }
 }
@@ -95,16 +95,16 @@ fn check_voter(node: &ClusterState, group: &Group, to: NodeId) -> Result<(), Str
     if group.metrics().membership_config.voter_ids().any(|voter| voter == to) {
         return Ok(());
     }
-    Err(format!("{} has no vote in group {}, so it cannot lead it", node.name_of(to), group_name(group.index)))
+    Err(format!("{} is not a voter of group {} and cannot lead it", node.name_of(to), group_name(group.index)))
 }
 
-/// By the group's leader.
+/// Runs on the group's leader.
 async fn hand_over(node: &ClusterState, group: &Group, to: Option<NodeId>) -> Result<(), String> {
-    let Some(transport) = &node.transport else { return Err("this node is alone: there is no other to lead".to_owned()) };
+    let Some(transport) = &node.transport else { return Err("this is the only node, so no other can lead".to_owned()) };
     let successor = to.or_else(|| group.successor(|peer| transport.connected(peer) && !drain::is_draining(node, peer)));
     let Some(successor) = successor else {
         return Err(format!(
-            "no other voter of group {} is in reach that does not drain: {}",
+            "group {} has no other reachable voter that is not draining: {}",
             group_name(group.index),
             reachability(node)
         ));
@@ -119,7 +119,7 @@ fn ask(node: &ClusterState, leader: NodeId, group: &Group, to: Option<NodeId>) -
     let Some(transport) = &node.transport else { return Ok(()) };
     if transport.version(leader) < FEATURES {
         return Err(format!(
-            "{} leads group {} and runs an older release; ask that node",
+            "{} leads group {} and runs an older release; run the command on that node",
             node.name_of(leader),
             group_name(group.index)
         ));
@@ -128,7 +128,7 @@ fn ask(node: &ClusterState, leader: NodeId, group: &Group, to: Option<NodeId>) -
     Ok(())
 }
 
-/// A peer's operator asks.
+/// Handles a transfer request that a peer forwarded.
 pub fn on_request(node: &Arc<ClusterState>, group: u16, to: Option<NodeId>) {
     let Some(group) = node.groups.get(usize::from(group)).filter(|group| group.view().leads && to != Some(node.id)).cloned()
     else {
@@ -137,7 +137,7 @@ pub fn on_request(node: &Arc<ClusterState>, group: u16, to: Option<NodeId>) {
     let node = Arc::clone(node);
     tokio::spawn(async move {
         if let Err(error) = hand_over(&node, &group, to).await {
-            tracing::warn!(group = group.name(), error, "leadership was not handed over as a peer asked");
+            tracing::warn!(group = group.name(), error, "leadership transfer requested by a peer failed");
         }
     });
 }

@@ -1,11 +1,14 @@
-//! How a cluster comes to be: exactly once.
+//! Bootstrap: creates a new cluster exactly once.
 //!
-//! Nodes without a cluster wait until a majority of the expected number see each other. The one with the smallest name then asks for
-//! promises; each node promises itself in writing to one founder, ever. With the promises of a majority the founder initialises all
-//! groups with the nodes in sight, draws the cluster id and tells those that promised (`Control::Founded`): only then, and only there, have they
-//! votes. A node that hears of any other cluster joins that without a vote, and its promise is void. Two founders would need a node that promised itself to both. A node that
-//! has state, or hears of a cluster, founds none; nor does one that nobody told how many are expected. One that is to found alone looks around
-//! first where it knows of others.
+//! Nodes without a cluster wait until a majority of the expected nodes see each other. The node
+//! with the smallest name then asks for bootstrap votes. Each node stores its vote and gives only
+//! one, so two clusters would need a node that voted twice. With a majority, the bootstrap node
+//! initialises all groups with the visible nodes, draws the cluster id and notifies the others
+//! (`Control::Founded`). Only then, and only in that cluster, may they vote in Raft. A node that
+//! learns of any other cluster joins it as an empty replica, and its bootstrap vote is void.
+//!
+//! A node does not bootstrap if it has state, knows of a cluster, or has no expected node count. A
+//! node that may bootstrap alone first looks for a cluster among its configured peers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,26 +29,28 @@ use crate::state::{ClusterState, members};
 
 use super::join;
 
-/// Between two times it is told that not all are there.
+/// Interval of the warning that expected nodes are missing.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
-/// Between looks around.
+/// Interval of peer checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a majority waits for the others before it founds without them. One that does not answer yet may hold what these have lost: once they
-/// have founded a cluster of their own it cannot join them with it.
+/// How long a majority waits for the remaining nodes. A missing node may hold data that the others
+/// lost, and cannot join with it once they have bootstrapped a new cluster.
 const COMPLETE_WAIT: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 10 });
-/// How long a node that may found alone looks whether the others it knows of, or that a name may have, have a cluster already.
+/// How long a node that may bootstrap alone looks for an existing cluster among its seeds and DNS
+/// addresses.
 const ALONE_WAIT: Duration = Duration::from_secs(5);
-/// The same where it is the only one that is named: pods that start at the same moment get their names one by one.
+/// The same wait if DNS lists only this node. Pods that start together appear in DNS one by one.
 const DNS_ALONE_WAIT: Duration = Duration::from_millis(200);
-/// How long a node that promised itself, and hears of a cluster from others, waits for its founder to say whether it founded it.
+/// After learning of a cluster from other nodes, how long a node that has voted waits for its
+/// bootstrap node to confirm that it created that cluster.
 const BOOTSTRAP_NODE_WAIT: Duration = Duration::from_secs(2);
-/// Between calls for a cluster that may be there.
+/// Interval of join requests to a cluster that may exist.
 const JOIN_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until the node belongs to a cluster.
 pub async fn run(node: Arc<ClusterState>) {
     if let Err(error) = bootstrap_or_join(&node).await {
-        tracing::error!(%error, "founding the cluster failed");
+        tracing::error!(%error, "cluster bootstrap failed");
     }
 }
 
@@ -72,7 +77,7 @@ async fn bootstrap_or_join(node: &ClusterState) -> Result<(), ClusterError> {
         if let Some((from, id)) = known {
             on_cluster_seen(node, from, id, Source::Hello).await?;
         }
-        // A peer that was met may be about to say that it has a cluster.
+        // A connected peer may be about to report that it has a cluster.
         alone_since = (node.resolves_to_self_only() && peers.is_empty()).then(|| alone_since.unwrap_or_else(Instant::now));
         let is_alone = !node.has_discovery()
             || alone_since.is_some_and(|since| since.elapsed() >= DNS_ALONE_WAIT)
@@ -105,8 +110,8 @@ async fn bootstrap_or_join(node: &ClusterState) -> Result<(), ClusterError> {
                     ?names,
                     expected,
                     seconds,
-                    "no cluster yet, and not all of the expected nodes are here: these found one without the others in so many seconds; if one of \
-                     those has data, start it before: it cannot join afterwards"
+                    "some expected nodes are missing; the listed nodes will bootstrap a new cluster without them after the \
+                     given seconds; if a missing node has data, start it now, because it cannot join afterwards"
                 );
             }
             continue;
@@ -117,7 +122,7 @@ async fn bootstrap_or_join(node: &ClusterState) -> Result<(), ClusterError> {
     }
 }
 
-/// Asks for promises if it is this node's turn to found; true with those of a majority.
+/// Requests bootstrap votes if this node is the candidate. Returns true once it has a majority.
 async fn collect_votes(node: &ClusterState, visible: &BTreeMap<NodeId, PeerNode>, majority: usize) -> Result<bool, ClusterError> {
     let own = &node.settings.node_name;
     let bootstrap_node = match node.storage.identity().promised_to {
@@ -137,7 +142,8 @@ async fn collect_votes(node: &ClusterState, visible: &BTreeMap<NodeId, PeerNode>
     Ok(granted + 1 >= majority)
 }
 
-/// Promises this node to a founder, in writing, unless it promised itself before; returns to whom it is promised.
+/// Stores a bootstrap vote, unless this node has already voted. Returns the node that holds the
+/// vote.
 pub async fn cast_vote(node: &ClusterState, bootstrap_node: &str) -> Result<String, ClusterError> {
     if let Some(promised) = node.storage.identity().promised_to {
         return Ok(promised);
@@ -145,37 +151,38 @@ pub async fn cast_vote(node: &ClusterState, bootstrap_node: &str) -> Result<Stri
     let storage = Arc::clone(&node.storage);
     let to = bootstrap_node.to_owned();
     blocking(move || storage.set_promise(Some(&to))).await.map_err(|error| ClusterError::Raft(error.to_string()))??;
-    tracing::info!(bootstrap_node, "promised to be founded by");
+    tracing::info!(bootstrap_node, "voted for bootstrap node");
     Ok(bootstrap_node.to_owned())
 }
 
-/// How a node knows of a cluster that a peer belongs to.
+/// How this node learned of a peer's cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
-    /// By the peer's hello, which does not say how it came into it.
+    /// From the handshake, which does not say whether the peer bootstrapped it.
     Hello,
-    /// The peer says that it is in it.
+    /// The peer reports that it is a member.
     Joined,
-    /// The peer says that it founded it.
+    /// The peer reports that it bootstrapped the cluster.
     Founded,
 }
 
-/// What to do about a cluster that was heard of.
+/// What to do about a discovered cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// It is the one that this node promised itself to.
+    /// It was created by the node that this node voted for.
     Keep,
-    /// It may be: the founder is asked (each `HAIL`).
+    /// Undecided: keep asking the bootstrap node, every `JOIN_INTERVAL`.
     Ask,
-    /// It is another, or nobody can say any more.
+    /// It is another cluster, or its origin can no longer be established.
     Join,
 }
 
-/// `founder`: this node's promise was given to a node that is in reach, which said this (`None`: another node says it) and speaks that version.
+/// `bootstrap_node` is set if this node voted for a reachable node. It holds that node's report
+/// (`None` if another node reported the cluster) and its protocol version.
 fn step(bootstrap_node: Option<(Option<Source>, u16)>, asked: Duration) -> Step {
     match bootstrap_node {
         Some((Some(Source::Founded), _)) => Step::Keep,
-        // Releases before do not say whether they founded it.
+        // Older releases do not report whether they bootstrapped the cluster.
         Some((Some(_), version)) if (1..FEATURES).contains(&version) => Step::Keep,
         Some((Some(Source::Joined), _)) | None => Step::Join,
         Some((Some(Source::Hello) | None, _)) if asked < BOOTSTRAP_NODE_WAIT => Step::Ask,
@@ -183,9 +190,9 @@ fn step(bootstrap_node: Option<(Option<Source>, u16)>, asked: Duration) -> Step 
     }
 }
 
-/// Makes a node without a cluster a member of the one that a peer belongs to.
+/// Adopts a peer's cluster, if this node has none.
 pub async fn on_cluster_seen(node: &ClusterState, from: NodeId, id: &str, source: Source) -> Result<(), ClusterError> {
-    // Without a cluster only a node that is founding one has votes.
+    // Without a cluster, only a node that is bootstrapping may vote.
     if node.cluster_id().is_some() || node.groups.iter().any(|group| group.may_vote()) {
         return Ok(());
     }
@@ -205,17 +212,17 @@ pub async fn on_cluster_seen(node: &ClusterState, from: NodeId, id: &str, source
     node.set_cluster_id(id, step == Step::Keep).await?;
     let votes = !node.storage.is_voteless();
     node.groups.iter().for_each(|group| group.set_may_vote(votes));
-    tracing::info!(cluster_id = id, votes, "found the cluster");
+    tracing::info!(cluster_id = id, votes, "discovered the cluster");
     Ok(())
 }
 
-/// Whether this node founded its cluster: a promise to itself outlives only that.
+/// Whether this node bootstrapped its cluster. A vote for itself is kept only in that case.
 pub fn bootstrapped_itself(node: &ClusterState) -> bool {
     let identity = node.storage.identity();
     identity.cluster_id.is_some() && identity.promised_to.as_deref() == Some(node.settings.node_name.as_str())
 }
 
-/// This node founds, and stopped after it had initialised some groups.
+/// Whether this node stopped during its bootstrap, after initialising some groups.
 fn bootstrap_was_interrupted(node: &ClusterState) -> bool {
     node.storage.identity().promised_to.as_deref() == Some(node.settings.node_name.as_str()) && !node.raft_members().is_empty()
 }
@@ -225,13 +232,14 @@ async fn finish_alone(node: &ClusterState) -> Result<(), ClusterError> {
     finish(node, [(node.id, node.peer_node())].into()).await
 }
 
-/// Initialises the groups, then writes the cluster id: interrupted between, it is done again with the same members.
+/// Initialises the groups, then stores the cluster id. If interrupted in between, it is repeated
+/// with the same members.
 async fn finish(node: &ClusterState, initial_members: BTreeMap<NodeId, PeerNode>) -> Result<(), ClusterError> {
     let set_votes = |votes| node.groups.iter().for_each(|group| group.set_may_vote(votes));
     set_votes(true);
     let finished = initialise(node, initial_members).await;
     if finished.is_err() {
-        // It was told of another cluster meanwhile.
+        // This node has learned of another cluster in the meantime.
         set_votes(false);
     }
     finished
@@ -240,7 +248,8 @@ async fn finish(node: &ClusterState, initial_members: BTreeMap<NodeId, PeerNode>
 async fn initialise(node: &ClusterState, initial_members: BTreeMap<NodeId, PeerNode>) -> Result<(), ClusterError> {
     for group in &node.groups {
         if members(&group.metrics()).is_empty() {
-            // Of many founders some have a vote; the others join. The founder has one, so that it can begin.
+            // In a large cluster only some nodes start as voters, and the rest join later. The
+            // bootstrap node always votes, so that it can start the group.
             let voters = placement(group.index, &initial_members.keys().copied().collect(), &[node.id].into());
             let voters = initial_members.iter().filter(|(id, _)| voters.contains(id)).map(|(id, peer)| (*id, peer.clone()));
             let initialised = group.raft.initialize(voters.collect::<BTreeMap<_, _>>()).await;
@@ -251,7 +260,7 @@ async fn initialise(node: &ClusterState, initial_members: BTreeMap<NodeId, PeerN
     node.set_cluster_id(&id, true).await?;
     node.bootstrapped.store(true, Ordering::Release);
     let names: Vec<_> = initial_members.values().map(|bootstrap_node| bootstrap_node.name.as_str()).collect();
-    tracing::info!(cluster_id = id, ?names, "founded the cluster");
+    tracing::info!(cluster_id = id, ?names, "bootstrapped the cluster");
     if let Some(transport) = &node.transport {
         let members: Vec<_> =
             initial_members.into_values().map(|bootstrap_node| (bootstrap_node.name, bootstrap_node.address)).collect();
@@ -264,7 +273,8 @@ async fn initialise(node: &ClusterState, initial_members: BTreeMap<NodeId, PeerN
     Ok(())
 }
 
-/// The others refused their votes until they heard of the cluster: they are asked again, and not only after an election timeout.
+/// Peers refuse to vote until they learn of the cluster, so this retries without waiting for an
+/// election timeout.
 async fn elect(node: &ClusterState) -> Result<(), ClusterError> {
     for pause in [2, 5, 10, 10] {
         tokio::time::sleep(POLL_INTERVAL * pause).await;
@@ -275,7 +285,7 @@ async fn elect(node: &ClusterState) -> Result<(), ClusterError> {
     Ok(())
 }
 
-/// A cluster of one need not wait out an election timeout at a restart.
+/// A single voter need not wait for an election timeout after a restart.
 async fn elect_if_sole_voter(node: &ClusterState) -> Result<(), ClusterError> {
     for group in &node.groups {
         let voters: Vec<NodeId> = group.metrics().membership_config.voter_ids().collect();

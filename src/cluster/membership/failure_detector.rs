@@ -1,9 +1,10 @@
-//! Declares incarnations dead: the leader of `meta` watches its links.
+//! The failure detector: the leader of `meta` watches its links and declares incarnations dead.
 //!
-//! A crash is noticed at once: the connections end and nothing listens at the address any more, as a majority finds (`succession::is_gone`; what
-//! this node alone finds may be a firewall that refuses, and is silence). Silence (a cut cable, a stopped
-//! process) is bounded by `ClusterSettings::silence_ms`. A silent node is not declared dead before its right to serve has run out
-//! (`visibility::lease`).
+//! A crash is detected at once, when a majority finds the connections closed and the address
+//! refusing (`fast_election::is_gone`). A refusal that only this node sees may come from a
+//! firewall, and counts as silence. Silence (a cut cable, a paused process) is limited by
+//! `ClusterSettings::silence_ms`. A silent node is not declared dead before its serving lease has
+//! expired (`visibility::lease`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,11 +22,11 @@ use crate::transport::PeerView;
 use crate::visibility::lease::GRANT_MS;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Before a death is declared again that was not applied.
+/// Delay before a death that was not applied is proposed again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn run(node: Arc<ClusterState>) {
-    // The term in which this node leads, and since when.
+    // The term in which this node leads, and when it started to.
     let mut led: Option<(u64, u64)> = None;
     let mut before = None;
     let mut declared: BTreeMap<(NodeId, Incarnation), Instant> = BTreeMap::new();
@@ -43,11 +44,12 @@ pub async fn run(node: Arc<ClusterState>) {
             led = None;
             continue;
         }
-        // Nobody led in between: it had no lease but its own leadership, which is over.
+        // No other node led in between, so the predecessor's only lease was its own leadership,
+        // which has ended.
         let predecessor = before.filter(|(_, term)| term + 1 == view.term).map(|(leader, _)| leader);
         let since_ms = match led {
             Some((term, since_ms)) if term == view.term => since_ms,
-            // Another may have led in between, for less than a look.
+            // Another node may have led briefly between two polls.
             _ => {
                 node.visibility.leases.start_term();
                 let now_ms = monotonic_ms();
@@ -82,7 +84,7 @@ fn dead_incarnations(node: &ClusterState, led_ms: u64, predecessor: Option<NodeI
         let is_dead = match liveness {
             Liveness::Gone => leases.revoke(id, incarnation, true, monotonic_ms()),
             Liveness::Silent => !leased_by_another && leases.revoke(id, incarnation, false, monotonic_ms()),
-            // Declared once, it stays so: its lease was not renewed since.
+            // A declaration stands, because the lease has not been renewed since.
             Liveness::Alive => leases.is_revoked(id, incarnation),
         };
         if is_dead {
@@ -92,16 +94,17 @@ fn dead_incarnations(node: &ClusterState, led_ms: u64, predecessor: Option<NodeI
     dead
 }
 
-/// What is known of an incarnation.
+/// The observed state of an incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Liveness {
     Alive,
     Silent,
-    /// Its process is.
+    /// Its process has ended.
     Gone,
 }
 
-/// Judges one incarnation. A new leader knows how long a peer it heard before is silent; one it never heard gets as long from now.
+/// Classifies one incarnation. Silence counts from the last contact or, if there was none, from
+/// when this node became leader.
 fn classify(
     peer: Option<&PeerView>,
     incarnation: Incarnation,
@@ -142,7 +145,7 @@ mod tests {
             (Some(peer()), 7, false, Liveness::Alive),
             (Some(peer()), 6, false, Liveness::Gone),
             (Some(down(true, 10)), 7, true, Liveness::Gone),
-            // Refused by what only this node meets.
+            // Only this node sees the refusal.
             (Some(down(true, 10)), 7, false, Liveness::Alive),
             (Some(down(true, 3001)), 7, false, Liveness::Silent),
             (Some(down(false, 10)), 7, true, Liveness::Alive),

@@ -1,7 +1,8 @@
-//! This node leaves its cluster for good while it runs: it hands leadership over, ends its incarnation, and has a peer remove it. What a node
-//! that was removed cannot see (its replicas get nothing any more) the peer tells it.
+//! Removes this node from its cluster while it runs.
 //!
-//! A node that ends on its way out is a member again when it starts: only what is written at the very end keeps it out.
+//! The node transfers leadership, ends its incarnation and asks a peer to remove it. The peer
+//! reports the result, because a removed node receives no more entries. The data directory is
+//! marked last, so a node that stops partway is a member again when it restarts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,39 +25,40 @@ const HAND_OVER: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 
-/// Why a node does not leave, and what to do.
+/// Why a node cannot leave, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LeaveError {
-    #[error("this node belongs to no cluster yet: stop it")]
+    #[error("this node has not joined a cluster yet; just stop it")]
     NoCluster,
     #[error(
-        "this node is the only member of its cluster: all data are here; stop it, and remove its data directory if they are not needed"
+        "this node is the only member of its cluster and holds all data; stop it, and remove its data directory if the data \
+         is not needed"
     )]
     Alone,
-    #[error("group {group} has no leader in reach: {reach}")]
+    #[error("group {group} has no reachable leader: {reach}")]
     Leaderless { group: String, reach: String },
     #[error(
-        "the voters that would stay in group {group} are {voters}, and of these only {alive} would be in reach: no majority, so the cluster \
-         would stop; start the others, or have them forgotten first (troupemq cluster forget NODE)"
+        "the remaining voters of group {group} would be {voters} (reachable: {alive}): no majority, so the cluster would \
+         stop; start the missing nodes, or remove them first with `troupemq cluster forget NODE`"
     )]
     Majority { group: String, voters: String, alive: String },
     #[error(
-        "this node alone has a vote in group {group}; wait until others have caught up and have one (troupemq cluster status shows it)"
+        "this node is the only voter of group {group}; wait until other nodes have caught up and become voters (see \
+         `troupemq cluster status`)"
     )]
     OnlyVoter { group: String },
-    #[error("the others run a release that cannot remove a node that runs; stop this node and have it forgotten there")]
+    #[error("peers are too old to remove a running node; stop this node, then run `troupemq cluster forget NODE` on a peer")]
     Release,
-    #[error(
-        "this node is not out yet: {0}; it stays a member, without clients, until it is asked to leave again or started anew"
-    )]
+    #[error("this node has not left yet: {0}; it remains a member without clients until you repeat the command or restart it")]
     Unfinished(String),
     #[error(
-        "this node is out of the cluster, but its data directory could not be marked: {0}; do not start it with that directory again"
+        "this node has left the cluster, but its data directory could not be marked: {0}; do not start a node with that \
+         directory again"
     )]
     Mark(String),
 }
 
-/// Whether the others can go on without this node. Nothing is changed.
+/// Checks that the other nodes can continue without this one. Changes nothing.
 fn check(node: &ClusterState) -> Result<(), LeaveError> {
     if node.cluster_id().is_none() {
         return Err(LeaveError::NoCluster);
@@ -67,7 +69,7 @@ fn check(node: &ClusterState) -> Result<(), LeaveError> {
     node.groups.iter().try_for_each(|group| check_group(node, group))
 }
 
-/// The same; between two leaders there is none for a moment.
+/// Like `check`, but waits out the gap between two leaders.
 pub async fn wait_check(node: &ClusterState) -> Result<(), LeaveError> {
     let until = Instant::now() + LEADER_WAIT;
     loop {
@@ -87,7 +89,7 @@ fn check_group(node: &ClusterState, group: &Group) -> Result<(), LeaveError> {
     }
     let voters: Vec<NodeId> = metrics.membership_config.voter_ids().filter(|voter| *voter != node.id).collect();
     if voters.is_empty() {
-        // Also where it is the only member of a group that it was the first to join.
+        // This includes a group that no other node has joined yet.
         return Err(if known.len() == 1 { LeaveError::Alone } else { LeaveError::OnlyVoter { group: name() } });
     }
     let is_here = |voter: &NodeId| node.is_connected_to(*voter) && node.meta.member(*voter).is_some_and(|member| member.alive);
@@ -102,7 +104,8 @@ fn check_group(node: &ClusterState, group: &Group) -> Result<(), LeaveError> {
     Err(LeaveError::Majority { group: name(), voters: names(&voters), alive: names(&alive) })
 }
 
-/// Leaves. The node has no clients any more. Resolves when it is no member, and its data directory says so.
+/// Leaves the cluster. The node must have no clients. Resolves when it is removed and its data
+/// directory is marked.
 pub async fn leave(node: &Arc<ClusterState>, report: impl Fn(String)) -> Result<(), LeaveError> {
     wait_check(node).await?;
     let removed = depart(node, &report).await;
@@ -122,18 +125,18 @@ async fn depart(node: &Arc<ClusterState>, report: &impl Fn(String)) -> Result<()
     let until = Instant::now() + TIMEOUT;
     node.operator.set_leaving(true);
     *node.operator.forgotten.lock() = None;
-    report("hands leadership over".to_owned());
+    report("transferring leadership".to_owned());
     let _ = timeout(HAND_OVER, drain::hand_over(node)).await;
-    // From now on nobody waits for this node, and what is left of its connections ends.
+    // End the incarnation, so that no peer waits for this node and its remaining connections end.
     while node.meta.member(node.id).is_some_and(|own| own.alive) {
         if Instant::now() >= until {
-            return Err(LeaveError::Unfinished(format!("the end of its incarnation was not agreed on: {}", reachability(node))));
+            return Err(LeaveError::Unfinished(format!("the end of its incarnation was not committed: {}", reachability(node))));
         }
         let down = MetaCommand::NodeDown { node: node.id, incarnation: node.incarnation() };
         propose_meta(node, vec![down]).await;
         tokio::time::sleep(RETRY_INTERVAL / 5).await;
     }
-    let mut last = "no peer is in reach".to_owned();
+    let mut last = "no peer is reachable".to_owned();
     while Instant::now() < until {
         match helper(node)? {
             Some((peer, name)) => {
@@ -143,7 +146,7 @@ async fn depart(node: &Arc<ClusterState>, report: &impl Fn(String)) -> Result<()
                     transport.send_control(peer, Control::Forget { node: node.id });
                 }
             }
-            None => report(format!("waits for a peer: {}", reachability(node))),
+            None => report(format!("waiting for a peer: {}", reachability(node))),
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
         match node.operator.forgotten.lock().take() {
@@ -155,7 +158,7 @@ async fn depart(node: &Arc<ClusterState>, report: &impl Fn(String)) -> Result<()
     Err(LeaveError::Unfinished(last))
 }
 
-/// The peer that removes this node: the leader of `meta` if it is another, else any that is alive.
+/// Picks the peer that removes this node: the leader of `meta` if possible, or else any live peer.
 fn helper(node: &ClusterState) -> Result<Option<(NodeId, String)>, LeaveError> {
     let Some(transport) = &node.transport else { return Ok(None) };
     let leader = node.meta_group().view().reachable_leader().filter(|leader| *leader != node.id);

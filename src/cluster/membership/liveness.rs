@@ -1,4 +1,4 @@
-//! This node's own life as the cluster sees it: one that was declared dead, or cut off for too long, begins anew.
+//! Starts a new incarnation when this node was declared dead or had no majority for too long.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,13 +18,13 @@ pub async fn run(node: Arc<ClusterState>) {
         let incarnation = node.incarnation();
         let newest = newest_known(&node);
         if node.stopping.load(Ordering::Relaxed) || node.operator.is_leaving() {
-            // It says so itself, and its clients are told by itself.
+            // A stopping or leaving node ends its incarnation and disconnects its clients itself.
         } else if node.meta.is_dead(node.id, incarnation) {
             renew(&node, newest, "it was declared dead").await;
         } else if newest > incarnation {
-            renew(&node, newest, "it is older than one before: the wall clock is behind").await;
+            renew(&node, newest, "a newer incarnation exists, so the wall clock is behind").await;
         } else if node.is_established() && cut_off_ms(&node) > node.settings.majority_lost_ms() {
-            renew(&node, newest, "it had no majority in reach for too long").await;
+            renew(&node, newest, "no majority was reachable for too long").await;
         }
         tokio::select! {
             biased;
@@ -38,14 +38,15 @@ fn cut_off_ms(node: &ClusterState) -> u64 {
     node.meta_group().view().leaderless_ms(monotonic_ms())
 }
 
-/// The newest incarnation of this node that its replicas know; 0 where none is. One that lost its disk, and whose wall clock is behind what it was,
-/// begins with an older one, which `meta` and the shards refuse.
+/// The newest incarnation of this node that its replicas know, or 0. A node that lost its disk and
+/// whose wall clock went back starts with an older one, which `meta` and the shards refuse.
 fn newest_known(node: &ClusterState) -> Incarnation {
     let in_shards = node.shards.iter().map(|shard| shard.state.read().newest_incarnation(node.id));
     in_shards.chain(node.meta.member(node.id).map(|member| member.incarnation)).max().unwrap_or(0)
 }
 
-/// The old incarnation's connections are over; a new one, newer than all known, is in force before they are told.
+/// Stores an incarnation newer than all known ones, and then has the old incarnation's connections
+/// closed.
 async fn renew(node: &ClusterState, newest: Incarnation, reason: &str) {
     let storage = Arc::clone(&node.storage);
     match blocking(move || storage.renew_incarnation(wall_ms().max(newest.saturating_add(1)))).await {
@@ -54,7 +55,7 @@ async fn renew(node: &ClusterState, newest: Incarnation, reason: &str) {
             node.set_incarnation(incarnation);
             node.hooks.incarnation_lost();
         }
-        Ok(Err(error)) => tracing::error!(%error, "the incarnation cannot be renewed"),
-        Err(error) => tracing::error!(%error, "the incarnation cannot be renewed"),
+        Ok(Err(error)) => tracing::error!(%error, "cannot store a new incarnation"),
+        Err(error) => tracing::error!(%error, "cannot store a new incarnation"),
     }
 }

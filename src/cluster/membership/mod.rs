@@ -1,32 +1,35 @@
-//! Being a member, and letting others be: this node's place in all groups and in `meta`, and requests of peers for theirs.
+//! Joins this node to the Raft groups and handles join requests from peers.
 //!
 //! # A voter that lost its disk
 //!
-//! It comes back empty under its name and must not help to elect a leader that lacks what was acknowledged: it may have been one of the
-//! majority that held it, and knows no more. Having caught up with a leader is not enough to know that again: what it acknowledged before the
-//! loss may reach that leader, and be committed by it, after the leader last said how far it was. So the empty replica neither grants a
-//! vote nor stands for election (that much is written down before it joins: `Storage::is_voteless`, and outlives a crash), and its role is
-//! ended and begun anew:
+//! Such a node returns empty under the same name. It may have been part of the majority that held
+//! an acknowledged entry, so it must not help elect a leader that lacks the entry. Catching up with
+//! a leader is not enough: an acknowledgement sent before the loss may reach that leader, and
+//! commit an entry, after the leader last reported its position. So an empty replica neither grants
+//! votes nor stands for election. It stores that fact before it joins (`Storage::is_voteless`), and
+//! then recovers in three steps:
 //!
-//! 1. It tells the leader of each group that it is empty (`Control::JoinEmpty`). The leader takes its vote away, by a change of membership that is
-//!    committed by a majority of the other voters, since the empty one acknowledges it only when it holds all that is before it. So whatever
-//!    was committed before with the help of the forgotten replica is on a majority without it from that entry on.
-//!    That needs a leader that is none of the past: one that was stopped while a newer one committed with the help of the forgotten replica must
-//!    not gather a majority with the empty one, which has forgotten the newer term too. So the empty replica acknowledges nothing, neither
-//!    entries nor a snapshot, before a majority of the other voters has told it their terms, and then only of a leader with none of the lower ones
-//!    (`emptied`; it asks by `Control::JoinEmpty`, they answer with `Control::Terms`). From the first append on its own term is on its disk again.
-//! 2. Then the leader says so (`Control::Counted`, with the index of that membership). The replica may vote when it has applied that entry:
-//!    it holds all that its forgotten self ever helped to commit. It counts when it is made a voter again, as any learner.
+//! 1. It asks for the other voters' terms (`Control::JoinEmpty`, answered by `Control::Terms`). It
+//!    acknowledges no entries or snapshots until a majority of them have replied, and none from a
+//!    leader with a lower term (`group::empty_replica`). So it cannot help a deposed leader. The
+//!    first append stores its term again.
+//! 2. The same message tells each group's leader that the replica is empty. The leader makes it a
+//!    learner with a committed membership change. The empty replica acknowledges that change only
+//!    when it holds all earlier entries, so from then on a majority holds everything that was
+//!    committed with its help.
+//! 3. The leader sends the index of that change (`Control::Counted`). Once the replica has applied
+//!    it, it holds everything it ever helped to commit and may vote. It is then promoted like any
+//!    learner.
 //!
-//! Which groups have their vote again is written down as well (`Storage::votes_in`): a restart of all while one group still waits for a node takes
-//! nothing back in the others.
+//! Recovery is stored per group (`Storage::votes_in`), so restarting all nodes while one group
+//! still waits does not undo it in the others.
 //!
-//! The same goes for a replica that promised itself to a founder before it heard of its cluster: the promise counts only in a cluster that the
-//! founder says it founded itself (`Control::Founded`).
+//! The same applies to a node that gave a bootstrap vote before it learned of its cluster. That
+//! vote counts only in a cluster that the chosen node says it created (`Control::Founded`).
 //!
-//! Where there is no leader, or no such majority, since a majority lost its data or stays away, none of that happens by itself: only an operator can say that
-//! what is left is all there is (`Cluster::accept_loss`). With `persistence/mode` in-memory a restart of a majority is such a loss, and one
-//! that was chosen: there replicas vote after `VOTELESS_MS_MAX`.
+//! If a majority lost its data or stays away, there is no automatic recovery. An operator must
+//! accept the loss (`Cluster::accept_loss`). With in-memory persistence, restarting a majority is
+//! an accepted loss, and replicas vote after `VOTELESS_MS_MAX`.
 
 pub mod bootstrap;
 pub mod failure_detector;
@@ -57,18 +60,18 @@ use crate::state::{ClusterState, members};
 
 use bootstrap::{Source, cast_vote, on_cluster_seen};
 
-/// Between looks at whether this node is where it should be.
+/// Interval of membership checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A change of a group's membership that does not go through is begun anew.
+/// A membership change that takes longer is started again.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A learner so many entries behind may become a voter.
+/// Maximum lag of a learner that becomes a voter, in entries.
 const VOTER_LAG_ENTRIES: u64 = 1_000;
-/// A member without a leader for so long asks whether it still is one.
+/// A member that has no leader for this long asks to join again, in case it was removed.
 const FORGOTTEN_MS: u64 = 2_000;
-/// A replica that came without data votes after so long without a leader, where data are kept in memory only.
+/// With in-memory persistence, an empty replica votes after this long without a leader.
 const VOTELESS_MS_MAX: u64 = 30_000;
 
-/// Groups in which a joining node has no vote, since it came without data.
+/// The groups in which a joining process has an empty replica and so no vote.
 pub struct Empty {
     pub process: u64,
     pub groups: Vec<u16>,
@@ -102,7 +105,7 @@ pub async fn keep_member(node: Arc<ClusterState>) {
                 alive: true,
             };
             let own = node.meta.member(node.id);
-            // One that was declared dead comes up again only as a new incarnation.
+            // A node that was declared dead comes back only as a new incarnation.
             if own.is_none_or(|own| own.incarnation < member.incarnation) {
                 propose_meta(&node, vec![MetaCommand::NodeUp { node: node.id, member }]).await;
             }
@@ -122,7 +125,7 @@ pub async fn on_cluster_message(node: &ClusterState, from: NodeId, id: &str, mem
         }
     }
     if let Err(error) = on_cluster_seen(node, from, id, source).await {
-        tracing::error!(%error, "the cluster id cannot be stored");
+        tracing::error!(%error, "cannot store the cluster id");
     }
 }
 
@@ -137,13 +140,13 @@ pub async fn answer_vote_request(node: &ClusterState, from: NodeId, bootstrap_no
     match cast_vote(node, bootstrap_node).await {
         Ok(promised_to) => {
             if promised_to != bootstrap_node {
-                tracing::warn!(bootstrap_node, promised_to, "refused a promise: given to another before");
+                tracing::warn!(bootstrap_node, promised_to, "refused a bootstrap vote: already voted for another node");
             }
             if let Some(transport) = &node.transport {
                 transport.send_control(from, Control::PromiseReply { promised_to });
             }
         }
-        Err(error) => tracing::error!(%error, "a promise cannot be stored"),
+        Err(error) => tracing::error!(%error, "cannot store the bootstrap vote"),
     }
 }
 
@@ -156,7 +159,7 @@ fn send_cluster(node: &ClusterState, to: NodeId, id: String) {
     }
 }
 
-/// Dials everybody the groups and `meta` know.
+/// Dials all members of `meta` and the groups, and forgets peers that are not members.
 fn dial_members(node: &ClusterState) {
     let Some(transport) = &node.transport else { return };
     for (_, member) in node.meta.members() {
@@ -172,7 +175,7 @@ fn dial_members(node: &ClusterState) {
     }
 }
 
-/// Asks the peers while some group does not have this node as a member, as far as it knows.
+/// Sends join requests while this node's membership in some group is incomplete.
 fn ask_to_join(node: &ClusterState) {
     let Some(transport) = &node.transport else { return };
     for group in node.groups.iter().filter(|group| !group.may_vote()) {
@@ -184,7 +187,7 @@ fn ask_to_join(node: &ClusterState) {
     }
 }
 
-/// This node's call for a cluster, and its wish to be a member.
+/// This node's join request, in the form that a peer of protocol `version` understands.
 pub fn join(node: &ClusterState, version: u16) -> Control {
     let (name, address) = (node.settings.node_name.clone(), node.settings.advertised.clone());
     match &node.transport {
@@ -201,14 +204,14 @@ fn misses(node: &ClusterState, group: &Group) -> bool {
     let Some(known) = members(&metrics).remove(&node.id) else { return true };
     let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
     let moved = known.address != node.settings.advertised;
-    // A learner asks on, for the leader to see whether it has caught up by now.
+    // A learner keeps asking, so that the leader checks whether it has caught up.
     let is_to_vote = !voters.contains(&node.id) && wants_vote(node, group, &voters);
-    // Nobody speaks to it: it may have been removed while it was away.
+    // Without contact from a leader, the node may have been removed while it was away.
     let forgotten = group.view().leaderless_ms(monotonic_ms()) > FORGOTTEN_MS;
     moved || is_to_vote || forgotten
 }
 
-/// Gives replicas that came empty their votes back, each when it may have it (see above), and writes down when all have.
+/// Lets each empty replica vote once that is safe (see the module comment), and stores the result.
 async fn allow_votes(node: &ClusterState) {
     for group in node.groups.iter().filter(|group| !group.may_vote()) {
         let view = group.view();
@@ -217,10 +220,13 @@ async fn allow_votes(node: &ClusterState) {
         if caught_up && group.counts_from().map_or_else(|| leader_is_older(node, group), |index| applied >= index) {
             group.set_may_vote(true);
         } else if !view.reachable && node.operator.loss_accepted.lock().contains(&group.index) {
-            tracing::warn!(group = group.name(), "this replica votes although it came without data, as an operator wants");
+            tracing::warn!(group = group.name(), "empty replica may vote now: an operator accepted data loss");
             group.set_may_vote(true);
         } else if !node.storage.is_on_disk() && view.leaderless_ms(monotonic_ms()) > VOTELESS_MS_MAX {
-            tracing::warn!(group = group.name(), "no leader for long: this replica votes although it came without data");
+            tracing::warn!(
+                group = group.name(),
+                "empty in-memory replica may vote now: the group has had no leader for too long"
+            );
             group.set_may_vote(true);
         }
     }
@@ -236,21 +242,21 @@ async fn allow_votes(node: &ClusterState) {
     match blocking(move || if all { storage.set_voteless(false) } else { storage.set_voting(voting) }).await {
         Ok(Ok(())) if !all => {}
         Ok(Ok(())) if node.operator.loss_accepted.lock().is_empty() => {
-            tracing::info!("this node has its votes: it holds what it had lost, or never had");
+            tracing::info!("this node has caught up and may vote in all groups");
         }
         Ok(Ok(())) => {
-            tracing::warn!("this node votes in all groups: what only lost disks held is given up, as an operator wants")
+            tracing::warn!("this node may vote in all groups: an operator accepted the loss of data that only lost disks held")
         }
-        Ok(Err(error)) => tracing::error!(%error, "it cannot be stored that this node votes"),
-        Err(error) => tracing::error!(%error, "it cannot be stored that this node votes"),
+        Ok(Err(error)) => tracing::error!(%error, "cannot store this node's voting state"),
+        Err(error) => tracing::error!(%error, "cannot store this node's voting state"),
     }
 }
 
-/// Writes down who the other members are, for whoever is to say what becomes of this node's data while it is stopped.
+/// Stores the other members' names, for the recovery commands that run while this node is stopped.
 async fn store_other_members(node: &ClusterState) {
     let mut members = node.raft_members();
     if members.remove(&node.id).is_none() {
-        // It knows of none yet, or is to be one.
+        // This node knows no members yet, or has not joined.
         return;
     }
     let mut others: Vec<String> = members.into_values().map(|member| member.name).collect();
@@ -261,19 +267,20 @@ async fn store_other_members(node: &ClusterState) {
     let storage = Arc::clone(&node.storage);
     match blocking(move || storage.set_others(others)).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::error!(%error, "the members cannot be stored"),
-        Err(error) => tracing::error!(%error, "the members cannot be stored"),
+        Ok(Err(error)) => tracing::error!(%error, "cannot store the member list"),
+        Err(error) => tracing::error!(%error, "cannot store the member list"),
     }
 }
 
-/// A leader of a release that does not say from where on an empty replica counts: then it counts when it has caught up.
+/// Whether the leader's release sends no `Control::Counted` and this replica has caught up. In that
+/// case, catching up is enough to vote.
 fn leader_is_older(node: &ClusterState, group: &Group) -> bool {
     let Some((transport, leader)) = node.transport.as_ref().zip(group.view().reachable_leader()) else { return false };
     let version = transport.version(leader);
     version > 0 && version < FEATURES && group.lag() == 0
 }
 
-/// The leader's word that this process is known to have come empty.
+/// Handles `Control::Counted`, if it comes from the leader and is meant for this process.
 pub fn counted(node: &ClusterState, from: NodeId, group: u16, index: u64, process: u64) {
     let meant = node.transport.as_ref().is_some_and(|transport| transport.process() == process);
     let group = node.groups.get(usize::from(group));
@@ -282,7 +289,7 @@ pub fn counted(node: &ClusterState, from: NodeId, group: u16, index: u64, proces
     }
 }
 
-/// Tells a peer that came without data what this node knows of these groups.
+/// Sends an empty peer this node's terms and voters for these groups.
 pub fn send_terms(node: &ClusterState, to: NodeId, process: u64, groups: &[u16]) {
     let term_report = |index: &u16| {
         let term_report = node.groups.get(usize::from(*index))?.term_report()?;
@@ -310,7 +317,8 @@ fn wants_vote(node: &ClusterState, group: &Group, voters: &BTreeSet<NodeId>) -> 
     placement(group.index, &all, voters).contains(&node.id)
 }
 
-/// The members that may have a vote: those that have one, and of the others those alive. Of `asks` it is known.
+/// The possible voters: current voters and live learners. The requesting node `asks` is known to be
+/// alive.
 fn eligible(node: &ClusterState, group: &Group, asks: NodeId) -> BTreeSet<NodeId> {
     let metrics = group.metrics();
     let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
@@ -337,32 +345,32 @@ pub fn admit(node: &Arc<ClusterState>, from: NodeId, peer: PeerNode, empty: Opti
         tokio::spawn(async move {
             let changed = timeout(CHANGE_TIMEOUT, admit_to(&group, from, peer, is_empty, &placed)).await;
             if let Ok(Err(error)) = changed {
-                tracing::debug!(group = group.name(), error, "a member was not added");
+                tracing::debug!(group = group.name(), error, "adding a member failed");
             }
             drop(change);
         });
     }
 }
 
-/// Does the second step of changes of membership in the groups this node leads, where whoever did the first is gone or gave up. Until then
-/// nothing is agreed on without a majority both of the voters before the change and of those after it.
+/// Completes joint membership changes that were left after their first step, in the groups this
+/// node leads. Until then, a commit needs majorities of both the old and the new voters.
 fn finish_changes(node: &ClusterState) {
     for group in node.groups.iter().filter(|group| group.view().leads && group.is_joint()) {
         let Some(change) = group.begin_change() else { continue };
         let group = Arc::clone(group);
         tokio::spawn(async move {
-            tracing::info!(group = group.name(), "finishes a change of members that was left half done");
+            tracing::info!(group = group.name(), "completing an interrupted membership change");
             let finish = ChangeMembers::AddVoterIds(BTreeSet::new());
             let changed = timeout(CHANGE_TIMEOUT, group.raft.change_membership(finish, true)).await;
             if let Ok(Err(error)) = changed {
-                tracing::debug!(group = group.name(), %error, "a change of members was not finished");
+                tracing::debug!(group = group.name(), %error, "completing a membership change failed");
             }
             drop(change);
         });
     }
 }
 
-/// Tells an empty peer that has no vote in this group, by what is committed, from where on it counts.
+/// Sends `Control::Counted` to an empty peer, once its learner role in this group is committed.
 fn send_counted(node: &ClusterState, group: &Group, peer: NodeId, process: u64) {
     let metrics = group.metrics();
     let is_learner = members(&metrics).contains_key(&peer) && !metrics.membership_config.voter_ids().any(|voter| voter == peer);
@@ -371,19 +379,25 @@ fn send_counted(node: &ClusterState, group: &Group, peer: NodeId, process: u64) 
     }
 }
 
-/// One step for one group: a stranger becomes a learner, a voter that came back empty too, and a learner that caught up becomes a voter where
-/// placement says so.
+/// Takes one membership step in one group. An unknown node or an empty voter becomes a learner. A
+/// learner that has caught up becomes a voter, if placement selects it.
 async fn admit_to(group: &Group, id: NodeId, peer: PeerNode, empty: bool, eligible: &BTreeSet<NodeId>) -> Result<(), String> {
     let metrics = group.metrics();
     let known = members(&metrics);
     match known.get(&id) {
         None => {
-            tracing::info!(group = group.name(), peer = peer.name, "a node joins");
+            tracing::info!(group = group.name(), peer = peer.name, "adding a node as a learner");
             group.raft.add_learner(id, peer, false).await.map_err(|error| error.to_string())?;
             return Ok(());
         }
         Some(member) if member.address != peer.address => {
-            tracing::info!(group = group.name(), peer = peer.name, from = member.address, to = peer.address, "a node has moved");
+            tracing::info!(
+                group = group.name(),
+                peer = peer.name,
+                from = member.address,
+                to = peer.address,
+                "updating a node's address"
+            );
             let moved = ChangeMembers::SetNodes([(id, peer)].into());
             group.raft.change_membership(moved, true).await.map_err(|error| error.to_string())?;
             return Ok(());
@@ -396,7 +410,7 @@ async fn admit_to(group: &Group, id: NodeId, peer: PeerNode, empty: bool, eligib
             tracing::warn!(
                 group = group.name(),
                 peer = peer.name,
-                "a voter came back without data: no vote until it has them again"
+                "a voter came back without data; demoting it to learner until it has caught up"
             );
             let learner = ChangeMembers::RemoveVoters([id].into());
             group.raft.change_membership(learner, true).await.map_err(|error| error.to_string())?;
@@ -409,7 +423,7 @@ async fn admit_to(group: &Group, id: NodeId, peer: PeerNode, empty: bool, eligib
     if voters.contains(&id) || !placed.contains(&id) || behind > VOTER_LAG_ENTRIES {
         return Ok(());
     }
-    tracing::info!(group = group.name(), peer = peer.name, "a node votes from now on");
+    tracing::info!(group = group.name(), peer = peer.name, "promoting a learner to voter");
     let change = ChangeMembers::AddVoterIds([id].into());
     group.raft.change_membership(change, true).await.map_err(|error| error.to_string())?;
     Ok(())

@@ -1,4 +1,5 @@
-//! What nodes say of themselves to each other beside the hello: version, and the settings that are to be the same everywhere.
+//! Exchanges `NodeInfo` with peers: the program version, and the settings that must be equal on all
+//! nodes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,12 +13,12 @@ use crate::state::ClusterState;
 use crate::state::peers::NodeInfo;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Said again after so long: what was sent may be lost.
+/// The info is resent at this interval, because a message may be lost.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// A longer one is ignored, bytes.
+/// Longer messages are ignored.
 const BYTES_MAX: usize = 64 * 1024;
 
-/// Tells each peer, when a link to it comes up and now and then.
+/// Sends this node's info to each peer when its link comes up, and periodically.
 pub async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else { return };
     let Ok(info) = serde_json::to_string(&NodeInfo::of(&node)) else { return };
@@ -34,7 +35,7 @@ pub async fn run(node: Arc<ClusterState>) {
     }
 }
 
-/// A peer's word; what differs is logged when it is new.
+/// Stores a peer's info. Logs differing settings if the info has changed.
 pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
     if text.len() > BYTES_MAX {
         return;
@@ -42,7 +43,7 @@ pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
     let info: NodeInfo = match serde_json::from_str(text) {
         Ok(info) => info,
         Err(error) => {
-            tracing::debug!(from, %error, "what a peer says of itself is not understood");
+            tracing::debug!(from, %error, "cannot parse the peer's node info");
             return;
         }
     };
@@ -52,11 +53,11 @@ pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
     }
     let name = node.name_of(from);
     for (setting, here, there) in NodeInfo::of(node).differences(&info) {
-        tracing::warn!(setting, here, there, peer = name, "a setting differs between nodes; give all nodes the same");
+        tracing::warn!(setting, here, there, peer = name, "a setting differs between nodes; use the same value on all nodes");
     }
 }
 
-/// For operators: the settings of members that differ from this node's.
+/// Warnings for operators: settings that differ between members, and unencrypted links.
 pub fn warnings(node: &ClusterState) -> Vec<String> {
     let own = NodeInfo::of(node);
     let peer_info = node.operator.peer_info.lock();
@@ -64,13 +65,17 @@ pub fn warnings(node: &ClusterState) -> Vec<String> {
     let sent = of_members.flat_map(|(id, info)| {
         let name = node.name_of(*id);
         own.differences(info).into_iter().map(move |(setting, here, there)| {
-            format!("setting {setting} is {here} on {} and {there} on {name}: give all nodes the same", node.settings.node_name)
+            format!(
+                "setting {setting} is {here} on {} and {there} on {name}: use the same value on all nodes",
+                node.settings.node_name
+            )
         })
     });
     let plain = node.transport.iter().flat_map(|transport| transport.plain_peers());
     let plain = plain.map(|peer| {
         format!(
-            "what {} says to {peer} is not encrypted: that node has no TLS, and <cluster><transport><tcp><tls><optional> is set here",
+            "traffic from {} to {peer} is not encrypted: that node has no TLS, and <cluster><transport><tcp><tls><optional> \
+             is set here",
             node.settings.node_name
         )
     });

@@ -1,4 +1,5 @@
-//! Leaving for good: an explicit command for a node that is stopped, or that says so of itself. (A node that merely stops stays a member.)
+//! Removes a member permanently, on an explicit command. The member must be stopped or have ended
+//! its incarnation. A node that merely stops stays a member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +14,10 @@ use crate::replica::meta::MetaCommand;
 use crate::state::queries::{leaderless, names, propose_meta, reachability};
 use crate::state::{ClusterState, members};
 
-/// Between two attempts; leaders may change meanwhile.
+/// Delay between attempts. Leaders may change in between.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// A node that fell silent is declared dead within this.
+/// A silent node is declared dead within this time.
 const DECLARED: Duration = Duration::from_secs(10);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -25,23 +26,23 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum RemoveError {
     #[error("no such member")]
     NotAMember,
-    #[error("the node is alive: stop it first, or have it leave by itself")]
+    #[error("the node is alive: stop it first, or run `troupemq cluster leave` on it")]
     Alive,
-    /// What is missing; the removal goes on when it is asked for again.
-    #[error("{0}; ask again when that is mended, and the removal goes on")]
+    /// Describes the obstacle. Repeating the request resumes the removal.
+    #[error("{0}; fix that and repeat the command to resume the removal")]
     Timeout(String),
 }
 
-/// Removes a stopped node from all groups, then from `meta`. Asked for again it goes on where it stopped. No majority is lost by it: the others
-/// have one, or nothing is removed.
+/// Removes a stopped node from all groups, then from the member list in `meta`. A repeated call
+/// resumes the removal. It needs a majority of the other nodes, so it never costs the quorum.
 pub async fn remove(node: &Arc<ClusterState>, id: NodeId, report: impl Fn(String)) -> Result<(), RemoveError> {
     wait_declared(node, id).await;
     match node.meta.member(id) {
         None if !is_anywhere(node, id) => return Err(RemoveError::NotAMember),
-        // It is about to join, or somebody's leftover.
+        // It is about to join, or is left over from an earlier membership.
         None if node.is_connected_to(id) => return Err(RemoveError::Alive),
         Some(member) if member.alive && node.is_connected_to(id) => return Err(RemoveError::Alive),
-        // Silent, and nobody is there to declare it dead.
+        // It is silent, but there is no leader to declare it dead.
         Some(member) if member.alive => return Err(RemoveError::Timeout(obstacle(node, id))),
         _ => {}
     }
@@ -49,13 +50,13 @@ pub async fn remove(node: &Arc<ClusterState>, id: NodeId, report: impl Fn(String
     while Instant::now() < until {
         let holding: Vec<&Arc<Group>> = node.groups.iter().filter(|group| holds(group, id)).collect();
         if !holding.is_empty() {
-            report(format!("removes it from {}", names(&holding)));
+            report(format!("removing it from {}", names(&holding)));
             if let Some(transport) = &node.transport {
                 transport.broadcast_control(&Control::Remove { node: id });
             }
             remove_from_led(node, id);
         } else if node.meta.member(id).is_some() {
-            report("removes it from the list of members".to_owned());
+            report("removing it from the member list".to_owned());
             propose_meta(node, vec![MetaCommand::NodeRemoved { node: id }]).await;
         } else {
             return Ok(());
@@ -68,7 +69,7 @@ pub async fn remove(node: &Arc<ClusterState>, id: NodeId, report: impl Fn(String
     Err(RemoveError::Timeout(obstacle(node, id)))
 }
 
-/// A node that ended a moment ago is not declared dead yet. Without a majority it never is.
+/// Waits until a node that just stopped is declared dead. Without a majority that never happens.
 async fn wait_declared(node: &ClusterState, id: NodeId) {
     let until = Instant::now() + DECLARED;
     let may_be_declared =
@@ -83,20 +84,20 @@ fn is_anywhere(node: &ClusterState, id: NodeId) -> bool {
     node.groups.iter().any(|group| holds(group, id))
 }
 
-/// Whether it is a member as far as this replica knows; a change that is not committed may yet be undone.
+/// Whether the node may be a member of the group. An uncommitted change may still be undone.
 fn holds(group: &Group, id: NodeId) -> bool {
     members(&group.metrics()).contains_key(&id) || group.applied_membership().is_none()
 }
 
-/// What keeps a removal from going on, in words.
+/// Describes what blocks a removal.
 fn obstacle(node: &ClusterState, id: NodeId) -> String {
     if let Some(leaderless) = leaderless(node) {
         return leaderless;
     }
     let holding: Vec<&Arc<Group>> = node.groups.iter().filter(|group| holds(group, id)).collect();
     format!(
-        "{} not changed in time: {}",
-        if holding.is_empty() { "the list of members is".to_owned() } else { format!("{} are", names(&holding)) },
+        "timed out changing {}: {}",
+        if holding.is_empty() { "the member list".to_owned() } else { names(&holding) },
         reachability(node)
     )
 }
@@ -113,7 +114,7 @@ pub fn remove_from_led(node: &Arc<ClusterState>, id: NodeId) {
         let (group, name) = (Arc::clone(group), node.name_of(id));
         tokio::spawn(async move {
             if let Ok(Err(error)) = timeout(CHANGE_TIMEOUT, remove_from(&group, id, &name)).await {
-                tracing::debug!(group = group.name(), error, "a member was not removed");
+                tracing::debug!(group = group.name(), error, "removing a member failed");
             }
             drop(change);
         });
@@ -127,12 +128,12 @@ async fn remove_from(group: &Group, id: NodeId, name: &str) -> Result<(), String
     }
     let votes = metrics.membership_config.voter_ids().any(|voter| voter == id);
     let change = if votes { ChangeMembers::RemoveVoters([id].into()) } else { ChangeMembers::RemoveNodes([id].into()) };
-    tracing::info!(group = group.name(), node = name, "a node leaves");
+    tracing::info!(group = group.name(), node = name, "removing a member");
     group.raft.change_membership(change, false).await.map_err(|error| error.to_string())?;
     Ok(())
 }
 
-/// A peer asks for a removal and is told what it came to.
+/// Runs a removal that a peer requested, and sends it the result.
 pub fn on_request(node: &Arc<ClusterState>, from: NodeId, id: NodeId) {
     if node.operator.removals.lock().insert(id, ()).is_some() {
         return;

@@ -1,13 +1,17 @@
-//! What nodes of different releases may say to each other, and when a new kind of command may be used.
+//! Rolling upgrades: decides when a new kind of message or command may be used.
 //!
-//! * Two nodes speak the newest protocol version both know (`transport::hello`). A kind of message that came later is sent only where that
-//!   version has it (`since` of `Control` and `PeerMessage`).
-//! * A command in the log is read by every member, also by one that is away and by one that restarts from its log. So the cluster has a *level*, kept
-//!   in `meta`: the version that all members are known to speak. It is raised by the leader of `meta`, once it is connected to every member, each with a
-//!   higher version and that has been so for a while, in which a node can still go back to the release before (at once by the
-//!   founder of a new cluster). Every node counts that while, so that it does not begin anew with each leader. The level never sinks. A command of a higher version is not proposed (`since` of `Command` and `MetaCommand`), and a node that cannot speak the
-//!   level is refused by the hello.
-//! * What was released does not change: a new kind gets a new variant at the end, and its version in `since`. Fields are not added.
+//! * Two nodes use the newest protocol version that both support (`transport::handshake`). A
+//!   message is sent only if that version has it (`since` of `Control` and `PeerMessage`).
+//! * Every member must be able to read every command in the log, including members that are away.
+//!   So `meta` stores the *cluster version*, which all members support and which never decreases.
+//!   Newer commands are not proposed (`since` of `Command` and `MetaCommand`), and the handshake
+//!   refuses nodes that do not support it.
+//! * The leader of `meta` raises the cluster version once all members have been connected with a
+//!   higher version for a while. Until then a node can still be rolled back. Every node runs that
+//!   timer, so a leader change does not restart it. The node that bootstraps a cluster raises the
+//!   version at once.
+//! * Released encodings never change. A new kind is a new variant at the end, with its version in
+//!   `since`. Fields are never added.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,10 +24,10 @@ use crate::state::ClusterState;
 use crate::state::queries::{common_version, is_raising, propose_meta};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The same in a new cluster, whose founder is not ready before.
+/// The interval in a new cluster, whose bootstrap node is not ready until the version is raised.
 const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Keeps the level, and this node to it.
+/// Raises the cluster version when it is due, and keeps the transport's minimum version at it.
 pub async fn run(node: Arc<ClusterState>) {
     let mut timer = UpgradeTimer::default();
     loop {
@@ -34,7 +38,7 @@ pub async fn run(node: Arc<ClusterState>) {
         let wait = if node.bootstrapped.load(Ordering::Acquire) { 0 } else { node.settings.protocol.raise_after_ms };
         let due = timer.due(common_version(&node).filter(|all| *all > current), Instant::now(), Duration::from_millis(wait));
         if let Some(all) = due.filter(|_| node.meta_group().view().leads) {
-            tracing::info!(from = current, to = all, "all members speak a newer version: the cluster uses it from now on");
+            tracing::info!(from = current, to = all, "all members support a newer protocol; raising the cluster version");
             propose_meta(&node, vec![MetaCommand::Raise { level: all }]).await;
         }
         let is_new = node.cluster_id().is_none() || is_raising(&node);
@@ -42,7 +46,7 @@ pub async fn run(node: Arc<ClusterState>) {
     }
 }
 
-/// Since when all members speak a version above the level.
+/// Tracks since when all members have supported a version above the cluster version.
 #[derive(Debug, Default)]
 struct UpgradeTimer(Option<(u16, Instant)>);
 
@@ -70,7 +74,7 @@ mod tests {
         for (seconds, spoken, due) in [
             (0, Some(3), None),
             (59, Some(3), None),
-            // A node is back at the release before.
+            // A node was rolled back.
             (60, None, None),
             (61, Some(3), None),
             (120, Some(3), None),

@@ -1,4 +1,4 @@
-//! Encoding of what is stored and of what is sent: a format version byte, then bincode.
+//! The encoding on disk and on the wire: a format version byte, then bincode.
 
 use std::io;
 
@@ -9,14 +9,14 @@ use serde::de::DeserializeOwned;
 /// The version this program writes, and the newest it reads.
 const FORMAT_VERSION: u8 = 1;
 
-/// Encodes a value behind the version byte.
+/// Encodes a value after the version byte.
 pub fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     encode_behind(0, value)
 }
 
-/// The same behind `front_bytes` zeros, for the caller to fill in.
+/// Like `encode`, with a prefix of `front_bytes` zeros for the caller to fill in.
 pub fn encode_behind<T: Serialize>(front_bytes: usize, value: &T) -> io::Result<Vec<u8>> {
-    // Counted first: a vector that grows is copied a dozen times, and keeps up to twice the room.
+    // Measure first: a growing vector is copied many times and keeps up to twice the capacity.
     let mut counted = SizeWriter::default();
     bincode::serde::encode_into_writer(value, &mut counted, bincode::config::standard()).map_err(io::Error::other)?;
     let mut bytes = Vec::with_capacity(front_bytes + 1 + counted.bytes_written);
@@ -26,9 +26,9 @@ pub fn encode_behind<T: Serialize>(front_bytes: usize, value: &T) -> io::Result<
     Ok(bytes)
 }
 
-/// Memory one decoded value may claim: a length that lies costs no more.
+/// Memory limit for one decoded value, which bounds the cost of a false length.
 const DECODED_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// The same for what a stranger sent.
+/// The same limit for unauthenticated input.
 const SMALL_BYTES_MAX: usize = 64 * 1024;
 
 /// Decodes a value; refuses a newer version, a damaged encoding and trailing bytes.
@@ -36,7 +36,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     decode_within::<T, DECODED_BYTES_MAX>(bytes)
 }
 
-/// Decodes a small value of somebody who is not trusted yet.
+/// Decodes a small value from an unauthenticated peer.
 pub fn decode_small<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     decode_within::<T, SMALL_BYTES_MAX>(bytes)
 }
@@ -46,7 +46,7 @@ fn decode_within<T: DeserializeOwned, const BYTES_MAX: usize>(bytes: &[u8]) -> i
         return Err(io::Error::new(io::ErrorKind::InvalidData, "empty encoding"));
     };
     if version != FORMAT_VERSION {
-        let what = format!("format version {version}, this program reads {FORMAT_VERSION}");
+        let what = format!("unsupported format version {version}; this program reads version {FORMAT_VERSION}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, what));
     }
     let config = bincode::config::standard().with_limit::<BYTES_MAX>();

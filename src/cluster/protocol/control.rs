@@ -1,4 +1,5 @@
-//! Messages between the cluster parts of two nodes: founding, joining, meta commands for their leader.
+//! Control messages between nodes: bootstrap, membership, leadership, `meta` commands and replica
+//! progress.
 
 use std::collections::BTreeMap;
 
@@ -7,53 +8,61 @@ use serde::{Deserialize, Serialize};
 use crate::replica::meta::MetaCommand;
 use crate::replica::{Incarnation, NodeId, ShardId};
 
-/// The protocol version from which on peers know all of these messages.
+/// The first protocol version that has all of these messages.
 pub const FEATURES: u16 = 3;
 
-/// One such message; sent again by its origin until its effect is seen, so none is answered for its own sake.
+/// A control message. The sender repeats it until it sees the effect, so there are no
+/// acknowledgements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Control {
-    /// For the leader of `meta`, from its origin.
+    /// Commands for the leader of `meta`.
     Meta(Vec<MetaCommand>),
-    /// The sender wants to be a member of all groups; each leader adds it to those it leads.
+    /// The sender asks to join all groups. Each leader adds it to the groups it leads.
     Join { name: String, address: String },
-    /// A stopped node leaves for good: each leader removes it from the groups it leads.
+    /// Each leader removes this stopped node from the groups it leads.
     Remove { node: NodeId },
-    /// There is a cluster; these are its members as (name, address).
+    /// The sender belongs to this cluster. Members are (name, address).
     Cluster { id: String, members: Vec<(String, String)> },
-    /// The founder to be asks for a written promise.
+    /// The bootstrap candidate asks for a durable bootstrap vote.
     PromiseRequest { bootstrap_node: String },
-    /// The promise, or to whom it was given before.
+    /// Names the node that holds the sender's bootstrap vote.
     PromiseReply { promised_to: String },
-    // What follows is told to peers that speak `FEATURES` or more.
-    /// What the sender says of itself, as JSON: more can be said without another variant.
+    /// Needs protocol `FEATURES`, like all later variants. The sender's `NodeInfo`, as JSON so that
+    /// fields can be added without a new variant.
     About(String),
-    /// As `Join`, from a node that came without data: it has no vote in these groups until `Counted` says from where on it counts.
+    /// Like `Join`, from a node with empty replicas of `groups`. It does not vote in them until it
+    /// has applied the index that `Counted` names.
     JoinEmpty { name: String, address: String, process: u64, groups: Vec<u16> },
-    /// That process of the receiver is known to the leader of the group to have come without data, and has been a learner since `index`.
+    /// The group's leader knows that the receiver's `process` started empty, and made it a learner
+    /// at `index`.
     Counted { group: u16, index: u64, process: u64 },
-    /// The receiver is asked to remove a member that is dead, or says so of itself.
+    /// Asks the receiver to remove a member that is dead or has announced its own shutdown.
     Forget { node: NodeId },
-    /// What the removal came to; said only at its end.
+    /// The final result of a `Forget`.
     Forgotten { node: NodeId, error: Option<String> },
-    /// For the leader of a group: another is to lead, `to` or the voter that is the least behind.
+    /// Asks a group's leader to transfer leadership to `to`, or else to the most up-to-date voter.
     Transfer { group: u16, to: Option<NodeId> },
-    /// The receiver is to lead the group because an operator wants it, and is not to spread that leadership for a while.
+    /// An operator chose the receiver as the group's leader, so its balancer must keep the group
+    /// for a while.
     KeepLeading { group: u16 },
-    /// Whether the sender stops or drains: nothing is handed to it. Told again every second while it does.
+    /// Whether the sender is stopping or draining, and so takes no leadership. Repeated every
+    /// second while true.
     Draining { draining: bool },
-    /// Nodes with more clients than their share are to part with the excess.
+    /// Nodes with more than their share of clients disconnect the excess.
     Rebalance,
-    /// A member's process is gone, as the sender sees it, and so far the sender's logs go of the groups it led.
+    /// A failure report: the sender found a member's process gone. Includes the sender's log ends
+    /// for the groups that member led.
     Gone { node: NodeId, log_ends: LogEnds },
-    /// To that process of the receiver, which came without data: group, term and sets of voters, as the sender knows them (`emptied`).
+    /// For the receiver's `process`, which started empty: (group, term, voter sets) as the sender
+    /// knows them. See `group::empty_replica`.
     Terms { process: u64, groups: Vec<(u16, u64, Vec<Vec<NodeId>>)> },
-    /// As `Cluster`, from the node that founded it: a promise given to the sender is kept, and the receiver has votes in this cluster.
+    /// Like `Cluster`, from the node that bootstrapped it. A receiver that gave its bootstrap vote
+    /// to the sender may vote in this cluster.
     Founded { id: String, members: Vec<(String, String)> },
 }
 
 impl Control {
-    /// The protocol version that brought it.
+    /// The protocol version that introduced this message.
     pub fn since(&self) -> u16 {
         match self {
             Self::Meta(_)
@@ -78,37 +87,40 @@ impl Control {
     }
 }
 
-/// Last entries of groups, by the group's index; `None` = an empty log.
+/// The last entry of each group, by group index. `None` for an empty log.
 pub type LogEnds = BTreeMap<u16, Option<LogEnd>>;
 
-/// The last entry of a log; the greater has seen more.
+/// The last entry of a log. A greater value is more up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogEnd {
     pub term: u64,
     pub index: u64,
 }
 
-/// What nodes tell each other of their replicas.
+/// Messages about replica progress and serving leases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
     /// The sender has applied the shard's log up to the index.
     Applied { shard: ShardId, index: u64 },
-    /// How far are you? Answered by `Positions`.
+    /// Asks for the receiver's `Positions`.
     Ask,
-    /// How far the sender has applied each shard, read after it counted that incarnation of the receiver (0 where it counts none).
+    /// The sender's applied index per shard. It was read after the sender started to count
+    /// incarnation `counts` of the receiver, which is 0 if it counts none.
     Positions { counts: Incarnation, applied: Vec<u64> },
-    /// For the leader of `meta`: may the sender go on serving? The time is the sender's own, for it to know the answer by.
+    /// Asks the leader of `meta` to renew the serving lease. The reply echoes the sender's
+    /// `sent_ms`.
     Renew { sent_ms: u64 },
-    /// This incarnation may.
+    /// Grants the lease to this incarnation.
     Renewed { sent_ms: u64, incarnation: Incarnation },
-    /// The receiver keeps acknowledgements waiting: it is to read from no client until it has caught up.
+    /// The receiver is delaying acknowledgements, and must pause its clients until it has caught
+    /// up.
     Hold,
-    /// The sender, that incarnation of it, does not read from its clients.
+    /// This incarnation of the sender has paused its clients.
     Held { incarnation: Incarnation },
 }
 
 impl Progress {
-    /// The protocol version that brought it.
+    /// The protocol version that introduced this message.
     pub fn since(&self) -> u16 {
         match self {
             Self::Applied { .. } | Self::Ask | Self::Positions { .. } => 2,

@@ -1,4 +1,4 @@
-//! Node ids: the hash of the stable name.
+//! Node ids, which are hashes of the node names, and Raft group indexes.
 
 use crate::replica::NodeId;
 
@@ -7,7 +7,7 @@ pub fn node_id(name: &str) -> NodeId {
     name.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// The meta group; shard `k` is group `1 + k`.
+/// The index of the `meta` group. Shard `k` is group `1 + k`.
 pub const META_GROUP: u16 = 0;
 
 /// `meta`, or the shard's number.

@@ -1,4 +1,4 @@
-//! Messages between nodes that are not consensus.
+//! Messages between nodes other than Raft RPCs and control messages.
 
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ use crate::replica::{Batch, ConnectionRef, ShardId};
 /// One message to another node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum PeerMessage {
-    /// Commands for the leader of a shard, from their origin.
+    /// Commands for the leader of a shard.
     Commands {
         shard: ShardId,
         batch: Batch,
     },
-    /// A message for the receiver's own clients that are not served by a replicated queue. Never forwarded again.
+    /// A message for the receiver's clients that no replicated queue serves. It is never forwarded.
     Publish {
         message: Arc<Message>,
     },
@@ -43,7 +43,8 @@ pub enum PeerMessage {
         client: ByteString,
         connection: ConnectionRef,
     },
-    /// The same where the message is large: the member's node takes it from its own replica of the group's queue.
+    /// Like `Dispatch`, for a large message. The receiver reads it from its own replica of the
+    /// group's queue.
     DispatchStored {
         group: GroupId,
         seq: u64,
@@ -54,12 +55,13 @@ pub enum PeerMessage {
         client: ByteString,
         connection: ConnectionRef,
     },
-    /// The member is done with entries (`true`) or gives them back (`false`).
+    /// The member has completed (`true`) or returned (`false`) these entries.
     DispatchDone {
         group: GroupId,
         entries: Vec<(u64, bool)>,
     },
-    /// The client connects at the sender: the receiver reads its old connection out and answers when all of that is applied.
+    /// Requests a takeover flush, because the client is connecting to the sender. The receiver
+    /// reads the old connection to its end, and replies with `Settled` when the result is applied.
     Settle {
         ticket: u64,
         shard: ShardId,
@@ -69,20 +71,22 @@ pub enum PeerMessage {
     Settled {
         ticket: u64,
     },
-    /// The member has as many entries of the group as it takes: another is to get this one.
+    /// The member has no capacity for this entry, so the dispatcher must pick another member.
     DispatchRefused {
         group: GroupId,
         seq: u64,
         connection: ConnectionRef,
     },
-    /// The sender has so much work (0 to 9) that clients of all nodes are to have credits (`actor::credits`); 0: no more.
+    /// The sender's overload level, from 0 to 9. It decides whether clients on all nodes are
+    /// limited by credits. 0 lifts the limit.
     Load {
         level: u8,
     },
 }
 
 impl PeerMessage {
-    /// Takes a large payload out, to be sent behind the message; empty where there is none.
+    /// Removes and returns a large payload, to be sent after the message. Returns no bytes if the
+    /// payload is small.
     pub fn take_payload(&mut self) -> Bytes {
         match self.message_mut() {
             Some(message) if message.payload.len() > INLINE_BYTES_MAX => {
@@ -94,14 +98,14 @@ impl PeerMessage {
         }
     }
 
-    /// Puts the payload back.
+    /// Restores the payload that `take_payload` removed.
     pub fn set_payload(&mut self, payload: Bytes) {
         if let Some(message) = self.message_mut() {
             *message = with_payload(message, payload);
         }
     }
 
-    /// The protocol version that brought it.
+    /// The protocol version that introduced this message.
     pub fn since(&self) -> u16 {
         match self {
             Self::Commands { .. }
@@ -117,7 +121,7 @@ impl PeerMessage {
         }
     }
 
-    /// Whose message it carries, where the order of messages counts.
+    /// The publisher of the carried message, whose order must be kept.
     pub fn publisher(&self) -> Option<&ByteString> {
         match self {
             Self::Publish { message } | Self::DeliverShared { message, .. } | Self::Dispatch { message, .. } => {

@@ -1,6 +1,7 @@
-//! Encodings that were released: what they are must not change, for logs and peers of the release before have them.
+//! Pins the released encodings, which stored logs and older peers depend on.
 //!
-//! A failure here means that a field or variant was added in the middle, removed or changed. New kinds are new variants at the end (`versions`).
+//! A failure means that a field or variant was inserted, removed or changed. Add new kinds as
+//! variants at the end (see `membership::versions`).
 
 use std::fmt::Write;
 use std::sync::Arc;

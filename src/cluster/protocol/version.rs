@@ -1,18 +1,21 @@
 //! The node protocol versions that this program supports.
 
-/// Protocol versions this program speaks. 2: large payloads in pieces, and commands in parts; a node of version 1 could not apply them.
-/// 3: more `Control` messages, see there; the cluster's level (`versions`). 4: `Command::Unheard`, `PeerMessage::Load`.
+/// The range of supported protocol versions.
+///
+/// * 2: large payloads in pieces and commands in parts, which version 1 cannot apply.
+/// * 3: more `Control` messages, and the cluster version (`membership::versions`).
+/// * 4: `Command::Unheard` and `PeerMessage::Load`.
 pub const VERSION_MIN: u16 = 2;
 
 pub const VERSION_MAX: u16 = 4;
 
-/// How long all members must have been of the new release before the cluster uses what only that has.
+/// How long all members must run the new release before the cluster version is raised.
 const RAISE_AFTER_MS: u64 = 60_000;
 
-/// Versions this node speaks. Others than the default are for tests of mixed releases.
+/// The protocol settings of this node. Only tests of mixed releases change the defaults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Protocol {
-    /// The newest.
+    /// The newest supported version.
     pub max: u16,
     pub raise_after_ms: u64,
 }

@@ -1,5 +1,5 @@
-//! The newest entries of a log, decoded: an entry is read once for each follower and once to be applied, soon after it was appended, and
-//! leaves when that is done.
+//! A cache of the newest decoded log entries. Soon after it is appended, an entry is read once per
+//! follower and once to be applied. Then it is evicted.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,8 @@ use openraft::entry::RaftEntry;
 
 use super::type_config::Entry;
 
-/// Bytes of encoded entries one group keeps for followers that are behind; decoded they take about three times as much.
+/// Encoded bytes that one group caches for lagging followers. Decoded entries take about three
+/// times as much.
 const CACHE_BYTES_MAX: usize = 512 * 1024;
 
 /// A contiguous run of entries up to the last of the log.
@@ -51,7 +52,8 @@ impl EntryCache {
         self.bytes = 0;
     }
 
-    /// The entries `start..end` (at most `bytes_max` of them, at least one) if all from `start` on are here.
+    /// The entries `start..end`, limited to `bytes_max` but at least one. `None` if `start` is not
+    /// cached.
     pub fn get(&self, start: u64, end: u64, bytes_max: usize) -> Option<Vec<Entry>> {
         let first = self.entries.front()?.0.index();
         if start < first || start >= end {

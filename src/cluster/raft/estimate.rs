@@ -1,18 +1,19 @@
-//! Sizes of commands, to bound what waits and what one entry holds. Estimates: the fixed parts are rounded up.
+//! Estimates command sizes, to bound pending commands and log entries. Fixed parts are rounded up.
 
 use crate::mqtt::{GroupId, SubscriptionFilter};
 use crate::replica::{Command, Target};
 
-/// One entry holds at most so many commands, or about so many bytes.
+/// Limits of one log entry: commands, and approximate bytes.
 pub const COMMANDS_MAX: usize = 512;
 pub const BYTES_MAX: usize = 256 * 1024;
 
-/// A command that holds more, without a large payload (which travels in parts), cannot travel in one frame and is refused.
+/// A larger command might not fit into one frame, and is refused. Large payloads travel in parts
+/// and do not count.
 pub const COMMAND_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const FIXED: usize = 96;
 
-/// Bytes a command holds, about: every name and text counts, whose lengths clients choose.
+/// The approximate size of a command. Includes every string whose length a client chooses.
 pub fn command_bytes(command: &Command) -> usize {
     FIXED
         + match command {

@@ -21,9 +21,9 @@ use crate::storage::LogStore;
 use super::entry_cache::EntryCache;
 use super::type_config::{Entry, LogId, Payload, TypeConfig, Vote};
 
-/// Bytes of entries in one replication request (at least one entry goes).
+/// Maximum entry bytes in one replication request. At least one entry is sent.
 const APPEND_BYTES_MAX: usize = 512 * 1024;
-/// Entries read from the store at a time: few at first, for each may be large.
+/// Entries per read from the store. Reads start small, because entries may be large.
 const READ_ENTRIES_MIN: u64 = 4;
 const READ_ENTRIES_MAX: u64 = 64;
 
@@ -36,17 +36,18 @@ pub struct RaftLog {
     membership: Arc<Mutex<Membership>>,
 }
 
-/// Whether anybody else has, or gets, the entries of this log.
+/// Tracks whether any other node replicates this log.
 #[derive(Debug, Default)]
 struct Membership {
-    /// The last entry that changed the members since the start.
+    /// The index of the last membership entry appended since startup.
     changed_at: u64,
-    /// The one by which this node is the only member, as openraft told it.
+    /// The index of the entry that made this node the only member, according to openraft.
     alone_since: Option<u64>,
 }
 
 impl Membership {
-    /// Looks for changes among the entries to be appended; they are in force at once.
+    /// Notes membership changes among new entries, which take effect at once. Returns whether this
+    /// node is still the only member.
     fn follow(&mut self, entries: &[Entry]) -> bool {
         let changes = entries.iter().filter(|entry| matches!(entry.payload, EntryPayload::Membership(_)));
         self.changed_at = changes.map(RaftEntry::index).max().unwrap_or(0).max(self.changed_at);
@@ -59,18 +60,19 @@ impl RaftLog {
         Self { store, cache: Arc::default(), appended_bytes: Arc::default(), membership: Arc::default() }
     }
 
-    /// Whether this node is the only member, and by which entry. Then what ends with this process is acknowledged before it is flushed: it is
-    /// missed by nobody, and no other replica can have it.
+    /// Sets the entry since which this node is the only member. Volatile entries are then
+    /// acknowledged before they are flushed: no other replica has them, and their effect ends with
+    /// this process.
     pub fn set_alone(&self, since: Option<u64>) {
         self.membership.lock().alone_since = since;
     }
 
-    /// Up to where entries were removed.
+    /// The last purged entry.
     pub fn purged(&self) -> io::Result<Option<LogId>> {
         self.store.purged().map_err(io::Error::other)?.map(|bytes| decode(&bytes)).transpose()
     }
 
-    /// Bytes appended since the process started; a ticker takes a snapshot when they grew much.
+    /// Bytes appended since the process started. `shard_tick` uses this to trigger snapshots.
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Ordering::Relaxed)
     }
@@ -80,7 +82,7 @@ impl RaftLog {
         self.cache.lock().purge_through(through);
     }
 
-    /// Entries `start..end`, fewer where they are many bytes, at least one if it exists.
+    /// The entries `start..end`, limited to `bytes_max` but at least one if it exists.
     fn read_limited(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         if start >= end {
             return Ok(Vec::new());
@@ -111,7 +113,7 @@ impl RaftLog {
         Ok(found)
     }
 
-    /// Runs what waits for the disk off the async threads.
+    /// Runs disk I/O off the async threads.
     async fn blocking<R: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn LogStore) -> Result<R, crate::storage::StorageError> + Send + 'static,
@@ -137,7 +139,7 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         Ok(entries)
     }
 
-    /// Read as they are applied: a replica that catches up must not hold all it missed in memory.
+    /// Reads lazily, so that a replica that catches up does not hold all missed entries in memory.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -223,7 +225,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     }
 }
 
-/// Whether all that an entry says ends with this process.
+/// Whether all effects of an entry end with this process.
 fn is_volatile(entry: &Entry) -> bool {
     match &entry.payload {
         EntryPayload::Normal(Payload::Shard(proposal)) => proposal.batches.iter().all(|batch| batch.is_volatile),
@@ -231,7 +233,7 @@ fn is_volatile(entry: &Entry) -> bool {
     }
 }
 
-/// Entries being read bit by bit.
+/// A lazy reader of log entries.
 struct Reading {
     log: RaftLog,
     next: u64,
@@ -256,7 +258,7 @@ impl Reading {
     }
 }
 
-/// The first index and the one behind the last.
+/// Converts a range to a start and an exclusive end.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(&start) => start,
@@ -274,7 +276,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 fn decode_entry(index: u64, bytes: &[u8]) -> io::Result<Entry> {
     let entry: Entry = decode(bytes)?;
     if entry.index() != index {
-        let what = format!("log entry {index} says it is {}", entry.index());
+        let what = format!("log entry {index} contains index {}", entry.index());
         return Err(io::Error::new(io::ErrorKind::InvalidData, what));
     }
     Ok(entry)
@@ -336,7 +338,8 @@ mod tests {
         assert!(!membership.follow(&[entry(4)]), "nobody said so");
         membership.alone_since = Some(3);
         assert!(membership.follow(&[entry(5)]));
-        // Who comes has the entries from this one on, whatever was known before.
+        // A joining member gets all entries from this one on, even if `alone_since` is not updated
+        // yet.
         assert!(!membership.follow(&[entry(6), members(7)]));
         assert!(!membership.follow(&[entry(8)]));
         membership.alone_since = Some(7);

@@ -1,5 +1,5 @@
-//! The thin layer over openraft: types, log storage over `storage`, state machines over `replica`, RPCs over the peer transport.
-//! Nothing outside this folder and `group` names openraft.
+//! Adapters for openraft: its types and runtime, log storage over `storage`, state machines over
+//! `replica`, snapshots and RPCs.
 
 pub mod entry_cache;
 pub mod estimate;

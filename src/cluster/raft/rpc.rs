@@ -1,4 +1,4 @@
-//! The remote calls of consensus, and their execution at the called node.
+//! Raft RPCs, and their execution on the receiving node.
 
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
@@ -27,7 +27,7 @@ pub enum Request {
         #[serde(with = "raw_records")]
         records: Vec<Record>,
     },
-    /// All `chunks` were answered: install.
+    /// All `chunks` were acknowledged, so the receiver installs the snapshot.
     SnapshotEnd {
         transfer: u64,
         chunks: u32,
@@ -42,7 +42,8 @@ impl Request {
     }
 }
 
-/// Keys and values as runs of bytes: the same encoding as number by number, and many times faster.
+/// Serialises keys and values as byte strings. The encoding equals that of `u8` sequences, but is
+/// much faster.
 mod raw_records {
     use bytes::Bytes;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -75,7 +76,7 @@ pub enum Response {
     TransferLeader(TransferLeaderResponse<TypeConfig>),
     ChunkTaken,
     Snapshot(SnapshotResponse<TypeConfig>),
-    /// Not done: the group is not running, may not vote yet, or the transfer is unknown.
+    /// The group is not running, the replica may not vote yet, or the transfer is unknown.
     Refused(String),
 }
 

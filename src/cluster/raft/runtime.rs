@@ -1,4 +1,4 @@
-//! The runtime openraft runs on: tokio, and where nodes may be simulated its randomness is that of `cluster::chance`.
+//! The runtime for openraft: tokio, with randomness from `env::random` in simulator builds.
 
 use std::fmt;
 use std::io;
@@ -14,10 +14,10 @@ use futures_util::FutureExt;
 #[cfg(feature = "sim")]
 use openraft::rt::deterministic_rng::DeterministicRng;
 
-#[allow(deprecated, reason = "the crate it moved to is no dependency of ours")]
+#[allow(deprecated, reason = "its new crate is not a dependency")]
 type Tokio = openraft::impls::TokioRuntime;
 
-/// openraft's tokio runtime but for chance, which decides when elections begin.
+/// openraft's tokio runtime, except for the randomness that determines election timeouts.
 pub struct Runtime(Tokio);
 
 impl fmt::Debug for Runtime {

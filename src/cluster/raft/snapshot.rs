@@ -1,8 +1,9 @@
-//! Snapshots: the stored state itself is the snapshot, so building one is flushing it.
+//! Snapshots. The stored state is the snapshot, so building one only flushes it.
 //!
-//! A peer whose log is too far behind is sent the records as they are read from the store, chunk by chunk, while the state goes on. The
-//! receiver writes each chunk to its disk, beside the state it has, before it asks for the next by answering (`transfers`). When all are there
-//! they are loaded and take the place of its state in one step. A transfer that ends before begins anew.
+//! A peer that is too far behind gets the records in chunks, read from a fixed view of the store
+//! while the state keeps changing. The receiver writes each chunk to disk next to its current state
+//! before it acknowledges it (`transfers`). After the last chunk, it loads the records and replaces
+//! its state atomically. An interrupted transfer starts again.
 
 use std::fmt;
 use std::io;
@@ -20,28 +21,28 @@ use crate::storage::{StateStore, StorageError};
 
 use super::type_config::{SnapshotMeta, TypeConfig};
 
-/// Bytes of records one chunk holds (a single larger record goes alone).
+/// Record bytes per chunk. A larger record is sent alone.
 ///
-/// Heartbeats travel on the same link behind it: on 20 Mbit/s for a tenth of a second.
+/// Heartbeats queue behind a chunk on the same link, for 0.1 s at 20 Mbit/s.
 const CHUNK_BYTES: usize = 256 * 1024;
 /// Chunks read ahead of what is sent.
 const CHUNKS_AHEAD: usize = 2;
 
-/// A chunk, or `None` behind the last: a reader that just ends has failed.
+/// A chunk, or `None` after the last. A reader that ends without `None` has failed.
 type Part = io::Result<Option<Vec<Record>>>;
 
-/// A whole state on its way between peers.
+/// The data of a snapshot.
 #[derive(Debug)]
 pub enum SnapshotData {
-    /// openraft asks only for what the snapshot covers.
+    /// No data: openraft only needs the snapshot's position.
     MetaOnly,
-    /// All of it is written beside the present state.
+    /// Fully received, and stored next to the current state.
     Received(Received),
-    /// Being read, to be sent.
+    /// Being read for sending.
     Reading(ChunkReader),
 }
 
-/// What `transfers` received.
+/// A snapshot that `transfers` has received.
 pub struct Received(Box<dyn Incoming>);
 
 impl Received {
@@ -60,7 +61,7 @@ impl fmt::Debug for Received {
     }
 }
 
-/// The records of a state as of one moment.
+/// Reads the records of a state as of one moment.
 #[derive(Debug)]
 pub struct ChunkReader {
     first: Option<Part>,
@@ -68,7 +69,7 @@ pub struct ChunkReader {
 }
 
 impl ChunkReader {
-    /// Begins to read; what is written to the store after this returned is not seen.
+    /// Starts reading. Writes to the store after this returns are not seen.
     pub async fn open(store: Arc<dyn StateStore>) -> Self {
         let (parts, mut rest) = mpsc::channel(CHUNKS_AHEAD);
         #[cfg(feature = "sim")]
@@ -80,15 +81,15 @@ impl ChunkReader {
                 Ok(()) => Ok(None),
                 Err(error) => Err(io::Error::other(error)),
             };
-            // A receiver that is gone gave the transfer up.
+            // If the receiver is gone, the transfer was abandoned.
             let _ = parts.blocking_send(last);
         });
-        // With its first part at the latest the reader has its view of the store.
+        // Once the first part arrives, the reader's view of the store is fixed.
         let first = rest.recv().await;
         Self { first, rest }
     }
 
-    /// A simulated node has no thread to read beside.
+    /// A simulated node has no second thread, so it reads everything at once.
     #[cfg(feature = "sim")]
     fn read_at_once(store: &dyn StateStore) -> Self {
         let mut chunks = std::collections::VecDeque::new();
@@ -103,17 +104,17 @@ impl ChunkReader {
         Self { first, rest }
     }
 
-    /// The next chunk, `None` behind the last.
+    /// The next chunk, or `None` after the last.
     pub async fn next(&mut self) -> Part {
         let part = match self.first.take() {
             Some(first) => Some(first),
             None => self.rest.recv().await,
         };
-        part.unwrap_or_else(|| Err(io::Error::other("the reader of the snapshot ended early")))
+        part.unwrap_or_else(|| Err(io::Error::other("the snapshot reader ended early")))
     }
 }
 
-/// Reads all records in chunks until `take` wants no more.
+/// Reads all records in chunks, until `take` returns false.
 fn read_chunks(store: &dyn StateStore, mut take: impl FnMut(Vec<Record>) -> bool) -> Result<(), StorageError> {
     let mut chunk = Vec::new();
     let mut bytes = 0;
@@ -125,7 +126,7 @@ fn read_chunks(store: &dyn StateStore, mut take: impl FnMut(Vec<Record>) -> bool
         if !chunk.is_empty() && bytes + size > CHUNK_BYTES {
             bytes = 0;
             if !take(std::mem::take(&mut chunk)) {
-                return Err(StorageError::Engine("the transfer was given up".to_owned()));
+                return Err(StorageError::Engine("the snapshot transfer was abandoned".to_owned()));
             }
         }
         bytes += size;
@@ -138,10 +139,10 @@ fn read_chunks(store: &dyn StateStore, mut take: impl FnMut(Vec<Record>) -> bool
     Ok(())
 }
 
-/// Makes what was applied until it was made durable, so that the log behind it may go.
+/// Flushes the state applied so far, so that the log before it can be purged.
 pub struct SnapshotBuilder {
     pub store: Arc<dyn StateStore>,
-    /// What was applied by then, and written to the store; once.
+    /// The position written to the store when the builder was created. Taken once.
     pub written: Option<io::Result<SnapshotMeta>>,
 }
 
@@ -149,7 +150,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotData>, io::Error> {
-        let meta = self.written.take().unwrap_or_else(|| Err(io::Error::other("a snapshot is built once")))?;
+        let meta = self.written.take().unwrap_or_else(|| Err(io::Error::other("the snapshot was already built")))?;
         let store = Arc::clone(&self.store);
         blocking(move || store.flush()).await?.map_err(io::Error::other)?;
         Ok(openraft::Snapshot { meta, snapshot: SnapshotData::MetaOnly })

@@ -22,39 +22,44 @@ use super::log_store::RaftLog;
 use super::snapshot::{ChunkReader, SnapshotBuilder, SnapshotData};
 use super::type_config::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 
-/// Entries applied before they are told: bounds a batch while a replica catches up.
+/// Maximum entries applied before their results are published. Bounds a batch while a replica
+/// catches up.
 const APPLY_ENTRIES_MAX: usize = 64;
-/// Records that differ from those of the state, or bytes of the commands that changed them, before they are written at the latest. The log has
-/// them, so nothing is lost by waiting, and what comes and goes meanwhile (an event of the outbox, a message that is acknowledged, a client
-/// that stays for a moment) is never written. Until then it is in memory: more is waited for only where queued messages pass through.
+/// Changed records, and bytes of the commands that changed them, that force a state write. The log
+/// covers the delay, and a record that is created and deleted within it (an outbox event, an
+/// acknowledged message, a brief connection) is never written. Unwritten records use memory, so the
+/// limits rise only while messages pass through queues.
 pub const UNWRITTEN_RECORDS_MAX: usize = 1024;
 const UNWRITTEN_BYTES_MAX: usize = 256 * 1024;
-/// The same where messages pass. Two thousand in flight through the queue of a shared subscription are as many records that are new and as many
-/// that are gone. A write of so many takes some ten milliseconds, in which the group applies nothing.
+/// The limits while messages pass through queues. With 2,000 messages in flight in a shared
+/// subscription, as many records are new and as many are deleted. Writing them takes about 10 ms,
+/// during which the group applies nothing.
 const PASSING_RECORDS_MAX: usize = 4096;
 const PASSING_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Records, and KiB, that are waited for longer for each message that passed.
+/// Records, and KiB, added to the limits for each message that passed through.
 const FOR_EACH_PASSED: usize = 8;
 const UNWRITTEN_COMMANDS_MAX: usize = 32 * 1024;
 
-/// What a group replicates. `apply` and what writes are called by one thread at a time.
+/// The state that a group replicates. `apply` and the writing methods are called by one thread at a
+/// time.
 pub trait Machine: Send + Sync + 'static {
-    /// Applies an entry; what it tells is held back until `publish`.
+    /// Applies an entry. Its events and outcomes are held back until `publish`.
     fn apply(&self, index: u64, payload: &Payload);
-    /// How much is changed and not written.
+    /// The amount of changed state that is not yet written.
     fn unwritten(&self) -> Unwritten;
-    /// Tells what the entries applied since the last call said; an error where it must not get out.
+    /// Publishes the events and outcomes since the last call. Fails if they must not become
+    /// visible.
     fn publish(&self) -> io::Result<()>;
-    /// Records changed since the last call; an error where what was applied must not be written.
+    /// The records changed since the last call. Fails if they must not be written.
     fn take_changes(&self) -> io::Result<Changes>;
     /// The changes are written, and nothing was applied since they were taken.
     fn written(&self);
-    /// Has a received state take the place of the present one, and tells. It is loaded beside the present state, which is served until then.
-    /// Blocks on the disk.
+    /// Replaces the state with a received one and publishes the change. The old state is served
+    /// while the new one loads. Blocks on the disk.
     fn install(&self, incoming: &mut dyn Incoming, applied: Vec<u8>) -> io::Result<()>;
 }
 
-/// What is stored in one batch with the state: how far it is applied, and the membership by then.
+/// The applied position and membership, stored in one batch with the state.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct AppliedMarker {
     pub log_id: Option<LogId>,
@@ -64,11 +69,12 @@ pub struct AppliedMarker {
 /// One group's state machine.
 pub struct StateMachine {
     state: Arc<AppliedState>,
-    /// False until openraft has read its initial state: until then it asks only what the snapshot covers.
+    /// False until openraft has read its initial state. Until then it needs only the snapshot's
+    /// position.
     serving: Arc<AtomicBool>,
 }
 
-/// What is applied, and how much of it the store has.
+/// The applied state, and how far it is ahead of the store.
 pub struct AppliedState {
     machine: Arc<dyn Machine>,
     store: Arc<dyn StateStore>,
@@ -79,9 +85,10 @@ pub struct AppliedState {
 #[derive(Default)]
 struct Progress {
     applied: AppliedMarker,
-    /// Something was applied that the store has not.
+    /// Some applied entries are not in the store.
     is_ahead: bool,
-    /// A write failed: its changes are taken, and a later one must not say that the store has them.
+    /// A write failed and its changes are lost, so no later write may claim that the store has
+    /// them.
     has_failed: bool,
     commands: usize,
     bytes: usize,
@@ -121,7 +128,7 @@ impl AppliedState {
         progress.is_ahead = true;
     }
 
-    /// Tells what was applied, once more than enough is unwritten after it is written.
+    /// Publishes the applied results. Writes the state first if too much is unwritten.
     fn publish(&self) -> io::Result<()> {
         let mut progress = self.progress.lock();
         if progress.is_far_ahead(&*self.machine) || progress.has_failed {
@@ -131,7 +138,8 @@ impl AppliedState {
         self.machine.publish()
     }
 
-    /// Writes what was applied since the last write, with how far that is, in one batch. Nothing is applied meanwhile.
+    /// Writes the changes since the last write and the applied position in one batch. Nothing is
+    /// applied meanwhile.
     pub fn write(&self) -> io::Result<SnapshotMeta> {
         let mut progress = self.progress.lock();
         self.write_locked(&mut progress)?;
@@ -145,7 +153,7 @@ impl AppliedState {
         if std::mem::replace(&mut progress.has_failed, true) {
             return Err(io::Error::other("an earlier write of the state failed"));
         }
-        // The state must not hold what the log has lost after a crash.
+        // The stored state must never be ahead of the log after a crash.
         self.log.flush().map_err(io::Error::other)?;
         let changes = self.machine.take_changes()?;
         self.store.write(changes, encode(&progress.applied)?).map_err(io::Error::other)?;
@@ -164,7 +172,8 @@ impl AppliedState {
 }
 
 impl StateMachine {
-    /// Takes over a machine that was loaded from `store`. What is stored is flushed, so it counts as a snapshot.
+    /// Wraps a machine that was loaded from `store`. Flushes the store, so that it counts as a
+    /// snapshot.
     pub async fn new(
         machine: Arc<dyn Machine>,
         store: Arc<dyn StateStore>,
@@ -181,20 +190,20 @@ impl StateMachine {
         Ok(Self { state: Arc::new(AppliedState { machine, store, log, progress }), serving })
     }
 
-    /// To have it written now and then; openraft owns the rest.
+    /// A handle for periodic writes. openraft owns the state machine itself.
     pub fn applied(&self) -> Arc<AppliedState> {
         Arc::clone(&self.state)
     }
 
-    /// Refuses a state that ends before the log begins: entries between are on no disk here. The log is purged only behind what the state has
-    /// flushed, so the state was damaged.
+    /// Fails if the state ends before the log starts. The log is purged only up to the flushed
+    /// state, so a gap means that the state is damaged.
     pub fn check_no_gap(&self, log: &RaftLog) -> io::Result<()> {
         let (purged, applied) = (log.purged()?, self.state.progress.lock().applied.log_id);
         if purged.is_none_or(|purged| applied.is_some_and(|applied| applied.index() >= purged.index())) {
             return Ok(());
         }
         let end = |id: Option<LogId>| id.map_or_else(|| "nothing".to_owned(), |id| format!("entry {}", id.index()));
-        let what = format!("holds {} and the log begins behind {}", end(applied), end(purged));
+        let what = format!("holds {} but the log starts after {}", end(applied), end(purged));
         Err(io::Error::other(StorageError::Damaged { file: "state".into(), offset: "its end".to_owned(), what }))
     }
 }
@@ -240,10 +249,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let applied = AppliedMarker { log_id: meta.last_log_id, membership: meta.last_membership.clone() };
         let marker = encode(&applied)?;
         let SnapshotData::Received(mut received) = snapshot else {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "a snapshot that was not received"));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "only a received snapshot can be installed"));
         };
         let state = Arc::clone(&self.state);
-        // The drop of what was received deletes the generation before: with it on the thread that may block.
+        // Dropping `received` deletes the previous state, so that must also happen on a blocking
+        // thread.
         blocking(move || {
             let mut progress = state.progress.lock();
             state.machine.install(received.incoming(), marker)?;
@@ -254,7 +264,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
-        // This task applies nothing before it returns, so what is stored then is what `meta` says.
+        // This task applies nothing until it returns, so the stored state matches `meta`.
         let meta = self.state.write()?;
         if meta.last_log_id.is_none() {
             return Ok(None);

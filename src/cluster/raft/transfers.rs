@@ -1,7 +1,9 @@
-//! Snapshots on their way in: each chunk is written beside the present state before it is answered, so that memory holds one.
+//! Incoming snapshots. Each chunk is written to disk before it is acknowledged, so only one is in
+//! memory.
 //!
-//! There is no limit of time on the whole. A transfer that nobody continues for a minute is given up; what it wrote is deleted. A sender that
-//! fails or is followed by another begins anew. A whole snapshot ends those of other senders: whoever still sends begins anew.
+//! A transfer has no overall time limit. One that is idle for a minute is abandoned, and its data
+//! is deleted. A completed snapshot also ends the transfers of other senders. A sender whose
+//! transfer failed starts again.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -21,14 +23,15 @@ use crate::storage::state::Incoming;
 
 use super::snapshot::Received;
 
-/// A transfer nobody continued for so long is given up.
+/// A transfer that is idle for this long is abandoned.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Transfers one group takes in at a time: of a leader, and of one that is no longer and does not know.
+/// Concurrent transfers per group: one from the leader, and one from a deposed leader that does not
+/// know it yet.
 const TRANSFERS_MAX: usize = 2;
-/// Between two lines in the log about one transfer.
+/// Interval of progress log lines for one transfer.
 pub const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What is being received by one group.
+/// The incoming transfers of one group.
 pub struct Transfers {
     group: u16,
     store: Arc<dyn StateStore>,
@@ -48,7 +51,8 @@ impl Transfers {
         Self { group, store, open: Mutex::default() }
     }
 
-    /// Writes the next chunk. False where it does not fit (one is missing, too many transfers): the sender begins anew.
+    /// Writes the next chunk. Returns false if a chunk is missing or there are too many transfers.
+    /// The sender then starts again.
     pub async fn take_chunk(&self, from: NodeId, number: u64, ordinal: u32, records: Vec<Record>) -> io::Result<bool> {
         let transfer = if ordinal == 0 { self.begin(from, number).await? } else { self.take(from, number, ordinal) };
         let Some(mut transfer) = transfer else { return Ok(false) };
@@ -60,7 +64,7 @@ impl Transfers {
             transfer.chunks += 1;
             transfer.touched = Instant::now();
             if transfer.progress.add(count, bytes) {
-                tracing::info!(group = group_name(group), from, progress = %transfer.progress, "receives a snapshot");
+                tracing::info!(group = group_name(group), from, progress = %transfer.progress, "receiving snapshot");
             }
             Ok::<_, crate::storage::StorageError>(transfer)
         });
@@ -85,16 +89,17 @@ impl Transfers {
         Ok(false)
     }
 
-    /// The whole of it, where all chunks came. What others began is given up: mostly it is of a leader that died, and holds room on the disk.
+    /// Returns the snapshot if all chunks have arrived. Abandons other senders' transfers, which
+    /// usually come from a dead leader and use disk space.
     pub fn finish(&self, from: NodeId, number: u64, chunks: u32) -> Option<Received> {
         let transfer = self.take(from, number, chunks)?;
         let others = std::mem::take(&mut *self.open.lock());
         discard(others.into_values().filter_map(|(_, slot)| slot).collect());
-        tracing::info!(group = group_name(self.group), from, progress = %transfer.progress, "received a snapshot, installs it");
+        tracing::info!(group = group_name(self.group), from, progress = %transfer.progress, "snapshot received; installing it");
         Some(Received::new(transfer.incoming))
     }
 
-    /// Gives up what nobody continues.
+    /// Abandons idle transfers.
     pub fn forget_idle(&self) {
         let is_idle = |transfer: &Transfer| transfer.touched.elapsed() >= IDLE_MAX;
         let mut open = self.open.lock();
@@ -105,7 +110,7 @@ impl Transfers {
         discard(idle);
     }
 
-    /// Makes room for a transfer; an earlier one of the same sender was given up.
+    /// Starts a transfer, replacing any earlier one from the same sender.
     async fn begin(&self, from: NodeId, number: u64) -> io::Result<Option<Transfer>> {
         self.forget_idle();
         let earlier = {
@@ -129,7 +134,7 @@ impl Transfers {
         }
     }
 
-    /// Takes a transfer out that has so many chunks; its place stays occupied.
+    /// Takes out a transfer that has exactly `chunks` chunks. Its slot stays occupied.
     fn take(&self, from: NodeId, number: u64, chunks: u32) -> Option<Transfer> {
         let mut open = self.open.lock();
         let Entry::Occupied(mut entry) = open.entry(from) else { return None };
@@ -141,14 +146,14 @@ impl Transfers {
     }
 }
 
-/// Drops transfers where it may block.
+/// Drops transfers on a blocking thread.
 fn discard(transfers: Vec<Transfer>) {
     if !transfers.is_empty() {
         spawn_detached(move || drop(transfers));
     }
 }
 
-/// How much of a transfer is done, and when that was last logged.
+/// The progress of a transfer, and when it was last logged.
 #[derive(Debug)]
 pub struct Progress {
     records: usize,
@@ -164,7 +169,7 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// Counts; true when it is time for a line in the log.
+    /// Adds to the counts. Returns true if a log line is due.
     pub fn add(&mut self, records: usize, bytes: usize) -> bool {
         self.records += records;
         self.bytes += bytes;

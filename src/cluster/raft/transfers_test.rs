@@ -1,3 +1,5 @@
+//! Tests of incoming snapshot transfers.
+
 use std::path::Path;
 
 use super::*;
@@ -100,7 +102,7 @@ const CHILD: &str = "TROUPEMQ_TRANSFERS_TEST_CHILD";
 const CHUNKS: u32 = 800;
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Not a test by itself: the process whose memory the next one looks at.
+/// The child process whose memory the next test measures.
 #[tokio::test]
 async fn child_that_receives_and_installs() {
     let Some(dir) = std::env::var_os(CHILD) else { return };

@@ -30,7 +30,7 @@ pub type Vote = VoteOf<TypeConfig>;
 pub type StoredMembership = StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 
-/// What an entry carries. openraft clones entries for each follower, so the content is shared.
+/// The payload of a log entry. openraft clones entries for each follower, so the content is shared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Payload {
     Shard(Arc<Proposal>),
@@ -38,7 +38,7 @@ pub enum Payload {
 }
 
 impl Payload {
-    /// How many commands, and about how many bytes they hold.
+    /// The number of commands and their approximate size in bytes.
     pub fn weight(&self) -> (usize, usize) {
         match self {
             Self::Shard(proposal) => {

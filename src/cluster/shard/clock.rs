@@ -1,7 +1,8 @@
-//! The time of one shard: what its leader stamps into proposals.
+//! The shard's clock, which its leader stamps into proposals.
 //!
-//! It never runs back, and never stands still: after a leader whose wall clock was ahead, the next one goes on from the last stamp at the speed of
-//! its monotonic clock until its own wall clock has come so far. Every replica follows what it applies, so whoever leads next knows.
+//! It never goes back or stands still. After a leader whose wall clock was ahead, the next leader
+//! continues from the last stamp at the rate of its monotonic clock, until its own wall clock
+//! catches up. Every replica follows the stamps it applies, so any of them can lead next.
 
 use parking_lot::Mutex;
 
@@ -13,7 +14,7 @@ pub struct ShardClock {
     last: Mutex<Option<Last>>,
 }
 
-/// The latest time known, and the monotonic clock then.
+/// The latest known time, and the monotonic clock at that moment.
 #[derive(Debug, Clone, Copy)]
 struct Last {
     at_ms: u64,
@@ -26,12 +27,12 @@ impl ShardClock {
         self.at(wall_ms(), monotonic_ms())
     }
 
-    /// A time that was stamped, here or elsewhere: this clock is not behind it from now on.
+    /// Advances the clock to at least `at_ms`, a stamp from any leader.
     pub fn follow(&self, at_ms: u64) {
         self.at(at_ms, monotonic_ms());
     }
 
-    /// The time at this moment of the monotonic clock, and no less than `told_ms`.
+    /// The shard's time at `monotonic_ms`, and at least `observed_ms`.
     fn at(&self, observed_ms: u64, monotonic_ms: u64) -> u64 {
         let mut last = self.last.lock();
         let gone_on = last.map_or(0, |last| last.at_ms.saturating_add(monotonic_ms.saturating_sub(last.monotonic_ms)));
@@ -53,7 +54,7 @@ mod tests {
         // The wall clock is set back by 600 s.
         assert_eq!(clock.at(400_100, 105), 1_000_100);
         assert_eq!(clock.at(401_000, 1_005), 1_001_000);
-        // It comes ahead.
+        // The wall clock moves ahead.
         assert_eq!(clock.at(2_000_000, 1_006), 2_000_000);
         assert_eq!(clock.at(2_000_001, 1_007), 2_000_001);
     }

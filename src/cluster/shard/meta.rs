@@ -1,4 +1,4 @@
-//! The meta group's replica: who is a member, and which incarnations are alive.
+//! The replica of the `meta` group: the members and their live incarnations.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,16 +16,16 @@ use crate::replica::{Incarnation, NodeId, Unwritten};
 use crate::storage::state::{Changes, Incoming};
 use crate::storage::{StateStore, StorageError};
 
-/// The record the state is kept in.
+/// The key of the record that holds the state.
 const RECORD_KEY: &[u8] = b"meta";
-/// That of the level, a u16, big endian.
+/// The key of the cluster version, a big-endian `u16`.
 const VERSION_KEY: &[u8] = b"meta level";
 
-/// The replicated state, and a bell for its changes.
+/// The replicated state, and a channel that signals its changes.
 pub struct Meta {
     state: RwLock<MetaState>,
     changed: watch::Sender<()>,
-    /// What is applied happens now; else it is history, which a node reads that starts or is filled.
+    /// True if applied entries are current, and false while the node replays history.
     is_current: AtomicBool,
 }
 
@@ -35,7 +35,7 @@ impl Meta {
         Ok(Arc::new(Self { state: RwLock::new(state), changed: watch::Sender::new(()), is_current: AtomicBool::new(false) }))
     }
 
-    /// Whether the replica has all that is committed, as far as this node knows.
+    /// Sets whether the replica has applied everything known to be committed.
     pub fn set_current(&self, is_current: bool) {
         self.is_current.store(is_current, Ordering::Relaxed);
     }
@@ -53,7 +53,7 @@ impl Meta {
         self.state.read().members.iter().map(|(&node, member)| (node, member.clone())).collect()
     }
 
-    /// The version that all members are known to speak; 0 where that was never written.
+    /// The cluster version, or 0 if it was never stored.
     pub fn cluster_version(&self) -> u16 {
         self.state.read().level
     }
@@ -72,7 +72,7 @@ fn names(state: &MetaState) -> BTreeMap<NodeId, String> {
     state.members.iter().map(|(&id, member)| (id, member.name.clone())).collect()
 }
 
-/// For operators, unless it is history.
+/// Logs a membership event. Replayed history is logged at debug level.
 fn log_event<'a>(event: &MetaEvent, name: impl Fn(NodeId) -> Option<&'a String>, is_news: bool) {
     let (id, what) = match event {
         MetaEvent::Up { node, .. } => (*node, "a member is up"),
@@ -90,7 +90,7 @@ fn log_event<'a>(event: &MetaEvent, name: impl Fn(NodeId) -> Option<&'a String>,
 impl Machine for Meta {
     fn apply(&self, index: u64, payload: &Payload) {
         let Payload::Meta(commands) = payload else {
-            tracing::error!(index, "an entry of another group is ignored");
+            tracing::error!(index, "ignoring a log entry meant for another kind of group");
             return;
         };
         let is_news = self.is_current.load(Ordering::Relaxed);
@@ -111,7 +111,7 @@ impl Machine for Meta {
                 [(RECORD_KEY.to_vec(), Some(value))].into_iter().chain(raised).collect()
             }
             Err(error) => {
-                tracing::error!(%error, "the meta state cannot be encoded");
+                tracing::error!(%error, "cannot encode the meta state");
                 Vec::new()
             }
         })
@@ -119,7 +119,7 @@ impl Machine for Meta {
 
     fn written(&self) {}
 
-    /// All of it is one record, which changes seldom.
+    /// The whole state is one record, which rarely changes.
     fn unwritten(&self) -> Unwritten {
         Unwritten { records: 1, passed: 0 }
     }
@@ -143,14 +143,15 @@ impl Machine for Meta {
 /// Visits all records of a state.
 type Load<'a> = dyn FnMut(&mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> + 'a;
 
-/// The state that stored records hold. Keys it does not know are of a newer program.
+/// Builds the state from stored records. Unknown keys come from a newer release and are ignored.
 fn read(load: &mut Load<'_>) -> Result<MetaState, StorageError> {
     let (mut state, mut level) = (MetaState::default(), 0);
     load(&mut |key, value| {
         if key == RECORD_KEY {
             state = decode(value).map_err(|error| StorageError::Engine(format!("meta: {error}")))?;
         } else if key == VERSION_KEY {
-            let bytes = value.try_into().map_err(|_| StorageError::Engine("meta: the level is no number".to_owned()))?;
+            let bytes =
+                value.try_into().map_err(|_| StorageError::Engine("meta: the stored cluster version is malformed".to_owned()))?;
             level = u16::from_be_bytes(bytes);
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! A shard on this node: its state, what applying it tells, and the way in.
+//! A shard on this node: its state machine, the events it produces, and its submitter.
 
 pub mod clock;
 pub mod meta;
@@ -25,7 +25,7 @@ use crate::warn_limited;
 use clock::ShardClock;
 use submit::Submitter;
 
-/// Warnings of queues that fill up.
+/// Limits warnings about queues that are nearly full.
 static NEARLY_FULL: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 /// One shard's replica.
@@ -35,7 +35,7 @@ pub struct Shard {
     pub state: RwLock<State>,
     pub submitter: Arc<Submitter>,
     pub clock: Arc<ShardClock>,
-    /// What was applied and is not told yet.
+    /// Results that are applied but not yet published.
     unpublished: Mutex<Unpublished>,
     leads: AtomicBool,
     hooks: Arc<dyn Hooks>,
@@ -43,7 +43,7 @@ pub struct Shard {
     disk: Disk,
 }
 
-/// Where queued messages are read from, and how many of them may be in memory as well.
+/// The store of queued messages, and the limit on those that are also kept in memory.
 struct Disk {
     store: Arc<dyn StateStore>,
     resident_bytes_max: usize,
@@ -52,7 +52,7 @@ struct Disk {
 /// The records of one state. A read that fails stops the storage.
 struct Records {
     store: Arc<dyn StateStore>,
-    /// Where a received state is until it takes the place of the one before.
+    /// Holds a received state until it replaces the current one.
     incoming: Option<Arc<dyn Reads>>,
     installed: AtomicBool,
 }
@@ -76,13 +76,14 @@ impl StoredRecords for Records {
     }
 }
 
-/// What entries told, and to whom they matter.
+/// The unpublished results of applied entries.
 #[derive(Default)]
 struct Unpublished {
     applied: Applied,
-    /// Of the last of them.
+    /// The index of the last such entry.
     index: u64,
-    /// Other nodes that acknowledge something of them to clients once it is effective here.
+    /// Peers that wait for this node to apply these entries before they acknowledge them to
+    /// clients.
     origins: Vec<NodeId>,
 }
 
@@ -98,8 +99,8 @@ impl Unpublished {
 }
 
 impl Shard {
-    /// Loads the stored state and tells that it is there. Of queued messages that are in `store`, at most `resident_bytes_max` bytes are kept in
-    /// memory later on.
+    /// Loads the stored state and calls `Hooks::shard_loaded`. At most `resident_bytes_max` bytes
+    /// of stored queue messages are kept in memory.
     pub fn load(
         id: ShardId,
         node: NodeId,
@@ -133,7 +134,8 @@ impl Shard {
         }))
     }
 
-    /// Reads the state; `None` once it lacks something because the disk could not be read. (The node is about to end.)
+    /// Reads the state. Returns `None` after a failed disk read left it incomplete, in which case
+    /// the node is about to stop.
     pub fn read<R>(&self, f: impl FnOnce(&State) -> R) -> Option<R> {
         let state = self.state.read();
         state.failure().is_none().then(|| f(&state))
@@ -152,7 +154,7 @@ impl Shard {
 impl Machine for Shard {
     fn apply(&self, index: u64, payload: &Payload) {
         let Payload::Shard(proposal) = payload else {
-            tracing::error!(index, shard = self.id.0, "an entry of another group is ignored");
+            tracing::error!(index, shard = self.id.0, "ignoring a log entry meant for another kind of group");
             return;
         };
         let mut applied = self.state.write().apply(index, proposal);
@@ -184,9 +186,9 @@ impl Machine for Shard {
             check_intact(&state)?;
             state.take_filling()
         };
-        // All nodes see it; one tells.
+        // All nodes see this, but only the leader logs it.
         if let Some(owner) = filling.filter(|_| self.leads()) {
-            warn_limited!(NEARLY_FULL, %owner, "a queue has reached 80 % of its limit; when it is full messages are dropped");
+            warn_limited!(NEARLY_FULL, %owner, "a queue has reached 80 % of its limit; messages will be dropped when it is full");
         }
         let Unpublished { applied: Applied { answers, events }, index, origins } = std::mem::take(&mut *self.unpublished.lock());
         if !events.is_empty() {
@@ -208,11 +210,12 @@ impl Machine for Shard {
         check_intact(&state)?;
         incoming.flush().map_err(io::Error::other)?;
         let mut present = self.state.write();
-        // Under the lock: whoever looks into the store while he reads the state finds that state's records.
+        // Done under the lock, so that a reader of the state always finds that state's records in
+        // the store.
         incoming.make_current(applied).map_err(io::Error::other)?;
         records.installed.store(true, Ordering::Release);
         *present = state;
-        // Readers may look meanwhile; nobody but this task writes.
+        // Readers may continue now. Only this task writes.
         let present = RwLockWriteGuard::downgrade(present);
         self.clock.follow(present.last_at_ms());
         self.hooks.shard_loaded(self.id, &present);
@@ -221,7 +224,8 @@ impl Machine for Shard {
     }
 }
 
-/// What was applied without a message it needed must not get out: the group stops.
+/// Fails if `apply` could not read a message. Its results must not be published or stored, so the
+/// group stops.
 fn check_intact(state: &State) -> io::Result<()> {
     state.failure().map_or(Ok(()), |error| Err(io::Error::other(error.clone())))
 }

@@ -1,3 +1,5 @@
+//! Tests of how a shard applies, writes and publishes entries.
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
@@ -257,7 +259,8 @@ async fn a_message_that_comes_and_goes_is_never_written() {
     assert!(kinds.iter().all(|(_, is_active)| *is_active), "nothing is deleted that was never there: {kinds:?}");
 }
 
-/// The changes of a write that failed are lost to a later one: it must not say that the store has them.
+/// The changes of a write that failed are lost to a later one: it must not say that the store has
+/// them.
 #[tokio::test]
 async fn after_a_write_that_failed_nothing_is_written_or_told() {
     let mut rig = full().await;
@@ -273,7 +276,8 @@ async fn after_a_write_that_failed_nothing_is_written_or_told() {
     assert_eq!(rig.store.applied().unwrap(), stored, "a restart applies it again");
 }
 
-/// The message that makes room cannot be read, so it cannot be reported: neither the report nor anything behind it gets out.
+/// The message that must be dropped cannot be read, so neither its drop event nor any later result
+/// is published.
 #[tokio::test]
 async fn nothing_that_was_applied_without_a_message_it_needed_is_written_or_told() {
     let mut rig = full().await;

@@ -1,4 +1,4 @@
-//! The cluster part of this node: its groups, shards and peers, and the tasks between them.
+//! `ClusterState`: the groups, shards, transport and readiness that all cluster tasks share.
 
 pub mod operator;
 pub mod peers;
@@ -33,10 +33,10 @@ use crate::visibility::Visibility;
 use operator::Operator;
 use peers::FailureReports;
 
-/// A peer nothing was heard of for so long does not count for a majority in reach.
+/// A peer that is silent for this long does not count towards a reachable majority.
 const UNREACHABLE_MS: u64 = 2_000;
 
-/// Everything the cluster part of a node consists of.
+/// The state that all cluster tasks of a node share.
 pub struct ClusterState {
     pub id: NodeId,
     pub settings: ClusterSettings,
@@ -52,35 +52,37 @@ pub struct ClusterState {
     pub proposers: Vec<Proposer>,
     pub meta: Arc<Meta>,
     pub visibility: Arc<Visibility>,
-    /// This process founded the cluster: no release before has seen it.
+    /// This process bootstrapped the cluster, so no older release has used its data.
     pub bootstrapped: AtomicBool,
     cluster_id: watch::Sender<Option<String>>,
-    /// Rung when a link to a peer breaks.
+    /// Notified when a link to a peer breaks.
     pub link_notify: Notify,
     pub failure_reports: FailureReports,
-    /// Events in outboxes that are not taken by all, looked at in each tick.
+    /// Outbox events that some shard has not consumed. Updated on each tick.
     pub unconsumed: AtomicUsize,
     pub controls: mpsc::Sender<(NodeId, Control)>,
-    /// When this node heard of a cluster that may be the one its founder founded; it waits a little for the founder's word.
+    /// When this node first saw a cluster that its bootstrap node may have created. It waits
+    /// briefly for that node to confirm.
     pub cluster_seen_at: Mutex<Option<tokio::time::Instant>>,
-    /// Promises received, as founder to be.
+    /// The bootstrap votes that peers reported to this candidate.
     pub bootstrap_votes: Mutex<BTreeMap<NodeId, String>>,
-    /// Looked at now and then, so that asking costs nothing.
+    /// Cached on each tick, so that reading it is cheap.
     ready: AtomicBool,
     was_ready: AtomicBool,
-    /// The node is about to end: readiness comes and goes and is nobody's concern.
+    /// The node is shutting down, so readiness changes are not logged.
     pub stopping: AtomicBool,
-    /// An operator wants it to have no clients and to lead nothing.
+    /// An operator has drained this node: it has no clients and leads nothing.
     draining: AtomicBool,
     pub drain_notify: Notify,
-    /// Peers that stop or drain, and when they said so.
+    /// Peers that are stopping or draining, with the time and incarnation of their last
+    /// announcement.
     pub draining_peers: Mutex<BTreeMap<NodeId, (u64, Option<Incarnation>)>>,
-    /// Whether too few members are in reach for anything to be agreed on.
+    /// True while no majority is reachable.
     minority: watch::Sender<bool>,
     pub operator: Operator,
-    /// What readiness waits for, and since when.
+    /// What the node waits for before it is ready, and since when.
     waiting_for: Mutex<Option<(String, u64)>>,
-    /// Whether the log said last that clients may come; a planned hand-over changes nothing.
+    /// The readiness that was logged last. A planned leadership transfer does not change it.
     logged_ready: Mutex<Option<bool>>,
     pub cancel: CancellationToken,
 }
@@ -148,7 +150,8 @@ impl ClusterState {
         }
     }
 
-    /// Whether this node is to lead nothing and to have no clients: it stops, leaves, or an operator drains it.
+    /// Whether this node is draining, stopping or leaving, and so should have no clients and lead
+    /// nothing.
     pub fn is_draining_or_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed) || self.is_draining() || self.operator.is_leaving()
     }
@@ -162,13 +165,14 @@ impl ClusterState {
         self.drain_notify.notify_one();
     }
 
-    /// The node is about to end.
+    /// Marks the node as shutting down.
     pub fn begin_stop(&self) {
         self.stopping.store(true, Ordering::Relaxed);
         self.drain_notify.notify_one();
     }
 
-    /// Whether a majority of the members that decide on `meta` was heard lately. Links that were cut are up for a while yet.
+    /// Whether this node had recent contact with a majority of the `meta` voters. Link state is not
+    /// enough, because a cut link stays up for a while.
     pub fn reaches_majority(&self) -> bool {
         let Some(transport) = &self.transport else { return true };
         let voters: Vec<NodeId> = self.meta_group().metrics().membership_config.voter_ids().collect();
@@ -178,17 +182,17 @@ impl ClusterState {
         voters.is_empty() || (recent + usize::from(voters.contains(&self.id))) * 2 > voters.len()
     }
 
-    /// Whether too few members are in reach for anything to be agreed on.
+    /// Whether no majority was reachable at the last check.
     pub fn is_minority(&self) -> bool {
         *self.minority.borrow()
     }
 
-    /// Tells when this node is without a majority.
+    /// Watches `is_minority`.
     pub fn watch_minority(&self) -> watch::Receiver<bool> {
         self.minority.subscribe()
     }
 
-    /// Stops, and leaves everything applied on the disk.
+    /// Stops the node and flushes all applied state to disk.
     pub async fn close(&self) {
         self.stop();
         for group in &self.groups {
@@ -200,8 +204,8 @@ impl ClusterState {
             let flush = move || group_closed.write_state().and_then(|()| store.flush().map_err(std::io::Error::other));
             match blocking(flush).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::error!(group = group.name(), %error, "the state was not flushed"),
-                Err(error) => tracing::error!(group = group.name(), %error, "the state was not flushed"),
+                Ok(Err(error)) => tracing::error!(group = group.name(), %error, "cannot flush the state"),
+                Err(error) => tracing::error!(group = group.name(), %error, "cannot flush the state"),
             }
         }
     }
@@ -210,7 +214,7 @@ impl ClusterState {
         self.incarnation.load(Ordering::Acquire)
     }
 
-    /// A new incarnation is in force: submissions of the old one are void.
+    /// Switches to a new incarnation. Pending submissions of the old one fail.
     pub fn set_incarnation(&self, incarnation: Incarnation) {
         self.incarnation.store(incarnation, Ordering::Release);
         self.visibility.lease.drop_all();
@@ -220,29 +224,30 @@ impl ClusterState {
         }
     }
 
-    /// Whether a member can be alive as far as this node can tell: without a majority `meta` cannot say that one is not.
+    /// Whether the member is this node or has a link to it. Without a majority, `meta` cannot tell
+    /// which members are down.
     pub fn is_connected_to(&self, member: NodeId) -> bool {
         member == self.id || self.transport.as_ref().is_some_and(|transport| transport.connected(member))
     }
 
-    /// How many nodes found the cluster: as many as are expected, and no fewer than those configured and this one, if it is not among them. A
-    /// list that leaves this node out must not make a majority of fewer. `None`: this node founds none.
+    /// The number of nodes expected at bootstrap, or `None` if this node never bootstraps. If the
+    /// seed list omits this node, it is added to the count, so that the majority is not too small.
     pub fn expected_nodes(&self) -> Option<usize> {
         let expected = self.settings.expected_nodes?;
         if expected != self.settings.seeds.len() {
-            // Told, not counted from the list.
+            // The count was configured, not derived from the seed list.
             return Some(expected);
         }
         let others = self.transport.as_ref().map_or(0, |transport| transport.other_seeds());
         Some(if others == 0 { 1 } else { (others + 1).max(expected) })
     }
 
-    /// Whether there may be others: configured ones, or those a name has.
+    /// Whether there may be other nodes: seeds or a DNS name are configured.
     pub fn has_discovery(&self) -> bool {
         self.settings.dns.is_some() || self.transport.as_ref().is_some_and(|transport| transport.other_seeds() > 0)
     }
 
-    /// Whether no other is configured, and the name of the cluster has addresses of this node only.
+    /// Whether there are no other seeds and the cluster's DNS name resolves only to this node.
     pub fn resolves_to_self_only(&self) -> bool {
         self.transport.as_ref().is_some_and(|transport| transport.resolves_to_self_only() && transport.other_seeds() == 0)
     }
@@ -255,7 +260,8 @@ impl ClusterState {
         self.cluster_id.subscribe()
     }
 
-    /// Belongs to a cluster from now on, durably. Another one's id is refused. It has votes there if it is the one `founded` with its promise.
+    /// Stores the cluster id, and refuses to replace another one. With `bootstrapped`, the cluster
+    /// was created with this node's bootstrap vote, so the node may vote in it.
     pub async fn set_cluster_id(&self, id: &str, bootstrapped: bool) -> Result<(), ClusterError> {
         let storage = Arc::clone(&self.storage);
         let stored = id.to_owned();
@@ -269,7 +275,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// The version that all members are known to speak.
+    /// The newest protocol version that all members are known to support.
     pub fn cluster_version(&self) -> u16 {
         self.meta.cluster_version().max(VERSION_MIN)
     }
@@ -286,7 +292,7 @@ impl ClusterState {
         self.groups.get(usize::from(shard.0) + 1)
     }
 
-    /// The name of a node, or its id where nobody told it.
+    /// The name of a node, or its id if the name is unknown.
     pub fn name_of(&self, id: NodeId) -> String {
         if id == self.id {
             return self.settings.node_name.clone();
@@ -300,32 +306,32 @@ impl ClusterState {
         PeerNode { name: self.settings.node_name.clone(), address: self.settings.advertised.clone() }
     }
 
-    /// Its own incarnation is known to the cluster, and alive.
+    /// Whether `meta` lists this node's current incarnation as alive.
     pub fn is_established(&self) -> bool {
         self.meta.member(self.id).is_some_and(|own| own.alive && own.incarnation == self.incarnation())
     }
 
-    /// Members of all groups, by the membership of meta.
+    /// The Raft members of `meta`.
     pub fn raft_members(&self) -> BTreeMap<NodeId, PeerNode> {
         members(&self.meta_group().metrics())
     }
 
-    /// What readiness waits for.
+    /// What this node waits for before it is ready. `None` if it is ready.
     pub fn not_ready_because(&self) -> Option<String> {
         if self.cluster_id().is_none() {
             return Some(match self.storage.identity().promised_to {
                 Some(bootstrap_node) if bootstrap_node != self.settings.node_name => {
-                    format!("{bootstrap_node}, to which this node promised itself, to found the cluster")
+                    format!("{bootstrap_node}, which this node voted for, to bootstrap the cluster")
                 }
                 _ if self.settings.expected_nodes.is_none() => {
-                    "a cluster to join: without <expected-nodes> this node founds none".to_owned()
+                    "a cluster to join: without <expected-nodes> this node does not bootstrap one".to_owned()
                 }
-                _ => "the cluster to be founded or found".to_owned(),
+                _ => "the cluster to be bootstrapped or discovered".to_owned(),
             });
         }
-        // First: a drain does not come to its end without.
+        // Checked first, because a drain cannot complete without a majority.
         if self.is_minority() {
-            return Some("a majority of the nodes in reach".to_owned());
+            return Some("a majority of the nodes to be reachable".to_owned());
         }
         if self.is_draining() {
             return Some("the end of its drain".to_owned());
@@ -340,8 +346,8 @@ impl ClusterState {
                     format!("a leader of group {name}")
                 } else {
                     format!(
-                        "a leader of group {name}: this node came without data and has no vote; start the other nodes, or, where their data are \
-                         lost for good, give up what only they held (troupemq cluster accept-loss)"
+                        "a leader of group {name}: this node started without data and cannot vote; start the other nodes \
+                         or, if their data is permanently lost, run `troupemq cluster accept-loss`"
                     )
                 });
             }
@@ -350,21 +356,24 @@ impl ClusterState {
             }
         }
         if !self.is_established() {
-            return Some("the cluster to know this node".to_owned());
+            return Some("the cluster to register this node".to_owned());
         }
-        // What its first clients need is stored in the newest way.
+        // Wait for the new cluster's version, so that the first clients' data uses the newest
+        // format.
         if !self.was_ready.load(Ordering::Relaxed) && queries::is_raising(self) {
             return Some("the new cluster's protocol version".to_owned());
         }
-        (!self.visibility.is_caught_up(self.incarnation())).then(|| "what the other nodes have acknowledged".to_owned())
+        (!self.visibility.is_caught_up(self.incarnation()))
+            .then(|| "this node to catch up with what the other nodes have acknowledged".to_owned())
     }
 
     pub fn is_ready(&self) -> bool {
-        // Who is woken since there is no majority is not to find it ready still.
+        // `ready` is cached, so check quorum too: a task woken by quorum loss must see "not ready".
         self.ready.load(Ordering::Relaxed) && !self.is_minority()
     }
 
-    /// Ready, or not ready since a moment ago: while a leadership is handed over a CONNECT waits for the new leader instead of being refused.
+    /// Whether the node is ready or was within `GRACE_MS`. During a leadership transfer, a CONNECT
+    /// waits for the new leader instead of being refused.
     pub fn accepts_clients(&self) -> bool {
         if self.is_draining() || self.is_minority() {
             return false;
@@ -374,7 +383,7 @@ impl ClusterState {
         self.is_ready() || (was_ready && recently())
     }
 
-    /// Updates what readiness waits for and since when.
+    /// Updates the cached readiness. Returns what the node waits for, and since when.
     pub fn waiting(&self) -> Option<(String, u64)> {
         let minority = !self.reaches_majority();
         self.minority.send_if_modified(|known| std::mem::replace(known, minority) != minority);
@@ -394,7 +403,8 @@ impl ClusterState {
         waiting.clone()
     }
 
-    /// In the log, where readiness changes: not for a leadership that is handed over, during which clients are taken all the same.
+    /// Logs readiness changes, except for a leadership transfer during which clients are still
+    /// accepted.
     fn log_readiness(&self, waiting: Option<&(String, u64)>) {
         if self.cancel.is_cancelled() || self.stopping.load(Ordering::Relaxed) {
             return;
@@ -405,18 +415,18 @@ impl ClusterState {
             return;
         }
         match waiting {
-            Some((reason, _)) if !is_ready => tracing::info!(reason, "not ready: waits for"),
+            Some((reason, _)) if !is_ready => tracing::info!(reason, "not ready; waiting"),
             Some(_) | None => tracing::info!("ready"),
         }
     }
 }
 
-/// How long after it was ready a node takes clients on, waiting for a leader.
+/// How long a node that was ready keeps accepting clients while it waits for a leader.
 const GRACE_MS: u64 = 3_000;
-/// A replica so many entries behind what is committed serves already.
+/// Maximum lag of a ready replica, in entries.
 const READY_LAG_ENTRIES: u64 = 256;
 
-/// The members a group's metrics name.
+/// The members listed in a group's metrics.
 pub fn members(metrics: &openraft::RaftMetrics<TypeConfig>) -> BTreeMap<NodeId, PeerNode> {
     metrics.membership_config.nodes().map(|(&node, known)| (node, known.clone())).collect()
 }

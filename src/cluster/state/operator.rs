@@ -1,4 +1,4 @@
-//! What operators asked of this node.
+//! The state of operator requests on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,22 +11,22 @@ use crate::replica::NodeId;
 
 use super::peers::NodeInfo;
 
-/// Leadership stays where an operator put it for so long; then it is spread again.
+/// How long the balancer leaves leadership where an operator put it.
 const KEEP: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub struct Operator {
-    /// This node is on its way out of the cluster: it takes no part in anything that would keep it in.
+    /// This node is leaving the cluster, so it must not rejoin or renew its incarnation.
     leaving: AtomicBool,
-    /// What the peer that was asked to remove this node came to.
+    /// The result from the peer that was asked to remove this node.
     pub forgotten: Mutex<Option<Result<(), String>>>,
-    /// Removals under way here that peers asked for, by the member to be removed.
+    /// Members that this node is removing at a peer's request.
     pub removals: Mutex<BTreeMap<NodeId, ()>>,
-    /// Groups that this node is to lead, and since when.
+    /// Groups that an operator moved to this node, and when.
     kept: Mutex<BTreeMap<u16, Instant>>,
-    /// What the peers said of themselves.
+    /// The info that each peer has sent.
     pub peer_info: Mutex<BTreeMap<NodeId, NodeInfo>>,
-    /// Groups in which data that only lost disks held is given up.
+    /// Groups in which an operator has accepted data loss.
     pub loss_accepted: Mutex<BTreeSet<u16>>,
 }
 
@@ -43,7 +43,7 @@ impl Operator {
         self.kept.lock().insert(group, Instant::now());
     }
 
-    /// Whether the leadership of a group stays here because an operator wants it.
+    /// Whether an operator recently moved this group's leadership here.
     pub fn keeps(&self, group: u16) -> bool {
         let mut kept = self.kept.lock();
         kept.retain(|_, since| since.elapsed() < KEEP);

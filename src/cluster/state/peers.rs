@@ -14,15 +14,16 @@ use crate::replica::NodeId;
 
 use super::ClusterState;
 
-/// Fields that are not there have their default: other releases say more or less.
+/// A node's version and settings, sent as JSON. Missing fields take their default, because other
+/// releases may send more or fewer fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeInfo {
-    /// Version of the program.
+    /// The program version.
     pub program: String,
-    /// Versions of the protocol between nodes, lowest and highest.
+    /// The lowest and highest supported node protocol version.
     pub protocol: (u16, u16),
-    /// Settings as (name, value).
+    /// Settings that must be equal on all nodes, as (name, value).
     pub must_agree: Vec<(String, String)>,
 }
 
@@ -35,7 +36,8 @@ impl NodeInfo {
         }
     }
 
-    /// The settings that both name and that differ, as (name, here, there). What only one release knows is no difference.
+    /// The settings that differ, as (name, local value, remote value). A setting that only one
+    /// release knows is ignored.
     pub fn differences(&self, other: &Self) -> Vec<(String, String, String)> {
         let there: HashMap<&str, &str> = other.must_agree.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         let differs = |(name, here): &(String, String)| {
@@ -46,21 +48,21 @@ impl NodeInfo {
     }
 }
 
-/// What was said longer ago does not count.
+/// Older failure reports are ignored.
 const REPORT_MAX_AGE: Duration = Duration::from_secs(1);
 
-/// What nodes say of peers that are gone.
+/// Reports that peers' processes are gone.
 #[derive(Default)]
 pub struct FailureReports {
     by_node: Mutex<BTreeMap<NodeId, Reports>>,
     pub notify: Notify,
 }
 
-/// By who said it, and when.
+/// The reports about one peer, by reporter, with their time.
 type Reports = BTreeMap<NodeId, (Instant, LogEnds)>;
 
 impl FailureReports {
-    /// A member says that another's process is gone.
+    /// Records a member's report that another member's process is gone.
     pub fn record(&self, from: NodeId, gone: NodeId, log_ends: LogEnds) {
         self.by_node.lock().entry(gone).or_default().insert(from, (Instant::now(), log_ends));
         self.notify.notify_one();

@@ -20,9 +20,10 @@ use super::{ClusterState, members};
 /// How long the leader waits for its own `meta` proposal to be applied.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Hands meta commands to the leader. Whether they are applied is seen in the state; they are proposed again until then.
+/// Sends commands to the leader of `meta`. The caller watches the state and proposes them again
+/// until they are applied.
 ///
-/// What some member's release cannot read is not proposed.
+/// Commands that are newer than the cluster version are dropped.
 pub async fn propose_meta(node: &ClusterState, mut commands: Vec<MetaCommand>) {
     commands.retain(|command| command.since() <= node.cluster_version());
     let group = node.meta_group();
@@ -30,7 +31,7 @@ pub async fn propose_meta(node: &ClusterState, mut commands: Vec<MetaCommand>) {
         Some(leader) if leader == node.id => {
             let written = timeout(PROPOSE_TIMEOUT, group.raft.client_write(Payload::Meta(commands))).await;
             if let Ok(Err(error)) = written {
-                tracing::debug!(%error, "meta commands were not taken");
+                tracing::debug!(%error, "meta proposal failed");
             }
         }
         Some(leader) => {
@@ -42,19 +43,19 @@ pub async fn propose_meta(node: &ClusterState, mut commands: Vec<MetaCommand>) {
     }
 }
 
-/// The groups of which no leader is in reach, in words; `None` where there are none.
+/// Describes the groups without a reachable leader. `None` if there are none.
 pub fn leaderless(node: &ClusterState) -> Option<String> {
     let leaderless: Vec<&Arc<Group>> = node.groups.iter().filter(|group| group.view().reachable_leader().is_none()).collect();
-    (!leaderless.is_empty()).then(|| format!("there is no leader in reach of {}: {}", names(&leaderless), reachability(node)))
+    (!leaderless.is_empty()).then(|| format!("no reachable leader for {}: {}", names(&leaderless), reachability(node)))
 }
 
-/// Which voters of `meta` this node can talk to.
+/// Describes which voters of `meta` are reachable.
 pub fn reachability(node: &ClusterState) -> String {
     let voters: Vec<NodeId> = node.meta_group().metrics().membership_config.voter_ids().collect();
     let (here, gone): (Vec<NodeId>, Vec<NodeId>) = voters.iter().partition(|voter| node.is_connected_to(**voter));
     let names = |ids: &[NodeId]| ids.iter().map(|id| node.name_of(*id)).collect::<Vec<_>>().join(", ");
-    let all = format!("{} of {} voters are in reach", here.len(), voters.len());
-    if gone.is_empty() { all } else { format!("{all}, {} not; start what is missing", names(&gone)) }
+    let all = format!("{} of {} voters are reachable", here.len(), voters.len());
+    if gone.is_empty() { all } else { format!("{all} (missing: {}); start the missing nodes", names(&gone)) }
 }
 
 /// `groups meta, 0 and 3`, or `group 1`.
@@ -67,20 +68,21 @@ pub fn names(groups: &[&Arc<Group>]) -> String {
     }
 }
 
-/// Whether this node founded the cluster and is about to raise its level. Another leader of `meta` waits its time, which nobody is to wait for.
+/// Whether this node bootstrapped the cluster and is about to raise its version. Any other leader
+/// of `meta` waits the full delay, so readiness must not depend on that.
 pub fn is_raising(node: &ClusterState) -> bool {
     node.bootstrapped.load(Ordering::Acquire)
         && node.meta_group().view().leads
         && common_version(node).is_some_and(|all| all > node.cluster_version())
 }
 
-/// The newest version that every member speaks, if this node has met them all.
+/// The newest version that every member supports, if all of them are connected.
 pub fn common_version(node: &ClusterState) -> Option<u16> {
     node.cluster_id()?;
     let in_groups = node.groups.iter().flat_map(|group| members(&group.metrics()).into_keys());
     let all: BTreeSet<NodeId> = node.meta.members().into_iter().map(|(id, _)| id).chain(in_groups).collect();
     let version = |id: NodeId| match &node.transport {
-        // One that is away may be on its way back to the release before.
+        // A member that is away may be rolling back to the previous release.
         Some(transport) if id != node.id && !transport.connected(id) => 0,
         Some(transport) if id != node.id => transport.version(id),
         _ => node.settings.protocol.max,

@@ -1,10 +1,13 @@
-//! Gives back what is needed no more, also where nothing happens any more: the log behind what all have, and on the disk the room of what was
-//! deleted.
+//! Reclaims disk space and memory, also on an idle node.
 //!
-//! Under load the log is cut by its length (openraft) and its size (`ticker`), and the engine compacts as it writes. Both keep a reserve for
-//! followers that were away for a moment, which stays when the load ends: hundreds of MiB on the disk, tens in memory. Here the log is cut to what
-//! the last seconds brought while all members are alive and have it; while one is away, everything stays that the limits allow, so that it
-//! need not be sent the whole state. States of which much was deleted are compacted in a quiet moment, and so are logs that were cut.
+//! Under load, openraft purges the log by entry count, `shard_tick` purges it by size, and the
+//! storage engine compacts as it writes. Both purges keep a reserve for followers that were briefly
+//! away. That reserve remains when the load ends: hundreds of MiB on disk and tens in memory.
+//!
+//! This task purges all but the last few seconds of the log, provided that all members are alive
+//! and have the entries. While a member is away, the log is kept up to its limits, to avoid sending
+//! a snapshot. When the node is quiet, the task compacts purged logs and states with many
+//! deletions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,30 +17,31 @@ use crate::group::Group;
 use crate::state::ClusterState;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// A log that grew less since it was cut is left alone.
+/// A log is purged again only after it has grown by this much.
 const CUT_BYTES: u64 = 1024 * 1024;
-/// Less of one group between two looks is quiet.
+/// A group is quiet if it appends less than this in one interval.
 const QUIET_BYTES: u64 = 256 * 1024;
-/// So much of all logs must have been cut since they were compacted last.
+/// The logs are compacted after this much has been purged from them in total.
 const COMPACT_BYTES: u64 = 4 * 1024 * 1024;
 
-/// What was seen of one group; bytes are those of `Group::appended_bytes`.
+/// The observed state of one group's log. Byte counts come from `Group::appended_bytes`.
 #[derive(Debug, Clone, Copy, Default)]
 struct Seen {
-    /// At the last look, and the last entry of the log then, applied or not: what is behind it was appended since.
+    /// The byte count and the last log index, applied or not, at the previous check.
     bytes: u64,
     last: u64,
-    /// When the log was cut last; `None` before the first time, where it holds what earlier processes left.
+    /// The byte count at the last purge. `None` before the first, while the log may hold entries
+    /// from earlier processes.
     cut_bytes: Option<u64>,
-    /// The last entry that is being cut, and the bytes then. It stays while later ones are appended, or a log that grows slowly would never
-    /// get there.
+    /// The index and byte count of the purge in progress. They stay fixed while entries are
+    /// appended, or a slowly growing log would never be purged.
     cutting: Option<(u64, u64)>,
 }
 
 impl Seen {
-    /// What is to be cut now: the last entry, and the bytes up to it. `last`: of the log's entries now.
+    /// The index and byte count to purge up to now. `last` is the current last log index.
     fn next_cut(&mut self, bytes: u64, last: u64) -> Option<(u64, u64)> {
-        // An entry that a new leader took back will not be there before another takes its place.
+        // A new leader may have truncated the target entry, so do not wait for it.
         self.cutting = self.cutting.filter(|(through, _)| *through <= last);
         let is_worth_it = self.last > 0 && self.cut_bytes.is_none_or(|cut_bytes| bytes - cut_bytes >= CUT_BYTES);
         if self.cutting.is_none() && is_worth_it {
@@ -54,7 +58,8 @@ impl Seen {
 }
 
 pub async fn run(node: Arc<ClusterState>) {
-    // The bytes cut when all logs were compacted last; what earlier processes left is cut and compacted once.
+    // Purged bytes at the last compaction. Entries from earlier processes are purged and compacted
+    // once.
     let mut compacted_bytes = (node.storage.log_table_bytes() < COMPACT_BYTES).then_some(0);
     let at_start = Seen { cut_bytes: compacted_bytes, ..Seen::default() };
     let mut seen: Vec<Seen> = node.groups.iter().map(|_| at_start).collect();
@@ -79,7 +84,7 @@ pub async fn run(node: Arc<ClusterState>) {
         for group in &node.groups {
             compact_state(&node, group).await;
         }
-        // The bytes of logs that were cut: what was appended since is still needed.
+        // Only purged bytes count, because later entries are still needed.
         let Some(cut_bytes) = seen.iter().map(|seen| seen.cut_bytes).sum::<Option<u64>>() else { continue };
         if compacted_bytes.is_none_or(|compacted_bytes| cut_bytes - compacted_bytes >= COMPACT_BYTES) {
             let storage = Arc::clone(&node.storage);
@@ -90,7 +95,7 @@ pub async fn run(node: Arc<ClusterState>) {
     }
 }
 
-/// All members are alive and in reach: nobody is going to ask for what has been applied for some time.
+/// Whether all members are alive and connected, so that none will need old entries.
 fn all_here(node: &ClusterState) -> bool {
     let here = |id| node.transport.as_ref().is_some_and(|transport| transport.connected(id));
     node.is_ready() && node.meta.members().iter().all(|(id, member)| *id == node.id || (member.alive && here(*id)))
@@ -101,12 +106,12 @@ async fn compact_state(node: &ClusterState, group: &Group) {
     done("state", blocking(move || state.compact()).await);
 }
 
-/// False where it failed: what is not given back now is given back later.
+/// Logs a compaction's result. Returns false on failure, and a later round retries.
 fn done(what: &str, outcome: Result<Result<(), crate::storage::StorageError>, tokio::task::JoinError>) -> bool {
     match &outcome {
         Ok(Ok(())) => tracing::debug!(what, "compacted"),
-        Ok(Err(error)) => tracing::warn!(what, %error, "not compacted"),
-        Err(error) => tracing::warn!(what, %error, "not compacted"),
+        Ok(Err(error)) => tracing::warn!(what, %error, "compaction failed"),
+        Err(error) => tracing::warn!(what, %error, "compaction failed"),
     }
     matches!(outcome, Ok(Ok(())))
 }

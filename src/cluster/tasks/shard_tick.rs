@@ -1,5 +1,6 @@
-//! What the leader of a shard submits by itself: expiry, the trimming of its outbox, the end of dead incarnations. And snapshots by
-//! the size of the log, on every node.
+//! The periodic tick of the shards. A shard's leader submits expiry, outbox trimming and the end of
+//! dead incarnations. Every node updates its readiness, flushes its state and takes snapshots by
+//! log size.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,15 +20,16 @@ use crate::state::ClusterState;
 
 const TICK: Duration = Duration::from_millis(100);
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
-/// A flush of the state holds up whoever writes to it for as long as it lasts: often, each of them is short. (What the log has must not wait
-/// for it, but is acknowledged when it is applied.)
+/// A state flush blocks writes to the state, so frequent flushes keep each one short. Commands are
+/// acknowledged when applied and do not wait for it.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
-/// Things that are due done in one command; more follow at once.
+/// Maximum items that one `Expire` command handles. Further commands follow at once.
 const EXPIRE_LIMIT: u32 = 1_000;
-/// Entries of queues of sessions that end by one: they are deleted in one write, which takes memory.
+/// Maximum queue entries that one `Expire` deletes with their sessions. They go into one write,
+/// which takes memory.
 const EXPIRE_ENTRIES: usize = 10_000;
 
-/// What is submitted for one shard and has no outcome yet.
+/// The tick's commands for one shard that have no outcome yet.
 #[derive(Default)]
 struct InFlight {
     expire: bool,
@@ -78,7 +80,7 @@ fn expire(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<In
         return;
     }
     let (node, shard, in_flight) = (Arc::clone(node), Arc::clone(shard), Arc::clone(in_flight));
-    // One after the other without waiting for the tick: many messages may expire in one moment.
+    // Continue without waiting for the next tick, because many messages may expire at once.
     tokio::spawn(async move {
         let mut next = Some(first);
         while let Some(command) = next {
@@ -93,7 +95,7 @@ fn expire(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<In
     });
 }
 
-/// The command for what is due by the time that it will be stamped with.
+/// The `Expire` command for everything that is due by the shard's clock.
 fn due(shard: &Shard) -> Option<Command> {
     let now_ms = shard.clock.now_ms();
     let state = shard.state.read();
@@ -101,7 +103,7 @@ fn due(shard: &Shard) -> Option<Command> {
     Some(Command::Expire { limit: state.due_in_one_go(now_ms, EXPIRE_LIMIT, EXPIRE_ENTRIES) })
 }
 
-/// Submits the end of incarnations with connections here that `meta` knows to be dead.
+/// Submits `NodeDown` for the shard's incarnations that `meta` has declared dead.
 fn end_dead(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
     if is_planted(Plant::NodeDownNotProposed) {
         return;
@@ -126,17 +128,18 @@ fn trim_outbox(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mut
     }
 }
 
-/// Events in all outboxes that some shard has not taken.
+/// The number of outbox events that some shard has not consumed.
 fn unconsumed(node: &ClusterState) -> usize {
     let of = |shard: &Arc<Shard>| {
-        // Before the lock: it asks every shard's state, and no lock is taken twice.
+        // Computed before taking the lock, because it locks every shard's state.
         let through = consumed_by_all(node, shard.id);
         shard.state.read().outbox_len_after(through)
     };
     node.shards.iter().map(of).sum()
 }
 
-/// How far every shard has taken a shard's outbox. A replica here may be behind: then it says less, never more.
+/// The position up to which all shards have consumed an outbox. A lagging local replica makes it
+/// lower, never higher.
 fn consumed_by_all(node: &ClusterState, source: ShardId) -> Position {
     node.shards.iter().map(|shard| shard.state.read().taken(source)).min().unwrap_or_default()
 }
@@ -159,8 +162,8 @@ fn submit(
     });
 }
 
-/// Writes what all groups have applied to their states and flushes it, unless that is under way. A failure stops the storage, which everybody
-/// notices.
+/// Writes and flushes the applied state of all groups, unless a flush is in progress. A failure
+/// stops the storage, which is reported elsewhere.
 fn flush_state(node: &Arc<ClusterState>, flushing: &Arc<AtomicBool>) {
     let Ok(state) = node.storage.state(META_GROUP) else { return };
     if flushing.swap(true, Ordering::AcqRel) {
@@ -170,16 +173,16 @@ fn flush_state(node: &Arc<ClusterState>, flushing: &Arc<AtomicBool>) {
     spawn_detached(move || {
         let written = node.groups.iter().try_for_each(|group| group.write_state());
         if let Err(error) = written.and_then(|()| state.flush().map_err(std::io::Error::other)) {
-            tracing::debug!(%error, "the state was not flushed");
+            tracing::debug!(%error, "cannot flush the state");
         }
         if let Err(error) = node.storage.rest() {
-            tracing::debug!(%error, "what is in memory was not written out");
+            tracing::debug!(%error, "cannot write out in-memory storage data");
         }
         flushing.store(false, Ordering::Release);
     });
 }
 
-/// How far a group's log was looked at.
+/// A group's log position at its last snapshot by size.
 #[derive(Debug, Clone, Copy, Default)]
 struct Logged {
     /// `Group::appended_bytes` at the last snapshot by size.
@@ -188,7 +191,8 @@ struct Logged {
     index: u64,
 }
 
-/// openraft's own limits count entries; a few thousand of them may hold gigabytes.
+/// Takes a snapshot by log size. openraft's limits count entries, and a few thousand entries may
+/// hold gigabytes.
 async fn snapshot_by_bytes(group: &Group, logged: &mut Logged) {
     let appended = group.appended_bytes();
     if appended.saturating_sub(logged.bytes) < SNAPSHOT_LOG_BYTES {
@@ -198,9 +202,10 @@ async fn snapshot_by_bytes(group: &Group, logged: &mut Logged) {
     *logged = Logged { bytes: appended, index: group.metrics().last_applied.map_or(0, |id| id.index()) };
     let trigger = group.raft.trigger();
     let snapshot = trigger.snapshot().await;
-    // Not beyond what an earlier snapshot holds: followers a moment behind still find their entries.
+    // Purge only up to the previous snapshot, so that slightly lagging followers still find their
+    // entries.
     let purge = if purge_through > 0 { trigger.purge_log(purge_through).await } else { Ok(()) };
     if let Err(error) = snapshot.and(purge) {
-        tracing::debug!(group = group.name(), %error, "the log was not cut by its size");
+        tracing::debug!(group = group.name(), %error, "cannot purge the log by size");
     }
 }

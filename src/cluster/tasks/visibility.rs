@@ -13,14 +13,14 @@ use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::state::ClusterState;
 use crate::visibility::{CatchUp, STALE_MS, Warning};
 
-/// A node becomes level without the word of peers that do not answer for so long.
+/// A node that is catching up waits at most this long for a peer to report its position.
 const CATCH_UP_MS_MAX: u64 = 5_000;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Looks after waits and peers until the node stops.
+/// Polls the lease, the peers and the catch-up until the node stops.
 pub async fn run(node: Arc<ClusterState>) {
     let mut meta_changed = node.meta.watch();
     loop {
@@ -36,13 +36,14 @@ pub async fn run(node: Arc<ClusterState>) {
     }
 }
 
-/// A peer's word.
+/// Handles a progress message from a peer.
 pub fn on_progress(node: &ClusterState, from: NodeId, progress: Progress) {
     let visibility = &node.visibility;
     match progress {
         Progress::Applied { shard, index } => visibility.peer_applied(from, shard, index),
         Progress::Ask => {
-            // In this order: what is acknowledged without the peer is among the positions.
+            // The order matters: the positions must include everything acknowledged without the
+            // peer.
             let counts = visibility.counted_incarnation(from);
             visibility.send_applied(from, Progress::Positions { counts, applied: positions(node) });
         }
@@ -55,7 +56,7 @@ pub fn on_progress(node: &ClusterState, from: NodeId, progress: Progress) {
         }
         Progress::Renew { sent_ms } => {
             let alive = node.meta.member(from).filter(|member| member.alive);
-            // Its log holds what earlier leaders declared.
+            // A caught-up leader has applied all deaths that earlier leaders declared.
             let leads = node.meta_group().led_until_ms() > monotonic_ms() && node.meta_group().view().leads;
             if let Some(member) = alive.filter(|_| leads)
                 && visibility.leases.give(from, member.incarnation, monotonic_ms())
@@ -70,19 +71,19 @@ pub fn on_progress(node: &ClusterState, from: NodeId, progress: Progress) {
         }
         Progress::Hold => {
             let incarnation = node.incarnation();
-            // Said when it was told before: what was being read then is done with.
+            // Confirm only on a repeated `Hold`, when reads that were in progress have finished.
             let mut catch_up = visibility.catch_up.lock();
             if visibility.caught_up.swap(0, Ordering::AcqRel) == 0 {
                 catch_up.record_pause(from);
                 visibility.send(from, Progress::Held { incarnation });
             } else {
-                tracing::warn!(from = node.name_of(from), "this node is behind: its clients wait until it has caught up");
+                tracing::warn!(from = node.name_of(from), "this node is lagging; pausing its clients until it catches up");
                 *catch_up = CatchUp::default();
             }
         }
         Progress::Held { incarnation } => {
             visibility.paused.lock().insert(from, (incarnation, monotonic_ms()));
-            // Everything said to it before is void: it waits for this.
+            // This voids all earlier reports to the peer, which waits for this message.
             visibility.send(from, Progress::Positions { counts: 0, applied: positions(node) });
         }
     }
@@ -96,7 +97,7 @@ fn poll(node: &ClusterState) {
     let now_ms = monotonic_ms();
     let stopped_ms = now_ms.saturating_sub(visibility.polled_ms.load(Ordering::Acquire));
     if stopped_ms > STALE_MS {
-        tracing::warn!(stopped_ms, "this node was stopped: its clients wait until it knows what was acknowledged meanwhile");
+        tracing::warn!(stopped_ms, "this process was paused; pausing its clients until it catches up");
         visibility.caught_up.store(0, Ordering::Release);
     }
     visibility.polled_ms.store(now_ms, Ordering::Release);
@@ -108,7 +109,7 @@ fn poll(node: &ClusterState) {
         if visibility.knows_leases(leader) {
             visibility.send(leader, Progress::Renew { sent_ms: now_ms });
         } else if meta.view().reachable {
-            // One of the release before gives none, and declares dead as it always did.
+            // A leader of an older release grants no leases and declares deaths without them.
             visibility.lease.renew(now_ms);
         }
     }
@@ -139,7 +140,8 @@ fn check_caught_up(node: &ClusterState, now_ms: u64) {
     }
     let mut late = now_ms.saturating_sub(catch_up.since_ms) > CATCH_UP_MS_MAX;
     if late && !catch_up.unaware.is_empty() {
-        // Their answer was lost with a link; by now they go by no word of before.
+        // The confirmations were lost with a link. By now the peers' records of the pause have
+        // expired.
         catch_up.unaware.clear();
         catch_up.since_ms = now_ms;
         late = false;
@@ -155,7 +157,7 @@ fn check_caught_up(node: &ClusterState, now_ms: u64) {
                 if late && visibility.may_warn(Warning::NoPosition, *peer) {
                     tracing::warn!(
                         peer = node.name_of(*peer),
-                        "a node does not say what it has applied: this node serves without its word"
+                        "peer did not report its applied index; serving clients without waiting for it"
                     );
                 }
             }
@@ -167,7 +169,8 @@ fn check_caught_up(node: &ClusterState, now_ms: u64) {
     }
 }
 
-/// How far this node has applied each shard: by its own count, or by openraft's where a snapshot or a restart told nothing.
+/// This node's applied index per shard. Uses openraft's index if that is higher, as after a
+/// snapshot or restart.
 fn positions(node: &ClusterState) -> Vec<u64> {
     let of = |(shard, counted): (u16, &AtomicU64)| {
         let counted = counted.load(Ordering::Acquire);

@@ -1,6 +1,7 @@
-//! Large payloads between nodes: a message without its payload, then the payload in pieces, between which other frames go on.
+//! Sends large payloads between nodes: first the message without its payload, then the payload in
+//! pieces. Other frames can pass between the pieces.
 //!
-//! What the same publisher sends meanwhile waits behind it, for its messages keep their order [MQTT-4.6.0-6].
+//! Later messages of the same publisher wait behind it, to keep their order [MQTT-4.6.0-6].
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,18 +15,19 @@ use crate::replica::body::BODY_BYTES_MAX;
 
 use super::frame::{Outbound, frame};
 
-/// Bytes of payload in one frame: what waits for its turn waits for no more.
+/// Payload bytes per frame, which bounds the delay for other frames.
 pub(super) const PIECE_BYTES: usize = 256 * 1024;
-/// Bytes of payloads waiting on one link; the last may pass it. They are shared with other receivers, not copies.
+/// Maximum payload bytes waiting on one link. The last payload may exceed it. Payloads are shared,
+/// not copied.
 const BULK_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// Messages waiting behind payloads on one link.
+/// Maximum messages waiting in this queue on one link.
 const BULK_MESSAGES_MAX: usize = 8192;
 
-/// What waits on a link, in order.
+/// A link's queue of large messages and those that must follow them.
 #[derive(Default)]
 pub(super) struct Bulk {
     waiting: VecDeque<Waiting>,
-    /// Messages of each publisher among them.
+    /// The number of queued messages per publisher.
     publishers: AHashMap<ByteString, usize>,
     bytes: usize,
 }
@@ -44,17 +46,18 @@ impl Bulk {
         self.waiting.is_empty()
     }
 
-    /// Bytes that wait.
+    /// Queued bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether a message must wait here: its payload is large, or it would overtake another of its publisher.
+    /// Whether a message must use this queue: its payload is large, or it would overtake one from
+    /// the same publisher.
     pub(super) fn concerns(&self, payload: &Bytes, publisher: Option<&ByteString>) -> bool {
         !payload.is_empty() || publisher.is_some_and(|publisher| self.publishers.contains_key(publisher))
     }
 
-    /// Takes a message in whose payload was cut off; false where there is no room.
+    /// Queues a message and its detached payload. Returns false if the queue is full.
     pub(super) fn push(&mut self, message: PeerMessage, payload: Bytes) -> io::Result<bool> {
         if self.waiting.len() >= BULK_MESSAGES_MAX || self.bytes >= BULK_BYTES_MAX {
             return Ok(false);
@@ -103,7 +106,7 @@ impl Bulk {
     }
 }
 
-/// The payload that is being received on one connection; a connection that ends takes it along.
+/// A payload that is being received on one connection. It is dropped if the connection ends.
 pub(super) struct Assembly {
     message: PeerMessage,
     bytes_total: usize,
@@ -111,21 +114,22 @@ pub(super) struct Assembly {
 }
 
 impl Assembly {
-    /// A message whose payload follows. Memory is taken as it comes.
+    /// Starts a message whose payload follows. The reserved memory is touched only as pieces
+    /// arrive.
     pub(super) fn begin(message: PeerMessage, bytes: u64) -> io::Result<Self> {
         match usize::try_from(bytes) {
             Ok(bytes_total) if bytes_total <= BODY_BYTES_MAX => {
                 Ok(Self { message, bytes_total, payload: Vec::with_capacity(bytes_total) })
             }
-            _ => Err(invalid(format!("a payload of {bytes} bytes"))),
+            _ => Err(invalid(format!("a payload of {bytes} bytes is too large"))),
         }
     }
 
-    /// Takes the next piece; the message when it is whole.
+    /// Appends the next piece. Returns the message once it is complete.
     pub(super) fn take(mut self, piece: &[u8]) -> io::Result<Result<PeerMessage, Self>> {
         if piece.is_empty() || self.payload.len() + piece.len() > self.bytes_total {
             return Err(invalid(format!(
-                "a piece of {} bytes behind {} of {}",
+                "invalid payload piece: {} bytes at offset {} of {}",
                 piece.len(),
                 self.payload.len(),
                 self.bytes_total

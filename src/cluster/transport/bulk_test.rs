@@ -1,3 +1,5 @@
+//! Tests of large payloads between nodes.
+
 use std::sync::Arc;
 
 use super::*;

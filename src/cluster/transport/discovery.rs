@@ -1,7 +1,8 @@
-//! Finding nodes by a DNS name: each of its addresses is a node at the cluster port, or will be. Who they are, they say in their hello.
+//! DNS discovery. Each address of the name is, or will be, a node at the cluster port. The
+//! handshake identifies it.
 //!
-//! An answer that has no address but those at which this node met itself before says that it is the only one. No answer, an answer without
-//! an address and an address where nobody speaks yet say nothing: whoever founds waits then.
+//! This node is alone only if it has already found itself at every address in an answer. A failed
+//! lookup, an empty answer or an unresponsive address proves nothing, so bootstrap keeps waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,15 +19,17 @@ use crate::settings::Dns;
 
 use super::{Transport, seed};
 
-/// Until this node belongs to a cluster, and after a failure: names of pods come up one by one.
+/// The lookup interval until this node has a cluster, and after a failure. Pods appear in DNS one
+/// by one.
 const RETRY: Duration = Duration::from_secs(1);
-/// The same, in the first moments of this process: nobody serves before the nodes have found each other.
+/// The interval during the first seconds, when no node can serve until the nodes have found each
+/// other.
 const RETRY_AT_START: Duration = Duration::from_millis(100);
 const START: Duration = Duration::from_secs(3);
-/// More addresses of one name are not tried.
+/// Further addresses of the name are ignored.
 const ADDRESSES_MAX: usize = 256;
 
-/// Resolves the name again and again; addresses that are there no more are not tried any more.
+/// Resolves the name repeatedly, and stops probing addresses that have disappeared.
 pub(super) async fn run(transport: Arc<Transport>, dns: Dns) {
     let cancel = transport.cancel.clone();
     let mut watched: BTreeMap<SocketAddr, Watch> = BTreeMap::new();
@@ -45,7 +48,7 @@ pub(super) async fn run(transport: Arc<Transport>, dns: Dns) {
             Err(error) => {
                 transport.resolves_to_self.store(false, Ordering::Release);
                 if transport.may_warn(format!("{} {error}", dns.name)) {
-                    tracing::warn!(name = dns.name, %error, "the nodes of the cluster cannot be resolved");
+                    tracing::warn!(name = dns.name, %error, "cannot resolve the cluster's DNS name");
                 }
             }
         }
@@ -64,14 +67,14 @@ async fn resolve(dns: &Dns) -> io::Result<BTreeSet<SocketAddr>> {
     Ok(looked_up.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??.take(ADDRESSES_MAX).collect())
 }
 
-/// An address of the name that is looked at.
+/// An address that is being probed.
 struct Watch {
     cancel: CancellationToken,
-    /// Whoever listens there is this node.
+    /// This node itself listens there.
     is_own: Arc<AtomicBool>,
 }
 
-/// Whether each of these addresses, and there are some, was found to be this node before they were answered.
+/// Whether there are addresses, and each was already known to be this node's.
 fn is_only(watched: &BTreeMap<SocketAddr, Watch>, addresses: &BTreeSet<SocketAddr>) -> bool {
     let is_own = |address| watched.get(address).is_some_and(|watch| watch.is_own.load(Ordering::Acquire));
     !addresses.is_empty() && addresses.iter().all(is_own)
@@ -81,7 +84,7 @@ fn follow(transport: &Arc<Transport>, watched: &mut BTreeMap<SocketAddr, Watch>,
     watched.retain(|address, watch| {
         let stays = addresses.contains(address);
         if !stays {
-            tracing::info!(%address, "the name of the cluster has an address no more");
+            tracing::info!(%address, "DNS discovery removed an address");
             watch.cancel.cancel();
         }
         stays
@@ -90,7 +93,7 @@ fn follow(transport: &Arc<Transport>, watched: &mut BTreeMap<SocketAddr, Watch>,
         if watched.contains_key(address) {
             continue;
         }
-        tracing::info!(%address, "the name of the cluster has an address");
+        tracing::info!(%address, "DNS discovery added an address");
         let (cancel, is_own) = (transport.cancel.child_token(), Arc::<AtomicBool>::default());
         watched.insert(*address, Watch { cancel: cancel.clone(), is_own: Arc::clone(&is_own) });
         let (transport, seed) = (Arc::clone(transport), address.to_string());

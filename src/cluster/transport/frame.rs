@@ -1,4 +1,5 @@
-//! Frames on a peer connection: a length (u32, little endian) and so many bytes, bincode inside.
+//! Frames on a peer connection: a little-endian `u32` length, then that many bytes of `codec`
+//! encoding.
 
 use std::io;
 
@@ -13,9 +14,9 @@ use crate::raft::rpc::{Request, Response};
 
 /// Largest frame; a longer one ends the connection before anything is allocated for it.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Largest frame of a peer that has not proved itself yet.
+/// Largest frame from an unauthenticated peer.
 const HANDSHAKE_FRAME_BYTES_MAX: usize = 8 * 1024;
-/// Bytes of a read buffer grown at a time, so that a length alone costs the sender's bytes, not ours.
+/// The read buffer grows in these steps, so a peer must send bytes to make this node allocate them.
 const READ_STEP_BYTES: usize = 256 * 1024;
 
 /// What a connection is for.
@@ -23,16 +24,16 @@ const READ_STEP_BYTES: usize = 256 * 1024;
 pub enum Class {
     /// Raft calls and their answers.
     Consensus,
-    /// Everything else, one way.
+    /// All other messages, in one direction.
     Messages,
-    /// Bytes for another node, which the dialer cannot reach.
+    /// Bytes to relay to a node that the dialer cannot reach.
     Relay,
 }
 
 /// From the dialing side to the accepting one.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Outbound {
-    /// Answered by `Inbound::Answer` with the same id, in any order; an answer nobody waits for is dropped.
+    /// Answered by `Inbound::Answer` with the same id, in any order. Late answers are dropped.
     Call {
         id: u64,
         group: u16,
@@ -41,17 +42,19 @@ pub enum Outbound {
     Message(PeerMessage),
     Control(Control),
     Ping,
-    /// A message whose large payload, of `bytes`, follows in pieces; other frames may stand between them.
+    /// A message whose large payload of `bytes` follows in pieces. Other frames may come between
+    /// them.
     Large {
         message: PeerMessage,
         bytes: u64,
     },
-    /// The next piece of the one large payload that is under way.
+    /// The next piece of the large payload in progress.
     Piece(Bytes),
-    /// How far replicas are; on the link for consensus, so that no publish delays it.
+    /// Replica progress. Sent on the consensus link, so that publishes do not delay it.
     Progress(Progress),
-    /// First on a connection for messages, to peers that speak `FEATURES` or more: its number among those that the process dialed. What a
-    /// lower one still brings once this came is not taken: it would come late.
+    /// The connection's number within the dialing process. It is the first frame of a message
+    /// connection, from protocol `FEATURES` on. The receiver then ignores connections with lower
+    /// numbers, whose messages would be out of order.
     Turn(u64),
 }
 
@@ -74,12 +77,12 @@ pub fn frame<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads one frame of a peer that proved itself.
+/// Reads one frame from an authenticated peer.
 pub async fn read_frame<T: for<'de> Deserialize<'de>>(from: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
     decode(&read_frame_bytes(from, FRAME_BYTES_MAX).await?)
 }
 
-/// Reads one frame of the hello.
+/// Reads one handshake frame.
 pub async fn read_handshake_frame<T: for<'de> Deserialize<'de>>(from: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
     decode_small(&read_frame_bytes(from, HANDSHAKE_FRAME_BYTES_MAX).await?)
 }
@@ -88,7 +91,7 @@ pub async fn read_handshake_frame<T: for<'de> Deserialize<'de>>(from: &mut (impl
 async fn read_frame_bytes(from: &mut (impl AsyncRead + Unpin), bytes_max: usize) -> io::Result<Vec<u8>> {
     let length = from.read_u32_le().await? as usize;
     if length > bytes_max {
-        let what = format!("a frame of {length} bytes, {bytes_max} are allowed");
+        let what = format!("a frame of {length} bytes exceeds the limit of {bytes_max}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, what));
     }
     let mut bytes = Vec::new();
@@ -100,7 +103,7 @@ async fn read_frame_bytes(from: &mut (impl AsyncRead + Unpin), bytes_max: usize)
     Ok(bytes)
 }
 
-/// Writes one frame, to the end: what TLS holds back goes too.
+/// Writes one frame and flushes it, including any TLS buffer.
 pub async fn write_frame<T: Serialize>(to: &mut (impl AsyncWrite + Unpin), value: &T) -> io::Result<()> {
     to.write_all(&frame(value)?).await?;
     to.flush().await

@@ -1,4 +1,4 @@
-//! The first exchange on a peer connection: who is there, and that both know the cluster's secret.
+//! The node handshake: it identifies both nodes and proves that both know the cluster secret.
 //!
 //! ```text
 //! dialer                                   acceptor
@@ -8,8 +8,9 @@
 //!                                  <-      Welcome{mac of both, "acceptor"} | Refused
 //! ```
 //!
-//! The secret itself never travels; the nonces make each proof good for one connection, the role words keep a proof from being
-//! played back to its maker. The dialer proves itself first, so a stranger learns nothing made with the secret.
+//! The secret is never sent. The nonces bind each proof to one connection, and the role strings
+//! prevent reflection. The dialer authenticates first, so an attacker who dials learns nothing
+//! derived from the secret.
 
 use std::io;
 
@@ -27,19 +28,20 @@ use crate::replica::Incarnation;
 
 use super::frame::{Class, read_handshake_frame, write_frame};
 
-/// Who a node says it is.
+/// A node's identity, as sent in the handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Introduction {
     pub name: String,
-    /// `host:port` others reach it at.
+    /// The `host:port` at which other nodes reach it.
     pub address: String,
     pub incarnation: Incarnation,
     pub cluster_id: Option<String>,
-    /// Drawn when the process started: tells a node that dialed itself from one that took its name.
+    /// Random per process. Distinguishes a node that dialed itself from another node with the same
+    /// name.
     pub process: u64,
-    /// Fixed when the cluster is founded: a client's shard is a function of it.
+    /// Fixed at bootstrap, because it determines each client's shard.
     pub shards: u16,
-    /// The protocol version that both ends of the connection speak; each works it out for itself.
+    /// The negotiated protocol version. Each side computes it, so it is not sent.
     #[serde(skip)]
     pub version: u16,
 }
@@ -70,55 +72,59 @@ enum Verdict {
     Refused(Refusal),
 }
 
-/// Why two nodes do not talk; both log it.
+/// Why a connection is refused. Both nodes log it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     #[error(
-        "protocol versions {theirs_min}..={theirs_max} and {ours_min}..={ours_max} have none in common: the cluster uses what one of the \
-         programs does not know; start the newer program"
+        "protocol versions {theirs_min}..={theirs_max} and {ours_min}..={ours_max} do not overlap: one node is too old for \
+         this cluster; upgrade it"
     )]
     Version { theirs_min: u16, theirs_max: u16, ours_min: u16, ours_max: u16 },
     #[error("the cluster secrets differ")]
     Secret,
-    #[error("the dialer belongs to cluster {dialer}, the acceptor to cluster {acceptor}")]
+    #[error("the connecting node belongs to cluster {dialer}, but the accepting node to cluster {acceptor}")]
     ClusterId { dialer: String, acceptor: String },
-    #[error("the name {name} is used by another running node; give every node a <node-name> of its own")]
+    #[error("the name {name} is used by another running node; give every node a unique <node-name>")]
     NameClash { name: String },
     #[error(
-        "the dialer has {dialer} shards, the acceptor has {acceptor}; give all nodes the same <shards>, that of those that have data"
+        "the connecting node has {dialer} shards, but the accepting node has {acceptor}; give all nodes the same <shards> \
+         value as the nodes that have data"
     )]
     Shards { dialer: u16, acceptor: u16 },
-    #[error("a node dialed itself")]
+    #[error("the node connected to itself")]
     Itself,
-    // Those below came with TLS: told to nodes that know it, or by other means.
+    // The variants below were added with TLS. They are sent only to nodes that know them, or
+    // signalled by other means.
     #[error(
-        "the dialer talks without TLS, and the acceptor to nothing else; configure <cluster><transport><tcp><tls> on all nodes, or on none"
+        "the connecting node does not use TLS, but the accepting node requires it; configure <cluster><transport><tcp><tls> \
+         on all nodes, or on none"
     )]
     Plain,
     #[error(
-        "the dialer talks TLS, and the acceptor is configured without; configure <cluster><transport><tcp><tls> on all nodes, or on none"
+        "the connecting node uses TLS, but the accepting node does not; configure <cluster><transport><tcp><tls> on all \
+         nodes, or on none"
     )]
     Tls,
     #[error(
-        "the certificate of {name} is for {found}; allowed: {allowed}; have one made with such a DNS name, or set <hostname-verification> \
-         to false on all nodes"
+        "the certificate of {name} is for {found}; allowed: {allowed}; issue a certificate with an allowed DNS name, or set \
+         <hostname-verification> to false on all nodes"
     )]
     Name { name: String, found: String, allowed: String },
 }
 
-/// Why an exchange came to nothing.
+/// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// As a node without TLS does that knows nothing of it, or one that ends.
+    /// The peer's release has no TLS support, or the peer is stopping.
     #[error("the connection ended in the TLS handshake: {0}")]
     Ended(io::Error),
     #[error("the certificate of the peer {fault}; at the peer, {}", .fault.remedy())]
     Certificate { fault: Fault },
     #[error("the peer refuses the certificate of this node: it {fault}; {}", .fault.remedy())]
     OwnCertificate { fault: Fault },
-    #[error("no TLS comes about: {0}")]
+    #[error("TLS handshake failed: {0}")]
     Tls(rustls::Error),
     #[error("refused by the peer: {0}")]
     RefusedByPeer(Refusal),
@@ -126,7 +132,7 @@ pub enum HandshakeError {
     Refused(Refusal),
 }
 
-/// Dials: returns who answered.
+/// Runs the dialer's side. Returns the peer's identity.
 pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     us: Introduction,
@@ -152,7 +158,8 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Accepts: returns who dialed and for what. `admit` has the last word on a peer that proved itself.
+/// Runs the acceptor's side. Returns the peer's identity and the connection class. `admit` can
+/// still refuse an authenticated peer.
 pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     us: Introduction,
@@ -183,12 +190,12 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Tells a dialer that it is refused, before it has said who it is.
+/// Refuses a dialer before reading its `Hello`.
 pub async fn refuse<S: AsyncWrite + Unpin>(stream: &mut S, refusal: Refusal) -> io::Result<()> {
     write_frame(stream, &Challenge::Refused(refusal)).await
 }
 
-/// The protocol versions a node speaks: the lowest rises with the cluster's level.
+/// The protocol versions that a node accepts. The minimum rises with the cluster version.
 #[derive(Debug, Clone, Copy)]
 pub struct Versions {
     pub min: u16,
@@ -196,7 +203,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The newest that both know.
+    /// The newest version that both nodes support.
     fn common(self, hello: &Hello) -> Option<u16> {
         let version = hello.version_max.min(self.max);
         (version >= hello.version_min.max(self.min)).then_some(version)
@@ -302,7 +309,7 @@ mod tests {
         assert_eq!(ALL.common(&hello(VERSION_MAX + 1, 9)), None);
         assert_eq!(ALL.common(&hello(1, VERSION_MIN - 1)), None);
         assert_eq!(ALL.common(&hello(0, 0)), None);
-        // The newest both know, between an older and a newer one, in either role; none below the cluster's level.
+        // The newest common version wins, in either role, but never one below the cluster version.
         let (older, newer) = (Versions { min: 2, max: 2 }, Versions { min: 2, max: 7 });
         assert_eq!((older.common(&hello(2, 7)), newer.common(&hello(2, 2))), (Some(2), Some(2)));
         assert_eq!(Versions { min: 3, max: 7 }.common(&hello(2, 2)), None);

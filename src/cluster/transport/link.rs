@@ -1,4 +1,4 @@
-//! One dialed connection to a peer, kept up.
+//! An outgoing connection to a peer, which is redialed when it breaks.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,9 +26,9 @@ use super::peer::Peer;
 use super::relay::{self, Connection};
 use super::{CallError, Transport, tls};
 
-/// Frames waiting on one link.
+/// Maximum frames queued on one link.
 const QUEUE_FRAMES_MAX: usize = 8192;
-/// Bytes waiting on one link; one frame may pass it.
+/// Maximum bytes queued on one link. One frame may exceed it.
 const QUEUE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Frames written between two flushes.
 const WRITE_FRAMES_MAX: usize = 64;
@@ -38,10 +38,10 @@ const PING_INTERVAL: Duration = Duration::from_millis(500);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// A peer that was heard within this and refuses a connection has ended, and took its connections with it; where it was silent before, the
-/// refusal may be a firewall's.
+/// A refused connection means that the peer has ended only if there was contact within this time.
+/// After a longer silence, a firewall may be refusing.
 const ENDED_MS: u64 = 1_500;
-/// What waits on a link that goes back to the direct way is written within this.
+/// Time allowed to drain a relayed connection when the link switches back to a direct one.
 const FINISH_MAX: Duration = Duration::from_secs(2);
 
 /// The sending end of a link, up or down.
@@ -49,7 +49,7 @@ const FINISH_MAX: Duration = Duration::from_secs(2);
 pub(super) struct Link {
     queue: Mutex<Option<mpsc::Sender<Vec<u8>>>>,
     queued_bytes: Arc<AtomicUsize>,
-    /// Messages with large payloads, and what must not overtake them.
+    /// Messages with large payloads, and those that must not overtake them.
     bulk: Mutex<Bulk>,
     bulk_notify: Notify,
     calls: Mutex<BTreeMap<u64, oneshot::Sender<Response>>>,
@@ -59,7 +59,7 @@ pub(super) struct Link {
     relayed: AtomicBool,
     encrypted: AtomicBool,
     contact_ms: AtomicU64,
-    /// Written since the start of the process.
+    /// Bytes written since the process started.
     sent_bytes: AtomicU64,
 }
 
@@ -68,7 +68,7 @@ impl Link {
         self.queue.lock().is_some()
     }
 
-    /// Up, and no other node passes its bytes on.
+    /// Whether the link is up and not relayed.
     pub fn is_direct(&self) -> bool {
         self.is_up() && !self.relayed.load(Ordering::Relaxed)
     }
@@ -78,7 +78,7 @@ impl Link {
         self.is_up() && !self.encrypted.load(Ordering::Relaxed)
     }
 
-    /// Since anything came on the connection.
+    /// Time since anything was received on this connection.
     pub fn silent_ms(&self) -> u64 {
         monotonic_ms().saturating_sub(self.contact_ms.load(Ordering::Relaxed))
     }
@@ -92,7 +92,7 @@ impl Link {
         self.epoch.load(Ordering::Acquire)
     }
 
-    /// What it looks like from outside.
+    /// A sample for metrics.
     pub fn sample(&self, peer: &str, class: &'static str) -> PeerLinkSample {
         PeerLinkSample {
             peer: peer.to_owned(),
@@ -105,7 +105,7 @@ impl Link {
         }
     }
 
-    /// Queues a frame; false where the link is down or full.
+    /// Queues a frame. Returns false if the link is down or full.
     pub fn send(&self, what: &Outbound) -> bool {
         if !self.is_up() {
             return false;
@@ -113,13 +113,14 @@ impl Link {
         match frame(what) {
             Ok(bytes) => self.send_bytes(bytes),
             Err(error) => {
-                tracing::error!(%error, "a peer message cannot be encoded");
+                tracing::error!(%error, "cannot encode a peer message");
                 false
             }
         }
     }
 
-    /// Queues a message, in order; a large payload goes in pieces. False where the link is down or full.
+    /// Queues a message, in order, and splits a large payload into pieces. Returns false if the
+    /// link is down or full.
     pub fn send_message(&self, mut message: PeerMessage) -> bool {
         if !self.is_up() {
             return false;
@@ -131,7 +132,7 @@ impl Link {
             return self.send(&Outbound::Message(message));
         }
         let queued = bulk.push(message, payload).unwrap_or_else(|error| {
-            tracing::error!(%error, "a peer message cannot be encoded");
+            tracing::error!(%error, "cannot encode a peer message");
             false
         });
         drop(bulk);
@@ -159,7 +160,7 @@ impl Link {
         }
         let id = self.next_call.fetch_add(1, Ordering::Relaxed);
         let bytes = frame(&Outbound::Call { id, group, request }).map_err(|error| {
-            tracing::error!(%error, "a call cannot be encoded");
+            tracing::error!(%error, "cannot encode a Raft RPC");
             CallError::Encoding
         })?;
         let (answer, answered) = oneshot::channel();
@@ -176,7 +177,7 @@ impl Link {
         }
     }
 
-    /// The counter is set to 0 when a link goes down and up: it must not wrap below.
+    /// Saturates, because the counter is reset when the link goes down or up.
     fn unqueued(&self, bytes: usize) {
         let less = |queued: usize| Some(queued.saturating_sub(bytes));
         let _ = self.queued_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
@@ -188,7 +189,7 @@ impl Link {
         }
     }
 
-    /// With `says_turn` the first frame is the connection's number.
+    /// With `sends_number`, the first frame is the connection's number.
     fn up(&self, relayed: bool, encrypted: bool, sends_number: bool) -> mpsc::Receiver<Vec<u8>> {
         let (sender, receiver) = mpsc::channel(QUEUE_FRAMES_MAX);
         let mut queue = self.queue.lock();
@@ -226,7 +227,7 @@ impl Drop for Forget<'_> {
     }
 }
 
-/// Dials the peer for a class, again and again, until the transport stops.
+/// Keeps one link to the peer connected until the transport stops.
 pub(super) async fn keep(transport: Arc<Transport>, peer: Arc<Peer>, class: Class) {
     let cancel = transport.cancel.clone();
     tokio::select! {
@@ -245,7 +246,7 @@ async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
     loop {
         let (address, worked_last) = peer.address(attempt);
         let (connected, is_dialed) = match next.take() {
-            // By an address of its own.
+            // The connection is already established, and did not use `address`.
             Some(connection) => (Ok(connection), false),
             None => (connect(transport, &address, class).await.map(Connection::direct), true),
         };
@@ -260,7 +261,8 @@ async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
                     continue;
                 }
                 if up.elapsed() >= BACKOFF_MAX {
-                    // Dialed again at once: a refusal then tells a crash from a broken connection.
+                    // Redial at once: a refusal then distinguishes a crash from a broken
+                    // connection.
                     backoff = BACKOFF_MIN;
                     attempt = 0;
                     continue;
@@ -268,7 +270,7 @@ async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
             }
             Ok(Connection { who, .. }) => tracing::debug!(expected = peer.name, found = who.name, "another peer answered"),
             Err(error) => {
-                // A stale address that refuses says nothing of the peer.
+                // A refusal from a stale address says nothing about the peer.
                 if worked_last {
                     let refused = matches!(&error, HandshakeError::Io(e) if e.kind() == io::ErrorKind::ConnectionRefused)
                         && (peer.link(class).is_refused() || peer.silent_ms().is_none_or(|silent| silent < ENDED_MS));
@@ -278,8 +280,10 @@ async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
                     }
                 }
                 transport.log_refusal(&peer.name, None, &error);
-                // Also where nothing listens: a firewall may say so, and a peer that has ended is out of reach for the others too. But one that
-                // is just starting answers in a moment, and a node that goes a long way itself passes nothing on.
+                // Try a relay even after a refusal: it may come from a firewall, and a peer that
+                // has ended is unreachable for relays too. Skip the first attempt and unknown
+                // peers: a starting peer answers soon, and a node with a relayed link cannot relay
+                // for others.
                 if matches!(error, HandshakeError::Io(_)) && attempt > 0 && peer.silent_ms().is_some() {
                     next = relay::find(transport, peer, class).await;
                     if next.is_some() {
@@ -294,7 +298,7 @@ async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
     }
 }
 
-/// Connects and introduces this node; the name is resolved anew.
+/// Resolves the address, connects and runs the handshake.
 pub(super) async fn connect(
     transport: &Transport,
     address: &str,
@@ -313,7 +317,7 @@ async fn open(address: &str) -> io::Result<Stream> {
     Ok(stream)
 }
 
-/// Shakes hands, where the node has TLS and it is `wanted`, and says hello.
+/// Runs the TLS handshake, if TLS is configured and `wanted`, and then the node handshake.
 pub(super) async fn introduce(
     transport: &Transport,
     mut stream: Stream,
@@ -325,13 +329,13 @@ pub(super) async fn introduce(
     }
     let names = stream.peer_names();
     let hello = handshake::dial(&mut stream, transport.introduction(), class, &transport.secret, transport.versions());
-    // In TLS 1.3 the peer looks at this node's certificate after the handshake is over here.
+    // In TLS 1.3, the peer checks this node's certificate after the handshake has finished locally.
     let who = timeout(HANDSHAKE_TIMEOUT, hello).await.map_err(io::Error::from)?.map_err(tls::classify_error)?;
     transport.check_name(names.as_deref(), &who.name).map_err(HandshakeError::Refused)?;
     Ok((stream, who))
 }
 
-/// Serves a connection until it ends; returns a better one if that is why.
+/// Serves a connection until it ends. Returns its replacement, if a better one was found.
 async fn serve_link(transport: &Transport, peer: &Peer, class: Class, connection: Connection) -> Option<Connection> {
     let sends_number = |who: &Introduction| class == Class::Messages && who.version >= FEATURES;
     let Connection { stream, who, relayed, queue } = connection;
@@ -349,20 +353,20 @@ async fn serve_link(transport: &Transport, peer: &Peer, class: Class, connection
     let (mut read, mut write) = stream.into_split();
     let used = use_connection(transport, peer, class, &mut read, &mut write, &mut queue, relayed).await;
     let (ended, mut next) = used;
-    // From a way that works to the direct one.
+    // Switching from a working relay to a direct connection.
     let in_order = relayed && next.as_ref().is_some_and(|next| !next.relayed);
     if in_order && let Some(next) = next.as_mut() {
         next.queue = Some(link.up(next.relayed, next.stream.is_encrypted(), sends_number(&next.who)));
-        // What is on its way arrives before what the other connection brings.
+        // Data in flight must arrive before data on the new connection.
         let _ = timeout(FINISH_MAX, finish(&mut read, &mut write, &mut queue)).await;
-        tracing::info!(peer = peer.name, ?class, "a peer is reached directly again");
+        tracing::info!(peer = peer.name, ?class, "switched from a relay to a direct connection");
     } else {
         link.down();
     }
     if !in_order && next.is_some() {
-        // Nothing that waits in this one may arrive behind what the other brings.
+        // Unsent data on this connection must not arrive after data on the new one.
         if let Err(error) = write.discard_unsent() {
-            tracing::debug!(%error, "what a silent connection holds may arrive late");
+            tracing::debug!(%error, "cannot discard unsent data on a silent connection; it may arrive late");
         }
     }
     let reason = ended.err().map_or_else(String::new, |e| e.to_string());
@@ -371,7 +375,8 @@ async fn serve_link(transport: &Transport, peer: &Peer, class: Class, connection
     next
 }
 
-/// Reads and writes until the connection ends, or a better one is there and nothing waits on this one.
+/// Reads and writes until the connection ends, or until a better one exists and this one is
+/// drained.
 async fn use_connection(
     transport: &Transport,
     peer: &Peer,
@@ -395,7 +400,7 @@ async fn use_connection(
             ended = &mut writing => return (ended, next),
             () = &mut late, if next.is_some() => return (Ok(()), next),
             connection = &mut better, if next.is_none() => {
-                // What is left for a long way is silent, and waiting for it in vain.
+                // A relay replaces only a silent connection, so there is no point in draining it.
                 let is_silent = connection.relayed;
                 next = Some(connection);
                 if is_silent {
@@ -438,7 +443,7 @@ async fn read_answers(transport: &Transport, peer: &Peer, link: &Link, read: imp
     }
 }
 
-/// Until the queue is closed, or nothing waits and `leave` says so.
+/// Writes until the queue is closed, or until it is empty and `leave` is notified.
 async fn write_frames(
     link: &Link,
     queue: &mut mpsc::Receiver<Vec<u8>>,

@@ -1,7 +1,9 @@
-//! Node-to-node transport: one TCP connection, with TLS or without, for each peer, class and direction of dialing.
+//! The node-to-node transport: one TCP connection, optionally with TLS, per peer, class and dialing
+//! direction.
 //!
-//! Peers are known by name. Where they listen is learned from the configured seeds, from what they say in their hello and from the Raft
-//! membership, and is resolved anew at each connect. A connection that is lost is dialed again at once, then with backoff.
+//! Peers are identified by name. Their addresses come from the seeds, the handshake and the Raft
+//! membership, and are resolved on each connect. A lost connection is redialed at once, then with
+//! backoff.
 
 mod bulk;
 mod discovery;
@@ -41,9 +43,9 @@ use handshake::{HandshakeError, Introduction, Refusal, Versions};
 use peer::Peer;
 pub use tls::Tls;
 
-/// A peer that is no member is remembered for so long after it was last heard.
+/// How long a non-member is remembered after the last contact.
 const NON_MEMBER_MS_MAX: u64 = 60_000;
-/// A link that works is heard more often: by pings.
+/// Pings keep a working link from being silent for this long.
 const QUIET_MS: u64 = 700;
 /// Minimum time between two identical warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -63,37 +65,38 @@ pub enum CallError {
     Encoding,
 }
 
-/// What the transport hands to the node.
+/// Receives incoming traffic and link events from the transport.
 pub trait Receiver: Send + Sync + 'static {
     /// A call to one of this node's replicas.
     fn call(&self, from: NodeId, group: u16, request: Request) -> BoxFuture<'static, Response>;
     fn message(&self, from: NodeId, message: PeerMessage);
     fn control(&self, from: NodeId, control: Control);
     fn progress(&self, from: NodeId, progress: Progress);
-    /// Whether messages should not be read for a moment: the peer's bounded queue fills then, and its publishers learn of it.
+    /// Whether to pause reading messages briefly. The peer's bounded queue then fills, which slows
+    /// its publishers.
     fn pressed(&self) -> bool {
         false
     }
-    /// The link for messages to the peer is up (again): what was sent before may be lost.
+    /// The message link to the peer is up. Messages sent earlier may be lost.
     fn link_up(&self, peer: NodeId);
     /// A link to the peer broke.
     fn link_down(&self, peer: NodeId);
 }
 
-/// A peer as seen now.
+/// The current state of a peer.
 #[derive(Debug, Clone)]
 pub struct PeerView {
     pub id: NodeId,
     pub name: String,
     pub address: String,
-    /// What it said of itself last.
+    /// From its last handshake.
     pub incarnation: Option<Incarnation>,
     pub cluster_id: Option<String>,
     /// Messages can be sent.
     pub connected: bool,
-    /// Nothing listens there and no connection of it is left: its process is gone.
+    /// Its address refuses connections and none remain, so its process appears to be gone.
     pub refused: bool,
-    /// Since anything was heard of it; `None` = never.
+    /// Time since the last contact. `None` if there was none.
     pub silent_ms: Option<u64>,
 }
 
@@ -109,13 +112,13 @@ pub struct Transport {
     cluster_id: RwLock<Option<String>>,
     secret: String,
     tls: Option<Arc<Tls>>,
-    /// A connection over which nothing is heard for so long is broken.
+    /// A connection that is silent for this long is closed.
     silence: Duration,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     receiver: OnceLock<Arc<dyn Receiver>>,
     /// Peers learned before `start`.
     early: Mutex<Vec<Arc<Peer>>>,
-    /// Connections of other nodes that this one passes on.
+    /// Limits the connections that this node relays for others.
     relayed: Semaphore,
     cancel: CancellationToken,
     /// Limits each distinct warning, by its text.
@@ -125,9 +128,9 @@ pub struct Transport {
     /// Seeds, and how many of them turned out to be this node.
     seeds: AtomicUsize,
     own_seeds: AtomicUsize,
-    /// The last answer of the name service had addresses of this node only.
+    /// The last DNS answer held only this node's addresses.
     resolves_to_self: AtomicBool,
-    /// The cluster of a peer that proved itself with our secret but belongs elsewhere.
+    /// The cluster id of an authenticated peer that belongs to another cluster.
     foreign_cluster: OnceLock<String>,
 }
 
@@ -167,7 +170,7 @@ impl Transport {
         })
     }
 
-    /// Begins to accept and to dial.
+    /// Starts accepting and dialing.
     pub fn start(self: &Arc<Self>, listener: Listener, seeds: &[String], dns: Option<Dns>, receiver: Arc<dyn Receiver>) {
         if self.receiver.set(receiver).is_err() {
             return;
@@ -192,7 +195,7 @@ impl Transport {
         self.cancel.cancel();
     }
 
-    /// The versions spoken from the next connection on.
+    /// Sets the protocol versions for new connections.
     pub fn set_versions(&self, min: u16, max: u16) {
         *self.versions.lock() = Versions { min, max };
     }
@@ -201,13 +204,13 @@ impl Transport {
         *self.versions.lock()
     }
 
-    /// What this node says of itself from now on.
+    /// Sets the identity that later handshakes send.
     pub fn set_identity(&self, incarnation: Incarnation, cluster_id: Option<String>) {
         self.incarnation.store(incarnation, Ordering::Relaxed);
         *self.cluster_id.write() = cluster_id;
     }
 
-    /// Knows a peer by name and dials it from now on, at this address too.
+    /// Registers a peer, or another address for it, and starts dialing it.
     pub fn ensure_peer(self: &Arc<Self>, name: &str, address: &str) {
         let id = node_id(name);
         if id == self.id {
@@ -231,13 +234,15 @@ impl Transport {
         }
     }
 
-    /// Calls a peer's replica. The future may be dropped at any time: a late answer is discarded by its id.
+    /// Calls a peer's replica. The future may be dropped at any time: a late answer is discarded by
+    /// its id.
     pub async fn call(&self, node: NodeId, group: u16, request: Request, timeout: Duration) -> Result<Response, CallError> {
         let peer = self.peer(node).ok_or(CallError::Down)?;
         peer.consensus.call(group, request, timeout).await
     }
 
-    /// Sends in order; false where the link is down or its buffer is full, or the peer's release does not know the message.
+    /// Sends a message, in order. Returns false if the link is down or full, or the peer's protocol
+    /// lacks the message.
     pub fn send(&self, node: NodeId, message: PeerMessage) -> bool {
         let since = message.since();
         let knows = |peer: &Peer| since <= VERSION_MIN || peer.who().is_some_and(|who| who.version >= since);
@@ -250,19 +255,19 @@ impl Transport {
         self.peer(node).is_some_and(|peer| knows(&peer) && peer.messages.send(&Outbound::Control(control)))
     }
 
-    /// Sends on the link for consensus; false where it is down or full.
+    /// Sends on the consensus link. Returns false if it is down or full.
     pub fn send_progress(&self, node: NodeId, progress: Progress) -> bool {
         let since = progress.since();
         let knows = |peer: &Peer| since <= VERSION_MIN || peer.who().is_some_and(|who| who.version >= since);
         self.peer(node).is_some_and(|peer| knows(&peer) && peer.consensus.send(&Outbound::Progress(progress)))
     }
 
-    /// Sends to all peers in reach.
+    /// Sends to all connected peers whose protocol has the message.
     pub fn broadcast_control(&self, control: &Control) {
         self.broadcast(|version| (control.since() <= version.max(VERSION_MIN)).then(|| control.clone()));
     }
 
-    /// Sends each peer in reach what it understands, by the protocol version spoken with it.
+    /// Sends each connected peer the message that `control` returns for its protocol version.
     pub fn broadcast(&self, control: impl Fn(u16) -> Option<Control>) {
         let peers: Vec<_> = self.peers.read().values().cloned().collect();
         for peer in peers {
@@ -272,15 +277,16 @@ impl Transport {
         }
     }
 
-    /// Whether messages to a peer may lead nowhere although what is said on the link for consensus arrives: the two go different ways, one of
-    /// them through a third node, and on theirs nothing is heard.
+    /// Whether messages to a peer may be getting lost while the consensus link works: one of the
+    /// two links is relayed, and the message link is silent.
     pub fn messages_are_behind(&self, node: NodeId) -> bool {
         let long_way = |link: &link::Link| link.is_up() && !link.is_direct();
         let is_silent = |link: &link::Link| !link.is_up() || link.silent_ms() > QUIET_MS;
         self.peer(node).is_some_and(|peer| (long_way(&peer.consensus) || long_way(&peer.messages)) && is_silent(&peer.messages))
     }
 
-    /// Counts the connects of the message link: what was sent before another count may be lost.
+    /// The number of times the message link has connected. Messages sent in an earlier epoch may be
+    /// lost.
     pub fn link_epoch(&self, node: NodeId) -> u64 {
         self.peer(node).map_or(0, |peer| peer.messages.epoch())
     }
@@ -301,14 +307,14 @@ impl Transport {
         peers.values().flat_map(of).collect()
     }
 
-    /// Dials peers no more that are no members and were not heard of for long.
+    /// Stops dialing non-members that have been silent for `NON_MEMBER_MS_MAX`.
     pub fn forget_non_members(&self, members: &BTreeSet<NodeId>) {
         let is_gone = |peer: &Peer| !members.contains(&peer.id) && peer.is_gone(NON_MEMBER_MS_MAX);
         if self.peers.read().values().any(|peer| is_gone(peer)) {
             self.peers.write().retain(|_, peer| {
                 let gone = is_gone(peer);
                 if gone {
-                    tracing::info!(peer = peer.name, "no member and not heard of for long: not dialed any more");
+                    tracing::info!(peer = peer.name, "stopped dialing a silent peer that is not a member");
                     peer.cancel.cancel();
                 }
                 !gone
@@ -336,12 +342,12 @@ impl Transport {
         }
     }
 
-    /// Drawn when the process started.
+    /// This process's random id.
     pub fn process(&self) -> u64 {
         self.process
     }
 
-    /// The protocol version spoken with a peer; 0 where none was met yet.
+    /// The protocol version negotiated with a peer. 0 before the first handshake.
     pub fn version(&self, node: NodeId) -> u16 {
         self.peer(node).and_then(|peer| peer.who()).map_or(0, |who| who.version)
     }
@@ -352,28 +358,30 @@ impl Transport {
         }
     }
 
-    /// Seeds that are other nodes, or may be: a seed counts until this node finds itself behind it.
+    /// The number of seeds that may be other nodes. A seed counts until this node finds itself
+    /// there.
     pub fn other_seeds(&self) -> usize {
         self.seeds.load(Ordering::Relaxed).saturating_sub(self.own_seeds.load(Ordering::Relaxed))
     }
 
-    /// Whether the name of the cluster stands for this node and nobody else, as far as the name service knows.
+    /// Whether the cluster's DNS name resolves only to this node.
     pub fn resolves_to_self_only(&self) -> bool {
         self.resolves_to_self.load(Ordering::Acquire)
     }
 
-    /// The cluster of a peer that was configured together with this node and belongs to another cluster.
+    /// The cluster id of a peer that shares the secret but belongs to another cluster.
     pub fn foreign_cluster(&self) -> Option<&str> {
         self.foreign_cluster.get().map(String::as_str)
     }
 
-    /// Whether a peer that was dialed with TLS is to be dialed without.
+    /// Whether to redial without TLS after this failed TLS attempt.
     fn falls_back_to_plain(&self, met: &Result<(Stream, Introduction), HandshakeError>) -> bool {
         let is_plain = matches!(met, Err(HandshakeError::Ended(_) | HandshakeError::RefusedByPeer(Refusal::Tls)));
         is_plain && self.tls.as_ref().is_some_and(|tls| tls.is_optional())
     }
 
-    /// Whether a certificate for these names, `None` without TLS, may be that of a peer of this name.
+    /// Checks that a certificate for the `shown` names is valid for this peer. `shown` is `None`
+    /// without TLS.
     fn check_name(&self, shown: Option<&[String]>, peer: &str) -> Result<(), Refusal> {
         match (&self.tls, shown) {
             (Some(tls), Some(shown)) => tls.check_name(shown, peer),
@@ -386,7 +394,7 @@ impl Transport {
         self.peers.read().values().all(|peer| peer.messages.is_direct() && peer.consensus.is_direct())
     }
 
-    /// Peers to whom something goes without TLS although this node has it.
+    /// Peers with an unencrypted link, although this node has TLS.
     pub fn plain_peers(&self) -> Vec<String> {
         let is_plain = |peer: &&Arc<Peer>| self.tls.is_some() && (peer.messages.is_plain() || peer.consensus.is_plain());
         self.peers.read().values().filter(is_plain).map(|peer| peer.name.clone()).collect()
@@ -405,9 +413,9 @@ impl Transport {
         warnings.entry(text).or_insert_with(|| RateLimited::new(WARNING_INTERVAL)).admit(now).is_some()
     }
 
-    /// Logs why a peer and this node do not talk, now and then.
+    /// Logs why a connection with a peer failed. Warnings are rate-limited.
     fn log_refusal(&self, peer: &str, address: Option<SocketAddr>, reason: &HandshakeError) {
-        // Only a peer that proved itself counts, so that nobody without the secret can make a node believe it.
+        // This refusal follows authentication, so it cannot be forged without the secret.
         if let HandshakeError::Refused(Refusal::ClusterId { dialer, .. }) = reason {
             let _ = self.foreign_cluster.set(dialer.clone());
         }

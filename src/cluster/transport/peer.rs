@@ -1,4 +1,4 @@
-//! What is known of one peer, and the two links that are dialed to it.
+//! The state of one peer, and the two outgoing links to it.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -13,10 +13,10 @@ use super::frame::Class;
 use super::handshake::Introduction;
 use super::link::Link;
 
-/// Addresses remembered for one peer; the oldest goes that did not work last.
+/// Maximum addresses per peer. The oldest is evicted, unless it is the one that worked last.
 const ADDRESSES_MAX: usize = 4;
 
-/// A connection for messages among those that a peer dialed: its process (`Introduction::process`), and the number it says.
+/// Identifies a peer's message connection: its `Introduction::process` and the connection number.
 pub(super) type Turn = (u64, u64);
 
 pub(super) struct Peer {
@@ -27,11 +27,11 @@ pub(super) struct Peer {
     who: Mutex<Option<Introduction>>,
     contact_ms: AtomicU64,
     known_since_ms: u64,
-    /// Ends its links for good.
+    /// Closes its links permanently.
     pub cancel: CancellationToken,
-    /// Connections it has dialed to this node.
+    /// The number of open connections from the peer to this node.
     pub dialed_in: AtomicUsize,
-    /// The newest connection that brought messages.
+    /// The peer's newest message connection.
     turn: Mutex<Option<Turn>>,
     pub consensus: Link,
     pub messages: Link,
@@ -90,12 +90,12 @@ impl Peer {
         self.record_contact();
     }
 
-    /// A connection begins to bring messages; false where a newer one did before.
+    /// Makes this the peer's current message connection. Returns false if a newer one exists.
     pub fn takes_over(&self, turn: Turn) -> bool {
         let mut newest = self.turn.lock();
         let is_newer = match *newest {
             Some((process, number)) if process == turn.0 => turn.1 > number,
-            // Of two processes the one that was met last is the one that lives.
+            // Of two processes, the one from the latest handshake is the live one.
             _ => self.who().is_none_or(|who| who.process == turn.0),
         };
         if is_newer {
@@ -104,7 +104,7 @@ impl Peer {
         is_newer
     }
 
-    /// Whether no newer connection brought messages.
+    /// Whether this is still the peer's newest message connection.
     pub fn is_newest(&self, turn: Turn) -> bool {
         *self.turn.lock() == Some(turn)
     }
@@ -124,14 +124,14 @@ impl Peer {
         }
     }
 
-    /// Nothing connects it with this node, and nothing was heard of it for so long.
+    /// Whether the peer has no connection and has been silent for `for_ms`.
     pub fn is_gone(&self, for_ms: u64) -> bool {
         let connected = self.messages.is_up() || self.consensus.is_up() || self.dialed_in.load(Ordering::Relaxed) > 0;
         let since_ms = self.contact_ms.load(Ordering::Relaxed).max(self.known_since_ms);
         !connected && monotonic_ms().saturating_sub(since_ms) > for_ms
     }
 
-    /// A process of it is there and answers: it was heard within `ms`.
+    /// Whether the peer is connected and had contact within `ms`.
     pub fn is_active(&self, ms: u64) -> bool {
         let connected = self.messages.is_up() || self.consensus.is_up() || self.dialed_in.load(Ordering::Relaxed) > 0;
         connected && self.silent_ms().is_some_and(|silent| silent < ms)
@@ -142,7 +142,7 @@ impl Peer {
         PeerView {
             id: self.id,
             name: self.name.clone(),
-            // Its own word is good for others too; a seed's address may be good for this node only.
+            // Prefer the advertised address, because a seed address may work only from this node.
             address: who.as_ref().map_or_else(|| self.address(0).0, |who| who.address.clone()),
             incarnation: who.as_ref().map(|who| who.incarnation),
             cluster_id: who.and_then(|who| who.cluster_id),

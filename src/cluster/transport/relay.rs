@@ -1,9 +1,11 @@
-//! A way around a broken pair: where two nodes cannot reach each other and a third reaches both, it passes their bytes on.
+//! Relaying. If two nodes cannot reach each other but a third reaches both, it forwards their
+//! bytes.
 //!
-//! The two nodes' own hello goes through, so each proves itself to the other as on a direct connection, and everything above a connection is as
-//! it was: replication, commands, messages, visibility. One node between two, never more: a relayed link carries no other's bytes.
+//! The handshake runs end to end, so the two nodes authenticate each other as on a direct
+//! connection, and higher layers see no difference. A link has at most one relay.
 //!
-//! A link that falls silent looks for such a way before it is given up; a relayed one goes back to the direct way once that works again.
+//! A silent link looks for a relay before it is closed. A relayed link switches back once the
+//! direct route works again.
 
 use std::io;
 use std::sync::Arc;
@@ -24,42 +26,43 @@ use super::handshake::{HandshakeError, Introduction};
 use super::link::{HANDSHAKE_TIMEOUT, connect, introduce};
 use super::peer::Peer;
 
-/// Bytes of one peer's connections passed on at a time, each with two sockets and two small buffers.
+/// Maximum connections that this node relays at once. Each has two sockets and two small buffers.
 pub(super) const RELAYED_MAX: usize = 64;
-/// A whole attempt, with two connects in it.
+/// Timeout of one attempt, which includes two connects.
 const ATTEMPT: Duration = Duration::from_millis(1_500);
-/// Silence after which a link looks for another way: two missed pings for consensus, which repeats what is lost; more for messages, of which
-/// some would be lost that a short cut only delays.
+/// Silence after which a link looks for a relay. Consensus resends lost data, so two missed pings
+/// suffice. Messages wait longer, because switching may lose some that a short outage would only
+/// delay.
 const SUSPECT_CONSENSUS_MS: u64 = 1_000;
 const SUSPECT_MESSAGES_MS: u64 = 1_500;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A peer that answers the long way within this answers pings on a link that works.
+/// Once the peer answers through a relay, a working link answers a ping within this time.
 const CONFIRM: Duration = Duration::from_millis(600);
-/// Between attempts to find a way for a silent link.
+/// Delay between attempts to find a relay for a silent link.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Between attempts to go back to the direct way.
+/// Delay between attempts to switch back to a direct connection.
 const BACK: Duration = Duration::from_secs(3);
 const BUFFER_BYTES: usize = 16 * 1024;
 
-/// Whom the dialer of a connection of class `Relay` wants to reach.
+/// The target that the dialer of a `Class::Relay` connection asks for.
 #[derive(Debug, Serialize, Deserialize)]
 struct Wanted {
     name: String,
 }
 
-/// Whether what follows is read by the wanted node.
+/// Whether the relay has connected to the target.
 #[derive(Debug, Serialize, Deserialize)]
 enum Verdict {
     Through,
     OutOfReach,
 }
 
-/// A connection to a peer, and whether a third node passes it on.
+/// A connection to a peer, direct or relayed.
 pub(super) struct Connection {
     pub stream: Stream,
     pub who: Introduction,
     pub relayed: bool,
-    /// What waits for it already, where it takes another's place.
+    /// Frames already queued for it, if it replaces another connection.
     pub queue: Option<mpsc::Receiver<Vec<u8>>>,
 }
 
@@ -69,17 +72,17 @@ impl Connection {
     }
 }
 
-/// Tries to reach a peer through each of the others; `None` where no way was found.
+/// Tries to reach a peer through each other peer in turn.
 pub(super) async fn find(transport: &Transport, peer: &Peer, class: Class) -> Option<Connection> {
     let others: Vec<Arc<Peer>> = transport.peers.read().values().cloned().collect();
     for via in others.iter().filter(|other| other.id != peer.id && other.consensus.is_direct() && speaks(other)) {
         match timeout(ATTEMPT, dial(transport, via, peer, class)).await {
             Ok(Ok((stream, who))) if who.name == peer.name => {
-                tracing::debug!(peer = peer.name, via = via.name, ?class, "a way through another node");
+                tracing::debug!(peer = peer.name, via = via.name, ?class, "found a relay");
                 return Some(Connection { stream, who, relayed: true, queue: None });
             }
             Ok(Ok(_)) | Err(_) => {}
-            Ok(Err(error)) => tracing::debug!(peer = peer.name, via = via.name, %error, "no way through a node"),
+            Ok(Err(error)) => tracing::debug!(peer = peer.name, via = via.name, %error, "relay attempt failed"),
         }
     }
     None
@@ -97,7 +100,7 @@ async fn dial(transport: &Transport, via: &Peer, peer: &Peer, class: Class) -> R
     met
 }
 
-/// A connection that ends at the peer: with TLS its handshake is with the peer, and who passes the bytes on cannot read them.
+/// Opens a relayed stream to the peer. TLS runs end to end, so the relay cannot read it.
 async fn through(transport: &Transport, via: &Peer, peer: &Peer) -> Result<Stream, HandshakeError> {
     let (mut stream, _) = connect(transport, &via.address(0).0, Class::Relay).await?;
     write_frame(&mut stream, &Wanted { name: peer.name.clone() }).await?;
@@ -107,7 +110,8 @@ async fn through(transport: &Transport, via: &Peer, peer: &Peer) -> Result<Strea
     }
 }
 
-/// Resolves with a better connection than the one in use: another way where that is silent, or the direct way where that is relayed.
+/// Resolves with a better connection: a relay if the current one is silent, or a direct one if it
+/// is relayed.
 pub(super) async fn better(transport: &Transport, peer: &Peer, class: Class, relayed: bool) -> Connection {
     let link = peer.link(class);
     let suspect_ms = match class {
@@ -121,10 +125,10 @@ pub(super) async fn better(transport: &Transport, peer: &Peer, class: Class, rel
         let is_silent = || link.silent_ms() >= suspect_ms;
         if is_silent() {
             if let Some(connection) = find(transport, peer, class).await {
-                // The peer is awake, then: on a link that is only slow it is heard by now.
+                // The peer is running, so a link that is merely slow will respond within `CONFIRM`.
                 tokio::time::sleep(CONFIRM).await;
                 if is_silent() {
-                    tracing::info!(peer = peer.name, ?class, "a peer is reached through another node");
+                    tracing::info!(peer = peer.name, ?class, "switched to a relay");
                     return connection;
                 }
             }
@@ -145,7 +149,7 @@ async fn back(transport: &Transport, peer: &Peer, class: Class, attempt: usize) 
     let direct = match connect(transport, &address, class).await {
         Ok(direct) => direct,
         Err(error) => {
-            tracing::debug!(peer = peer.name, ?class, %error, "not yet reached directly");
+            tracing::debug!(peer = peer.name, ?class, %error, "direct connection still fails");
             return None;
         }
     };
@@ -156,7 +160,8 @@ async fn back(transport: &Transport, peer: &Peer, class: Class, attempt: usize) 
     Some(Connection::direct(direct))
 }
 
-/// Passes a peer's bytes on to the node it wants, until either ends the connection or nothing passes for too long.
+/// Relays bytes between a peer and its target, until either closes the connection or it is silent
+/// for too long.
 pub(super) async fn serve(transport: &Transport, mut from: Stream) -> io::Result<()> {
     let wanted: Wanted = timeout(HANDSHAKE_TIMEOUT, read_handshake_frame(&mut from)).await??;
     let Some(_permit) = transport.relayed.try_acquire().ok() else {
@@ -173,7 +178,7 @@ pub(super) async fn serve(transport: &Transport, mut from: Stream) -> io::Result
     let Some(to) = to else { return write_frame(&mut from, &Verdict::OutOfReach).await };
     to.set_nodelay()?;
     write_frame(&mut from, &Verdict::Through).await?;
-    tracing::info!(to = wanted.name, "passes bytes on to a node that another did not reach in time");
+    tracing::info!(to = wanted.name, "relaying a connection between two nodes");
     let (from_read, from_write) = from.into_split();
     let (to_read, to_write) = to.into_split();
     let silence = transport.silence;
@@ -189,7 +194,7 @@ async fn pass(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin,
             return to.shutdown().await;
         }
         timeout(silence, to.write_all(buffer.get(..count).unwrap_or_default())).await??;
-        // More may come only when this has arrived.
+        // The sender may wait for a reply to these bytes.
         timeout(silence, to.flush()).await??;
     }
 }

@@ -1,4 +1,4 @@
-//! Finding out who listens at a configured address.
+//! Identifies the node that listens at a seed address.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,9 +12,9 @@ use super::frame::Class;
 use super::handshake::{HandshakeError, Refusal};
 use super::link::connect;
 
-/// Between attempts at an address nobody answered yet.
+/// Delay between attempts at an address that has not answered.
 const RETRY: Duration = Duration::from_millis(200);
-/// Between looks at a peer that was found: its address may come to belong to another.
+/// Interval of checks on a known seed, whose address may pass to another node.
 const RECHECK: Duration = Duration::from_secs(5);
 
 /// Watches one configured seed until the transport stops, or the seed turns out to be this node.
@@ -29,7 +29,7 @@ pub(super) async fn watch(transport: Arc<Transport>, seed: String) {
     }
 }
 
-/// Looks who is there, for ever; returns where that is this node.
+/// Probes the address indefinitely. Returns only if it belongs to this node.
 pub(super) async fn probe(transport: &Arc<Transport>, seed: &str) {
     let mut found: Option<NodeId> = None;
     loop {

@@ -1,4 +1,4 @@
-//! Accepting peers: their calls are executed and answered, their messages handed on.
+//! Accepts peer connections, executes their RPCs and passes on their messages.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,15 +25,16 @@ use super::link::HANDSHAKE_TIMEOUT;
 use super::peer::Peer;
 use super::{Receiver, Transport, relay, tls};
 
-/// Connections that have not proved themselves yet, TLS handshakes included. With one more the oldest goes: who knows the secret needs two round trips,
-/// three or four with TLS, so that connections that only stand there keep no peer out.
+/// Maximum unauthenticated connections, including TLS handshakes. One more evicts the oldest. A
+/// real peer needs two round trips, or up to four with TLS, so idle connections cannot lock it out.
 const HANDSHAKES_MAX: usize = 64;
-/// Calls of one peer being executed; more wait in the socket.
+/// Maximum concurrent calls per connection. Further calls wait in the socket.
 const CALLS_MAX: usize = 256;
-/// Answers waiting to be written to one peer.
+/// Maximum responses queued for one connection.
 const ANSWERS_MAX: usize = 1024;
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// A process heard within this time, three pings, is there: another one under its name is a mistake.
+/// A process with contact within this time (three pings) is running, so another process with its
+/// name is refused.
 const ACTIVE_MS: u64 = 1_500;
 
 pub(super) async fn serve(transport: Arc<Transport>, listener: Listener) {
@@ -48,7 +49,7 @@ pub(super) async fn serve(transport: Arc<Transport>, listener: Listener) {
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of files, or a connection that ended before it was accepted: both pass.
+                // Out of file descriptors, or the connection ended early. Both are transient.
                 tracing::warn!(%error, "cannot accept a peer");
                 tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
@@ -70,11 +71,11 @@ pub(super) async fn serve(transport: Arc<Transport>, listener: Listener) {
 #[derive(Default)]
 struct Handshakes {
     entered: u64,
-    /// By when they came.
+    /// In order of arrival.
     here: BTreeMap<u64, CancellationToken>,
 }
 
-/// One of them, until dropped.
+/// Registers an unauthenticated connection until it is dropped.
 struct Handshake {
     number: u64,
     cancel: CancellationToken,
@@ -120,7 +121,7 @@ async fn serve_peer(transport: &Arc<Transport>, stream: Stream, address: SocketA
     };
     if class == Class::Relay {
         if let Err(error) = relay::serve(transport, stream).await {
-            tracing::debug!(peer = who.name, %error, "no bytes of a peer are passed on any more");
+            tracing::debug!(peer = who.name, %error, "relayed connection ended");
         }
         return;
     }
@@ -132,13 +133,13 @@ async fn serve_peer(transport: &Arc<Transport>, stream: Stream, address: SocketA
     let ended = serve_frames(transport, &peer, process, receiver, stream).await;
     peer.dialed_in.fetch_sub(1, Ordering::Relaxed);
     let reason = ended.err().map_or_else(String::new, |e| e.to_string());
-    tracing::debug!(peer = peer.name, ?class, reason, "connection of a peer ended");
+    tracing::debug!(peer = peer.name, ?class, reason, "incoming peer connection ended");
     if class == Class::Consensus {
         receiver.link_down(peer.id);
     }
 }
 
-/// Shakes hands, where this node has TLS, and answers the hello.
+/// Runs the TLS handshake, if TLS is configured, and then the node handshake.
 pub(super) async fn meet(transport: &Transport, stream: Stream) -> Result<(Stream, Introduction, Class), HandshakeError> {
     let mut stream = tls::accept(transport.tls.as_deref(), stream).await?;
     let names = stream.peer_names();
@@ -150,11 +151,12 @@ pub(super) async fn meet(transport: &Transport, stream: Stream) -> Result<(Strea
     Ok((stream, who, class))
 }
 
-/// How long one message may hold up the next while this node is pressed.
+/// Under backpressure, one message delays the next by up to `BACKPRESSURE_POLLS_MAX` of these
+/// intervals.
 const BACKPRESSURE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const BACKPRESSURE_POLLS_MAX: u32 = 20;
 
-/// Whether a peer that knows the secret belongs here.
+/// Checks that an authenticated peer belongs to this cluster.
 fn admit(transport: &Transport, who: &Introduction) -> Result<(), Refusal> {
     if who.process == transport.process {
         return Err(Refusal::Itself);
@@ -171,7 +173,8 @@ fn admit(transport: &Transport, who: &Introduction) -> Result<(), Refusal> {
     {
         return Err(Refusal::ClusterId { dialer: dialer.clone(), acceptor: acceptor.clone() });
     }
-    // A process that ended took its connections with it, or fell silent: one that is still heard is another node of that name.
+    // A process that has ended is disconnected or silent. If the known process is still active, two
+    // nodes share this name.
     if let Some(peer) = transport.peer(node_id(&who.name)) {
         let another = peer.name != who.name || peer.who().is_some_and(|known| known.process != who.process);
         if another && peer.is_active(ACTIVE_MS) {
@@ -220,7 +223,8 @@ async fn read_frames(
             Outbound::Call { id, group, request } => {
                 let Ok(permit) = Arc::clone(&calls).acquire_owned().await else { return Ok(()) };
                 let mut answer = receiver.call(peer.id, group, request);
-                // Polled once here, it is in its group's queue before the next: several appends of one group may be on their way.
+                // Poll once to queue the call in its group before the next one, because a group's
+                // appends are pipelined.
                 let answered = (&mut answer).now_or_never();
                 let answers = answers.clone();
                 tokio::spawn(async move {
@@ -235,7 +239,7 @@ async fn read_frames(
             Outbound::Message(message) => take_message(peer, receiver, message).await,
             Outbound::Large { message, bytes } => assembly = Some(Assembly::begin(message, bytes)?),
             Outbound::Piece(piece) => {
-                let begun = assembly.take().ok_or_else(|| invalid("a piece of no payload"))?;
+                let begun = assembly.take().ok_or_else(|| invalid("received a payload piece without a message"))?;
                 match begun.take(&piece)? {
                     Ok(message) => take_message(peer, receiver, message).await,
                     Err(unfinished) => assembly = Some(unfinished),
@@ -251,21 +255,21 @@ async fn read_frames(
                 turn = Some(own);
             }
             Outbound::Ping => {
-                // A full queue of answers tells the peer as much as a pong.
+                // If the queue is full, its responses prove liveness as well as a pong.
                 let _ = answers.try_send(Inbound::Pong);
             }
         }
     }
 }
 
-/// A message on it would come behind later ones.
+/// The error for a replaced connection, whose messages would arrive out of order.
 fn superseded() -> io::Error {
-    io::Error::new(io::ErrorKind::ConnectionAborted, "the peer has dialed another since")
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the peer has opened a newer connection")
 }
 
 async fn take_message(peer: &Peer, receiver: &Arc<dyn Receiver>, message: PeerMessage) {
     receiver.message(peer.id, message);
-    // Bounded, since the same connection brings commands for shards.
+    // The pause is bounded, because this connection also carries shard commands.
     let mut polls = 0;
     while receiver.pressed() && polls < BACKPRESSURE_POLLS_MAX {
         polls += 1;
@@ -297,7 +301,7 @@ mod tests {
     use crate::replica::NodeId;
     use crate::transport::frame::write_frame;
 
-    /// Notes the tickets of what comes.
+    /// Records the tickets of received messages.
     #[derive(Default)]
     struct Tickets(Mutex<Vec<u64>>);
 

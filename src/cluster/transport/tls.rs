@@ -1,9 +1,12 @@
-//! TLS between nodes, where it is configured. Each end shows a certificate and checks that the other's goes back to the trust store, with the handshake;
-//! that it is the certificate of the node that the peer says it is, with the hello, in which the peer says it. The hello stays what it is,
-//! the proof of the cluster's secret included.
+//! Optional mutual TLS between nodes.
 //!
-//! A node without TLS and one with it understand each other well enough to say why they do not talk: a plain hello begins with a length below 8 KiB, a
-//! handshake with the head of a TLS record, and who is refused is told so in the language it speaks.
+//! Each side verifies the other's certificate chain in the TLS handshake. It checks the
+//! certificate's name in the node handshake, where the peer states its name. The node handshake is
+//! unchanged, including the proof of the cluster secret.
+//!
+//! Nodes with and without TLS can report the mismatch to each other. A plain handshake starts with
+//! a length below 8 KiB and a TLS handshake with a record header, so the acceptor refuses in the
+//! dialer's own protocol.
 
 use std::io;
 use std::sync::Arc;
@@ -26,29 +29,31 @@ use crate::env::socket::Stream;
 use super::handshake::{self, HandshakeError, Refusal};
 use super::link::HANDSHAKE_TIMEOUT;
 
-/// Between two looks at the files (spec/hivemq.md 1.4).
+/// Interval of checks for changed TLS files.
 const PERIOD: Duration = Duration::from_secs(10);
-/// A certificate that ends within this is told of.
+/// A certificate that expires within this time causes a warning.
 const EXPIRY_WARNING_S: i64 = 3 * 24 * 3_600;
-/// Between two such lines in the log.
+/// Interval of that warning.
 const EXPIRY_LOG_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The first byte of a TLS record with a handshake.
 const HANDSHAKE: u8 = 22;
-/// A TLS record that holds a fatal alert, insufficient_security, which rustls never sends: a node without TLS says with it that it has none.
+/// A TLS record with the fatal alert `insufficient_security`, which rustls never sends. A node
+/// without TLS sends it to report that.
 const NO_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 71];
-/// Between two looks at the head of a dialer's first record, where it comes in parts.
+/// Delay between peeks at a dialer's first bytes, if they arrive in parts.
 const PEEK_INTERVAL: Duration = Duration::from_millis(5);
-/// After a refusal, how long and how much is read and thrown away, so that the peer gets the reason and not a reset.
+/// How long, and how much, to read and discard after a refusal, so that the peer gets the reason
+/// instead of a reset.
 const LINGER: Duration = Duration::from_millis(300);
 const LINGER_BYTES_MAX: u64 = 64 * 1024;
 
-/// What this node shakes hands with.
+/// This node's TLS configuration, which is reloaded when its files change.
 pub struct Tls {
     settings: NodeTlsSettings,
     current: RwLock<NodeConfig>,
-    /// When the own certificate ends, seconds since 1970.
+    /// When this node's certificate expires, in seconds since 1970.
     expires_s: AtomicI64,
-    /// A fingerprint of the files' content, or why there was none.
+    /// A fingerprint of the files' content, or the error from reading them.
     seen: Mutex<Result<u128, TlsError>>,
 }
 
@@ -56,7 +61,8 @@ impl Tls {
     /// Reads the files. Blocks.
     ///
     /// # Errors
-    /// Files that no handshake can be made with.
+    ///
+    /// Fails if the files are unreadable or unusable for TLS.
     pub fn load(settings: NodeTlsSettings) -> Result<Self, TlsError> {
         let files = Files::read(&settings.files)?;
         let (config, expires_s) = build(&settings, &files)?;
@@ -68,7 +74,8 @@ impl Tls {
         })
     }
 
-    /// Takes changed files up; `None` where nothing has changed since the last call, each change gives its outcome once. Blocks.
+    /// Reloads the files if they have changed since the last call, and returns `None` otherwise.
+    /// Blocks.
     fn reload(&self) -> Option<Result<(), TlsError>> {
         let files = Files::read(&self.settings.files);
         let now = files.as_ref().map(Files::fingerprint).map_err(Clone::clone);
@@ -85,7 +92,7 @@ impl Tls {
         self.settings.optional
     }
 
-    /// Whether a certificate with these names may be that of a node of this name.
+    /// Checks that a certificate with these names is valid for the node.
     pub(super) fn check_name(&self, shown: &[String], node: &str) -> Result<(), Refusal> {
         let allowed = self.settings.names_of(node);
         if !self.settings.hostname_verification || names::is_for(shown, &allowed) {
@@ -94,10 +101,10 @@ impl Tls {
         Err(Refusal::Name { name: node.to_owned(), found: names::listed(shown), allowed: allowed.join(" or ") })
     }
 
-    /// Shakes hands with a node that was dialed.
+    /// Runs the client side of the TLS handshake.
     pub(super) async fn dial(&self, stream: Stream) -> Result<Stream, HandshakeError> {
         let config = Arc::clone(&self.current.read().client);
-        // Not sent, and not looked at: who the peer is, it says in its hello.
+        // This name is neither sent nor checked. The peer states its name in the node handshake.
         let name = ServerName::IpAddress(std::net::Ipv4Addr::UNSPECIFIED.into());
         match timeout(self.limit(), TlsConnector::from(config).connect(name, stream)).await.map_err(io::Error::from)? {
             Ok(stream) => Ok(Stream::Tls(Box::new(TlsStream::Client(stream)))),
@@ -121,15 +128,16 @@ impl Tls {
         Duration::from_millis(self.settings.files.handshake_timeout_ms)
     }
 
-    /// Says when the own certificate is about to end, or has ended.
+    /// Logs if this node's certificate has expired or expires soon, and returns whether it did.
     fn log_expiry(&self, now_s: i64) -> bool {
         let (expires_s, path) = (self.expires_s.load(Ordering::Relaxed), self.settings.files.keystore.path.display());
         let left_s = expires_s.saturating_sub(now_s);
         if left_s <= 0 {
-            tracing::error!(%path, "this node's certificate has expired: other nodes refuse its new connections; renew it, it is taken up without a restart");
+            tracing::error!(%path, "this node's certificate has expired, so other nodes refuse its new connections; renew it (no restart is \
+             needed)");
         } else if left_s < EXPIRY_WARNING_S {
             let hours = left_s / 3_600;
-            tracing::warn!(%path, hours, "this node's certificate ends soon; renew it, it is taken up without a restart");
+            tracing::warn!(%path, hours, "this node's certificate expires soon; renew it (no restart is needed)");
         }
         left_s < EXPIRY_WARNING_S
     }
@@ -141,8 +149,8 @@ fn build(settings: &NodeTlsSettings, files: &Files) -> Result<(NodeConfig, i64),
     Ok((config, material.own_end_s().unwrap_or(i64::MAX)))
 }
 
-/// Looks for changed files until the transport stops. New connections are made with them; those that are there go on. A file that cannot be used is
-/// told of once, and what was read before goes on to be used.
+/// Reloads changed files until the transport stops. Only new connections use them. An unusable file
+/// is logged once, and the previous configuration stays in use.
 pub(super) async fn watch(tls: Arc<Tls>, cancel: CancellationToken) {
     let mut expiry_logged: Option<Instant> = None;
     loop {
@@ -159,17 +167,18 @@ pub(super) async fn watch(tls: Arc<Tls>, cancel: CancellationToken) {
             Ok(None) => {}
             Ok(Some(Ok(()))) => {
                 expiry_logged = None;
-                tracing::info!("TLS files of the cluster have changed; new connections between nodes are made with them");
+                tracing::info!("reloaded the cluster's TLS files; new connections between nodes use them");
             }
             Ok(Some(Err(error))) => {
-                tracing::error!(%error, "changed TLS files of the cluster cannot be used; those from before are used");
+                tracing::error!(%error, "cannot use the cluster's changed TLS files; keeping the previous ones");
             }
             Err(_) => return,
         }
     }
 }
 
-/// A connection that was accepted, behind its handshake where there is to be one. Without TLS configured a node knows one that is dialed with TLS.
+/// Runs the TLS handshake on an accepted connection if the dialer starts one. Refuses a dialer
+/// whose use of TLS does not match the configuration.
 pub(super) async fn accept(tls: Option<&Tls>, mut stream: Stream) -> Result<Stream, HandshakeError> {
     let limit = tls.map_or(HANDSHAKE_TIMEOUT, Tls::limit);
     let accepting = async {
@@ -191,7 +200,7 @@ pub(super) async fn accept(tls: Option<&Tls>, mut stream: Stream) -> Result<Stre
     timeout(limit, accepting).await.map_err(io::Error::from)?
 }
 
-/// Looks at what a dialer begins with, and takes nothing.
+/// Peeks at the dialer's first bytes without consuming them.
 async fn begins_with_tls(stream: &Stream) -> io::Result<bool> {
     let Some(socket) = stream.tcp() else { return Ok(false) };
     let mut head = [0; 3];
@@ -200,14 +209,16 @@ async fn begins_with_tls(stream: &Stream) -> io::Result<bool> {
         match head.get(..count).unwrap_or_default() {
             [] => return Err(io::ErrorKind::UnexpectedEof.into()),
             [first, ..] if *first != HANDSHAKE => return Ok(false),
-            // The lower part of the version of a record; in the length of a hello that byte is 0.
+            // This is the minor version in a TLS record, and 0 in the length of a plain handshake
+            // frame.
             [_, _, third] => return Ok(*third != 0),
             _ => tokio::time::sleep(PEEK_INTERVAL).await,
         }
     }
 }
 
-/// What is written arrives: closing with unread bytes would make it a reset.
+/// Closes gracefully. Closing with unread bytes would send a reset, and the peer could lose the
+/// refusal.
 async fn linger(mut stream: Stream) {
     let read = async {
         stream.shutdown().await?;
@@ -221,7 +232,7 @@ fn is_end(error: &io::Error) -> bool {
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
 }
 
-/// Names what TLS has to say in an error of the socket.
+/// Converts a TLS error inside an I/O error to a specific handshake error.
 pub(super) fn classify_error(error: HandshakeError) -> HandshakeError {
     let HandshakeError::Io(io) = error else { return error };
     let Some(error) = io.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else { return HandshakeError::Io(io) };

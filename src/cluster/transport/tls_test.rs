@@ -1,3 +1,5 @@
+//! Tests of TLS between nodes.
+
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -46,7 +48,8 @@ async fn listener() -> (TcpListener, String) {
     (listener, address)
 }
 
-/// One node dials another. Gives what became of the last connection at the acceptor: a dialer may dial again.
+/// One node dials another. Gives what became of the last connection at the acceptor: a dialer may
+/// dial again.
 async fn meet(dialer: &Transport, acceptor: &Transport) -> (Dialed, Accepted) {
     let (listener, address) = listener().await;
     let mut dialing = std::pin::pin!(link::connect(dialer, &address, Class::Consensus));
@@ -256,7 +259,7 @@ async fn who_says_nothing_or_nonsense_is_given_up() {
     let mut stranger = TcpStream::connect(&address).await.unwrap();
     stranger.write_all(&0x0316_u32.to_le_bytes()).await.unwrap();
     assert!(!begins_with_tls(&Stream::Tcp(listener.accept().await.unwrap().0)).await.unwrap());
-    // Whoever only looks whether somebody listens is no fault.
+    // A port probe is not reported as a fault.
     drop(TcpStream::connect(&address).await.unwrap());
     let error = accept(Some(&tls), Stream::Tcp(listener.accept().await.unwrap().0)).await.err().unwrap();
     assert!(matches!(error, HandshakeError::Io(_)), "{error}");

@@ -1,14 +1,16 @@
-//! The right to serve clients, for a moment at a time.
+//! Serving leases: a node reads from its clients only while it holds one.
 //!
-//! A node that is cut off must not acknowledge what the others, who declared it dead and go on, would have to know; nor publish by a table that
-//! they have changed since. So a node reads from its clients only while it holds a lease. The leader of `meta` gives it, and declares nobody
-//! dead whose lease may still run; its own is what a majority's answers to its appends are worth: until another can be elected.
+//! A partitioned node must not acknowledge commands, or route with an outdated table, after the
+//! others have declared it dead. The leader of `meta` grants the leases, and declares no node dead
+//! whose lease may be valid. The leader's own lease is its Raft leader lease.
 //!
-//! A lease counts from when the holder asked (`Progress::Renew`), so what the answer took makes it shorter, never longer, and a link on which
-//! only one direction works gives none. The giver keeps to it a little longer than the holder uses it, for clocks that differ.
+//! A lease counts from the request (`Progress::Renew`). So a slow reply shortens it, and a link
+//! that works in only one direction yields none. The leader honours a lease slightly longer than
+//! the holder uses it, to allow for clock drift.
 //!
-//! A new leader does not know what the one before gave: it waits that long before it declares a silent node dead, unless the node is
-//! that leader itself. A process that is known to be gone holds nothing.
+//! A new leader does not know its predecessor's grants. It waits one lease period before it
+//! declares a silent node dead, unless that node is the predecessor. A process that is known to be
+//! gone holds no lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,14 +19,14 @@ use parking_lot::Mutex;
 
 use crate::replica::{Incarnation, NodeId};
 
-/// What a holder uses.
+/// How long the holder uses a lease.
 pub const LEASE_MS: u64 = 2_500;
-/// What its giver keeps to. Below any silence that is taken for death.
+/// How long the leader honours a lease. Shorter than any silence that counts as death.
 pub const GRANT_MS: u64 = 2_900;
-/// Between two requests.
+/// Interval of renewal requests.
 pub const RENEW_MS: u64 = 200;
 
-/// The leases this node gave as leader of `meta`.
+/// The leases that this node granted as leader of `meta`.
 #[derive(Debug, Default)]
 pub struct Given {
     inner: Mutex<Inner>,
@@ -33,12 +35,13 @@ pub struct Given {
 #[derive(Debug, Default)]
 struct Inner {
     at_ms: BTreeMap<NodeId, u64>,
-    /// Declared dead, applied or not: they get no lease any more.
+    /// Incarnations that were declared dead, whether or not that is applied. They get no more
+    /// leases.
     revoked: BTreeSet<(NodeId, Incarnation)>,
 }
 
 impl Given {
-    /// Gives a lease from now on, unless the incarnation is declared dead.
+    /// Grants a lease from now, unless the incarnation was declared dead.
     pub fn give(&self, to: NodeId, incarnation: Incarnation, now_ms: u64) -> bool {
         let mut inner = self.inner.lock();
         let gives = !inner.revoked.contains(&(to, incarnation));
@@ -48,7 +51,8 @@ impl Given {
         gives
     }
 
-    /// Gives none any more, where none may still run; `certain`: nobody is left to hold it. False: not yet.
+    /// Stops granting leases to an incarnation if none may still be valid, or if it is `certain`
+    /// that the process is gone. Returns false if it is too early.
     pub fn revoke(&self, node: NodeId, incarnation: Incarnation, certain: bool, now_ms: u64) -> bool {
         let mut inner = self.inner.lock();
         let runs = inner.at_ms.get(&node).is_some_and(|at_ms| now_ms.saturating_sub(*at_ms) <= GRANT_MS);
@@ -59,17 +63,18 @@ impl Given {
         revokes
     }
 
-    /// An incarnation that was declared dead is to be declared so until it is.
+    /// Whether the incarnation was declared dead. The declaration is repeated until it is applied.
     pub fn is_revoked(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.inner.lock().revoked.contains(&(node, incarnation))
     }
 
-    /// This node leads anew: what it declared before and is not applied is void, and others may have given leases meanwhile.
+    /// Starts a new leadership term. Unapplied declarations are void, because other leaders may
+    /// have granted leases since.
     pub fn start_term(&self) {
         self.inner.lock().revoked.clear();
     }
 
-    /// Forgets those that are dead by now.
+    /// Forgets incarnations whose death has been applied.
     pub fn retain(&self, is_alive: impl Fn(NodeId, Incarnation) -> bool) {
         self.inner.lock().revoked.retain(|(node, incarnation)| is_alive(*node, *incarnation));
     }
@@ -78,21 +83,21 @@ impl Given {
 /// The lease this node holds.
 #[derive(Debug, Default)]
 pub struct Held {
-    /// By the word of the leader, monotonic ms.
+    /// The end of the lease granted by the leader, in monotonic ms.
     until_ms: AtomicU64,
-    /// By its own leadership.
+    /// The end of this node's own leader lease.
     led_until_ms: AtomicU64,
     asked_ms: AtomicU64,
 }
 
 impl Held {
-    /// A request that was sent then was granted.
+    /// Records that the request sent at `sent_ms` was granted.
     pub fn renew(&self, sent_ms: u64) {
         self.until_ms.fetch_max(sent_ms.saturating_add(LEASE_MS), Ordering::AcqRel);
     }
 
-    /// Nobody else can lead `meta` until then; 0: this node does not lead. Who leads needs no lease of another, and keeps none: another
-    /// leader could know of its own only.
+    /// Sets the end of this node's leader lease on `meta`, or does nothing for 0. A leader drops
+    /// any granted lease, because its successor accounts only for the leader lease.
     pub fn lead(&self, until_ms: u64) {
         if until_ms > 0 {
             self.until_ms.store(0, Ordering::Release);
@@ -100,7 +105,7 @@ impl Held {
         }
     }
 
-    /// A new incarnation has nothing of the old one's.
+    /// Drops all leases. A new incarnation inherits none.
     pub fn drop_all(&self) {
         self.until_ms.store(0, Ordering::Release);
         self.led_until_ms.store(0, Ordering::Release);

@@ -1,13 +1,13 @@
-//! Who has applied how much of one shard, and what waits for it.
+//! Tracks how far each peer has applied one shard, and the waiters that depend on it.
 
 use std::collections::BTreeMap;
 
 use crate::replica::NodeId;
 
-/// One shard's ledger; `W` is what is handed out when an index is applied on all nodes that count.
+/// One shard's ledger. A waiter `W` is released when all counted peers have applied its index.
 pub struct Ledger<W> {
     applied: BTreeMap<NodeId, u64>,
-    /// By the index waited for, with the time it began.
+    /// Waiters by index, each with its start time.
     waiting: BTreeMap<u64, Vec<(u64, W)>>,
 }
 
@@ -18,7 +18,7 @@ impl<W> Default for Ledger<W> {
 }
 
 impl<W> Ledger<W> {
-    /// Takes a waiter in; false where all peers that count have applied the index already.
+    /// Adds a waiter. Returns false if all `peers` have already applied the index.
     pub fn wait(&mut self, index: u64, peers: &[NodeId], now_ms: u64, waiter: impl FnOnce() -> W) -> bool {
         let waits = self.floor(peers) < index;
         if waits {
@@ -27,18 +27,18 @@ impl<W> Ledger<W> {
         waits
     }
 
-    /// A peer said how far it is; an older word may come later by another way.
+    /// Records a peer's position. An older report may arrive later over another route.
     pub fn applied(&mut self, peer: NodeId, index: u64) {
         let known = self.applied.entry(peer).or_default();
         *known = index.max(*known);
     }
 
-    /// The peer begins anew: what it said before is void. (Where an operator gave up what only lost disks held, indexes go back.)
+    /// Resets a restarted peer's position. Indexes can go back after an operator accepts data loss.
     pub fn forget(&mut self, peer: NodeId) {
         self.applied.remove(&peer);
     }
 
-    /// What waits no more.
+    /// Removes and returns the waiters whose index all `peers` have applied.
     pub fn release(&mut self, peers: &[NodeId]) -> Vec<W> {
         if self.waiting.is_empty() {
             return Vec::new();
@@ -51,7 +51,7 @@ impl<W> Ledger<W> {
         released.into_values().flatten().map(|(_, waiter)| waiter).collect()
     }
 
-    /// Peers that the oldest waiter waits for, if it has waited since `since_ms` or longer.
+    /// The peers that block the first waiter that started at or before `since_ms`.
     pub fn late(&self, peers: &[NodeId], since_ms: u64) -> Vec<NodeId> {
         let Some((index, _)) = self.waiting.iter().find(|(_, waiters)| waiters.iter().any(|(at_ms, _)| *at_ms <= since_ms))
         else {

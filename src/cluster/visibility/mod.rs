@@ -1,19 +1,21 @@
-//! Acknowledged means effective on every node: a SUBACK, an UNSUBACK or the acknowledgement of a retained message is held back until the
-//! replica of each node that serves clients has applied the command.
+//! Makes acknowledgements wait until a command is visible on every node.
 //!
-//! A node that applies an entry in which another node submitted such a command tells that node, once for each batch it applies
-//! (`Progress::Applied`), so a storm of SUBSCRIBEs costs a few frames, and a wait about as much as a follower is behind. What is lost is
-//! asked for again (`Progress::Ask`).
+//! A SUBACK, an UNSUBACK or the acknowledgement of a retained message is held back until every node
+//! that serves clients has applied the command. A node that applies such a command notifies its
+//! origin once per batch (`Progress::Applied`), so a storm of SUBSCRIBEs costs few frames. The
+//! origin asks again if a notification is lost (`Progress::Ask`). The acknowledgement fails after
+//! `EVERYWHERE_MAX`.
 //!
-//! Nodes that count are those that `meta` holds alive. One that is silent is waited for until `meta` says that it is dead; by then it serves
-//! nobody (see `lease`). One that answers and is behind for `LEAVE_OUT_MS` is told to hold its clients, and does not count once it
-//! says that it does (what it was told while it counted is void for both from then on); it counts again when it has caught up with where the others were when it was left out. An acknowledgement that
-//! cannot be given within `EVERYWHERE_MAX` is not given.
+//! The origin waits for the *counted* peers, which are those alive in `meta`. It waits for a silent
+//! peer until that peer is declared dead, by when its `lease` has expired. A peer that responds but
+//! lags for `EXCLUDE_AFTER_MS` is told to pause its clients, and is excluded once it confirms. That
+//! voids the positions reported to it earlier. It is counted again when it reaches the position at
+//! which it was excluded.
 //!
-//! What is acknowledged while a node does not count, that node must learn before it serves: it is *level* once every other node has said
-//! how far it is (after having counted it, so nothing is acknowledged without it from then on) and its own replicas are as far. It has to
-//! become level after its start, after its incarnation was declared dead, after it was told to hold its clients, and after a pause longer
-//! than `STALE_MS`, when it was stopped as a whole.
+//! Before a node serves clients, it must *catch up* with everything acknowledged without it. Every
+//! other node must count it and then report its position, and the local replicas must reach those
+//! positions. A node catches up after a start, after being declared dead, after being told to pause
+//! its clients, and after a process pause longer than `STALE_MS`.
 
 pub mod lease;
 mod ledger;
@@ -34,40 +36,41 @@ use crate::transport::Transport;
 
 use ledger::Ledger;
 
-/// A peer that keeps an acknowledgement waiting for so long is to hold its clients until it has caught up.
+/// A peer that delays an acknowledgement for this long must pause its clients until it has caught
+/// up.
 const EXCLUDE_AFTER_MS: u64 = 2_000;
-/// So old a word of a peer that it holds its clients is of no use.
+/// A peer's confirmation that its clients are paused is valid for this long.
 const PAUSED_MS_MAX: u64 = 500;
-/// What is not effective everywhere by then is not acknowledged.
+/// A command that is not applied everywhere within this time is not acknowledged.
 pub const EVERYWHERE_MAX: Duration = Duration::from_secs(10);
-/// A peer that keeps an acknowledgement waiting for so long is asked how far it is.
+/// A peer that delays an acknowledgement for this long is asked for its position.
 const ASK_MS: u64 = 100;
-/// Not to have run for so long is to have been stopped.
+/// A longer gap between two polls means that the process was paused.
 pub const STALE_MS: u64 = 1_000;
 
-/// The waits of this node.
+/// Tracks what peers have applied, and the acknowledgements that wait for them.
 pub struct Visibility {
     pub own: NodeId,
     pub transport: Option<Arc<Transport>>,
-    /// How far this node has applied each shard, and told.
+    /// The index that this node has applied and published, per shard.
     pub applied: Vec<AtomicU64>,
     ledgers: Vec<Mutex<Ledger<oneshot::Sender<()>>>>,
-    /// Peers that count.
+    /// The peers that acknowledgements wait for.
     counted: RwLock<Arc<[NodeId]>>,
-    /// Peers by what `meta` says.
+    /// The peers that are alive according to `meta`.
     pub alive: RwLock<BTreeMap<NodeId, Incarnation>>,
-    /// Alive, but left out until they are as far as this in each shard.
+    /// Live peers that are excluded until they reach these shard positions.
     excluded: Mutex<BTreeMap<NodeId, Vec<u64>>>,
     excluded_total: AtomicU64,
-    /// Peers that hold their clients, and when they said so.
+    /// Peers that have paused their clients, and when they confirmed it.
     pub paused: Mutex<PausedPeers>,
-    /// The right to serve that this node has, and what it gave to others.
+    /// The serving lease that this node holds and, below, those it has granted.
     pub lease: lease::Held,
     pub leases: lease::Given,
-    /// The incarnation that is level, 0 = none.
+    /// The incarnation that has caught up, or 0.
     pub caught_up: AtomicU64,
     pub catch_up: Mutex<CatchUp>,
-    /// When `run` looked last.
+    /// When the visibility task last polled.
     pub polled_ms: AtomicU64,
     /// Limits each kind of warning per peer.
     warned: Mutex<BTreeMap<(Warning, NodeId), RateLimited>>,
@@ -85,24 +88,26 @@ pub enum Warning {
 
 type PausedPeers = BTreeMap<NodeId, (Incarnation, u64)>;
 
-/// On the way to being level.
+/// The state of a catch-up in progress.
 #[derive(Default)]
 pub struct CatchUp {
     pub since_ms: u64,
-    /// How far the peers said they are.
+    /// The positions that peers have reported.
     pub positions: BTreeMap<NodeId, Vec<u64>>,
-    /// Peers that were told that this node holds its clients, as often as they have not said that they know: what they say may be from before.
+    /// Per peer, the `Held` messages that it has not confirmed. Until it does, its reports may
+    /// predate them.
     pub unaware: BTreeMap<NodeId, u32>,
 }
 
 impl CatchUp {
-    /// A peer may leave this node out from now on: where it was when it counted this node is no measure any more.
+    /// The peer may exclude this node from now on, so its earlier position is no longer a valid
+    /// target.
     pub fn record_pause(&mut self, by: NodeId) {
         self.positions.remove(&by);
         *self.unaware.entry(by).or_default() += 1;
     }
 
-    /// A peer said how far it is, and whether it counted this node then.
+    /// Records a peer's position, and whether the peer counted this node at that time.
     pub fn record_position(&mut self, by: NodeId, counts: bool, applied: Vec<u64>) {
         let unaware = self.unaware.get(&by).copied().unwrap_or(0);
         if counts && unaware == 0 {
@@ -136,7 +141,8 @@ impl Visibility {
         }
     }
 
-    /// Resolves when all nodes that count have applied the entry; `None` where they have already. This node must have applied it.
+    /// Resolves when all counted peers have applied the entry. `None` if they already have. This
+    /// node must have applied it.
     pub fn everywhere(&self, shard: ShardId, index: u64) -> Option<oneshot::Receiver<()>> {
         let mut ledger = self.ledgers.get(usize::from(shard.0))?.lock();
         let counted = Arc::clone(&self.counted.read());
@@ -150,32 +156,34 @@ impl Visibility {
         applied
     }
 
-    /// This node's replica has applied entries up to `index`, and told them; `origins` wait to hear of it.
+    /// Records that the local replica has applied and published entries up to `index`, and notifies
+    /// `origins`.
     pub fn applied_here(&self, shard: ShardId, index: u64, origins: &[NodeId]) {
         if let Some(applied) = self.applied.get(usize::from(shard.0)) {
             applied.fetch_max(index, Ordering::AcqRel);
         }
-        // Not sent: the origin asks.
+        // If a notification is lost, the origin asks.
         origins.iter().for_each(|origin| self.send_applied(*origin, Progress::Applied { shard, index }));
     }
 
-    /// Whether an incarnation of this node knows all that was acknowledged before it counted.
+    /// Whether this incarnation has applied everything that was acknowledged before it was counted.
     pub fn is_caught_up(&self, incarnation: Incarnation) -> bool {
         self.transport.is_none() || self.caught_up.load(Ordering::Acquire) == incarnation
     }
 
-    /// Whether this node may have missed what was acknowledged, though it serves clients: it was stopped for a moment, is cut off, or behind.
+    /// Whether this node may lack acknowledged commands, because it was paused, is partitioned or
+    /// lags.
     pub fn is_stale(&self) -> bool {
         if self.transport.is_none() {
             return false;
         }
         let now_ms = monotonic_ms();
-        // In this order: `look` says first that the node is not level, then that it looked.
+        // The order matters: the task clears `caught_up` before it updates `polled_ms`.
         let stopped = now_ms.saturating_sub(self.polled_ms.load(Ordering::Acquire)) > STALE_MS;
         stopped || self.caught_up.load(Ordering::Acquire) == 0 || !self.lease.runs(now_ms)
     }
 
-    /// How often a peer was left out.
+    /// How often a peer was excluded.
     pub fn excluded_total(&self) -> u64 {
         self.excluded_total.load(Ordering::Relaxed)
     }
@@ -193,15 +201,15 @@ impl Visibility {
         }
     }
 
-    /// Says how far this node is, unless messages to the peer may be lost now: what it acknowledges by that, publishes here must reach. It asks
-    /// again.
+    /// Reports this node's position, unless messages to the peer may be getting lost. The peer
+    /// would acknowledge a subscription that local publishes cannot reach. It asks again later.
     pub fn send_applied(&self, to: NodeId, progress: Progress) {
         if !self.transport.as_ref().is_some_and(|transport| transport.messages_are_behind(to)) {
             self.send(to, progress);
         }
     }
 
-    /// Takes over who counts, and releases what waited for others.
+    /// Recomputes the counted peers, and releases waiters that no longer need to wait.
     fn count(&self) {
         let alive = self.alive.read().clone();
         let mut excluded = self.excluded.lock();
@@ -215,7 +223,7 @@ impl Visibility {
         }
     }
 
-    /// The incarnations that are alive. One that is new begins anew.
+    /// Sets the live incarnations. The positions of a peer with a new incarnation are reset.
     pub fn set_members(&self, alive: BTreeMap<NodeId, Incarnation>) {
         let before = std::mem::replace(&mut *self.alive.write(), alive.clone());
         for (peer, incarnation) in alive {
@@ -243,13 +251,13 @@ impl Visibility {
         wake(released);
     }
 
-    /// Whether a peer, by what it said last, is of a release that knows leases.
+    /// Whether the peer's release supports leases, according to its last handshake.
     pub fn knows_leases(&self, peer: NodeId) -> bool {
         self.transport.as_ref().is_some_and(|transport| !(1..FEATURES).contains(&transport.version(peer)))
     }
 
-    /// The incarnation of a peer that counts, 0 where none does. A peer that hears so may become level by it: its word that it holds its clients
-    /// is used up.
+    /// The counted incarnation of a peer, or 0. The peer may resume serving once it learns this, so
+    /// its pause confirmation is discarded.
     pub fn counted_incarnation(&self, peer: NodeId) -> Incarnation {
         let mut paused = self.paused.lock();
         if !self.counted.read().contains(&peer) {
@@ -259,7 +267,7 @@ impl Visibility {
         self.alive.read().get(&peer).copied().unwrap_or(0)
     }
 
-    /// Whether the incarnation of a peer that counts said lately that it reads from no client.
+    /// Whether the peer's live incarnation recently confirmed that its clients are paused.
     fn is_paused(&self, paused: &PausedPeers, peer: NodeId, now_ms: u64) -> bool {
         let alive = self.alive.read().get(&peer).copied();
         let record_pause = paused.get(&peer).copied();
@@ -267,7 +275,7 @@ impl Visibility {
             .is_some_and(|(incarnation, at_ms)| Some(incarnation) == alive && now_ms.saturating_sub(at_ms) < PAUSED_MS_MAX)
     }
 
-    /// A peer that is as far as it was to come counts again.
+    /// Counts an excluded peer again once it has reached its target positions.
     pub fn readmit(&self, peer: NodeId, applied: &[u64]) {
         let caught_up = |target: &Vec<u64>| target.iter().zip(applied).all(|(target, applied)| applied >= target);
         let readmitted = {
@@ -280,7 +288,7 @@ impl Visibility {
         }
     }
 
-    /// Asks peers that keep acknowledgements waiting, and leaves out those that do so for too long.
+    /// Asks lagging peers for their positions, and excludes those that lag for too long.
     pub fn check_lagging(&self, now_ms: u64, is_gone: impl Fn(NodeId) -> bool, positions: impl FnOnce() -> Vec<u64>) {
         let counted = Arc::clone(&self.counted.read());
         let (mut late, mut too_late): (Vec<NodeId>, Vec<NodeId>) = (self.excluded.lock().keys().copied().collect(), Vec::new());
@@ -293,7 +301,8 @@ impl Visibility {
         late.dedup();
         for peer in &late {
             self.send(*peer, Progress::Ask);
-            // Its process is gone: it serves nobody, whatever `meta` says yet.
+            // A peer whose process is gone serves no clients, even if `meta` still lists it as
+            // alive.
             if counted.contains(peer) && is_gone(*peer) {
                 too_late.push(*peer);
             }
@@ -304,7 +313,7 @@ impl Visibility {
         too_late.sort_unstable();
         too_late.dedup();
         too_late.iter().filter(|peer| self.knows_leases(**peer)).for_each(|peer| self.send(*peer, Progress::Hold));
-        // Until they do not count, so that none is told meanwhile that it does.
+        // Hold the lock until they are excluded, so that none is told meanwhile that it is counted.
         let paused = self.paused.lock();
         too_late.retain(|peer| is_gone(*peer) || !self.knows_leases(*peer) || self.is_paused(&paused, *peer, now_ms));
         if too_late.is_empty() {
@@ -317,7 +326,7 @@ impl Visibility {
             if self.may_warn(Warning::Lagging, peer) {
                 tracing::warn!(
                     peer = self.name(peer),
-                    "a node is behind: acknowledgements do not wait for it, and its clients wait until it has caught up"
+                    "peer is lagging; acknowledgements skip it, and its clients are paused until it catches up"
                 );
             }
         }
@@ -343,7 +352,7 @@ mod tests {
         catch_up.record_pause(2);
         assert_eq!(catch_up.positions.keys().copied().collect::<Vec<_>>(), [3]);
         catch_up.record_pause(2);
-        // Under way since before.
+        // A report that was already in flight.
         catch_up.record_position(2, true, vec![5]);
         assert!(!catch_up.positions.contains_key(&2));
         catch_up.record_position(2, false, vec![7]);
@@ -365,7 +374,7 @@ mod tests {
         assert!(is_paused(&visibility));
         assert_eq!(visibility.counted_incarnation(2), 7);
         assert!(!is_paused(&visibility));
-        // One that does not count keeps it.
+        // An excluded peer keeps its confirmation.
         visibility.paused.lock().insert(2, (7, 100));
         visibility.excluded.lock().insert(2, vec![1]);
         visibility.count();

@@ -1,4 +1,4 @@
-//! Submission: a command's way from this node to the shard's leader, and its outcome's way back.
+//! Command submission: sends this node's commands to the shard's leader and returns their outcomes.
 
 mod notify;
 pub mod pending;

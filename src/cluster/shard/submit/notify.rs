@@ -1,4 +1,4 @@
-//! Wakes a submitter.
+//! Wakes a submitter, at once or after the other ready tasks have run.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use tokio::sync::futures::Notified;
 #[derive(Default)]
 pub(super) struct Notifier {
     notify: Notify,
-    /// A `Ringer` exists.
+    /// A `NotifyOnDrop` exists.
     is_due: AtomicBool,
 }
 
@@ -19,8 +19,8 @@ impl Notifier {
         self.notify.notify_one();
     }
 
-    /// Rings when the tasks that are ready on this thread have had their turn. Woken at once, the submitter would take the processor from them and
-    /// send one command where they bring dozens. No time is waited for.
+    /// Wakes the submitter after the tasks that are ready on this thread have run. Woken at once,
+    /// it would send one command where those tasks are about to add dozens. No timer is involved.
     pub(super) fn wake_deferred(self: &Arc<Self>) {
         if self.is_due.swap(true, Ordering::AcqRel) {
             return;
@@ -36,12 +36,12 @@ impl Notifier {
     }
 }
 
-/// Rings as it is dropped: so also where there is no runtime, or it stops.
+/// Notifies when dropped, so the wake-up also happens if there is no runtime or it is stopping.
 struct NotifyOnDrop(Arc<Notifier>);
 
 impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
-        // A swap, to see all that those submitted who found it due.
+        // A swap, to synchronise with all callers that saw `is_due` set.
         self.0.is_due.swap(false, Ordering::AcqRel);
         self.0.wake();
     }

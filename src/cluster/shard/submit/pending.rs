@@ -1,11 +1,13 @@
-//! Commands of this node on their way to one shard: numbered in the order they were submitted, kept until their outcome is applied here.
+//! This node's pending commands for one shard, kept until they are applied locally.
 //!
-//! A command gets its number when it is first sent, together with others in a batch that never changes again: so it can be sent to
-//! another leader as often as needed (the replica takes each number once), and a command that was never sent can be withdrawn without
-//! leaving a gap. With a message that is withdrawn goes all that its connection sent behind it (`Lane`): it will be sent again behind the first.
+//! A command gets its sequence number when it is first sent, in a batch that never changes. So a
+//! batch can be resent to any leader, since the replica applies each number once, and an unsent
+//! command can be withdrawn without leaving a gap. Withdrawing a message also withdraws the later
+//! messages of its `PublishSequence`, which the publisher resends in order.
 //!
-//! A large payload is on its way for a while. It waits in a line of its own (`bulk`), of which each batch takes one part, so that the other
-//! commands of the node go on. What the same publisher sends meanwhile waits behind it, for its messages keep their order [MQTT-4.6.0-6].
+//! Large payloads wait in a separate queue (`bulk`). Each batch takes one part from it, so other
+//! commands are not blocked. Later messages of the same publisher wait behind the payload, to keep
+//! their order [MQTT-4.6.0-6].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,33 +26,35 @@ use crate::replica::{Batch, Command, ConnectionRef, Incarnation, NodeId};
 
 use super::PublishSequence;
 
-/// Commands waiting for one shard.
+/// Maximum pending commands per shard.
 pub const PENDING_COMMANDS_MAX: usize = 64 * 1024;
-/// Bytes of commands waiting for one shard, about.
+/// Maximum approximate bytes of pending commands per shard.
 pub const PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bytes of large payloads waiting for one shard; the last may pass it. They are shared with whoever sent them, not copies.
+/// Maximum bytes of pending large payloads per shard. The last one may exceed it. Payloads are
+/// shared, not copied.
 pub const PENDING_BULK_BYTES_MAX: usize = 1024 * 1024 * 1024;
-/// Batches on their way at a time; what is submitted meanwhile goes together in the next.
-/// The leader packs all that it has into one entry, and what a full window holds back misses that entry.
+/// Maximum batches in flight. Commands submitted meanwhile go into the next batch. The leader packs
+/// all it has into one entry, which commands held back by a full window miss.
 pub const WINDOW_BATCHES: usize = 16;
-/// The same once they are enough for a whole entry.
+/// The same limit once the batches in flight fill a whole entry.
 pub const WINDOW_LARGE_BATCHES: usize = 4;
-/// A waiter is answered after so long without an outcome, if nothing moves.
+/// A waiter fails after this long without an outcome or progress.
 pub const GIVE_UP_MS: u64 = 10_000;
 
-/// The outcome of a command and the index of the entry it was applied with (0 where it was refused without one).
+/// A command's outcome and the index of its log entry. The index is 0 if the command was refused
+/// without an entry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Completed {
     pub outcome: Outcome,
     pub index: u64,
 }
 
-/// Who waits for an outcome.
+/// A caller that waits for an outcome.
 pub struct Waiter {
     answer: oneshot::Sender<Result<Completed, SubmitError>>,
-    /// What of the same connection must not be stored where this is not.
+    /// The sequence to break if this command fails.
     sequence: Option<Arc<PublishSequence>>,
-    /// What the command does ends with this process, so nobody is promised more.
+    /// The command's effect ends with this process, so it need not be durable.
     is_volatile: bool,
 }
 
@@ -59,7 +63,7 @@ impl Waiter {
         Self { answer, sequence, is_volatile: false }
     }
 
-    /// Is content with an outcome that a crash of this node undoes.
+    /// Accepts an outcome that a crash of this node would undo.
     #[must_use]
     pub fn of_volatile(self) -> Self {
         Self { is_volatile: true, ..self }
@@ -69,7 +73,7 @@ impl Waiter {
         self.sequence.as_ref().is_some_and(|sequence| sequence.is_broken())
     }
 
-    /// What it is to be told. Its lane breaks at once, under the lock under which commands are taken in.
+    /// Builds a failure reply. The sequence breaks at once, under the lock that guards submission.
     fn failed(self, error: SubmitError) -> (Self, Result<Completed, SubmitError>) {
         if let Some(sequence) = &self.sequence {
             sequence.mark_broken();
@@ -78,7 +82,7 @@ impl Waiter {
     }
 }
 
-/// Waiters and what to tell them, to be told outside of any lock.
+/// Waiters and their results, to be sent outside of any lock.
 pub type Replies = Vec<(Waiter, Result<Completed, SubmitError>)>;
 
 /// The queue of one shard.
@@ -87,11 +91,11 @@ pub struct Pending {
     incarnation: Incarnation,
     next_seq: u64,
     sent: VecDeque<Sent>,
-    /// The first of `sent` that the present leader has not been sent.
+    /// The position of the first batch in `sent` that the current leader has not been sent.
     resend: usize,
     unsent: VecDeque<Unsent>,
     bulk: VecDeque<Bulk>,
-    /// Commands in `bulk` of each publisher.
+    /// The number of commands in `bulk` per publisher.
     bulk_publishers: AHashMap<ByteString, usize>,
     commands: usize,
     bytes: usize,
@@ -114,11 +118,11 @@ struct Unsent {
     submitted_ms: u64,
 }
 
-/// A command that waits for its large payload to be sent, or for one before it.
+/// A command that waits until its large payload, or an earlier one, is sent.
 struct Bulk {
     last: Unsent,
     publisher: Option<ByteString>,
-    /// Empty where there is none, or all of it is in batches.
+    /// Empty if there is no payload, or all of it is in batches.
     body: Bytes,
     /// How much of `body` is in batches.
     sent: usize,
@@ -126,7 +130,8 @@ struct Bulk {
 }
 
 impl Bulk {
-    /// The next part. A copy: entries of the log that are kept for a while must not keep the whole payload.
+    /// The next part. It is copied, so that retained log entries do not keep the whole payload
+    /// alive.
     fn next_part(&mut self) -> Option<PartCommand> {
         let end = (self.sent + PART_BYTES).min(self.body.len());
         let part = self.body.get(self.sent..end).filter(|part| !part.is_empty())?;
@@ -177,10 +182,10 @@ impl Pending {
         self.progress_ms
     }
 
-    /// Takes a command in. The end of a connection is taken in over the bound too: there are only as many as connections, and a lost
-    /// one would leave a session connected.
+    /// Adds a command. The end of a connection is accepted even over the limit: their number is
+    /// bounded by the connections, and losing one would leave a session connected.
     ///
-    /// Nothing is taken in behind a message of the same lane that was not stored.
+    /// A command whose publish sequence is broken is refused.
     pub fn push(&mut self, command: Cut, waiter: Option<Waiter>, now_ms: u64) -> Result<(), SubmitError> {
         if waiter.as_ref().is_some_and(Waiter::follows_failure) {
             return Err(SubmitError::Unavailable);
@@ -189,7 +194,7 @@ impl Pending {
         self.enqueue(command, waiter, now_ms).inspect_err(|_| sequence.iter().for_each(|sequence| sequence.mark_broken()))
     }
 
-    /// How much of what may wait does, by the resource that is nearest to its limit.
+    /// The fill ratio of the resource that is closest to its limit.
     #[expect(clippy::cast_precision_loss, reason = "a share of at most 2^30 bytes")]
     pub fn fullness(&self) -> f64 {
         let share = |used: usize, max: usize| used as f64 / max as f64;
@@ -234,7 +239,7 @@ impl Pending {
         Ok(())
     }
 
-    /// Whether there is a batch to be sent: otherwise an answer has to come first.
+    /// Whether a batch can be sent now, without waiting for an outcome.
     pub fn has_next(&self) -> bool {
         self.resend < self.sent.len() || (self.has_capacity() && !(self.unsent.is_empty() && self.bulk.is_empty()))
     }
@@ -245,7 +250,7 @@ impl Pending {
         self.sent.len() < WINDOW_LARGE_BATCHES || (self.sent.len() < WINDOW_BATCHES && is_little())
     }
 
-    /// The batch to be sent next, the same again until `batch_sent`.
+    /// The next batch to send. Returns the same batch until `batch_sent` is called.
     pub fn next_batch(&mut self) -> Option<Batch> {
         if let Some(sent) = self.sent.get(self.resend) {
             return Some(sent.batch.clone());
@@ -291,7 +296,7 @@ impl Pending {
             let Some(done) = self.bulk.pop_front() else { break };
             self.forget_publisher(done.publisher.as_ref());
             bytes += done.last.bytes;
-            // It may have waited long for what was before it, while everything moved.
+            // Time spent behind earlier payloads does not count while the queue made progress.
             submitted_ms = submitted_ms.min(done.last.submitted_ms.max(self.progress_ms));
             commands.push(done.last.command);
             waiters.push(done.last.waiter);
@@ -314,19 +319,21 @@ impl Pending {
         }
     }
 
-    /// The batch that begins with this number is on its way (unless everything was rewound or completed meanwhile).
+    /// Marks the batch that starts at `first_seq` as sent, unless the queue was rewound or the
+    /// batch completed meanwhile.
     pub fn batch_sent(&mut self, first_seq: u64) {
         if self.sent.get(self.resend).is_some_and(|sent| sent.batch.first_seq == first_seq) {
             self.resend += 1;
         }
     }
 
-    /// Everything not completed is to be sent again, from the oldest on.
+    /// Schedules all incomplete batches for resending, oldest first.
     pub fn rewind(&mut self) {
         self.resend = 0;
     }
 
-    /// Outcomes applied here. What is applied by `applied_seq` but has none among `answers` was skipped by a snapshot.
+    /// Completes commands that were applied locally. A command up to `applied_seq` without an
+    /// answer was skipped by a snapshot, and fails with `Unknown`.
     pub fn complete(&mut self, answers: Vec<Answer>, applied_seq: u64, now_ms: u64) -> Replies {
         let mut replies = Replies::new();
         let mut applied_seq = applied_seq;
@@ -360,8 +367,8 @@ impl Pending {
         sent.waiters.get_mut(at)?.take()
     }
 
-    /// Answers who has waited too long: withdrawn if never sent, of unknown outcome otherwise (the command stays and may yet apply).
-    /// Commands nobody waits for stay.
+    /// Fails waiters that have timed out. An unsent command is withdrawn. A sent one stays and may
+    /// still apply, so its outcome is unknown. Commands without a waiter stay.
     pub fn give_up(&mut self, now_ms: u64) -> Replies {
         let late = |submitted_ms: u64| now_ms.saturating_sub(submitted_ms) >= GIVE_UP_MS;
         let mut replies = Replies::new();
@@ -373,7 +380,7 @@ impl Pending {
         if unsent_late {
             self.give_up_unsent(late, &mut replies);
         }
-        // Behind a large payload a command waits for as long as that moves.
+        // A command behind a large payload keeps waiting while that payload makes progress.
         let stalled = late(self.progress_ms);
         if stalled || unsent_late {
             self.give_up_bulk(|submitted_ms| stalled && late(submitted_ms), &mut replies);
@@ -404,7 +411,7 @@ impl Pending {
                     self.forget_publisher(bulk.publisher.as_ref());
                     replies.push(waiter.failed(SubmitError::Unavailable));
                     if bulk.begun {
-                        // What was sent of it is of no use.
+                        // An empty part tells the replicas to discard the parts already sent.
                         let command = Command::Part(PartCommand { bytes_total: 0, offset: 0, bytes: Bytes::new() });
                         let bytes = command_bytes(&command);
                         self.commands += 1;
@@ -418,7 +425,7 @@ impl Pending {
         }
     }
 
-    /// Takes a connection's registration back; false where it was sent, or is not there.
+    /// Withdraws a connection's connect command. Returns false if it was sent or is not here.
     pub fn withdraw_connect(&mut self, connection: ConnectionRef) -> bool {
         let is_it = |unsent: &Unsent| unsent.command.connecting().is_some_and(|connect| connect.connection == connection);
         let Some(withdrawn) = self.unsent.iter().position(is_it).and_then(|at| self.unsent.remove(at)) else { return false };
@@ -427,7 +434,7 @@ impl Pending {
         true
     }
 
-    /// A new incarnation: everything of the old one is void.
+    /// Starts a new incarnation and fails all commands of the old one.
     pub fn renew(&mut self, incarnation: Incarnation) -> Replies {
         let sent = self.sent.drain(..).flat_map(|sent| sent.waiters).flatten();
         let unsent = self.unsent.drain(..).filter_map(|unsent| unsent.waiter);
@@ -444,7 +451,7 @@ impl Sent {
     }
 }
 
-/// Whose messages a command carries, where their order counts.
+/// The publisher whose message order a command must keep.
 fn publisher(command: &Command) -> Option<ByteString> {
     match command {
         Command::Enqueue { message, .. } | Command::Retain { message } => message.publisher().cloned(),
@@ -454,7 +461,7 @@ fn publisher(command: &Command) -> Option<ByteString> {
     }
 }
 
-/// Tells waiters; one that is gone is no matter.
+/// Sends the results. Waiters that are gone are ignored.
 pub fn send_replies(replies: Replies) {
     for (waiter, result) in replies {
         let _ = waiter.answer.send(result);

@@ -1,3 +1,5 @@
+//! Tests of the queue of pending commands.
+
 use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -50,7 +52,7 @@ fn a_batch_need_not_be_flushed_where_all_who_wait_say_so() {
     for (waiters, expected) in [
         (vec![Some(waiter(true)), Some(waiter(true))], true),
         (vec![Some(waiter(true)), Some(waiter(false))], false),
-        // What nobody waits for is not to be lost either.
+        // A command without a waiter must be durable too.
         (vec![Some(waiter(true)), None], false),
     ] {
         let mut pending = pending();

@@ -1,4 +1,5 @@
-//! One shard's proposer: packs what arrived while earlier proposals were in flight into the next entry.
+//! One shard's proposer: packs what arrived while earlier proposals were in flight into the next
+//! entry.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,19 +13,21 @@ use crate::raft::{Payload, Raft, TypeConfig};
 use crate::replica::{Batch, Proposal};
 use crate::shard::clock::ShardClock;
 
-/// Batches waiting to be proposed; each origin has only a few on their way.
+/// Maximum batches waiting to be proposed. Each origin has only a few in flight.
 const QUEUE_BATCHES_MAX: usize = 1024;
-/// One hides nothing, two hide the flush, more only make entries smaller.
+/// Two proposals in flight hide the flush latency. More would only make entries smaller.
 const IN_FLIGHT_MAX: usize = 2;
-/// A second proposal goes beside the first once it is one part in so many of a full one. An entry costs three nodes as much as several connects
-/// do, whatever is in it: a few commands are served sooner by waiting for the first and going with all that come meanwhile.
+/// A second proposal starts once `1 / PARALLEL_FRACTION` of a full entry is waiting. Any entry
+/// costs three nodes as much as several connects, so a few commands finish sooner if they wait for
+/// the first proposal and share the next entry.
 const PARALLEL_FRACTION: usize = 8;
-/// Before a proposal is made again that a leader without its quorum, or about to hand over, refused.
+/// Delay before retrying a proposal that the leader refused, because it had no quorum or was
+/// transferring leadership.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 
 type Completion = openraft::type_config::alias::OneshotReceiverOf<TypeConfig, openraft::raft::ClientWriteResult<TypeConfig>>;
 
-/// Where batches for the shard are handed in, at its leader.
+/// Accepts batches for a shard on its leader.
 #[derive(Clone)]
 pub struct Proposer {
     queue: mpsc::Sender<Batch>,
@@ -36,13 +39,14 @@ impl Proposer {
         (Self { queue }, batches)
     }
 
-    /// False where the queue is full. A batch that is taken but not proposed is sent again by its origin.
+    /// Returns false if the queue is full. If an accepted batch is not proposed, its origin resends
+    /// it.
     pub fn offer(&self, batch: Batch) -> bool {
         self.queue.try_send(batch).is_ok()
     }
 }
 
-/// A proposal and the news of it.
+/// A proposal and its pending result.
 struct InFlight {
     proposal: Arc<Proposal>,
     completion: Completion,
@@ -59,7 +63,7 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
             waiting.push_back(batch);
         }
         if !raft.is_leader() {
-            // Whoever leads now gets them from their origins.
+            // Their origins resend them to the new leader.
             waiting.clear();
         }
         while is_due(&waiting, in_flight.len()) {
@@ -76,7 +80,8 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
             done = oldest(&mut in_flight) => {
                 let Some(proposed) = in_flight.pop_front() else { continue };
                 if done {
-                    // What was applied made room in the submitter's window: its next batch is to be in the next entry.
+                    // The applied entry freed the submitter's window. Yield, so that its next batch
+                    // joins the next entry.
                     tokio::task::yield_now().await;
                     continue;
                 }
@@ -89,7 +94,7 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
     }
 }
 
-/// Whether what waits is proposed now, with so many proposals in flight.
+/// Whether to propose the waiting batches now, given the number of proposals in flight.
 fn is_due(waiting: &VecDeque<Batch>, in_flight: usize) -> bool {
     let commands = || waiting.iter().flat_map(|batch| batch.commands.iter());
     let is_much = || {
@@ -99,15 +104,16 @@ fn is_due(waiting: &VecDeque<Batch>, in_flight: usize) -> bool {
     !waiting.is_empty() && (in_flight == 0 || (in_flight < IN_FLIGHT_MAX && is_much()))
 }
 
-/// `None` where the group has stopped.
+/// Returns `None` if the group has stopped.
 async fn propose(raft: &Raft, proposal: Arc<Proposal>) -> Option<InFlight> {
     let (responder, completion) = ProgressResponder::complete_only();
     raft.client_write_ff(Payload::Shard(Arc::clone(&proposal)), Some(responder)).await.ok()?;
     Some(InFlight { proposal, completion })
 }
 
-/// A leader refuses while it has no lease yet, or is about to hand over: what was refused goes again, and with it what came
-/// after (it may have been let through, and then the replica ignored it as out of order). A leader no more forgets them.
+/// Retries a refused proposal and all later ones, which the replica may have ignored as out of
+/// order. A leader refuses while it has no lease or is transferring leadership. A node that no
+/// longer leads drops them.
 async fn propose_again(raft: &Raft, refused: InFlight, later: &mut VecDeque<InFlight>) -> Option<VecDeque<InFlight>> {
     let mut again = vec![refused.proposal];
     for next in later.drain(..) {
@@ -124,7 +130,7 @@ async fn propose_again(raft: &Raft, refused: InFlight, later: &mut VecDeque<InFl
     Some(in_flight)
 }
 
-/// Waits for the oldest proposal (forever if there is none); false where it was refused.
+/// Waits for the oldest proposal, or forever if there is none. Returns false if it was refused.
 async fn oldest(in_flight: &mut VecDeque<InFlight>) -> bool {
     match in_flight.front_mut() {
         Some(next) => matches!((&mut next.completion).await, Ok(Ok(_))),
@@ -132,7 +138,7 @@ async fn oldest(in_flight: &mut VecDeque<InFlight>) -> bool {
     }
 }
 
-/// Takes batches for one entry, of this time: at least one, then as many as fit.
+/// Builds one entry stamped `at_ms`, from as many batches as fit but at least one.
 fn pack(waiting: &mut VecDeque<Batch>, at_ms: u64) -> Proposal {
     let mut batches = Vec::new();
     let mut commands = 0;

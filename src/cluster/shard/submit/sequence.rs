@@ -1,15 +1,16 @@
-//! What one connection publishes, as a line that may break but has no gaps.
+//! The publish sequence of one connection, which may end early but never has gaps.
 //!
-//! A message that was refused or given up is sent again by its publisher, on its next connection. What the same connection sent behind it must not
-//! be stored meanwhile, or it would come first [MQTT-4.6.0-6]: from the first failure on nothing more is taken in for the lane, and the
-//! connection is woken to be closed, whatever else it waits for.
+//! A publisher resends a refused or timed-out message on its next connection. Later messages from
+//! the old connection must not be stored meanwhile, or they would overtake it [MQTT-4.6.0-6]. So
+//! after the first failure the sequence accepts nothing more, and the connection is woken so that
+//! it closes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
 use futures_util::task::AtomicWaker;
 
-/// The lane of one connection.
+/// The publish sequence of one connection.
 #[derive(Debug, Default)]
 pub struct PublishSequence {
     broken: AtomicBool,
@@ -17,7 +18,7 @@ pub struct PublishSequence {
 }
 
 impl PublishSequence {
-    /// Something of it is not stored, or not known to be.
+    /// Records that a message of the sequence was not stored, or may not have been.
     pub fn mark_broken(&self) {
         if !self.broken.swap(true, Ordering::AcqRel) {
             self.waker.wake();
@@ -28,7 +29,7 @@ impl PublishSequence {
         self.broken.load(Ordering::Acquire)
     }
 
-    /// Whom to wake when it breaks; look at `is_broken` afterwards.
+    /// Registers the task to wake when the sequence breaks. Check `is_broken` afterwards.
     pub fn register(&self, waker: &Waker) {
         self.waker.register(waker);
     }

@@ -1,4 +1,5 @@
-//! Sends what is pending for one shard to its leader, again when the leader or the link changed or nothing moved.
+//! Sends one shard's pending commands to its leader. Resends them when the leader or the link
+//! changes, or progress stalls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,17 +24,17 @@ use super::notify::Notifier;
 use super::pending::{Completed, Pending, Waiter, send_replies};
 use super::{Proposer, PublishSequence};
 
-/// Nothing applied for so long while something is pending: it is sent again.
+/// Pending commands are resent after this long without progress.
 const STALL_MS: u64 = 1_000;
-/// Without a leader for so long new commands are refused at once.
+/// New commands are refused at once after this long without a leader.
 const LEADERLESS_MS: u64 = 5_000;
-/// Between looks at links and clocks; and before a refused send is tried again.
+/// The interval of link and timeout checks and, below, the delay before a refused send is retried.
 const TICK: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_millis(10);
 
 static TOO_LARGE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
-/// One shard's way in.
+/// Submits this node's commands to one shard.
 pub struct Submitter {
     shard: ShardId,
     node: NodeId,
@@ -53,7 +54,8 @@ impl Submitter {
         }
     }
 
-    /// Takes a command in; the outcome comes on the receiver. A lane that it belongs to is broken where it is refused.
+    /// Submits a command and returns a receiver for its outcome. A refusal breaks the publish
+    /// sequence.
     pub fn submit(
         &self,
         command: Command,
@@ -67,7 +69,7 @@ impl Submitter {
         submitted
     }
 
-    /// The same for a command whose effect ends with this process.
+    /// Like `submit`, for a command whose effect ends with this process.
     pub fn submit_volatile(
         &self,
         command: Command,
@@ -99,12 +101,12 @@ impl Submitter {
         Ok(waiting)
     }
 
-    /// Takes a connection's registration back; false where it may take effect.
+    /// Withdraws a connection's connect command. Returns false if it may still take effect.
     pub fn withdraw_connect(&self, connection: ConnectionRef) -> bool {
         self.pending.lock().withdraw_connect(connection)
     }
 
-    /// Takes in a command nobody waits for.
+    /// Submits a command without a waiter.
     pub fn submit_nowait(&self, command: Command) -> Result<(), SubmitError> {
         let command = body::cut(command);
         if self.is_too_large(&command) {
@@ -113,7 +115,7 @@ impl Submitter {
         self.push(command, None)
     }
 
-    /// With the window full there is nothing to wake for: in a storm, most pushes.
+    /// Wakes the sender only if it can send. Under load, most pushes find the window full.
     fn push(&self, command: Cut, waiter: Option<Waiter>) -> Result<(), SubmitError> {
         let has_next = {
             let mut pending = self.pending.lock();
@@ -126,7 +128,8 @@ impl Submitter {
         Ok(())
     }
 
-    /// Whether a command, without what travels in parts, is more than one entry may hold; says so in the log.
+    /// Whether a command, not counting large payloads, exceeds the size limit. Logs a warning if
+    /// so.
     fn is_too_large(&self, command: &Cut) -> bool {
         let (Cut::Small(command) | Cut::Large { command, .. }) = command;
         let bytes = command_bytes(command);
@@ -137,13 +140,13 @@ impl Submitter {
                 shard,
                 bytes,
                 max = COMMAND_BYTES_MAX,
-                "a command too large to be replicated is refused"
+                "refused a command that is too large to replicate"
             );
         }
         bytes > COMMAND_BYTES_MAX
     }
 
-    /// This node's replica applied entries: tells whoever waited for them.
+    /// Completes the waiters of commands that the local replica has applied.
     pub fn complete(&self, answers: Vec<Answer>, applied_seq: impl FnOnce(NodeId, Incarnation) -> u64) {
         let (replies, has_next) = {
             let mut pending = self.pending.lock();
@@ -160,20 +163,20 @@ impl Submitter {
         }
     }
 
-    /// Voids what the old incarnation submitted.
+    /// Starts a new incarnation and fails the old one's commands.
     pub fn renew(&self, incarnation: Incarnation) {
         let replies = self.pending.lock().renew(incarnation);
         send_replies(replies);
     }
 
-    /// The node stops: nothing is taken in any more, and what waits will not be heard of.
+    /// Refuses further commands and fails the pending ones, because the node is stopping.
     pub fn close(&self) {
         self.closed.store(true, Ordering::Release);
         let incarnation = self.pending.lock().incarnation();
         self.renew(incarnation);
     }
 
-    /// A link came up: looks at once whether something is to be sent again.
+    /// Checks at once for commands to resend. Called when a link comes up.
     pub fn wake(&self) {
         self.notifier.wake();
     }
@@ -183,7 +186,7 @@ impl Submitter {
         self.pending.lock().len()
     }
 
-    /// How full it is, as a share of what may wait; at 1 commands are refused.
+    /// The fill ratio of the pending queue. At 1, commands are refused.
     pub fn fullness(&self) -> f64 {
         self.pending.lock().fullness()
     }
@@ -218,7 +221,7 @@ impl Submitter {
         }
     }
 
-    /// Sends what is to be sent; false where it was not taken.
+    /// Sends all batches that are ready. Returns false if one was refused.
     fn send_all(&self, leader: NodeId, proposer: &Proposer, transport: Option<&Transport>) -> bool {
         loop {
             let Some(batch) = self.pending.lock().next_batch() else { return true };
