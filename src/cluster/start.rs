@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
+use tracing::{Instrument, Span};
 
 use crate::env::socket::Listener;
 use crate::error::ClusterError;
@@ -19,7 +20,7 @@ use crate::membership::bootstrap::{self, Source};
 use crate::membership::removal::{self, remove_from_led};
 use crate::membership::{self, Empty, failure_detector, liveness, node_info, versions};
 use crate::protocol::control::{Control, Progress};
-use crate::protocol::ids::{META_GROUP, node_id};
+use crate::protocol::ids::{META_GROUP, group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
 use crate::protocol::version::VERSION_MIN;
 use crate::raft::PeerNode;
@@ -88,8 +89,11 @@ impl ClusterState {
         let meta = Meta::load(meta_store.as_ref())?;
         let machine: Arc<dyn Machine> = Arc::clone(&meta) as _;
         let log = storage.log(META_GROUP)?;
-        let mut groups =
-            vec![Group::start(META_GROUP, network(META_GROUP), Arc::clone(&config), log, meta_store, machine).await?];
+        let mut groups = vec![
+            Group::start(META_GROUP, network(META_GROUP), Arc::clone(&config), log, meta_store, machine)
+                .instrument(group_span(META_GROUP))
+                .await?,
+        ];
         let visibility = Arc::new(Visibility::new(id, settings.shards, transport.clone()));
         let mut shards = Vec::new();
         let mut proposers = Vec::new();
@@ -106,9 +110,11 @@ impl ClusterState {
                 Arc::clone(&visibility),
             )?;
             let machine: Arc<dyn Machine> = Arc::clone(&shard) as _;
-            let started = Group::start(group, network(group), Arc::clone(&config), storage.log(group)?, store, machine).await?;
+            let started = Group::start(group, network(group), Arc::clone(&config), storage.log(group)?, store, machine)
+                .instrument(group_span(group))
+                .await?;
             let (proposer, batches) = Proposer::new();
-            tokio::spawn(proposer::run(started.raft.clone(), Arc::clone(&shard.clock), batches));
+            tokio::spawn(proposer::run(started.raft.clone(), Arc::clone(&shard.clock), batches).instrument(group_span(group)));
             groups.push(started);
             shards.push(shard);
             proposers.push(proposer);
@@ -144,12 +150,12 @@ impl ClusterState {
                     shard.set_leads(leads);
                 }
             };
-            tokio::spawn(Arc::clone(group).watch_leader(self.cancel.clone(), on_change));
+            tokio::spawn(Arc::clone(group).watch_leader(self.cancel.clone(), on_change).instrument(group_span(group.index)));
         }
         for (shard, proposer) in self.shards.iter().zip(&self.proposers) {
             let Some(group) = self.group_of(shard.id) else { continue };
             let run = Arc::clone(&shard.submitter).run(group.watch(), proposer.clone(), self.transport.clone());
-            self.spawn(run);
+            self.spawn(run.instrument(group_span(group.index)));
         }
         self.spawn(handle_controls(Arc::clone(self), controls));
         self.spawn(bootstrap::run(Arc::clone(self)));
@@ -179,6 +185,11 @@ impl ClusterState {
             }
         });
     }
+}
+
+/// The span of a Raft group's tasks. It is disabled at the default log level.
+fn group_span(index: u16) -> Span {
+    tracing::debug_span!("raft_group", group = group_name(index))
 }
 
 async fn listen(settings: &ClusterSettings) -> Result<Option<Listener>, ClusterError> {

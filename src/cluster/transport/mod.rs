@@ -26,6 +26,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use crate::env::random;
 use crate::env::socket::{Listener, Stream};
@@ -354,7 +355,8 @@ impl Transport {
 
     fn spawn_links(self: &Arc<Self>, peer: &Arc<Peer>) {
         for class in [Class::Consensus, Class::Messages] {
-            tokio::spawn(link::keep(Arc::clone(self), Arc::clone(peer), class));
+            let span = tracing::debug_span!("peer_link", peer = peer.name, ?class, direction = "out");
+            tokio::spawn(link::keep(Arc::clone(self), Arc::clone(peer), class).instrument(span));
         }
     }
 

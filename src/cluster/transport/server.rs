@@ -13,6 +13,7 @@ use tokio::io::{AsyncWriteExt, BufReader, BufWriter};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use crate::env::socket::{Listener, Stream};
 use crate::protocol::ids::node_id;
@@ -130,7 +131,8 @@ async fn serve_peer(transport: &Arc<Transport>, stream: Stream, address: SocketA
     let process = who.process;
     peer.met(who);
     peer.dialed_in.fetch_add(1, Ordering::Relaxed);
-    let ended = serve_frames(transport, &peer, process, receiver, stream).await;
+    let span = tracing::debug_span!("peer_link", peer = peer.name, ?class, direction = "in");
+    let ended = serve_frames(transport, &peer, process, receiver, stream).instrument(span).await;
     peer.dialed_in.fetch_sub(1, Ordering::Relaxed);
     let reason = ended.err().map_or_else(String::new, |e| e.to_string());
     tracing::debug!(peer = peer.name, ?class, reason, "incoming peer connection ended");

@@ -260,7 +260,13 @@ impl Pending {
         }
         let sent = self.number_batch();
         let batch = sent.batch.clone();
+        debug_assert!(!batch.commands.is_empty(), "a batch is never empty");
+        debug_assert!(
+            self.sent.back().is_none_or(|last| last.last_seq() + 1 == batch.first_seq),
+            "sequence numbers have no gaps"
+        );
         self.sent.push_back(sent);
+        self.debug_check();
         Some(batch)
     }
 
@@ -307,6 +313,21 @@ impl Pending {
         let commands = Arc::new(commands);
         let batch = Batch { node: self.node, incarnation: self.incarnation, first_seq, commands, is_volatile };
         Sent { batch, waiters, bytes, bulk_bytes, submitted_ms }
+    }
+
+    /// Checks the queue's invariants in debug builds.
+    fn debug_check(&self) {
+        debug_assert!(self.resend <= self.sent.len(), "the resend position is within the window");
+        debug_assert!(self.sent.len() <= WINDOW_BATCHES, "the window is bounded");
+        debug_assert_eq!(
+            self.commands,
+            self.sent.iter().map(|sent| sent.waiters.len()).sum::<usize>() + self.unsent.len() + self.bulk.len(),
+            "every command is in exactly one queue"
+        );
+        debug_assert!(
+            !self.is_empty() || (self.bytes == 0 && self.bulk_bytes == 0 && self.bulk_publishers.is_empty()),
+            "an empty queue accounts for nothing"
+        );
     }
 
     fn forget_publisher(&mut self, publisher: Option<&ByteString>) {
@@ -358,6 +379,7 @@ impl Pending {
             self.progress_ms = now_ms;
             replies.extend(done.waiters.into_iter().flatten().map(|waiter| waiter.failed(SubmitError::Unknown)));
         }
+        self.debug_check();
         replies
     }
 
@@ -385,6 +407,7 @@ impl Pending {
         if stalled || unsent_late {
             self.give_up_bulk(|submitted_ms| stalled && late(submitted_ms), &mut replies);
         }
+        self.debug_check();
         replies
     }
 

@@ -70,6 +70,7 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
             let Some(next) = propose(&raft, Arc::new(pack(&mut waiting, clock.now_ms()))).await else { return };
             in_flight.push_back(next);
         }
+        debug_assert!(in_flight.len() <= IN_FLIGHT_MAX, "proposals in flight are bounded");
         let capacity = in_flight.len() < IN_FLIGHT_MAX && waiting.len() < QUEUE_BATCHES_MAX;
         tokio::select! {
             biased;
