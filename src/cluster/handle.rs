@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::env::clock::wall_ms;
+use crate::fault_injection::{InjectedFault, is_injected};
 use crate::group::Group;
 use crate::group::placement::VOTERS_MAX;
 use crate::hooks::Hooks;
@@ -16,7 +17,6 @@ use crate::leadership::{drain, transfer};
 use crate::membership::leave::{self, LeaveError};
 use crate::membership::node_info;
 use crate::membership::removal::{self, RemoveError};
-use crate::plant::{Plant, is_planted};
 use crate::protocol::control::{Control, FEATURES};
 use crate::protocol::ids::group_name;
 use crate::protocol::peer_message::PeerMessage;
@@ -32,7 +32,7 @@ use crate::state::queries::reachability;
 use crate::state::{ClusterState, members};
 use crate::storage::Storage;
 use crate::telemetry::PeerLinkSample;
-use crate::telemetry::tally::{SECONDS, Tally};
+use crate::telemetry::histogram::{Histogram, SECONDS};
 use crate::visibility::EVERYWHERE_MAX;
 
 #[doc(hidden)]
@@ -149,7 +149,7 @@ impl Cluster {
         async move {
             let completed = submitted?.await.unwrap_or(Err(SubmitError::Unknown))?;
             if let Some(applied) = visibility.everywhere(shard, completed.index)
-                && !is_planted(Plant::SubackNotVisible)
+                && !is_injected(InjectedFault::SubackNotVisible)
             {
                 // An inner error means that this node is stopping. On a timeout some node lacks the
                 // command, so it is not acknowledged.
@@ -327,8 +327,8 @@ impl Cluster {
     }
 
     /// Failover durations of all groups, in seconds.
-    pub fn failover_seconds(&self) -> Tally {
-        let mut seconds = Tally::new(SECONDS);
+    pub fn failover_seconds(&self) -> Histogram {
+        let mut seconds = Histogram::new(SECONDS);
         self.inner.node.groups.iter().for_each(|group| seconds.add(group.failovers().seconds()));
         seconds
     }

@@ -9,7 +9,7 @@
 )]
 
 use troupemq_config as config;
-use troupemq_core::{plant, replica};
+use troupemq_core::{fault_injection, replica};
 use troupemq_mqtt as mqtt;
 use troupemq_storage as storage;
 use troupemq_telemetry::{self as telemetry, warn_limited};

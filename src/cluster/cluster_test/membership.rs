@@ -8,7 +8,7 @@ use openraft::ChangeMembers;
 
 use crate::env::clock::wall_ms;
 use crate::replica::ShardId;
-use crate::storage::recover::{self, Who};
+use crate::storage::recover::{self, IdentityPolicy};
 use crate::storage::{Mode, Storage, StorageError};
 use crate::{ClusterSettings, LeaveError, RemoveError, node_id};
 
@@ -110,7 +110,7 @@ async fn an_emptied_voter_that_promised_itself_to_a_founder_has_no_vote_in_the_o
     std::fs::create_dir_all(plan.path(1)).unwrap();
     Storage::open(&plan.path(1), Mode::File, &Plan::name(1), SHARDS, wall_ms())
         .unwrap()
-        .set_promise(Some(&Plan::name(0)))
+        .set_bootstrap_vote(Some(&Plan::name(0)))
         .unwrap();
     let stale = plan.start(2).await;
     let empty = plan.start(1).await;
@@ -155,14 +155,14 @@ async fn where_nobody_knows_the_members_there_is_nothing_to_go_on_from() {
     wait_voters(&nodes[0], 3).await;
     for (node, others) in [(0, [1, 2]), (1, [0, 2]), (2, [0, 1])] {
         let others = Some(others.map(Plan::name).to_vec());
-        wait_for("others", || nodes[node].cluster.storage().others() == others, String::new).await;
+        wait_for("others", || nodes[node].cluster.storage().peer_names() == others, String::new).await;
     }
     drop(nodes);
     let mut emptied = Vec::new();
     for node in 0..3 {
         // The last task of the stopped node goes.
         let path = plan.path(node);
-        while recover::run(&path, Who::Stays, 1).is_err() {
+        while recover::run(&path, IdentityPolicy::Stays, 1).is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         emptied.push(plan.start(node).await);
@@ -178,7 +178,7 @@ async fn where_nobody_knows_the_members_there_is_nothing_to_go_on_from() {
     drop(emptied);
     for node in 0..3 {
         let path = plan.path(node);
-        while recover::run(&path, Who::IsNew, 2).is_err() {
+        while recover::run(&path, IdentityPolicy::IsNew, 2).is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

@@ -50,8 +50,8 @@ impl TermReports {
         let Some(report) = self.of.get(&leader) else { return false };
         let enough = |voters: &Vec<NodeId>| {
             let others = voters.iter().filter(|voter| **voter != own);
-            let record = others.clone().filter(|voter| self.of.contains_key(voter)).count();
-            record * 2 > others.count()
+            let reported = others.clone().filter(|voter| self.of.contains_key(voter)).count();
+            reported * 2 > others.count()
         };
         report.voters.iter().all(enough) && self.of.values().all(|report| report.term <= term)
     }

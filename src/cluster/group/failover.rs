@@ -6,7 +6,7 @@
 //! transfer counts as a short one.
 
 use crate::replica::NodeId;
-use crate::telemetry::tally::{SECONDS, Tally};
+use crate::telemetry::histogram::{Histogram, SECONDS};
 
 use super::LeaderView;
 
@@ -18,12 +18,12 @@ pub struct Failovers {
     /// Monotonic time of the last contact with the old leader, while there is no new one.
     lost_ms: Option<u64>,
     changes: u64,
-    seconds: Tally,
+    seconds: Histogram,
 }
 
 impl Default for Failovers {
     fn default() -> Self {
-        Self { leader: None, lost_ms: None, changes: 0, seconds: Tally::new(SECONDS) }
+        Self { leader: None, lost_ms: None, changes: 0, seconds: Histogram::new(SECONDS) }
     }
 }
 
@@ -52,7 +52,7 @@ impl Failovers {
     }
 
     /// Failover durations in seconds.
-    pub fn seconds(&self) -> &Tally {
+    pub fn seconds(&self) -> &Histogram {
         &self.seconds
     }
 }

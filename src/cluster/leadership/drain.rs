@@ -44,7 +44,7 @@ pub async fn run(node: Arc<ClusterState>) {
         if announced_ms.is_some_and(|announced| announced + ANNOUNCE_MS <= now_ms) || draining != announced_ms.is_some() {
             announced_ms = draining.then_some(now_ms);
             if let Some(transport) = &node.transport {
-                transport.broadcast(|version| (version >= FEATURES).then_some(Control::Draining { draining: draining }));
+                transport.broadcast(|version| (version >= FEATURES).then_some(Control::Draining { draining }));
             }
         }
         tokio::select! {

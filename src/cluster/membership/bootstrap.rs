@@ -150,7 +150,7 @@ pub async fn cast_vote(node: &ClusterState, bootstrap_node: &str) -> Result<Stri
     }
     let storage = Arc::clone(&node.storage);
     let to = bootstrap_node.to_owned();
-    blocking(move || storage.set_promise(Some(&to))).await.map_err(|error| ClusterError::Raft(error.to_string()))??;
+    blocking(move || storage.set_bootstrap_vote(Some(&to))).await.map_err(|error| ClusterError::Raft(error.to_string()))??;
     tracing::info!(bootstrap_node, "voted for bootstrap node");
     Ok(bootstrap_node.to_owned())
 }
@@ -210,7 +210,7 @@ pub async fn on_cluster_seen(node: &ClusterState, from: NodeId, id: &str, source
         return Ok(());
     }
     node.set_cluster_id(id, step == Step::Keep).await?;
-    let votes = !node.storage.is_voteless();
+    let votes = !node.storage.is_empty_replica();
     node.groups.iter().for_each(|group| group.set_may_vote(votes));
     tracing::info!(cluster_id = id, votes, "discovered the cluster");
     Ok(())
@@ -259,11 +259,10 @@ async fn initialise(node: &ClusterState, initial_members: BTreeMap<NodeId, PeerN
     let id = format!("{:032x}", random::random::<u128>());
     node.set_cluster_id(&id, true).await?;
     node.bootstrapped.store(true, Ordering::Release);
-    let names: Vec<_> = initial_members.values().map(|bootstrap_node| bootstrap_node.name.as_str()).collect();
+    let names: Vec<_> = initial_members.values().map(|member| member.name.as_str()).collect();
     tracing::info!(cluster_id = id, ?names, "bootstrapped the cluster");
     if let Some(transport) = &node.transport {
-        let members: Vec<_> =
-            initial_members.into_values().map(|bootstrap_node| (bootstrap_node.name, bootstrap_node.address)).collect();
+        let members: Vec<_> = initial_members.into_values().map(|member| (member.name, member.address)).collect();
         transport.broadcast(|version| {
             let (id, members) = (id.clone(), members.clone());
             Some(if version >= FEATURES { Control::Founded { id, members } } else { Control::Cluster { id, members } })

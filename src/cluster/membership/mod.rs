@@ -6,7 +6,7 @@
 //! an acknowledged entry, so it must not help elect a leader that lacks the entry. Catching up with
 //! a leader is not enough: an acknowledgement sent before the loss may reach that leader, and
 //! commit an entry, after the leader last reported its position. So an empty replica neither grants
-//! votes nor stands for election. It stores that fact before it joins (`Storage::is_voteless`), and
+//! votes nor stands for election. It stores that fact before it joins (`Storage::is_empty_replica`), and
 //! then recovers in three steps:
 //!
 //! 1. It asks for the other voters' terms (`Control::JoinEmpty`, answered by `Control::Terms`). It
@@ -230,7 +230,7 @@ async fn allow_votes(node: &ClusterState) {
             group.set_may_vote(true);
         }
     }
-    if !node.storage.is_voteless() {
+    if !node.storage.is_empty_replica() {
         return;
     }
     let voting: Vec<u16> = node.groups.iter().filter(|group| group.may_vote()).map(|group| group.index).collect();
@@ -239,7 +239,7 @@ async fn allow_votes(node: &ClusterState) {
         return;
     }
     let storage = Arc::clone(&node.storage);
-    match blocking(move || if all { storage.set_voteless(false) } else { storage.set_voting(voting) }).await {
+    match blocking(move || if all { storage.set_empty_replica(false) } else { storage.set_voting(voting) }).await {
         Ok(Ok(())) if !all => {}
         Ok(Ok(())) if node.operator.loss_accepted.lock().is_empty() => {
             tracing::info!("this node has caught up and may vote in all groups");
@@ -261,11 +261,11 @@ async fn store_other_members(node: &ClusterState) {
     }
     let mut others: Vec<String> = members.into_values().map(|member| member.name).collect();
     others.sort_unstable();
-    if node.storage.others().as_ref() == Some(&others) {
+    if node.storage.peer_names().as_ref() == Some(&others) {
         return;
     }
     let storage = Arc::clone(&node.storage);
-    match blocking(move || storage.set_others(others)).await {
+    match blocking(move || storage.set_peer_names(others)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::error!(%error, "cannot store the member list"),
         Err(error) => tracing::error!(%error, "cannot store the member list"),

@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
-use crate::replica::body::{INLINE_BYTES_MAX, with_payload};
+use crate::replica::large_payload::{INLINE_BYTES_MAX, with_payload};
 use crate::replica::{Batch, ConnectionRef, ShardId};
 
 /// One message to another node.

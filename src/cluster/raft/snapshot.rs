@@ -14,7 +14,7 @@ use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::mpsc;
 
 use crate::env::blocking::blocking;
-use crate::plant::{Plant, is_planted};
+use crate::fault_injection::{InjectedFault, is_injected};
 use crate::replica::state::Record;
 use crate::storage::state::Incoming;
 use crate::storage::{StateStore, StorageError};
@@ -119,7 +119,7 @@ fn read_chunks(store: &dyn StateStore, mut take: impl FnMut(Vec<Record>) -> bool
     let mut chunk = Vec::new();
     let mut bytes = 0;
     store.load(&mut |key, value| {
-        if is_planted(Plant::SnapshotWithoutQueues) && crate::replica::is_queue_entry(key) {
+        if is_injected(InjectedFault::SnapshotWithoutQueues) && crate::replica::is_queue_entry(key) {
             return Ok(());
         }
         let size = key.len() + value.len() + 16;

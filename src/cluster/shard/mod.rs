@@ -111,7 +111,7 @@ impl Shard {
         visibility: Arc<Visibility>,
     ) -> Result<Arc<Self>, StorageError> {
         let records = Records { store: Arc::clone(&store), incoming: None, installed: true.into() };
-        let mut state = State::over(id, Arc::new(records), resident_bytes_max);
+        let mut state = State::with_disk(id, Arc::new(records), resident_bytes_max);
         store.load(&mut |key, value| state.load(key, value).map_err(|error| StorageError::Engine(error.to_string())))?;
         state.finish_load();
         if let Some(error) = state.failure() {
@@ -184,7 +184,7 @@ impl Machine for Shard {
         let filling = {
             let mut state = self.state.write();
             check_intact(&state)?;
-            state.take_filling()
+            state.take_nearly_full()
         };
         // All nodes see this, but only the leader logs it.
         if let Some(owner) = filling.filter(|_| self.leads()) {
@@ -202,7 +202,7 @@ impl Machine for Shard {
     fn install(&self, incoming: &mut dyn Incoming, applied: Vec<u8>) -> io::Result<()> {
         let records =
             Arc::new(Records { store: Arc::clone(&self.disk.store), incoming: Some(incoming.reads()), installed: false.into() });
-        let mut state = State::over(self.id, Arc::clone(&records) as Arc<dyn StoredRecords>, self.disk.resident_bytes_max);
+        let mut state = State::with_disk(self.id, Arc::clone(&records) as Arc<dyn StoredRecords>, self.disk.resident_bytes_max);
         let load =
             &mut |key: &[u8], value: &[u8]| state.load(key, value).map_err(|error| StorageError::Engine(error.to_string()));
         incoming.load(load).map_err(io::Error::other)?;

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::env::blocking::spawn_detached;
+use crate::fault_injection::{InjectedFault, is_injected};
 use crate::group::{Group, SNAPSHOT_LOG_BYTES};
-use crate::plant::{Plant, is_planted};
 use crate::protocol::ids::META_GROUP;
 use crate::replica::{Command, Incarnation, NodeId, Position, ShardId};
 use crate::shard::Shard;
@@ -100,12 +100,12 @@ fn due(shard: &Shard) -> Option<Command> {
     let now_ms = shard.clock.now_ms();
     let state = shard.state.read();
     state.next_expiry_ms().filter(|at_ms| *at_ms <= now_ms)?;
-    Some(Command::Expire { limit: state.due_in_one_go(now_ms, EXPIRE_LIMIT, EXPIRE_ENTRIES) })
+    Some(Command::Expire { limit: state.expire_batch_len(now_ms, EXPIRE_LIMIT, EXPIRE_ENTRIES) })
 }
 
 /// Submits `NodeDown` for the shard's incarnations that `meta` has declared dead.
 fn end_dead(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
-    if is_planted(Plant::NodeDownNotProposed) {
+    if is_injected(InjectedFault::NodeDownNotProposed) {
         return;
     }
     let known = shard.state.read().incarnations();
@@ -175,7 +175,7 @@ fn flush_state(node: &Arc<ClusterState>, flushing: &Arc<AtomicBool>) {
         if let Err(error) = written.and_then(|()| state.flush().map_err(std::io::Error::other)) {
             tracing::debug!(%error, "cannot flush the state");
         }
-        if let Err(error) = node.storage.rest() {
+        if let Err(error) = node.storage.flush_idle_memtables() {
             tracing::debug!(%error, "cannot write out in-memory storage data");
         }
         flushing.store(false, Ordering::Release);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 
 use crate::protocol::peer_message::PeerMessage;
-use crate::replica::body::BODY_BYTES_MAX;
+use crate::replica::large_payload::PAYLOAD_BYTES_MAX;
 
 use super::frame::{Outbound, frame};
 
@@ -118,7 +118,7 @@ impl Assembly {
     /// arrive.
     pub(super) fn begin(message: PeerMessage, bytes: u64) -> io::Result<Self> {
         match usize::try_from(bytes) {
-            Ok(bytes_total) if bytes_total <= BODY_BYTES_MAX => {
+            Ok(bytes_total) if bytes_total <= PAYLOAD_BYTES_MAX => {
                 Ok(Self { message, bytes_total, payload: Vec::with_capacity(bytes_total) })
             }
             _ => Err(invalid(format!("a payload of {bytes} bytes is too large"))),

@@ -65,7 +65,7 @@ fn a_large_message_comes_back_whole_and_in_order_of_its_publisher() {
 #[test]
 fn pieces_that_do_not_fit_end_the_connection() {
     let begin = |bytes: u64| Assembly::begin(publish("p", 0), bytes);
-    assert!(begin(BODY_BYTES_MAX as u64 + 1).is_err());
+    assert!(begin(PAYLOAD_BYTES_MAX as u64 + 1).is_err());
     assert!(begin(u64::MAX).is_err());
     assert!(begin(10).unwrap().take(&[0; 11]).is_err());
     assert!(begin(10).unwrap().take(&[]).is_err());

@@ -23,7 +23,6 @@ use tokio_rustls::rustls;
 use crate::config::tls::Fault;
 use crate::env::random;
 use crate::protocol::codec::encode;
-use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
 use crate::replica::Incarnation;
 
 use super::frame::{Class, read_handshake_frame, write_frame};
@@ -238,6 +237,7 @@ fn verify(secret: &str, role: &str, transcript: &[u8], mac: &[u8; 32]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
 
     const ALL: Versions = Versions { min: VERSION_MIN, max: VERSION_MAX };
 

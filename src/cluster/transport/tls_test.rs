@@ -207,7 +207,7 @@ async fn a_release_without_tls_is_dialed_without_where_that_is_allowed() {
     let rig = Rig::new();
     for (dialer, is_met) in [(rig.optional("optional"), true), (rig.node("strict"), false)] {
         let (listener, address) = listener().await;
-        // It closes what does not begin like a hello, and reads none of it.
+        // It closes what does not begin like a node handshake, and reads none of it.
         let old = async {
             loop {
                 let (mut stream, _) = listener.accept().await.unwrap();
@@ -255,7 +255,7 @@ async fn who_says_nothing_or_nonsense_is_given_up() {
             assert!(matches!(&error, HandshakeError::Io(io) if io.kind() == kind), "{said:?}: {error}");
         }
     }
-    // The length of a plain hello may look like the head of a handshake.
+    // The length of a plain handshake frame may resemble a TLS record header.
     let mut stranger = TcpStream::connect(&address).await.unwrap();
     stranger.write_all(&0x0316_u32.to_le_bytes()).await.unwrap();
     assert!(!begins_with_tls(&Stream::Tcp(listener.accept().await.unwrap().0)).await.unwrap());

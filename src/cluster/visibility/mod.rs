@@ -270,9 +270,8 @@ impl Visibility {
     /// Whether the peer's live incarnation recently confirmed that its clients are paused.
     fn is_paused(&self, paused: &PausedPeers, peer: NodeId, now_ms: u64) -> bool {
         let alive = self.alive.read().get(&peer).copied();
-        let record_pause = paused.get(&peer).copied();
-        record_pause
-            .is_some_and(|(incarnation, at_ms)| Some(incarnation) == alive && now_ms.saturating_sub(at_ms) < PAUSED_MS_MAX)
+        let confirmed = paused.get(&peer).copied();
+        confirmed.is_some_and(|(incarnation, at_ms)| Some(incarnation) == alive && now_ms.saturating_sub(at_ms) < PAUSED_MS_MAX)
     }
 
     /// Counts an excluded peer again once it has reached its target positions.

@@ -19,9 +19,9 @@ use tokio::sync::oneshot;
 
 use crate::error::SubmitError;
 use crate::raft::estimate::{BYTES_MAX, COMMANDS_MAX, command_bytes};
-use crate::replica::body::{Cut, PART_BYTES};
 use crate::replica::command::PartCommand;
 use crate::replica::event::{Answer, Outcome};
+use crate::replica::large_payload::{Cut, PART_BYTES};
 use crate::replica::{Batch, Command, ConnectionRef, Incarnation, NodeId};
 
 use super::PublishSequence;

@@ -4,7 +4,7 @@ use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::*;
-use crate::replica::body;
+use crate::replica::large_payload;
 
 type Waiting = Receiver<Result<Completed, SubmitError>>;
 
@@ -207,7 +207,9 @@ const LARGE: usize = PART_BYTES * 4 - 1;
 fn large(publisher: &str, bytes: usize) -> Cut {
     let Command::Retain { message } = crate::cluster_test::kit::retain_bytes("t", bytes) else { panic!("a retain") };
     let origin = crate::mqtt::Origin::Client(publisher.into());
-    body::cut(Command::Retain { message: Arc::new(crate::mqtt::Message { origin, ..crate::mqtt::Message::clone(&message) }) })
+    large_payload::cut(Command::Retain {
+        message: Arc::new(crate::mqtt::Message { origin, ..crate::mqtt::Message::clone(&message) }),
+    })
 }
 
 fn push_large(pending: &mut Pending, command: Cut, now_ms: u64) -> Waiting {

@@ -14,8 +14,8 @@ use crate::group::LeaderView;
 use crate::mqtt::ReasonCode;
 use crate::protocol::peer_message::PeerMessage;
 use crate::raft::estimate::{COMMAND_BYTES_MAX, command_bytes};
-use crate::replica::body::{self, Cut};
 use crate::replica::event::{Answer, Outcome};
+use crate::replica::large_payload::{self, Cut};
 use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId};
 use crate::telemetry::RateLimited;
 use crate::transport::Transport;
@@ -86,7 +86,7 @@ impl Submitter {
     ) -> Result<oneshot::Receiver<Result<Completed, SubmitError>>, SubmitError> {
         let (answer, waiting) = oneshot::channel();
         let is_end = command.is_end();
-        let command = body::cut(command);
+        let command = large_payload::cut(command);
         if self.is_too_large(&command) {
             let _ = answer.send(Ok(Completed { outcome: Outcome::Refused(ReasonCode::QuotaExceeded), index: 0 }));
             return Ok(waiting);
@@ -108,7 +108,7 @@ impl Submitter {
 
     /// Submits a command without a waiter.
     pub fn submit_nowait(&self, command: Command) -> Result<(), SubmitError> {
-        let command = body::cut(command);
+        let command = large_payload::cut(command);
         if self.is_too_large(&command) {
             return Err(SubmitError::Overloaded);
         }
