@@ -1,5 +1,7 @@
 //! Fuzz target for the cluster port: input from an unauthenticated or faulty peer.
 
+#![allow(clippy::expect_used, clippy::panic, reason = "test code, also built for the fuzzer")]
+
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
