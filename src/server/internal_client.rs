@@ -1,5 +1,5 @@
-//! The one interface by which the rest of the process publishes: add-ons now, edges later. It is no way around the queues: a message
-//! takes the same hops as a client's.
+//! The interface through which the rest of the process publishes. Its messages take the same path
+//! as a client's, so they cannot bypass the queues or their limits.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::actor::publish::{self, Published, Stored};
 use crate::mqtt::Message;
 use crate::signal::Signal;
 
-/// Publishes on behalf of the process.
+/// Publishes on behalf of the broker.
 #[derive(Clone)]
 pub struct InternalClient {
     node: Arc<ServerContext>,
@@ -19,7 +19,8 @@ impl InternalClient {
         Self { node }
     }
 
-    /// Publishes to the whole cluster. The future, where there is something to wait for, resolves when the message is as safe as its QoS asks.
+    /// Publishes to the whole cluster. If a future is returned, it resolves when the message is
+    /// stored as durably as its QoS requires.
     pub fn publish(&self, message: &Arc<Message>) -> Option<Stored> {
         match publish::publish(&self.node, message, false, None) {
             Published::Done(_) => None,
@@ -27,22 +28,23 @@ impl InternalClient {
         }
     }
 
-    /// Says that a signal of this node is done with, and what was made of it stored.
+    /// Records that a local signal is handled and its message is stored.
     pub fn signal_handled(&self, signal: &Signal) {
         self.node.signals.handled(signal);
     }
 
-    /// Counts an add-on message that its persistent receivers do not get.
+    /// Counts an add-on message that could not be stored for its persistent receivers.
     pub fn not_stored(&self) {
         self.node.metrics.own.addon_messages_not_stored_total.inc();
     }
 
-    /// Whether any client of the cluster can hear topics that begin with `$`.
+    /// Whether any client in the cluster subscribes to topics that start with `$`.
     pub fn has_subscribers(&self) -> bool {
         self.node.routing.has_dollar_filters()
     }
 
-    /// Hands a message that every node makes by itself (an outbox event) to this node's own clients only.
+    /// Delivers an outbox event's message to local clients only. Every node does this for its own
+    /// clients.
     pub fn deliver_local(&self, message: &Arc<Message>) {
         let receivers = publish::deliver_local(&self.node, message);
         self.node.renderer.enqueued(message, receivers);

@@ -11,11 +11,11 @@ use crate::mqtt::QoS;
 use crate::queue::QueueLimits;
 use crate::session::{AliasMemory, ServerReference, SessionSettings};
 
-/// Messages in flight to one client at most (spec/hivemq.md 2.5).
+/// The most messages in flight to one client, as in HiveMQ.
 const MAX_INFLIGHT: u16 = 50;
-/// QoS 0 bytes that may wait for one client (spec/hivemq.md 2.3).
+/// The most QoS 0 bytes that may wait for one client, as in HiveMQ.
 const QOS0_CLIENT_BYTES_MAX: usize = 5_242_880;
-/// Taken for a quarter of the memory where that of the machine is not known, bytes.
+/// Used in place of a quarter of the memory if the machine's memory is unknown.
 const MEMORY_QUARTER_FALLBACK: usize = 256 * 1024 * 1024;
 
 pub fn node(settings: &Settings) -> NodeSettings {
@@ -86,7 +86,7 @@ fn quarter_of_memory() -> usize {
     memory_limit_bytes().map_or(MEMORY_QUARTER_FALLBACK, |bytes| bytes / 4)
 }
 
-/// The memory this process may use: the control group's limit, else the machine's.
+/// The memory that this process may use: the lower of the cgroup limit and the machine's memory.
 fn memory_limit_bytes() -> Option<usize> {
     let group = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"]
         .iter()

@@ -1,4 +1,4 @@
-//! What tests of actors start from.
+//! Fixtures for actor tests.
 
 use std::rc::Rc;
 use std::sync::Arc;

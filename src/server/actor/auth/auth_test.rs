@@ -1,11 +1,11 @@
-//! What the gate does around its authenticators.
+//! Tests the limits, failure tracking and logging that `AuthService` adds to its authenticators.
 
 use crate::auth::{Authenticator, Principal};
 use crate::mqtt::ReasonCode;
 
 use super::*;
 
-/// Lets in by the password `right`, which takes computing.
+/// Accepts the password `right`, on a hashing thread.
 struct Door;
 
 impl Authenticator for Door {
@@ -104,7 +104,7 @@ async fn nameless_clients_behind_one_address_do_not_fail_for_each_other() {
     assert!(matches!(outcome(of("b", "right")).await, Verdict::Accept { .. }));
 }
 
-/// Refuses everybody at once, by whatever way they come.
+/// Refuses every client at once, for any method.
 struct Wall {
     by_user_name: bool,
 }

@@ -1,5 +1,5 @@
-//! Looks at the file of credentials now and then (spec/hivemq.md 7.4): a changed one takes the place of the old, which is archived; one
-//! that is of no use is said, and the old state stays.
+//! Reloads the File RBAC credentials when the file changes, and archives the previous file as
+//! HiveMQ does. An invalid file is logged, and the previous credentials stay in use.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
@@ -12,20 +12,21 @@ use crate::auth::FileRbac;
 use crate::config::rbac::{self, Credentials};
 use crate::telemetry::utc::Utc;
 
-/// Below the extension's folder.
+/// The archive folder, inside the extension's folder.
 const ARCHIVE: &str = "credentials-archive";
-/// Archived files that are kept; the oldest goes.
+/// The most archived files. The oldest are deleted.
 const ARCHIVED_MAX: usize = 100;
 
-/// The credentials as they were last seen.
+/// The File RBAC authenticator, and the last seen state of its file.
 pub struct CredentialsReloader {
     rbac: FileRbac,
     seen: Option<Seen>,
-    /// The file that is in force, to be archived when it is replaced.
+    /// The content of the active file, to archive when it is replaced.
     in_force: Option<Vec<u8>>,
 }
 
-/// What tells that a file is another one, or that it may be read now; links are followed, so that a swapped Kubernetes secret is seen.
+/// File metadata that changes when the content or the permissions do. Symbolic links are followed,
+/// so a swapped Kubernetes secret is detected.
 #[derive(PartialEq, Eq)]
 pub(super) struct Seen {
     modified: (i64, i64),
@@ -34,25 +35,26 @@ pub(super) struct Seen {
     inode: u64,
 }
 
-/// What a look at the file came to.
+/// The result of checking the file.
 #[derive(Debug, PartialEq, Eq)]
 enum Looked {
-    /// It is the one that was seen last.
+    /// The file has not changed.
     Same,
     Taken,
-    /// Another file with the same text.
+    /// The metadata changed, but the content did not.
     Touched,
-    /// Of no use: said once, until it changes again.
+    /// The file is invalid. This is logged once per change.
     Refused,
 }
 
 impl CredentialsReloader {
-    /// Reads the file for the start; where it is of no use, everybody is refused. Blocks. `secret` is random.
+    /// Loads the file at startup. If it is invalid, all clients are refused. `secret` must be
+    /// random. Blocks.
     pub fn start(settings: rbac::FileRbacSettings, secret: &[u8; 32]) -> Self {
         let seen = Seen::at(&settings.credentials);
         let (credentials, in_force) = match rbac::load(&settings) {
             Ok(loaded) => (Some(loaded.credentials), Some(loaded.raw)),
-            // Said by the check of the configuration, which read it a moment ago.
+            // The configuration check has just read the file and reported the error.
             Err(_) => (None, None),
         };
         Self { rbac: FileRbac::new(settings, credentials, secret), seen, in_force }
@@ -62,7 +64,7 @@ impl CredentialsReloader {
         &self.rbac
     }
 
-    /// Takes over a changed file. Blocks.
+    /// Reloads the file if it has changed. Blocks.
     fn check(&mut self) -> Looked {
         let settings = self.rbac.settings();
         let seen = Seen::at(&settings.credentials);
@@ -111,7 +113,7 @@ impl Seen {
     }
 }
 
-/// Checks at each interval, for as long as it is polled.
+/// Checks the file at the reload interval until the future is dropped.
 pub async fn run(mut watch: CredentialsReloader) {
     let period = Duration::from_secs(watch.rbac.settings().reload_interval_s.into());
     loop {
@@ -125,8 +127,8 @@ pub async fn run(mut watch: CredentialsReloader) {
     }
 }
 
-/// Writes a replaced file, readable to its owner alone, and never over one that is there: of several in one second the later ones have a
-/// number in their names.
+/// Archives a replaced file, readable only by its owner. It never overwrites: further files in the
+/// same second get a number in their names.
 fn keep(archive: &Path, replaced: &[u8], seconds: u64) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(archive)?;
     let stamp = Utc::of(seconds).for_file_name();
@@ -141,7 +143,7 @@ fn keep(archive: &Path, replaced: &[u8], seconds: u64) -> io::Result<()> {
     file.write_all(replaced)?;
     let mut archived: Vec<PathBuf> =
         fs::read_dir(archive)?.filter_map(|entry| Some(entry.ok()?.path())).filter(|path| is_archived(path)).collect();
-    // By name, which is by time.
+    // Names sort by time.
     archived.sort();
     let too_many = archived.len().saturating_sub(ARCHIVED_MAX);
     archived.iter().take(too_many).try_for_each(fs::remove_file)
@@ -168,7 +170,7 @@ mod tests {
                  <roles><role><id>r</id><permissions><permission><topic>#</topic></permission></permissions></role></roles></file-rbac>"
             )
         };
-        // Another inode each time: nothing depends on the clock of the file system.
+        // A new inode each time, so the test does not depend on file timestamps.
         let put = |text: &str| {
             let new = folder.path().join(format!("new-{}", text.len()));
             fs::write(&new, text).unwrap();
@@ -206,7 +208,7 @@ mod tests {
         assert!(!knows(&watch, "a") && knows(&watch, "another"));
         assert_eq!(archived(), [file("a")]);
         assert_eq!(watch.check(), Looked::Same);
-        // Neither a file with the same text nor other rights to read it replace anything.
+        // Neither identical content nor changed permissions cause a reload.
         put(&file("another"));
         assert_eq!(watch.check(), Looked::Touched);
         permit(0o600);

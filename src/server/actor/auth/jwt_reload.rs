@@ -1,5 +1,5 @@
-//! Looks at the files with the keys of tokens now and then: changed ones take the place of the old; ones that are of no use are said, and
-//! the old keys stay.
+//! Reloads the JWT key files when they change. Invalid files are logged, and the previous keys stay
+//! in use.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use crate::config::jwt::{self, Finding, JwtSettings};
 
 use super::credentials_reload::Seen;
 
-/// The keys as they were last seen.
+/// The JWT authenticator, and the last seen state of its key files.
 pub struct JwtKeyReloader {
     jwt: Jwt,
     seen: Vec<Option<Seen>>,
 }
 
 impl JwtKeyReloader {
-    /// Reads the keys for the start. Blocks.
+    /// Loads the keys at startup. Blocks.
     pub fn start(settings: JwtSettings, rbac: Option<FileRbac>) -> Self {
         let seen = look(&settings);
-        // The check of the configuration read them a moment ago, and refuses the start where they are of no use.
+        // The configuration check has just read the keys, and refuses to start if they are invalid.
         let keys = jwt::load(&settings.sources).map(|loaded| loaded.keys);
         if let Err(findings) = &keys {
             tell(findings, "the keys of tokens are of no use, nobody is let in by one until they are corrected");
@@ -30,7 +30,7 @@ impl JwtKeyReloader {
         &self.jwt
     }
 
-    /// Takes over changed files. Blocks.
+    /// Reloads the keys if a file has changed. Blocks.
     fn check(&mut self) {
         let settings = self.jwt.settings();
         let seen = look(settings);
@@ -62,7 +62,7 @@ fn tell(findings: &[Finding], what: &str) {
     }
 }
 
-/// Checks at each interval, for as long as it is polled.
+/// Checks the files at the reload interval until the future is dropped.
 pub async fn run(mut watch: JwtKeyReloader) {
     let period = Duration::from_secs(watch.jwt.settings().reload_interval_s.into());
     loop {
@@ -87,7 +87,7 @@ mod tests {
     fn a_changed_set_is_taken_and_one_that_is_of_no_use_changes_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let jwks = folder.path().join("jwks.json");
-        // Another inode each time: nothing depends on the clock of the file system.
+        // A new inode each time, so the test does not depend on file timestamps.
         let put = |text: &str| {
             let new = folder.path().join("new");
             fs::write(&new, text).unwrap();

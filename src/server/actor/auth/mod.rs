@@ -1,5 +1,7 @@
-//! The gate of a node: asks its authenticators about a client, bounds how many authentications are under way, has passwords hashed beside
-//! the arbiters, and slows down who fails again and again.
+//! Authenticates clients with the node's authenticators.
+//!
+//! `AuthService` limits concurrent authentications, hashes passwords off the arbiter threads, and
+//! slows down clients that fail repeatedly.
 
 pub mod credentials_reload;
 pub mod jwt_reload;
@@ -29,46 +31,46 @@ use crate::telemetry::own::LoginFailure;
 
 use pool::Pool;
 
-/// Authentications under way at once; more are refused with 0x89.
+/// Concurrent authentications. Further ones are refused with 0x89.
 const UNDER_WAY_MAX: usize = 10_000;
-/// Characters of a client's names that are logged.
+/// The most characters of a client id or user name that are logged.
 const NAME_CHARS_MAX: usize = 100;
-/// Bytes of a server's part of a nonce.
+/// Random bytes in the server's part of a nonce.
 const NONCE_LEN: usize = 18;
 
 static FAILED: RateLimited = RateLimited::new(Duration::from_secs(5));
 
-/// What comes of asking.
+/// The result of an authentication step, available now or later.
 pub enum Reply {
     Now(Outcome),
     Later(Pin<Box<dyn Future<Output = Outcome>>>),
 }
 
-/// A verdict, and where it continues, with what.
+/// A verdict, and the exchange state if authentication continues.
 pub struct Outcome {
     pub verdict: Verdict,
     pub exchange: Option<Exchange>,
 }
 
-/// One authentication under way.
+/// One authentication in progress.
 pub struct Login {
     gate: Arc<AuthService>,
     exchange: Option<Exchange>,
     who: Who,
 }
 
-/// Whose failure it would be.
+/// The client that a failure is attributed to.
 #[derive(Clone)]
 struct Who {
     address: Option<bytestring::ByteString>,
     client_id: bytestring::ByteString,
     user_name: Option<bytestring::ByteString>,
     address_key: u64,
-    /// Of a client that proves itself by something that can be tried again and again.
+    /// Set if the client presents credentials that could be guessed by repeated attempts.
     user_key: Option<u64>,
 }
 
-/// The gate; made once for a node that has authenticators.
+/// Authenticates clients. A node has one if it has authenticators.
 pub struct AuthService {
     chain: Arc<Chain>,
     pool: Pool,
@@ -92,14 +94,14 @@ impl AuthService {
         })
     }
 
-    /// Has failures written.
+    /// Writes failures to this event log.
     #[must_use]
     pub fn with_events(mut self, events: EventLog) -> Self {
         self.events = events;
         self
     }
 
-    /// Begins an authentication; `None` while too many are under way.
+    /// Starts an authentication. Returns `None` if too many are in progress.
     pub fn open(self: &Arc<Self>, request: &Request, address: Option<IpAddr>) -> Option<Login> {
         if self.under_way.fetch_add(1, Ordering::Relaxed) >= UNDER_WAY_MAX {
             self.under_way.fetch_sub(1, Ordering::Relaxed);
@@ -109,8 +111,9 @@ impl AuthService {
         let network = address.map(network);
         let in_user_name = self.chain.user_name_is_secret();
         let user_name = request.user_name.as_ref().filter(|name| self.may_log_user_name(name));
-        // Without a name it is the client id that fails: all nameless ones behind one address are not one user. Nor is a token a name: each
-        // that is tried would be another user.
+        // Without a user name, failures count per client id, so that anonymous clients behind one
+        // address do not block each other. The same goes for a token in the user name, or each
+        // attempt would count as a new user.
         let nameless = user_name.is_none().then_some(&request.client_id);
         let proves = request.password.is_some() || request.method.is_some() || in_user_name;
         let user_key = proves.then(|| self.keys.hash_one((network, user_name, nameless)));
@@ -124,12 +127,12 @@ impl AuthService {
         Some(Login { gate: Arc::clone(self), exchange: None, who })
     }
 
-    /// Whether a user name that was sent proves nothing, so that others may see it.
+    /// Whether a user name is safe to log, because it is not a credential.
     pub fn may_log_user_name(&self, user_name: &str) -> bool {
         !self.chain.user_name_is_secret() && !is_token(user_name)
     }
 
-    /// Has a failure written: who it was and why, and nothing that proves anything.
+    /// Writes a failure to the event log, without credentials.
     fn record(&self, who: &Who, reason: &str) {
         if self.events.is_on() {
             let client = Client { client_id: Some(&who.client_id), ip: who.address.as_deref() };
@@ -137,7 +140,7 @@ impl AuthService {
         }
     }
 
-    /// Notes a refusal, and tells how long it is to wait.
+    /// Records a refusal, and returns how long to delay the response.
     fn refused(&self, who: &Who, refusal: Refusal) -> Duration {
         self.metrics.own.login_failed(LoginFailure::of(refusal.code));
         if refusal == Refusal::BUSY {
@@ -145,14 +148,14 @@ impl AuthService {
         }
         self.record(who, refusal.reason);
         log_refusal(who.address.as_deref(), &who.client_id, who.user_name.as_deref(), refusal.reason);
-        // What was not looked at does not count against the user once more.
+        // An attempt that was blocked without a check does not count against the user again.
         let user = who.user_key.filter(|_| refusal != Refusal::TOO_MANY_FAILURES);
         Duration::from_millis(self.failures.lock().failed(who.address_key, user, clock::now().mono_ms))
     }
 }
 
 impl Login {
-    /// Asks about a CONNECT, or the beginning of a re-authentication.
+    /// Starts to authenticate a CONNECT or a re-authentication.
     pub fn begin(&mut self, request: Request) -> Reply {
         let gate = Arc::clone(&self.gate);
         let blocked = self.who.user_key.is_some_and(|user| gate.failures.lock().is_blocked(user, clock::now().mono_ms));
@@ -163,24 +166,24 @@ impl Login {
         self.reply(answer)
     }
 
-    /// Goes on with the client's next step.
+    /// Continues with the client's next step.
     pub fn further(&mut self, data: Option<&Bytes>) -> Reply {
         match self.exchange.take() {
             Some(exchange) => {
                 let answer = exchange.step(data);
                 self.reply(answer)
             }
-            // The machine asks for a further step only where a verdict continued.
+            // The machine asks for another step only after `Verdict::Continue`.
             None => self.reply(Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS))),
         }
     }
 
-    /// Keeps what the client's next step belongs to.
+    /// Stores the exchange state for the client's next step.
     pub fn keep(&mut self, exchange: Exchange) {
         self.exchange = Some(exchange);
     }
 
-    /// It was not ended in time.
+    /// Records that the authentication timed out.
     pub fn timed_out(&self) {
         self.gate.metrics.own.login_failed(LoginFailure::Timeout);
         self.gate.record(&self.who, "authentication took too long");
@@ -190,7 +193,7 @@ impl Login {
         &self.who.client_id
     }
 
-    /// The claimed user name, where it may be told.
+    /// The claimed user name, if it is safe to log.
     pub fn user_name(&self) -> Option<&bytestring::ByteString> {
         self.who.user_name.as_ref()
     }
@@ -231,12 +234,12 @@ async fn rest(wait: Duration) {
     }
 }
 
-/// Makes an outcome of an answer that needs no computing, and tells how long it is to wait.
+/// Converts a computed answer into an outcome, and returns how long to delay the response.
 fn settle(gate: &AuthService, who: &Who, answer: Answer) -> (Outcome, Duration) {
     let (verdict, exchange) = match answer {
         Answer::Decided(verdict) => (verdict, None),
         Answer::Challenge { data, exchange } => (Verdict::Continue { data }, Some(exchange)),
-        // The chain decides, and what was computed is not computed again.
+        // Not expected here: the chain always decides, and a computation does not return another.
         Answer::Pass | Answer::Compute(_) => (Verdict::Refuse(Refusal::CREDENTIALS), None),
     };
     let wait = match &verdict {
@@ -256,25 +259,25 @@ impl Drop for Login {
     }
 }
 
-/// Has a refusal logged, with nothing that proves anything; at most a line in five seconds.
+/// Logs a refusal without credentials, at most once in five seconds.
 pub fn log_refusal(address: Option<&str>, client_id: &str, user_name: Option<&str>, reason: &str) {
-    // A token may stand where it does not belong.
+    // A client may send its token as the client id by mistake.
     let client_id = if is_token(client_id) { "(a token, not shown)" } else { short(client_id) };
     let user_name = user_name.map(short);
     crate::warn_limited!(FAILED, address, ?client_id, user_name, reason, "a client is refused");
 }
 
-/// As much of a name as a line of the log holds.
+/// Truncates a name for the log.
 fn short(name: &str) -> &str {
     name.char_indices().nth(NAME_CHARS_MAX).map_or(name, |(end, _)| name.get(..end).unwrap_or_default())
 }
 
-/// Random text of printable ASCII without comma.
+/// Random printable ASCII without commas.
 fn nonce() -> String {
     STANDARD.encode(rand::random::<[u8; NONCE_LEN]>())
 }
 
-/// What one subscriber of a network has: an IPv4 address, or 64 bits of an IPv6 one.
+/// Identifies one subscriber's network: an IPv4 address, or the first 64 bits of an IPv6 address.
 fn network(address: IpAddr) -> u64 {
     match address.to_canonical() {
         IpAddr::V4(address) => u64::from(address.to_bits()),

@@ -1,4 +1,5 @@
-//! Threads that compute what takes long, such as a password's hash, so that no arbiter waits for it. The line before them is bounded.
+//! A thread pool with a bounded queue for slow computations such as password hashes, so that they
+//! do not block an arbiter.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::auth::{Answer, Computation};
 
-/// Computations that may wait.
+/// The most computations that may wait.
 const LINE_MAX: usize = 1024;
 
 struct Job {
@@ -25,11 +26,11 @@ struct Line {
 
 type Shared = Arc<(Mutex<Line>, Condvar)>;
 
-/// The threads; they end with it, once the line is empty.
+/// The thread pool. After it is dropped, the threads finish the queue and exit.
 pub(super) struct Pool(Shared);
 
 impl Pool {
-    /// Starts half as many threads as there are cores: a flood of logins leaves the others to the clients that are connected.
+    /// Starts one thread per two cores, so that a flood of logins leaves CPU for connected clients.
     pub(super) fn start() -> std::io::Result<Self> {
         let shared = Shared::default();
         let pool = Self(Arc::clone(&shared));
@@ -41,7 +42,8 @@ impl Pool {
         Ok(pool)
     }
 
-    /// Has something computed; `None` where the line is full. The receiver hears nothing where the computation fails.
+    /// Queues a computation, or returns `None` if the queue is full. The sender is dropped if the
+    /// computation panics.
     pub(super) fn run(&self, computation: Computation) -> Option<oneshot::Receiver<Answer>> {
         let (line, wake) = &*self.0;
         let (answer, receiver) = oneshot::channel();
@@ -78,11 +80,11 @@ fn work(shared: &Shared) {
                 }
             }
         };
-        // A client that has gone needs no answer.
+        // Skip the jobs of clients that have disconnected.
         if job.answer.is_closed() {
             continue;
         }
-        // One that panics costs its own answer, not the thread.
+        // A panic loses one answer, not the thread.
         let computation = std::panic::AssertUnwindSafe(job.computation);
         if let Ok(answer) = std::panic::catch_unwind(|| { computation }.0()) {
             _ = job.answer.send(answer);
@@ -113,7 +115,7 @@ mod tests {
             pool.run(computation)
         };
         let mut taken = Vec::new();
-        // Those that threads hold already are not in the line any more.
+        // Jobs that threads have taken are no longer in the queue.
         let threads = thread::available_parallelism().map_or(1, usize::from);
         while let Some(receiver) = waits() {
             taken.push(receiver);

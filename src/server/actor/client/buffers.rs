@@ -1,4 +1,5 @@
-//! Room that a client needs for one turn, lent by its thread: an idle connection keeps none, and a busy one asks the allocator for none.
+//! Per-thread buffers that a client borrows for one turn. An idle connection holds none, and a busy
+//! one does not allocate.
 
 use std::cell::RefCell;
 
@@ -6,9 +7,9 @@ use bytes::BytesMut;
 
 use crate::session::Effect;
 
-/// Lists of effects that a turn needs at a time: the one that is run, and the one that gathers what comes of it.
+/// A turn needs two effect lists: one that is running, and one that collects new effects.
 const LISTS_MAX: usize = 2;
-/// Larger ones go back to the allocator. A buffer stays with a client whose socket does not take all of it.
+/// Larger lists and buffers are freed. A client keeps its buffer while it has unsent bytes.
 const LIST_EFFECTS_MAX: usize = 64;
 const OUTPUT_BYTES_MAX: usize = 16 * 1024;
 
@@ -17,7 +18,7 @@ thread_local! {
     static OUTPUT: RefCell<Option<BytesMut>> = const { RefCell::new(None) };
 }
 
-/// An empty list.
+/// Borrows an empty effect list.
 pub(super) fn effects() -> Vec<Effect> {
     LISTS.with_borrow_mut(Vec::pop).unwrap_or_default()
 }
@@ -30,14 +31,14 @@ pub(super) fn give_back_effects(list: Vec<Effect>) {
     });
 }
 
-/// An empty buffer for packets to be written.
+/// Borrows an empty write buffer.
 pub(super) fn output() -> BytesMut {
     OUTPUT.take().unwrap_or_default()
 }
 
 pub(super) fn give_back_output(mut buffer: BytesMut) {
     buffer.clear();
-    // Its capacity does not tell of the part that was written.
+    // `capacity` would not include the part that was already written.
     if !buffer.try_reclaim(OUTPUT_BYTES_MAX + 1) {
         OUTPUT.set(Some(buffer));
     }

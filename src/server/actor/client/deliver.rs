@@ -1,4 +1,4 @@
-//! Deliveries on their way to the machine: what may go now, what is held back, and what is not sent at all.
+//! Decides whether a delivery is sent now, delayed or dropped.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -9,8 +9,8 @@ use crate::signal::DropReason;
 
 use super::Client;
 
-/// QoS 0 messages that may be put onto sockets which are not writable, of all connections of the node (spec/hivemq.md 2.4), as long as no more
-/// bytes wait for one than may wait in its queue.
+/// Node-wide limit on QoS 0 messages buffered on unwritable sockets, as in HiveMQ. Each socket's
+/// buffer is also limited to the QoS 0 byte limit of its queue.
 const STUFFED_MAX: usize = 1000;
 
 impl Client {
@@ -45,7 +45,8 @@ impl Client {
         }
     }
 
-    /// Whether the operator keeps the message from this client. An exchange of QoS 2 that has begun goes to its end [MQTT-4.3.3-7].
+    /// Whether a `<prevented-messages>` rule blocks this delivery. A QoS 2 exchange that has begun
+    /// is always completed [MQTT-4.3.3-7].
     pub(super) fn is_prevented(&self, delivery: &Delivery) -> bool {
         let prevented = &self.local.node().settings.prevented;
         let begun = delivery.dup && delivery.qos == QoS::ExactlyOnce;
@@ -54,14 +55,15 @@ impl Client {
             && self.identity.as_ref().is_some_and(|identity| prevented.is_outbound(&delivery.message.topic, identity.client()))
     }
 
-    /// Whether a QoS 0 message is held back for a socket that takes no more, at most what the queue hands out at once. Retained messages come
-    /// all at once and would be lost to a client that reads as fast as it can; nothing of QoS 0 overtakes them.
+    /// Whether a QoS 0 message must wait for the socket to become writable. Retained messages
+    /// arrive in a burst, so even a fast reader would otherwise lose some. Later QoS 0 messages
+    /// must not overtake them. At most one batch from the queue waits.
     fn waits_for_the_socket(&self, delivery: &Delivery) -> bool {
         let holds_qos0 = || self.held.get().is_some_and(|held| held.iter().any(|delivery| delivery.qos == QoS::AtMostOnce));
         (!self.writable && delivery.retain) || holds_qos0()
     }
 
-    /// Takes a place for a QoS 0 message on a socket that is not writable.
+    /// Reserves space for a QoS 0 message on an unwritable socket.
     pub(super) fn stuff(&mut self) -> bool {
         if self.out.len() >= self.local.node().settings.queue.qos0_bytes_max {
             return false;
@@ -80,7 +82,7 @@ impl Client {
         self.local.node().stuffed.fetch_sub(std::mem::take(&mut self.stuffed) as usize, Ordering::Relaxed);
     }
 
-    /// Sends what was held back for lack of quota or of a writable socket.
+    /// Sends deliveries that were waiting for send quota or a writable socket.
     pub(super) fn deliver_held(&mut self) {
         while self.writable && self.subscribing == 0 {
             let quota = self.machine.send_quota();
@@ -101,7 +103,8 @@ impl Client {
     }
 }
 
-/// A copy to try again with, where the machine may refuse a delivery: the Packet Identifier of a replicated queue's entry can be in use.
+/// A copy for a retry, if the machine can refuse the delivery. The Packet Identifier of a
+/// replicated entry may still be in use.
 fn kept(delivery: &Delivery) -> Option<Delivery> {
     matches!(delivery.source, Source::Queue { .. }).then(|| delivery.clone())
 }

@@ -1,4 +1,5 @@
-//! What must reach the shard even if the actor that wants it is gone: a connection's end, and the undoing of a registration.
+//! Deregisters connections from their shard, even after the client actor is gone. This covers
+//! disconnects, and registrations that no actor claimed.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -17,10 +18,11 @@ use crate::replica::{Command, ConnectionRef};
 use crate::session::Registered;
 use crate::signal::Initiator;
 
-/// Pause between tries while the shard has no leader in reach.
+/// Retry interval while the shard is unavailable or overloaded.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Proposes a connection's end until it is stored. An incarnation that was declared dead needs none: `NodeDown` ended its connections.
+/// Submits a disconnect, and retries until it is stored. It stops if the node's incarnation ends,
+/// because `NodeDown` then ends its connections.
 pub fn propose(node: Arc<ServerContext>, of: &Identity, command: Command, connection: ConnectionRef) {
     let (shard, leaves_nothing) = (of.shard, of.leaves_nothing);
     let submit = move |node: &ServerContext, command: &Command| {
@@ -50,7 +52,8 @@ pub fn propose(node: Arc<ServerContext>, of: &Identity, command: Command, connec
     });
 }
 
-/// A registration that the shard accepted. Dropped unclaimed (the actor was gone), it ends the connection again.
+/// A registration that the shard accepted. If it is dropped without `take`, the connection is
+/// deregistered.
 pub struct Claim {
     node: Arc<ServerContext>,
     identity: Identity,
@@ -63,7 +66,7 @@ impl Claim {
         self.registered.as_ref().is_some_and(|registered| registered.session_present)
     }
 
-    /// The actor takes the connection over.
+    /// Passes responsibility for the registration to the actor.
     pub fn take(mut self) -> Registered {
         self.registered.take().unwrap_or_default()
     }
@@ -87,12 +90,12 @@ impl Drop for Claim {
     }
 }
 
-/// Why there is no registration.
+/// Why a registration failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotRegistered {
-    /// It has no effect, and the client is told why.
+    /// The CONNECT had no effect, and the client gets this code.
     Refused(ReasonCode),
-    /// It may have taken effect, or may yet: a CONNACK, whatever it says, could be wrong.
+    /// The CONNECT may have taken effect or may still do so, so any CONNACK could be wrong.
     Unknown,
 }
 
@@ -108,13 +111,13 @@ impl NotRegistered {
 
 type Submitted = Pin<Box<dyn Future<Output = Result<Outcome, SubmitError>>>>;
 
-/// A registration under way. Dropped before there is an answer it goes on in a task of its own, so that it is undone if nobody is left to claim
-/// it; nearly every connection does without that task.
+/// A pending registration. If it is dropped early, it continues in its own task so that it can be
+/// undone. Nearly all connections avoid the cost of that task.
 pub struct Registering {
     node: Arc<ServerContext>,
     identity: Identity,
     connection: ConnectionRef,
-    /// `None` once it is answered.
+    /// `None` after the outcome has arrived.
     submitted: Option<Submitted>,
 }
 
@@ -144,7 +147,7 @@ impl Registering {
             Ok(_) => Err(NotRegistered::Refused(ReasonCode::ServerUnavailable)),
             Err(error) => {
                 if error == SubmitError::Unknown {
-                    // It may be registered: that ends, and the client tries again.
+                    // The connection may be registered. Deregister it, and let the client retry.
                     drop(claim(Registered::default()));
                 }
                 Err(NotRegistered::of(error))

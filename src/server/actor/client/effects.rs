@@ -1,4 +1,4 @@
-//! Runs the machine's effects.
+//! Runs the session machine's effects.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -27,20 +27,21 @@ use super::deregister::{self, Claim, NotRegistered, Registering};
 use super::retained::{self, Retained};
 use super::{Client, buffers, reauthorize, takeover};
 
-/// What is done with an answer.
+/// Handles the result of a deferred request.
 type Continuation = Box<dyn FnOnce(&mut Client, &mut Context<Client>)>;
-/// A question to the outside.
+/// A pending asynchronous request.
 pub(super) type Deferred = Pin<Box<dyn Future<Output = Continuation>>>;
 
 static NEAR_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(10));
 
-/// The client id of a client that sent none (spec/hivemq.md 9.3): unique, since the connection is.
+/// The client id for a client that sent none. It is unique because the connection reference is.
 pub(super) fn assigned_client_id(connection: ConnectionRef) -> String {
     format!("tmq_{:x}_{:x}_{:x}", connection.node & 0xFFFF_FFFF, connection.incarnation, connection.connection)
 }
 
 thread_local! {
-    /// The node's address that a client came in by last: nearly all come in by the same, whose text they share.
+    /// The most recent local address and its text. Nearly all clients use the same address, so they
+    /// share the string.
     static NODE_IP: RefCell<Option<(IpAddr, Arc<str>)>> = const { RefCell::new(None) };
 }
 
@@ -52,13 +53,13 @@ fn text_of_node_ip(ip: IpAddr) -> Arc<str> {
 }
 
 impl Client {
-    /// Runs effects until there are none, then hands on what they gathered.
+    /// Runs all effects, then reports the progress of deliveries.
     pub(super) fn run_effects(&mut self, ctx: &mut Context<Self>) {
         self.run_gathering(ctx);
         self.hand_on(ctx);
     }
 
-    /// Runs effects until there are none.
+    /// Runs effects until none are left.
     pub(super) fn run_gathering(&mut self, ctx: &mut Context<Self>) {
         loop {
             while !self.effects.is_empty() {
@@ -75,7 +76,8 @@ impl Client {
         }
     }
 
-    /// Tells shard, dispatchers and queue of the deliveries that went on since the last time, each of them once.
+    /// Reports delivery progress since the last call to the shard, the dispatchers and the queue
+    /// actor, in one batch each.
     pub(super) fn hand_on(&mut self, ctx: &mut Context<Self>) {
         if let Some(rare) = self.rare.existing() {
             for done in std::mem::take(&mut rare.shared_done).chunk_by(|(one, _), (next, _)| one == next) {
@@ -90,8 +92,8 @@ impl Client {
         }
     }
 
-    /// Goes on with `then` when the future has an answer. Answers are taken in the order of their questions, so that acknowledgements leave in
-    /// the order the packets came [MQTT-4.6.0-2] to [MQTT-4.6.0-4].
+    /// Calls `then` with the future's result. Results are handled in request order, so
+    /// acknowledgements leave in the order the packets arrived [MQTT-4.6.0-2] to [MQTT-4.6.0-4].
     pub(super) fn defer<T: 'static>(
         &mut self,
         future: impl Future<Output = T> + 'static,
@@ -103,7 +105,7 @@ impl Client {
         }));
     }
 
-    /// The same for a question that another's answer led to, and whose answer takes the place of that.
+    /// Like `defer`, for a follow-up request that keeps the position of the one just completed.
     pub(super) fn defer_first<T: 'static>(
         &mut self,
         future: impl Future<Output = T> + 'static,
@@ -113,7 +115,7 @@ impl Client {
         self.deferred.get_mut().rotate_right(1);
     }
 
-    /// Goes on with every question that is answered and has none unanswered before it.
+    /// Handles completed requests in order, up to the first pending one.
     pub(super) fn poll_deferred(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
         while let Some(deferred) = self.deferred.existing()
             && let Some(front) = deferred.front_mut()
@@ -121,7 +123,7 @@ impl Client {
             let Poll::Ready(go_on) = front.as_mut().poll(cx) else { break };
             deferred.pop_front();
             if deferred.is_empty() && (deferred.capacity() > 32 || !self.counted) {
-                // Many connections never have another question.
+                // Many connections never make another request.
                 self.deferred.clear();
             }
             go_on(self, ctx);
@@ -142,7 +144,7 @@ impl Client {
             Effect::NotSent(packet) => self.record_not_sent(packet),
             Effect::Expired { delivery } => self.not_delivered(&delivery, QueueStep::Expired),
             Effect::End(end) => {
-                // What the client acknowledged before it went counts.
+                // Acknowledgements received before the disconnect still count.
                 self.hand_on(ctx);
                 self.end(end);
             }
@@ -163,7 +165,7 @@ impl Client {
             self.machine.handle_registered(Err(ReasonCode::ServerUnavailable), self.now, &mut self.effects);
             return;
         };
-        // The incarnation may be newer than at accept.
+        // The node's incarnation may have changed since the connection was accepted.
         if self.connection.incarnation != cluster.incarnation() {
             self.machine.handle_registered(Err(ReasonCode::ServerUnavailable), self.now, &mut self.effects);
             return;
@@ -178,7 +180,8 @@ impl Client {
             tokio::select! {
                 biased;
                 outcome = connected => outcome,
-                // Nobody could say for long whether it is registered: the client is to try another node, and is told nothing.
+                // Without quorum the outcome may stay unknown for long. Close the connection, so
+                // that the client tries another node.
                 () = minority => {
                     let withdrawn = withdrawn_from.withdraw_connect(shard, connection);
                     Err(if withdrawn { SubmitError::Unavailable } else { SubmitError::Unknown })
@@ -194,7 +197,7 @@ impl Client {
                 return Ok((claim, Vec::new()));
             }
             let forbidden = reauthorize::look(&node, &owner, &principal);
-            // Unclaimed, the registration is undone.
+            // On failure the claim is dropped, which undoes the registration.
             let withdrawn = reauthorize::withdraw(node, owner, connection, forbidden).await;
             Ok((claim, withdrawn.map_err(|_| NotRegistered::Refused(ReasonCode::ServerBusy))?))
         };
@@ -208,7 +211,7 @@ impl Client {
             if client.counted {
                 client.record_connected(clean_start, expiry_s);
                 if client.closing {
-                    // By what it sent behind its CONNECT.
+                    // A packet right after the CONNECT closed the connection.
                     client.record_end();
                 }
             }
@@ -218,7 +221,8 @@ impl Client {
         });
     }
 
-    /// `restrictions/max-connections` (spec/hivemq.md 1.6, 9.1): 0x97 above it, a warning from 90 % on.
+    /// Enforces `restrictions/max-connections`: refuses with 0x97 above the limit, and warns from
+    /// 90 % of it.
     pub(super) fn refuse_at_limit(&self) -> Option<ReasonCode> {
         let node = self.local.node();
         let (max, open) = (node.settings.max_connections?, node.connections.load(Ordering::Relaxed));
@@ -300,7 +304,8 @@ impl Client {
         }
     }
 
-    /// Something the client published is not stored: it is told at once, whatever it waits for before that, and sends it again.
+    /// Disconnects at once if one of the client's messages was not stored, without waiting for
+    /// earlier requests. The client then sends the message again.
     pub(super) fn close_if_broken(&mut self, ctx: &mut Context<Self>) {
         if self.has_broken_lane() && !self.closing {
             self.unavailable();
@@ -314,7 +319,7 @@ impl Client {
 
     fn publish(&mut self, ticket: Ticket, message: Arc<crate::mqtt::Message>, receive: Option<crate::mqtt::packet::PacketId>) {
         if self.has_broken_lane() {
-            // Behind a message that will be sent again it would come too early.
+            // This message would overtake an earlier one that the client must send again.
             self.unavailable();
             return;
         }
@@ -322,7 +327,8 @@ impl Client {
         if let Some(identity) = &self.identity
             && node.settings.prevented.is_inbound(&message.topic, identity.client())
         {
-            // As if it were taken (spec/hivemq.md 2.7); the publisher stands for the receivers that there are none of (4.3).
+            // As in HiveMQ, the message is acknowledged normally, and the dropped signal names the
+            // publisher because there is no receiver.
             let kept_back = publish::delivery(&message, message.qos, message.retain, SubscriptionIds::new());
             let (receiver, reason) = (Receiver::Client(identity.client().clone()), DropReason::ExtensionPreventedInbound);
             node.signals.dropped(&kept_back, receiver, reason, clock::wall_ms());
@@ -353,7 +359,7 @@ impl Client {
                     client.storing_bytes -= bytes;
                     match stored {
                         Ok(code) => client.machine.handle_published(ticket, code, client.now, &mut client.effects),
-                        // Not acknowledged: the client sends it again on its next connection.
+                        // Not acknowledged, so the client sends it again on its next connection.
                         Err(_) => client.unavailable(),
                     }
                     client.run_effects(ctx);
@@ -401,8 +407,9 @@ impl Client {
         });
     }
 
-    /// SUBACK, and what is retained for the subscriptions. What goes into the session's replicated queue is there before the SUBACK: what is
-    /// published to the topic from then on comes behind it [MQTT-4.6.0-5].
+    /// Sends SUBACK and the matching retained messages. The first window of those for the
+    /// replicated queue is stored before SUBACK, so that later publishes come after it
+    /// [MQTT-4.6.0-5].
     fn subscribed(
         &mut self,
         ticket: Ticket,
@@ -425,7 +432,8 @@ impl Client {
         self.defer_first(queued, move |queued, client, ctx| {
             client.subscribing -= 1;
             if !queued {
-                // A SUBACK would promise what nobody sends. A connection that is the session's no more is told so by others.
+                // The retained messages are not queued, so SUBACK must not be sent. A connection
+                // that was taken over is closed by its shard instead.
                 if retained::is_current(client.local.node(), client.connection, &identity) {
                     client.unavailable();
                     client.run_effects(ctx);
@@ -456,7 +464,8 @@ impl Client {
         });
     }
 
-    /// The shard cannot be reached: the client goes elsewhere with its session.
+    /// Disconnects because the shard is unreachable. The client can resume its session on another
+    /// node.
     pub(super) fn unavailable(&mut self) {
         self.machine.disconnect(
             ReasonCode::ServerBusy,
@@ -500,7 +509,8 @@ impl Client {
                 let full = group.full();
                 self.raise(delivery, step, |identity| Receiver::member(full.clone(), identity.client().clone()));
             }
-            // Here too: the dispatcher may have handed it to several members, when it changed nodes.
+            // The shard raises this signal too, because a dispatcher that moved between nodes may
+            // have given the entry to several members.
             Source::Share { group, seq } => {
                 if let Some(rare) = self.rare.existing() {
                     rare.shared.retain(|(known, at)| at != seq || known != group);
@@ -510,12 +520,12 @@ impl Client {
         }
     }
 
-    /// A QoS 0 message for a socket that is not writable, beyond what the node may put there (spec/hivemq.md 2.4).
+    /// Drops a QoS 0 message because the socket is unwritable and the buffer limit is reached.
     pub(super) fn not_writable(&mut self, delivery: &Delivery) {
         let step = QueueStep::Dropped(DropReason::Qos0ChannelNotWritable);
         match &delivery.source {
             Source::Share { group, seq } => {
-                // The member was chosen already (spec/hivemq.md 4.3).
+                // The member was already chosen, so the signal names it.
                 let full = group.full();
                 self.raise(delivery, step, |identity| Receiver::member(full.clone(), identity.client().clone()));
                 self.shared_done(group.clone(), *seq);
@@ -534,9 +544,9 @@ impl Client {
         }
     }
 
-    /// Proposes the steps of this turn in one command; PUBREL waits until its step is stored.
+    /// Submits this turn's steps as one command. PUBREL waits until its step is stored.
     fn submit_steps(&mut self, ctx: &mut Context<Self>) {
-        // Its place stays, for the next turn.
+        // Keep the box for the next turn.
         let steps = self.steps.existing().map(std::mem::take).unwrap_or_default();
         if steps.is_empty() {
             return;
@@ -547,7 +557,8 @@ impl Client {
         let command = Command::Acknowledge { client: identity.client().clone(), connection: self.connection, steps };
         if received.is_empty() {
             if cluster.submit_nowait(identity.shard, command).is_err() {
-                // Not stored: the messages are sent again on the next connection, as unacknowledged ones are.
+                // Not stored, so the messages count as unacknowledged and are sent again on the
+                // next connection.
                 self.unavailable();
                 self.closing_soon(ctx);
             }
@@ -578,7 +589,7 @@ impl Client {
         self.propose_end(end);
     }
 
-    /// The end of a connection whose actor failed.
+    /// Submits the disconnect of a connection whose actor panicked.
     pub(super) fn fail(&self) {
         self.propose_end(End {
             initiator: Initiator::Unspecified,
@@ -590,7 +601,8 @@ impl Client {
 
     fn propose_end(&self, end: End) {
         let Some(identity) = &self.identity else { return };
-        // A stopping node ends its connections without a reason of theirs (spec/hivemq.md 10.1).
+        // As in HiveMQ, a stopping node reports its disconnects as UNSPECIFIED, without a reason
+        // code.
         let (initiator, reason_code) = if self.stopping && end.initiator == Initiator::Server {
             (Initiator::Unspecified, None)
         } else {

@@ -1,4 +1,4 @@
-//! What the event log learns of a connection.
+//! Writes a connection's events to `event.log`.
 
 use crate::mqtt::{Packet, ReasonCode};
 use crate::session::TooLarge;
@@ -8,7 +8,7 @@ use crate::telemetry::event_log::{Event, Who};
 use super::Client;
 
 impl Client {
-    /// The client came in.
+    /// Logs an accepted CONNECT.
     pub(super) fn record_connected(&self, clean_start: bool, session_expiry_s: u32) {
         self.record(|who| Event::Connected { who, clean_start, session_expiry_s });
     }
@@ -31,14 +31,15 @@ impl Client {
         }
     }
 
-    /// A packet that is no PUBLISH was larger than the client takes.
+    /// Logs a packet other than PUBLISH that exceeded the client's Maximum Packet Size.
     pub(super) fn record_not_sent(&self, packet: TooLarge) {
         self.local.node().metrics.hivemq.dropped_packet_too_large.inc();
         let TooLarge { packet, size_bytes, max_bytes } = packet;
         self.record(|who| Event::PacketDropped { client_id: who.client_id, packet, size_bytes, max_bytes });
     }
 
-    /// The connection of a client that had come in is over: written when that is decided, not when the socket is closed, and once.
+    /// Logs the end of an accepted connection, once. It is called when the end is decided, not when
+    /// the socket closes.
     pub(super) fn record_end(&mut self) {
         if !self.counted || std::mem::replace(&mut self.end_recorded, true) {
             return;

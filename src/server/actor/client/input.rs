@@ -1,4 +1,4 @@
-//! From bytes to packets, and from packets to the machine; and the end of the stream.
+//! Decodes incoming bytes into packets for the session machine, and handles the end of the stream.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use super::{Client, TURN_PACKETS_MAX, Unsent, effects};
 static NO_ROOM: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 impl Client {
-    /// Bytes arrived: takes whole packets out of them.
+    /// Handles the complete packets in `bytes` and buffers the rest.
     pub(super) fn on_bytes(&mut self, bytes: &[u8], ctx: &mut Context<Self>) {
         self.local.node().metrics.transferred(bytes.len(), 0);
         self.machine.handle_bytes(self.now);
         let mut rest = bytes;
         while !self.partial.is_empty() && !rest.is_empty() && !self.closing {
-            // Only what completes the packet: what follows it need not be copied.
+            // Copy only the bytes that complete the buffered packet.
             let wanted =
                 if self.takes_packets() { self.partial.missing(self.machine.max_packet_size_bytes()) } else { usize::MAX };
             let (some, after) = rest.split_at(wanted.min(rest.len()));
@@ -32,7 +32,7 @@ impl Client {
         }
     }
 
-    /// Keeps bytes of a packet that is not complete, if there is room for them in the node.
+    /// Buffers bytes of an incomplete packet, or disconnects if the node's read budget is used up.
     pub(super) fn keep(&mut self, bytes: &[u8], ctx: &mut Context<Self>) {
         if self.partial.append(bytes, self.machine.max_packet_size_bytes()) {
             return;
@@ -48,7 +48,7 @@ impl Client {
         self.run_effects(ctx);
     }
 
-    /// Packets straight out of the thread's buffer; returns the bytes used.
+    /// Handles packets directly from the thread's read buffer. Returns the bytes consumed.
     pub(super) fn on_slice(&mut self, bytes: &[u8], ctx: &mut Context<Self>) -> usize {
         let mut used = 0;
         while self.takes_packets() {
@@ -73,7 +73,7 @@ impl Client {
         used
     }
 
-    /// Packets out of what was kept.
+    /// Handles the complete packets in the connection's own buffer.
     pub(super) fn on_partial(&mut self, ctx: &mut Context<Self>) {
         while self.takes_packets() && !self.partial.is_empty() {
             match codec::frame(self.partial.bytes(), self.machine.max_packet_size_bytes()) {
@@ -93,7 +93,7 @@ impl Client {
         self.partial.tidy();
     }
 
-    /// Whether a whole packet is kept that could be taken now.
+    /// Whether a complete packet is buffered and can be handled now.
     pub(super) fn has_packet_to_take(&self) -> bool {
         let kept = self.partial.bytes();
         let is_whole =
@@ -101,14 +101,14 @@ impl Client {
         !kept.is_empty() && !self.gone && self.takes_packets() && is_whole()
     }
 
-    /// Whether another packet may be taken in this turn.
+    /// Whether another packet may be handled in this turn.
     pub(super) fn takes_packets(&self) -> bool {
         !self.closing && !self.leaving && self.turn_packets < TURN_PACKETS_MAX && self.machine.wants_input() && !self.is_spent()
     }
 
     fn on_packet(&mut self, frame: codec::Frame, packet: bytes::Bytes, ctx: &mut Context<Self>) {
         let size_bytes = packet.len();
-        // A first packet that is broken is looked at again for the version to answer in.
+        // If the first packet is malformed, its bytes give the protocol version for the response.
         let first = self.machine.protocol().is_none().then(|| packet.clone());
         match codec::decode(frame, packet, self.machine.protocol()) {
             Ok(decoded) => self.on_decoded(decoded, size_bytes, ctx),
@@ -116,11 +116,13 @@ impl Client {
         }
     }
 
-    /// What acknowledgements in a row finish is gathered: the caller hands it on behind the last packet.
+    /// Handles one packet. Consecutive acknowledgements are batched, and the caller reports them
+    /// after the last packet.
     fn on_decoded(&mut self, packet: Packet, size_bytes: usize, ctx: &mut Context<Self>) {
         self.turn_packets += 1;
         if !matches!(packet, Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_)) {
-            // Commands keep the order of their packets: a message may need the place in a queue that an acknowledgement before it frees.
+            // Commands keep packet order: a message may need the queue slot that an earlier
+            // acknowledgement frees.
             self.hand_on(ctx);
         }
         self.local.node().metrics.received(&packet);
@@ -143,21 +145,23 @@ impl Client {
         self.run_effects(ctx);
     }
 
-    /// The peer closed or the socket failed.
+    /// The peer closed the connection, or the socket failed.
     pub(super) fn on_closed(&mut self, ctx: &mut Context<Self>) {
         if self.gone {
             return;
         }
         self.gone = true;
         self.out = Unsent::default();
-        // Its turn comes after what the client sent before; `Close` follows then.
+        // The machine handles the close after the client's earlier packets, and then emits
+        // `Effect::Close`.
         if !self.closing {
             self.machine.handle_closed(self.now, &mut self.effects);
             self.run_effects(ctx);
         }
     }
 
-    /// What carries MQTT is broken, and the peer was told so: the connection is as good as closed, by the broker.
+    /// The transport framing is invalid, and the transport has already notified the peer. This
+    /// counts as a disconnect by the broker.
     pub(super) fn on_bad_frame(&mut self, ctx: &mut Context<Self>) {
         if !self.closing {
             self.machine.handle_decode_error(&codec::DecodeError::Carrier, None, self.now, &mut self.effects);

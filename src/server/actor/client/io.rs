@@ -1,5 +1,7 @@
-//! Reading and writing, polled inside the actor's context: once for each wake-up, after the messages were handled, so that everything they
-//! produced leaves in one write.
+//! The read and write loop of a connection.
+//!
+//! It is polled once per wake-up of the actor, and writes last, so that all output of a turn leaves
+//! in one write.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -17,21 +19,22 @@ use crate::actor::mailbox::transport::BadFrame;
 use super::output::HIGH_WATER_BYTES;
 use super::{Client, TURN_PACKETS_MAX, TimedOut, buffers};
 
-/// The thread's read buffer.
+/// Size of the thread's read buffer.
 const READ_BUFFER_BYTES: usize = 64 * 1024;
-/// Reads in a row before others get their turn.
+/// Consecutive reads before the actor yields.
 const READS_MAX: usize = 4;
-/// A peer that does not take the last bytes is closed after this.
+/// How long a closing connection waits for the peer to accept the remaining bytes.
 const LINGER: Duration = Duration::from_secs(5);
-/// How long, and how much, is read and thrown away after the last packet.
+/// For how long, and how much, input is read and discarded after the last packet.
 const DRAIN: Duration = Duration::from_millis(500);
 const DRAIN_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Between a timer and its effect: the socket's state is learnt anew.
+/// Delay between a timer and its effect, in which the reactor polls the socket again.
 const MOMENT: Duration = Duration::from_millis(20);
-/// Read from a client that takes nothing, before it is said to be silent, and now and then from one that is held: enough for a PINGREQ behind
-/// what it sent before.
+/// Size of a limited read, enough for a PINGREQ behind some earlier data. It is used before an
+/// unwritable client times out, and periodically while reads are paused.
 const PROBE_BYTES: usize = 512;
-/// Unsent bytes with which a client is not probed any more: its answers would pile up.
+/// A client with this many unsent bytes gets no limited read before its timeout, because the
+/// responses would pile up.
 const PROBED_BYTES_MAX: usize = 2 * HIGH_WATER_BYTES;
 
 /// The shortest timer.
@@ -41,19 +44,20 @@ thread_local! {
     static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BUFFER_BYTES]);
 }
 
-/// The loop of one connection.
+/// The I/O state of one connection.
 pub(super) struct Pump {
-    /// Its end is counted.
+    /// The teardown has been counted by the `ClosePacer`.
     ending: bool,
-    /// Among many that end it steps aside once, and once more where its peer closes only after it.
+    /// During a mass disconnect a connection yields once, and once more if the peer closes after
+    /// the broker did.
     stepped_aside: bool,
-    /// The turn that it gave up is yet to be had.
+    /// The connection yielded to the `ClosePacer` before its turn, and has not run since.
     owes_turn: bool,
-    /// A write failed, and the timer runs that ends the connection.
+    /// A write failed, and the timer that ends the connection is running.
     broken: bool,
     lingering: bool,
     shut: bool,
-    /// The timer runs that makes `settle_due`.
+    /// The timer that sets `flush_due` is running.
     settling: bool,
     drained_bytes: usize,
 }
@@ -72,7 +76,8 @@ impl Pump {
         }
     }
 
-    /// Whether a connection that `ends` lets others go first. Whatever wakes it ends its wait.
+    /// Yields to other tasks if the connection is ending and the `ClosePacer` is active. Any
+    /// wake-up ends the wait.
     fn steps_aside(&mut self, client: &Client, cx: &TaskContext<'_>, ends: impl FnOnce() -> bool) -> bool {
         let steps_aside = !self.stepped_aside && client.local.ebb.is_on() && ends();
         if steps_aside {
@@ -82,8 +87,9 @@ impl Pump {
         steps_aside
     }
 
-    /// Closes the sending side, then reads on for a moment: closing a socket with unread bytes would reset the connection, and the
-    /// peer could lose the last packet (a DISCONNECT with its reason). True where all is done.
+    /// Shuts down the sending side, then keeps reading briefly. Closing a socket with unread bytes
+    /// would reset the connection, and the peer could lose the final DISCONNECT. Returns true when
+    /// done.
     fn say_goodbye(&mut self, client: &mut Client, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) -> bool {
         if !self.shut {
             match client.transport.poll_shutdown(cx) {
@@ -106,7 +112,7 @@ impl Pump {
         })
     }
 
-    /// Writes what waits; false where the socket failed.
+    /// Writes the buffered bytes. Returns false if the socket failed.
     fn write(client: &mut Client, cx: &mut TaskContext<'_>) -> bool {
         if client.write_failed || !client.write_out(cx) {
             return false;
@@ -115,7 +121,9 @@ impl Pump {
         !matches!(client.transport.poll_flush(cx), Poll::Ready(Err(_)))
     }
 
-    /// Tells who is to take over that all is read. Bytes may be there of which the reactor knows nothing yet; when a timer fires it has looked.
+    /// Completes pending takeover flushes once all input is read. The reactor may not know yet of
+    /// bytes that have arrived, so this waits for a timer: when that fires, the reactor has polled
+    /// the socket.
     fn settle(&mut self, client: &mut Client, ctx: &mut Context<Client>, will_read: bool) {
         if client.rare.get().is_none_or(|rare| rare.settling.is_empty()) {
             return;
@@ -134,17 +142,17 @@ impl Pump {
         }
     }
 
-    /// Reads a few times; true where there is more.
+    /// Reads a few times. Returns true if more input may be waiting.
     fn read(client: &mut Client, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) -> bool {
         let local = Rc::clone(&client.local);
         let Some(throttle) = &local.node().throttle else {
-            // A peer that does not read its answers is not read either.
+            // A client that does not read its responses is not read either.
             return (0..READS_MAX).all(|_| client.writable && Self::read_once(client, READ_BUFFER_BYTES, ctx, cx) > 0);
         };
         if !client.writable || !client.takes_packets() {
             return false;
         }
-        // Once: then it is the others' turn, who may wait for the same bytes.
+        // Read only once, because other connections may be waiting for the same bandwidth.
         let allowed = throttle.take(READ_BUFFER_BYTES, client.now.mono_ms);
         if allowed == 0 {
             client.hold();
@@ -155,7 +163,8 @@ impl Pump {
         count > 0
     }
 
-    /// A write failed. A peer that has closed makes it fail, and may have said DISCONNECT before: its Will is not due then [MQTT-3.14.4-3].
+    /// Ends the connection after a failed write. The peer may have sent DISCONNECT before it
+    /// closed, which discards its will [MQTT-3.14.4-3], so the socket is read first.
     fn end_broken(client: &mut Client, ctx: &mut Context<Client>) {
         if let Some(waker) = client.waker.clone().filter(|_| !client.local.node().is_stale()) {
             client.turn_packets = 0;
@@ -166,7 +175,7 @@ impl Pump {
         client.wake();
     }
 
-    /// Reads up to `max` bytes; 0 where there is no more, for now or for good.
+    /// Reads up to `max` bytes. Returns 0 if none are available or the stream has ended.
     fn read_once(client: &mut Client, max: usize, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) -> usize {
         if !client.may_read() {
             return 0;
@@ -176,7 +185,8 @@ impl Pump {
             match client.transport.poll_read(cx, buffer) {
                 Poll::Ready(Ok(count)) => {
                     if count > 0 {
-                        // Not the turn's: the clock of Keep Alive starts where the bytes came.
+                        // Refresh the time, because Keep Alive counts from the arrival of the
+                        // bytes.
                         client.now = clock::now();
                         client.on_bytes(buffer.get(..count).unwrap_or_default(), ctx);
                     }
@@ -203,8 +213,8 @@ impl Pump {
         outcome.unwrap_or(0)
     }
 
-    /// The machine's timer ran out. A client that takes nothing is not read, yet it may have sent what shows that it lives: a little is
-    /// read before it is called silent.
+    /// Handles a timeout of the machine. An unwritable client is normally not read, but may have
+    /// sent a PINGREQ, so it gets one limited read first.
     fn check_timer(client: &mut Client, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) {
         if !client.writable && client.out.len() < PROBED_BYTES_MAX {
             Self::read_once(client, PROBE_BYTES, ctx, cx);
@@ -240,7 +250,8 @@ impl ActorFuture<Client> for Pump {
             client.effects = buffers::effects();
         }
         if std::mem::take(&mut self.owes_turn) {
-            // What came while it stood aside must not overtake its client's DISCONNECT.
+            // Items that arrived while the connection yielded must not overtake the client's
+            // DISCONNECT.
             cx.waker().wake_by_ref();
         } else if !client.inbox.is_empty() {
             client.on_mail(ctx);
@@ -248,7 +259,7 @@ impl ActorFuture<Client> for Pump {
         client.turn_packets = 0;
         client.poll_deferred(ctx, cx);
         client.close_if_broken(ctx);
-        // What was kept while the machine wanted no input, or after many packets.
+        // Packets buffered while the machine accepted no input, or after the limit per turn.
         if !client.partial.is_empty() && !client.gone && client.machine.wants_input() {
             client.on_partial(ctx);
         }
@@ -263,7 +274,7 @@ impl ActorFuture<Client> for Pump {
         }
         if !client.closing && !client.gone {
             if client.held_since_ms.is_some() {
-                // Its turn comes with `ClientItem::Read`.
+                // `ClientItem::Read` resumes normal reads.
                 if std::mem::take(&mut client.sips) && !client.local.node().is_stale() {
                     Self::read_once(client, PROBE_BYTES, ctx, cx);
                 }
@@ -276,19 +287,21 @@ impl ActorFuture<Client> for Pump {
                 }
             }
             more |= client.turn_packets >= TURN_PACKETS_MAX;
-            // Credits that ran out in this turn may be back by its end: it is not held then, and nothing of the socket would wake it.
+            // Credits that ran out in this turn may be back by its end. The client is then not
+            // paused, and no socket event would wake it.
             more |= client.has_packet_to_take();
             if timed_out == TimedOut::Due && !client.is_held() {
                 Self::check_timer(client, ctx, cx);
             }
         }
-        // One that is held reads in a moment.
+        // A paused client will be read shortly.
         let will_read = more || (client.held_since_ms.is_some() && !client.closing && !client.gone);
         self.settle(client, ctx, will_read);
         let could_read = client.may_read();
         client.poll_deferred(ctx, cx);
         if !could_read && client.may_read() {
-            // An answer that came this moment lets it read again, and nothing of the socket would wake it: it was not asked.
+            // A result that just arrived allows reading again. The socket was not polled, so it
+            // would not wake the task.
             cx.waker().wake_by_ref();
         }
         if client.leaving && client.deferred.get().is_none_or(VecDeque::is_empty) && !client.closing {
@@ -298,7 +311,7 @@ impl ActorFuture<Client> for Pump {
         let stuffed = !client.writable;
         if !client.gone && !self.broken && !Self::write(client, cx) {
             (self.broken, client.write_failed) = (true, true);
-            // When a timer fires the reactor has looked at the socket.
+            // When the timer fires, the reactor has polled the socket.
             ctx.run_later(TURN, Self::end_broken);
         }
         if stuffed && client.writable {
@@ -312,7 +325,7 @@ impl ActorFuture<Client> for Pump {
                 client.local.ebb.count_end();
             }
             if self.steps_aside(client, cx, || begins) {
-                // Closing the socket is most of what an end costs.
+                // Yielded, because closing the socket is the most expensive part of a teardown.
             } else if client.gone || (client.out.is_empty() && self.say_goodbye(client, ctx, cx)) {
                 if !begins {
                     client.local.ebb.count_end();

@@ -1,4 +1,4 @@
-//! No turn of a client ends with something to do and nobody to wake it.
+//! Tests that a client's turn never ends with work left and no wake-up scheduled.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -13,7 +13,7 @@ use crate::actor::mailbox::transport::ListenerName;
 
 use super::*;
 
-/// A socket on which nothing comes, and nothing goes. It tells when it is read.
+/// A socket that yields no data and fails every write. It reports its first read.
 struct Silent(Option<oneshot::Sender<()>>);
 
 impl Transport for Silent {
@@ -40,14 +40,14 @@ fn accepted() -> Accepted {
     Accepted { peer_ip: None, peer_port: 0, local: None, listener_port: 1883, listener, secure: false, certificate: None }
 }
 
-/// An answer that comes while the turn is under way, after its reading: the answer to a CONNECT does where this thread was held up. The client was
-/// not read in that turn and so nothing of its socket wakes it.
+/// A result can arrive late in a turn, after the read step: for example, that of a CONNECT on a
+/// stalled thread. The socket was not polled in that turn, so it will not wake the task.
 #[test]
 fn a_client_that_may_be_read_again_at_the_end_of_its_turn_has_another() {
     let read = actix_rt::System::new().block_on(async {
         let (told, read) = oneshot::channel();
         let mut client = Client::new(&local(), Box::new(Silent(Some(told))), accepted());
-        // Questions are looked at when a turn begins, and when it ends.
+        // Deferred requests are polled at the start and at the end of a turn.
         client.storing_bytes = STORING_BYTES_MAX + 1;
         let mut looks = 0;
         let answer = poll_fn(move |_| {
@@ -61,7 +61,7 @@ fn a_client_that_may_be_read_again_at_the_end_of_its_turn_has_another() {
     assert_eq!(read, Ok(Ok(())));
 }
 
-/// A client that takes nothing is not read, and the write that fails may be the first sign that it has said DISCONNECT.
+/// An unwritable client is not read, so a failed write may be the first sign of its DISCONNECT.
 #[test]
 fn a_client_is_read_once_more_when_a_write_has_failed() {
     let read = actix_rt::System::new().block_on(async {
@@ -75,10 +75,10 @@ fn a_client_is_read_once_more_when_a_write_has_failed() {
     assert_eq!(read, Ok(Ok(())));
 }
 
-/// A socket whose peer closes when it is told; it counts itself as it is closed.
+/// A socket whose peer closes on demand. Dropping it increments a counter.
 struct Leaving {
     peer: Rc<Peer>,
-    /// Whether the reactor knows of the end before it is read.
+    /// Whether the reactor reports the close before the socket is read.
     is_told: bool,
     closed: Rc<Cell<usize>>,
 }

@@ -1,4 +1,4 @@
-//! A client's authentication, as the actor carries it between its machine and the node's gate.
+//! Connects the session machine's authentication steps to the node's `AuthService`.
 
 use std::sync::{Arc, LazyLock};
 
@@ -15,25 +15,26 @@ use crate::telemetry::own::LoginFailure;
 
 use super::Client;
 
-/// Everybody, on a node without authenticators.
+/// The principal of all clients on a node without authenticators.
 static ANYBODY: LazyLock<Arc<Principal>> = LazyLock::new(Arc::default);
 
 pub(super) fn anybody() -> Arc<Principal> {
     Arc::clone(&ANYBODY)
 }
 
-/// What a packet may be refused for without a verdict.
+/// Details to log if the machine refuses a packet before authentication.
 pub(super) enum Claim {
-    /// The client id and, where it may be told, the user name of a CONNECT whose will is for a topic that begins with `$`.
+    /// The client id and, if safe to log, the user name of a CONNECT whose will topic starts with
+    /// `$`.
     ReservedWill(ByteString, Option<ByteString>),
-    /// AUTH may name another method.
+    /// An AUTH packet, which may name a different method than CONNECT did.
     Method,
 }
 
 impl Client {
-    /// Has the machine's evidence judged.
+    /// Authenticates the credentials that the machine collected.
     pub(super) fn authenticate(&mut self, evidence: Evidence) {
-        // Nothing is computed for whom the node does not take anyway.
+        // Do not hash a password for a client that the node would refuse anyway.
         if evidence.stage == Stage::Connect
             && let Some(code) = self.refuse_at_limit()
         {
@@ -72,7 +73,7 @@ impl Client {
         }
     }
 
-    /// Refuses a client that is banned, before anything is computed for it.
+    /// Refuses a banned client before any password is hashed.
     fn is_kept_out(&mut self, client_id: &str) -> bool {
         let node = self.local.node();
         let address = self.accepted.peer_ip.map(|ip| ip.to_canonical().to_string());
@@ -94,7 +95,8 @@ impl Client {
             method: evidence.method,
             data: evidence.data,
             listener: Arc::clone(&self.accepted.listener.name),
-            // What only a proxy has seen proves nothing: who reaches the listener could say the same.
+            // A certificate that only a proxy saw proves nothing: anyone who can reach the listener
+            // could claim it.
             certificate: self.accepted.certificate.as_deref().filter(|c| c.subject_alternative_names.is_some()).map(names),
             wall_ms: self.now.wall_ms,
         }
@@ -110,7 +112,7 @@ impl Client {
         };
         let accepted = matches!(outcome.verdict, Verdict::Accept { .. });
         self.judge(outcome.verdict);
-        // The authenticators have let it in, and the machine has not.
+        // The authenticators accepted the client, but the machine refused it.
         if accepted
             && let Some(login) = login
             && self.refused_with(ReasonCode::NotAuthorized)
@@ -123,7 +125,7 @@ impl Client {
         }
     }
 
-    /// What a client is refused for before anybody is asked who it is.
+    /// Collects the details needed to log a refusal that happens before authentication.
     pub(super) fn claim_of(&self, packet: &Packet) -> Option<Claim> {
         match packet {
             Packet::Connect(connect) if connect.will.as_ref().is_some_and(|will| topic_name::is_reserved(&will.topic)) => {
@@ -136,7 +138,7 @@ impl Client {
         }
     }
 
-    /// Has it counted and written, where it was refused for that.
+    /// Counts and logs the refusal, if the machine refused the packet for this reason.
     pub(super) fn claimed(&self, claim: Claim) {
         let address = self.accepted.peer_ip.map(|ip| ip.to_canonical().to_string());
         match (claim, &self.identity, &self.login) {
@@ -160,7 +162,8 @@ impl Client {
         }
     }
 
-    /// Whether the machine has just ended the connection with that code, which is still to be sent.
+    /// Whether the machine just ended the connection with this code, in an effect that has not run
+    /// yet.
     fn refused_with(&self, code: ReasonCode) -> bool {
         self.machine.is_closed()
             && self.effects.iter().any(|effect| match effect {
@@ -196,7 +199,8 @@ impl Client {
         self.machine.handle_authenticated(verdict, self.now, &mut self.effects);
     }
 
-    /// A timer of the machine ran out: it may have been the authentication's.
+    /// Counts an authentication timeout, if the timer that fired closed the connection during
+    /// login.
     pub(super) fn count_login_timeout(&mut self) {
         if self.machine.is_closed()
             && let Some(login) = self.login.take()

@@ -1,10 +1,12 @@
-//! The Client actor: a connection and its session machine, on the arbiter that accepted it.
+//! The client actor: one connection and its session machine, on the arbiter that accepted it.
 //!
-//! It reads inside the actor's context into a buffer borrowed from the thread, so that an idle connection owns no buffer, hands packets to
-//! the machine and runs the effects. Decisions about MQTT are the machine's.
+//! The actor reads into a buffer borrowed from its thread, so an idle connection owns none. It
+//! passes packets to the session machine, which makes all MQTT decisions, and runs the resulting
+//! effects.
 //!
-//! Here: what the actor is and what it is told. The way of a packet: `pump` reads and writes, `input` takes packets out of the bytes, `effects`
-//! does what the machine decides, `deliver` hands messages to the machine, `output` puts packets onto the socket.
+//! This file has the actor's state and handles its inbox. `io` reads and writes, `input` decodes
+//! packets, `effects` runs the machine's effects, `deliver` passes messages to the machine, and
+//! `output` encodes packets.
 
 mod buffers;
 mod deliver;
@@ -59,94 +61,97 @@ use write_buffer::Unsent;
 pub use crate::actor::flow::read_budget::ReadBudget as Room;
 pub use crate::actor::mailbox::messages::{ClientItem, Identity};
 
-/// Payload bytes of one client that may wait to be stored: one message of the largest size does not stop the reading, two do.
+/// Limit on one client's payload bytes that wait to be stored. One message of the maximum size does
+/// not pause reading, but two do.
 const STORING_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Packets taken before others get their turn: a read can hold thousands of small ones.
+/// Packets handled before the actor yields. One read can hold thousands of small packets.
 const TURN_PACKETS_MAX: u16 = 512;
-/// Effects that gather before they are run.
+/// Effects that may accumulate before they are run.
 const EFFECTS_MAX: usize = 32;
 
-/// A client that is asked to leave waits so long for the answers to what it sent.
+/// How long a client that is being drained waits for the responses to its pending requests.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
 
-/// Whether the machine's timer ran out. The machine is told a moment later: what came in time may wait in the socket, unseen by a thread that
-/// was held up.
+/// State of the machine's timer. The machine learns of a timeout after a short delay, because a
+/// packet that arrived in time may still be in the socket if the thread was stalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TimedOut {
     No,
     Seen,
-    /// A moment has passed.
+    /// The delay has passed.
     Due,
 }
 
 thread_local! {
-    /// What the client whose turn it is takes out of its inbox.
+    /// Reusable buffer for the inbox items of the client that is running.
     static BATCH: RefCell<Vec<ClientItem>> = const { RefCell::new(Vec::new()) };
 }
 
-/// What few clients need.
+/// State that few clients need.
 #[derive(Debug, Default)]
 struct Rare {
-    /// Entries of shared subscriptions handed to this client and not done with; of one no more than `window`.
+    /// Unfinished entries of shared subscriptions given to this client, at most `window` per group.
     shared: Vec<(GroupId, u64)>,
-    /// Those that it is done with, of which their dispatchers are yet to be told.
+    /// Finished entries that are not yet reported to their dispatchers.
     shared_done: Vec<(GroupId, u64)>,
-    /// Dropped when there is nothing to read.
+    /// Pending takeover flushes. The senders are dropped once there is nothing left to read.
     settling: Vec<oneshot::Sender<()>>,
-    /// Why the client says it goes.
+    /// The Reason String of the client's DISCONNECT.
     given_reason: Option<Box<str>>,
-    /// Of its credits, while there are any.
+    /// Credits used in the current tick, while credits are limited.
     spent: Spent,
 }
 
-/// The actor. There are as many as connections: what few need is in `Seldom`. A few bytes more, and its task takes the
-/// allocator's next size (`tests` below).
+/// The actor of one connection. Rarely used state is boxed lazily, because a few more bytes would
+/// move its task into the allocator's next size class (see the test below).
 pub struct Client {
     local: Rc<Local>,
     transport: Box<dyn Transport>,
     accepted: Box<Accepted>,
     connection: ConnectionRef,
     machine: Machine,
-    /// The authentication that is under way.
+    /// The authentication in progress.
     login: Option<Box<Login>>,
     identity: Option<Identity>,
-    /// Who it turned out to be.
+    /// The authenticated user and its permissions.
     principal: Arc<Principal>,
-    /// `None`, as a rule: the session brought nothing that its client may not have.
+    /// Subscriptions removed for lack of permission. Usually `None`.
     withdrawn: Option<Box<Withdrawn>>,
     inbox: Arc<Inbox<ClientItem>>,
     effects: Vec<Effect>,
-    /// Bytes of a packet that is not complete yet.
+    /// Bytes of an incomplete packet.
     partial: Partial,
     out: Unsent,
-    /// Deliveries that came while the send quota was used up (by shared subscriptions), in order.
+    /// Deliveries that cannot be sent yet, in order: for example, because shared subscriptions used
+    /// up the send quota.
     held: Seldom<VecDeque<Delivery>>,
-    /// The send quota of this connection, when nothing is in flight.
+    /// The connection's send quota when nothing is in flight.
     window: u16,
     rare: Seldom<Rare>,
-    /// Highest position of the replicated queue handed to the client.
+    /// The highest position of the replicated queue that was sent to the client.
     sent_seq: u64,
-    /// Steps of replicated deliveries gathered in this turn.
+    /// Progress of replicated deliveries, collected during this turn.
     steps: Seldom<Vec<(u64, QueueStep)>>,
     completed: u32,
-    /// SUBACKs that wait until retained messages are in the replicated queue; what comes out of that meanwhile waits for them.
+    /// SUBACKs that wait until retained messages are in the replicated queue. Deliveries from that
+    /// queue wait for these SUBACKs.
     subscribing: u32,
     /// The reactor has looked at the socket since the first of them came.
     settle_due: bool,
     writable: bool,
-    /// QoS 0 messages put onto the socket since it is not writable.
+    /// QoS 0 messages buffered since the socket stopped being writable.
     stuffed: u32,
     /// A write failed.
     write_failed: bool,
-    /// Since when the client is not read though it might send, monotonic ms: the node has too much to do, or has read its share of bytes.
+    /// When reads were paused by backpressure or throttling, in monotonic ms.
     held_since_ms: Option<NonZeroU64>,
     /// A little is read of it though it is held.
     sips: bool,
     timed_out: TimedOut,
-    /// Packets taken since others had their turn.
+    /// Packets handled since the actor last yielded.
     turn_packets: u16,
-    /// The time of this turn, read once for all that is done in it.
+    /// The current time, read once per turn.
     now: Now,
     /// Close when `out` is written.
     closing: bool,
@@ -165,18 +170,19 @@ pub struct Client {
     /// The actor stopped in the ordinary way.
     over: bool,
     timer_ms: u64,
-    /// What it publishes, once it does; broken where some of it is not stored.
+    /// Orders the client's publishes, and breaks if one is not stored. Created at the first
+    /// PUBLISH.
     lane: Option<Arc<Lane>>,
-    /// Payload bytes of its messages that are not stored yet.
+    /// Payload bytes of the client's messages that are not stored yet.
     storing_bytes: usize,
-    /// Questions to the outside, in the order they were asked.
+    /// Pending asynchronous requests, oldest first.
     deferred: Seldom<VecDeque<effects::Deferred>>,
     /// Wakes the actor's task.
     waker: Option<Waker>,
 }
 
 impl Client {
-    /// Starts a connection's actor on the arbiter it is called on.
+    /// Starts a connection's actor on the current arbiter.
     pub fn start_for(local: Rc<Local>, transport: Box<dyn Transport>, accepted: Accepted) {
         let client = Self::new(&local, transport, accepted);
         let (connection, inbox) = (client.connection.connection, Arc::clone(&client.inbox));
@@ -236,10 +242,12 @@ impl Client {
         }
     }
 
-    /// Reads no more, and goes when what was read is answered: a publisher gets its acknowledgement, or none for what nobody took.
+    /// Stops reading, and disconnects once all packets read so far are answered. A publisher thus
+    /// gets an acknowledgement for every message that the broker accepted.
     fn leave(&mut self, ctx: &mut Context<Self>) {
         self.leaving = true;
-        // A CONNECT that is being registered has an effect, and an event: it is not refused, but answered like all that was read.
+        // A CONNECT that is being registered takes effect and produces an event, so it is answered
+        // like any other packet instead of refused.
         if self.counted || self.identity.is_some() {
             ctx.run_later(LEAVE_MAX, |client, ctx| {
                 client.part();
@@ -268,8 +276,8 @@ impl Client {
                         return; // handed over again, since the dispatcher heard nothing for a while
                     }
                     let held = shared.iter().filter(|(known, _)| known == group).count();
-                    // Before this client knows that it is registered it does not know its window either, and refuses nothing: the dispatcher
-                    // takes a refusal for a window that is full.
+                    // The window is unknown (0) until registration completes. Nothing is refused
+                    // until then, because the dispatcher reads a refusal as a full window.
                     if delivery.qos != QoS::AtMostOnce && self.window > 0 && held >= usize::from(self.window) {
                         shared::refuse(self.local.node(), group, *seq, self.connection);
                         return;
@@ -282,7 +290,7 @@ impl Client {
                 self.sent_seq = self.sent_seq.max(seq);
                 self.machine.resume_release(seq, now, &mut self.effects);
             }
-            // Its end was told.
+            // The end of the connection is already reported.
             ClientItem::Close { .. } if self.closing => {}
             ClientItem::Close { reason_code, tell_shard } => {
                 self.stopping = reason_code == ReasonCode::ServerShuttingDown;
@@ -292,15 +300,16 @@ impl Client {
                     self.ended = (Initiator::Server, Some(reason_code));
                 }
                 if !tell_shard {
-                    // A CONNECT under way has taken effect, or may have: it is not refused.
+                    // A pending CONNECT may have taken effect, so it must not be refused.
                     self.machine.registration_unknown(&mut self.effects);
                 }
                 self.machine.disconnect(reason_code, reason_code.name(), tell_shard, now, &mut self.effects);
-                // What ends it first is what it is told to have ended by.
+                // Run the effects now, so that the first cause is the one reported.
                 self.run_effects(ctx);
             }
             ClientItem::Banned { reason } if self.counted => self.ban(&reason),
-            // Its CONNECT has taken effect, with an event: it is not refused, but learns that it came in, and then that it goes.
+            // The CONNECT has taken effect and produced an event, so the client is accepted first
+            // and then disconnected.
             ClientItem::Banned { reason } => self.defer(std::future::ready(reason), |reason, client, ctx| {
                 client.ban(&reason);
                 client.run_effects(ctx);
@@ -308,20 +317,21 @@ impl Client {
             ClientItem::Settle { done } => self.rare.get_mut().settling.push(done),
             ClientItem::Timeout => {
                 if self.stores_much() {
-                    // What the client sends meanwhile is not read: that is not its silence.
+                    // The broker is not reading, so the silence does not count against Keep Alive.
                     self.machine.handle_bytes(now);
                 }
-                // Deadlines move at every packet.
+                // Every packet moves the deadline, so check it again.
                 if self.machine.next_timeout().is_some_and(|due| due <= now.mono_ms) {
                     self.timed_out = TimedOut::Seen;
                 } else if now.mono_ms >= self.timer_ms {
-                    // Another may be set behind this one: only what this connection waits for is over.
+                    // A stale timer may fire early. Clear `timer_ms` only if the current one is
+                    // due.
                     self.timer_ms = 0;
                 }
             }
             ClientItem::Read => self.read_again(),
             ClientItem::Sip => self.sips = self.held_since_ms.is_some(),
-            // Where it is not writable, `Writable` says so when it is.
+            // If the socket is not writable, `QueueItem::Writable` resumes the queue later.
             ClientItem::HandMore if self.writable => {
                 self.local.post_existing(self.connection.connection, QueueItem::HandMore);
             }
@@ -329,22 +339,24 @@ impl Client {
         }
     }
 
-    /// Banned (0x8A) is a code for CONNACK alone (MQTT 5 section 3.14.2.1).
+    /// Disconnects a banned client. Banned (0x8A) is valid only in CONNACK (MQTT 5 section
+    /// 3.14.2.1).
     fn ban(&mut self, reason: &str) {
         self.machine.disconnect(ReasonCode::AdministrativeAction, reason, true, self.now, &mut self.effects);
     }
 
-    /// Whether so much of what it published waits to be stored that it is not read for a while.
+    /// Whether reading must wait because too many of the client's messages are not stored yet.
     fn stores_much(&self) -> bool {
         self.storing_bytes > STORING_BYTES_MAX
     }
 
-    /// Whether what comes next is wanted now.
+    /// Whether the socket should be read now.
     fn may_read(&self) -> bool {
         !self.gone && !self.stores_much() && self.takes_packets()
     }
 
-    /// Keeps one timer of the arbiter for the machine's next deadline. Deadlines move at every packet; the timer follows when it fires.
+    /// Sets an arbiter timer for the machine's next deadline. Every packet moves the deadline, but
+    /// the timer is only set again when it fires.
     fn schedule(&mut self) {
         if self.is_held() {
             return; // its clock stands still
@@ -362,13 +374,13 @@ impl Client {
         }
     }
 
-    /// Whether the node has reasons not to read from this client now.
+    /// Whether node-wide backpressure pauses reads from this client.
     fn must_wait(&self) -> bool {
         let node = self.local.node();
         if self.counted { node.pauses_clients() } else { node.pauses_new_connections() }
     }
 
-    /// Reads nothing until the node says so.
+    /// Pauses reads until `ClientItem::Read` arrives.
     fn hold(&mut self) {
         if self.held_since_ms.replace(NonZeroU64::MIN.saturating_add(self.now.mono_ms.saturating_sub(1))).is_none() {
             self.local.node().metrics.hivemq.backpressure_active.inc();
@@ -376,13 +388,13 @@ impl Client {
         }
     }
 
-    /// Whether it has no credits left in this tick.
+    /// Whether the client has no credits left in this tick.
     fn is_spent(&self) -> bool {
         let credits = &self.local.node().load.credits;
         credits.is_limited() && self.rare.get().is_some_and(|rare| credits.are_spent(rare.spent, self.now.mono_ms))
     }
 
-    /// Takes a credit for a packet that costs one.
+    /// Takes a credit if the packet costs one.
     fn spend(&mut self, packet: &Packet) {
         let node = self.local.node();
         if node.load.credits.is_limited() && credits::costs(packet) {
@@ -397,12 +409,13 @@ impl Client {
         }
     }
 
-    /// Whether the client is not read, and its clock stands still. Time to send a CONNECT is given once.
+    /// Whether reads and the Keep Alive timer are paused. The timer that waits for CONNECT never
+    /// pauses.
     fn is_held(&self) -> bool {
         self.held_since_ms.is_some() && self.machine.protocol().is_some()
     }
 
-    /// The end of an actor, however it comes.
+    /// Removes this client from the node's gauges and counters, however the actor ends.
     fn settle(&mut self) {
         let hivemq = &self.local.node().metrics.hivemq;
         if !self.writable {
@@ -441,7 +454,7 @@ impl Actor for Client {
 }
 
 impl Drop for Client {
-    /// An actor that panicked costs its own connection and no more: its session learns that the connection is gone.
+    /// After a panic, closes only this connection and updates its session.
     fn drop(&mut self) {
         if self.over || !std::thread::panicking() {
             return;
@@ -459,13 +472,13 @@ impl Drop for Client {
 }
 
 impl Client {
-    /// Takes what is in the inbox.
+    /// Handles all items in the inbox.
     fn on_mail(&mut self, ctx: &mut Context<Self>) {
         let mut batch = BATCH.take();
         self.inbox.take(&mut batch);
         for item in batch.drain(..) {
             self.handle_item(item, ctx);
-            // What is put onto the socket decides on what follows.
+            // Written packets can make the socket unwritable, which affects later items.
             if self.effects.len() >= EFFECTS_MAX {
                 self.run_effects(ctx);
             }
@@ -484,12 +497,13 @@ mod tests {
 
     #[test]
     fn a_connection_is_small() {
-        // With what actix and tokio put around it: 768 bytes, a size that the allocator has; the next is 896.
+        // With the overhead of actix and tokio this is 768 bytes, an allocator size class. The next
+        // is 896.
         assert!(size_of::<Client>() <= 376, "{}", size_of::<Client>());
-        // With the counts of an `Arc`: 64.
+        // 64 bytes with the counters of an `Arc`.
         assert!(size_of::<Inbox<ClientItem>>() <= 48, "{}", size_of::<Inbox<ClientItem>>());
         assert!(size_of::<Accepted>() <= 64, "{}", size_of::<Accepted>());
-        // With the counts of an `Arc`: 128.
+        // 128 bytes with the counters of an `Arc`.
         assert!(size_of::<ConnectionFacts>() <= 112, "{}", size_of::<ConnectionFacts>());
     }
 }

@@ -1,4 +1,4 @@
-//! Packets onto the socket, and whether it takes them.
+//! Writes packets to the socket and tracks whether it is writable.
 
 use std::task::{Context as TaskContext, Poll};
 
@@ -7,12 +7,13 @@ use crate::mqtt::{Packet, ProtocolVersion};
 
 use super::Client;
 
-/// Unsent bytes above which a socket counts as not writable, and below which it is writable again (spec/hivemq.md 2.4).
+/// A socket is unwritable above the high mark of unsent bytes, and writable again below the low
+/// mark. The values are HiveMQ's.
 pub(super) const HIGH_WATER_BYTES: usize = 65_536;
 const LOW_WATER_BYTES: usize = 32_768;
 
 impl Client {
-    /// Appends a packet to what is to be written.
+    /// Appends a packet to the write buffer.
     pub(super) fn write(&mut self, packet: &Packet) {
         let version = self.machine.protocol().unwrap_or(ProtocolVersion::V5);
         self.local.node().metrics.sent(packet);
@@ -25,7 +26,7 @@ impl Client {
         let size_bytes = self.out.len() - before_bytes;
         self.local.node().metrics.sent_bytes(matches!(packet, Packet::Publish(_)), size_bytes);
         if self.writable && self.out.len() > HIGH_WATER_BYTES {
-            // A long turn is no slow reader: what the socket takes goes first.
+            // A long turn does not mean a slow reader, so try to write first.
             self.write_early();
             if self.out.len() > HIGH_WATER_BYTES {
                 self.set_writable(false);
@@ -33,7 +34,7 @@ impl Client {
         }
     }
 
-    /// Writes before the pump's turn.
+    /// Writes without waiting for the end of the turn.
     pub(super) fn write_early(&mut self) {
         let Some(waker) = self.waker.clone() else { return };
         if !self.write_out(&mut TaskContext::from_waker(&waker)) {
@@ -41,7 +42,7 @@ impl Client {
         }
     }
 
-    /// Writes what the socket takes; false where it failed.
+    /// Writes as much as the socket accepts. Returns false if it failed.
     pub(super) fn write_out(&mut self, cx: &mut TaskContext<'_>) -> bool {
         while !self.out.is_empty() {
             let written = match self.out.whole() {
@@ -54,7 +55,7 @@ impl Client {
                     self.local.node().metrics.transferred(0, count);
                     self.out.advance(count);
                     if !self.writable {
-                        // Not read because of what it has to take first, and taking it.
+                        // Reads are paused until the client catches up, and it is making progress.
                         self.machine.handle_unheard(self.now);
                     }
                 }
@@ -77,11 +78,11 @@ impl Client {
         } else {
             gauge.inc()
         }
-        // Starts the queue if need be: one that started later would take the socket for writable.
+        // Start the queue actor if needed. One that started later would assume a writable socket.
         self.local.post(self.connection.connection, QueueItem::Writable(writable));
     }
 
-    /// Something was written: the socket may be writable again.
+    /// Marks the socket writable again if enough was written.
     pub(super) fn written(&mut self) {
         if !self.writable && self.out.len() < LOW_WATER_BYTES {
             self.set_writable(true);

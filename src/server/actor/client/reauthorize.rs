@@ -1,7 +1,9 @@
-//! What a session brings along that its client may not have any more: subscriptions made under other rights, and what they put into its queue.
+//! Removes subscriptions that a client is no longer permitted to have, and the messages they
+//! queued.
 //!
-//! Rights are judged when a client comes in and when it authenticates again. Subscriptions that are not allowed then are removed before
-//! anything more is delivered; messages that no other subscription of the session matches are dropped as an extension of HiveMQ would prevent them.
+//! Permissions are checked on connect and on re-authentication. Forbidden subscriptions are removed
+//! before anything else is delivered. Queued messages that match no remaining subscription are
+//! dropped, with the reason that HiveMQ gives when an extension prevents a message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,11 +27,11 @@ use super::Client;
 
 static WITHDRAWN: RateLimited = RateLimited::new(Duration::from_secs(5));
 
-/// Subscriptions of the session that are gone because its client may not have them.
+/// Subscriptions removed from the session for lack of permission.
 #[derive(Debug, Default)]
 pub(super) struct Withdrawn(Vec<SubscriptionFilter>);
 
-/// Finds the subscriptions of a stored session that its client may not have now.
+/// Finds the stored subscriptions that the client is not permitted to have.
 pub(super) fn look(node: &ServerContext, identity: &Identity, principal: &Principal) -> Vec<SubscriptionFilter> {
     if principal.may_everything() {
         return Vec::new();
@@ -42,7 +44,8 @@ pub(super) fn look(node: &ServerContext, identity: &Identity, principal: &Princi
     node.cluster().and_then(|cluster| cluster.read(identity.shard, forbidden)).unwrap_or_default()
 }
 
-/// Removes subscriptions on all nodes; `Ok` also where the connection is the session's no more, which is told by others.
+/// Removes subscriptions on all nodes. Also returns `Ok` if the connection was taken over, because
+/// the shard then closes it.
 pub(super) async fn withdraw(
     node: Arc<ServerContext>,
     identity: Identity,
@@ -67,11 +70,11 @@ pub(super) async fn withdraw(
     Ok(filters)
 }
 
-/// Filters that a line of the event log names.
+/// The most filters named in one line of the event log.
 const TOLD_MAX: usize = 20;
 
-/// Filters of subscriptions taken away from one connection that are remembered; a client that has more taken away by authenticating again and
-/// again is sent off.
+/// The most withdrawn filters remembered per connection. A client that exceeds this through
+/// repeated re-authentication is disconnected.
 const WITHDRAWN_MAX: usize = 1_000;
 
 impl Withdrawn {
@@ -90,7 +93,7 @@ impl Withdrawn {
 }
 
 impl Client {
-    /// Nothing of these subscriptions is delivered from now on, nor of what waits already.
+    /// Stops deliveries for these subscriptions, including deliveries that are already waiting.
     pub(super) fn take_away(&mut self, filters: Vec<SubscriptionFilter>) {
         if filters.is_empty() {
             return;
@@ -102,7 +105,7 @@ impl Client {
         }
     }
 
-    /// Subscriptions that are made anew, since they are allowed again.
+    /// Allows deliveries again for filters that the client is subscribing to again.
     pub(super) fn give_again<'a>(&mut self, filters: impl Iterator<Item = &'a SubscriptionFilter>) {
         let Some(withdrawn) = &mut self.withdrawn else { return };
         filters.for_each(|filter| withdrawn.0.retain(|gone| gone != filter));
@@ -111,12 +114,12 @@ impl Client {
         }
     }
 
-    /// The rights are others than before: looks at the subscriptions of the running session again.
+    /// Checks the session's subscriptions against new permissions.
     pub(super) fn recheck(&mut self, principal: &Principal) {
         let Some(identity) = self.identity.clone() else { return };
         let filters = look(self.local.node(), &identity, principal);
         self.take_away(filters);
-        // Those too that the client has asked for already, which were judged by the former rights.
+        // Also check pending SUBSCRIBEs, which were authorized with the old permissions.
         self.defer(std::future::ready(identity), |identity, client, ctx| client.withdraw_forbidden(identity, ctx));
     }
 
@@ -142,7 +145,7 @@ impl Client {
         });
     }
 
-    /// Takes a delivery out that only subscriptions brought which are gone for lack of rights; gives the others back.
+    /// Returns the delivery, unless it matches only withdrawn subscriptions.
     pub(super) fn allowed(&mut self, delivery: Delivery) -> Option<Delivery> {
         if matches!(delivery.source, Source::Queue { .. }) && self.part_with_assigned() {
             return None;
@@ -172,8 +175,8 @@ impl Client {
         None
     }
 
-    /// Sends the client off where a group that it is no member of any more has chosen it for messages that were not sent yet: the group has them
-    /// back at the end of the connection, and nothing less does that.
+    /// Disconnects the client if it has unsent messages assigned by a shared subscription that was
+    /// withdrawn. Only the end of the connection returns those messages to the group.
     pub(super) fn part_with_assigned(&mut self) -> bool {
         let (Some(withdrawn), Some(identity)) = (&self.withdrawn, &self.identity) else { return false };
         let unsent =
@@ -186,7 +189,7 @@ impl Client {
         parts
     }
 
-    /// Whether a subscription that is not withdrawn matches; the routing table may still have those that are.
+    /// Whether a remaining subscription matches. The routing table may still hold withdrawn ones.
     fn still_subscribed(&self, withdrawn: &Withdrawn, client: &ByteString, topic: &str) -> bool {
         let subscriptions = self.local.node().routing.subscriptions_of(client);
         let mut subscriptions = subscriptions.iter().map(|(filter, ..)| filter).filter(|filter| filter.share.is_none());

@@ -1,4 +1,4 @@
-//! Retained messages at subscribe time, from this node's replicas.
+//! Finds and delivers the retained messages for a new subscription, from the local replicas.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -19,21 +19,21 @@ use crate::session::Subscription;
 use crate::signal::{DropReason, Receiver};
 use crate::telemetry::RateLimited;
 
-/// Bytes of retained messages on their way into a session's replicated queue at a time.
+/// Limits on the retained messages that are submitted to a replicated queue at a time.
 const WINDOW_BYTES: usize = 4 * 1024 * 1024;
 const WINDOW_MESSAGES: usize = 256;
-/// Pause before a message is proposed again that the shard had no room for.
+/// Retry delay when the shard is overloaded.
 const RETRY: Duration = Duration::from_millis(20);
-/// The same where the shard had no leader in reach.
+/// Retry delay when the shard has no reachable leader.
 const UNAVAILABLE_RETRY: Duration = Duration::from_millis(500);
 
 static NOT_QUEUED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
-/// What is retained for new subscriptions.
+/// The retained messages for new subscriptions.
 pub struct Retained {
-    /// For the connection's own queue.
+    /// Messages for the connection's in-memory queue.
     pub own: Vec<Delivery>,
-    /// For the session's replicated queue.
+    /// Messages for the session's replicated queue.
     pub replicated: Replicated,
 }
 
@@ -48,7 +48,7 @@ pub struct Queued {
 }
 
 impl Replicated {
-    /// As many as are proposed at a time; `None` where there are no more.
+    /// The next window of messages to submit, or `None` at the end.
     pub fn next_window(&mut self) -> Option<Vec<Queued>> {
         let (mut bytes, mut window) = (0, Vec::new());
         while bytes < WINDOW_BYTES
@@ -62,7 +62,7 @@ impl Replicated {
     }
 }
 
-/// Looks for what is retained.
+/// Finds the retained messages for new subscriptions.
 pub fn find(local: &Rc<Local>, identity: &Identity, subscriptions: &[Subscription], existed: &[bool]) -> Retained {
     let (mut own, mut replicated) = (Vec::new(), Vec::new());
     for (subscription, existed) in subscriptions.iter().zip(existed) {
@@ -71,7 +71,7 @@ pub fn find(local: &Rc<Local>, identity: &Identity, subscriptions: &[Subscriptio
             RetainHandling::SendIfNew => !*existed, // [MQTT-3.3.1-10]
             RetainHandling::DoNotSend => false,     // [MQTT-3.3.1-11]
         };
-        // [MQTT 5 section 4.8.2] no retained messages for a Shared Subscription.
+        // A shared subscription gets no retained messages (MQTT 5 section 4.8.2).
         if !wanted || subscription.filter.share.is_some() {
             continue;
         }
@@ -88,15 +88,15 @@ pub fn find(local: &Rc<Local>, identity: &Identity, subscriptions: &[Subscriptio
     Retained { own, replicated: Replicated(replicated.into_iter()) }
 }
 
-/// Gives the connection's own queue what is retained.
+/// Puts retained messages into the connection's in-memory queue.
 pub fn push(local: &Rc<Local>, connection: ConnectionRef, own: Vec<Delivery>) {
     for delivery in own {
         local.post(connection.connection, QueueItem::Push { delivery: Box::new(delivery), retained: true });
     }
 }
 
-/// What is retained for a subscription: what the topics' shards hold, and over it what waits in outboxes for them to take. The shards are read
-/// first, so that a message that is taken meanwhile is not missed.
+/// The retained messages that match a subscription: those in the shards, updated with those still
+/// in outboxes. The shards are read first, so a message that is consumed in between is not missed.
 fn matching(node: &ServerContext, subscription: &Subscription) -> Vec<Arc<Message>> {
     let Some(cluster) = node.cluster() else { return Vec::new() };
     let filter = &subscription.filter;
@@ -126,7 +126,7 @@ fn matching(node: &ServerContext, subscription: &Subscription) -> Vec<Arc<Messag
     messages
 }
 
-/// Does what the topic's shard will do with a message that waits in an outbox: subscribers of before have it already.
+/// Applies an outbox message to the result, as the topic's shard will.
 fn put(messages: &mut Vec<Arc<Message>>, message: Arc<Message>, now_ms: u64) {
     messages.retain(|known| known.topic != message.topic);
     if !message.payload.is_empty() && !message.is_expired(now_ms) {
@@ -134,9 +134,9 @@ fn put(messages: &mut Vec<Arc<Message>>, message: Arc<Message>, now_ms: u64) {
     }
 }
 
-/// Queues all messages in order, a window at a time, so that one subscriber of many retained messages does not take the room of a shard's
-/// other clients. While the shard cannot take them they wait for it, as long as the connection is there: what was not queued then is sent at
-/// the next SUBSCRIBE.
+/// Queues all messages in order, one window at a time, so that one subscriber does not use up the
+/// shard's capacity. Retries while the connection lasts. Any that remain are only sent at the next
+/// SUBSCRIBE.
 pub fn enqueue_all(node: Arc<ServerContext>, connection: ConnectionRef, identity: Identity, mut messages: Replicated) {
     let Some(first) = messages.next_window() else { return };
     actix_rt::spawn(async move {
@@ -159,13 +159,15 @@ pub fn enqueue_all(node: Arc<ServerContext>, connection: ConnectionRef, identity
     });
 }
 
-/// Queues messages in order; false where the connection is over, or the shard out of reach.
+/// Queues one window in order. Returns false if the connection has ended or the shard is
+/// unreachable.
 pub async fn enqueue(node: Arc<ServerContext>, connection: ConnectionRef, identity: Identity, window: Vec<Queued>) -> bool {
     is_current(&node, connection, &identity)
         && propose(&node, connection, &identity, commands(&identity, window)).await.is_empty()
 }
 
-/// What is to be proposed again. Of a message that may be queued or not that is said, and not tried again: it would come twice.
+/// Selects the commands to retry. A message with an unknown outcome is signalled as dropped
+/// instead, because a retry could duplicate it.
 fn still_to_queue(node: &ServerContext, identity: &Identity, failed: Vec<(Command, SubmitError)>) -> Vec<Command> {
     crate::warn_limited!(
         NOT_QUEUED,
@@ -184,7 +186,7 @@ fn still_to_queue(node: &ServerContext, identity: &Identity, failed: Vec<(Comman
     again.into_iter().map(|(command, _)| command).collect()
 }
 
-/// Proposes commands in order; those that have no outcome come back.
+/// Submits commands in order, and returns those that failed.
 async fn propose(
     node: &Arc<ServerContext>,
     connection: ConnectionRef,
@@ -219,7 +221,7 @@ fn commands(identity: &Identity, window: Vec<Queued>) -> Vec<Command> {
     window.into_iter().map(command).collect()
 }
 
-/// Whether the connection is its session's, as far as this node knows.
+/// Whether the connection owns its session, according to the local routing table.
 pub fn is_current(node: &ServerContext, connection: ConnectionRef, identity: &Identity) -> bool {
     let route = node.routing.client(identity.client()).and_then(|route| route.state().connection);
     route == Some((connection.node, connection.incarnation, connection.connection))

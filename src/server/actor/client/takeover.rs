@@ -1,12 +1,12 @@
-//! Before a connection is taken over: what its client sent on it is handled first.
+//! Takeover flush: reads a client's old connection to its end before the new one replaces it.
 //!
-//! A client that acknowledges, or says DISCONNECT, and connects anew at once has its old bytes in a socket that may be read later than
-//! its CONNECT, by another thread or another node. The node it connects to asks for the old connection to be read to its end; what that gave
-//! is applied before the CONNECT is proposed. Only a client that is connected already as far as this node knows costs this, and no
-//! longer than `SETTLE_MAX`.
+//! A client may send an acknowledgement or DISCONNECT and reconnect at once. Another thread or node
+//! may then read those bytes later than the new CONNECT. So the new node asks for the old
+//! connection to be read and its commands applied before it submits the connect. This happens only
+//! if the client id is already connected, and each flush takes at most `FLUSH_TIMEOUT`.
 //!
-//! A node that does not answer (its process is gone, or out of reach) tells its client nothing either: the old connection is told as lost, not
-//! as taken over, though it is not known yet that the node is dead.
+//! An old node that does not respond cannot notify its client either. Its connection is therefore
+//! reported as lost instead of taken over, even before the node is declared dead.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,25 +23,27 @@ use crate::cluster::{Cluster, PeerMessage, SubmitError};
 use crate::replica::command::TakeOver;
 use crate::replica::{Command, ConnectCommand, ConnectionRef, NodeId, Outcome, ShardId};
 
-/// A node that does not answer holds a CONNECT up for so long.
+/// How long a CONNECT waits for a flush.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
-/// Between looks at whether the node that was asked is still there, and the connection.
+/// Interval between checks that the old node and the old connection still exist.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// A client that is connected anew elsewhere so often meanwhile is not settled any more, but taken over.
+/// If the client reconnects elsewhere this many times during the flush, it is taken over without
+/// one.
 const OCCUPIED_MAX: usize = 2;
 
-/// What became of a connection that another is to take over.
+/// The result of a takeover flush.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Settled {
-    /// Its node has read it to its end, or it has ended by itself, or its node is there and has too much to do.
+    /// The old connection was read to its end or has ended, or its node is reachable but the
+    /// request could not be queued.
     Yes,
-    /// Its node is out of reach, or did not answer in time.
+    /// The old node is unreachable or did not respond in time.
     Unanswered,
 }
 
-/// Proposes a connection once the one that it takes over has settled. One that this node hears of only by the proposal (it was made elsewhere a
-/// moment ago) settles then.
+/// Flushes the client's old connection, then submits the connect. If the outcome reveals a
+/// connection that this node did not know yet, that one is flushed and the connect is retried.
 pub async fn connect(
     node: Arc<ServerContext>,
     shard: ShardId,
@@ -51,7 +53,7 @@ pub async fn connect(
     let Some(cluster) = node.cluster() else { return Err(SubmitError::Unavailable) };
     let mut before = present(&node, &command.facts.client_id);
     let mut take_over = match before {
-        // Boxed, as all that few need: every connection that is made has room for this future.
+        // Boxed, because the flush is rare and every CONNECT pays for the size of this future.
         Some(present) => Box::pin(settle(&node, shard, &command.facts.client_id, present)).await,
         None => TakeOver::Settled(None),
     };
@@ -76,15 +78,15 @@ pub async fn connect(
     Box::pin(propose(&node, cluster, shard, command, window)).await
 }
 
-/// Waits until a connection of this node knows that it was taken over, for the event log to have its end before the beginning of the next. It is
-/// told before the outcome is.
+/// Waits until a local connection has handled its takeover, so that `event.log` shows its end
+/// before the new connect. Its `Close` was posted before the outcome arrived.
 async fn told(node: &ServerContext, connection: ConnectionRef) {
     if node.is_local((connection.node, connection.incarnation, connection.connection)) {
         let _ = timeout(SETTLE_MAX, read_out(node, connection.connection)).await;
     }
 }
 
-/// Has the present connection settle, as far as it can, and tells how it is taken over.
+/// Flushes the current connection if possible, and returns how to take it over.
 async fn settle(node: &Arc<ServerContext>, shard: ShardId, client: &ByteString, present: ConnectionRef) -> TakeOver {
     match settled(node, shard, client, present).await {
         Settled::Yes => TakeOver::Settled(Some(present)),
@@ -92,7 +94,8 @@ async fn settle(node: &Arc<ServerContext>, shard: ShardId, client: &ByteString, 
     }
 }
 
-/// A Clean Start that ends subscriptions is answered when no node matches them any more; others need not wait.
+/// Submits the connect. A Clean Start that removes subscriptions waits until all nodes have applied
+/// it.
 async fn propose(
     node: &ServerContext,
     cluster: &Cluster,
@@ -101,7 +104,7 @@ async fn propose(
     window: usize,
 ) -> Result<Outcome, SubmitError> {
     let ends_subscriptions = command.clean_start && !node.routing.subscriptions_of(&command.facts.client_id).is_empty();
-    // Neither does it leave anything, nor does it end anything that was to stay.
+    // The connection leaves no durable state and replaces none.
     let is_volatile = command.session_expiry_interval_s == 0
         && command.will.is_none()
         && node.routing.client(&command.facts.client_id).is_none();
@@ -109,29 +112,31 @@ async fn propose(
     if ends_subscriptions {
         Box::pin(cluster.submit_everywhere(shard, command)).await
     } else if is_volatile && command.is_unheard() {
-        // An event that somebody may have seen must still be true after a crash.
+        // Only without events: one that a subscriber may have seen must still be true after a
+        // crash.
         cluster.submit_volatile(shard, command).await
     } else {
         cluster.submit(shard, command).await
     }
 }
 
-/// Waits until what came on a connection is applied, or submitted before anything that this node submits next.
+/// Waits until the connection's commands are applied, or are ordered before this node's next
+/// command.
 async fn settled(node: &Arc<ServerContext>, shard: ShardId, client: &ByteString, connection: ConnectionRef) -> Settled {
     let Some(cluster) = node.cluster() else { return Settled::Yes };
     if node.is_local((connection.node, connection.incarnation, connection.connection)) {
-        // Commands of one node apply in the order it submits them.
+        // A node's commands apply in the order it submits them.
         let _ = timeout(SETTLE_MAX, read_out(node, connection.connection)).await;
         return Settled::Yes;
     }
     if cluster.node() == connection.node {
-        // Of the process before this one.
+        // The connection belonged to this node's previous process.
         return Settled::Unanswered;
     }
     let without = || if cluster.hears(connection.node) { Settled::Yes } else { Settled::Unanswered };
     let Some((ticket, settled)) = node.settling.add() else { return without() };
     let outcome = if cluster.send(connection.node, PeerMessage::Settle { ticket, shard, client: client.clone(), connection }) {
-        // The sender is dropped, never used.
+        // The sender signals by being dropped.
         let answered = async { drop(settled.await) };
         match timeout(SETTLE_MAX, future::select(pin!(answered), pin!(ended(node, cluster, client, connection)))).await {
             Ok(Either::Left(_)) => Settled::Yes,
@@ -145,8 +150,9 @@ async fn settled(node: &Arc<ServerContext>, shard: ShardId, client: &ByteString,
     outcome
 }
 
-/// Resolves when the end of the connection is applied here, with all that its node submitted before (a node that stops has submitted it when its
-/// client comes here, so this is known before that node can answer), or when the node is out of reach and will not answer.
+/// Resolves when the connection's end is applied here, which includes its node's earlier commands,
+/// or when that node is unreachable. A stopping node submits the end before its client reconnects,
+/// so this is often faster than its response.
 async fn ended(node: &ServerContext, cluster: &Cluster, client: &ByteString, connection: ConnectionRef) -> Settled {
     loop {
         if !is_present(node, client, connection) {
@@ -163,13 +169,13 @@ fn is_present(node: &ServerContext, client: &ByteString, connection: ConnectionR
     present(node, client).is_some_and(|present| present == connection)
 }
 
-/// The client's connection as far as this node's replica knows.
+/// The client's current connection, according to the local routing table.
 fn present(node: &ServerContext, client: &ByteString) -> Option<ConnectionRef> {
     let (node, incarnation, connection) = node.routing.client(client)?.state().connection?;
     Some(ConnectionRef { node, incarnation, connection })
 }
 
-/// Does it for another node, and answers.
+/// Flushes a local connection at a peer's request, and responds.
 pub fn for_peer(
     node: &Arc<ServerContext>,
     from: NodeId,
@@ -188,7 +194,7 @@ pub fn for_peer(
         }
         if is_local {
             let _ = timeout(SETTLE_MAX, read_out(&node, connection.connection)).await;
-            // Does nothing, after everything that was submitted before it.
+            // A no-op that is applied after all earlier commands of this node.
             let last = Command::Acknowledge { client, connection, steps: Vec::new() };
             let _ = cluster.submit(shard, last).await;
         }
@@ -198,12 +204,12 @@ pub fn for_peer(
     });
 }
 
-/// Resolves when the connection's actor has read what is there and run its effects, or is gone.
+/// Resolves when the client actor has read all input and run its effects, or has stopped.
 async fn read_out(node: &ServerContext, connection: u64) {
     let (done, settled) = oneshot::channel();
     if let Some(hub) = node.hub_of(connection) {
         hub.post(HubItem::Settle { connection, done });
-        // Dropped, never used.
+        // The sender signals by being dropped.
         let _ = settled.await;
     }
 }

@@ -1,7 +1,7 @@
 //! The bytes that a connection has yet to write.
 //!
-//! Small packets are encoded into one buffer. A large payload is not copied: all its receivers refer to the same bytes, and each writes them
-//! behind a header of its own with one `writev`.
+//! Small packets are encoded into one buffer. A large payload is not copied: its receivers share
+//! the bytes, and each writes them after its own header with one `writev`.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -13,15 +13,15 @@ use crate::mqtt::{Packet, ProtocolVersion, codec};
 
 use super::buffers;
 
-/// A smaller payload is copied sooner than referred to.
+/// Smaller payloads are cheaper to copy than to share.
 const SHARED_BYTES_MIN: usize = 4096;
-/// Pieces in one write: as many as there can be before a socket counts as not writable.
+/// Slices per write: as many as can accumulate before a socket counts as unwritable.
 const SLICES_MAX: usize = 32;
 
-/// Takes no memory while it is empty.
+/// Owns no memory while empty.
 #[derive(Debug, Default)]
 pub(super) struct Unsent {
-    /// What comes before `last`; `None` where no shared payload waits.
+    /// The bytes before `last`. `None` if no shared payload is waiting.
     pieces: Option<Box<Pieces>>,
     last: BytesMut,
 }
@@ -41,7 +41,7 @@ impl Unsent {
         self.len() == 0
     }
 
-    /// Appends a packet; `may_share` says whether the transport writes several pieces as well as one.
+    /// Appends a packet. `may_share` returns whether the transport supports vectored writes.
     pub(super) fn push(&mut self, packet: &Packet, version: ProtocolVersion, may_share: impl FnOnce() -> bool) {
         if self.last.capacity() == 0 {
             self.last = buffers::output();
@@ -58,18 +58,18 @@ impl Unsent {
         }
     }
 
-    /// All of it, where it is in one piece.
+    /// All bytes, if they are contiguous.
     pub(super) fn whole(&self) -> Option<&[u8]> {
         self.pieces.is_none().then_some(&self.last)
     }
 
-    /// The first pieces, in order.
+    /// The first slices, in order.
     pub(super) fn slices(&self) -> SmallVec<[IoSlice<'_>; SLICES_MAX]> {
         let pieces = self.pieces.iter().flat_map(|pieces| &pieces.list).map(|piece| &**piece);
         pieces.chain([&*self.last]).take(SLICES_MAX).map(IoSlice::new).collect()
     }
 
-    /// So many bytes were written.
+    /// Removes `count` written bytes.
     pub(super) fn advance(&mut self, mut count: usize) {
         if let Some(pieces) = &mut self.pieces {
             pieces.bytes = pieces.bytes.saturating_sub(count);
@@ -110,7 +110,7 @@ mod tests {
         }))
     }
 
-    /// A socket that takes `max` bytes.
+    /// Writes to a socket that accepts `max` bytes.
     fn write(unsent: &mut Unsent, max: usize, socket: &mut Vec<u8>) {
         let before = socket.len();
         socket.extend(unsent.slices().iter().flat_map(|slice| slice.iter()).take(max));

@@ -1,7 +1,8 @@
-//! Keeps an eye on clients that do not come to rest (`auth::unstable`), and keeps out whom the configuration wants kept out for that.
+//! Detects clients that reconnect too often or share a client id (`auth::unstable`), and bans them
+//! if configured.
 //!
-//! Every node sees the connects of the whole cluster in the logs of the shards, with their times, and comes to the same by itself; the leader of
-//! the client's shard counts and tells.
+//! Every node sees all connects and their timestamps in the shard logs, so all nodes reach the same
+//! decision independently. The leader of the client's shard counts and logs it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,17 +23,17 @@ use super::ServerContext;
 
 static UNSTABLE: RateLimited = RateLimited::new(Duration::from_secs(5));
 
-/// What is looked for, and what comes of it.
+/// Detection limits and ban settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FlappingSettings {
     pub limits: Limits,
-    /// Ms; `None`: nobody is kept out.
+    /// Ban duration in ms. `None` disables bans.
     pub ban_ms: Option<u64>,
-    /// The client's addresses too.
+    /// Also ban the client's addresses.
     pub ban_addresses: bool,
 }
 
-/// The guard of a node; without settings it sees nothing.
+/// A node's flapping detector. The default value is disabled.
 #[derive(Default)]
 pub struct FlappingDetector(Option<Watching>);
 
@@ -40,7 +41,7 @@ struct Watching {
     settings: FlappingSettings,
     keys: RandomState,
     state: Mutex<State>,
-    /// Spares the lock for each CONNECT where there are none.
+    /// Avoids taking the lock for each CONNECT until the first ban.
     has_bans: AtomicBool,
 }
 
@@ -55,7 +56,7 @@ impl FlappingDetector {
         Self(Some(Watching { settings, keys: RandomState::new(), state: Mutex::new(state), has_bans: AtomicBool::new(false) }))
     }
 
-    /// A client came in, on this node or another.
+    /// Records a connect on any node.
     pub(crate) fn connected(
         &self,
         node: &ServerContext,
@@ -71,7 +72,7 @@ impl FlappingDetector {
         {
             watching.tell(node, facts, &detection, ban);
         }
-        // Also one that was on its way in when another connect was the detection.
+        // This also catches a client that was connecting while another connect triggered the ban.
         if node.is_local((connection.node, connection.incarnation, connection.connection))
             && let Some(reason) = self.ban_reason(&facts.client_id, facts.client_ip.as_deref())
             && let Some(hub) = node.hub_of(connection.connection)
@@ -80,7 +81,7 @@ impl FlappingDetector {
         }
     }
 
-    /// Why a client is not let in, where it is kept out.
+    /// The reason to give to the client, if it is banned.
     pub fn ban_reason(&self, client_id: &str, address: Option<&str>) -> Option<String> {
         let watching = self.0.as_ref().filter(|watching| watching.has_bans.load(Ordering::Relaxed))?;
         let now_ms = clock::wall_ms();
@@ -96,7 +97,7 @@ impl FlappingDetector {
         self.0.as_ref().map_or(0, |watching| watching.state.lock().bans.len(clock::wall_ms()))
     }
 
-    /// Lets somebody in again; whether anybody kept it out.
+    /// Removes a ban. Returns true if there was one.
     pub fn unban(&self, whom: &Whom) -> bool {
         let pardoned = self.0.as_ref().is_some_and(|watching| watching.state.lock().bans.remove(whom));
         if pardoned {
@@ -153,10 +154,10 @@ impl Watching {
     }
 }
 
-/// Of a client id in the log.
+/// The most bytes of a client id that are logged.
 const CLIENT_ID_BYTES_MAX: usize = 100;
 
-/// For the client.
+/// The Reason String for a banned client.
 fn reason(ban: &Ban, now_ms: u64) -> String {
     let why = match ban.cause {
         Cause::Flapping => "it connected too often",
@@ -190,7 +191,7 @@ mod tests {
         FlappingDetector::new(FlappingSettings { limits, ban_ms, ban_addresses })
     }
 
-    /// Two takeovers of `c`, the last from the second address; whether that was a detection.
+    /// Takes over `c` twice, from two addresses. Returns true if the second takeover is detected.
     fn fight(guard: &FlappingDetector, at_ms: u64) -> bool {
         let watching = guard.0.as_ref().unwrap();
         let connects = [("192.0.2.1", false), ("192.0.2.2", true), ("192.0.2.1", true)];
@@ -202,7 +203,8 @@ mod tests {
     #[test]
     fn who_fights_is_kept_out_by_client_id_and_by_address_where_that_is_wanted() {
         let now_ms = clock::wall_ms();
-        // Whether there are bans and of addresses too; who is kept out: `c` from a third address, another from the first, and from the third.
+        // (ban duration, ban addresses, banned?) for `c` from a third address, and for another
+        // client from the first and from the third.
         for (ban_ms, addresses, expected) in [
             (None, true, [false, false, false]),
             (Some(60_000), false, [true, false, false]),

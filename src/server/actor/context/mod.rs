@@ -1,4 +1,4 @@
-//! What all actors of a node share.
+//! `ServerContext`, the state that all actors of a node share.
 
 pub mod flapping;
 pub mod prevented;
@@ -36,19 +36,19 @@ use retain_order::RetainOrder;
 use signal_bus::SignalBus;
 use state::{FETCHES_MAX, Groups, PendingTakeovers, RetainedLimits, RetainedReservations};
 
-/// Settings the actors need.
+/// Settings for the actors.
 #[derive(Debug, Clone)]
 pub struct NodeSettings {
     pub session: Arc<SessionSettings>,
     pub queue: QueueLimits,
     /// Bytes of QoS 0 messages waiting in all queues of the node.
     pub qos0_total_bytes_max: usize,
-    /// Bytes held for packets of which not all has come, of all connections.
+    /// Byte limit for the incomplete packets of all connections.
     pub incomplete_bytes_max: usize,
-    /// Read from all clients together; 0 = any number.
+    /// Read rate limit for all clients together. 0 means unlimited.
     pub inbound_bytes_per_s: u64,
     pub max_connections: Option<u64>,
-    /// Clients asked to leave in a second, where the node parts with some.
+    /// Clients disconnected per second during a shutdown, drain or rebalance.
     pub clients_per_second: u32,
     pub retained: RetainedLimits,
     pub prevented: Prevented,
@@ -56,7 +56,7 @@ pub struct NodeSettings {
     pub declared: Vec<GroupId>,
 }
 
-/// The node; made once, shared by reference.
+/// The state that all actors of a node share.
 pub struct ServerContext {
     pub settings: NodeSettings,
     pub routing: Table,
@@ -69,26 +69,26 @@ pub struct ServerContext {
     pub congestion: Arc<Congestion>,
     pub transit: Transit,
     pub settling: PendingTakeovers,
-    /// Retained messages on their way.
+    /// Capacity reserved for retained messages that are not stored yet.
     pub retaining: RetainedReservations,
     pub detours: RetainOrder,
     pub load: Load,
-    /// Whether what this node declares is in force.
+    /// Whether this node's declared shared subscriptions are in effect.
     pub has_declared: AtomicBool,
     /// Bytes of QoS 0 messages waiting in all queues of the node.
     pub qos0_bytes: AtomicUsize,
-    /// For packets of which not all has come.
+    /// The budget for incomplete packets.
     pub incomplete: Arc<ReadBudget>,
-    /// QoS 0 messages that were put onto sockets which were not writable, and still wait there.
+    /// QoS 0 messages that are buffered on unwritable sockets.
     pub stuffed: AtomicUsize,
-    /// Turns of those who read queued messages from the disk.
+    /// Permits for reading queued messages from disk.
     pub(crate) fetches: Arc<Semaphore>,
-    /// `None`: clients are read as fast as they send.
+    /// `None` if reads are not throttled.
     pub throttle: Option<Throttle>,
     pub connections: AtomicU64,
-    /// Parts with clients beyond its share.
+    /// Whether the node is disconnecting clients to rebalance.
     pub rebalancing: AtomicBool,
-    /// `None`: everybody is let in.
+    /// `None` if all clients are accepted.
     gate: Option<Arc<AuthService>>,
     cluster: OnceLock<Cluster>,
     hubs: OnceLock<Vec<HubMailbox>>,
@@ -135,21 +135,21 @@ impl ServerContext {
         }
     }
 
-    /// Has clients judged.
+    /// Sets the service that authenticates clients.
     #[must_use]
     pub fn with_auth_service(mut self, gate: Option<Arc<AuthService>>) -> Self {
         self.gate = gate;
         self
     }
 
-    /// Has what happens to clients written.
+    /// Sets the event log.
     #[must_use]
     pub fn with_events(mut self, events: EventLog) -> Self {
         self.events = events;
         self
     }
 
-    /// Keeps an eye on clients that do not come to rest.
+    /// Sets the detector for unstable clients.
     #[must_use]
     pub fn with_flapping_detector(mut self, guard: FlappingDetector) -> Self {
         self.guard = guard;
@@ -160,7 +160,7 @@ impl ServerContext {
         self.gate.as_ref()
     }
 
-    /// Completes the node: called once by the composition root.
+    /// Sets the hubs. Startup calls each `connect_*` method once.
     pub fn connect_hubs(&self, hubs: Vec<HubMailbox>) {
         let _ = self.hubs.set(hubs);
     }
@@ -194,9 +194,11 @@ impl ServerContext {
         self.cluster().map_or(0, Cluster::node)
     }
 
-    /// The beginning or the end of a connection as it is to be submitted now. Where nobody hears of lifecycle events they stay out of the
-    /// outboxes, which is a good part of what a connect storm costs. Whoever has a SUBACK for such events is known to every node that submits
-    /// anything from then on (`cluster::visibility`).
+    /// Prepares a connect or disconnect command for submission.
+    ///
+    /// Without a subscriber to `$` topics, the lifecycle events bypass the outboxes, which saves
+    /// much of the cost of a connect storm. This is safe because a SUBACK waits until every node
+    /// has applied the subscription (`cluster::visibility`).
     pub fn skip_unneeded_outbox(&self, command: Command) -> Command {
         match self.cluster() {
             Some(cluster) if !self.routing.has_dollar_filters() && self.knows_subscriptions() => command.unheard(cluster.level()),
@@ -204,29 +206,31 @@ impl ServerContext {
         }
     }
 
-    /// Whether all that was acknowledged to subscribers is in the routing table, so that who is not there does not hear.
+    /// Whether the routing table holds every acknowledged subscription, so that no match means no
+    /// subscriber.
     pub fn knows_subscriptions(&self) -> bool {
         self.cluster().is_some_and(|cluster| !cluster.is_stale() && cluster.has_caught_up())
     }
 
-    /// The shard of a key among this cluster's shards.
+    /// The shard that owns a key.
     pub fn shard_of(&self, key: &str) -> ShardId {
         ShardId::of(key, self.cluster().map_or(1, Cluster::shards))
     }
 
-    /// A new connection of an arbiter: its index stands in the lowest 8 bits, so that a delivery finds the arbiter without a table.
+    /// Allocates a connection reference. Its lowest 8 bits are the arbiter's index, so a delivery
+    /// finds the arbiter without a lookup.
     pub fn new_connection(&self, arbiter: usize) -> ConnectionRef {
         let counter = self.next_connection.fetch_add(1, Ordering::Relaxed);
         self.connection_ref((counter << ARBITER_BITS) | (arbiter as u64 & ARBITER_MASK))
     }
 
-    /// A connection of this node by its number.
+    /// The reference for a connection number of this node.
     pub fn connection_ref(&self, connection: u64) -> ConnectionRef {
         let (node, incarnation) = self.cluster().map_or((0, 0), |c| (c.node(), c.incarnation()));
         ConnectionRef { node, incarnation, connection }
     }
 
-    /// Whether a CONNECT is worth proposing.
+    /// Whether the node is ready to register connections.
     pub fn accepts_clients(&self) -> bool {
         self.has_declared.load(Ordering::Acquire) && self.cluster().is_some_and(Cluster::accepts_clients)
     }
@@ -236,46 +240,49 @@ impl ServerContext {
         self.hubs().get(usize::try_from(connection & ARBITER_MASK).unwrap_or(usize::MAX))
     }
 
-    /// Whether the triple of a route is a live connection of this node.
+    /// Whether a route's (node, incarnation, connection) belongs to this node's current
+    /// incarnation.
     pub fn is_local(&self, connection: (u64, u64, u64)) -> bool {
         self.cluster().is_some_and(|c| c.node() == connection.0 && c.incarnation() == connection.1)
     }
 
-    /// One of the node's arbiters, by any number.
+    /// The arbiter with this index, modulo the number of arbiters.
     pub fn arbiter(&self, number: usize) -> Option<ArbiterHandle> {
         let arbiters = self.arbiters.get()?;
         arbiters.get(number % arbiters.len().max(1)).cloned()
     }
 
-    /// Turns among equal members of a shared subscription.
+    /// The next round-robin index for choosing a member of a shared subscription.
     pub fn next_turn(&self) -> usize {
         self.next_member.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Whether so much waits for the arbiters, or for the add-ons, that publishers should not be read for a moment.
+    /// Whether so much work waits for the hubs or the add-ons that reads must pause.
     pub fn is_backpressured(&self) -> bool {
         self.hub_crowding.is_any() || self.signals.is_backpressured()
     }
 
-    /// Whether clients are not read for the moment.
+    /// Whether reads from registered clients are paused.
     pub fn pauses_clients(&self) -> bool {
         self.is_backpressured() || self.is_stale() || self.is_behind_with_events()
     }
 
-    /// The same for one that has not come in yet: where the node takes no clients, it is read, to be told so.
+    /// Whether reads from unregistered connections are paused. A stale node that accepts no clients
+    /// still reads them, in order to refuse them.
     pub fn pauses_new_connections(&self) -> bool {
         self.is_backpressured()
             || self.is_behind_with_events()
             || (self.is_stale() && self.cluster().is_some_and(Cluster::accepts_clients))
     }
 
-    /// Whether so many events wait in outboxes that clients, who cause them, should not be read for a moment: outboxes are in memory.
+    /// Whether so many events wait in outboxes that reads must pause. Outboxes are held in memory,
+    /// and clients cause the events.
     fn is_behind_with_events(&self) -> bool {
         self.cluster().is_some_and(|cluster| cluster.untaken_events() > UNTAKEN_EVENTS_MAX)
     }
 
-    /// Whether what clients send must wait: this node was stopped for a moment, is cut off or behind, and may not know what others
-    /// acknowledged meanwhile.
+    /// Whether client input must wait because this node may have missed acknowledged changes: it
+    /// was suspended, is partitioned, or is behind.
     pub fn is_stale(&self) -> bool {
         self.cluster().is_some_and(Cluster::is_stale)
     }
@@ -283,7 +290,8 @@ impl ServerContext {
 
 const ARBITER_BITS: u32 = 8;
 const ARBITER_MASK: u64 = 0xFF;
-/// Items waiting for one arbiter beyond which publishers are paused.
+/// Reads pause when more items than this wait for one arbiter.
 pub(crate) const PRESSED_ITEMS: usize = 20_000;
-/// Events waiting in the outboxes of all shards beyond which clients are not read: what some seconds bring at the most.
+/// Reads pause when more events than this wait in all outboxes. It is a few seconds' worth at the
+/// highest rate.
 pub(crate) const UNTAKEN_EVENTS_MAX: usize = 200_000;

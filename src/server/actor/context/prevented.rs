@@ -1,28 +1,29 @@
-//! Messages that the operator keeps back (`<prevented-messages>`, TroupeMQ's own): what an interceptor of a HiveMQ extension can do.
+//! The `<prevented-messages>` rules, which block messages as a HiveMQ extension's interceptor can.
 
 use bytestring::ByteString;
 
 use crate::mqtt::topic_filter;
 
-/// Which messages are kept back.
+/// The rules for blocking messages.
 #[derive(Debug, Clone, Default)]
 pub struct Prevented {
-    /// From clients: acknowledged, and routed to nobody.
+    /// Messages from clients that are acknowledged but not routed.
     pub inbound: Vec<Rule>,
-    /// To clients: taken out of their queues, and not sent.
+    /// Messages to clients that are removed from their queues and not sent.
     pub outbound: Vec<Rule>,
 }
 
-/// Messages on topics that match the filter, of or for one client, or any.
+/// Matches messages by topic filter, for one client or for all.
 #[derive(Debug, Clone)]
 pub struct Rule {
-    /// Valid. A wildcard at its first level matches no topic that starts with `$` [MQTT-4.7.2-1].
+    /// A valid filter. A leading wildcard does not match topics that start with `$` [MQTT-4.7.2-1].
     pub topic_filter: ByteString,
     pub client_id: Option<ByteString>,
 }
 
 impl Prevented {
-    /// Whether a message that the client publishes is kept back. Those the broker makes are published by no client.
+    /// Whether a message from this client is blocked. Inbound rules do not apply to the broker's
+    /// own messages.
     pub fn is_inbound(&self, topic: &str, client_id: &str) -> bool {
         self.inbound.iter().any(|rule| rule.applies(topic, client_id))
     }

@@ -1,4 +1,5 @@
-//! How a signal becomes a message: add-ons are to the right, so they implement this and `broker` hands them in.
+//! The interface that turns signals into messages. The add-ons implement it, so the actors do not
+//! depend on them.
 
 use std::sync::Arc;
 
@@ -8,26 +9,28 @@ use crate::mqtt::Message;
 use crate::replica::OutboxEvent;
 use crate::signal::{Lifecycle, Signal};
 
-/// Pure rendering of signals, with the counters it moves.
+/// Renders signals as messages, and updates their metrics.
 pub trait Renderer: Send + Sync + 'static {
-    /// The message an add-on publishes for the signal, if its add-on is on and the nesting rule allows. `count` = this node is the
-    /// one that counts the signal (once cluster-wide).
+    /// The add-on message for a signal, if its add-on is enabled and the nesting rule allows it.
+    /// `count` is true on the one node that counts the signal.
     fn render(&self, signal: &Signal, now_ms: u64, count: bool) -> Option<Arc<Message>>;
-    /// Counts a signal, as `render` does; `made`: `render` gave a message for it.
+    /// Counts a signal as `render` does. `made` is true if `render` returned a message for it.
     fn count(&self, signal: &Signal, made: bool, now_ms: u64);
-    /// Counts a message that nobody subscribes to, nor to what is told of it; once cluster-wide.
+    /// Counts a message without subscribers whose `$dead` message has none either. Called once in
+    /// the cluster.
     fn count_unheard(&self, topic: &ByteString);
-    /// The same for an event of a shard's outbox that is not about one member; made once for all who ask on this node.
+    /// Like `render`, for an outbox event that is not addressed to one member. The message is
+    /// rendered once per node.
     fn render_outbox(&self, event: &OutboxEvent, now_ms: u64) -> Option<Arc<Message>>;
-    /// The topic that `render_outbox` would give a lifecycle event, where it makes a message of it. For when nobody hears it: `count_outbox` and
-    /// `count_unheard` then count as if there had been one.
+    /// The topic that `render_outbox` would give a lifecycle event, if any. Used when the event has
+    /// no subscriber, so that `count_outbox` and `count_unheard` can count it without rendering.
     fn pass_over(&self, event: &Lifecycle) -> Option<ByteString>;
-    /// Counts lifecycle events that nobody hears and that are in no outbox; once cluster-wide.
+    /// Counts lifecycle events that bypassed the outbox. Called once in the cluster.
     fn count_unheard_lifecycle(&self, events: &mut dyn Iterator<Item = &Lifecycle>);
-    /// Counts an event of an outbox; once cluster-wide.
+    /// Counts an outbox event. Called once in the cluster.
     fn count_outbox(&self, event: &OutboxEvent, now_ms: u64);
-    /// Tells how many queues a message in an add-on namespace was put into.
+    /// Records how many queues received a message on an add-on topic.
     fn enqueued(&self, message: &Message, receivers: usize);
-    /// Which lifecycle events are wanted at all.
+    /// Whether lifecycle events are enabled.
     fn lifecycle_wanted(&self) -> bool;
 }

@@ -1,6 +1,8 @@
-//! The order of retained messages of one publisher and topic. QoS 2 of a session that outlives its connection reaches the topic's shard by
-//! way of the publisher's outbox; what the publisher sends behind it with another QoS goes straight there, and would come first. So it
-//! waits until that is taken.
+//! Keeps the retained messages of one publisher and topic in order.
+//!
+//! A QoS 2 message from a persistent session reaches the topic's shard through the publisher's
+//! outbox. A later message with a lower QoS goes there directly and could overtake it. So the later
+//! message waits until the outbox event is consumed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +24,16 @@ type Key = (ByteString, ByteString);
 type Over = Shared<oneshot::Receiver<()>>;
 
 const LOOK: Duration = Duration::from_millis(2);
-/// The order is given up after this: the taker has no leader, as long as that.
+/// How long to wait before giving up the order, for example because the topic's shard has no
+/// leader.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Retained messages on their way of this node, the last of each publisher and topic, where one of them takes the detour.
+/// The latest pending retained message per publisher and topic, while one of them is going through
+/// an outbox.
 #[derive(Default, Clone)]
 pub struct RetainOrder(Arc<Mutex<AHashMap<Key, (u64, Over)>>>);
 
-/// A message on its way; the ones behind it wait for its end.
+/// A pending retained message. Later ones wait until it is dropped.
 pub struct PendingRetain {
     detours: RetainOrder,
     key: Key,
@@ -47,7 +51,7 @@ impl Drop for PendingRetain {
 }
 
 impl RetainOrder {
-    /// A message takes the detour.
+    /// Registers a message that goes through an outbox.
     pub fn enter(&self, message: &Message) -> Option<PendingRetain> {
         let publisher = message.publisher()?;
         let key = (publisher.clone(), message.topic.clone());
@@ -55,7 +59,8 @@ impl RetainOrder {
         Some(self.add(&mut all, key))
     }
 
-    /// A message goes straight: what it has to wait for, if one of the same publisher and topic is on its way.
+    /// Registers a direct message if one with the same publisher and topic is pending, and returns
+    /// a future for that one.
     pub fn follow(&self, message: &Message) -> Option<(Over, PendingRetain)> {
         let mut all = self.0.lock();
         if all.is_empty() {
@@ -75,7 +80,8 @@ impl RetainOrder {
 }
 
 impl PendingRetain {
-    /// Ends the way of a message that is in the outbox of `source` when the topic's shard has taken it, as this node sees it.
+    /// Waits until the local replica shows that the topic's shard has consumed the message from the
+    /// outbox of `source`.
     pub async fn until_consumed(self, cluster: Cluster, source: ShardId, topic_shard: ShardId) {
         let until = Instant::now() + PATIENCE;
         let waits = |taken: Position| {

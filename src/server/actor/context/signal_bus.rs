@@ -1,4 +1,5 @@
-//! Signals of this node on their way to the add-on supervisor, in order. Never blocks who raises one; bounded, overflow counted.
+//! Carries this node's signals to the add-on supervisor, in order. Posting never blocks. Local
+//! signals beyond the limits are counted and dropped.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -9,38 +10,39 @@ use crate::replica::OutboxEvent;
 use crate::signal::{Dead, DropReason, Dropped, Expired, Receiver, RenderedOnce, Signal};
 use crate::telemetry::RateLimited;
 
-/// Signals waiting for the supervisor, and of messages it makes that are not stored yet, at most.
+/// The most signals that may wait for the supervisor, or for their messages to be stored.
 pub const PENDING_MAX: usize = 100_000;
-/// Bytes of their messages, at most.
+/// Byte limit for the messages in those signals.
 const PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 static OVERFLOWED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
-/// What the supervisor is told.
+/// A message to the supervisor.
 #[derive(Debug, Clone)]
 pub enum BusItem {
-    /// Happened on this node alone: publish it to the cluster.
+    /// A signal that only this node knows. The supervisor publishes it to the cluster.
     Local(Signal),
-    /// Stands in a shard's outbox: hand it to this node's own clients that no replicated queue serves. (The shard's taker counts it.)
+    /// An outbox event. The supervisor delivers it to local clients that no replicated queue
+    /// serves, and the outbox consumer counts it.
     Outbox { event: Arc<OutboxEvent> },
 }
 
-/// Posts to whoever listens (the supervisor's inbox).
+/// The receiving end of the bus, which is the supervisor's inbox.
 pub trait BusListener: Send + Sync + 'static {
     fn post(&self, item: BusItem);
     fn pending(&self) -> usize;
-    /// Whether `PENDING_MAX` wait. Asked in every turn of every client.
+    /// Whether `PENDING_MAX` items are waiting. Every client calls this in every turn.
     fn is_full(&self) -> bool {
         self.pending() >= PENDING_MAX
     }
 }
 
-/// The bus; one for a node.
+/// A node's signal bus.
 #[derive(Default)]
 pub struct SignalBus {
     listener: OnceLock<Box<dyn BusListener>>,
     overflowed: AtomicU64,
-    /// Local signals that were posted and not handled, and their bytes.
+    /// The number and bytes of local signals that were posted and are not handled yet.
     pending: AtomicUsize,
     pending_bytes: AtomicUsize,
 }
@@ -53,12 +55,12 @@ impl SignalBus {
         }
     }
 
-    /// Whether so much waits for the supervisor that clients should not be read for a moment.
+    /// Whether so many items wait for the supervisor that reads must pause.
     pub fn is_backpressured(&self) -> bool {
         self.listener.get().is_some_and(|listener| listener.is_full())
     }
 
-    /// How much of what may wait for the supervisor does.
+    /// The used fraction of the count or byte limit, whichever is higher.
     #[expect(clippy::cast_precision_loss, reason = "shares of limits far below 2^53")]
     pub fn fullness(&self) -> f64 {
         let listener = self.listener.get().map_or(0, |listener| listener.pending());
@@ -66,14 +68,15 @@ impl SignalBus {
         waiting.max(self.pending_bytes.load(Ordering::Relaxed) as f64 / PENDING_BYTES_MAX as f64)
     }
 
-    /// Signals lost because too many were waiting.
+    /// The number of signals dropped at the limits.
     pub fn overflowed(&self) -> u64 {
         self.overflowed.load(Ordering::Relaxed)
     }
 
     pub fn post(&self, item: BusItem) {
         let Some(listener) = self.listener.get() else { return };
-        // Outbox items are bounded by the log's own pace and must reach local clients; local signals give way first.
+        // Outbox items are bounded by the log's pace and must reach local clients, so only local
+        // signals are dropped.
         if let BusItem::Local(signal) = &item {
             let waiting = self.pending.load(Ordering::Relaxed).max(listener.pending());
             let bytes = self.pending_bytes.load(Ordering::Relaxed);
@@ -88,13 +91,13 @@ impl SignalBus {
         listener.post(item);
     }
 
-    /// The supervisor is done with a local signal, and what it made of it is stored.
+    /// Records that a local signal is handled and its message is stored.
     pub fn handled(&self, signal: &Signal) {
         self.pending.fetch_sub(1, Ordering::Relaxed);
         self.pending_bytes.fetch_sub(signal.size_bytes(), Ordering::Relaxed);
     }
 
-    /// A delivery was dropped for its receiver.
+    /// Signals that a delivery was dropped.
     pub fn dropped(&self, delivery: &Delivery, receiver: Receiver, reason: DropReason, at_ms: u64) {
         let message = Arc::clone(&delivery.message);
         self.post(BusItem::Local(Signal::Dropped(Dropped {
@@ -107,7 +110,7 @@ impl SignalBus {
         })));
     }
 
-    /// A delivery expired for its receiver.
+    /// Signals that a delivery expired.
     pub fn expired(&self, delivery: &Delivery, receiver: Receiver, at_ms: u64) {
         let message = Arc::clone(&delivery.message);
         self.post(BusItem::Local(Signal::Expired(Expired {
@@ -119,7 +122,7 @@ impl SignalBus {
         })));
     }
 
-    /// A message matched no subscription.
+    /// Signals that a message matched no subscription.
     pub fn dead(&self, message: &Arc<Message>, at_ms: u64) {
         self.post(BusItem::Local(Signal::Dead(Dead { message: Arc::clone(message), at_ms })));
     }
@@ -130,7 +133,7 @@ mod tests {
     use super::*;
     use crate::actor::fixture::message;
 
-    /// Keeps nothing; says that so many wait.
+    /// Discards all items, and reports a fixed number as waiting.
     struct Deaf(usize);
 
     impl BusListener for Deaf {
@@ -168,7 +171,7 @@ mod tests {
             bus.dead(&message, 0);
         }
         assert_eq!(bus.overflowed(), 7);
-        // Taken out of the inbox is not handled: what is made of it must be stored first.
+        // A signal counts until its message is stored, not only until it leaves the inbox.
         bus.handled(&Signal::Dead(Dead { message: Arc::clone(&message), at_ms: 0 }));
         bus.dead(&message, 0);
         bus.dead(&message, 0);

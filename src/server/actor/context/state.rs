@@ -15,10 +15,10 @@ use crate::mqtt::GroupId;
 
 use super::ServerContext;
 
-/// Reads of all queues of the node at a time.
+/// Concurrent disk reads for all queues of the node.
 pub(crate) const FETCHES_MAX: usize = 4;
 
-/// The actors of this node, by group.
+/// This node's dispatchers, by group.
 #[derive(Default)]
 pub struct Groups {
     pub(crate) actors: Mutex<AHashMap<GroupId, GroupMailbox>>,
@@ -49,7 +49,7 @@ impl Groups {
         }
     }
 
-    /// Shared subscriptions of a client, as far as this node has actors at all.
+    /// A client's shared subscriptions. Empty if this node runs no dispatchers.
     pub fn of_client(&self, node: &ServerContext, client: &ByteString) -> Vec<GroupId> {
         if self.actors.lock().is_empty() {
             return Vec::new();
@@ -67,10 +67,10 @@ impl Groups {
     }
 }
 
-/// Questions to other nodes at a time; more CONNECTs go on without.
+/// The most pending requests to peers. Further CONNECTs skip the flush.
 const ASKED_MAX: usize = 10_000;
 
-/// Questions to other nodes that are not answered.
+/// Flush requests to peers that have not been answered.
 #[derive(Debug, Default)]
 pub struct PendingTakeovers {
     next: AtomicU64,
@@ -89,21 +89,21 @@ impl PendingTakeovers {
         Some((ticket, receiver))
     }
 
-    /// The other node answered, or nobody waits any more.
+    /// Completes a request, after its response or a timeout.
     pub fn remove(&self, ticket: u64) {
         self.waiting.lock().remove(&ticket);
     }
 }
 
-/// Limits of the whole cluster.
+/// Cluster-wide limits on retained messages.
 #[derive(Debug, Clone, Copy)]
 pub struct RetainedLimits {
     pub messages_max: u64,
-    /// As `Message::size_bytes` counts them.
+    /// Measured with `Message::size_bytes`.
     pub bytes_max: u64,
 }
 
-/// What this node has on its way to the shards.
+/// The capacity that this node has reserved for pending retained messages.
 #[derive(Debug, Default, Clone)]
 pub struct RetainedReservations(Arc<Counts>);
 
@@ -126,7 +126,7 @@ struct Counts {
     bytes: AtomicUsize,
 }
 
-/// Room for a message on its way; dropped when that is retained, or will not be.
+/// A reservation for one pending message. Drop it once the message is retained or has failed.
 #[derive(Debug)]
 pub struct Reserved {
     counts: Arc<Counts>,

@@ -1,4 +1,5 @@
-//! What the cluster tells this node, turned into routing changes and items for hubs, takers and the signal bus.
+//! Converts cluster events into routing changes, and into messages for hubs, outbox consumers and
+//! the signal bus.
 
 use std::sync::Arc;
 
@@ -17,13 +18,14 @@ use crate::telemetry::event_log::Event as Recorded;
 
 use super::drain;
 
-/// The node's ears.
+/// The server's implementation of the cluster's hooks.
 pub struct NodeHooks(pub Arc<ServerContext>);
 
 impl Hooks for NodeHooks {
     fn shard_loaded(&self, shard: ShardId, state: &State) {
         let routing = &self.0.routing;
-        // Changed in place, never emptied: publishers match while a snapshot replaces a running replica.
+        // Update the table in place. Publishers keep matching while a snapshot replaces a running
+        // replica.
         for session in state.sessions() {
             for (filter, _, _) in routing.subscriptions_of(&session.client) {
                 if !session.subscriptions.contains_key(&filter) {
@@ -49,7 +51,7 @@ impl Hooks for NodeHooks {
                 routing.set_declared(group, false);
             }
         });
-        // Events of what a snapshot skipped are not told: connections find out by themselves.
+        // A snapshot skips events, so connections must compare themselves with the new state.
         for hub in self.0.hubs() {
             hub.post(HubItem::Reconcile { shard });
         }
@@ -200,7 +202,8 @@ impl NodeHooks {
         }
     }
 
-    /// The lifecycle event, where it is one that nobody hears and this node is to count.
+    /// Returns a lifecycle event that bypassed the outbox, if this node submitted it and so must
+    /// count it.
     fn unheard<'a>(&self, event: &'a Event) -> Option<&'a Lifecycle> {
         let Event::Unheard { lifecycle, node, incarnation } = event else { return None };
         self.0.is_local((*node, *incarnation, 0)).then_some(lifecycle)

@@ -1,5 +1,5 @@
-//! Parting with clients in good order: the node stops or drains, or has more of them than its share. They are asked to leave at a rate, so that
-//! the others are not stormed.
+//! Disconnects clients gracefully when the node stops, drains or rebalances. The rate is limited,
+//! so that the other nodes do not get a connect storm.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,20 +11,21 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::HubItem;
 
 const TICK: Duration = Duration::from_millis(50);
-/// Nobody was left to ask for so many ticks in a row.
+/// A rebalance ends after this many consecutive ticks without a client to disconnect.
 const IDLE_TICKS_MAX: u32 = 20;
 
-/// Whom to part with.
+/// The connections to disconnect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Selection {
-    /// Every connection, also those that have not come in yet.
+    /// All connections, including unregistered ones.
     All,
-    /// So many of the clients that came in.
+    /// This many registered clients.
     Some(u64),
 }
 
-/// Asks clients to leave, `clients_per_second` or as many more as it takes to have asked all `by` then, until none is left to ask or
-/// `goes_on` says no. Returns how many were asked.
+/// Asks clients to disconnect at `clients_per_second`, or faster if needed to reach all of them by
+/// the deadline `by`. Stops when none are left or `goes_on` returns false. Returns how many were
+/// asked.
 pub async fn disconnect_clients(
     node: &ServerContext,
     selection: Selection,
@@ -58,7 +59,8 @@ pub async fn disconnect_clients(
     }
 }
 
-/// How many to ask in this tick: what the rate has left, or more where `left` is short for those that are open.
+/// How many clients to ask in this tick: what the rate allows, or more if the time `left` is too
+/// short for the `open` ones.
 fn step(per_second: u32, elapsed: Duration, asked: u64, open: u64, left: Option<Duration>) -> u64 {
     let due = u64::from(per_second).saturating_mul(to_ms(elapsed + TICK)).div_ceil(1000);
     let in_time = left.map_or(0, |left| open.div_ceil((to_ms(left) / to_ms(TICK)).max(1)));
@@ -69,21 +71,21 @@ fn to_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Cuts a number into as many parts as there are arbiters, the odd ones to others at each turn.
+/// Splits `count` among the arbiters. The remainder goes to different ones in each turn.
 fn shares(count: u64, parts: usize, turn: usize) -> impl Iterator<Item = usize> {
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let (each, odd) = (count / parts.max(1), count % parts.max(1));
     (0..parts).map(move |part| each + usize::from((part + turn) % parts < odd))
 }
 
-/// Parts with all clients as long as the cluster part drains.
+/// Disconnects all clients for as long as the node is draining.
 pub async fn drain(node: Arc<ServerContext>) {
     let drains = || node.cluster().is_some_and(crate::cluster::Cluster::is_draining);
     let parted = disconnect_clients(&node, Selection::All, None, drains).await;
     tracing::info!(clients = parted, drained = drains(), "parted with clients");
 }
 
-/// Parts with the clients this node has beyond its share of those of the cluster.
+/// Disconnects the clients that exceed this node's equal share of the cluster's clients.
 pub async fn rebalance(node: Arc<ServerContext>) {
     let Some(cluster) = node.cluster().cloned() else { return };
     let excess = excess(&cluster.clients_by_node().into_iter().collect::<Vec<_>>(), cluster.node());
@@ -95,7 +97,7 @@ pub async fn rebalance(node: Arc<ServerContext>) {
     tracing::info!(clients = parted, excess, "parted with clients beyond this node's share");
 }
 
-/// Clients of a node beyond an equal share, rounded up.
+/// How many clients a node has above an equal share, which is rounded up.
 fn excess(clients_by_node: &[(u64, u64)], own: u64) -> u64 {
     let total: u64 = clients_by_node.iter().map(|(_, clients)| clients).sum();
     let share = total.div_ceil((clients_by_node.len() as u64).max(1));
@@ -109,7 +111,7 @@ mod tests {
     #[test]
     fn clients_are_asked_at_the_rate_and_faster_where_time_is_short() {
         let ms = Duration::from_millis;
-        // (clients a second, elapsed, asked, open, time left, asked now)
+        // (clients per second, elapsed, asked, open, time left, expected)
         let cases = [
             (1000, ms(0), 0, 10_000, None, 50),
             (1000, ms(50), 50, 9_950, None, 50),

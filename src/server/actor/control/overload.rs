@@ -1,18 +1,18 @@
-//! How much the node has to do, as HiveMQ tells it: a level from 0 to 9 (spec/hivemq.md 9.10).
+//! Samples the node's overload level, from 0 to 9 as in HiveMQ, and reports it to peers.
 //!
-//! Each resource that can be short has a limit. The level is the number of whole ninths of its limit that the most used one uses, so 9 means that
-//! something is at its limit: clients are not read, commands are refused, or messages are dropped. It rises at once, and falls to what it was at
-//! most meanwhile when it has been lower for [`FALL_MS`].
+//! Each resource has a limit. The level is the number of whole ninths of its limit that the busiest
+//! resource uses, so 9 means that a limit is reached. The level rises at once. After it has been
+//! lower for 2 s, it falls to the highest value of that period.
 //!
-//! | Resource | Limit |
-//! | --- | --- |
-//! | items waiting for one arbiter | 20,000; then clients are not read |
-//! | commands waiting for one shard, or their bytes | those of `cluster::submit`; then they are refused |
-//! | events that outboxes hold | 200,000; then clients are not read |
-//! | signals waiting for the add-ons | 100,000, or 64 MiB; then clients are not read |
-//! | memory for QoS 0 messages | `restrictions/max-qos-0-memory`; then they are dropped |
-//! | memory for incomplete packets | `restrictions/max-incomplete-packet-memory`; then connections are closed |
-//! | lag of an arbiter's event loop | 1 s in the mean of the last second |
+//! | Resource | Limit | Effect at the limit |
+//! | --- | --- | --- |
+//! | Items waiting for one arbiter | 20,000 | Reads pause |
+//! | Commands waiting for one shard | The submitter's count and byte limits | Commands are refused |
+//! | Events in outboxes | 200,000 | Reads pause |
+//! | Signals waiting for the add-ons | 100,000 or 64 MiB | Local signals are dropped; reads pause at 100,000 |
+//! | QoS 0 memory | `restrictions/max-qos-0-memory` | Messages are dropped |
+//! | Incomplete packets | `restrictions/max-incomplete-packet-memory` | Connections are closed |
+//! | Event-loop lag | A mean of 1 s over the last second | |
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,14 +25,14 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::HubMailbox;
 use crate::cluster::PeerMessage;
 
-/// Between two looks, as HiveMQ has it.
+/// Interval between samples, as in HiveMQ.
 const LOOK: Duration = Duration::from_millis(100);
-/// Between words to other nodes, while there is something to say.
+/// Interval between reports to peers while the level limits credits.
 const TELL_MS: u64 = 1_000;
 /// The mean lag of an event loop at which the level is 9.
 const LAG_MAX: Duration = Duration::from_secs(1);
 
-/// Measures until it is aborted.
+/// Samples the load until the future is dropped.
 pub async fn run(node: Arc<ServerContext>) {
     let (mut work, mut told) = (Meter::default(), (0, 0));
     loop {
@@ -62,7 +62,8 @@ pub async fn run(node: Arc<ServerContext>) {
     }
 }
 
-/// Tells the other nodes of a level at which clients have credits: at once where it changes, and again while it lasts.
+/// Reports a level that limits credits to the peers: at once when it changes, and periodically
+/// while it lasts.
 fn tell_peers(node: &ServerContext, level: u8, mono_ms: u64, (told, told_ms): &mut (u8, u64)) {
     let level = if level >= credits::LEVEL_MIN { level } else { 0 };
     let is_old = level > 0 && mono_ms.saturating_sub(*told_ms) >= TELL_MS;
@@ -72,7 +73,7 @@ fn tell_peers(node: &ServerContext, level: u8, mono_ms: u64, (told, told_ms): &m
     (*told, *told_ms) = (level, mono_ms);
     let Some(cluster) = node.cluster() else { return };
     for peer in cluster.peers() {
-        // One that does not get it hears it again, or goes by its own.
+        // A peer that misses the report gets the next one, or its copy expires.
         let _ = cluster.send(peer, PeerMessage::Load { level });
     }
 }

@@ -1,11 +1,14 @@
-//! Connections whose queue in memory is filling up, so that publishers can be slowed before messages are dropped.
+//! Tracks in-memory queues that are filling up, so that publishers slow down before messages are
+//! dropped.
 //!
-//! A publisher of QoS above 0 whose receivers are mostly congested gets its acknowledgement late: a closed loop then runs at the receivers'
-//! pace. One slow receiver among several slows nobody. A receiver that brings no relief within [`PATIENCE`] is given up: nobody waits for
-//! it again before its queue has been short, and it runs into its limit as before.
+//! The acknowledgement of a QoS 1 or 2 message is delayed if most of its receivers are congested. A
+//! publisher with a bounded window then runs at the receivers' pace, while one slow receiver among
+//! several has no effect. A receiver that does not recover within [`WAIT_MAX`] is ignored until its
+//! queue is short again, and may reach its limit.
 //!
-//! A queue can tell only of what it has seen, and a publisher fills it in the few milliseconds for which the system may not run the receiver's
-//! thread. So messages are counted while they are in transit to their hub, and one that is behind many is acknowledged when its queue has seen it.
+//! A queue can only report the messages it has seen, and a publisher can fill it in the few
+//! milliseconds that the receiver's thread is descheduled. So messages are also counted in transit
+//! to their hub. A message behind many others is acknowledged only after its queue has seen it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
@@ -16,17 +19,19 @@ use futures_util::future::join_all;
 use parking_lot::RwLock;
 use tokio::sync::oneshot;
 
-/// How long an acknowledgement waits for its message to be seen, and then for room.
+/// How long an acknowledgement waits for the queue to see its message, and then again for capacity.
 const PATIENCE: Duration = Duration::from_millis(200);
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Connections share so many counts; a prime, so that all bits of their numbers count. Two that meet wait for their hub a little more often.
+/// Number of counters that connections share. It is a prime, so that all bits of a connection
+/// number matter. Connections that collide wait for their hub slightly more often.
 const TRANSIT_COUNTS: usize = 4093;
-/// Many in transit are one part in so many of a queue's limit, and no fewer than one read of a publisher brings as a rule.
+/// "Many" messages in transit is this fraction of the queue limit, but no fewer than a typical read
+/// from a publisher contains.
 const TRANSIT_PART: u32 = 16;
 const TRANSIT_MIN: u32 = 16;
 
-/// Messages of QoS above 0 that wait for a hub, by receiver.
+/// Counts the QoS 1 and 2 messages that wait for a hub, per receiver.
 #[derive(Debug)]
 pub struct Transit {
     counts: Box<[AtomicU32]>,
@@ -39,12 +44,12 @@ impl Transit {
         Self { counts, many: (max_queue_size / TRANSIT_PART).max(TRANSIT_MIN) }
     }
 
-    /// Counts a message, before it is posted; true where it is behind many.
+    /// Counts a message before it is posted. Returns true if many are ahead of it.
     pub fn enter(&self, connection: u64) -> bool {
         self.count(connection).is_some_and(|count| count.fetch_add(1, Ordering::Relaxed) >= self.many)
     }
 
-    /// The hub has taken it.
+    /// Records that the hub has taken a message.
     pub fn leave(&self, connection: u64) {
         if let Some(count) = self.count(connection) {
             count.fetch_sub(1, Ordering::Relaxed);
@@ -60,12 +65,12 @@ impl Transit {
 #[derive(Debug, Default)]
 pub struct Congestion {
     count: AtomicUsize,
-    /// With whether it was given up.
+    /// The value is true if publishers have given up waiting for the connection.
     connections: RwLock<AHashMap<u64, bool>>,
 }
 
 impl Congestion {
-    /// A queue passed half of its limit, or fell back clearly below (or ended).
+    /// Records that a queue passed half of its limit, or that it fell well below that or ended.
     pub fn set(&self, connection: u64, congested: bool) {
         let mut connections = self.connections.write();
         if congested {
@@ -76,12 +81,12 @@ impl Congestion {
         self.count.store(connections.len(), Ordering::Relaxed);
     }
 
-    /// Whether any queue is filling up.
+    /// Whether any queue is congested.
     pub fn is_any(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether more than half of these connections are congested and not given up.
+    /// Whether more than half of these connections are congested and still waited for.
     pub fn delays_ack(&self, receivers: &[u64]) -> bool {
         let connections = self.connections.read();
         receivers.iter().filter(|connection| connections.get(connection) == Some(&false)).count() * 2 > receivers.len()
@@ -97,18 +102,19 @@ impl Congestion {
     }
 }
 
-/// What a late acknowledgement waits for.
+/// The conditions that a delayed acknowledgement waits for.
 #[derive(Debug)]
 pub struct DelayedAck {
     pub congestion: Arc<Congestion>,
     /// The message's receivers on this node.
     pub receivers: Vec<u64>,
-    /// Each ends when a queue has seen the message.
+    /// Each resolves when a queue has seen the message.
     pub seen: Vec<oneshot::Receiver<()>>,
 }
 
 impl DelayedAck {
-    /// Resolves when the message was seen, and most of its receivers have room or are given up.
+    /// Resolves when the queues have seen the message and most of them have capacity, or after a
+    /// timeout.
     pub async fn wait(self) {
         let Self { congestion, receivers, seen } = self;
         let _ = tokio::time::timeout(PATIENCE, join_all(seen)).await;

@@ -1,10 +1,11 @@
-//! Credits: how much each client may ask for while the cluster has too much to do (spec/hivemq.md 9.10).
+//! Credits limit each client's request rate while the cluster is overloaded, as in HiveMQ.
 //!
-//! From level [`LEVEL_MIN`] on a client may send so many packets that make work within a tick. Who has sent them is not read until the next one,
-//! and his Keep Alive stands still meanwhile. So those who send most are slowed down first, and whoever sends little, or says only that he is
-//! there (PINGREQ costs nothing), is served as ever.
+//! From level [`LEVEL_MIN`], a client may send a fixed number of PUBLISH, SUBSCRIBE and UNSUBSCRIBE
+//! packets per tick. After that, its reads and its Keep Alive timer pause until the next tick. The
+//! heaviest senders slow down first, and light senders are not affected. PINGREQ is free.
 //!
-//! What counts is the highest level of all nodes, of what is work (`overload::Resource::is_work`): what a client publishes here is work elsewhere.
+//! The highest level of any node applies, because a publish on one node causes work on the others.
+//! Only resources that measure work count (`Resource::is_work`).
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -16,32 +17,32 @@ use crate::replica::NodeId;
 
 use super::load::LEVEL_MAX;
 
-/// Credits are given anew after so long.
+/// Credits are renewed at this interval.
 pub const TICK_MS: u64 = 100;
-/// Below this level nobody is held back.
+/// Credits are unlimited below this level.
 pub const LEVEL_MIN: u8 = 6;
-/// What a node said of its level counts for so long; it says it anew every second.
+/// How long a peer's reported level stays valid. Peers repeat it every second.
 const HEARD_MS: u64 = 3_000;
 
-/// What one client may send in a tick; `None`: as much as it likes.
+/// Credits per client and tick. `None` means unlimited.
 fn per_tick(level: u8) -> Option<u32> {
     // 1,024, 256, 64 and 16.
     (level >= LEVEL_MIN).then(|| 1_024 >> (2 * (level.min(LEVEL_MAX) - LEVEL_MIN)))
 }
 
-/// Whether a packet makes work for others than the client's own thread.
+/// Whether a packet costs a credit, because it causes work beyond the client's own thread.
 pub fn costs(packet: &Packet) -> bool {
     matches!(packet, Packet::Publish(_) | Packet::Subscribe(_) | Packet::Unsubscribe(_))
 }
 
-/// What a client has sent in a tick.
+/// The credits that one client has used in a tick.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Spent {
     tick: u64,
     packets: u32,
 }
 
-/// How many clients used credits in a tick, and how many are left to them in the mean.
+/// How many clients used credits in a tick, and the mean number they had left.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CreditUsage {
     pub per_tick: u32,
@@ -49,24 +50,25 @@ pub struct CreditUsage {
     pub left: u64,
 }
 
-/// The node's side.
+/// The node's credit limit and usage.
 #[derive(Debug, Default)]
 pub struct Credits {
     /// 0 = no limit.
     per_tick: AtomicU32,
-    /// The levels that other nodes told, and when, monotonic ms.
+    /// Each peer's reported level, and when it arrived in monotonic ms.
     peers: Mutex<HashMap<NodeId, (u8, u64)>>,
     clients: AtomicU64,
     packets: AtomicU64,
 }
 
 impl Credits {
-    /// Another node told its level.
+    /// Records the level that a peer reported.
     pub fn set_peer_level(&self, node: NodeId, level: u8, mono_ms: u64) {
         self.peers.lock().insert(node, (level, mono_ms));
     }
 
-    /// Follows the levels; to be called once a tick. Tells what was used since the last call.
+    /// Sets the limit from the current levels, and returns the usage since the last call. Call it
+    /// once per tick.
     pub fn update(&self, own_level: u8, mono_ms: u64) -> CreditUsage {
         let highest = {
             let mut peers = self.peers.lock();
@@ -79,12 +81,12 @@ impl Credits {
         CreditUsage { per_tick: self.per_tick.load(Ordering::Relaxed), clients, left: if clients == 0 { 0 } else { left } }
     }
 
-    /// Whether anybody is held back at all.
+    /// Whether credits are limited.
     pub fn is_limited(&self) -> bool {
         self.per_tick.load(Ordering::Relaxed) > 0
     }
 
-    /// A client sent a packet that costs.
+    /// Charges a client one credit.
     pub fn spend(&self, spent: &mut Spent, mono_ms: u64) {
         let tick = mono_ms / TICK_MS;
         if spent.tick != tick {
@@ -95,7 +97,7 @@ impl Credits {
         self.packets.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether a client has none left in this tick.
+    /// Whether a client has no credits left in this tick.
     pub fn are_spent(&self, spent: Spent, mono_ms: u64) -> bool {
         let limit = self.per_tick.load(Ordering::Relaxed);
         limit > 0 && spent.tick == mono_ms / TICK_MS && spent.packets >= limit

@@ -10,10 +10,10 @@ use super::loop_lag::LoopLags;
 /// The highest level.
 pub const LEVEL_MAX: u8 = 9;
 
-/// For so long it must have been lower before it falls.
+/// How long the measured level must stay lower before the reported level falls.
 const FALL_MS: u64 = 2_000;
 
-/// What can be short.
+/// A resource that can run out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource {
     Arbiter,
@@ -26,8 +26,8 @@ pub enum Resource {
 }
 
 impl Resource {
-    /// Whether it is short where there is too much work, of which clients may be kept from making more (`credits`). Of memory a few can fill much, and
-    /// the others are not to wait for them.
+    /// Whether the resource measures work, which credits can limit. Memory does not count: a few
+    /// clients can fill it, and the others should not be slowed for that.
     pub(crate) fn is_work(self) -> bool {
         match self {
             Self::Arbiter | Self::Commands | Self::Events | Self::Signals | Self::EventLoop => true,
@@ -35,7 +35,7 @@ impl Resource {
         }
     }
 
-    /// In words.
+    /// A description for logs and the health API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Arbiter => "items waiting for an arbiter",
@@ -49,18 +49,18 @@ impl Resource {
     }
 }
 
-/// What a node's load comes to.
+/// A node's overload level and its cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Overload {
     /// 0 to [`LEVEL_MAX`].
     pub level: u8,
-    /// What it comes from; `None` at 0.
+    /// The resource that determines the level. `None` at level 0.
     pub cause: Option<Resource>,
-    /// Since when it is this level, wall clock, ms; 0 = since the start.
+    /// When this level was reached, in wall-clock ms. 0 means since startup.
     pub since_ms: u64,
 }
 
-/// The level of these shares of limits (1 = all of it), and what it comes from.
+/// The level and its cause, given the used fraction of each resource's limit.
 pub(crate) fn measure(shares: &[(Resource, f64)]) -> (u8, Option<Resource>) {
     let most = shares.iter().max_by(|(_, one), (_, other)| one.total_cmp(other));
     let Some((resource, share)) = most else { return (0, None) };
@@ -69,16 +69,16 @@ pub(crate) fn measure(shares: &[(Resource, f64)]) -> (u8, Option<Resource>) {
     (level, (level > 0).then_some(*resource))
 }
 
-/// Keeps the level.
+/// Holds the reported level, and delays its fall.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     pub(crate) shown: Overload,
-    /// Since when less is measured, monotonic, and the most of it.
+    /// Since when the measured level has been lower (monotonic ms), and its maximum since then.
     lower: Option<(u64, (u8, Option<Resource>))>,
 }
 
 impl Meter {
-    /// Takes a measurement; tells whether the level changed.
+    /// Records a measurement. Returns true if the reported level changed.
     pub(crate) fn step(&mut self, measured: (u8, Option<Resource>), mono_ms: u64, wall_ms: u64) -> bool {
         let level = self.shown.level;
         if measured.0 >= level {
@@ -107,7 +107,7 @@ impl Meter {
     }
 }
 
-/// The part of a node that knows its load.
+/// A node's load measurements and credits.
 #[derive(Debug, Default)]
 pub struct Load {
     pub lags: LoopLags,
@@ -141,7 +141,7 @@ mod tests {
     fn the_level_rises_at_once_and_falls_when_it_was_lower_for_a_while() {
         let mut meter = Meter::default();
         let lag = Some(Resource::EventLoop);
-        // (moment, measured, shown afterwards, whether that is a change)
+        // (time, measured level, reported level, changed)
         let steps = [
             (0, 0, 0, false),
             (100, 5, 5, true),
@@ -149,10 +149,10 @@ mod tests {
             (300, 1, 7, false),
             (1_300, 3, 7, false),
             (2_200, 2, 7, false),
-            // The most that was measured in those two seconds.
+            // The highest level measured in those two seconds.
             (2_300, 0, 3, true),
             (2_400, 2, 3, false),
-            // Back before it fell: the time begins anew.
+            // The level returns before it has fallen, so the delay restarts.
             (4_300, 3, 3, false),
             (4_400, 0, 3, false),
             (6_300, 0, 3, false),

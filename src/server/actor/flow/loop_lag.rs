@@ -1,7 +1,7 @@
-//! How late the node's threads are: a timer on each, and what it finds.
+//! Measures event-loop lag with a timer on each thread.
 //!
-//! A thread that is a moment late now and then does no harm, one that is late all the time makes every client wait: what counts for the overload
-//! level is the mean of about the last second, what the histogram has is each look.
+//! Occasional lag is harmless, but constant lag delays every client. So the overload level uses the
+//! mean of about the last second, while the histogram records every sample.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,27 +13,28 @@ use tokio::time::{Instant, sleep_until};
 use crate::actor::mailbox::clock;
 use crate::telemetry::Metrics;
 
-/// Between two looks.
+/// Interval between samples.
 const PERIOD_MS: u64 = 100;
 const PERIOD: Duration = Duration::from_millis(PERIOD_MS);
-/// Looks of which the mean is taken.
+/// Samples in the mean.
 const LOOKS: u32 = 10;
 
-/// The lag of all threads that are watched.
+/// The lag of all watched threads.
 #[derive(Debug, Default)]
 pub struct LoopLags(Mutex<Vec<Arc<Lag>>>);
 
-/// One thread's.
+/// The lag of one thread.
 #[derive(Debug)]
 struct Lag {
-    /// Of the last looks, microseconds.
+    /// Mean of the recent samples, in microseconds.
     mean_us: AtomicU64,
-    /// When the next look is due, monotonic.
+    /// When the next sample is due, in monotonic ms.
     due_ms: AtomicU64,
 }
 
 impl Lag {
-    /// The mean; a look that is overdue counts with what it has by now, or a thread that stands still would show nothing.
+    /// The mean lag. An overdue sample counts with its delay so far, or a blocked thread would show
+    /// none.
     fn mean(&self, now_ms: u64) -> Duration {
         let overdue_ms = now_ms.saturating_sub(self.due_ms.load(Ordering::Relaxed));
         let mean = Duration::from_micros(self.mean_us.load(Ordering::Relaxed));
@@ -42,12 +43,12 @@ impl Lag {
 }
 
 impl LoopLags {
-    /// The mean lag of the thread that has most.
+    /// The highest mean lag of any thread.
     pub fn worst(&self, now_ms: u64) -> Duration {
         self.0.lock().iter().map(|lag| lag.mean(now_ms)).max().unwrap_or_default()
     }
 
-    /// Watches the thread, or the runtime, that runs the future: as long as it does.
+    /// Returns a future that samples the lag of the thread or runtime that polls it.
     pub fn watch(&self, arbiter: &str, metrics: &Metrics) -> impl Future<Output = ()> + Send + 'static {
         let due_ms = clock::now().mono_ms + PERIOD_MS;
         let lag = Arc::new(Lag { mean_us: AtomicU64::new(0), due_ms: AtomicU64::new(due_ms) });
@@ -88,7 +89,7 @@ mod tests {
         let (lags, metrics) = (LoopLags::default(), Metrics::new().unwrap());
         let watched = actix_rt::spawn(lags.watch("0", &metrics));
         let busy = async {
-            // Until it shows, not for a time: the machine may have other work.
+            // Block until the lag shows, not for a fixed time, because the machine may be busy.
             while lags.worst(clock::now().mono_ms) < Duration::from_millis(50) {
                 #[expect(clippy::disallowed_methods, reason = "it is to block the thread")]
                 std::thread::sleep(Duration::from_millis(250));

@@ -1,5 +1,6 @@
-//! Bytes of a packet of which not all has come. They grow with what arrives, never with what a header claims, and count against the
-//! node's room for such packets.
+//! Buffers for incomplete packets, and their node-wide memory budget.
+//!
+//! A buffer grows with the bytes received, never with the length that a header claims.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,12 +10,12 @@ use bytes::{Buf, Bytes, BytesMut};
 use crate::mqtt::codec;
 use crate::session::Seldom;
 
-/// Packets up to this size are copied out of a buffer that holds several.
+/// Packets up to this size are copied out of the buffer instead of split off.
 const COPY_BYTES_MAX: usize = 65_536;
-/// Bytes of the longest fixed header.
+/// Length of the longest fixed header, in bytes.
 const HEADER_LEN_MAX: usize = 5;
 
-/// The room for incomplete packets of all connections of a node, bytes.
+/// The node-wide byte budget for incomplete packets.
 #[derive(Debug)]
 pub struct ReadBudget {
     max: usize,
@@ -44,18 +45,18 @@ impl ReadBudget {
     }
 }
 
-/// The buffer of a connection; empty, it owns nothing.
+/// One connection's incomplete packet. It owns no memory while empty.
 #[derive(Debug)]
 pub(crate) struct Partial {
     room: Arc<ReadBudget>,
-    /// There while there are bytes.
+    /// Allocated only while it holds bytes.
     buffer: Seldom<Buffer>,
 }
 
 #[derive(Debug, Default)]
 struct Buffer {
     bytes: BytesMut,
-    /// Taken of the room.
+    /// Bytes charged to the budget.
     counted: usize,
 }
 
@@ -72,7 +73,7 @@ impl Partial {
         self.bytes().is_empty()
     }
 
-    /// How many bytes to append before it is worth a look again; at least 1.
+    /// Bytes needed before decoding can progress. At least 1.
     pub(crate) fn missing(&self, max_packet_size: usize) -> usize {
         match codec::frame(self.bytes(), max_packet_size) {
             Ok(Some(frame)) => frame.total_len().saturating_sub(self.bytes().len()).max(1),
@@ -81,7 +82,7 @@ impl Partial {
         }
     }
 
-    /// Appends; false, with nothing appended, where the node has no room.
+    /// Appends bytes. Returns false and appends nothing if the budget is used up.
     pub(crate) fn append(&mut self, bytes: &[u8], max_packet_size: usize) -> bool {
         if bytes.is_empty() {
             return true;
@@ -89,7 +90,7 @@ impl Partial {
         let buffer = self.buffer.get_mut();
         let needed = buffer.bytes.len() + bytes.len();
         if needed > buffer.bytes.capacity() {
-            // Twice what came, and no more than the packet has.
+            // Double the buffer, up to the packet's length.
             let claimed = match codec::frame(&buffer.bytes, max_packet_size) {
                 Ok(Some(frame)) => frame.total_len(),
                 Ok(None) | Err(_) => 0,
@@ -107,17 +108,17 @@ impl Partial {
         true
     }
 
-    /// Takes a whole packet of that length out.
+    /// Removes a complete packet of this length.
     pub(crate) fn take(&mut self, len: usize) -> Bytes {
         let Buffer { bytes, counted } = self.buffer.get_mut();
-        // A slice would pin the whole buffer for as long as a topic or a client id of this packet lives.
+        // A slice would keep the whole buffer alive as long as the packet's topic or client id.
         if len <= COPY_BYTES_MAX {
             let packet = Bytes::copy_from_slice(bytes.get(..len).unwrap_or_default());
             bytes.advance(packet.len());
             return packet;
         }
         let packet = bytes.split_to(len.min(bytes.len())).freeze();
-        // And what follows must not pin the packet.
+        // Likewise, the remaining bytes must not keep the packet alive.
         *bytes = BytesMut::from(&bytes[..]);
         let less = counted.saturating_sub(bytes.capacity());
         *counted -= less;
@@ -125,14 +126,14 @@ impl Partial {
         packet
     }
 
-    /// Takes everything out and gives the buffer back.
+    /// Removes all bytes and releases the budget.
     pub(crate) fn take_all(&mut self) -> BytesMut {
         let Buffer { bytes, counted } = self.buffer.take();
         self.room.give_back(counted);
         bytes
     }
 
-    /// Gives an empty buffer back.
+    /// Frees the buffer if it is empty.
     pub(crate) fn tidy(&mut self) {
         if self.is_empty() {
             self.take_all();

@@ -1,40 +1,41 @@
-//! `restrictions/incoming-bandwidth-throttling`: how many bytes the node reads from its clients in a second. Pure.
+//! Enforces `restrictions/incoming-bandwidth-throttling`, the node's read rate in bytes per second.
 //!
-//! A token bucket in one atomic, shared by all arbiters: the time at which it will be full again. It holds a tenth of a second, so that an
-//! idle node answers at once and a busy one is never far above its rate.
+//! All arbiters share a token bucket, stored in one atomic as the time at which it will be full
+//! again. It holds a tenth of a second, so an idle node responds at once and a busy one stays close
+//! to its rate.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const SECOND_NS: u64 = 1_000_000_000;
 const CAPACITY_NS: u64 = SECOND_NS / 10;
-/// Reads that a full bucket is cut into, so that several connections share it.
+/// A full bucket is split into this many reads, so that several connections share it.
 const SHARES: u64 = 8;
 
-/// The node's bucket of bytes.
+/// The node's token bucket.
 #[derive(Debug)]
 pub struct Throttle {
     bytes_per_s: u64,
     capacity_ns: u64,
-    /// Bytes read at a time at most.
+    /// The most bytes in one read.
     share: usize,
-    /// Monotonic.
+    /// When the bucket will be full, in monotonic ns.
     full_at_ns: AtomicU64,
 }
 
 impl Throttle {
-    /// `None` for 0: off.
+    /// Returns `None` for a rate of 0, which disables throttling.
     pub fn new(bytes_per_s: u64) -> Option<Self> {
         if bytes_per_s == 0 {
             return None;
         }
         let mut throttle = Self { bytes_per_s, capacity_ns: CAPACITY_NS, share: 1, full_at_ns: AtomicU64::new(0) };
-        // At the lowest rates a byte takes longer than the bucket is meant to hold.
+        // At very low rates, one byte costs more than the normal capacity.
         throttle.capacity_ns = CAPACITY_NS.max(throttle.cost_ns(1));
         throttle.share = throttle.bytes_in(CAPACITY_NS / SHARES).max(1);
         Some(throttle)
     }
 
-    /// Takes up to `wanted` bytes' worth out of the bucket; 0 where it is empty.
+    /// Takes up to `wanted` bytes from the bucket. Returns 0 if it is empty.
     pub fn take(&self, wanted: usize, now_ms: u64) -> usize {
         let now_ns = now_ms.saturating_mul(1_000_000);
         let mut taken = 0;
@@ -46,7 +47,7 @@ impl Throttle {
         taken
     }
 
-    /// Puts back what was taken and not used.
+    /// Returns unused bytes to the bucket.
     pub fn give_back(&self, bytes: usize) {
         if bytes > 0 {
             let cost = self.cost_ns(bytes);
@@ -54,13 +55,13 @@ impl Throttle {
         }
     }
 
-    /// How many connections can read something now.
+    /// How many connections can read now.
     pub fn turns(&self, now_ms: u64) -> usize {
         let behind_ns = self.full_at_ns.load(Ordering::Relaxed).saturating_sub(now_ms.saturating_mul(1_000_000));
         self.bytes_in(self.capacity_ns.saturating_sub(behind_ns)).div_ceil(self.share)
     }
 
-    /// Rounded up: many small reads are not cheaper than a large one.
+    /// Rounds up, so that many small reads are no cheaper than one large read.
     fn cost_ns(&self, bytes: usize) -> u64 {
         let cost = (bytes as u128 * u128::from(SECOND_NS)).div_ceil(u128::from(self.bytes_per_s));
         u64::try_from(cost).unwrap_or(u64::MAX)
@@ -81,7 +82,7 @@ mod tests {
             let throttle = Throttle::new(rate).unwrap();
             let mut taken = 0_u128;
             for now_ms in 0..10_000 {
-                // More than anybody can take at the highest rate.
+                // At the highest rate, these reads do not empty the bucket.
                 for _ in 0..20 {
                     taken += throttle.take(64 * 1024, now_ms) as u128;
                 }

@@ -1,7 +1,10 @@
-//! Actors a node cannot do without. A client's actor that fails costs its connection; a hub, a taker or the add-on supervisor that failed
-//! would leave a node that looks alive and loses messages. Such a node ends itself, and its restart rebuilds everything from the replicas.
+//! Stops the process when a critical actor panics.
+//!
+//! Without a hub, an outbox consumer or the add-on supervisor, a node would look healthy and lose
+//! messages. A restart rebuilds their state from the replicas. A panic in a client actor closes
+//! only its connection.
 
-/// Held by an essential actor.
+/// Held by a critical actor. Exits the process if it is dropped during a panic.
 pub struct Critical(pub &'static str);
 
 impl Drop for Critical {
@@ -13,5 +16,5 @@ impl Drop for Critical {
     }
 }
 
-/// Told apart from a configuration error (2) and a failed disk (1).
+/// Differs from the exit status of a configuration error (2) and of a disk failure (1).
 const EXIT_FAILED_ACTOR: i32 = 70;

@@ -1,8 +1,9 @@
-//! Items for an actor: a queue under a short lock, and one wake-up of the actor's task however many items wait.
+//! Actor inboxes: a locked queue that wakes its actor once for any number of items.
 //!
-//! actix's own mailbox would take an envelope of the heap and two more passes for each wake-up, and its bound would count wake-ups, of which there
-//! is one at most. An inbox refuses nothing; its sources are held back instead (`Node::is_pressed`, `congestion`, a connection's window,
-//! `signal_bus`). While an actor works on what it took, the next batch gathers here: that is where fan-out gets its batches from.
+//! The actix mailbox would add a heap allocation and two scheduler passes per wake-up. An inbox
+//! never refuses an item. Its sources are limited instead, by `ServerContext::is_backpressured`,
+//! `congestion`, the connection's window and `signal_bus`. The next batch accumulates while the
+//! actor handles the current one, which is how fan-out gets batched.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use actix::fut::ActorFuture;
 use actix::{Actor, AsyncContext, Context};
 use parking_lot::Mutex;
 
-/// Items waiting for one actor. There are as many as connections: a word more, and each takes the allocator's next size.
+/// The items that wait for one actor. Every connection has one, and one more word would move it
+/// into the allocator's next size class.
 #[derive(Debug)]
 pub struct Inbox<T> {
     waiting: Mutex<Waiting<T>>,
@@ -22,7 +24,7 @@ pub struct Inbox<T> {
 #[derive(Debug)]
 struct Waiting<T> {
     items: Vec<T>,
-    /// Wakes the actor; `None` until its first turn, in which it looks anyway.
+    /// Wakes the actor. `None` until its first turn, in which it checks the inbox anyway.
     task: Option<Waker>,
 }
 
@@ -33,13 +35,14 @@ impl<T> Default for Inbox<T> {
 }
 
 impl<T> Inbox<T> {
-    /// Adds an item, and wakes the actor where it is the first: who is woken takes all there is. Tells how many wait.
+    /// Adds an item and returns the new length. Only the first item wakes the actor, which then
+    /// takes all of them.
     fn push(&self, item: T) -> usize {
         let (task, count) = {
             let mut waiting = self.waiting.lock();
             let Waiting { items, task } = &mut *waiting;
             if items.capacity() == 0 {
-                // Most connections never have more waiting than this one, and there are many of them.
+                // Most connections never have more than one item waiting.
                 items.reserve_exact(1);
             }
             items.push(item);
@@ -51,7 +54,7 @@ impl<T> Inbox<T> {
         count
     }
 
-    /// Who is woken from now on. Called in the actor's turn before it looks whether something is there.
+    /// Sets the task to wake. The actor must call this before it checks for items.
     pub fn register(&self, task: &Waker) {
         self.waiting.lock().task = Some(task.clone());
     }
@@ -69,7 +72,7 @@ impl<T> Inbox<T> {
         }
     }
 
-    /// Items waiting.
+    /// The number of waiting items.
     pub fn len(&self) -> usize {
         self.waiting.lock().items.len()
     }
@@ -96,7 +99,7 @@ impl<T> Mailbox<T> {
         Self { inbox }
     }
 
-    /// Adds an item and wakes the actor. An actor that is gone loses its items with its inbox.
+    /// Adds an item and wakes the actor. Items for a stopped actor are dropped with its inbox.
     pub fn post(&self, item: T) {
         self.inbox.push(item);
     }
@@ -110,12 +113,15 @@ impl<T> Mailbox<T> {
     }
 }
 
-/// Whether too much waits in any of several inboxes. Every client asks that in every turn: a look into each inbox would take as many locks as
-/// there are cores, each of them last held on another. This is written only when an inbox passes the limit, and when it is emptied after that.
+/// Tracks whether any of several inboxes is over a limit.
+///
+/// Every client checks this in every turn, and asking each inbox would take one contended lock per
+/// core. The counter is written only when an inbox passes the limit, and when it is next emptied.
 #[derive(Debug)]
 pub struct InboxPressure {
     items_max: usize,
-    /// Below zero for a moment where an inbox is emptied before who filled it has said so.
+    /// Inboxes over the limit. Briefly negative if an inbox is emptied before the poster has
+    /// incremented this.
     crowded: AtomicIsize,
 }
 
@@ -124,14 +130,14 @@ impl InboxPressure {
         Self { items_max, crowded: AtomicIsize::new(0) }
     }
 
-    /// In place of `Mail::post`, for all items of that inbox.
+    /// Replaces `Mailbox::post`. All items for the inbox must go through it.
     pub fn post<T>(&self, mail: &Mailbox<T>, item: T) {
         if mail.inbox.push(item) == self.items_max + 1 {
             self.crowded.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// In place of `Inbox::take`.
+    /// Replaces `Inbox::take`.
     pub fn take<T>(&self, inbox: &Inbox<T>, into: &mut Vec<T>) {
         let before = into.len();
         inbox.take(into);
@@ -145,22 +151,22 @@ impl InboxPressure {
     }
 }
 
-/// An actor that is told things through an inbox.
+/// An actor that receives items through an inbox.
 pub trait InboxHandler: Actor<Context = Context<Self>> + Unpin {
     type Item: 'static;
 
     fn inbox(&self) -> &Arc<Inbox<Self::Item>>;
 
-    /// Takes what is in the inbox.
+    /// Handles the items in the inbox.
     fn on_mail(&mut self, ctx: &mut Context<Self>);
 }
 
-/// From now on the actor is told when something is in its inbox; called once, as it starts.
+/// Calls `on_mail` whenever the actor's inbox has items. Call it once, when the actor starts.
 pub fn watch_inbox<A: InboxHandler>(ctx: &mut Context<A>) {
     ctx.spawn(Attending { task: None });
 }
 
-/// Looks into the inbox whenever the actor's task is woken, for as long as the actor lives.
+/// Checks the inbox each time the actor's task is woken.
 struct Attending {
     task: Option<Waker>,
 }
@@ -235,7 +241,7 @@ mod tests {
         assert_eq!([take(&one), post(&one, 2), post(&one, 1)], [false, false, true]);
     }
 
-    /// Adds what it is told; ends at 0.
+    /// Adds up its items, and reports the sum when it receives 0.
     struct Sum {
         inbox: Arc<Inbox<u32>>,
         sum: u32,

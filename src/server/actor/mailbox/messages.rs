@@ -16,11 +16,11 @@ use crate::signal::ConnectionFacts;
 
 use super::inbox::{InboxPressure, Mailbox};
 
-/// What a client is told by its hub and its queue.
+/// A message to a client actor, from its hub or its queue.
 #[derive(Debug)]
 pub enum ClientItem {
     Deliver(Box<Delivery>),
-    /// PUBREC of this entry was stored on an earlier connection.
+    /// The PUBREC for this entry was stored on an earlier connection.
     ResumeRelease {
         seq: u64,
     },
@@ -28,22 +28,23 @@ pub enum ClientItem {
         reason_code: ReasonCode,
         tell_shard: bool,
     },
-    /// The client is kept out from now on.
+    /// The client has been banned.
     Banned {
         reason: String,
     },
-    /// Go when what the client sent so far is answered: the node stops, drains or has too many clients.
+    /// Disconnect once all packets read so far are answered. The node is stopping, draining or
+    /// rebalancing.
     Leave,
-    /// Read what the client sent, then drop `done`: another connection is to take over.
+    /// Takeover flush: read everything the client has sent, then drop `done`.
     Settle {
         done: oneshot::Sender<()>,
     },
     Timeout,
-    /// It may be read again.
+    /// Resume reading.
     Read,
-    /// It is not read, but for a little: it may say that it is there.
+    /// Allows one small read while reads are paused, so that a PINGREQ gets through.
     Sip,
-    /// The last of what the queue handed out at once: it may hand out more.
+    /// Marks the end of a batch from the queue actor, which may then send the next one.
     HandMore,
 }
 
@@ -52,7 +53,7 @@ pub enum ClientItem {
 pub struct Identity {
     pub shard: ShardId,
     pub persistent: bool,
-    /// The session ends with the connection, and there is no Will.
+    /// The session ends with the connection, and there is no will.
     pub leaves_nothing: bool,
     pub facts: Arc<ConnectionFacts>,
 }
@@ -66,7 +67,7 @@ impl Identity {
 
 pub type ClientMailbox = Mailbox<ClientItem>;
 
-/// The way to a hub.
+/// Posts items to a hub, and tracks the pressure on its inbox.
 pub struct HubMailbox {
     pub(crate) mail: Mailbox<HubItem>,
     pub(crate) crowding: Arc<InboxPressure>,
@@ -77,7 +78,7 @@ impl HubMailbox {
         self.crowding.post(&self.mail, item);
     }
 
-    /// Items waiting.
+    /// The number of waiting items.
     pub fn pending(&self) -> usize {
         self.mail.len()
     }
@@ -92,50 +93,54 @@ pub struct LocalTarget {
     pub subscription_ids: SubscriptionIds,
 }
 
-/// The receivers of a message on one arbiter; most messages have one.
+/// A message's receivers on one arbiter. Most messages have one.
 pub type LocalTargets = SmallVec<[LocalTarget; 1]>;
 
-/// The receiver by which a message is counted in transit: one stands for all of its arbiter.
+/// The receiver under which a message is counted in transit. It represents all receivers on its
+/// arbiter.
 pub(crate) fn counted_receiver(targets: &[LocalTarget]) -> Option<u64> {
     targets.iter().find(|target| target.qos != QoS::AtMostOnce).map(|target| target.connection)
 }
 
-/// What a hub is handed.
+/// A message to a hub.
 #[derive(Debug)]
 pub enum HubItem {
-    /// One message for several connections of this arbiter, counted in `Node::transit`.
+    /// One message for several connections of this arbiter, counted in `ServerContext::transit`.
     Publish { message: Arc<Message>, targets: LocalTargets },
-    /// `seen` is dropped when the connection's queue has seen all that was posted before.
+    /// `seen` is dropped once the connection's queue has handled all earlier items.
     Barrier { connection: u64, seen: oneshot::Sender<()> },
     /// One delivery for one connection, through its queue.
     Enqueue { connection: u64, delivery: Box<Delivery> },
-    /// An entry of a shared subscription, straight to the connection that was chosen.
+    /// An entry of a shared subscription, sent directly to the chosen connection.
     Dispatch { connection: u64, delivery: Box<Delivery> },
     /// The connection's replicated queue has new entries.
     Queued { connection: u64 },
-    /// The shard's replica was replaced: connections of it that are not their sessions' any more are closed, the others look at their queues.
+    /// A snapshot replaced the shard's replica. Connections that lost their session are closed, and
+    /// the others check their queues.
     Reconcile { shard: ShardId },
-    /// The connection is to be taken over: it reads what its client sent, then drops `done`.
+    /// Takeover flush: the connection reads everything its client has sent, then drops `done`.
     Settle { connection: u64, done: oneshot::Sender<()> },
     /// The shard ended the connection.
     Close { connection: u64, reason_code: ReasonCode },
-    /// The connection's client is kept out from now on.
+    /// The connection's client has been banned.
     Banned { connection: u64, reason: String },
-    /// Every connection is to be closed: the incarnation is lost, or there is no time left for more than a word.
+    /// Close all connections at once: the incarnation has ended, or there is no time left to drain.
     CloseAll { reason_code: ReasonCode, tell_shard: bool },
-    /// Some connections are to leave: the node stops, drains or has too many. `told` counts them, up to `max`.
+    /// Drain up to `count` connections, and only registered ones if `registered` is set. `told`
+    /// counts the drained connections of all hubs, up to `max`.
     PartWith { count: usize, registered: bool, told: Arc<AtomicU64>, max: u64 },
 }
 
-/// What a registered connection's queue starts with.
+/// The settings that a registered connection's queue actor starts with.
 #[derive(Debug, Clone)]
 pub struct Grant {
     pub facts: Arc<ConnectionFacts>,
     pub connection: ConnectionRef,
     pub shard: ShardId,
-    /// The session's replicated queue may hold messages: it is persistent, or was until this connection resumed it.
+    /// The replicated queue may hold messages: the session is persistent, or was until this
+    /// connection resumed it.
     pub may_have_entries: bool,
-    /// Messages of QoS above 0 that may be in flight.
+    /// The most QoS 1 and 2 messages in flight.
     pub window: u16,
 }
 
@@ -147,24 +152,24 @@ impl Grant {
 
 pub type ConsumerMailbox = Mailbox<ConsumerItem>;
 
-/// What a taker is told.
+/// A message to an outbox consumer.
 #[derive(Debug, Clone, Copy)]
 pub enum ConsumerItem {
-    /// Some outbox has new events.
+    /// An outbox has new events.
     Look,
     Leads(bool),
 }
 
 pub type GroupMailbox = Mailbox<GroupItem>;
 
-/// What a shared subscription's actor is told.
+/// A message to a dispatcher.
 #[derive(Debug)]
 pub enum GroupItem {
     /// The queue, the members or the leadership changed.
     Look,
-    /// Members are done with entries.
+    /// Members have finished these entries.
     Done(Vec<u64>),
-    /// A member has as much as it takes.
+    /// A member refused an entry, usually because its window is full.
     Refused {
         seq: u64,
         member: (u64, u64, u64),

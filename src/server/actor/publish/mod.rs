@@ -1,4 +1,5 @@
-//! The way of a message from its publisher to queues and nodes (hops 3 to 5 of ARCHITECTURE.md).
+//! Routes a message to local connections, peers and shards: steps 3 to 5 of the PUBLISH path in
+//! ARCHITECTURE.md.
 
 pub mod outbox_consumer;
 pub mod retained_limits;
@@ -28,22 +29,24 @@ use crate::signal::{DropReason, Receiver};
 
 use retained_limits::Capacity;
 
-/// The result of a publish once it is as safe as its QoS asks.
+/// Resolves when a message is stored as durably as its QoS requires.
 pub type Stored = Pin<Box<dyn Future<Output = Result<ReasonCode, SubmitError>> + Send>>;
 
 type Submitted = Pin<Box<dyn Future<Output = Result<Outcome, SubmitError>> + Send>>;
 
-/// What became of a publish.
+/// The result of a publish.
 pub enum Published {
-    /// Nothing to wait for.
+    /// The message can be acknowledged now.
     Done(ReasonCode),
-    /// Safe when the future resolves.
+    /// The message can be acknowledged when the future resolves.
     Stored(Stored),
 }
 
-/// Publishes a message: to this node's clients, to nodes with others, to the queues of shards, to the retained store. `told`: the publisher
-/// can be told that the message is refused; nothing is done with it then. `lane`: the connection it came on, which is to be closed when that
-/// breaks; the answer may then wait for others.
+/// Publishes a message to local clients, peers, replicated queues and the retained store.
+///
+/// If `can_reject` is set, a message that exceeds the retained limits is rejected and not routed.
+/// `lane` is the publish sequence of the sending connection. The caller must close that connection
+/// as soon as the sequence breaks, because the result may be waiting behind other commands.
 pub fn publish(node: &ServerContext, message: &Arc<Message>, told: bool, lane: Option<&Arc<Lane>>) -> Published {
     let matches = node.routing.matches(&message.topic, message.publisher());
     let code = code_of(&matches);
@@ -83,14 +86,16 @@ pub fn publish(node: &ServerContext, message: &Arc<Message>, told: bool, lane: O
     Published::Stored(Box::pin(async move {
         let code = worst(try_join_all(stored).await?, code);
         if let Some(late) = late {
-            // Seldom, and large: every stored message would carry its timers.
+            // Boxed because it is rare and large. Otherwise every stored message would carry its
+            // timers.
             Box::pin(late.wait()).await;
         }
         Ok(code)
     }))
 }
 
-/// Room for a message that is to be retained: `Some(None)` where it is not to be, `None` where there is no room.
+/// Reserves retained capacity. Returns `Some(None)` if the message is not retained, and `None` if a
+/// limit is reached.
 #[expect(clippy::option_option, reason = "three outcomes, looked at where they are made")]
 fn room(node: &ServerContext, cluster: &Cluster, message: &Message) -> Option<Option<Reserved>> {
     if !message.retain || !matches!(message.origin, Origin::Client(_)) {
@@ -102,7 +107,8 @@ fn room(node: &ServerContext, cluster: &Cluster, message: &Message) -> Option<Op
     }
 }
 
-/// One that is acknowledged must be found by every subscriber from then on, on whatever node.
+/// Submits a retained message. With QoS 1 or 2 this waits for all nodes, so that any later
+/// subscriber finds it.
 fn retain(
     node: &ServerContext,
     cluster: &Cluster,
@@ -129,7 +135,7 @@ fn retain(
             outcome
         });
     };
-    // Goes on also where its connection ends: what was sent counts as if it had not waited.
+    // A separate task, so that the message is submitted even if the connection ends while it waits.
     let cluster = cluster.clone();
     let waited = tokio::spawn(async move {
         let _ = before.await;
@@ -140,8 +146,9 @@ fn retain(
     Box::pin(async move { waited.await.unwrap_or(Err(SubmitError::Unknown)) })
 }
 
-/// QoS 2 of a session that outlives its connection: the publisher's shard stores identifier and message together and its outbox hands the
-/// message to every shard, so that neither a resend nor a failover doubles it.
+/// Publishes a QoS 2 message of a persistent session. One command stores the packet identifier and
+/// puts the message in the outbox of the publisher's shard, so neither a resend nor a failover
+/// duplicates it.
 pub fn receive(
     node: &Arc<ServerContext>,
     message: &Arc<Message>,
@@ -155,7 +162,7 @@ pub fn receive(
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
     let shard = node.shard_of(client);
     let Some(reserved) = room(node, cluster, message) else {
-        // A resend was taken when it came first.
+        // A resend of a message that was already accepted succeeds.
         let received = cluster.read(shard, |state| state.session(client).is_some_and(|s| s.received.contains(&packet_id.get())));
         if received == Some(true) {
             return Published::Done(ReasonCode::Success);
@@ -174,7 +181,8 @@ pub fn receive(
     };
     let on_its_way = if message.retain { node.detours.enter(message) } else { None };
     let command = Command::Receive { client: client.clone(), connection, packet_id, message: Arc::clone(message), dead };
-    // A retained message must be found by every subscriber from its PUBREC on: in the outbox, until the topic's shard has taken it.
+    // After PUBREC, every subscriber must find a retained message. It is in the outbox until the
+    // topic's shard consumes it.
     let submitted: Submitted = if message.retain {
         Box::pin(cluster.submit_everywhere_in_lane(shard, command, Some(lane)))
     } else {
@@ -183,7 +191,7 @@ pub fn receive(
     let (node, message, topic_cluster) = (Arc::clone(node), Arc::clone(message), cluster.clone());
     Published::Stored(Box::pin(async move {
         let outcome = submitted.await;
-        // In the outbox it is counted from now on.
+        // From now on the message is counted in the outbox.
         drop(reserved);
         if let Some(on_its_way) = on_its_way {
             let topic_shard = node.shard_of(&message.topic);
@@ -191,7 +199,7 @@ pub fn receive(
         }
         match outcome? {
             Outcome::Refused(refused) => return Ok(refused),
-            // A resend was told before.
+            // A resend was already signalled.
             Outcome::Received { duplicate: false } if dead => node.signals.dead(&message, clock::wall_ms()),
             _ => {}
         }
@@ -199,8 +207,8 @@ pub fn receive(
     }))
 }
 
-/// Hands a message that reached this node from elsewhere (a peer, an outbox) to the clients connected here that no replicated queue
-/// serves, and tells how many those are. Never forwarded again.
+/// Delivers a message from a peer or an outbox to the local clients that no replicated queue
+/// serves, and returns their number. It is never forwarded.
 pub fn deliver_local(node: &ServerContext, message: &Arc<Message>) -> usize {
     let matches = node.routing.matches(&message.topic, message.publisher());
     let mut plan = Plan::default();
@@ -212,7 +220,8 @@ pub fn deliver_local(node: &ServerContext, message: &Arc<Message>) -> usize {
     receivers
 }
 
-/// A QoS 0 message for one member of a shared subscription, chosen among the connected ones in turn; false where there is none.
+/// Delivers a QoS 0 message to one connected member of a shared subscription, round-robin. Returns
+/// false if none is connected.
 pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &GroupMatch) -> bool {
     let members: Vec<Member> =
         node.routing.members(&found.group).into_iter().filter(|m| m.route.state().connection.is_some()).collect();
@@ -246,19 +255,19 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
     true
 }
 
-/// Puts a delivery into the in-memory queue of a connection of this node.
+/// Puts a delivery into the in-memory queue of a local connection.
 pub fn enqueue_local(node: &ServerContext, connection: u64, delivery: Delivery) {
     if let Some(hub) = node.hub_of(connection) {
         hub.post(HubItem::Enqueue { connection, delivery: Box::new(delivery) });
     }
 }
 
-/// A copy for a connection's own queue.
+/// Creates a delivery for a connection's in-memory queue.
 pub fn delivery(message: &Arc<Message>, qos: QoS, retain: bool, subscription_ids: SubscriptionIds) -> Delivery {
     Delivery { message: Arc::clone(message), qos, retain, subscription_ids, dup: false, source: Source::Local }
 }
 
-/// The entry of a client's queue for a matched subscription, where a replicated queue serves it.
+/// The replicated queue target for a matched subscription, if the message needs one.
 pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> {
     let qos = message.qos.min(found.qos);
     (qos != QoS::AtMostOnce && found.route.state().persistent).then(|| Target::Session {
@@ -270,7 +279,7 @@ pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> 
     })
 }
 
-/// Where one message goes.
+/// The destinations of one message.
 #[derive(Default)]
 struct Plan {
     local: SmallVec<[(usize, LocalTargets); 4]>,
@@ -279,7 +288,8 @@ struct Plan {
 }
 
 impl Plan {
-    /// False where the client gets nothing: QoS 0 is not kept for those who are away.
+    /// Returns false if the client gets nothing, because it is offline and the message is not
+    /// queued.
     fn add_client(&mut self, node: &ServerContext, message: &Message, found: &ClientMatch) -> bool {
         if let Some(target) = session_target(message, found) {
             self.add_target(ShardId(found.route.shard), target);
@@ -325,7 +335,8 @@ impl Plan {
     }
 }
 
-/// Tells what the message's acknowledgement is to wait for, where this node is `to_acknowledge` it; nearly always nothing.
+/// Posts the message to the hubs. If this node is `to_acknowledge` it and its receivers are
+/// congested, returns the delay for the acknowledgement.
 fn hand_to_hubs(
     node: &ServerContext,
     message: &Arc<Message>,
@@ -358,7 +369,7 @@ fn hand_to_hubs(
     })
 }
 
-/// False, counted, where the link is down or full.
+/// Sends to a peer. Returns false and counts the loss if the link is down or full.
 fn send_to_node(node: &ServerContext, cluster: &Cluster, peer: NodeId, message: PeerMessage) -> bool {
     let sent = cluster.send(peer, message);
     if !sent {
@@ -367,7 +378,8 @@ fn send_to_node(node: &ServerContext, cluster: &Cluster, peer: NodeId, message: 
     sent
 }
 
-/// A message did not get to another node: each client there that has no replicated queue for it missed it.
+/// Raises a dropped signal for each client of an unreachable peer that has no replicated queue for
+/// the message.
 fn raise_lost(node: &ServerContext, message: &Arc<Message>, matches: &Matches, peer: NodeId) {
     let now_ms = clock::wall_ms();
     for found in &matches.clients {
@@ -384,7 +396,7 @@ fn code_of(matches: &Matches) -> ReasonCode {
     if matches.any { ReasonCode::Success } else { ReasonCode::NoMatchingSubscribers }
 }
 
-/// The answer to the publisher where every store was done or refused.
+/// The reason code for the publisher: the last refusal, or else `code`.
 fn worst(outcomes: Vec<Outcome>, code: ReasonCode) -> ReasonCode {
     let refused = |outcome| if let Outcome::Refused(refused) = outcome { Some(refused) } else { None };
     outcomes.into_iter().filter_map(refused).next_back().unwrap_or(code)

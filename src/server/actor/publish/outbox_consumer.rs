@@ -1,9 +1,12 @@
-//! The OutboxTaker actor of a shard: while this node leads the shard it takes, from every shard's outbox, what matches sessions, groups
-//! and retained topics of its own shard, and proposes it together with the new position. The position is part of the shard's state and is
-//! checked when the command applies, so nothing is lost and nothing taken twice, whoever leads (design.md 4).
+//! The outbox consumer of a shard.
 //!
-//! Outboxes are read from this node's own replicas. The leader of the source shard also decides, in the same command, what nobody
-//! subscribes to at all.
+//! While this node leads the shard, the consumer reads every shard's outbox from the local
+//! replicas. It proposes the events that match its own shard's sessions, groups and retained
+//! topics, together with the new position. The position is replicated and checked on apply, so no
+//! event is lost or consumed twice when the leader changes.
+//!
+//! For its own shard's outbox, the consumer also reports messages without subscribers, in the same
+//! command.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,20 +34,21 @@ use crate::signal::{Dead, DropReason, Dropped, Receiver, RenderedOnce, Signal};
 
 use super::retained_limits::{self, Capacity};
 
-/// Events taken in one command.
+/// The most events in one command.
 const TAKE_MAX: usize = 1024;
-/// Bytes of messages in one command, about; a larger one goes alone.
+/// Approximate limit on message bytes in one command. A larger message gets its own command.
 const TAKE_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes of the names of one message's receivers in one command: far more than there are sessions in a shard, unless their names are
-/// of the longest.
+/// Limit on the bytes of one message's targets in a command. A shard reaches it only if its client
+/// ids are extremely long.
 const TARGETS_BYTES_MAX: usize = 24 * 1024 * 1024;
-/// A position that moved past events without receivers here is stored at least this often.
+/// A position that passed only events without receivers in this shard is stored at least this
+/// often.
 const POSITION_INTERVAL: Duration = Duration::from_secs(1);
-/// And this soon where something of its own shard waits for that to be counted.
+/// It is stored this soon if events of the consumer's own shard are waiting to be counted.
 const COUNT_DELAY: Duration = Duration::from_millis(200);
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The actor.
+/// The outbox consumer actor.
 pub struct OutboxConsumer {
     _essential: Critical,
     node: Arc<ServerContext>,
@@ -53,21 +57,21 @@ pub struct OutboxConsumer {
     batch: Vec<ConsumerItem>,
     leads: bool,
     busy: bool,
-    /// Looks again in a moment: this node does not know all subscriptions yet.
+    /// A retry is scheduled, because this node does not know all subscriptions yet.
     is_waiting: bool,
-    /// For each source what this leader has looked at and not stored: nothing of it matched.
+    /// Per source, the range that was scanned without a match and whose position is not stored yet.
     seen: Vec<Seen>,
     stored_at: Instant,
-    /// Of what it has seen of its own shard.
+    /// Scanned events of the own shard that are not counted yet.
     uncounted: Vec<Uncounted>,
-    /// A time to store its own shard's position is set.
+    /// A timer is set to store the position in the own shard's outbox.
     to_count: bool,
-    /// The source whose turn is next.
+    /// The next source in round-robin order.
     next: usize,
 }
 
-/// The part of an outbox behind `from`, up to and with `to`. `from` was the stored position when the look began: where another leader's command
-/// has moved that since, a command that begins there does nothing.
+/// The outbox range after `from`, up to and including `to`. `from` is the stored position at the
+/// start of the scan. If another leader has moved it since, a command for this range has no effect.
 #[derive(Debug, Clone, Copy, Default)]
 struct Seen {
     from: Position,
@@ -79,44 +83,46 @@ impl Seen {
         Self { from: position, to: position }
     }
 
-    /// The command that stores nothing but how far it has come.
+    /// A command that only advances the position.
     fn command(self, source: ShardId) -> TakeCommand {
         TakeCommand { source, from: self.from, to: self.to, enqueue: Vec::new(), retain: Vec::new(), republish: Vec::new() }
     }
 }
 
-/// Counted by the node whose command took it out of its own shard's outbox, whoever leads by then: once in the cluster.
+/// An event to count once in the cluster, on the node whose command consumes it from its own
+/// shard's outbox.
 enum Uncounted {
     Event(Arc<OutboxEvent>),
-    /// What nobody subscribes to; whether a message tells of it.
+    /// A message without subscribers. `made` is true if a `$dead` message reports it.
     Dead {
         signal: Signal,
         made: bool,
     },
-    /// What nobody subscribes to, nor to what would tell of it.
+    /// A message without subscribers, whose `$dead` message has none either.
     Unheard(ByteString),
 }
 
-/// What one look at an outbox found.
+/// The result of one scan of an outbox.
 struct Taken {
     command: TakeCommand,
-    /// QoS 0 messages of shared subscriptions, for one member each once the command is stored.
+    /// QoS 0 messages of shared subscriptions. Each goes to one member once the command is stored.
     direct: Vec<(Arc<Message>, GroupMatch)>,
-    /// Messages for which there is no room among the retained ones, to be told once the command is stored.
+    /// Messages that exceed the retained limits. They are signalled once the command is stored.
     not_retained: Vec<Arc<Message>>,
-    /// Room for those that are.
+    /// Capacity reserved for the messages that are retained.
     reserved: Vec<Reserved>,
-    /// What is to be counted once the position is stored.
+    /// Events to count once the position is stored.
     uncounted: Vec<Uncounted>,
-    /// What found no room and is told of no further; counted once the command is stored.
+    /// `$dropped` messages that a full queue would refuse. They are counted once the command is
+    /// stored.
     refused: Vec<Dropped>,
-    /// How much more the queues take that were asked.
+    /// The remaining capacity of the queues checked so far.
     rooms: Rooms,
-    /// Nothing to store but the position.
+    /// There is nothing to store except the position.
     empty: bool,
 }
 
-/// By their owners; `None` where there is always room.
+/// Remaining queue capacity per owner. `None` means that the queue never refuses a message.
 #[derive(Default)]
 struct Rooms {
     sessions: HashMap<ByteString, Option<usize>>,
@@ -131,7 +137,7 @@ impl Taken {
 }
 
 impl OutboxConsumer {
-    /// Starts the taker of a shard on the arbiter it is called on.
+    /// Starts a shard's consumer on the current arbiter.
     pub fn start_for(node: Arc<ServerContext>, shard: ShardId, shards: u16) -> ConsumerMailbox {
         let inbox = Arc::new(Inbox::default());
         let taker = Self {
@@ -153,13 +159,15 @@ impl OutboxConsumer {
         Mailbox::new(inbox)
     }
 
-    /// Looks at every outbox in turn and proposes the first thing found; goes on when that is applied.
+    /// Scans the outboxes in turn and proposes the first batch found. Scanning continues once that
+    /// is applied.
     fn look(&mut self, ctx: &mut Context<Self>) {
         if !self.leads || self.busy {
             return;
         }
         if !self.node.knows_subscriptions() {
-            // What nobody seems to hear now is passed over for good, by the takers of all shards.
+            // An event that seems to have no subscriber now would be skipped for good by all
+            // consumers.
             if !std::mem::replace(&mut self.is_waiting, true) {
                 ctx.run_later(RETRY, |taker, ctx| {
                     taker.is_waiting = false;
@@ -171,7 +179,7 @@ impl OutboxConsumer {
         let store_positions = self.stored_at.elapsed() >= POSITION_INTERVAL;
         let first = self.next;
         for source in (first..self.seen.len()).chain(0..first) {
-            // One that always has something must not keep the others waiting.
+            // Rotate, so that a busy outbox does not starve the others.
             self.next = (source + 1) % self.seen.len();
             let Ok(number) = u16::try_from(source) else { break };
             while let Some(mut taken) = self.take(ShardId(number)) {
@@ -197,7 +205,7 @@ impl OutboxConsumer {
         }
     }
 
-    /// Stores how far it has looked at its own shard's outbox, unless that is about to be done.
+    /// Stores the position in the own shard's outbox, unless a command is already pending.
     fn store_own(&mut self, ctx: &mut Context<Self>) {
         self.to_count = false;
         if self.leads
@@ -229,7 +237,7 @@ impl OutboxConsumer {
         (seen.to > seen.from).then(|| seen.command(source))
     }
 
-    /// The next part of a source's outbox; `None` where there is no more.
+    /// Scans the next part of a source's outbox. Returns `None` at its end.
     fn take(&self, source: ShardId) -> Option<Taken> {
         let seen = self.seen(source);
         let events = self.node.cluster()?.read(source, |state| state.outbox_after(seen.to, TAKE_MAX))?;
@@ -306,7 +314,8 @@ impl OutboxConsumer {
             OutboxEvent::Expired(expired) => Some(&expired.rendered),
             _ => None,
         };
-        // The taker of its own shard looks in any case: it tells what is dead.
+        // The consumer of the event's own shard never skips it, because it reports messages without
+        // subscribers.
         if source != self.shard && rendered.is_some_and(|rendered| !rendered.may_concern(self.shard.0)) {
             return;
         }
@@ -353,7 +362,7 @@ impl OutboxConsumer {
             && matches!((&message.origin, &**event), (Origin::Client(_), OutboxEvent::Publish { .. }))
             && self.node.shard_of(&message.topic) == self.shard
         {
-            // One whose publisher was told that it is retained is retained.
+            // A message whose publisher was already told that it is retained skips the limit check.
             let room = if dead_known { None } else { self.room(&message) };
             match room {
                 Some(Capacity::Full) => not_retained.push(Arc::clone(&message)),
@@ -373,8 +382,9 @@ impl OutboxConsumer {
         }
     }
 
-    /// Keeps what finds no room in a full queue out of the log where nothing comes of its loss but a count: an analyst who is too slow would
-    /// have each message of `$dropped` stored twice to be dropped.
+    /// Removes targets whose queues are full, for a message whose loss is only counted. Otherwise a
+    /// slow subscriber of `$dropped` would cause each message to be written to the log only to be
+    /// dropped.
     fn refuse(
         &self,
         message: &Arc<Message>,
@@ -416,7 +426,8 @@ impl OutboxConsumer {
         self.node.cluster().map(|cluster| retained_limits::reserve(&self.node, cluster, message))
     }
 
-    /// Receivers whose names no command can hold miss the message; else it would stop the outbox for good.
+    /// Drops the message for targets that do not fit into one command, which would block the outbox
+    /// forever.
     fn drop_excess(&self, message: &Arc<Message>, targets: &mut Vec<Target>, now_ms: u64) {
         let mut bytes = 0;
         let fits = |target: &&Target| {
@@ -436,7 +447,8 @@ impl OutboxConsumer {
         }
     }
 
-    /// What is re-published of a message that nobody subscribes to, if anybody subscribes to that. What is dead is to be counted.
+    /// Notes a message without subscribers for counting, and returns its `$dead` message if that
+    /// has a subscriber.
     fn dead(&self, message: &Arc<Message>, now_ms: u64, uncounted: &mut Vec<Uncounted>) -> Option<Arc<Message>> {
         let hears = |told: &Arc<Message>| self.node.routing.matches(&told.topic, None).any;
         if self.node.routing.has_dollar_filters() {
@@ -466,7 +478,8 @@ impl OutboxConsumer {
         let Some(cluster) = self.node.cluster() else { return };
         self.busy = true;
         let (source, to) = (command.source, command.to);
-        // They go with the command: it may take effect when this node leads no more.
+        // The counts stay with the command, which may be applied after this node has lost the
+        // leadership.
         let uncounted = if source == self.shard { std::mem::take(&mut self.uncounted) } else { Vec::new() };
         let enqueued: Vec<(Arc<Message>, usize)> =
             command.enqueue.iter().map(|(message, targets)| (Arc::clone(message), targets.len())).collect();
@@ -501,20 +514,20 @@ impl OutboxConsumer {
         }));
     }
 
-    /// Starts again from the stored positions.
+    /// Restarts from the stored positions.
     fn reset(&mut self) {
         self.seen.fill(Seen::default());
         self.uncounted.clear();
     }
 }
 
-/// The session of a member that was chosen.
+/// The target for the chosen member of a shared subscription.
 fn assigned(client: &ByteString, retain: bool, subscription_ids: &SubscriptionIds) -> Target {
     let (qos, subscription_ids) = (QoS::ExactlyOnce, subscription_ids.clone());
     Target::Session { client: client.clone(), qos, retain, subscription_ids, retained_origin: false }
 }
 
-/// Bytes of a target in a command, about.
+/// The approximate encoded size of a target.
 fn target_bytes(target: &Target) -> usize {
     const FIXED: usize = 96;
     FIXED

@@ -1,4 +1,4 @@
-//! Publishers cannot outrun a receiver's thread.
+//! Tests that publishers cannot outrun a receiver's thread.
 
 use futures_util::FutureExt;
 
@@ -16,7 +16,7 @@ fn hand(node: &ServerContext, connection: u64, qos: QoS) -> Option<DelayedAck> {
     hand_to_hubs(node, &message(1), &mut [(0, smallvec![target])], true)
 }
 
-/// Hub and queue are on the test's thread: they stand still as long as it awaits nothing.
+/// The hub and the queue run on the test's thread, so they make progress only when it awaits.
 #[test]
 fn a_publisher_waits_for_a_queue_that_has_not_seen_its_messages() {
     actix_rt::System::new().block_on(async {

@@ -1,11 +1,12 @@
-//! Limits of retained messages: how many the cluster keeps, and their bytes.
+//! Enforces the cluster-wide limits on the number and size of retained messages.
 //!
-//! All nodes hold all retained messages, so each knows how full the cluster is. A message is refused at the node where it comes in, before
-//! anything is done with it: no command is ever refused by a shard, and what is retained is the same on all nodes whatever their
-//! settings say. What is on its way counts as retained, so one node never exceeds a limit (and may refuse a little early while much is on its
-//! way); several nodes at the same moment can, by what the others have on their way.
+//! Every node holds all retained messages, so the node that receives a message checks the limits
+//! before it routes it. A shard never refuses a retained message, which keeps replicas identical
+//! whatever their settings. Pending messages count as retained. One node therefore never exceeds a
+//! limit, though it may refuse slightly early. Several nodes together can exceed it by their
+//! pending messages.
 //!
-//! Deleting always works, and so does replacing by a message that is not larger.
+//! Deleting a message always succeeds, and so does replacing it with one that is no larger.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +23,13 @@ use crate::telemetry::RateLimited;
 
 static FULL: RateLimited = RateLimited::new(Duration::from_secs(10));
 
-/// What becomes of a message that is to be retained.
+/// The result of reserving capacity for a retained message.
 pub enum Capacity {
     There(Reserved),
     Full,
 }
 
-/// Looks for room for a message with RETAIN.
+/// Reserves capacity for a message with RETAIN set.
 pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Capacity {
     if message.payload.is_empty() {
         return Capacity::There(node.retaining.reserve(0, 0));
@@ -41,7 +42,8 @@ pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Ca
         return Capacity::There(reserved);
     }
     let under_way = node.retaining.reserved();
-    // First: what is taken out of an outbox in between counts twice, not in neither.
+    // Read the outboxes first, so that a message consumed in between is counted twice instead of
+    // missed.
     let waiting = waiting_in_outboxes(node, cluster);
     let stored = stored(cluster);
     let limits = node.settings.retained;
@@ -62,25 +64,27 @@ pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Ca
     Capacity::There(reserved)
 }
 
-/// Whether a publisher can be told that its message is refused; else it is acknowledged, reaches who subscribes now, and is not retained.
+/// Whether a refusal can be reported to the publisher. If not, the message is acknowledged and
+/// delivered to current subscribers, but not retained.
 pub fn can_reject(protocol: ProtocolVersion, qos: QoS) -> bool {
     protocol.is_v5() && qos != QoS::AtMostOnce
 }
 
-/// Signals that a message is not retained.
+/// Signals that a message was not retained.
 pub fn raise_not_retained(node: &ServerContext, message: &Arc<Message>) {
     let lost = publish::delivery(message, message.qos, true, SubscriptionIds::new());
     let receiver = Receiver::Consumer(Receiver::RETAINED.into());
     node.signals.dropped(&lost, receiver, DropReason::RetainedMessageLimitReached, clock::wall_ms());
 }
 
-/// Messages retained in all shards, and their bytes.
+/// The number and bytes of retained messages in all shards.
 fn stored(cluster: &Cluster) -> (usize, usize) {
     let of = |shard| cluster.read(ShardId(shard), |state| (state.retained_count(), state.retained_bytes())).unwrap_or_default();
     (0..cluster.shards()).map(of).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
 }
 
-/// Messages that wait in outboxes for their topics' shards. Nearly always none: they are there for milliseconds.
+/// The number and bytes that messages in outboxes will add. Usually zero, because they stay there
+/// for milliseconds.
 fn waiting_in_outboxes(node: &ServerContext, cluster: &Cluster) -> (usize, usize) {
     let mut sum = (0, 0);
     for source in (0..cluster.shards()).map(ShardId) {

@@ -1,6 +1,7 @@
-//! QoS 2 messages on their way from the group's queue into the queue of the member that is to have each.
+//! Moves QoS 2 messages from a group's queue to the chosen member's own queue.
 //!
-//! An entry counts as its member's until it has come there: else a member would be given far more than it takes at a time, and others less.
+//! An entry counts against its member's window until it arrives there. Otherwise one member would
+//! get far more than its window, and the others less.
 
 use actix::fut::ActorFutureExt;
 use actix::{AsyncContext, Context, WrapFuture};
@@ -13,24 +14,24 @@ use crate::routing::Member;
 
 use super::{MEMBER_WINDOW, RETRY, SharedSubscription};
 
-/// `Command::AssignSharedFrom` can be read by members from this version on.
+/// The cluster version that introduced `Command::AssignSharedFrom`.
 const ASSIGN_FROM_SINCE: u16 = 3;
-/// Events of the outbox that are looked at for what is still under way. Behind so many it counts as come, which costs a member a few more than it
-/// takes at a time.
+/// Outbox events that are searched for pending entries. An entry beyond them counts as arrived, so
+/// a member may get a few more than its window.
 const UNDER_WAY_MAX: usize = 1024;
 
 /// An entry that was assigned to a member.
 #[derive(Debug)]
 pub(super) struct Moving {
     pub(super) client: ByteString,
-    /// The client's.
+    /// The member's shard.
     pub(super) shard: ShardId,
-    /// It has left the group's queue, and is in the outbox.
+    /// The entry has left the group's queue and is in the outbox.
     pub(super) is_stored: bool,
 }
 
 impl SharedSubscription {
-    /// Whether a member has as many as it takes at a time, in its own queue or on their way there.
+    /// Whether a member's queued and moving entries fill its window.
     pub(super) fn is_busy(&self, key: (u64, u64, u64), member: &Member) -> bool {
         let client = &member.route.client;
         let queue = |state: &State| {
@@ -44,14 +45,14 @@ impl SharedSubscription {
         queued + moving >= limit.min(window).max(1)
     }
 
-    /// Moves entries into the queues of their members.
+    /// Moves entries to their members' queues.
     pub(super) fn assign(&mut self, assignments: Vec<Assignment>, ctx: &mut Context<Self>) {
         let Some(cluster) = self.node.cluster().filter(|_| !assignments.is_empty()) else { return };
         let seqs: Vec<u64> = assignments.iter().map(|assignment| assignment.seq).collect();
         let submitted = cluster.submit(self.shard, assign(self.group.clone(), assignments, cluster.level()));
         ctx.spawn(submitted.into_actor(self).map(move |outcome, actor, ctx| {
             if outcome.is_err() {
-                // In the queue still, or not: it is read again from the start.
+                // The entries may or may not have left the queue, so read it again from the start.
                 actor.restart();
                 actor.retry_after(RETRY, ctx);
                 return;
@@ -65,7 +66,7 @@ impl SharedSubscription {
         }));
     }
 
-    /// Entries that have come into the queues of their members are not this group's any more.
+    /// Forgets entries that have arrived in their members' queues.
     pub(super) fn settle_moved(&mut self) {
         let Some(cluster) = self.node.cluster().filter(|_| !self.moving.is_empty()) else { return };
         let mut under_way: Vec<(&ByteString, bool)> = Vec::new();
@@ -100,8 +101,8 @@ fn is_for(event: &OutboxEvent, member: &ByteString) -> bool {
     matches!(event, OutboxEvent::Assigned { client, .. } | OutboxEvent::AssignedFrom { client, .. } if client == member)
 }
 
-/// What hands entries over in a cluster of this level: a member of a release before version 3 can read neither the newer command nor its
-/// events.
+/// The assignment command for this cluster version. Nodes before version 3 can decode neither the
+/// newer command nor its events.
 fn assign(group: GroupId, assignments: Vec<Assignment>, level: u16) -> Command {
     if level < ASSIGN_FROM_SINCE {
         Command::AssignShared { group, assignments }

@@ -1,6 +1,8 @@
-//! What a node declares (spec/hivemq.md 1.9) becomes replicated state: the cluster has the shared subscriptions that any of its nodes
-//! declares, so nodes with different files lose nothing. A node that restarts without a declaration takes it back; one that is forgotten
-//! has its declarations taken back by the leaders.
+//! Replicates the shared subscriptions that a node declares in its configuration.
+//!
+//! The cluster keeps every subscription that any node declares, so differing files lose no
+//! messages. A node that restarts without a declaration withdraws it. The shard leaders withdraw
+//! the declarations of a node that was removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,18 +17,18 @@ use crate::mqtt::GroupId;
 use crate::replica::command::DeclareCommand;
 use crate::replica::{Command, NodeId, ShardId, State};
 
-/// Until what is to be declared is.
+/// Retry interval until the declarations are stored.
 const SOON: Duration = Duration::from_millis(20);
-/// How long a new node waits for the cluster to know what a declaration is.
+/// How long a starting node waits for the cluster version to support declarations.
 const OLD_RELEASE_WAIT: Duration = Duration::from_secs(3);
-/// The version that brought declarations.
+/// The cluster version that introduced declarations.
 const DECLARE_SINCE: u16 = 3;
-/// Between two looks at what is declared.
+/// Interval between checks of the declarations.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Looks in a row without a node among the members after which it has left.
+/// A node counts as removed after it is missing from the members in this many consecutive checks.
 const LOOKS_WITHOUT: u32 = 3;
 
-/// Declares what the node's settings say, and looks after what is declared as long as the node runs.
+/// Declares this node's shared subscriptions, then checks the declarations periodically.
 pub async fn run(node: Arc<ServerContext>) {
     let mut absent: BTreeMap<NodeId, u32> = BTreeMap::new();
     let mut told = BTreeSet::new();
@@ -38,7 +40,7 @@ pub async fn run(node: Arc<ServerContext>) {
         };
         if !declare(&node, cluster).await {
             let waits = since.get_or_insert_with(Instant::now).elapsed();
-            // Some node is of the release before, and may be for long: this one serves meanwhile.
+            // A node of an older release may stay for a long time, so serve clients meanwhile.
             if waits > OLD_RELEASE_WAIT && cluster.level() < DECLARE_SINCE && !node.has_declared.swap(true, Ordering::AcqRel) {
                 tracing::warn!("shared subscriptions are declared only once all nodes run this release");
             }
@@ -52,7 +54,8 @@ pub async fn run(node: Arc<ServerContext>) {
     }
 }
 
-/// Whether all shards have what this node declares, and nothing else of it.
+/// Submits this node's declarations where they differ. Returns true if all shards now match the
+/// settings.
 async fn declare(node: &ServerContext, cluster: &Cluster) -> bool {
     let mut by_shard: BTreeMap<ShardId, Vec<GroupId>> = (0..cluster.shards()).map(|shard| (ShardId(shard), Vec::new())).collect();
     for group in &node.settings.declared {
@@ -78,12 +81,12 @@ async fn submit(node: &ServerContext, cluster: &Cluster, shard: ShardId, of: Nod
     outcome.is_ok()
 }
 
-/// What a node declares in a shard, sorted.
+/// A node's declarations in one shard, sorted.
 fn of(state: &State, node: NodeId) -> Vec<GroupId> {
     state.declared().filter(|(_, nodes)| nodes.contains(&node)).map(|(group, _)| group.clone()).collect()
 }
 
-/// Takes back, in the shards this node leads, what nodes declared that are members no more.
+/// Withdraws the declarations of former members, in the shards that this node leads.
 async fn withdraw_of_others(node: &ServerContext, cluster: &Cluster, absent: &mut BTreeMap<NodeId, u32>) {
     let shards = || (0..cluster.shards()).map(ShardId);
     let declaring: BTreeSet<NodeId> = shards()
@@ -97,7 +100,7 @@ async fn withdraw_of_others(node: &ServerContext, cluster: &Cluster, absent: &mu
         return;
     }
     let members: BTreeSet<NodeId> = cluster.status().members.into_iter().map(|member| member.0).collect();
-    // A node that does not find itself knows nothing yet.
+    // A member list without this node is not loaded yet.
     if !members.contains(&cluster.node()) {
         return;
     }
@@ -121,7 +124,7 @@ async fn withdraw_of_others(node: &ServerContext, cluster: &Cluster, absent: &mu
     }
 }
 
-/// Says once, of all together, that other nodes declare shared subscriptions that this one does not: their files differ.
+/// Warns once about shared subscriptions that other nodes declare and this node does not.
 fn tell_differences(node: &ServerContext, cluster: &Cluster, told: &mut BTreeSet<GroupId>) {
     let mut elsewhere = BTreeMap::new();
     for shard in (0..cluster.shards()).map(ShardId) {

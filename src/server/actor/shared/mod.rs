@@ -1,9 +1,10 @@
-//! The SharedSubscription actor: gives each message of a group's replicated queue to one member; lives on the node that leads the
-//! group's shard and follows the leadership.
+//! The dispatcher of a shared subscription. It gives each message of the group's replicated queue
+//! to one member, and runs on the leader of the group's shard.
 //!
-//! Members are read from the routing table, entries from this node's replica, so a new leader's actor needs no hand-over: it offers every
-//! entry again that was not acknowledged (QoS 1). What it hands out the shard has lent it before (`queue::lending`). A QoS 2 message begun with a member is completed with that member: such an entry moves
-//! into the member's own replicated queue, exactly once, by the outbox.
+//! It reads members from the routing table and entries from the local replica, so a new leader
+//! needs no handover: it offers all unacknowledged QoS 1 entries again. It delivers only entries in
+//! its prefetch window (see `prefetch`). A QoS 2 message must complete with one member, so it moves
+//! through the outbox into that member's own queue, exactly once (see `assign`).
 
 mod assign;
 pub mod declared;
@@ -38,21 +39,21 @@ use crate::routing::Member;
 
 use assign::Moving;
 
-/// Entries a member may hold at a time.
+/// The most entries that one member may hold.
 const MEMBER_WINDOW: u32 = 32;
 /// Entries read ahead from the replica.
 const AHEAD_MAX: usize = 256;
-/// About how many bytes of them; a larger one comes alone.
+/// Approximate byte limit for those entries. A larger entry is read alone.
 const AHEAD_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Pause before an entry is offered again that no member's node took.
+/// Retry delay for an entry that a member refused or that could not be sent to its node.
 const RETRY: Duration = Duration::from_millis(100);
-/// The same where the members' own queues had no room, which an acknowledgement makes.
+/// Retry delay when a member's own queue is full. An acknowledgement soon frees space.
 const BUSY_RETRY: Duration = Duration::from_millis(10);
-/// Silence of a member's node about an entry before it is handed over again.
+/// How long to wait for a remote member's result before the entry is sent again.
 const RESEND: Duration = Duration::from_secs(5);
 
 impl Groups {
-    /// The group's actor, started if there is none.
+    /// Returns the group's dispatcher, and starts it if needed.
     pub fn ensure(&self, node: &Arc<ServerContext>, group: &GroupId) -> GroupMailbox {
         let mut actors = self.actors.lock();
         if let Some(mail) = actors.get(group) {
@@ -64,7 +65,7 @@ impl Groups {
     }
 }
 
-/// The node gained or lost the leadership of a shard: its groups get or lose their actors here.
+/// Starts or stops a shard's dispatchers when this node gains or loses its leadership.
 pub fn leadership(node: &Arc<ServerContext>, shard: ShardId, leads: bool) {
     let Some(cluster) = node.cluster() else { return };
     let groups: Vec<GroupId> =
@@ -78,7 +79,7 @@ pub fn leadership(node: &Arc<ServerContext>, shard: ShardId, leads: bool) {
     }
 }
 
-/// A member of this node is done with entries: tells the dispatcher, wherever it is.
+/// Reports entries that a local member has finished to the dispatcher, on any node.
 pub fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
     let Some(cluster) = node.cluster() else { return };
     let shard = node.shard_of(&group.full());
@@ -91,13 +92,15 @@ pub fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
         None => false,
     };
     if !reached {
-        // No leader in reach: what was finished is still stored, when there is one.
+        // The leader is unreachable, so submit the acknowledgements directly. They are stored once
+        // there is one.
         submit_steps(node, group, seqs.into_iter().map(|seq| (seq, QueueStep::Completed)).collect());
     }
 }
 
-/// A member of this node found that an entry expired, or that it cannot have it: the shard takes it out and says so, once. The dispatcher hears of
-/// it after that, since what it stores says nothing of the reason.
+/// Removes an entry that expired or was dropped at a local member. The shard raises the signal,
+/// once. The dispatcher is notified only afterwards, because its own command would record the entry
+/// as completed.
 pub fn discard(node: &Arc<ServerContext>, group: GroupId, seq: u64, step: QueueStep, connection: ConnectionRef) {
     let Some(cluster) = node.cluster() else { return };
     let command = Command::AcknowledgeShared { group: group.clone(), steps: vec![(seq, step)] };
@@ -111,12 +114,12 @@ pub fn discard(node: &Arc<ServerContext>, group: GroupId, seq: u64, step: QueueS
     });
 }
 
-/// A connection of this node has as many of the group's entries as it takes at a time: another member is to get this one.
+/// Returns an entry that a local connection cannot take, so that another member gets it.
 pub fn refuse(node: &ServerContext, group: &GroupId, seq: u64, connection: ConnectionRef) {
     let Some(cluster) = node.cluster() else { return };
     match cluster.leader(node.shard_of(&group.full())) {
         Some(leader) if leader == cluster.node() => refused(node, group, seq, connection),
-        // One that gets lost is handed over again after a while.
+        // If this message is lost, the dispatcher sends the entry again later.
         Some(leader) => {
             let _ = cluster.send(leader, PeerMessage::DispatchRefused { group: group.clone(), seq, connection });
         }
@@ -124,7 +127,7 @@ pub fn refuse(node: &ServerContext, group: &GroupId, seq: u64, connection: Conne
     }
 }
 
-/// A member took an entry not: for the dispatcher of this node.
+/// Passes a member's refusal to the local dispatcher.
 pub fn refused(node: &ServerContext, group: &GroupId, seq: u64, connection: ConnectionRef) {
     if let Some(mail) = node.groups.get(group) {
         let member = (connection.node, connection.incarnation, connection.connection);
@@ -132,11 +135,12 @@ pub fn refused(node: &ServerContext, group: &GroupId, seq: u64, connection: Conn
     }
 }
 
-/// How long a member's node waits for its own replica to have the entry that was dispatched; then the dispatcher sends it again.
+/// How long a member's node waits for a dispatched entry to reach its replica. After that, the
+/// dispatcher sends it again.
 const STORED_PATIENCE: Duration = Duration::from_secs(4);
 const STORED_LOOK: Duration = Duration::from_millis(10);
 
-/// A large message of a group's queue for a member of this node: taken from this node's replica, which may be a moment behind.
+/// Delivers a large message to a local member from the local replica, which may be slightly behind.
 pub async fn take_stored(
     node: Arc<ServerContext>,
     connection: u64,
@@ -169,7 +173,7 @@ pub async fn take_stored(
     }
 }
 
-/// Entries are done with: for the dispatcher of this node.
+/// Passes finished entries to the local dispatcher, or submits them if there is none.
 pub fn done(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
     match node.groups.get(group) {
         Some(mail) => mail.post(GroupItem::Done(seqs)),
@@ -188,7 +192,7 @@ fn submit_steps(node: &ServerContext, group: &GroupId, steps: Vec<(u64, QueueSte
     }
 }
 
-/// The actor.
+/// The dispatcher actor.
 pub struct SharedSubscription {
     _essential: Critical,
     node: Arc<ServerContext>,
@@ -197,28 +201,28 @@ pub struct SharedSubscription {
     inbox: Arc<Inbox<GroupItem>>,
     batch: Vec<GroupItem>,
     dispatcher: Dispatcher,
-    /// Entries offered and not done with.
+    /// Entries that were offered and are not finished.
     entries: BTreeMap<u64, QueueEntry>,
-    /// Entries that were read from the disk.
+    /// Entries that were read from disk.
     fetched: Fetched,
     members: AHashMap<(u64, u64, u64), Member>,
-    /// What they take at a time of QoS 1 and 2.
+    /// Each member's window for QoS 1 and 2.
     windows: AHashMap<(u64, u64, u64), u32>,
     lending: Lending,
-    /// Entries that members were done with; and what it was when it was to be seen whether more come.
+    /// Counts batches of finished entries. `stall_from` is its value when the stall timer started.
     finished: u64,
     stall_from: Option<u64>,
-    /// Lent entries are looked at in a while.
+    /// An expiry check of the reserved entries is scheduled.
     expiry_look: bool,
-    /// Entries handed to members of other nodes, and when: a link that breaks loses them, or the word that they are done.
+    /// When entries were sent to remote members. A broken link can lose an entry or its result.
     remote: BTreeMap<u64, Instant>,
-    /// QoS 2 entries on their way into the members' own queues.
+    /// QoS 2 entries that are moving to members' own queues.
     moving: BTreeMap<u64, Moving>,
-    /// Members that gave something back are tried again in a moment.
+    /// A retry for refused entries is scheduled.
     retrying: bool,
-    /// Whether somebody declared it when it was looked at last.
+    /// Whether any node declared the group at the last check.
     declared: bool,
-    /// The end of the queue is being made sure of.
+    /// The barriers that precede the queue's removal are pending.
     removing: bool,
 }
 
@@ -296,13 +300,13 @@ impl SharedSubscription {
         self.remote.remove(&seq);
     }
 
-    /// Nobody subscribes any more: the queue goes (spec/hivemq.md 2.6). But this node's table may be behind in other shards, where a
-    /// member may be: first they are all brought to what they are now.
+    /// Removes the queue after its last member has left, as HiveMQ does. The routing table may lag
+    /// for another shard that has a member, so this first catches up with all shards.
     fn remove_queue(&mut self, was_declared: bool, ctx: &mut Context<Self>) {
         let Some(cluster) = self.node.cluster().filter(|_| !self.removing) else { return };
         let queue = |state: &State| state.group(&self.group).map(|group| (group.queue_head.next_seq, group.queue.entries.len()));
         let Some((next_seq, messages)) = cluster.read(self.shard, queue).flatten() else { return };
-        // Changes nothing; applied here when all that was acknowledged before is.
+        // A no-op that is applied here after everything that was acknowledged before it.
         let barrier = || Command::TrimOutbox { through: Position::default() };
         let barriers: Vec<_> = (0..cluster.shards()).map(|shard| cluster.submit(ShardId(shard), barrier())).collect();
         self.removing = true;
@@ -341,7 +345,7 @@ impl SharedSubscription {
             && let Some(Found { seq, entry, .. }) = found.next()
         {
             let Some(entry) = entry.or_else(|| self.fetched.take(queue, seq)) else {
-                // Nothing overtakes what is on disk.
+                // Later entries must not overtake one that is on disk.
                 let last = found.take_while(|found| found.entry.is_none()).last().map_or(seq, |found| found.seq);
                 if let Some(fetch) = fetch {
                     self.fetch((queue, seq), fetch.of(seq, last), ctx);
@@ -359,7 +363,7 @@ impl SharedSubscription {
         }
     }
 
-    /// Reads entries from the disk, and goes on when they are there.
+    /// Reads entries from disk, then resumes dispatch.
     fn fetch(&mut self, (queue, first): (u64, u64), fetch: Fetch, ctx: &mut Context<Self>) {
         if !self.fetched.begin(queue, first) {
             return;
@@ -392,7 +396,8 @@ impl SharedSubscription {
                 continue;
             };
             let Some(member) = self.members.get(&handed.member) else { continue };
-            // A QoS 2 message that a member was given is not in this queue any more.
+            // Only at QoS 1 can a member already have the message. An assigned QoS 2 message has
+            // left this queue.
             let nobody_has_it = level < Command::LEND_SHARED_SINCE
                 || self.lending.is_known(handed.seq)
                 || message.qos.min(member.options.qos) != QoS::AtLeastOnce;
@@ -401,7 +406,8 @@ impl SharedSubscription {
                 continue;
             }
             if message.qos.min(member.options.qos) == QoS::ExactlyOnce {
-                // Once busy, busy for this turn: what is behind an entry that it could not take must not come before it.
+                // A busy member stays busy for this turn, so that later entries do not overtake the
+                // one it could not take.
                 if busy.contains(&handed.member) || self.is_busy(handed.member, member) {
                     busy.insert(handed.member);
                     self.dispatcher.give_back(handed.seq);
@@ -443,7 +449,8 @@ impl SharedSubscription {
         }
     }
 
-    /// Forgets what was offered; the next look reads the queue from its start. Members may get again what they hold (QoS 1).
+    /// Forgets all offers, so that the queue is read from its start. Members may get QoS 1
+    /// duplicates.
     fn restart(&mut self) {
         self.dispatcher = Dispatcher::new();
         self.lending.forget_holders();
@@ -452,12 +459,13 @@ impl SharedSubscription {
         self.moving.clear();
     }
 
-    /// Hands entries again to members of other nodes that have not said for a while that they are done. A member that still has an entry
-    /// in flight ignores the second one.
+    /// Sends overdue entries to remote members again. A member that still has the entry in flight
+    /// ignores the duplicate.
     fn hand_over_again(&mut self) {
         let overdue: Vec<u64> = self.remote.iter().filter(|(_, at)| at.elapsed() >= RESEND).map(|(seq, _)| *seq).collect();
         for seq in overdue {
-            // Acknowledged by way of another node: where this one did not lead yet, or was out of reach.
+            // The member's node acknowledged it directly, while this node was unreachable or not
+            // yet the leader.
             if !self.is_queued(seq) {
                 self.dispatcher.done(seq);
                 self.entries.remove(&seq);
@@ -572,7 +580,7 @@ impl InboxHandler for SharedSubscription {
                 GroupItem::Look => {}
                 GroupItem::Done(mut entries) => completed.append(&mut entries),
                 GroupItem::Refused { seq, member } => {
-                    // It may have gone to another meanwhile.
+                    // The entry may have gone to another member meanwhile.
                     if self.dispatcher.holder(seq) == Some(member) {
                         self.dispatcher.refuse(seq);
                         self.remote.remove(&seq);
@@ -591,7 +599,7 @@ impl InboxHandler for SharedSubscription {
     }
 }
 
-/// How many entries a member takes at a time, as far as its session says; it refuses what is more.
+/// A member's window, according to its session. The member refuses further entries.
 fn window(node: &ServerContext, member: &Member) -> u32 {
     let window = |state: &State| state.session(&member.route.client).map(Session::window);
     let read = node.cluster().and_then(|cluster| cluster.read(ShardId(member.route.shard), window)).flatten();

@@ -1,4 +1,5 @@
-//! What a group's dispatcher asks of the shard before it hands out entries, and what it does about those that nobody takes.
+//! The dispatcher's prefetch window: reserves entries at the shard before they are delivered, and
+//! releases or expires those that no member takes.
 
 use std::time::Duration;
 
@@ -13,12 +14,13 @@ use crate::replica::{Command, State};
 
 use super::{AHEAD_MAX, RETRY, SharedSubscription, submit_steps};
 
-/// How long nobody is done with anything before what members do not take is given back to the shard.
+/// If no entry is finished for this long, unused reservations are released.
 const STALL: Duration = Duration::from_millis(250);
-/// Pause between two looks for lent entries that expired, unless one is due before; and the least.
+/// Longest and shortest interval between expiry checks of the reserved entries.
 const EXPIRY_LOOK: Duration = Duration::from_millis(500);
 const EXPIRY_LOOK_MIN: Duration = Duration::from_millis(20);
-/// Entries looked at for that: what is held, lent ahead and not taken out yet is less.
+/// Entries read per expiry check. It exceeds the entries that can be held, reserved ahead or
+/// awaiting removal.
 const LENT_MAX: usize = 2 * (AHEAD_MAX + LENT_AHEAD_MAX);
 impl SharedSubscription {
     fn lender(&self) -> Option<Lender> {
@@ -29,7 +31,8 @@ impl SharedSubscription {
         self.node.cluster().and_then(|cluster| cluster.read(self.shard, read)).flatten()
     }
 
-    /// Up to where entries may be handed out; asks the shard for more where that is not enough.
+    /// Returns the position up to which entries may be delivered, and extends the reservation if
+    /// needed.
     pub(super) fn borrow(&mut self, ctx: &mut Context<Self>) -> u64 {
         let Some(cluster) = self.node.cluster() else { return 0 };
         if cluster.level() < Command::LEND_SHARED_SINCE {
@@ -70,8 +73,8 @@ impl SharedSubscription {
         }));
     }
 
-    /// Forgets entries that wait behind `after` and that the queue has no more: the shard may have discarded them, or let them expire, before it
-    /// lent them. True if there were any.
+    /// Forgets waiting entries after `after` that the shard discarded or expired before they were
+    /// reserved. Returns true if there were any.
     fn forget_missing(&mut self, after: u64) -> bool {
         let waiting = self.dispatcher.waiting_after(after);
         let read = |state: &State| state.missing_in_group(&self.group, waiting);
@@ -83,7 +86,8 @@ impl SharedSubscription {
         !missing.is_empty()
     }
 
-    /// More is lent than members take: if they are done with nothing in a while, the shard may discard it.
+    /// More entries are reserved than members take. If none is finished within `STALL`, they are
+    /// released so that the shard may discard them.
     fn give_back_unless_it_goes_on(&mut self, ctx: &mut Context<Self>) {
         if self.stall_from.is_some() {
             return;
@@ -97,7 +101,8 @@ impl SharedSubscription {
         });
     }
 
-    /// Takes out what expired of the lent entries that no member has, for the shard does not; goes on while there is something to be handed out.
+    /// Removes expired reserved entries that no member holds, because the shard leaves them alone.
+    /// Repeats while entries are waiting.
     fn expire_lent(&mut self, through: u64, ctx: &mut Context<Self>) {
         let expiring = |state: &State| state.lent_expiring(&self.group, LENT_MAX);
         let lent = self.node.cluster().and_then(|cluster| cluster.read(self.shard, expiring)).unwrap_or_default();

@@ -1,31 +1,34 @@
-//! Connections of an arbiter that end in the same moment take turns with those that go on.
+//! Limits connection teardowns per scheduler pass, so a mass disconnect does not starve live
+//! clients.
 //!
-//! An end costs several times what a message does, and an arbiter runs its tasks in the order they were woken: behind a fleet whose gateway went
-//! away, every other client would wait for thousands of ends. So where many have come in one pass over the tasks, the next ones step aside, and a
-//! part of them goes on in each pass. No time is waited for: an arbiter that has nothing else to do is through as soon as without this.
+//! A teardown costs several times as much as a message, and an arbiter runs tasks in wake order. If
+//! a gateway with thousands of clients fails, every other client would wait behind their teardowns.
+//! So after many teardowns in one pass, further ones yield, and some of them resume in each pass.
+//! No timer is involved, so an otherwise idle arbiter finishes just as soon.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::task::Waker;
 
-/// Ends in one pass, a millisecond or two of work.
+/// Teardowns per pass, which is 1 to 2 ms of work.
 const PASS_ENDS: usize = 32;
-/// Or one part in so many of those that wait: on a busy arbiter passes are long, and ends must keep up with accepts.
+/// Or this fraction of the waiting ones, if that is more. Passes are long on a busy arbiter, and
+/// teardowns must keep up with accepts.
 const PASS_PART: usize = 64;
 
-/// The ends of an arbiter.
+/// Paces the teardowns of one arbiter.
 #[derive(Debug, Default)]
 pub(crate) struct Ebb {
-    /// Since the pass began.
+    /// Teardowns in the current pass.
     ends: Cell<usize>,
     waiting: RefCell<VecDeque<Waker>>,
-    /// Somebody looks after them.
+    /// The task that resumes waiting connections is running.
     attended: Cell<bool>,
 }
 
 impl Ebb {
-    /// A connection has had a turn in which its end began, or in which it was closed.
+    /// Counts a turn in which a connection began its teardown or was closed.
     pub(crate) fn count_end(self: &Rc<Self>) {
         self.ends.update(|ends| ends + 1);
         if !self.attended.replace(true) {
@@ -33,17 +36,17 @@ impl Ebb {
         }
     }
 
-    /// Whether a connection that ends is to step aside.
+    /// Whether an ending connection should yield.
     pub(crate) fn is_on(&self) -> bool {
         self.ends.get() > PASS_ENDS || !self.waiting.borrow().is_empty()
     }
 
-    /// Has the task woken when its turn has come. Only while it `is_on`.
+    /// Wakes the task in a later pass. Call it only while `is_active`.
     pub(crate) fn step_aside(&self, task: &Waker) {
         self.waiting.borrow_mut().push_back(task.clone());
     }
 
-    /// Runs once in each pass, for as long as somebody waits.
+    /// Runs once per pass while connections are waiting.
     async fn attend(self: Rc<Self>) {
         while self.let_some_go_on() {
             tokio::task::yield_now().await;
@@ -51,7 +54,7 @@ impl Ebb {
         self.attended.set(false);
     }
 
-    /// Whether others still wait.
+    /// Wakes the next batch. Returns true if more are waiting.
     fn let_some_go_on(&self) -> bool {
         self.ends.set(0);
         let mut waiting = self.waiting.borrow_mut();

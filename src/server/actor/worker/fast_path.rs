@@ -1,24 +1,26 @@
-//! The way past a queue in which nothing waits.
+//! Lets messages bypass an idle queue actor.
 //!
-//! Most messages find their receiver's queue empty and its window open. The Queue actor would take a turn to hand each on, and another to learn
-//! that it is acknowledged. So it leaves a passage open while it has nothing to do: the hub hands small messages straight to the Client, and
-//! acknowledgements are counted here. Whatever the queue is told closes the passage until the queue has had its turn, so nothing overtakes.
-//! All three are on one thread.
+//! Most messages find their receiver's queue empty and its window open. The queue actor would need
+//! one turn to forward each message and another for its acknowledgement. So it opens the fast path
+//! while it is idle: the hub passes small messages directly to the client actor, and
+//! acknowledgements are counted here. Any item posted to the queue closes the path until the queue
+//! has run, which preserves order. All three actors share one thread.
 
 use std::cell::Cell;
 
 use crate::mqtt::QoS;
 
-/// What may wait for the Client by this way, together no more than a batch of the queue's: the limits of QoS 0 are the queue's to keep.
+/// Limits on the items waiting for the client actor, and on their size. Together they allow no more
+/// than one batch of the queue, which enforces the QoS 0 limits.
 const WAITING_MAX: usize = 64;
 const MESSAGE_BYTES_MAX: usize = 4096;
 
-/// What a connection's queue shares with its arbiter.
+/// The state that a queue actor shares with its arbiter.
 #[derive(Debug, Default)]
 pub(crate) struct Passage {
-    /// Deliveries of QoS above 0 handed to the Client, by either way, and not done with.
+    /// Unfinished QoS 1 and 2 deliveries, through the queue or the fast path.
     in_flight: Cell<usize>,
-    /// While it is open: how many of them there may be.
+    /// The limit for `in_flight` while the path is open.
     window: Cell<Option<usize>>,
 }
 
@@ -35,7 +37,8 @@ impl Passage {
         self.window.get().is_some()
     }
 
-    /// Whether a message passes to a Client for which `waiting` items wait; it is in flight then.
+    /// Whether a message may take the fast path to a client with `waiting` items in its inbox. If
+    /// so, a QoS 1 or 2 message is counted as in flight.
     pub(crate) fn pass(&self, qos: QoS, size_bytes: usize, waiting: usize) -> bool {
         let has_room = self.window.get().is_some_and(|window| qos == QoS::AtMostOnce || self.in_flight() < window);
         let passes = has_room && size_bytes <= MESSAGE_BYTES_MAX && waiting < WAITING_MAX;

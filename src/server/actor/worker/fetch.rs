@@ -1,4 +1,5 @@
-//! Queued messages that are on disk, read beside the arbiters: few at a time on the node, one at a time for a queue.
+//! Reads queued messages from disk, off the arbiter threads. A node runs a few reads at a time, and
+//! a queue runs one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,10 +12,10 @@ use crate::cluster::blocking::blocking;
 use crate::replica::session::QueueEntry;
 use crate::replica::{Fetch, ReadError};
 
-/// Before a read that gave nothing, or failed, is tried again. (Where the disk fails the node ends.)
+/// Delay before an empty or failed read is retried. A disk failure stops the node.
 pub(crate) const RETRY: Duration = Duration::from_millis(100);
 
-/// Reads entries; waits until it is their turn.
+/// Waits for a permit, then reads the entries.
 pub(crate) async fn run(turns: Arc<Semaphore>, fetch: Fetch) -> Result<Vec<QueueEntry>, ReadError> {
     let Ok(turn) = turns.acquire_owned().await else { return Ok(Vec::new()) };
     let reading = blocking(move || {
@@ -25,22 +26,22 @@ pub(crate) async fn run(turns: Arc<Semaphore>, fetch: Fetch) -> Result<Vec<Queue
     reading.await.unwrap_or_else(|error| Err(ReadError(format!("a read did not end: {error}"))))
 }
 
-/// Entries that were read for a queue and not handed out yet, and whether more are on their way.
+/// One queue's entries that were read but not yet delivered, and the state of its current read.
 #[derive(Debug, Default)]
 pub(crate) struct Fetched {
     queue: u64,
     entries: VecDeque<QueueEntry>,
     under_way: bool,
-    /// The entry that the read begins with, and how often in a row it was not there.
+    /// The first entry of the read, and how many consecutive reads did not find it.
     first: u64,
     missed: u32,
 }
 
-/// In about 10 s an entry that is only being replaced, with the whole state, is there.
+/// About 10 s of retries, enough for a snapshot to finish replacing the state.
 const MISSED_MAX: u32 = 100;
 
 impl Fetched {
-    /// An entry that is in the queue now, if it was read.
+    /// Takes an entry if it has been read, and discards earlier ones.
     pub(crate) fn take(&mut self, queue: u64, seq: u64) -> Option<QueueEntry> {
         if queue != self.queue {
             self.entries.clear();
@@ -49,7 +50,7 @@ impl Fetched {
         self.entries.pop_front_if(|entry| entry.seq == seq)
     }
 
-    /// A read that begins with entry `first` begins, unless one is under way.
+    /// Marks the start of a read from entry `first`. Returns false if a read is already running.
     pub(crate) fn begin(&mut self, queue: u64, first: u64) -> bool {
         if self.under_way {
             return false;
@@ -61,8 +62,8 @@ impl Fetched {
         true
     }
 
-    /// A read ended. False where it did not give what was asked for, which may be gone meanwhile: another is to begin after a pause (and
-    /// `resume`).
+    /// Stores the result of a read. Returns false if it failed or lacks the first entry, which may
+    /// have been removed. The caller then waits, calls `resume` and retries.
     pub(crate) fn end(&mut self, read: Result<Vec<QueueEntry>, ReadError>) -> bool {
         match read {
             Ok(entries) => {
@@ -79,12 +80,13 @@ impl Fetched {
         }
     }
 
-    /// Number of the entry that stays missing: the disk lost what is acknowledged.
+    /// The entry that stays missing, which means that the disk lost acknowledged data.
     fn lost(&self) -> Option<u64> {
         (self.missed >= MISSED_MAX).then_some(self.first)
     }
 
-    /// Ends the node where what was asked for stays missing: its next start tells what is damaged, and others have it.
+    /// Stops the node if an entry stays missing. The next start reports the damage, and other
+    /// replicas still have the entry.
     pub(crate) fn stop_where_missing(&self, node: &ServerContext) {
         if let (Some(number), Some(cluster)) = (self.lost(), node.cluster()) {
             cluster.stop_storage(format!("message {number} of a queue is missing on disk"));

@@ -1,7 +1,7 @@
-//! The Hub of an arbiter: takes what other threads and nodes have for the arbiter's connections and hands it to their actors; keeps
-//! the arbiter's timers.
+//! The hub of an arbiter. It passes messages from other threads and nodes to the arbiter's
+//! connections, and runs the arbiter's timers.
 //!
-//! Fan-out crosses threads once per arbiter, not once per subscriber.
+//! A fan-out crosses threads once per arbiter, not once per subscriber.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -26,16 +26,17 @@ use super::paused_reads::PausedReads;
 use super::queue::{Queue, QueueItem, QueueMail};
 use super::timers::{self, Timers};
 
-/// One of very many: small. Of its grant it has what is not known otherwise.
+/// The hub's entry for a connection. To stay small, it stores only the parts of the `Grant` that
+/// cannot be derived.
 struct LocalClient {
     mail: ClientMailbox,
     queue: Option<Rc<QueueMail>>,
-    /// `None` until its CONNECT is accepted.
+    /// `None` until the CONNECT is accepted.
     facts: Option<Arc<ConnectionFacts>>,
     shard: ShardId,
     window: u16,
     may_have_entries: bool,
-    /// Was asked to leave.
+    /// The connection was asked to drain.
     leaves: bool,
 }
 
@@ -54,13 +55,13 @@ impl LocalClient {
     }
 }
 
-/// The arbiter's connections and timers, reached directly by the actors of the same thread.
+/// An arbiter's connections and timers. Actors on the same thread access them directly.
 pub struct Local {
     node: Arc<ServerContext>,
     arbiter: usize,
     clients: RefCell<AHashMap<u64, LocalClient>>,
     timers: RefCell<Timers>,
-    /// Connections in whose queues something may expire.
+    /// Connections whose queues hold messages that may expire.
     ticking: RefCell<Vec<u64>>,
     pub(crate) holding: PausedReads,
     pub(crate) ebb: Rc<Ebb>,
@@ -88,12 +89,12 @@ impl Local {
         self.arbiter
     }
 
-    /// A connection exists: deliveries may come for it from now on.
+    /// Adds a connection, so that it can receive deliveries.
     pub fn insert(&self, connection: u64, mail: ClientMailbox) {
         self.clients.borrow_mut().insert(connection, LocalClient::new(mail));
     }
 
-    /// The connection is over; its queue ends with it.
+    /// Removes a connection and stops its queue actor.
     pub fn remove(&self, connection: u64) {
         let gone = self.clients.borrow_mut().remove(&connection);
         if let Some(LocalClient { queue: Some(queue), .. }) = gone {
@@ -101,7 +102,7 @@ impl Local {
         }
     }
 
-    /// The connection was registered: its queue may deliver.
+    /// Marks a connection as registered, so that its queue may deliver.
     pub fn grant(self: &Rc<Self>, connection: u64, grant: Grant, resumed: bool) {
         let queue = {
             let mut clients = self.clients.borrow_mut();
@@ -112,7 +113,8 @@ impl Local {
         };
         match queue {
             Some(queue) => queue.post(QueueItem::Grant(grant)),
-            // Of what is queued from now on the shard tells: most of a fleet that comes back needs no Queue actor yet.
+            // The shard reports later entries, so most reconnecting clients need no queue actor
+            // yet.
             None if resumed && self.has_entries(&grant) => self.post(connection, QueueItem::Queued),
             None => {}
         }
@@ -123,12 +125,13 @@ impl Local {
         self.node.cluster().and_then(|cluster| cluster.read(grant.shard, read)).unwrap_or(true)
     }
 
-    /// Asks for one `QueueItem::Tick`, with the next of the arbiter.
+    /// Requests one `QueueItem::Tick` at the arbiter's next expiry check.
     pub(crate) fn ask_for_tick(&self, connection: u64) {
         self.ticking.borrow_mut().push(connection);
     }
 
-    /// Posts to the connection's queue actor, which is started at the first need. Nothing happens where the connection is gone.
+    /// Posts to the connection's queue actor, and starts it if needed. Does nothing if the
+    /// connection is gone.
     pub fn post(self: &Rc<Self>, connection: u64, item: QueueItem) {
         let mut clients = self.clients.borrow_mut();
         let Some(client) = clients.get_mut(&connection) else { return };
@@ -141,7 +144,8 @@ impl Local {
         client.queue.insert(queue).post(item);
     }
 
-    /// Hands a message to the connection's queue, or past it where that is idle.
+    /// Passes a message to the connection's queue actor, or directly to the client if the queue is
+    /// idle.
     fn deliver(self: &Rc<Self>, connection: u64, delivery: Box<Delivery>) {
         if let Some(LocalClient { mail, queue: Some(queue), .. }) = self.clients.borrow().get(&connection)
             && queue.passage.pass(delivery.qos, delivery.message.size_bytes(), mail.len())
@@ -151,7 +155,7 @@ impl Local {
         self.post(connection, QueueItem::Push { delivery, retained: false });
     }
 
-    /// So many deliveries of QoS above 0 are done with; an idle queue is not woken for it.
+    /// Records finished QoS 1 and 2 deliveries, without waking an idle queue actor.
     pub(crate) fn completed(&self, connection: u64, count: usize) {
         match self.clients.borrow().get(&connection).and_then(|client| client.queue.as_ref()) {
             Some(queue) if queue.passage.is_open() => queue.passage.completed(count),
@@ -160,14 +164,15 @@ impl Local {
         }
     }
 
-    /// Posts to the queue actor if it was ever needed.
+    /// Posts to the queue actor only if it has been started.
     pub fn post_existing(&self, connection: u64, item: QueueItem) {
         if let Some(LocalClient { queue: Some(queue), .. }) = self.clients.borrow().get(&connection) {
             queue.post(item);
         }
     }
 
-    /// Asks for `ClientItem::Timeout` at about `due_ms` (monotonic), or sooner where that is far away; tells when.
+    /// Requests `ClientItem::Timeout` at about `due_ms` (monotonic), or sooner if that is far
+    /// ahead. Returns the time that was set.
     pub fn set_timer(&self, connection: u64, due_ms: u64, now_ms: u64) -> u64 {
         self.timers.borrow_mut().set(connection, due_ms, now_ms)
     }
@@ -192,7 +197,7 @@ impl Local {
     }
 }
 
-/// The actor.
+/// The hub actor.
 pub struct Hub {
     _essential: Critical,
     local: Rc<Local>,
@@ -202,7 +207,7 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// Starts the hub of the arbiter it is called on.
+    /// Starts the hub of the current arbiter.
     pub fn start(local: Rc<Local>) -> HubMailbox {
         let (inbox, crowding) = (Arc::new(Inbox::default()), Arc::clone(&local.node.hub_crowding));
         Self { _essential: Critical("a hub"), local, inbox: Arc::clone(&inbox), batch: Vec::new(), ticks: 0 }.start();
@@ -217,7 +222,7 @@ impl Hub {
                 self.local.deliver(connection, delivery);
             }
             HubItem::Dispatch { connection, delivery } => {
-                // For a connection that is gone nothing is to be done: its end reaches the dispatcher through the routing table.
+                // If the connection is gone, the dispatcher learns that from the routing table.
                 if let Some(mail) = self.local.mail(connection) {
                     mail.post(ClientItem::Deliver(delivery));
                 }
@@ -249,7 +254,8 @@ impl Hub {
         }
     }
 
-    /// Asks connections to leave that were not asked before, `registered`: only those that came in.
+    /// Drains connections that are not draining yet, and only registered ones if `registered` is
+    /// set.
     fn part_with(&self, count: usize, registered: bool, told: &AtomicU64, max: u64) {
         let mut mails = Vec::new();
         let mut clients = self.local.clients.borrow_mut();
@@ -322,7 +328,7 @@ impl Actor for Hub {
     }
 }
 
-/// Waiting messages are looked through for expired ones every this many ticks.
+/// Ticks between checks for expired messages.
 const QUEUE_TICKS: u64 = 5;
 
 impl InboxHandler for Hub {

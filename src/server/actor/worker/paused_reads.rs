@@ -1,6 +1,7 @@
-//! Connections of an arbiter that are not read for a while, since the node has too much to do or has read its share of bytes
-//! (spec/hivemq.md 9.10): in the order in which they came, with one timer for all of them. And those that have spent their credits, until the next
-//! tick.
+//! The connections of an arbiter whose reads are paused, with one timer for all of them.
+//!
+//! Connections paused by backpressure or bandwidth throttling resume in arrival order. Connections
+//! without credits resume at the next tick.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,26 +14,27 @@ use crate::actor::mailbox::messages::ClientItem;
 
 use super::hub::Local;
 
-/// Between two looks at whether connections may be read again.
+/// Interval between checks of whether reads may resume.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// Between looks at whether those that have not come in may be read, in pauses.
+/// Checks between attempts to resume connections that are not registered yet.
 const NEWCOMERS_LOOKS: u32 = 50;
 
-/// Between sips, in pauses: a client whose node has too much to do for longer than that is heard all the same when it says that it is there.
+/// Checks between limited reads, which let a PINGREQ through during long backpressure.
 const SIP_LOOKS: u32 = 500;
 
-/// Who waits on an arbiter.
+/// The paused connections of one arbiter.
 #[derive(Debug, Default)]
 pub struct PausedReads {
     waiting: RefCell<VecDeque<u64>>,
-    /// For the next tick.
+    /// Connections that wait for the next tick's credits.
     spent: RefCell<Vec<u64>>,
-    /// Somebody looks after them.
+    /// The task that resumes connections is running.
     attended: Cell<bool>,
 }
 
-/// Has the connection told `ClientItem::Read` when its turn has come, or where it has no credits when it has new ones. To be called once until then.
+/// Arranges for `ClientItem::Read` to be posted when the connection may read again. Call it once
+/// per pause.
 pub fn wait_for_turn(local: &Rc<Local>, connection: u64, is_spent: bool) {
     if is_spent {
         local.holding.spent.borrow_mut().push(connection);
@@ -69,7 +71,7 @@ async fn attend(local: Rc<Local>) {
         while turns > 0
             && let Some(connection) = local.holding.take_first()
         {
-            // The turn of one that is gone is the next one's.
+            // A closed connection does not use up a turn.
             if let Some(mail) = local.mail(connection) {
                 mail.post(ClientItem::Read);
                 turns -= 1;
@@ -86,7 +88,7 @@ impl Local {
         }
     }
 
-    /// Reads from those that have not come in: the node takes no clients, and they are to be told.
+    /// Resumes unregistered connections, so that a node that accepts no clients can refuse them.
     fn read_newcomers(&self) {
         let waiting = std::mem::take(&mut *self.holding.waiting.borrow_mut());
         let (others, newcomers): (Vec<u64>, Vec<u64>) = waiting.into_iter().partition(|id| self.has_come_in(*id));

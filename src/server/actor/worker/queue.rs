@@ -1,8 +1,8 @@
-//! The Queue actor of a connection: holds what waits in memory (`queue::ClientQueue`) and follows the session's replicated queue in
-//! this node's replica; hands the Client as much as its window takes.
+//! The queue actor of a connection. It holds the in-memory queue, reads the session's replicated
+//! queue from the local replica, and feeds the client actor within its window.
 //!
-//! It lives where the client is connected, on the client's arbiter, and reads the local replica: no hop to the shard's leader, and a
-//! change of leader does not disturb deliveries (ARCHITECTURE.md gives the reason).
+//! It runs on the client's arbiter. A delivery therefore needs no round trip to the shard's leader,
+//! and a leader change does not interrupt it.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,14 +30,15 @@ use super::hub::Local;
 /// Entries read from the replica at a time.
 const READ_MAX: usize = 64;
 
-/// What is handed to the client at once; more when that is on the socket. It bounds what a socket that takes no more is left with.
+/// Limits of one batch for the client actor. The next batch follows once this one is written, which
+/// bounds the backlog of an unwritable socket.
 const BATCH_MESSAGES_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 
-/// Before the replica is looked at again for acknowledgements that are on their way.
+/// Delay before the replica is checked again for acknowledgements that are not applied yet.
 const AHEAD_PAUSE: Duration = Duration::from_millis(2);
 
-/// What a queue is told.
+/// A message to a queue actor.
 #[derive(Debug)]
 pub enum QueueItem {
     Push {
@@ -48,20 +49,20 @@ pub enum QueueItem {
     Queued,
     /// The connection is registered.
     Grant(Grant),
-    /// So many deliveries of QoS above 0 are done with.
+    /// This many QoS 1 and 2 deliveries have finished.
     Completed(usize),
-    /// The socket takes more, or does not.
+    /// The socket became writable or unwritable.
     Writable(bool),
-    /// The client is done with what was handed out.
+    /// The client actor has handled the previous batch.
     HandMore,
-    /// Dropped when publishers can know how full the queue is with all that came before.
+    /// Dropped once the queue has handled all earlier items and updated its congestion state.
     Barrier(oneshot::Sender<()>),
-    /// Look for expired messages.
+    /// Check for expired messages.
     Tick,
     Stop,
 }
 
-/// How the actors of its arbiter reach a queue.
+/// Posts items to a queue actor from the same arbiter.
 pub(crate) struct QueueMail {
     mail: Mailbox<QueueItem>,
     pub(crate) passage: Passage,
@@ -74,7 +75,7 @@ impl QueueMail {
     }
 }
 
-/// What is handed out in one turn.
+/// The size of the batch that is sent in one turn.
 #[derive(Default)]
 struct Batch {
     messages: usize,
@@ -92,15 +93,15 @@ impl Batch {
     }
 }
 
-/// What a look at the replicated queue gave.
+/// The result of reading the replicated queue.
 #[derive(Default)]
 struct Entries {
     look: Look,
-    /// How many might have come: as many as were asked for, or fewer.
+    /// The most entries that the read could return. It may be less than requested.
     allowed: usize,
 }
 
-/// The actor.
+/// The queue actor.
 pub struct Queue {
     local: Rc<Local>,
     client: ClientMailbox,
@@ -108,28 +109,28 @@ pub struct Queue {
     batch: Vec<QueueItem>,
     grant: Option<Grant>,
     waiting: ClientQueue,
-    /// Position in the replicated queue up to which entries were handed out.
+    /// The position in the replicated queue up to which entries were passed to the client actor.
     cursor: u64,
-    /// Entries up to it were sent on an earlier connection.
+    /// Entries up to this position were sent on an earlier connection.
     sent_seq: u64,
     may_have_entries: bool,
-    /// Entries of the replicated queue that were read from the disk.
+    /// Entries of the replicated queue that were read from disk.
     fetched: Fetched,
     own: Rc<QueueMail>,
     writable: bool,
-    /// The client has a full batch.
+    /// The client actor has not finished a full batch.
     handing: bool,
     connection: u64,
-    /// A look at the replica is due.
+    /// Another read of the replica is scheduled.
     looking: bool,
-    /// Told to `Node::congestion`.
+    /// The state last reported to `ServerContext::congestion`.
     congested: bool,
-    /// A `Tick` is to come.
+    /// A `Tick` has been requested.
     ticking: bool,
 }
 
 impl Queue {
-    /// Starts the queue of a connection on the arbiter it is called on.
+    /// Starts a connection's queue actor on the current arbiter.
     pub(crate) fn start_for(local: Rc<Local>, connection: u64, client: ClientMailbox, grant: Option<Grant>) -> Rc<QueueMail> {
         tracing::trace!(connection, "queue starts");
         let inbox = Arc::new(Inbox::default());
@@ -194,7 +195,8 @@ impl Queue {
 
     fn push(&mut self, delivery: Box<Delivery>, retained: bool) {
         let node = self.local.node();
-        // What goes on at once needs no memory of the node's: slow readers cost the others nothing.
+        // A message that leaves at once is exempt from the node's memory limit, so slow readers do
+        // not affect fast ones.
         let waits = !self.writable || self.handing || self.grant.is_none() || self.waiting.qos0_bytes() >= BATCH_BYTES_MAX;
         let full = waits && node.qos0_bytes.load(Ordering::Relaxed) >= node.settings.qos0_total_bytes_max;
         if delivery.qos == QoS::AtMostOnce && full {
@@ -210,7 +212,7 @@ impl Queue {
         }
     }
 
-    /// Tells publishers when the queue is half full, and when it is clearly below again.
+    /// Reports congestion above half of the queue's limit, and its end at three eighths.
     fn tell_congestion(&mut self) {
         let limit = self.local.node().settings.queue.max_queue_size as usize;
         let waiting = self.waiting.counted_len();
@@ -225,12 +227,12 @@ impl Queue {
         let is_idle =
             self.writable && !self.handing && !self.may_have_entries && self.waiting.is_empty() && self.inbox.is_empty();
         if let Some(grant) = self.grant.as_ref().filter(|_| is_idle) {
-            // What is in flight counts against the queue's limit (spec/hivemq.md 2.2).
+            // As in HiveMQ, messages in flight count against the queue's limit.
             self.own.passage.open(usize::from(grant.window).min(self.local.node().settings.queue.max_queue_size as usize));
         }
     }
 
-    /// Keeps the node's sum of waiting QoS 0 bytes.
+    /// Updates the node's total of queued QoS 0 bytes.
     fn account(&self, before: usize) {
         let after = self.waiting.qos0_bytes();
         let total = &self.local.node().qos0_bytes;
@@ -253,7 +255,7 @@ impl Queue {
         }
     }
 
-    /// Hands out what the window and the socket take.
+    /// Sends as many messages as the window and the socket allow.
     fn pump(&mut self, ctx: &mut Context<Self>) {
         let Some(grant) = &self.grant else { return };
         if !self.writable || self.handing {
@@ -267,7 +269,8 @@ impl Queue {
         let now_ms = clock::wall_ms();
         let before = self.waiting.qos0_bytes();
         while !batch.is_full() {
-            // What a session kept, and goes on without being kept, is older than what comes now [MQTT-4.6.0-5].
+            // Entries that remain from a persistent session are older than those in memory, so they
+            // go first [MQTT-4.6.0-5].
             let room = if self.may_have_entries { 0 } else { window.saturating_sub(self.own.passage.in_flight()) };
             match self.waiting.pop(room, now_ms) {
                 Pop::Deliver(delivery) => {
@@ -294,7 +297,8 @@ impl Queue {
         let cursor = self.cursor;
         let Entries { look: Look { queue, found, fetch }, allowed } = self.entries_after(&grant, cursor, want);
         self.may_have_entries = found.len() == allowed;
-        // As far ahead of the applied acknowledgements as may be: nobody tells when they are applied.
+        // The queue is a full window ahead of the applied acknowledgements. No event reports when
+        // they are applied, so poll.
         if self.may_have_entries && allowed < want && !self.looking {
             self.looking = true;
             ctx.run_later(AHEAD_PAUSE, |queue, ctx| {
@@ -309,7 +313,7 @@ impl Queue {
                 break;
             }
             let Some(entry) = entry.or_else(|| self.fetched.take(queue, seq)) else {
-                // Nothing overtakes what is on disk.
+                // Later entries must not overtake one that is on disk.
                 self.may_have_entries = true;
                 let last = found.take_while(|found| found.entry.is_none()).last().map_or(seq, |found| found.seq);
                 if let Some(fetch) = fetch {
@@ -324,7 +328,7 @@ impl Queue {
         }
     }
 
-    /// Reads entries from the disk, and goes on when they are there.
+    /// Reads entries from disk, then resumes delivery.
     fn fetch(&mut self, (queue, first): (u64, u64), fetch: Fetch, ctx: &mut Context<Self>) {
         if !self.fetched.begin(queue, first) {
             return;
@@ -343,9 +347,12 @@ impl Queue {
         }));
     }
 
-    /// Entries of the replicated queue, as many as keeps what was handed out among its first [`Session::window`](crate::replica::Session::window): the
-    /// shard counts on that where it discards, and where this node dies. Only while this connection is the session's: one that was declared dead, and does not know it yet, must
-    /// hand out nothing that its successor counts as not sent.
+    /// Reads replicated entries, within the first
+    /// [`Session::window`](crate::replica::Session::window) of the queue. The shard relies on that
+    /// limit when it discards messages and when this node dies.
+    ///
+    /// Returns nothing unless this connection owns the session. A connection that was declared dead
+    /// must not send entries that its successor treats as unsent.
     fn entries_after(&self, grant: &Grant, after: u64, max: usize) -> Entries {
         let read = |state: &State| {
             let current = state.session(grant.client()).filter(|session| session.connection == Some(grant.connection));
@@ -357,8 +364,8 @@ impl Queue {
         self.local.node().cluster().and_then(|cluster| cluster.read(grant.shard, read)).unwrap_or_default()
     }
 
-    /// Takes out of the replicated queue what expired while the window was closed. The shard leaves the first entries of a connected client's
-    /// queue to this node, which alone knows which of them were sent.
+    /// Removes replicated entries that expired while the window was full. The shard leaves the
+    /// first entries of a connected client to this node, which alone knows which of them were sent.
     fn expire_entries(&self, now_ms: u64) {
         let Some(grant) = self.grant.as_ref().filter(|_| self.may_have_entries) else { return };
         let expired = |found: &Found| found.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
@@ -416,7 +423,8 @@ impl Actor for Queue {
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
-        // The QoS 0 messages of a connection go with it and are not counted as dropped (spec/hivemq.md 2.1).
+        // As in HiveMQ, queued QoS 0 messages end with the connection and are not counted as
+        // dropped.
         self.local.node().qos0_bytes.fetch_sub(self.waiting.qos0_bytes(), Ordering::Relaxed);
         if self.congested {
             self.local.node().congestion.set(self.connection, false);
@@ -437,7 +445,8 @@ impl InboxHandler for Queue {
         let mut pumped = false;
         for item in batch.drain(..) {
             self.handle_item(item, ctx);
-            // What fills the room came in this very turn, one large message maybe: a client that takes it loses nothing behind it.
+            // One large message in this turn may have filled the QoS 0 limit. Send it now, so that
+            // a fast client does not lose the next ones.
             if !pumped && self.waiting.qos0_bytes() >= self.local.node().settings.queue.qos0_bytes_max {
                 pumped = true;
                 self.pump(ctx);

@@ -1,15 +1,16 @@
-//! An arbiter's timers: when each connection wants to be asked about its deadlines.
+//! The timers for the deadlines of an arbiter's connections.
 //!
-//! Deadlines move with every packet, so a timer is not moved with them: it fires at the old one, the connection finds that it has time
-//! left and sets the next. What is far away is cut, so that timers of connections that are gone do not pile up: one is forgotten only when it fires.
+//! Every packet moves a deadline, so timers are not updated. A timer fires at the old deadline, and
+//! the connection sets a new one if it has time left. A timer is only removed when it fires, so
+//! distant ones are capped to keep closed connections from piling up.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-/// How often an arbiter looks for timers that are due: the accuracy of keep alive.
+/// How often an arbiter checks its timers, which is the accuracy of Keep Alive.
 pub const TICK: Duration = Duration::from_millis(100);
-/// No timer is set farther ahead, milliseconds: bounds what connections that came and went leave behind.
+/// The longest timer, in ms. It bounds the entries that closed connections leave behind.
 const AHEAD_MAX_MS: u64 = 120_000;
 
 /// The timers, soonest first.
@@ -19,14 +20,15 @@ pub struct Timers {
 }
 
 impl Timers {
-    /// Sets a timer for about `due_ms` (monotonic), and tells when it fires: then or, where that is far away, sooner.
+    /// Sets a timer for about `due_ms` (monotonic), or sooner if that is far ahead. Returns the
+    /// time that was set.
     pub fn set(&mut self, connection: u64, due_ms: u64, now_ms: u64) -> u64 {
         let due_ms = due_ms.min(now_ms.saturating_add(AHEAD_MAX_MS));
         self.heap.push(Reverse((due_ms, connection)));
         due_ms
     }
 
-    /// Takes a connection whose timer is due.
+    /// Removes a due timer and returns its connection.
     pub fn pop_due(&mut self, now_ms: u64) -> Option<u64> {
         let Reverse((due_ms, _)) = self.heap.peek()?;
         if *due_ms > now_ms {
@@ -45,10 +47,10 @@ impl Timers {
 mod tests {
     use super::*;
 
-    /// As the hub looks at the timers.
+    /// The hub's tick interval.
     const TICK_MS: u64 = TICK.as_millis() as u64;
 
-    /// A connection as the Client actor keeps its timer: one, set again when it fired.
+    /// A model of the client actor's timer use: one timer, set again when it fires.
     struct Connection {
         patience_ms: u64,
         heard_ms: u64,
@@ -64,7 +66,7 @@ mod tests {
         }
     }
 
-    /// Runs a virtual clock, a millisecond a step; the ticks come up to 40 ms late, as on a busy thread.
+    /// Runs a virtual clock in 1 ms steps. Ticks are up to 40 ms late, as on a busy thread.
     #[test]
     fn a_connection_is_closed_within_a_quarter_second_after_its_patience_and_never_before() {
         let mut connections: Vec<Connection> = (1..=200_u64)
