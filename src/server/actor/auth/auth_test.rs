@@ -6,9 +6,9 @@ use crate::mqtt::ReasonCode;
 use super::*;
 
 /// Accepts the password `right`, on a hashing thread.
-struct Door;
+struct PasswordCheck;
 
-impl Authenticator for Door {
+impl Authenticator for PasswordCheck {
     fn begin(&self, request: &Request, _: &dyn Fn() -> String) -> Answer {
         let right = request.password.as_deref() == Some(b"right");
         Answer::Compute(Box::new(move || match right {
@@ -22,8 +22,8 @@ impl Authenticator for Door {
     }
 }
 
-fn gate() -> Arc<AuthService> {
-    let chain = Chain::new(vec![Box::new(Door)], false);
+fn service() -> Arc<AuthService> {
+    let chain = Chain::new(vec![Box::new(PasswordCheck)], false);
     Arc::new(AuthService::new(chain, Arc::new(Metrics::new().unwrap())).unwrap())
 }
 
@@ -32,9 +32,9 @@ fn request(user: &str, password: &str) -> Request {
     Request { user_name: Some(user.into()), password, ..Request::default() }
 }
 
-async fn outcome(gate: &Arc<AuthService>, user: &str, password: &str, address: [u8; 4]) -> Option<ReasonCode> {
+async fn outcome(service: &Arc<AuthService>, user: &str, password: &str, address: [u8; 4]) -> Option<ReasonCode> {
     let request = request(user, password);
-    let mut login = gate.open(&request, Some(address.into())).expect("room");
+    let mut login = service.open(&request, Some(address.into())).expect("room");
     let outcome = match login.begin(request) {
         Reply::Now(outcome) => outcome,
         Reply::Later(outcome) => outcome.await,
@@ -47,25 +47,25 @@ async fn outcome(gate: &Arc<AuthService>, user: &str, password: &str, address: [
 
 #[actix_rt::test]
 async fn a_user_that_keeps_failing_is_turned_away_unseen_and_nobody_else_is() {
-    let gate = gate();
+    let service = service();
     let here = [192, 0, 2, 1];
     for _ in 0..5 {
-        assert_eq!(outcome(&gate, "u", "wrong", here).await, Some(ReasonCode::NotAuthorized));
+        assert_eq!(outcome(&service, "u", "wrong", here).await, Some(ReasonCode::NotAuthorized));
     }
-    assert_eq!(outcome(&gate, "u", "wrong", here).await, Some(ReasonCode::ConnectionRateExceeded));
-    assert_eq!(outcome(&gate, "u", "right", [192, 0, 2, 2]).await, None, "from elsewhere");
-    assert_eq!(outcome(&gate, "v", "right", here).await, None, "another user from the same address");
-    assert_eq!(gate.under_way.load(Ordering::Relaxed), 0, "all that began have ended");
+    assert_eq!(outcome(&service, "u", "wrong", here).await, Some(ReasonCode::ConnectionRateExceeded));
+    assert_eq!(outcome(&service, "u", "right", [192, 0, 2, 2]).await, None, "from elsewhere");
+    assert_eq!(outcome(&service, "v", "right", here).await, None, "another user from the same address");
+    assert_eq!(service.in_progress.load(Ordering::Relaxed), 0, "all that began have ended");
 }
 
 #[actix_rt::test]
 async fn so_many_are_under_way_and_no_more() {
-    let gate = gate();
+    let service = service();
     let request = request("u", "right");
-    let logins: Vec<Login> = (0..UNDER_WAY_MAX).map(|_| gate.open(&request, None).expect("room")).collect();
-    assert!(gate.open(&request, None).is_none());
+    let logins: Vec<Login> = (0..IN_PROGRESS_MAX).map(|_| service.open(&request, None).expect("room")).collect();
+    assert!(service.open(&request, None).is_none());
     drop(logins);
-    assert!(gate.open(&request, None).is_some());
+    assert!(service.open(&request, None).is_some());
 }
 
 #[test]
@@ -87,10 +87,10 @@ fn a_nonce_is_new_each_time_and_fit_for_scram() {
 
 #[actix_rt::test]
 async fn nameless_clients_behind_one_address_do_not_fail_for_each_other() {
-    let gate = gate();
+    let service = service();
     let of = |client_id: &str, password: &str| Request { client_id: client_id.into(), user_name: None, ..request("", password) };
     let outcome = async |request: Request| {
-        let mut login = gate.open(&request, Some([192, 0, 2, 1].into())).expect("room");
+        let mut login = service.open(&request, Some([192, 0, 2, 1].into())).expect("room");
         match login.begin(request) {
             Reply::Now(outcome) => outcome,
             Reply::Later(outcome) => outcome.await,
@@ -105,11 +105,11 @@ async fn nameless_clients_behind_one_address_do_not_fail_for_each_other() {
 }
 
 /// Refuses every client at once, for any method.
-struct Wall {
+struct RefuseAll {
     by_user_name: bool,
 }
 
-impl Authenticator for Wall {
+impl Authenticator for RefuseAll {
     fn begin(&self, _: &Request, _: &dyn Fn() -> String) -> Answer {
         Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS))
     }
@@ -130,10 +130,10 @@ async fn who_fails_by_a_method_or_by_its_user_name_is_turned_away_as_well() {
     let by_user_name = |client_id: &str, n: usize| Request { user_name: Some(format!("ey{n}.e30.AAAA").into()), ..of(client_id) };
     let cases: [(bool, &dyn Fn(&str, usize) -> Request); 2] = [(false, &by_method), (true, &by_user_name)];
     for (in_user_name, request) in cases {
-        let chain = Chain::new(vec![Box::new(Wall { by_user_name: in_user_name })], false);
-        let gate = Arc::new(AuthService::new(chain, Arc::new(Metrics::new().unwrap())).unwrap());
+        let chain = Chain::new(vec![Box::new(RefuseAll { by_user_name: in_user_name })], false);
+        let service = Arc::new(AuthService::new(chain, Arc::new(Metrics::new().unwrap())).unwrap());
         let code = |request: Request| {
-            let mut login = gate.open(&request, Some([192, 0, 2, 1].into())).expect("room");
+            let mut login = service.open(&request, Some([192, 0, 2, 1].into())).expect("room");
             match login.begin(request) {
                 Reply::Now(Outcome { verdict: Verdict::Refuse(refusal), .. }) => refusal.code,
                 _ => panic!("neither late nor accepted"),
@@ -149,8 +149,8 @@ async fn who_fails_by_a_method_or_by_its_user_name_is_turned_away_as_well() {
 
 #[test]
 fn a_token_in_place_of_a_user_name_is_not_kept_to_be_logged() {
-    let gate = gate();
-    let name = |user: &str| gate.open(&request(user, "x"), None).expect("room").who.user_name.clone();
+    let service = service();
+    let name = |user: &str| service.open(&request(user, "x"), None).expect("room").subject.user_name.clone();
     assert_eq!(name("ann").as_deref(), Some("ann"));
     assert_eq!(name("eyJhbGciOiJIUzI1NiJ9.e30.AAAA"), None);
 }

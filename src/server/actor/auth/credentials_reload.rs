@@ -20,7 +20,7 @@ const ARCHIVED_MAX: usize = 100;
 /// The File RBAC authenticator, and the last seen state of its file.
 pub struct CredentialsReloader {
     rbac: FileRbac,
-    seen: Option<Seen>,
+    seen: Option<FileState>,
     /// The content of the active file, to archive when it is replaced.
     in_force: Option<Vec<u8>>,
 }
@@ -28,7 +28,7 @@ pub struct CredentialsReloader {
 /// File metadata that changes when the content or the permissions do. Symbolic links are followed,
 /// so a swapped Kubernetes secret is detected.
 #[derive(PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct FileState {
     modified: (i64, i64),
     changed: (i64, i64),
     len: u64,
@@ -37,10 +37,10 @@ pub(super) struct Seen {
 
 /// The result of checking the file.
 #[derive(Debug, PartialEq, Eq)]
-enum Looked {
+enum CheckResult {
     /// The file has not changed.
     Same,
-    Taken,
+    Reloaded,
     /// The metadata changed, but the content did not.
     Touched,
     /// The file is invalid. This is logged once per change.
@@ -51,7 +51,7 @@ impl CredentialsReloader {
     /// Loads the file at startup. If it is invalid, all clients are refused. `secret` must be
     /// random. Blocks.
     pub fn start(settings: rbac::FileRbacSettings, secret: &[u8; 32]) -> Self {
-        let seen = Seen::at(&settings.credentials);
+        let seen = FileState::at(&settings.credentials);
         let (credentials, in_force) = match rbac::load(&settings) {
             Ok(loaded) => (Some(loaded.credentials), Some(loaded.raw)),
             // The configuration check has just read the file and reported the error.
@@ -65,27 +65,27 @@ impl CredentialsReloader {
     }
 
     /// Reloads the file if it has changed. Blocks.
-    fn check(&mut self) -> Looked {
+    fn check(&mut self) -> CheckResult {
         let settings = self.rbac.settings();
-        let seen = Seen::at(&settings.credentials);
+        let seen = FileState::at(&settings.credentials);
         if seen == self.seen {
-            return Looked::Same;
+            return CheckResult::Same;
         }
         self.seen = seen;
         match rbac::load(settings) {
-            Ok(loaded) if self.in_force.as_ref() == Some(&loaded.raw) => Looked::Touched,
+            Ok(loaded) if self.in_force.as_ref() == Some(&loaded.raw) => CheckResult::Touched,
             Ok(loaded) => {
                 for warning in &loaded.warnings {
                     tracing::warn!("{warning}");
                 }
                 self.take(loaded.credentials, loaded.raw);
-                Looked::Taken
+                CheckResult::Reloaded
             }
             Err(errors) => {
                 for error in &errors {
                     tracing::error!("changed credentials are of no use, those from before stay in force: {error}");
                 }
-                Looked::Refused
+                CheckResult::Refused
             }
         }
     }
@@ -97,14 +97,14 @@ impl CredentialsReloader {
         let replaced = self.in_force.replace(raw);
         let archive = self.rbac.settings().folder.join(ARCHIVE);
         if let Some(replaced) = replaced
-            && let Err(error) = keep(&archive, &replaced, clock::wall_ms() / 1000)
+            && let Err(error) = archive_file(&archive, &replaced, clock::wall_ms() / 1000)
         {
             tracing::warn!(archive = %archive.display(), %error, "the replaced credentials cannot be archived");
         }
     }
 }
 
-impl Seen {
+impl FileState {
     pub(super) fn at(path: &Path) -> Option<Self> {
         let metadata = fs::metadata(path).ok()?;
         let modified = (metadata.mtime(), metadata.mtime_nsec());
@@ -114,22 +114,22 @@ impl Seen {
 }
 
 /// Checks the file at the reload interval until the future is dropped.
-pub async fn run(mut watch: CredentialsReloader) {
-    let period = Duration::from_secs(watch.rbac.settings().reload_interval_s.into());
+pub async fn run(mut reloader: CredentialsReloader) {
+    let period = Duration::from_secs(reloader.rbac.settings().reload_interval_s.into());
     loop {
         actix_rt::time::sleep(period).await;
         let checked = actix_rt::task::spawn_blocking(move || {
-            _ = watch.check();
-            watch
+            _ = reloader.check();
+            reloader
         });
         let Ok(back) = checked.await else { return };
-        watch = back;
+        reloader = back;
     }
 }
 
 /// Archives a replaced file, readable only by its owner. It never overwrites: further files in the
 /// same second get a number in their names.
-fn keep(archive: &Path, replaced: &[u8], seconds: u64) -> io::Result<()> {
+fn archive_file(archive: &Path, replaced: &[u8], seconds: u64) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(archive)?;
     let stamp = Utc::of(seconds).for_file_name();
     let name = |number: usize| match number {
@@ -189,30 +189,30 @@ mod tests {
             let Ok(entries) = fs::read_dir(folder.path().join(ARCHIVE)) else { return Vec::new() };
             entries.map(|entry| fs::read_to_string(entry.unwrap().path()).unwrap()).collect()
         };
-        let mut watch = CredentialsReloader::start(settings, &[1; 32]);
+        let mut reloader = CredentialsReloader::start(settings, &[1; 32]);
         let permit = |mode: u32| fs::set_permissions(&credentials, PermissionsExt::from_mode(mode)).unwrap();
         let request = crate::auth::Request::default();
-        let knows = |watch: &CredentialsReloader, user: &str| watch.rbac.principal(&user.into(), &request).is_some();
-        assert!(!knows(&watch, "a"), "there is no file");
+        let knows = |reloader: &CredentialsReloader, user: &str| reloader.rbac.principal(&user.into(), &request).is_some();
+        assert!(!knows(&reloader, "a"), "there is no file");
         put(&file("a"));
-        assert_eq!(watch.check(), Looked::Taken);
-        assert!(knows(&watch, "a") && archived().is_empty());
+        assert_eq!(reloader.check(), CheckResult::Reloaded);
+        assert!(knows(&reloader, "a") && archived().is_empty());
         put("<file-rbac><users>");
-        assert_eq!((watch.check(), watch.check()), (Looked::Refused, Looked::Same), "told once");
-        assert!(knows(&watch, "a") && archived().is_empty());
+        assert_eq!((reloader.check(), reloader.check()), (CheckResult::Refused, CheckResult::Same), "told once");
+        assert!(knows(&reloader, "a") && archived().is_empty());
         fs::remove_file(&credentials).unwrap();
-        assert_eq!((watch.check(), watch.check()), (Looked::Refused, Looked::Same));
-        assert!(knows(&watch, "a"));
+        assert_eq!((reloader.check(), reloader.check()), (CheckResult::Refused, CheckResult::Same));
+        assert!(knows(&reloader, "a"));
         put(&file("another"));
-        assert_eq!(watch.check(), Looked::Taken);
-        assert!(!knows(&watch, "a") && knows(&watch, "another"));
+        assert_eq!(reloader.check(), CheckResult::Reloaded);
+        assert!(!knows(&reloader, "a") && knows(&reloader, "another"));
         assert_eq!(archived(), [file("a")]);
-        assert_eq!(watch.check(), Looked::Same);
+        assert_eq!(reloader.check(), CheckResult::Same);
         // Neither identical content nor changed permissions cause a reload.
         put(&file("another"));
-        assert_eq!(watch.check(), Looked::Touched);
+        assert_eq!(reloader.check(), CheckResult::Touched);
         permit(0o600);
-        assert_eq!(watch.check(), Looked::Touched);
+        assert_eq!(reloader.check(), CheckResult::Touched);
         assert_eq!(archived().len(), 1);
     }
 
@@ -227,7 +227,7 @@ mod tests {
             names
         };
         for text in ["1", "2", "3"] {
-            keep(&archive, text.as_bytes(), 1_700_000_000).unwrap();
+            archive_file(&archive, text.as_bytes(), 1_700_000_000).unwrap();
         }
         let expected =
             ["20231114-22-13-20-02-credentials.xml", "20231114-22-13-20-03-credentials.xml", "20231114-22-13-20-credentials.xml"];
@@ -235,7 +235,7 @@ mod tests {
         assert_eq!(fs::read_to_string(archive.join(expected[2])).unwrap(), "1");
         assert_eq!(fs::metadata(archive.join(expected[0])).unwrap().permissions().mode() & 0o777, 0o600);
         for later in 1..=ARCHIVED_MAX as u64 {
-            keep(&archive, b"x", 1_700_000_000 + later).unwrap();
+            archive_file(&archive, b"x", 1_700_000_000 + later).unwrap();
         }
         assert_eq!(names().len(), ARCHIVED_MAX);
         assert_eq!(names()[0], "20231114-22-13-21-credentials.xml", "the oldest went");

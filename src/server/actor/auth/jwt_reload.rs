@@ -6,22 +6,22 @@ use std::time::Duration;
 use crate::auth::{FileRbac, Jwt};
 use crate::config::jwt::{self, Finding, JwtSettings};
 
-use super::credentials_reload::Seen;
+use super::credentials_reload::FileState;
 
 /// The JWT authenticator, and the last seen state of its key files.
 pub struct JwtKeyReloader {
     jwt: Jwt,
-    seen: Vec<Option<Seen>>,
+    seen: Vec<Option<FileState>>,
 }
 
 impl JwtKeyReloader {
     /// Loads the keys at startup. Blocks.
     pub fn start(settings: JwtSettings, rbac: Option<FileRbac>) -> Self {
-        let seen = look(&settings);
+        let seen = file_states(&settings);
         // The configuration check has just read the keys, and refuses to start if they are invalid.
         let keys = jwt::load(&settings.sources).map(|loaded| loaded.keys);
         if let Err(findings) = &keys {
-            tell(findings, "the keys of tokens are of no use, nobody is let in by one until they are corrected");
+            log_errors(findings, "the keys of tokens are of no use, nobody is let in by one until they are corrected");
         }
         Self { jwt: Jwt::new(settings, keys.unwrap_or_default(), rbac), seen }
     }
@@ -33,7 +33,7 @@ impl JwtKeyReloader {
     /// Reloads the keys if a file has changed. Blocks.
     fn check(&mut self) {
         let settings = self.jwt.settings();
-        let seen = look(settings);
+        let seen = file_states(settings);
         if seen == self.seen {
             return;
         }
@@ -46,33 +46,33 @@ impl JwtKeyReloader {
                 self.jwt.replace(loaded.keys);
                 tracing::info!(keys, names = ?self.jwt.key_names(), "the keys of tokens have changed; clients that connect from now on are judged by them");
             }
-            Err(findings) => tell(&findings, "changed keys of tokens are of no use, those from before stay in force"),
+            Err(findings) => log_errors(&findings, "changed keys of tokens are of no use, those from before stay in force"),
         }
         self.seen = seen;
     }
 }
 
-fn look(settings: &JwtSettings) -> Vec<Option<Seen>> {
-    settings.sources.files().into_iter().map(Seen::at).collect()
+fn file_states(settings: &JwtSettings) -> Vec<Option<FileState>> {
+    settings.sources.files().into_iter().map(FileState::at).collect()
 }
 
-fn tell(findings: &[Finding], what: &str) {
+fn log_errors(findings: &[Finding], what: &str) {
     for finding in findings {
         tracing::error!("{what}: {}", finding.message);
     }
 }
 
 /// Checks the files at the reload interval until the future is dropped.
-pub async fn run(mut watch: JwtKeyReloader) {
-    let period = Duration::from_secs(watch.jwt.settings().reload_interval_s.into());
+pub async fn run(mut reloader: JwtKeyReloader) {
+    let period = Duration::from_secs(reloader.jwt.settings().reload_interval_s.into());
     loop {
         actix_rt::time::sleep(period).await;
         let checked = actix_rt::task::spawn_blocking(move || {
-            watch.check();
-            watch
+            reloader.check();
+            reloader
         });
         let Ok(back) = checked.await else { return };
-        watch = back;
+        reloader = back;
     }
 }
 
@@ -102,16 +102,16 @@ mod tests {
             jwks: Some(jwks.clone()),
         };
         let settings = JwtSettings { reload_interval_s: 1, leeway_s: 0, ..JwtSettings::of(sources) };
-        let mut watch = JwtKeyReloader::start(settings, None);
-        let names = |watch: &JwtKeyReloader| watch.jwt.key_names();
-        assert!(names(&watch).is_empty(), "there is no file");
+        let mut reloader = JwtKeyReloader::start(settings, None);
+        let names = |reloader: &JwtKeyReloader| reloader.jwt.key_names();
+        assert!(names(&reloader).is_empty(), "there is no file");
         let mut checked = |text: Option<&str>| {
             match text {
                 Some(text) => put(text),
                 None => fs::remove_file(&jwks).unwrap(),
             }
-            watch.check();
-            names(&watch)
+            reloader.check();
+            names(&reloader)
         };
         assert_eq!(checked(Some(&set("a"))), ["a"]);
         assert_eq!(checked(Some(&set("b"))), ["b"]);

@@ -32,7 +32,7 @@ use crate::telemetry::own::LoginFailure;
 use pool::Pool;
 
 /// Concurrent authentications. Further ones are refused with 0x89.
-const UNDER_WAY_MAX: usize = 10_000;
+const IN_PROGRESS_MAX: usize = 10_000;
 /// The most characters of a client id or user name that are logged.
 const NAME_CHARS_MAX: usize = 100;
 /// Random bytes in the server's part of a nonce.
@@ -54,14 +54,14 @@ pub struct Outcome {
 
 /// One authentication in progress.
 pub struct Login {
-    gate: Arc<AuthService>,
+    service: Arc<AuthService>,
     exchange: Option<Exchange>,
-    who: Who,
+    subject: Subject,
 }
 
 /// The client that a failure is attributed to.
 #[derive(Clone)]
-struct Who {
+struct Subject {
     address: Option<bytestring::ByteString>,
     client_id: bytestring::ByteString,
     user_name: Option<bytestring::ByteString>,
@@ -74,7 +74,7 @@ struct Who {
 pub struct AuthService {
     chain: Arc<Chain>,
     pool: Pool,
-    under_way: AtomicUsize,
+    in_progress: AtomicUsize,
     failures: Mutex<Failures>,
     keys: RandomState,
     metrics: Arc<Metrics>,
@@ -86,7 +86,7 @@ impl AuthService {
         Ok(Self {
             chain: Arc::new(chain),
             pool: Pool::start()?,
-            under_way: AtomicUsize::new(0),
+            in_progress: AtomicUsize::new(0),
             failures: Mutex::default(),
             keys: RandomState::new(),
             metrics,
@@ -103,8 +103,8 @@ impl AuthService {
 
     /// Starts an authentication. Returns `None` if too many are in progress.
     pub fn open(self: &Arc<Self>, request: &Request, address: Option<IpAddr>) -> Option<Login> {
-        if self.under_way.fetch_add(1, Ordering::Relaxed) >= UNDER_WAY_MAX {
-            self.under_way.fetch_sub(1, Ordering::Relaxed);
+        if self.in_progress.fetch_add(1, Ordering::Relaxed) >= IN_PROGRESS_MAX {
+            self.in_progress.fetch_sub(1, Ordering::Relaxed);
             self.metrics.own.login_failed(LoginFailure::Busy);
             return None;
         }
@@ -117,14 +117,14 @@ impl AuthService {
         let nameless = user_name.is_none().then_some(&request.client_id);
         let proves = request.password.is_some() || request.method.is_some() || in_user_name;
         let user_key = proves.then(|| self.keys.hash_one((network, user_name, nameless)));
-        let who = Who {
+        let subject = Subject {
             address: address.map(|address| address.to_canonical().to_string().into()),
             client_id: request.client_id.clone(),
             user_name: user_name.cloned(),
             address_key: self.keys.hash_one(network),
             user_key,
         };
-        Some(Login { gate: Arc::clone(self), exchange: None, who })
+        Some(Login { service: Arc::clone(self), exchange: None, subject })
     }
 
     /// Whether a user name is safe to log, because it is not a credential.
@@ -133,36 +133,36 @@ impl AuthService {
     }
 
     /// Writes a failure to the event log, without credentials.
-    fn record(&self, who: &Who, reason: &str) {
+    fn record(&self, subject: &Subject, reason: &str) {
         if self.events.is_on() {
-            let client = Client { client_id: Some(&who.client_id), ip: who.address.as_deref() };
-            self.events.tell(&Event::LoginFailed { who: client, user_name: who.user_name.as_deref(), reason });
+            let client = Client { client_id: Some(&subject.client_id), ip: subject.address.as_deref() };
+            self.events.tell(&Event::LoginFailed { who: client, user_name: subject.user_name.as_deref(), reason });
         }
     }
 
     /// Records a refusal, and returns how long to delay the response.
-    fn refused(&self, who: &Who, refusal: Refusal) -> Duration {
+    fn refused(&self, subject: &Subject, refusal: Refusal) -> Duration {
         self.metrics.own.login_failed(LoginFailure::of(refusal.code));
         if refusal == Refusal::BUSY {
             return Duration::ZERO;
         }
-        self.record(who, refusal.reason);
-        log_refusal(who.address.as_deref(), &who.client_id, who.user_name.as_deref(), refusal.reason);
+        self.record(subject, refusal.reason);
+        log_refusal(subject.address.as_deref(), &subject.client_id, subject.user_name.as_deref(), refusal.reason);
         // An attempt that was blocked without a check does not count against the user again.
-        let user = who.user_key.filter(|_| refusal != Refusal::TOO_MANY_FAILURES);
-        Duration::from_millis(self.failures.lock().failed(who.address_key, user, clock::now().mono_ms))
+        let user = subject.user_key.filter(|_| refusal != Refusal::TOO_MANY_FAILURES);
+        Duration::from_millis(self.failures.lock().failed(subject.address_key, user, clock::now().mono_ms))
     }
 }
 
 impl Login {
     /// Starts to authenticate a CONNECT or a re-authentication.
     pub fn begin(&mut self, request: Request) -> Reply {
-        let gate = Arc::clone(&self.gate);
-        let blocked = self.who.user_key.is_some_and(|user| gate.failures.lock().is_blocked(user, clock::now().mono_ms));
+        let service = Arc::clone(&self.service);
+        let blocked = self.subject.user_key.is_some_and(|user| service.failures.lock().is_blocked(user, clock::now().mono_ms));
         if blocked {
             return self.reply(Answer::Decided(Verdict::Refuse(Refusal::TOO_MANY_FAILURES)));
         }
-        let answer = gate.chain.begin(&Arc::new(request), nonce);
+        let answer = service.chain.begin(&Arc::new(request), nonce);
         self.reply(answer)
     }
 
@@ -185,42 +185,42 @@ impl Login {
 
     /// Records that the authentication timed out.
     pub fn timed_out(&self) {
-        self.gate.metrics.own.login_failed(LoginFailure::Timeout);
-        self.gate.record(&self.who, "authentication took too long");
+        self.service.metrics.own.login_failed(LoginFailure::Timeout);
+        self.service.record(&self.subject, "authentication took too long");
     }
 
     pub fn client_id(&self) -> &bytestring::ByteString {
-        &self.who.client_id
+        &self.subject.client_id
     }
 
     /// The claimed user name, if it is safe to log.
     pub fn user_name(&self) -> Option<&bytestring::ByteString> {
-        self.who.user_name.as_ref()
+        self.subject.user_name.as_ref()
     }
 
     pub fn ip(&self) -> Option<&str> {
-        self.who.address.as_deref()
+        self.subject.address.as_deref()
     }
 
     fn reply(&self, answer: Answer) -> Reply {
-        let (gate, who) = (Arc::clone(&self.gate), self.who.clone());
+        let (service, subject) = (Arc::clone(&self.service), self.subject.clone());
         match answer {
-            Answer::Compute(computation) => match gate.pool.run(computation) {
+            Answer::Compute(computation) => match service.pool.run(computation) {
                 Some(computed) => Reply::Later(Box::pin(async move {
                     let answer = computed.await.unwrap_or(Answer::Decided(Verdict::Refuse(Refusal::BUSY)));
-                    let (outcome, wait) = settle(&gate, &who, answer);
-                    rest(wait).await;
+                    let (outcome, wait) = conclude(&service, &subject, answer);
+                    delay(wait).await;
                     outcome
                 })),
-                None => Reply::Now(settle(&gate, &who, Answer::Decided(Verdict::Refuse(Refusal::BUSY))).0),
+                None => Reply::Now(conclude(&service, &subject, Answer::Decided(Verdict::Refuse(Refusal::BUSY))).0),
             },
             answer => {
-                let (outcome, wait) = settle(&gate, &who, answer);
+                let (outcome, wait) = conclude(&service, &subject, answer);
                 if wait.is_zero() {
                     return Reply::Now(outcome);
                 }
                 Reply::Later(Box::pin(async move {
-                    rest(wait).await;
+                    delay(wait).await;
                     outcome
                 }))
             }
@@ -228,14 +228,14 @@ impl Login {
     }
 }
 
-async fn rest(wait: Duration) {
+async fn delay(wait: Duration) {
     if !wait.is_zero() {
         actix_rt::time::sleep(wait).await;
     }
 }
 
 /// Converts a computed answer into an outcome, and returns how long to delay the response.
-fn settle(gate: &AuthService, who: &Who, answer: Answer) -> (Outcome, Duration) {
+fn conclude(service: &AuthService, subject: &Subject, answer: Answer) -> (Outcome, Duration) {
     let (verdict, exchange) = match answer {
         Answer::Decided(verdict) => (verdict, None),
         Answer::Challenge { data, exchange } => (Verdict::Continue { data }, Some(exchange)),
@@ -243,9 +243,9 @@ fn settle(gate: &AuthService, who: &Who, answer: Answer) -> (Outcome, Duration) 
         Answer::Pass | Answer::Compute(_) => (Verdict::Refuse(Refusal::CREDENTIALS), None),
     };
     let wait = match &verdict {
-        Verdict::Refuse(refusal) => gate.refused(who, *refusal),
+        Verdict::Refuse(refusal) => service.refused(subject, *refusal),
         Verdict::Accept { .. } => {
-            who.user_key.into_iter().for_each(|user| gate.failures.lock().succeeded(user));
+            subject.user_key.into_iter().for_each(|user| service.failures.lock().succeeded(user));
             Duration::ZERO
         }
         Verdict::Continue { .. } => Duration::ZERO,
@@ -255,7 +255,7 @@ fn settle(gate: &AuthService, who: &Who, answer: Answer) -> (Outcome, Duration) 
 
 impl Drop for Login {
     fn drop(&mut self) {
-        self.gate.under_way.fetch_sub(1, Ordering::Relaxed);
+        self.service.in_progress.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

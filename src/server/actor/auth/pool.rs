@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use crate::auth::{Answer, Computation};
 
 /// The most computations that may wait.
-const LINE_MAX: usize = 1024;
+const QUEUED_MAX: usize = 1024;
 
 struct Job {
     computation: Computation,
@@ -19,12 +19,12 @@ struct Job {
 }
 
 #[derive(Default)]
-struct Line {
+struct JobQueue {
     jobs: VecDeque<Job>,
     closed: bool,
 }
 
-type Shared = Arc<(Mutex<Line>, Condvar)>;
+type Shared = Arc<(Mutex<JobQueue>, Condvar)>;
 
 /// The thread pool. After it is dropped, the threads finish the queue and exit.
 pub(super) struct Pool(Shared);
@@ -45,14 +45,14 @@ impl Pool {
     /// Queues a computation, or returns `None` if the queue is full. The sender is dropped if the
     /// computation panics.
     pub(super) fn run(&self, computation: Computation) -> Option<oneshot::Receiver<Answer>> {
-        let (line, wake) = &*self.0;
+        let (queue, wake) = &*self.0;
         let (answer, receiver) = oneshot::channel();
         {
-            let mut line = line.lock();
-            if line.jobs.len() >= LINE_MAX {
+            let mut queue = queue.lock();
+            if queue.jobs.len() >= QUEUED_MAX {
                 return None;
             }
-            line.jobs.push_back(Job { computation, answer });
+            queue.jobs.push_back(Job { computation, answer });
         }
         wake.notify_one();
         Some(receiver)
@@ -61,22 +61,22 @@ impl Pool {
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        let (line, wake) = &*self.0;
-        line.lock().closed = true;
+        let (queue, wake) = &*self.0;
+        queue.lock().closed = true;
         wake.notify_all();
     }
 }
 
 fn work(shared: &Shared) {
-    let (line, wake) = &**shared;
+    let (queue, wake) = &**shared;
     loop {
         let job = {
-            let mut line = line.lock();
+            let mut queue = queue.lock();
             loop {
-                match line.jobs.pop_front() {
+                match queue.jobs.pop_front() {
                     Some(job) => break job,
-                    None if line.closed => return,
-                    None => wake.wait(&mut line),
+                    None if queue.closed => return,
+                    None => wake.wait(&mut queue),
                 }
             }
         };
@@ -104,12 +104,12 @@ mod tests {
     #[test]
     fn what_does_not_fit_into_the_line_is_not_taken_and_the_rest_is_answered() {
         let pool = Pool::start().unwrap();
-        let gate = Arc::new(Mutex::new(()));
-        let held = gate.lock();
+        let blocker = Arc::new(Mutex::new(()));
+        let held = blocker.lock();
         let waits = || {
-            let gate = Arc::clone(&gate);
+            let blocker = Arc::clone(&blocker);
             let computation: Computation = Box::new(move || {
-                drop(gate.lock());
+                drop(blocker.lock());
                 refuse()
             });
             pool.run(computation)
@@ -119,9 +119,9 @@ mod tests {
         let threads = thread::available_parallelism().map_or(1, usize::from);
         while let Some(receiver) = waits() {
             taken.push(receiver);
-            assert!(taken.len() <= LINE_MAX + threads);
+            assert!(taken.len() <= QUEUED_MAX + threads);
         }
-        assert!(taken.len() >= LINE_MAX);
+        assert!(taken.len() >= QUEUED_MAX);
         drop(held);
         for receiver in taken {
             assert!(matches!(receiver.blocking_recv(), Ok(Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS)))));

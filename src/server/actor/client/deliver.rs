@@ -11,7 +11,7 @@ use super::Client;
 
 /// Node-wide limit on QoS 0 messages buffered on unwritable sockets, as in HiveMQ. Each socket's
 /// buffer is also limited to the QoS 0 byte limit of its queue.
-const STUFFED_MAX: usize = 1000;
+const UNFLUSHED_QOS0_MAX: usize = 1000;
 
 impl Client {
     pub(super) fn deliver(&mut self, delivery: Delivery) {
@@ -21,12 +21,12 @@ impl Client {
             return;
         }
         if delivery.qos != QoS::AtMostOnce {
-            if !self.held.get().is_none_or(VecDeque::is_empty)
+            if !self.delayed.get().is_none_or(VecDeque::is_empty)
                 || !self.writable
                 || self.subscribing > 0
                 || self.machine.send_quota() == 0
             {
-                self.held.get_mut().push_back(delivery);
+                self.delayed.get_mut().push_back(delivery);
                 return;
             }
             if let Source::Queue { seq } = delivery.source {
@@ -34,11 +34,11 @@ impl Client {
             }
             let kept = kept(&delivery);
             if !self.machine.deliver(delivery, self.now, &mut self.effects) {
-                self.held.get_mut().extend(kept);
+                self.delayed.get_mut().extend(kept);
             }
         } else if self.waits_for_the_socket(&delivery) {
-            self.held.get_mut().push_back(delivery);
-        } else if !self.writable && !self.stuff() {
+            self.delayed.get_mut().push_back(delivery);
+        } else if !self.writable && !self.reserve_unflushed() {
             self.not_writable(&delivery);
         } else if !self.machine.deliver(delivery, self.now, &mut self.effects) {
             tracing::debug!("a QoS 0 message came before the connection was registered");
@@ -59,43 +59,44 @@ impl Client {
     /// arrive in a burst, so even a fast reader would otherwise lose some. Later QoS 0 messages
     /// must not overtake them. At most one batch from the queue waits.
     fn waits_for_the_socket(&self, delivery: &Delivery) -> bool {
-        let holds_qos0 = || self.held.get().is_some_and(|held| held.iter().any(|delivery| delivery.qos == QoS::AtMostOnce));
+        let holds_qos0 =
+            || self.delayed.get().is_some_and(|delayed| delayed.iter().any(|delivery| delivery.qos == QoS::AtMostOnce));
         (!self.writable && delivery.retain) || holds_qos0()
     }
 
     /// Reserves space for a QoS 0 message on an unwritable socket.
-    pub(super) fn stuff(&mut self) -> bool {
+    pub(super) fn reserve_unflushed(&mut self) -> bool {
         if self.out.len() >= self.local.node().settings.queue.qos0_bytes_max {
             return false;
         }
-        let stuffed = &self.local.node().stuffed;
-        let free = stuffed.fetch_add(1, Ordering::Relaxed) < STUFFED_MAX;
+        let unflushed = &self.local.node().stuffed;
+        let free = unflushed.fetch_add(1, Ordering::Relaxed) < UNFLUSHED_QOS0_MAX;
         if free {
-            self.stuffed += 1;
+            self.unflushed_qos0 += 1;
         } else {
-            stuffed.fetch_sub(1, Ordering::Relaxed);
+            unflushed.fetch_sub(1, Ordering::Relaxed);
         }
         free
     }
 
-    pub(super) fn unstuff(&mut self) {
-        self.local.node().stuffed.fetch_sub(std::mem::take(&mut self.stuffed) as usize, Ordering::Relaxed);
+    pub(super) fn release_unflushed(&mut self) {
+        self.local.node().stuffed.fetch_sub(std::mem::take(&mut self.unflushed_qos0) as usize, Ordering::Relaxed);
     }
 
     /// Sends deliveries that were waiting for send quota or a writable socket.
-    pub(super) fn deliver_held(&mut self) {
+    pub(super) fn deliver_delayed(&mut self) {
         while self.writable && self.subscribing == 0 {
             let quota = self.machine.send_quota();
             let may_go = |delivery: &Delivery| quota > 0 || delivery.qos == QoS::AtMostOnce;
-            let Some(held) = self.held.existing().filter(|held| held.front().is_some_and(may_go)) else { break };
-            let Some(delivery) = held.pop_front() else { break };
+            let Some(delayed) = self.delayed.existing().filter(|delayed| delayed.front().is_some_and(may_go)) else { break };
+            let Some(delivery) = delayed.pop_front() else { break };
             if let Source::Queue { seq } = delivery.source {
                 self.sent_seq = self.sent_seq.max(seq);
             }
             let kept = kept(&delivery);
             if !self.machine.deliver(delivery, self.now, &mut self.effects) {
                 if let Some(kept) = kept {
-                    self.held.get_mut().push_front(kept);
+                    self.delayed.get_mut().push_front(kept);
                 }
                 break;
             }

@@ -55,12 +55,12 @@ fn text_of_node_ip(ip: IpAddr) -> Arc<str> {
 impl Client {
     /// Runs all effects, then reports the progress of deliveries.
     pub(super) fn run_effects(&mut self, ctx: &mut Context<Self>) {
-        self.run_gathering(ctx);
-        self.hand_on(ctx);
+        self.run_pending_effects(ctx);
+        self.report_progress(ctx);
     }
 
     /// Runs effects until none are left.
-    pub(super) fn run_gathering(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn run_pending_effects(&mut self, ctx: &mut Context<Self>) {
         loop {
             while !self.effects.is_empty() {
                 let mut running = std::mem::replace(&mut self.effects, buffers::effects());
@@ -69,7 +69,7 @@ impl Client {
                 }
                 buffers::give_back_effects(running);
             }
-            self.deliver_held();
+            self.deliver_delayed();
             if self.effects.is_empty() {
                 break;
             }
@@ -78,9 +78,9 @@ impl Client {
 
     /// Reports delivery progress since the last call to the shard, the dispatchers and the queue
     /// actor, in one batch each.
-    pub(super) fn hand_on(&mut self, ctx: &mut Context<Self>) {
-        if let Some(rare) = self.rare.existing() {
-            for done in std::mem::take(&mut rare.shared_done).chunk_by(|(one, _), (next, _)| one == next) {
+    pub(super) fn report_progress(&mut self, ctx: &mut Context<Self>) {
+        if let Some(extras) = self.extras.existing() {
+            for done in std::mem::take(&mut extras.shared_done).chunk_by(|(one, _), (next, _)| one == next) {
                 let [(group, _), ..] = done else { continue };
                 shared::report(self.local.node(), group, done.iter().map(|(_, seq)| *seq).collect());
             }
@@ -145,7 +145,7 @@ impl Client {
             Effect::Expired { delivery } => self.not_delivered(&delivery, QueueStep::Expired),
             Effect::End(end) => {
                 // Acknowledgements received before the disconnect still count.
-                self.hand_on(ctx);
+                self.report_progress(ctx);
                 self.end(end);
             }
             Effect::Close => {
@@ -196,7 +196,7 @@ impl Client {
             if !claim.session_present() {
                 return Ok((claim, Vec::new()));
             }
-            let forbidden = reauthorize::look(&node, &owner, &principal);
+            let forbidden = reauthorize::forbidden_filters(&node, &owner, &principal);
             // On failure the claim is dropped, which undoes the registration.
             let withdrawn = reauthorize::withdraw(node, owner, connection, forbidden).await;
             Ok((claim, withdrawn.map_err(|_| NotRegistered::Refused(ReasonCode::ServerBusy))?))
@@ -204,7 +204,7 @@ impl Client {
         self.identity = Some(identity);
         self.defer(outcome, move |outcome, client, ctx| {
             let outcome = outcome.map(|(claim, withdrawn)| {
-                client.take_away(withdrawn);
+                client.revoke(withdrawn);
                 claim
             });
             client.registered(outcome, ctx);
@@ -215,7 +215,7 @@ impl Client {
                     client.record_end();
                 }
             }
-            if client.part_with_assigned() {
+            if client.disconnect_if_assigned() {
                 client.run_effects(ctx);
             }
         });
@@ -274,7 +274,7 @@ impl Client {
 
     fn registered(&mut self, outcome: Result<Claim, NotRegistered>, ctx: &mut Context<Self>) {
         if self.closing {
-            return; // the peer went meanwhile: the unclaimed registration ends itself
+            return; // the peer has gone, and dropping the claim undoes the registration
         }
         let Some(identity) = self.identity.clone() else { return };
         let connected = outcome.is_ok();
@@ -307,18 +307,18 @@ impl Client {
     /// Disconnects at once if one of the client's messages was not stored, without waiting for
     /// earlier requests. The client then sends the message again.
     pub(super) fn close_if_broken(&mut self, ctx: &mut Context<Self>) {
-        if self.has_broken_lane() && !self.closing {
+        if self.is_sequence_broken() && !self.closing {
             self.unavailable();
             self.run_effects(ctx);
         }
     }
 
-    fn has_broken_lane(&self) -> bool {
-        self.lane.as_ref().is_some_and(|lane| lane.is_broken())
+    fn is_sequence_broken(&self) -> bool {
+        self.sequence.as_ref().is_some_and(|sequence| sequence.is_broken())
     }
 
     fn publish(&mut self, ticket: Ticket, message: Arc<crate::mqtt::Message>, receive: Option<crate::mqtt::packet::PacketId>) {
-        if self.has_broken_lane() {
+        if self.is_sequence_broken() {
             // This message would overtake an earlier one that the client must send again.
             self.unavailable();
             return;
@@ -336,20 +336,20 @@ impl Client {
             return;
         }
         let bytes = message.payload.len();
-        let told =
+        let can_reject =
             self.identity.as_ref().is_some_and(|identity| retained_limits::can_reject(identity.facts.protocol, message.qos));
-        let lane = &*self.lane.get_or_insert_with(|| {
-            let lane = Arc::new(Lane::default());
+        let sequence = &*self.sequence.get_or_insert_with(|| {
+            let sequence = Arc::new(Lane::default());
             if let Some(waker) = &self.waker {
-                lane.register(waker);
+                sequence.register(waker);
             }
-            lane
+            sequence
         });
         let published = match (receive, &self.identity) {
             (Some(packet_id), Some(identity)) => {
-                publish::receive(node, &message, (identity.client(), self.connection, packet_id), told, lane)
+                publish::receive(node, &message, (identity.client(), self.connection, packet_id), can_reject, sequence)
             }
-            _ => publish::publish(node, &message, told, Some(lane)),
+            _ => publish::publish(node, &message, can_reject, Some(sequence)),
         };
         match published {
             Published::Done(code) => self.machine.handle_published(ticket, code, self.now, &mut self.effects),
@@ -384,7 +384,7 @@ impl Client {
 
     fn subscribe(&mut self, ticket: Ticket, subscriptions: Vec<Subscription>) {
         let Some(identity) = self.identity.clone() else { return };
-        self.give_again(subscriptions.iter().map(|subscription| &subscription.filter));
+        self.restore(subscriptions.iter().map(|subscription| &subscription.filter));
         let Some(cluster) = self.local.node().cluster() else { return };
         let records: Vec<SubscriptionRecord> = subscriptions
             .iter()
@@ -400,7 +400,7 @@ impl Client {
                     let codes = vec![code; subscriptions.len()];
                     client.machine.handle_subscribed(ticket, &codes, client.now, &mut client.effects);
                 }
-                Ok(_) => {} // the connection is not the session's any more: Close is on its way
+                Ok(_) => {} // the connection was taken over, and `Close` will follow
                 Err(_) => client.unavailable(),
             }
             client.run_effects(ctx);
@@ -492,9 +492,9 @@ impl Client {
     }
 
     fn shared_done(&mut self, group: crate::mqtt::GroupId, seq: u64) {
-        let rare = self.rare.get_mut();
-        rare.shared.retain(|(known, at)| *at != seq || *known != group);
-        rare.shared_done.push((group, seq));
+        let extras = self.extras.get_mut();
+        extras.shared.retain(|(known, at)| *at != seq || *known != group);
+        extras.shared_done.push((group, seq));
     }
 
     pub(super) fn not_delivered(&mut self, delivery: &Delivery, step: QueueStep) {
@@ -512,8 +512,8 @@ impl Client {
             // The shard raises this signal too, because a dispatcher that moved between nodes may
             // have given the entry to several members.
             Source::Share { group, seq } => {
-                if let Some(rare) = self.rare.existing() {
-                    rare.shared.retain(|(known, at)| at != seq || known != group);
+                if let Some(extras) = self.extras.existing() {
+                    extras.shared.retain(|(known, at)| at != seq || known != group);
                 }
                 shared::discard(self.local.node(), group.clone(), *seq, step, self.connection);
             }

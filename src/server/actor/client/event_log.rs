@@ -18,7 +18,7 @@ impl Client {
             Packet::Auth(auth) => self.record(|who| Event::Auth { who, received: true, code: auth.reason_code }),
             Packet::Disconnect(disconnect) if self.local.node().events.is_on() => {
                 if let Some(reason) = &disconnect.properties.reason_string {
-                    self.rare.get_mut().given_reason = Some((&**reason).into());
+                    self.extras.get_mut().given_reason = Some((&**reason).into());
                 }
             }
             _ => {}
@@ -46,7 +46,9 @@ impl Client {
         }
         let (listener, port) = (self.accepted.listener.kind, self.accepted.listener_port);
         self.record(|who| match self.ended {
-            (Initiator::Client, _) => Event::Left { who, reason: self.rare.get().and_then(|rare| rare.given_reason.as_deref()) },
+            (Initiator::Client, _) => {
+                Event::Left { who, reason: self.extras.get().and_then(|extras| extras.given_reason.as_deref()) }
+            }
             _ if self.stopping => Event::Closed { who, reason: ReasonCode::ServerShuttingDown.name() },
             (Initiator::Server | Initiator::SessionTakenOver, Some(code)) => Event::Closed { who, reason: code.name() },
             (Initiator::Server | Initiator::SessionTakenOver | Initiator::Unspecified, _) => Event::Lost { who, listener, port },

@@ -7,9 +7,9 @@ use actix::Context;
 use crate::mqtt::{Packet, ReasonCode, codec};
 use crate::telemetry::RateLimited;
 
-use super::{Client, TURN_PACKETS_MAX, Unsent, effects};
+use super::{Client, TURN_PACKETS_MAX, WriteBuffer, effects};
 
-static NO_ROOM: RateLimited = RateLimited::new(Duration::from_secs(10));
+static BUDGET_EXCEEDED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 impl Client {
     /// Handles the complete packets in `bytes` and buffers the rest.
@@ -38,7 +38,7 @@ impl Client {
             return;
         }
         crate::warn_limited!(
-            NO_ROOM,
+            BUDGET_EXCEEDED,
             peer = ?self.accepted.peer(),
             "a client is closed: incomplete packets fill restrictions/max-incomplete-packet-memory"
         );
@@ -69,7 +69,7 @@ impl Client {
                 }
             }
         }
-        self.hand_on(ctx);
+        self.report_progress(ctx);
         used
     }
 
@@ -89,8 +89,8 @@ impl Client {
                 }
             }
         }
-        self.hand_on(ctx);
-        self.partial.tidy();
+        self.report_progress(ctx);
+        self.partial.free_if_empty();
     }
 
     /// Whether a complete packet is buffered and can be handled now.
@@ -123,19 +123,19 @@ impl Client {
         if !matches!(packet, Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_)) {
             // Commands keep packet order: a message may need the queue slot that an earlier
             // acknowledgement frees.
-            self.hand_on(ctx);
+            self.report_progress(ctx);
         }
         self.local.node().metrics.received(&packet);
         self.local.node().metrics.received_bytes(matches!(packet, Packet::Publish(_)), size_bytes);
         self.record_received(&packet);
         self.spend(&packet);
-        let claim = self.claim_of(&packet);
+        let details = self.refusal_details(&packet);
         let assigned = || effects::assigned_client_id(self.connection);
         self.machine.handle_packet(packet, &assigned, self.now, &mut self.effects);
-        if let Some(claim) = claim {
-            self.claimed(claim);
+        if let Some(details) = details {
+            self.record_early_refusal(details);
         }
-        self.run_gathering(ctx);
+        self.run_pending_effects(ctx);
     }
 
     pub(super) fn on_decode_error(&mut self, error: &codec::DecodeError, bytes: &[u8], ctx: &mut Context<Self>) {
@@ -151,7 +151,7 @@ impl Client {
             return;
         }
         self.gone = true;
-        self.out = Unsent::default();
+        self.out = WriteBuffer::default();
         // The machine handles the close after the client's earlier packets, and then emits
         // `Effect::Close`.
         if !self.closing {

@@ -29,7 +29,7 @@ const LINGER: Duration = Duration::from_secs(5);
 const DRAIN: Duration = Duration::from_millis(500);
 const DRAIN_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Delay between a timer and its effect, in which the reactor polls the socket again.
-const MOMENT: Duration = Duration::from_millis(20);
+const TIMEOUT_DELAY: Duration = Duration::from_millis(20);
 /// Size of a limited read, enough for a PINGREQ behind some earlier data. It is used before an
 /// unwritable client times out, and periodically while reads are paused.
 const PROBE_BYTES: usize = 512;
@@ -45,12 +45,12 @@ thread_local! {
 }
 
 /// The I/O state of one connection.
-pub(super) struct Pump {
+pub(super) struct IoLoop {
     /// The teardown has been counted by the `ClosePacer`.
     ending: bool,
     /// During a mass disconnect a connection yields once, and once more if the peer closes after
     /// the broker did.
-    stepped_aside: bool,
+    has_yielded: bool,
     /// The connection yielded to the `ClosePacer` before its turn, and has not run since.
     owes_turn: bool,
     /// A write failed, and the timer that ends the connection is running.
@@ -58,46 +58,46 @@ pub(super) struct Pump {
     lingering: bool,
     shut: bool,
     /// The timer that sets `flush_due` is running.
-    settling: bool,
+    flush_timer_set: bool,
     drained_bytes: usize,
 }
 
-impl Pump {
+impl IoLoop {
     pub(super) fn new() -> Self {
         Self {
             ending: false,
-            stepped_aside: false,
+            has_yielded: false,
             owes_turn: false,
             broken: false,
             lingering: false,
             shut: false,
-            settling: false,
+            flush_timer_set: false,
             drained_bytes: 0,
         }
     }
 
     /// Yields to other tasks if the connection is ending and the `ClosePacer` is active. Any
     /// wake-up ends the wait.
-    fn steps_aside(&mut self, client: &Client, cx: &TaskContext<'_>, ends: impl FnOnce() -> bool) -> bool {
-        let steps_aside = !self.stepped_aside && client.local.ebb.is_on() && ends();
-        if steps_aside {
-            self.stepped_aside = true;
-            client.local.ebb.step_aside(cx.waker());
+    fn yields_to_pacer(&mut self, client: &Client, cx: &TaskContext<'_>, ends: impl FnOnce() -> bool) -> bool {
+        let yields_to_pacer = !self.has_yielded && client.local.close_pacer.is_active() && ends();
+        if yields_to_pacer {
+            self.has_yielded = true;
+            client.local.close_pacer.defer(cx.waker());
         }
-        steps_aside
+        yields_to_pacer
     }
 
     /// Shuts down the sending side, then keeps reading briefly. Closing a socket with unread bytes
     /// would reset the connection, and the peer could lose the final DISCONNECT. Returns true when
     /// done.
-    fn say_goodbye(&mut self, client: &mut Client, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) -> bool {
+    fn shut_down(&mut self, client: &mut Client, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) -> bool {
         if !self.shut {
             match client.transport.poll_shutdown(cx) {
                 Poll::Pending => return false,
                 Poll::Ready(Err(_)) => return true,
                 Poll::Ready(Ok(())) => {}
             }
-            (self.shut, self.stepped_aside) = (true, false);
+            (self.shut, self.has_yielded) = (true, false);
             ctx.run_later(DRAIN, |client, ctx| client.now_stop(ctx));
         }
         READ_BUFFER.with_borrow_mut(|buffer| {
@@ -124,19 +124,19 @@ impl Pump {
     /// Completes pending takeover flushes once all input is read. The reactor may not know yet of
     /// bytes that have arrived, so this waits for a timer: when that fires, the reactor has polled
     /// the socket.
-    fn settle(&mut self, client: &mut Client, ctx: &mut Context<Client>, will_read: bool) {
-        if client.rare.get().is_none_or(|rare| rare.settling.is_empty()) {
+    fn finish_takeover_flush(&mut self, client: &mut Client, ctx: &mut Context<Client>, will_read: bool) {
+        if client.extras.get().is_none_or(|extras| extras.takeover_flushes.is_empty()) {
             return;
         }
-        if client.settle_due || client.closing || client.gone {
+        if client.flush_due || client.closing || client.gone {
             if !will_read {
-                client.rare.get_mut().settling.clear();
-                (client.settle_due, self.settling) = (false, false);
+                client.extras.get_mut().takeover_flushes.clear();
+                (client.flush_due, self.flush_timer_set) = (false, false);
             }
-        } else if !self.settling {
-            self.settling = true;
+        } else if !self.flush_timer_set {
+            self.flush_timer_set = true;
             ctx.run_later(TURN, |client, _| {
-                client.settle_due = client.rare.get().is_some_and(|rare| !rare.settling.is_empty());
+                client.flush_due = client.extras.get().is_some_and(|extras| !extras.takeover_flushes.is_empty());
                 client.wake();
             });
         }
@@ -155,7 +155,7 @@ impl Pump {
         // Read only once, because other connections may be waiting for the same bandwidth.
         let allowed = throttle.take(READ_BUFFER_BYTES, client.now.mono_ms);
         if allowed == 0 {
-            client.hold();
+            client.pause_reads();
             return false;
         }
         let count = Self::read_once(client, allowed, ctx, cx);
@@ -165,7 +165,7 @@ impl Pump {
 
     /// Ends the connection after a failed write. The peer may have sent DISCONNECT before it
     /// closed, which discards its will [MQTT-3.14.4-3], so the socket is read first.
-    fn end_broken(client: &mut Client, ctx: &mut Context<Client>) {
+    fn end_after_failed_write(client: &mut Client, ctx: &mut Context<Client>) {
         if let Some(waker) = client.waker.clone().filter(|_| !client.local.node().is_stale()) {
             client.turn_packets = 0;
             let cx = &mut TaskContext::from_waker(&waker);
@@ -225,7 +225,7 @@ impl Pump {
     }
 }
 
-impl ActorFuture<Client> for Pump {
+impl ActorFuture<Client> for IoLoop {
     type Output = ();
 
     fn poll(
@@ -235,13 +235,13 @@ impl ActorFuture<Client> for Pump {
         cx: &mut TaskContext<'_>,
     ) -> Poll<Self::Output> {
         if client.waker.as_ref().is_none_or(|waker| !waker.will_wake(cx.waker())) {
-            if let Some(lane) = &client.lane {
-                lane.register(cx.waker());
+            if let Some(sequence) = &client.sequence {
+                sequence.register(cx.waker());
             }
             client.inbox.register(cx.waker());
             client.waker = Some(cx.waker().clone());
         }
-        if self.steps_aside(client, cx, || client.transport.is_closed_by_peer() && client.inbox.is_empty()) {
+        if self.yields_to_pacer(client, cx, || client.transport.is_closed_by_peer() && client.inbox.is_empty()) {
             self.owes_turn = true;
             return Poll::Pending;
         }
@@ -266,37 +266,37 @@ impl ActorFuture<Client> for Pump {
         let mut more = false;
         let timed_out = std::mem::replace(&mut client.timed_out, TimedOut::No);
         if timed_out == TimedOut::Seen {
-            ctx.run_later(MOMENT, |client, _| {
+            ctx.run_later(TIMEOUT_DELAY, |client, _| {
                 client.timer_ms = 0;
                 client.timed_out = TimedOut::Due;
                 client.wake();
             });
         }
         if !client.closing && !client.gone {
-            if client.held_since_ms.is_some() {
+            if client.paused_since_ms.is_some() {
                 // `ClientItem::Read` resumes normal reads.
-                if std::mem::take(&mut client.sips) && !client.local.node().is_stale() {
+                if std::mem::take(&mut client.limited_read) && !client.local.node().is_stale() {
                     Self::read_once(client, PROBE_BYTES, ctx, cx);
                 }
-            } else if client.must_wait() || client.is_spent() {
-                client.hold();
+            } else if client.is_node_paused() || client.is_spent() {
+                client.pause_reads();
             } else {
                 more = Self::read(client, ctx, cx);
                 if client.is_spent() {
-                    client.hold();
+                    client.pause_reads();
                 }
             }
             more |= client.turn_packets >= TURN_PACKETS_MAX;
             // Credits that ran out in this turn may be back by its end. The client is then not
             // paused, and no socket event would wake it.
             more |= client.has_packet_to_take();
-            if timed_out == TimedOut::Due && !client.is_held() {
+            if timed_out == TimedOut::Due && !client.is_paused() {
                 Self::check_timer(client, ctx, cx);
             }
         }
         // A paused client will be read shortly.
-        let will_read = more || (client.held_since_ms.is_some() && !client.closing && !client.gone);
-        self.settle(client, ctx, will_read);
+        let will_read = more || (client.paused_since_ms.is_some() && !client.closing && !client.gone);
+        self.finish_takeover_flush(client, ctx, will_read);
         let could_read = client.may_read();
         client.poll_deferred(ctx, cx);
         if !could_read && client.may_read() {
@@ -305,30 +305,30 @@ impl ActorFuture<Client> for Pump {
             cx.waker().wake_by_ref();
         }
         if client.leaving && client.deferred.get().is_none_or(VecDeque::is_empty) && !client.closing {
-            client.part();
+            client.disconnect_for_drain();
             client.run_effects(ctx);
         }
-        let stuffed = !client.writable;
+        let was_unwritable = !client.writable;
         if !client.gone && !self.broken && !Self::write(client, cx) {
             (self.broken, client.write_failed) = (true, true);
             // When the timer fires, the reactor has polled the socket.
-            ctx.run_later(TURN, Self::end_broken);
+            ctx.run_later(TURN, Self::end_after_failed_write);
         }
-        if stuffed && client.writable {
-            client.run_effects(ctx); // what was held back
-            cx.waker().wake_by_ref(); // there is something to read, maybe, and to write
+        if was_unwritable && client.writable {
+            client.run_effects(ctx); // send the delayed deliveries
+            cx.waker().wake_by_ref(); // there may be more to read and write
         }
         if client.closing {
             client.partial.take_all();
             let begins = !std::mem::replace(&mut self.ending, true);
             if begins {
-                client.local.ebb.count_end();
+                client.local.close_pacer.count_teardown();
             }
-            if self.steps_aside(client, cx, || begins) {
+            if self.yields_to_pacer(client, cx, || begins) {
                 // Yielded, because closing the socket is the most expensive part of a teardown.
-            } else if client.gone || (client.out.is_empty() && self.say_goodbye(client, ctx, cx)) {
+            } else if client.gone || (client.out.is_empty() && self.shut_down(client, ctx, cx)) {
                 if !begins {
-                    client.local.ebb.count_end();
+                    client.local.close_pacer.count_teardown();
                 }
                 client.now_stop(ctx);
                 return Poll::Ready(());

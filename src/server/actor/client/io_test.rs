@@ -49,10 +49,10 @@ fn a_client_that_may_be_read_again_at_the_end_of_its_turn_has_another() {
         let mut client = Client::new(&local(), Box::new(Silent(Some(told))), accepted());
         // Deferred requests are polled at the start and at the end of a turn.
         client.storing_bytes = STORING_BYTES_MAX + 1;
-        let mut looks = 0;
+        let mut polls = 0;
         let answer = poll_fn(move |_| {
-            looks += 1;
-            if looks < 2 { Poll::Pending } else { Poll::Ready(()) }
+            polls += 1;
+            if polls < 2 { Poll::Pending } else { Poll::Ready(()) }
         });
         client.defer(answer, |(), client, _| client.storing_bytes = 0);
         client.start();

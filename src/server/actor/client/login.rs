@@ -16,14 +16,14 @@ use crate::telemetry::own::LoginFailure;
 use super::Client;
 
 /// The principal of all clients on a node without authenticators.
-static ANYBODY: LazyLock<Arc<Principal>> = LazyLock::new(Arc::default);
+static UNRESTRICTED: LazyLock<Arc<Principal>> = LazyLock::new(Arc::default);
 
-pub(super) fn anybody() -> Arc<Principal> {
-    Arc::clone(&ANYBODY)
+pub(super) fn unrestricted() -> Arc<Principal> {
+    Arc::clone(&UNRESTRICTED)
 }
 
 /// Details to log if the machine refuses a packet before authentication.
-pub(super) enum Claim {
+pub(super) enum EarlyRefusal {
     /// The client id and, if safe to log, the user name of a CONNECT whose will topic starts with
     /// `$`.
     ReservedWill(ByteString, Option<ByteString>),
@@ -38,26 +38,26 @@ impl Client {
         if evidence.stage == Stage::Connect
             && let Some(code) = self.refuse_at_limit()
         {
-            return self.judge(Verdict::Refuse(Refusal { code, reason: code.name() }));
+            return self.apply_verdict(Verdict::Refuse(Refusal { code, reason: code.name() }));
         }
-        if evidence.stage == Stage::Connect && self.is_kept_out(&evidence.client_id) {
+        if evidence.stage == Stage::Connect && self.refuse_if_banned(&evidence.client_id) {
             return;
         }
         let Some(gate) = self.local.node().auth_service().cloned() else {
             // [MQTT-4.12.0-1]
             let verdict = match evidence.method {
                 Some(_) => Verdict::Refuse(Refusal::METHOD),
-                None => Verdict::Accept { principal: Arc::clone(&ANYBODY), data: None },
+                None => Verdict::Accept { principal: Arc::clone(&UNRESTRICTED), data: None },
             };
-            return self.judge(verdict);
+            return self.apply_verdict(verdict);
         };
         let reply = match (evidence.stage, &mut self.login) {
             (Stage::Further, Some(login)) => login.further(evidence.data.as_ref()),
-            (Stage::Further, None) => return self.judge(Verdict::Refuse(Refusal::CREDENTIALS)),
+            (Stage::Further, None) => return self.apply_verdict(Verdict::Refuse(Refusal::CREDENTIALS)),
             (Stage::Connect | Stage::Again, _) => {
                 let request = self.request(evidence);
                 let Some(mut login) = gate.open(&request, self.accepted.peer_ip) else {
-                    return self.judge(Verdict::Refuse(Refusal::BUSY));
+                    return self.apply_verdict(Verdict::Refuse(Refusal::BUSY));
                 };
                 let reply = login.begin(request);
                 self.login = Some(Box::new(login));
@@ -74,7 +74,7 @@ impl Client {
     }
 
     /// Refuses a banned client before any password is hashed.
-    fn is_kept_out(&mut self, client_id: &str) -> bool {
+    fn refuse_if_banned(&mut self, client_id: &str) -> bool {
         let node = self.local.node();
         let address = self.accepted.peer_ip.map(|ip| ip.to_canonical().to_string());
         let Some(reason) = node.guard.ban_reason(client_id, address.as_deref()) else { return false };
@@ -111,7 +111,7 @@ impl Client {
             _ => self.login.take(),
         };
         let accepted = matches!(outcome.verdict, Verdict::Accept { .. });
-        self.judge(outcome.verdict);
+        self.apply_verdict(outcome.verdict);
         // The authenticators accepted the client, but the machine refused it.
         if accepted
             && let Some(login) = login
@@ -126,27 +126,30 @@ impl Client {
     }
 
     /// Collects the details needed to log a refusal that happens before authentication.
-    pub(super) fn claim_of(&self, packet: &Packet) -> Option<Claim> {
+    pub(super) fn refusal_details(&self, packet: &Packet) -> Option<EarlyRefusal> {
         match packet {
             Packet::Connect(connect) if connect.will.as_ref().is_some_and(|will| topic_name::is_reserved(&will.topic)) => {
                 let gate = self.local.node().auth_service();
-                let told = |name: &&ByteString| gate.is_none_or(|gate| gate.may_log_user_name(name));
-                Some(Claim::ReservedWill(connect.client_id.clone(), connect.username.as_ref().filter(told).cloned()))
+                let is_loggable = |name: &&ByteString| gate.is_none_or(|gate| gate.may_log_user_name(name));
+                Some(EarlyRefusal::ReservedWill(
+                    connect.client_id.clone(),
+                    connect.username.as_ref().filter(is_loggable).cloned(),
+                ))
             }
-            Packet::Auth(_) => Some(Claim::Method),
+            Packet::Auth(_) => Some(EarlyRefusal::Method),
             _ => None,
         }
     }
 
     /// Counts and logs the refusal, if the machine refused the packet for this reason.
-    pub(super) fn claimed(&self, claim: Claim) {
+    pub(super) fn record_early_refusal(&self, details: EarlyRefusal) {
         let address = self.accepted.peer_ip.map(|ip| ip.to_canonical().to_string());
-        match (claim, &self.identity, &self.login) {
-            (Claim::ReservedWill(client_id, user_name), ..) if self.refused_with(ReasonCode::TopicNameInvalid) => {
+        match (details, &self.identity, &self.login) {
+            (EarlyRefusal::ReservedWill(client_id, user_name), ..) if self.refused_with(ReasonCode::TopicNameInvalid) => {
                 let reason = "will topic starts with '$'";
                 self.record_refusal(&client_id, address.as_deref(), user_name.as_deref(), LoginFailure::Will, reason);
             }
-            (Claim::Method, Some(_), _) | (Claim::Method, _, Some(_))
+            (EarlyRefusal::Method, Some(_), _) | (EarlyRefusal::Method, _, Some(_))
                 if self.refused_with(ReasonCode::BadAuthenticationMethod) =>
             {
                 let (client_id, user_name) = match (&self.identity, &self.login) {
@@ -189,10 +192,10 @@ impl Client {
         log_refusal(ip, client_id, user_name, reason);
     }
 
-    fn judge(&mut self, verdict: Verdict) {
+    fn apply_verdict(&mut self, verdict: Verdict) {
         if let Verdict::Accept { principal, .. } = &verdict {
             if principal.user_name() == self.principal.user_name() {
-                self.recheck(principal);
+                self.reauthorize(principal);
             }
             self.principal = Arc::clone(principal);
         }

@@ -38,7 +38,7 @@ use tokio::sync::oneshot;
 
 use crate::actor::auth::Login;
 use crate::actor::flow::credits::{self, Spent};
-use crate::actor::flow::read_budget::Partial;
+use crate::actor::flow::read_budget::PartialPacket;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::inbox::{Inbox, Mailbox};
 use crate::actor::mailbox::transport::{Accepted, Transport};
@@ -55,7 +55,7 @@ use crate::session::{Effect, Machine, Now, Seldom};
 use crate::signal::Initiator;
 
 use reauthorize::Withdrawn;
-use write_buffer::Unsent;
+use write_buffer::WriteBuffer;
 
 #[doc(hidden)]
 pub use crate::actor::flow::read_budget::ReadBudget as Room;
@@ -90,13 +90,13 @@ thread_local! {
 
 /// State that few clients need.
 #[derive(Debug, Default)]
-struct Rare {
+struct ClientExtras {
     /// Unfinished entries of shared subscriptions given to this client, at most `window` per group.
     shared: Vec<(GroupId, u64)>,
     /// Finished entries that are not yet reported to their dispatchers.
     shared_done: Vec<(GroupId, u64)>,
     /// Pending takeover flushes. The senders are dropped once there is nothing left to read.
-    settling: Vec<oneshot::Sender<()>>,
+    takeover_flushes: Vec<oneshot::Sender<()>>,
     /// The Reason String of the client's DISCONNECT.
     given_reason: Option<Box<str>>,
     /// Credits used in the current tick, while credits are limited.
@@ -121,14 +121,14 @@ pub struct Client {
     inbox: Arc<Inbox<ClientItem>>,
     effects: Vec<Effect>,
     /// Bytes of an incomplete packet.
-    partial: Partial,
-    out: Unsent,
+    partial: PartialPacket,
+    out: WriteBuffer,
     /// Deliveries that cannot be sent yet, in order: for example, because shared subscriptions used
     /// up the send quota.
-    held: Seldom<VecDeque<Delivery>>,
+    delayed: Seldom<VecDeque<Delivery>>,
     /// The connection's send quota when nothing is in flight.
     window: u16,
-    rare: Seldom<Rare>,
+    extras: Seldom<ClientExtras>,
     /// The highest position of the replicated queue that was sent to the client.
     sent_seq: u64,
     /// Progress of replicated deliveries, collected during this turn.
@@ -138,16 +138,16 @@ pub struct Client {
     /// queue wait for these SUBACKs.
     subscribing: u32,
     /// The reactor has looked at the socket since the first of them came.
-    settle_due: bool,
+    flush_due: bool,
     writable: bool,
     /// QoS 0 messages buffered since the socket stopped being writable.
-    stuffed: u32,
+    unflushed_qos0: u32,
     /// A write failed.
     write_failed: bool,
     /// When reads were paused by backpressure or throttling, in monotonic ms.
-    held_since_ms: Option<NonZeroU64>,
+    paused_since_ms: Option<NonZeroU64>,
     /// A little is read of it though it is held.
-    sips: bool,
+    limited_read: bool,
     timed_out: TimedOut,
     /// Packets handled since the actor last yielded.
     turn_packets: u16,
@@ -172,7 +172,7 @@ pub struct Client {
     timer_ms: u64,
     /// Orders the client's publishes, and breaks if one is not stored. Created at the first
     /// PUBLISH.
-    lane: Option<Arc<Lane>>,
+    sequence: Option<Arc<Lane>>,
     /// Payload bytes of the client's messages that are not stored yet.
     storing_bytes: usize,
     /// Pending asynchronous requests, oldest first.
@@ -204,25 +204,25 @@ impl Client {
             machine,
             login: None,
             identity: None,
-            principal: login::anybody(),
+            principal: login::unrestricted(),
             withdrawn: None,
             inbox: Arc::default(),
             effects: Vec::new(),
-            partial: Partial::new(Arc::clone(&node.incomplete)),
-            out: Unsent::default(),
-            held: Seldom::default(),
+            partial: PartialPacket::new(Arc::clone(&node.incomplete)),
+            out: WriteBuffer::default(),
+            delayed: Seldom::default(),
             window: 0,
-            rare: Seldom::default(),
+            extras: Seldom::default(),
             sent_seq: 0,
             steps: Seldom::default(),
             completed: 0,
             subscribing: 0,
-            settle_due: false,
+            flush_due: false,
             writable: true,
-            stuffed: 0,
+            unflushed_qos0: 0,
             write_failed: false,
-            held_since_ms: None,
-            sips: false,
+            paused_since_ms: None,
+            limited_read: false,
             timed_out: TimedOut::No,
             turn_packets: 0,
             now,
@@ -235,7 +235,7 @@ impl Client {
             end_recorded: false,
             over: false,
             timer_ms: 0,
-            lane: None,
+            sequence: None,
             storing_bytes: 0,
             deferred: Seldom::default(),
             waker: None,
@@ -250,15 +250,15 @@ impl Client {
         // like any other packet instead of refused.
         if self.counted || self.identity.is_some() {
             ctx.run_later(LEAVE_MAX, |client, ctx| {
-                client.part();
+                client.disconnect_for_drain();
                 client.run_effects(ctx);
             });
         } else {
-            self.part();
+            self.disconnect_for_drain();
         }
     }
 
-    fn part(&mut self) {
+    fn disconnect_for_drain(&mut self) {
         let reason_code = ReasonCode::ServerShuttingDown;
         self.stopping = true;
         self.machine.registration_unknown(&mut self.effects);
@@ -271,9 +271,9 @@ impl Client {
             ClientItem::Leave => self.leave(ctx),
             ClientItem::Deliver(delivery) => {
                 if let Source::Share { group, seq } = &delivery.source {
-                    let shared = self.rare.get().map(|rare| rare.shared.as_slice()).unwrap_or_default();
+                    let shared = self.extras.get().map(|extras| extras.shared.as_slice()).unwrap_or_default();
                     if shared.iter().any(|(known, at)| at == seq && known == group) {
-                        return; // handed over again, since the dispatcher heard nothing for a while
+                        return; // a duplicate that the dispatcher sent after its timeout
                     }
                     let held = shared.iter().filter(|(known, _)| known == group).count();
                     // The window is unknown (0) until registration completes. Nothing is refused
@@ -282,7 +282,7 @@ impl Client {
                         shared::refuse(self.local.node(), group, *seq, self.connection);
                         return;
                     }
-                    self.rare.get_mut().shared.push((group.clone(), *seq));
+                    self.extras.get_mut().shared.push((group.clone(), *seq));
                 }
                 self.deliver(*delivery);
             }
@@ -314,9 +314,9 @@ impl Client {
                 client.ban(&reason);
                 client.run_effects(ctx);
             }),
-            ClientItem::Settle { done } => self.rare.get_mut().settling.push(done),
+            ClientItem::Settle { done } => self.extras.get_mut().takeover_flushes.push(done),
             ClientItem::Timeout => {
-                if self.stores_much() {
+                if self.is_store_backlogged() {
                     // The broker is not reading, so the silence does not count against Keep Alive.
                     self.machine.handle_bytes(now);
                 }
@@ -329,8 +329,8 @@ impl Client {
                     self.timer_ms = 0;
                 }
             }
-            ClientItem::Read => self.read_again(),
-            ClientItem::Sip => self.sips = self.held_since_ms.is_some(),
+            ClientItem::Read => self.resume_reads(),
+            ClientItem::Sip => self.limited_read = self.paused_since_ms.is_some(),
             // If the socket is not writable, `QueueItem::Writable` resumes the queue later.
             ClientItem::HandMore if self.writable => {
                 self.local.post_existing(self.connection.connection, QueueItem::HandMore);
@@ -346,20 +346,20 @@ impl Client {
     }
 
     /// Whether reading must wait because too many of the client's messages are not stored yet.
-    fn stores_much(&self) -> bool {
+    fn is_store_backlogged(&self) -> bool {
         self.storing_bytes > STORING_BYTES_MAX
     }
 
     /// Whether the socket should be read now.
     fn may_read(&self) -> bool {
-        !self.gone && !self.stores_much() && self.takes_packets()
+        !self.gone && !self.is_store_backlogged() && self.takes_packets()
     }
 
     /// Sets an arbiter timer for the machine's next deadline. Every packet moves the deadline, but
     /// the timer is only set again when it fires.
     fn schedule(&mut self) {
-        if self.is_held() {
-            return; // its clock stands still
+        if self.is_paused() {
+            return; // the Keep Alive timer is paused too
         }
         if let Some(due) = self.machine.next_timeout()
             && (self.timer_ms == 0 || due < self.timer_ms)
@@ -375,14 +375,14 @@ impl Client {
     }
 
     /// Whether node-wide backpressure pauses reads from this client.
-    fn must_wait(&self) -> bool {
+    fn is_node_paused(&self) -> bool {
         let node = self.local.node();
         if self.counted { node.pauses_clients() } else { node.pauses_new_connections() }
     }
 
     /// Pauses reads until `ClientItem::Read` arrives.
-    fn hold(&mut self) {
-        if self.held_since_ms.replace(NonZeroU64::MIN.saturating_add(self.now.mono_ms.saturating_sub(1))).is_none() {
+    fn pause_reads(&mut self) {
+        if self.paused_since_ms.replace(NonZeroU64::MIN.saturating_add(self.now.mono_ms.saturating_sub(1))).is_none() {
             self.local.node().metrics.hivemq.backpressure_active.inc();
             paused_reads::wait_for_turn(&self.local, self.connection.connection, self.is_spent());
         }
@@ -391,19 +391,19 @@ impl Client {
     /// Whether the client has no credits left in this tick.
     fn is_spent(&self) -> bool {
         let credits = &self.local.node().load.credits;
-        credits.is_limited() && self.rare.get().is_some_and(|rare| credits.are_spent(rare.spent, self.now.mono_ms))
+        credits.is_limited() && self.extras.get().is_some_and(|extras| credits.are_spent(extras.spent, self.now.mono_ms))
     }
 
     /// Takes a credit if the packet costs one.
     fn spend(&mut self, packet: &Packet) {
         let node = self.local.node();
         if node.load.credits.is_limited() && credits::costs(packet) {
-            node.load.credits.spend(&mut self.rare.get_mut().spent, self.now.mono_ms);
+            node.load.credits.spend(&mut self.extras.get_mut().spent, self.now.mono_ms);
         }
     }
 
-    fn read_again(&mut self) {
-        if let Some(since_ms) = self.held_since_ms.take() {
+    fn resume_reads(&mut self) {
+        if let Some(since_ms) = self.paused_since_ms.take() {
             self.local.node().metrics.hivemq.backpressure_active.dec();
             self.machine.handle_pause(self.now.mono_ms.saturating_sub(since_ms.get()));
         }
@@ -411,20 +411,20 @@ impl Client {
 
     /// Whether reads and the Keep Alive timer are paused. The timer that waits for CONNECT never
     /// pauses.
-    fn is_held(&self) -> bool {
-        self.held_since_ms.is_some() && self.machine.protocol().is_some()
+    fn is_paused(&self) -> bool {
+        self.paused_since_ms.is_some() && self.machine.protocol().is_some()
     }
 
     /// Removes this client from the node's gauges and counters, however the actor ends.
-    fn settle(&mut self) {
+    fn release_gauges(&mut self) {
         let hivemq = &self.local.node().metrics.hivemq;
         if !self.writable {
             hivemq.not_writable_current.dec();
         }
-        if self.held_since_ms.take().is_some() {
+        if self.paused_since_ms.take().is_some() {
             hivemq.backpressure_active.dec();
         }
-        self.unstuff();
+        self.release_unflushed();
     }
 
     fn now_stop(&mut self, ctx: &mut Context<Self>) {
@@ -437,7 +437,7 @@ impl Actor for Client {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.schedule();
-        ctx.spawn(io::Pump::new());
+        ctx.spawn(io::IoLoop::new());
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
@@ -449,7 +449,7 @@ impl Actor for Client {
             node.metrics.connection_closed(self.ended.0, self.ended.1);
         }
         self.record_end();
-        self.settle();
+        self.release_gauges();
     }
 }
 
@@ -466,7 +466,7 @@ impl Drop for Client {
             self.local.node().metrics.connection_closed(Initiator::Unspecified, None);
         }
         self.record_end();
-        self.settle();
+        self.release_gauges();
         self.fail();
     }
 }

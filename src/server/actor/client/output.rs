@@ -74,7 +74,7 @@ impl Client {
         let gauge = &self.local.node().metrics.hivemq.not_writable_current;
         if writable {
             gauge.dec();
-            self.unstuff();
+            self.release_unflushed();
         } else {
             gauge.inc()
         }

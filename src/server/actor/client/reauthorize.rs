@@ -32,7 +32,7 @@ static WITHDRAWN: RateLimited = RateLimited::new(Duration::from_secs(5));
 pub(super) struct Withdrawn(Vec<SubscriptionFilter>);
 
 /// Finds the stored subscriptions that the client is not permitted to have.
-pub(super) fn look(node: &ServerContext, identity: &Identity, principal: &Principal) -> Vec<SubscriptionFilter> {
+pub(super) fn forbidden_filters(node: &ServerContext, identity: &Identity, principal: &Principal) -> Vec<SubscriptionFilter> {
     if principal.may_everything() {
         return Vec::new();
     }
@@ -59,7 +59,7 @@ pub(super) async fn withdraw(
     let submitted = node.cluster().ok_or(SubmitError::Unavailable)?.submit_everywhere(identity.shard, command);
     submitted.await?;
     node.metrics.own.subscriptions_withdrawn_total.inc_by(u64::try_from(filters.len()).unwrap_or(u64::MAX));
-    let names: Vec<String> = filters.iter().take(TOLD_MAX).map(|filter| filter.full().to_string()).collect();
+    let names: Vec<String> = filters.iter().take(LOGGED_FILTERS_MAX).map(|filter| filter.full().to_string()).collect();
     let who = Who { client_id: Some(identity.client()), ip: identity.facts.client_ip.as_deref() };
     node.events.tell(&Event::SubscriptionsWithdrawn { who, filters: &names, more: filters.len() - names.len() });
     crate::warn_limited!(
@@ -71,7 +71,7 @@ pub(super) async fn withdraw(
 }
 
 /// The most filters named in one line of the event log.
-const TOLD_MAX: usize = 20;
+const LOGGED_FILTERS_MAX: usize = 20;
 
 /// The most withdrawn filters remembered per connection. A client that exceeds this through
 /// repeated re-authentication is disconnected.
@@ -94,19 +94,19 @@ impl Withdrawn {
 
 impl Client {
     /// Stops deliveries for these subscriptions, including deliveries that are already waiting.
-    pub(super) fn take_away(&mut self, filters: Vec<SubscriptionFilter>) {
+    pub(super) fn revoke(&mut self, filters: Vec<SubscriptionFilter>) {
         if filters.is_empty() {
             return;
         }
         self.withdrawn.get_or_insert_default().add(filters);
-        for delivery in self.held.take() {
+        for delivery in self.delayed.take() {
             let allowed = self.allowed(delivery);
-            self.held.get_mut().extend(allowed);
+            self.delayed.get_mut().extend(allowed);
         }
     }
 
     /// Allows deliveries again for filters that the client is subscribing to again.
-    pub(super) fn give_again<'a>(&mut self, filters: impl Iterator<Item = &'a SubscriptionFilter>) {
+    pub(super) fn restore<'a>(&mut self, filters: impl Iterator<Item = &'a SubscriptionFilter>) {
         let Some(withdrawn) = &mut self.withdrawn else { return };
         filters.for_each(|filter| withdrawn.0.retain(|gone| gone != filter));
         if withdrawn.0.is_empty() {
@@ -115,17 +115,17 @@ impl Client {
     }
 
     /// Checks the session's subscriptions against new permissions.
-    pub(super) fn recheck(&mut self, principal: &Principal) {
+    pub(super) fn reauthorize(&mut self, principal: &Principal) {
         let Some(identity) = self.identity.clone() else { return };
-        let filters = look(self.local.node(), &identity, principal);
-        self.take_away(filters);
+        let filters = forbidden_filters(self.local.node(), &identity, principal);
+        self.revoke(filters);
         // Also check pending SUBSCRIBEs, which were authorized with the old permissions.
         self.defer(std::future::ready(identity), |identity, client, ctx| client.withdraw_forbidden(identity, ctx));
     }
 
     fn withdraw_forbidden(&mut self, identity: Identity, ctx: &mut Context<Self>) {
         let node = Arc::clone(self.local.node());
-        let filters = look(&node, &identity, &self.principal);
+        let filters = forbidden_filters(&node, &identity, &self.principal);
         if filters.is_empty() {
             return;
         }
@@ -134,20 +134,20 @@ impl Client {
             self.machine.disconnect(ReasonCode::QuotaExceeded, reason, true, self.now, &mut self.effects);
             return self.run_effects(ctx);
         }
-        self.take_away(filters.clone());
+        self.revoke(filters.clone());
         let withdrawn = withdraw(node, identity, self.connection, filters);
         self.defer_first(withdrawn, |withdrawn, client, ctx| {
             if withdrawn.is_err() {
                 client.unavailable();
             }
-            client.part_with_assigned();
+            client.disconnect_if_assigned();
             client.run_effects(ctx);
         });
     }
 
     /// Returns the delivery, unless it matches only withdrawn subscriptions.
     pub(super) fn allowed(&mut self, delivery: Delivery) -> Option<Delivery> {
-        if matches!(delivery.source, Source::Queue { .. }) && self.part_with_assigned() {
+        if matches!(delivery.source, Source::Queue { .. }) && self.disconnect_if_assigned() {
             return None;
         }
         let (Some(withdrawn), Some(identity)) = (&self.withdrawn, &self.identity) else { return Some(delivery) };
@@ -157,8 +157,8 @@ impl Client {
             }
             if delivery.qos != QoS::AtMostOnce {
                 shared::refuse(self.local.node(), group, *seq, self.connection);
-                if let Some(rare) = self.rare.existing() {
-                    rare.shared.retain(|(known, at)| at != seq || known != group);
+                if let Some(extras) = self.extras.existing() {
+                    extras.shared.retain(|(known, at)| at != seq || known != group);
                 }
                 return None;
             }
@@ -177,7 +177,7 @@ impl Client {
 
     /// Disconnects the client if it has unsent messages assigned by a shared subscription that was
     /// withdrawn. Only the end of the connection returns those messages to the group.
-    pub(super) fn part_with_assigned(&mut self) -> bool {
+    pub(super) fn disconnect_if_assigned(&mut self) -> bool {
         let (Some(withdrawn), Some(identity)) = (&self.withdrawn, &self.identity) else { return false };
         let unsent =
             |state: &State| state.assigned_after(identity.client(), self.sent_seq).any(|group| withdrawn.has_group(group));

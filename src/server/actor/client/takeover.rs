@@ -24,9 +24,9 @@ use crate::replica::command::TakeOver;
 use crate::replica::{Command, ConnectCommand, ConnectionRef, NodeId, Outcome, ShardId};
 
 /// How long a CONNECT waits for a flush.
-const SETTLE_MAX: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between checks that the old node and the old connection still exist.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// If the client reconnects elsewhere this many times during the flush, it is taken over without
 /// one.
@@ -34,10 +34,10 @@ const OCCUPIED_MAX: usize = 2;
 
 /// The result of a takeover flush.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Settled {
+enum Flush {
     /// The old connection was read to its end or has ended, or its node is reachable but the
     /// request could not be queued.
-    Yes,
+    Done,
     /// The old node is unreachable or did not respond in time.
     Unanswered,
 }
@@ -54,7 +54,7 @@ pub async fn connect(
     let mut before = present(&node, &command.facts.client_id);
     let mut take_over = match before {
         // Boxed, because the flush is rare and every CONNECT pays for the size of this future.
-        Some(present) => Box::pin(settle(&node, shard, &command.facts.client_id, present)).await,
+        Some(present) => Box::pin(flush_and_decide(&node, shard, &command.facts.client_id, present)).await,
         None => TakeOver::Settled(None),
     };
     for _ in 0..OCCUPIED_MAX {
@@ -62,13 +62,13 @@ pub async fn connect(
         match propose(&node, cluster, shard, Arc::clone(&command), window).await {
             Ok(Outcome::Occupied(present)) => {
                 before = Some(present);
-                take_over = Box::pin(settle(&node, shard, &command.facts.client_id, present)).await;
+                take_over = Box::pin(flush_and_decide(&node, shard, &command.facts.client_id, present)).await;
             }
             outcome => {
                 if let Some(before) = before
                     && outcome.is_ok()
                 {
-                    Box::pin(told(&node, before)).await;
+                    Box::pin(await_local_close(&node, before)).await;
                 }
                 return outcome;
             }
@@ -80,17 +80,17 @@ pub async fn connect(
 
 /// Waits until a local connection has handled its takeover, so that `event.log` shows its end
 /// before the new connect. Its `Close` was posted before the outcome arrived.
-async fn told(node: &ServerContext, connection: ConnectionRef) {
+async fn await_local_close(node: &ServerContext, connection: ConnectionRef) {
     if node.is_local((connection.node, connection.incarnation, connection.connection)) {
-        let _ = timeout(SETTLE_MAX, read_out(node, connection.connection)).await;
+        let _ = timeout(FLUSH_TIMEOUT, read_out(node, connection.connection)).await;
     }
 }
 
 /// Flushes the current connection if possible, and returns how to take it over.
-async fn settle(node: &Arc<ServerContext>, shard: ShardId, client: &ByteString, present: ConnectionRef) -> TakeOver {
-    match settled(node, shard, client, present).await {
-        Settled::Yes => TakeOver::Settled(Some(present)),
-        Settled::Unanswered => TakeOver::Lost(present),
+async fn flush_and_decide(node: &Arc<ServerContext>, shard: ShardId, client: &ByteString, present: ConnectionRef) -> TakeOver {
+    match flush(node, shard, client, present).await {
+        Flush::Done => TakeOver::Settled(Some(present)),
+        Flush::Unanswered => TakeOver::Lost(present),
     }
 }
 
@@ -122,26 +122,26 @@ async fn propose(
 
 /// Waits until the connection's commands are applied, or are ordered before this node's next
 /// command.
-async fn settled(node: &Arc<ServerContext>, shard: ShardId, client: &ByteString, connection: ConnectionRef) -> Settled {
-    let Some(cluster) = node.cluster() else { return Settled::Yes };
+async fn flush(node: &Arc<ServerContext>, shard: ShardId, client: &ByteString, connection: ConnectionRef) -> Flush {
+    let Some(cluster) = node.cluster() else { return Flush::Done };
     if node.is_local((connection.node, connection.incarnation, connection.connection)) {
         // A node's commands apply in the order it submits them.
-        let _ = timeout(SETTLE_MAX, read_out(node, connection.connection)).await;
-        return Settled::Yes;
+        let _ = timeout(FLUSH_TIMEOUT, read_out(node, connection.connection)).await;
+        return Flush::Done;
     }
     if cluster.node() == connection.node {
         // The connection belonged to this node's previous process.
-        return Settled::Unanswered;
+        return Flush::Unanswered;
     }
-    let without = || if cluster.hears(connection.node) { Settled::Yes } else { Settled::Unanswered };
-    let Some((ticket, settled)) = node.settling.add() else { return without() };
+    let without = || if cluster.hears(connection.node) { Flush::Done } else { Flush::Unanswered };
+    let Some((ticket, response)) = node.settling.add() else { return without() };
     let outcome = if cluster.send(connection.node, PeerMessage::Settle { ticket, shard, client: client.clone(), connection }) {
         // The sender signals by being dropped.
-        let answered = async { drop(settled.await) };
-        match timeout(SETTLE_MAX, future::select(pin!(answered), pin!(ended(node, cluster, client, connection)))).await {
-            Ok(Either::Left(_)) => Settled::Yes,
-            Ok(Either::Right((settled, _))) => settled,
-            Err(_) => Settled::Unanswered,
+        let answered = async { drop(response.await) };
+        match timeout(FLUSH_TIMEOUT, future::select(pin!(answered), pin!(ended(node, cluster, client, connection)))).await {
+            Ok(Either::Left(_)) => Flush::Done,
+            Ok(Either::Right((result, _))) => result,
+            Err(_) => Flush::Unanswered,
         }
     } else {
         without()
@@ -153,15 +153,15 @@ async fn settled(node: &Arc<ServerContext>, shard: ShardId, client: &ByteString,
 /// Resolves when the connection's end is applied here, which includes its node's earlier commands,
 /// or when that node is unreachable. A stopping node submits the end before its client reconnects,
 /// so this is often faster than its response.
-async fn ended(node: &ServerContext, cluster: &Cluster, client: &ByteString, connection: ConnectionRef) -> Settled {
+async fn ended(node: &ServerContext, cluster: &Cluster, client: &ByteString, connection: ConnectionRef) -> Flush {
     loop {
         if !is_present(node, client, connection) {
-            return Settled::Yes;
+            return Flush::Done;
         }
         if !cluster.hears(connection.node) {
-            return Settled::Unanswered;
+            return Flush::Unanswered;
         }
-        actix_rt::time::sleep(LOOK).await;
+        actix_rt::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -190,10 +190,10 @@ pub fn for_peer(
         let Some(cluster) = node.cluster() else { return };
         let is_local = node.is_local((connection.node, connection.incarnation, connection.connection));
         if !is_local && cluster.node() == connection.node {
-            return; // It went with the process before this one: there is nobody to answer.
+            return; // no response: the connection ended with this node's previous process
         }
         if is_local {
-            let _ = timeout(SETTLE_MAX, read_out(&node, connection.connection)).await;
+            let _ = timeout(FLUSH_TIMEOUT, read_out(&node, connection.connection)).await;
             // A no-op that is applied after all earlier commands of this node.
             let last = Command::Acknowledge { client, connection, steps: Vec::new() };
             let _ = cluster.submit(shard, last).await;
@@ -206,10 +206,10 @@ pub fn for_peer(
 
 /// Resolves when the client actor has read all input and run its effects, or has stopped.
 async fn read_out(node: &ServerContext, connection: u64) {
-    let (done, settled) = oneshot::channel();
+    let (done, flushed) = oneshot::channel();
     if let Some(hub) = node.hub_of(connection) {
         hub.post(HubItem::Settle { connection, done });
         // The sender signals by being dropped.
-        let _ = settled.await;
+        let _ = flushed.await;
     }
 }

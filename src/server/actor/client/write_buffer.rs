@@ -20,7 +20,7 @@ const SLICES_MAX: usize = 32;
 
 /// Owns no memory while empty.
 #[derive(Debug, Default)]
-pub(super) struct Unsent {
+pub(super) struct WriteBuffer {
     /// The bytes before `last`. `None` if no shared payload is waiting.
     pieces: Option<Box<Pieces>>,
     last: BytesMut,
@@ -32,7 +32,7 @@ struct Pieces {
     bytes: usize,
 }
 
-impl Unsent {
+impl WriteBuffer {
     pub(super) fn len(&self) -> usize {
         self.pieces.as_ref().map_or(0, |pieces| pieces.bytes) + self.last.len()
     }
@@ -111,20 +111,20 @@ mod tests {
     }
 
     /// Writes to a socket that accepts `max` bytes.
-    fn write(unsent: &mut Unsent, max: usize, socket: &mut Vec<u8>) {
+    fn write(buffer: &mut WriteBuffer, max: usize, socket: &mut Vec<u8>) {
         let before = socket.len();
-        socket.extend(unsent.slices().iter().flat_map(|slice| slice.iter()).take(max));
-        unsent.advance(socket.len() - before);
+        socket.extend(buffer.slices().iter().flat_map(|slice| slice.iter()).take(max));
+        buffer.advance(socket.len() - before);
     }
 
     #[test]
     fn a_large_payload_is_not_copied_unless_the_transport_needs_it_in_one_piece() {
         let payload = Bytes::from(vec![7; SHARED_BYTES_MIN]);
         for may_share in [true, false] {
-            let mut unsent = Unsent::default();
-            unsent.push(&publish(payload.clone()), ProtocolVersion::V5, || may_share);
-            assert_eq!(unsent.slices().iter().any(|slice| slice.as_ptr() == payload.as_ptr()), may_share);
-            assert_eq!(unsent.whole().is_none(), may_share);
+            let mut buffer = WriteBuffer::default();
+            buffer.push(&publish(payload.clone()), ProtocolVersion::V5, || may_share);
+            assert_eq!(buffer.slices().iter().any(|slice| slice.as_ptr() == payload.as_ptr()), may_share);
+            assert_eq!(buffer.whole().is_none(), may_share);
         }
     }
 
@@ -135,18 +135,18 @@ mod tests {
         fn the_socket_gets_the_packets_however_little_it_takes_at_a_time(
             steps in prop::collection::vec((0..2 * SHARED_BYTES_MIN, prop_oneof![0..12_usize, 0..3 * SHARED_BYTES_MIN]), 1..60),
         ) {
-            let (mut unsent, mut expected, mut socket) = (Unsent::default(), BytesMut::new(), Vec::new());
+            let (mut buffer, mut expected, mut socket) = (WriteBuffer::default(), BytesMut::new(), Vec::new());
             for (size, taken) in steps {
                 let packet = publish((0..=250).cycle().take(size).collect());
                 codec::encode(&packet, ProtocolVersion::V5, &mut expected);
-                unsent.push(&packet, ProtocolVersion::V5, || true);
-                write(&mut unsent, taken, &mut socket);
-                prop_assert_eq!(unsent.len(), expected.len() - socket.len());
+                buffer.push(&packet, ProtocolVersion::V5, || true);
+                write(&mut buffer, taken, &mut socket);
+                prop_assert_eq!(buffer.len(), expected.len() - socket.len());
             }
-            while !unsent.is_empty() {
-                write(&mut unsent, usize::MAX, &mut socket);
+            while !buffer.is_empty() {
+                write(&mut buffer, usize::MAX, &mut socket);
             }
-            prop_assert!(socket == expected && unsent.pieces.is_none() && unsent.last.capacity() == 0);
+            prop_assert!(socket == expected && buffer.pieces.is_none() && buffer.last.capacity() == 0);
         }
     }
 }

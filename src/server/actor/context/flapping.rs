@@ -35,9 +35,9 @@ pub struct FlappingSettings {
 
 /// A node's flapping detector. The default value is disabled.
 #[derive(Default)]
-pub struct FlappingDetector(Option<Watching>);
+pub struct FlappingDetector(Option<Detector>);
 
-struct Watching {
+struct Detector {
     settings: FlappingSettings,
     keys: RandomState,
     state: Mutex<State>,
@@ -53,7 +53,7 @@ struct State {
 impl FlappingDetector {
     pub fn new(settings: FlappingSettings) -> Self {
         let state = State { unstable: Unstable::new(settings.limits), bans: Bans::default() };
-        Self(Some(Watching { settings, keys: RandomState::new(), state: Mutex::new(state), has_bans: AtomicBool::new(false) }))
+        Self(Some(Detector { settings, keys: RandomState::new(), state: Mutex::new(state), has_bans: AtomicBool::new(false) }))
     }
 
     /// Records a connect on any node.
@@ -66,11 +66,11 @@ impl FlappingDetector {
         at_ms: u64,
         leads: bool,
     ) {
-        let Some(watching) = &self.0 else { return };
-        if let Some((detection, ban)) = watching.connected(facts, took_over, at_ms)
+        let Some(detector) = &self.0 else { return };
+        if let Some((detection, ban)) = detector.connected(facts, took_over, at_ms)
             && leads
         {
-            watching.tell(node, facts, &detection, ban);
+            detector.report(node, facts, &detection, ban);
         }
         // This also catches a client that was connecting while another connect triggered the ban.
         if node.is_local((connection.node, connection.incarnation, connection.connection))
@@ -83,31 +83,31 @@ impl FlappingDetector {
 
     /// The reason to give to the client, if it is banned.
     pub fn ban_reason(&self, client_id: &str, address: Option<&str>) -> Option<String> {
-        let watching = self.0.as_ref().filter(|watching| watching.has_bans.load(Ordering::Relaxed))?;
+        let detector = self.0.as_ref().filter(|detector| detector.has_bans.load(Ordering::Relaxed))?;
         let now_ms = clock::wall_ms();
-        let ban = watching.state.lock().bans.find(client_id, address, now_ms)?;
+        let ban = detector.state.lock().bans.find(client_id, address, now_ms)?;
         Some(reason(&ban, now_ms))
     }
 
     pub fn bans(&self) -> Vec<(Whom, Ban)> {
-        self.0.as_ref().map_or_else(Vec::new, |watching| watching.state.lock().bans.list(clock::wall_ms()))
+        self.0.as_ref().map_or_else(Vec::new, |detector| detector.state.lock().bans.list(clock::wall_ms()))
     }
 
     pub fn bans_len(&self) -> usize {
-        self.0.as_ref().map_or(0, |watching| watching.state.lock().bans.len(clock::wall_ms()))
+        self.0.as_ref().map_or(0, |detector| detector.state.lock().bans.len(clock::wall_ms()))
     }
 
     /// Removes a ban. Returns true if there was one.
     pub fn unban(&self, whom: &Whom) -> bool {
-        let pardoned = self.0.as_ref().is_some_and(|watching| watching.state.lock().bans.remove(whom));
-        if pardoned {
+        let removed = self.0.as_ref().is_some_and(|detector| detector.state.lock().bans.remove(whom));
+        if removed {
             tracing::info!(?whom, "a ban was ended by an operator");
         }
-        pardoned
+        removed
     }
 }
 
-impl Watching {
+impl Detector {
     fn connected(&self, facts: &ConnectionFacts, took_over: bool, at_ms: u64) -> Option<(Detection, Option<Ban>)> {
         let key = self.keys.hash_one(&facts.client_id);
         let mut state = self.state.lock();
@@ -127,7 +127,7 @@ impl Watching {
         Some((detection, ban))
     }
 
-    fn tell(&self, node: &ServerContext, facts: &ConnectionFacts, detection: &Detection, ban: Option<Ban>) {
+    fn report(&self, node: &ServerContext, facts: &ConnectionFacts, detection: &Detection, ban: Option<Ban>) {
         let takeovers = detection.cause == Cause::Fight;
         node.metrics.own.unstable_client(takeovers);
         let ips: Vec<&str> = detection.addresses.iter().map(|address| &**address).collect();
@@ -193,9 +193,9 @@ mod tests {
 
     /// Takes over `c` twice, from two addresses. Returns true if the second takeover is detected.
     fn fight(guard: &FlappingDetector, at_ms: u64) -> bool {
-        let watching = guard.0.as_ref().unwrap();
+        let detector = guard.0.as_ref().unwrap();
         let connects = [("192.0.2.1", false), ("192.0.2.2", true), ("192.0.2.1", true)];
-        let seen = connects.map(|(ip, took_over)| watching.connected(&facts("c", ip), took_over, at_ms).is_some());
+        let seen = connects.map(|(ip, took_over)| detector.connected(&facts("c", ip), took_over, at_ms).is_some());
         assert_eq!(seen[..2], [false, false]);
         seen[2]
     }

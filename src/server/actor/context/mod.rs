@@ -41,7 +41,7 @@ use state::{FETCHES_MAX, Groups, PendingTakeovers, RetainedLimits, RetainedReser
 pub struct NodeSettings {
     pub session: Arc<SessionSettings>,
     pub queue: QueueLimits,
-    /// Bytes of QoS 0 messages waiting in all queues of the node.
+    /// Byte limit for the QoS 0 messages in all queues of the node.
     pub qos0_total_bytes_max: usize,
     /// Byte limit for the incomplete packets of all connections.
     pub incomplete_bytes_max: usize,
@@ -89,10 +89,10 @@ pub struct ServerContext {
     /// Whether the node is disconnecting clients to rebalance.
     pub rebalancing: AtomicBool,
     /// `None` if all clients are accepted.
-    gate: Option<Arc<AuthService>>,
+    auth_service: Option<Arc<AuthService>>,
     cluster: OnceLock<Cluster>,
     hubs: OnceLock<Vec<HubMailbox>>,
-    pub(crate) hub_crowding: Arc<InboxPressure>,
+    pub(crate) hub_pressure: Arc<InboxPressure>,
     outbox_consumers: OnceLock<Vec<ConsumerMailbox>>,
     arbiters: OnceLock<Vec<ArbiterHandle>>,
     next_connection: AtomicU64,
@@ -124,10 +124,10 @@ impl ServerContext {
             fetches: Arc::new(Semaphore::new(FETCHES_MAX)),
             connections: AtomicU64::new(0),
             rebalancing: AtomicBool::new(false),
-            gate: None,
+            auth_service: None,
             cluster: OnceLock::new(),
             hubs: OnceLock::new(),
-            hub_crowding: Arc::new(InboxPressure::new(PRESSED_ITEMS)),
+            hub_pressure: Arc::new(InboxPressure::new(HUB_ITEMS_MAX)),
             outbox_consumers: OnceLock::new(),
             arbiters: OnceLock::new(),
             next_connection: AtomicU64::new(1),
@@ -137,8 +137,8 @@ impl ServerContext {
 
     /// Sets the service that authenticates clients.
     #[must_use]
-    pub fn with_auth_service(mut self, gate: Option<Arc<AuthService>>) -> Self {
-        self.gate = gate;
+    pub fn with_auth_service(mut self, auth_service: Option<Arc<AuthService>>) -> Self {
+        self.auth_service = auth_service;
         self
     }
 
@@ -157,7 +157,7 @@ impl ServerContext {
     }
 
     pub fn auth_service(&self) -> Option<&Arc<AuthService>> {
-        self.gate.as_ref()
+        self.auth_service.as_ref()
     }
 
     /// Sets the hubs. Startup calls each `connect_*` method once.
@@ -259,7 +259,7 @@ impl ServerContext {
 
     /// Whether so much work waits for the hubs or the add-ons that reads must pause.
     pub fn is_backpressured(&self) -> bool {
-        self.hub_crowding.is_any() || self.signals.is_backpressured()
+        self.hub_pressure.is_any() || self.signals.is_backpressured()
     }
 
     /// Whether reads from registered clients are paused.
@@ -278,7 +278,7 @@ impl ServerContext {
     /// Whether so many events wait in outboxes that reads must pause. Outboxes are held in memory,
     /// and clients cause the events.
     fn is_behind_with_events(&self) -> bool {
-        self.cluster().is_some_and(|cluster| cluster.untaken_events() > UNTAKEN_EVENTS_MAX)
+        self.cluster().is_some_and(|cluster| cluster.untaken_events() > OUTBOX_EVENTS_MAX)
     }
 
     /// Whether client input must wait because this node may have missed acknowledged changes: it
@@ -291,7 +291,7 @@ impl ServerContext {
 const ARBITER_BITS: u32 = 8;
 const ARBITER_MASK: u64 = 0xFF;
 /// Reads pause when more items than this wait for one arbiter.
-pub(crate) const PRESSED_ITEMS: usize = 20_000;
+pub(crate) const HUB_ITEMS_MAX: usize = 20_000;
 /// Reads pause when more events than this wait in all outboxes. It is a few seconds' worth at the
 /// highest rate.
-pub(crate) const UNTAKEN_EVENTS_MAX: usize = 200_000;
+pub(crate) const OUTBOX_EVENTS_MAX: usize = 200_000;

@@ -21,29 +21,29 @@ use crate::replica::{Position, ShardId};
 
 /// Publisher and topic.
 type Key = (ByteString, ByteString);
-type Over = Shared<oneshot::Receiver<()>>;
+type Done = Shared<oneshot::Receiver<()>>;
 
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long to wait before giving up the order, for example because the topic's shard has no
 /// leader.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The latest pending retained message per publisher and topic, while one of them is going through
 /// an outbox.
 #[derive(Default, Clone)]
-pub struct RetainOrder(Arc<Mutex<AHashMap<Key, (u64, Over)>>>);
+pub struct RetainOrder(Arc<Mutex<AHashMap<Key, (u64, Done)>>>);
 
 /// A pending retained message. Later ones wait until it is dropped.
 pub struct PendingRetain {
-    detours: RetainOrder,
+    order: RetainOrder,
     key: Key,
     number: u64,
-    _over: oneshot::Sender<()>,
+    _done: oneshot::Sender<()>,
 }
 
 impl Drop for PendingRetain {
     fn drop(&mut self) {
-        let mut all = self.detours.0.lock();
+        let mut all = self.order.0.lock();
         if all.get(&self.key).is_some_and(|(number, _)| *number == self.number) {
             all.remove(&self.key);
         }
@@ -61,7 +61,7 @@ impl RetainOrder {
 
     /// Registers a direct message if one with the same publisher and topic is pending, and returns
     /// a future for that one.
-    pub fn follow(&self, message: &Message) -> Option<(Over, PendingRetain)> {
+    pub fn follow(&self, message: &Message) -> Option<(Done, PendingRetain)> {
         let mut all = self.0.lock();
         if all.is_empty() {
             return None;
@@ -71,11 +71,11 @@ impl RetainOrder {
         Some((before, self.add(&mut all, key)))
     }
 
-    fn add(&self, all: &mut AHashMap<Key, (u64, Over)>, key: Key) -> PendingRetain {
+    fn add(&self, all: &mut AHashMap<Key, (u64, Done)>, key: Key) -> PendingRetain {
         let (sender, receiver) = oneshot::channel();
         let number = all.get(&key).map_or(0, |(number, _)| number + 1);
         all.insert(key.clone(), (number, receiver.shared()));
-        PendingRetain { detours: self.clone(), key, number, _over: sender }
+        PendingRetain { order: self.clone(), key, number, _done: sender }
     }
 }
 
@@ -83,13 +83,13 @@ impl PendingRetain {
     /// Waits until the local replica shows that the topic's shard has consumed the message from the
     /// outbox of `source`.
     pub async fn until_consumed(self, cluster: Cluster, source: ShardId, topic_shard: ShardId) {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_MAX;
         let waits = |taken: Position| {
             let waiting = cluster.read(source, |state| state.to_retain_after(taken)).unwrap_or_default();
             waiting.iter().any(|(_, message)| message.topic == self.key.1 && message.publisher() == Some(&self.key.0))
         };
         while Instant::now() < until && waits(cluster.read(topic_shard, |state| state.taken(source)).unwrap_or_default()) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -118,19 +118,19 @@ mod tests {
 
     #[test]
     fn what_follows_waits_for_the_last_before_it_and_nothing_is_kept() {
-        let detours = RetainOrder::default();
-        assert!(detours.follow(&message("t", "p")).is_none());
-        let first = detours.enter(&message("t", "p")).unwrap();
-        assert!(detours.follow(&message("t", "q")).is_none() && detours.follow(&message("u", "p")).is_none());
-        let (before, second) = detours.follow(&message("t", "p")).unwrap();
-        let (before_third, third) = detours.follow(&message("t", "p")).unwrap();
+        let order = RetainOrder::default();
+        assert!(order.follow(&message("t", "p")).is_none());
+        let first = order.enter(&message("t", "p")).unwrap();
+        assert!(order.follow(&message("t", "q")).is_none() && order.follow(&message("u", "p")).is_none());
+        let (before, second) = order.follow(&message("t", "p")).unwrap();
+        let (before_third, third) = order.follow(&message("t", "p")).unwrap();
         assert!(before.clone().now_or_never().is_none());
         drop(first);
         assert!(before.now_or_never().is_some() && before_third.clone().now_or_never().is_none());
         drop(second);
         assert!(before_third.now_or_never().is_some());
-        assert!(detours.follow(&message("t", "p")).is_some(), "the third is on its way");
+        assert!(order.follow(&message("t", "p")).is_some(), "the third is on its way");
         drop(third);
-        assert!(detours.0.lock().is_empty());
+        assert!(order.0.lock().is_empty());
     }
 }

@@ -134,9 +134,9 @@ mod tests {
     use crate::actor::fixture::message;
 
     /// Discards all items, and reports a fixed number as waiting.
-    struct Deaf(usize);
+    struct NullListener(usize);
 
-    impl BusListener for Deaf {
+    impl BusListener for NullListener {
         fn post(&self, _: BusItem) {}
 
         fn pending(&self) -> usize {
@@ -146,7 +146,7 @@ mod tests {
 
     fn bus(waiting: usize) -> SignalBus {
         let bus = SignalBus::default();
-        bus.connect(Box::new(Deaf(waiting)));
+        bus.connect(Box::new(NullListener(waiting)));
         bus
     }
 

@@ -30,21 +30,21 @@ impl Groups {
     }
 
     pub fn remove(&self, group: &GroupId) {
-        if let Some(mail) = self.actors.lock().remove(group) {
-            mail.post(GroupItem::Stop);
+        if let Some(mailbox) = self.actors.lock().remove(group) {
+            mailbox.post(GroupItem::Stop);
         }
     }
 
     pub fn notify_all(&self) {
-        for mail in self.actors.lock().values() {
-            mail.post(GroupItem::Look);
+        for mailbox in self.actors.lock().values() {
+            mailbox.post(GroupItem::Look);
         }
     }
 
     pub fn notify(&self, groups: &[GroupId]) {
         for group in groups {
-            if let Some(mail) = self.get(group) {
-                mail.post(GroupItem::Look);
+            if let Some(mailbox) = self.get(group) {
+                mailbox.post(GroupItem::Look);
             }
         }
     }
@@ -68,7 +68,7 @@ impl Groups {
 }
 
 /// The most pending requests to peers. Further CONNECTs skip the flush.
-const ASKED_MAX: usize = 10_000;
+const PENDING_TAKEOVERS_MAX: usize = 10_000;
 
 /// Flush requests to peers that have not been answered.
 #[derive(Debug, Default)]
@@ -81,7 +81,7 @@ impl PendingTakeovers {
     pub(crate) fn add(&self) -> Option<(u64, oneshot::Receiver<()>)> {
         let (sender, receiver) = oneshot::channel();
         let mut waiting = self.waiting.lock();
-        if waiting.len() >= ASKED_MAX {
+        if waiting.len() >= PENDING_TAKEOVERS_MAX {
             return None;
         }
         let ticket = self.next.fetch_add(1, Ordering::Relaxed);

@@ -68,17 +68,17 @@ impl Hooks for NodeHooks {
             outbox |= matches!(event, Event::Outbox { .. });
             self.event(shard, event, leads);
         }
-        self.0.renderer.count_unheard_lifecycle(&mut events.iter().filter_map(|event| self.unheard(event)));
+        self.0.renderer.count_unheard_lifecycle(&mut events.iter().filter_map(|event| self.bypassed_lifecycle(event)));
         if outbox {
-            for taker in self.0.outbox_consumers() {
-                taker.post(ConsumerItem::Look);
+            for consumer in self.0.outbox_consumers() {
+                consumer.post(ConsumerItem::Look);
             }
         }
     }
 
     fn leadership(&self, shard: ShardId, leads: bool) {
-        if let Some(taker) = self.0.outbox_consumers().get(usize::from(shard.0)) {
-            taker.post(ConsumerItem::Leads(leads));
+        if let Some(consumer) = self.0.outbox_consumers().get(usize::from(shard.0)) {
+            consumer.post(ConsumerItem::Leads(leads));
         }
         shared::leadership(&self.0, shard, leads);
     }
@@ -100,7 +100,7 @@ impl Hooks for NodeHooks {
             }
             PeerMessage::Dispatch { group, seq, message, qos, retain, subscription_ids, dup, connection, .. } => {
                 if !self.0.is_local(triple(connection)) {
-                    return; // an earlier incarnation's: its end reaches the dispatcher through the routing table
+                    return; // an earlier incarnation, whose end the dispatcher sees in the routing table
                 }
                 let source = Source::Share { group, seq };
                 let delivery = Box::new(Delivery { message, qos, retain, subscription_ids, dup, source });
@@ -204,7 +204,7 @@ impl NodeHooks {
 
     /// Returns a lifecycle event that bypassed the outbox, if this node submitted it and so must
     /// count it.
-    fn unheard<'a>(&self, event: &'a Event) -> Option<&'a Lifecycle> {
+    fn bypassed_lifecycle<'a>(&self, event: &'a Event) -> Option<&'a Lifecycle> {
         let Event::Unheard { lifecycle, node, incarnation } = event else { return None };
         self.0.is_local((*node, *incarnation, 0)).then_some(lifecycle)
     }

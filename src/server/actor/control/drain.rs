@@ -81,8 +81,8 @@ fn shares(count: u64, parts: usize, turn: usize) -> impl Iterator<Item = usize> 
 /// Disconnects all clients for as long as the node is draining.
 pub async fn drain(node: Arc<ServerContext>) {
     let drains = || node.cluster().is_some_and(crate::cluster::Cluster::is_draining);
-    let parted = disconnect_clients(&node, Selection::All, None, drains).await;
-    tracing::info!(clients = parted, drained = drains(), "parted with clients");
+    let disconnected = disconnect_clients(&node, Selection::All, None, drains).await;
+    tracing::info!(clients = disconnected, drained = drains(), "parted with clients");
 }
 
 /// Disconnects the clients that exceed this node's equal share of the cluster's clients.
@@ -92,9 +92,9 @@ pub async fn rebalance(node: Arc<ServerContext>) {
     if excess == 0 || node.rebalancing.swap(true, Ordering::AcqRel) {
         return;
     }
-    let parted = disconnect_clients(&node, Selection::Some(excess), None, || !cluster.is_draining()).await;
+    let disconnected = disconnect_clients(&node, Selection::Some(excess), None, || !cluster.is_draining()).await;
     node.rebalancing.store(false, Ordering::Release);
-    tracing::info!(clients = parted, excess, "parted with clients beyond this node's share");
+    tracing::info!(clients = disconnected, excess, "parted with clients beyond this node's share");
 }
 
 /// How many clients a node has above an equal share, which is rounded up.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::actor::context::{PRESSED_ITEMS, ServerContext, UNTAKEN_EVENTS_MAX};
+use crate::actor::context::{HUB_ITEMS_MAX, OUTBOX_EVENTS_MAX, ServerContext};
 use crate::actor::flow::credits;
 use crate::actor::flow::load::{Meter, Overload, Resource, measure};
 use crate::actor::mailbox::clock;
@@ -26,23 +26,23 @@ use crate::actor::mailbox::messages::HubMailbox;
 use crate::cluster::PeerMessage;
 
 /// Interval between samples, as in HiveMQ.
-const LOOK: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between reports to peers while the level limits credits.
-const TELL_MS: u64 = 1_000;
+const REPORT_INTERVAL_MS: u64 = 1_000;
 /// The mean lag of an event loop at which the level is 9.
 const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// Samples the load until the future is dropped.
 pub async fn run(node: Arc<ServerContext>) {
-    let (mut work, mut told) = (Meter::default(), (0, 0));
+    let (mut work, mut reported) = (Meter::default(), (0, 0));
     loop {
-        actix_rt::time::sleep(LOOK).await;
+        actix_rt::time::sleep(SAMPLE_INTERVAL).await;
         let now = clock::now();
         node.metrics.tick(now.mono_ms);
         let shares = shares(&node, now.mono_ms);
         let of_work: Vec<_> = shares.iter().copied().filter(|(resource, _)| resource.is_work()).collect();
         work.step(measure(&of_work), now.mono_ms, now.wall_ms);
-        tell_peers(&node, work.shown.level, now.mono_ms, &mut told);
+        report_to_peers(&node, work.shown.level, now.mono_ms, &mut reported);
         let credits = node.load.credits.update(work.shown.level, now.mono_ms);
         let (gauges, of) = (&node.metrics.hivemq, |count: u64| i64::try_from(count).unwrap_or(i64::MAX));
         gauges.credits_per_tick.set(i64::from(credits.per_tick));
@@ -64,13 +64,13 @@ pub async fn run(node: Arc<ServerContext>) {
 
 /// Reports a level that limits credits to the peers: at once when it changes, and periodically
 /// while it lasts.
-fn tell_peers(node: &ServerContext, level: u8, mono_ms: u64, (told, told_ms): &mut (u8, u64)) {
+fn report_to_peers(node: &ServerContext, level: u8, mono_ms: u64, (reported, reported_ms): &mut (u8, u64)) {
     let level = if level >= credits::LEVEL_MIN { level } else { 0 };
-    let is_old = level > 0 && mono_ms.saturating_sub(*told_ms) >= TELL_MS;
-    if level == *told && !is_old {
+    let is_old = level > 0 && mono_ms.saturating_sub(*reported_ms) >= REPORT_INTERVAL_MS;
+    if level == *reported && !is_old {
         return;
     }
-    (*told, *told_ms) = (level, mono_ms);
+    (*reported, *reported_ms) = (level, mono_ms);
     let Some(cluster) = node.cluster() else { return };
     for peer in cluster.peers() {
         // A peer that misses the report gets the next one, or its copy expires.
@@ -85,9 +85,9 @@ fn shares(node: &ServerContext, mono_ms: u64) -> [(Resource, f64); 7] {
     let cluster = node.cluster();
     let qos0 = node.qos0_bytes.load(Ordering::Relaxed);
     [
-        (Resource::Arbiter, share(arbiter, PRESSED_ITEMS)),
+        (Resource::Arbiter, share(arbiter, HUB_ITEMS_MAX)),
         (Resource::Commands, cluster.map_or(0.0, crate::cluster::Cluster::backlog)),
-        (Resource::Events, share(cluster.map_or(0, crate::cluster::Cluster::untaken_events), UNTAKEN_EVENTS_MAX)),
+        (Resource::Events, share(cluster.map_or(0, crate::cluster::Cluster::untaken_events), OUTBOX_EVENTS_MAX)),
         (Resource::Signals, node.signals.fullness()),
         (Resource::Qos0Memory, share(qos0, node.settings.qos0_total_bytes_max)),
         (Resource::IncompletePackets, share(node.incomplete.used(), node.settings.incomplete_bytes_max)),

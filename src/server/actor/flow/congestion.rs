@@ -20,8 +20,8 @@ use parking_lot::RwLock;
 use tokio::sync::oneshot;
 
 /// How long an acknowledgement waits for the queue to see its message, and then again for capacity.
-const PATIENCE: Duration = Duration::from_millis(200);
-const LOOK: Duration = Duration::from_millis(1);
+const WAIT_MAX: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Number of counters that connections share. It is a prime, so that all bits of a connection
 /// number matter. Connections that collide wait for their hub slightly more often.
@@ -117,13 +117,13 @@ impl DelayedAck {
     /// timeout.
     pub async fn wait(self) {
         let Self { congestion, receivers, seen } = self;
-        let _ = tokio::time::timeout(PATIENCE, join_all(seen)).await;
+        let _ = tokio::time::timeout(WAIT_MAX, join_all(seen)).await;
         let relieved = async {
             while congestion.delays_ack(&receivers) {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        if tokio::time::timeout(PATIENCE, relieved).await.is_err() {
+        if tokio::time::timeout(WAIT_MAX, relieved).await.is_err() {
             congestion.give_up(&receivers);
         }
     }
@@ -140,8 +140,8 @@ mod tests {
         congestion.set(1, true);
         congestion.set(2, true);
         assert!(congestion.is_any());
-        for (receivers, holds) in [(&[1][..], true), (&[1, 9], false), (&[1, 2, 9], true), (&[8, 9], false), (&[], false)] {
-            assert_eq!(congestion.delays_ack(receivers), holds, "{receivers:?}");
+        for (receivers, delays) in [(&[1][..], true), (&[1, 9], false), (&[1, 2, 9], true), (&[8, 9], false), (&[], false)] {
+            assert_eq!(congestion.delays_ack(receivers), delays, "{receivers:?}");
         }
         congestion.give_up(&[1]);
         assert!(!congestion.delays_ack(&[1]));

@@ -22,7 +22,7 @@ pub const TICK_MS: u64 = 100;
 /// Credits are unlimited below this level.
 pub const LEVEL_MIN: u8 = 6;
 /// How long a peer's reported level stays valid. Peers repeat it every second.
-const HEARD_MS: u64 = 3_000;
+const PEER_LEVEL_TTL_MS: u64 = 3_000;
 
 /// Credits per client and tick. `None` means unlimited.
 fn per_tick(level: u8) -> Option<u32> {
@@ -72,7 +72,7 @@ impl Credits {
     pub fn update(&self, own_level: u8, mono_ms: u64) -> CreditUsage {
         let highest = {
             let mut peers = self.peers.lock();
-            peers.retain(|_, (_, heard_ms)| mono_ms.saturating_sub(*heard_ms) < HEARD_MS);
+            peers.retain(|_, (_, received_ms)| mono_ms.saturating_sub(*received_ms) < PEER_LEVEL_TTL_MS);
             peers.values().map(|(level, _)| *level).fold(own_level, u8::max)
         };
         let before = self.per_tick.swap(per_tick(highest).unwrap_or(0), Ordering::Relaxed);

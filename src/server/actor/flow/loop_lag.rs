@@ -17,7 +17,7 @@ use crate::telemetry::Metrics;
 const PERIOD_MS: u64 = 100;
 const PERIOD: Duration = Duration::from_millis(PERIOD_MS);
 /// Samples in the mean.
-const LOOKS: u32 = 10;
+const SAMPLES: u32 = 10;
 
 /// The lag of all watched threads.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl Lag {
     fn mean(&self, now_ms: u64) -> Duration {
         let overdue_ms = now_ms.saturating_sub(self.due_ms.load(Ordering::Relaxed));
         let mean = Duration::from_micros(self.mean_us.load(Ordering::Relaxed));
-        mean.max(Duration::from_millis(overdue_ms / u64::from(LOOKS)))
+        mean.max(Duration::from_millis(overdue_ms / u64::from(SAMPLES)))
     }
 }
 
@@ -55,17 +55,17 @@ impl LoopLags {
         self.0.lock().push(Arc::clone(&lag));
         let histogram = metrics.vitals.loop_lag.with_label_values(&[arbiter]);
         async move {
-            let mut looks = [Duration::ZERO; LOOKS as usize];
-            for place in (0..looks.len()).cycle() {
+            let mut samples = [Duration::ZERO; SAMPLES as usize];
+            for place in (0..samples.len()).cycle() {
                 let due = Instant::now() + PERIOD;
                 lag.due_ms.store(clock::now().mono_ms + PERIOD_MS, Ordering::Relaxed);
                 sleep_until(due).await;
                 let late = due.elapsed();
                 histogram.observe(late.as_secs_f64());
-                if let Some(look) = looks.get_mut(place) {
-                    *look = late;
+                if let Some(sample) = samples.get_mut(place) {
+                    *sample = late;
                 }
-                let mean = looks.iter().sum::<Duration>() / LOOKS;
+                let mean = samples.iter().sum::<Duration>() / SAMPLES;
                 lag.mean_us.store(u64::try_from(mean.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
             }
         }

@@ -47,8 +47,8 @@ impl ReadBudget {
 
 /// One connection's incomplete packet. It owns no memory while empty.
 #[derive(Debug)]
-pub(crate) struct Partial {
-    room: Arc<ReadBudget>,
+pub(crate) struct PartialPacket {
+    budget: Arc<ReadBudget>,
     /// Allocated only while it holds bytes.
     buffer: Seldom<Buffer>,
 }
@@ -60,9 +60,9 @@ struct Buffer {
     counted: usize,
 }
 
-impl Partial {
-    pub(crate) fn new(room: Arc<ReadBudget>) -> Self {
-        Self { room, buffer: Seldom::default() }
+impl PartialPacket {
+    pub(crate) fn new(budget: Arc<ReadBudget>) -> Self {
+        Self { budget, buffer: Seldom::default() }
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
@@ -96,13 +96,13 @@ impl Partial {
                 Ok(None) | Err(_) => 0,
             };
             let capacity = needed.max(claimed.min(2 * buffer.bytes.len()));
-            if !self.room.take(capacity) {
+            if !self.budget.take(capacity) {
                 return false;
             }
             let mut larger = BytesMut::with_capacity(capacity);
             larger.extend_from_slice(&buffer.bytes);
             buffer.bytes = larger;
-            self.room.give_back(std::mem::replace(&mut buffer.counted, capacity));
+            self.budget.give_back(std::mem::replace(&mut buffer.counted, capacity));
         }
         buffer.bytes.extend_from_slice(bytes);
         true
@@ -122,26 +122,26 @@ impl Partial {
         *bytes = BytesMut::from(&bytes[..]);
         let less = counted.saturating_sub(bytes.capacity());
         *counted -= less;
-        self.room.give_back(less);
+        self.budget.give_back(less);
         packet
     }
 
     /// Removes all bytes and releases the budget.
     pub(crate) fn take_all(&mut self) -> BytesMut {
         let Buffer { bytes, counted } = self.buffer.take();
-        self.room.give_back(counted);
+        self.budget.give_back(counted);
         bytes
     }
 
     /// Frees the buffer if it is empty.
-    pub(crate) fn tidy(&mut self) {
+    pub(crate) fn free_if_empty(&mut self) {
         if self.is_empty() {
             self.take_all();
         }
     }
 }
 
-impl Drop for Partial {
+impl Drop for PartialPacket {
     fn drop(&mut self) {
         self.take_all();
     }
@@ -167,53 +167,53 @@ mod tests {
 
     #[test]
     fn a_buffer_grows_with_what_comes_and_no_further_than_the_packet() {
-        let room = Arc::new(ReadBudget::new(MAX));
+        let budget = Arc::new(ReadBudget::new(MAX));
         for len in [100, 70_000, 3_000_000] {
             let packet = publish_of(len);
-            let mut partial = Partial::new(Arc::clone(&room));
+            let mut partial = PartialPacket::new(Arc::clone(&budget));
             let mut came = 0;
             let mut rest = &packet[..];
             while !rest.is_empty() {
                 let (some, after) = rest.split_at(partial.missing(MAX).min(1000).min(rest.len()));
                 assert!(partial.append(some, MAX));
                 (came, rest) = (came + some.len(), after);
-                assert!(room.used() <= 2 * came.max(1000), "{} for {came} of {len}", room.used());
-                assert!(room.used() <= packet.len(), "{} for {len}", room.used());
+                assert!(budget.used() <= 2 * came.max(1000), "{} for {came} of {len}", budget.used());
+                assert!(budget.used() <= packet.len(), "{} for {len}", budget.used());
             }
             assert_eq!(partial.take(packet.len()), packet);
-            partial.tidy();
-            assert_eq!(room.used(), 0);
+            partial.free_if_empty();
+            assert_eq!(budget.used(), 0);
         }
     }
 
     #[test]
     fn what_follows_a_packet_stays_and_owns_little() {
-        let room = Arc::new(ReadBudget::new(MAX));
-        let mut partial = Partial::new(Arc::clone(&room));
+        let budget = Arc::new(ReadBudget::new(MAX));
+        let mut partial = PartialPacket::new(Arc::clone(&budget));
         let (first, second) = (publish_of(1_000_000), publish_of(10));
         assert!(partial.append(&[&first[..], &second[..5]].concat(), MAX));
         assert_eq!(partial.take(first.len()), first);
         assert_eq!(partial.bytes(), &second[..5]);
-        assert!(room.used() < 100, "{}", room.used());
+        assert!(budget.used() < 100, "{}", budget.used());
         assert!(partial.append(&second[5..], MAX));
         assert_eq!(partial.take(second.len()), second);
         drop(partial);
-        assert_eq!(room.used(), 0);
+        assert_eq!(budget.used(), 0);
     }
 
     #[test]
     fn all_connections_share_the_room() {
-        let room = Arc::new(ReadBudget::new(10_000));
+        let budget = Arc::new(ReadBudget::new(10_000));
         let packet = publish_of(100_000);
-        let mut first = Partial::new(Arc::clone(&room));
-        let mut second = Partial::new(Arc::clone(&room));
+        let mut first = PartialPacket::new(Arc::clone(&budget));
+        let mut second = PartialPacket::new(Arc::clone(&budget));
         assert!(first.append(&packet[..9_000], MAX));
         assert!(!second.append(&packet[..1_500], MAX));
-        assert_eq!((second.is_empty(), room.used()), (true, 9_000));
+        assert_eq!((second.is_empty(), budget.used()), (true, 9_000));
         assert!(second.append(&packet[..900], MAX));
         drop(first);
         assert!(second.append(&packet[900..1_500], MAX));
         drop(second);
-        assert_eq!(room.used(), 0);
+        assert_eq!(budget.used(), 0);
     }
 }

@@ -122,18 +122,18 @@ pub struct InboxPressure {
     items_max: usize,
     /// Inboxes over the limit. Briefly negative if an inbox is emptied before the poster has
     /// incremented this.
-    crowded: AtomicIsize,
+    over_limit: AtomicIsize,
 }
 
 impl InboxPressure {
     pub fn new(items_max: usize) -> Self {
-        Self { items_max, crowded: AtomicIsize::new(0) }
+        Self { items_max, over_limit: AtomicIsize::new(0) }
     }
 
     /// Replaces `Mailbox::post`. All items for the inbox must go through it.
-    pub fn post<T>(&self, mail: &Mailbox<T>, item: T) {
-        if mail.inbox.push(item) == self.items_max + 1 {
-            self.crowded.fetch_add(1, Ordering::Relaxed);
+    pub fn post<T>(&self, mailbox: &Mailbox<T>, item: T) {
+        if mailbox.inbox.push(item) == self.items_max + 1 {
+            self.over_limit.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -142,12 +142,12 @@ impl InboxPressure {
         let before = into.len();
         inbox.take(into);
         if into.len() - before > self.items_max {
-            self.crowded.fetch_sub(1, Ordering::Relaxed);
+            self.over_limit.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
     pub fn is_any(&self) -> bool {
-        self.crowded.load(Ordering::Relaxed) > 0
+        self.over_limit.load(Ordering::Relaxed) > 0
     }
 }
 
@@ -163,15 +163,15 @@ pub trait InboxHandler: Actor<Context = Context<Self>> + Unpin {
 
 /// Calls `on_mail` whenever the actor's inbox has items. Call it once, when the actor starts.
 pub fn watch_inbox<A: InboxHandler>(ctx: &mut Context<A>) {
-    ctx.spawn(Attending { task: None });
+    ctx.spawn(InboxWatcher { task: None });
 }
 
 /// Checks the inbox each time the actor's task is woken.
-struct Attending {
+struct InboxWatcher {
     task: Option<Waker>,
 }
 
-impl<A: InboxHandler> ActorFuture<A> for Attending {
+impl<A: InboxHandler> ActorFuture<A> for InboxWatcher {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, actor: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
@@ -206,35 +206,35 @@ mod tests {
 
     #[test]
     fn an_actor_is_woken_once_for_all_that_came_since_it_looked() {
-        let (mail, task) = (Mailbox::new(Arc::new(Inbox::default())), Arc::new(Task::default()));
+        let (mailbox, task) = (Mailbox::new(Arc::new(Inbox::default())), Arc::new(Task::default()));
         let woken = || task.woken.load(Ordering::Relaxed);
-        mail.post(0);
-        mail.inbox.register(&Arc::clone(&task).into());
-        assert_eq!((mail.len(), woken()), (1, 0), "in its first turn it looks without being woken");
+        mailbox.post(0);
+        mailbox.inbox.register(&Arc::clone(&task).into());
+        assert_eq!((mailbox.len(), woken()), (1, 0), "in its first turn it looks without being woken");
         let mut taken = Vec::new();
-        mail.inbox.take(&mut taken);
+        mailbox.inbox.take(&mut taken);
         for item in 1..=3 {
-            mail.post(item);
+            mailbox.post(item);
         }
-        assert_eq!((mail.len(), woken()), (3, 1));
-        mail.inbox.take(&mut taken);
-        assert!(mail.is_empty());
-        mail.post(4);
-        mail.inbox.take(&mut taken);
+        assert_eq!((mailbox.len(), woken()), (3, 1));
+        mailbox.inbox.take(&mut taken);
+        assert!(mailbox.is_empty());
+        mailbox.post(4);
+        mailbox.inbox.take(&mut taken);
         assert_eq!((taken, woken()), (vec![0, 1, 2, 3, 4], 2));
     }
 
     #[test]
     fn inboxes_are_crowded_from_the_first_item_too_many_until_each_of_them_is_emptied() {
-        let crowding = InboxPressure::new(2);
+        let pressure = InboxPressure::new(2);
         let [one, other] = [(); 2].map(|()| Mailbox::new(Arc::new(Inbox::default())));
-        let post = |mail: &Mailbox<()>, count: usize| {
-            (0..count).for_each(|_| crowding.post(mail, ()));
-            crowding.is_any()
+        let post = |mailbox: &Mailbox<()>, count: usize| {
+            (0..count).for_each(|_| pressure.post(mailbox, ()));
+            pressure.is_any()
         };
-        let take = |mail: &Mailbox<()>| {
-            crowding.take(&mail.inbox, &mut vec![(); 5]);
-            crowding.is_any()
+        let take = |mailbox: &Mailbox<()>| {
+            pressure.take(&mailbox.inbox, &mut vec![(); 5]);
+            pressure.is_any()
         };
         assert_eq!([post(&one, 2), post(&other, 2), take(&one)], [false; 3]);
         assert_eq!([post(&other, 1), post(&one, 9), take(&other), take(&other)], [true; 4]);
@@ -277,11 +277,11 @@ mod tests {
     fn nothing_posted_from_another_thread_waits_for_good() {
         const ITEMS: u32 = 50_000;
         let inbox = Arc::new(Inbox::default());
-        let mail = Mailbox::new(Arc::clone(&inbox));
+        let mailbox = Mailbox::new(Arc::clone(&inbox));
         let sum = actix_rt::System::new().block_on(async move {
             let (done, answer) = tokio::sync::oneshot::channel();
             Sum { inbox, sum: 0, done: Some(done) }.start();
-            let posting = std::thread::spawn(move || (0..=ITEMS).rev().for_each(|item| mail.post(item)));
+            let posting = std::thread::spawn(move || (0..=ITEMS).rev().for_each(|item| mailbox.post(item)));
             let sum = answer.await;
             posting.join().unwrap();
             sum

@@ -69,18 +69,18 @@ pub type ClientMailbox = Mailbox<ClientItem>;
 
 /// Posts items to a hub, and tracks the pressure on its inbox.
 pub struct HubMailbox {
-    pub(crate) mail: Mailbox<HubItem>,
-    pub(crate) crowding: Arc<InboxPressure>,
+    pub(crate) mailbox: Mailbox<HubItem>,
+    pub(crate) pressure: Arc<InboxPressure>,
 }
 
 impl HubMailbox {
     pub fn post(&self, item: HubItem) {
-        self.crowding.post(&self.mail, item);
+        self.pressure.post(&self.mailbox, item);
     }
 
     /// The number of waiting items.
     pub fn pending(&self) -> usize {
-        self.mail.len()
+        self.mailbox.len()
     }
 }
 

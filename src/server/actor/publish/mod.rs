@@ -47,12 +47,12 @@ pub enum Published {
 /// If `can_reject` is set, a message that exceeds the retained limits is rejected and not routed.
 /// `lane` is the publish sequence of the sending connection. The caller must close that connection
 /// as soon as the sequence breaks, because the result may be waiting behind other commands.
-pub fn publish(node: &ServerContext, message: &Arc<Message>, told: bool, lane: Option<&Arc<Lane>>) -> Published {
+pub fn publish(node: &ServerContext, message: &Arc<Message>, can_reject: bool, sequence: Option<&Arc<Lane>>) -> Published {
     let matches = node.routing.matches(&message.topic, message.publisher());
     let code = code_of(&matches);
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
-    let retained = match room(node, cluster, message) {
-        None if told => return Published::Done(ReasonCode::QuotaExceeded),
+    let retained = match reserve_retained(node, cluster, message) {
+        None if can_reject => return Published::Done(ReasonCode::QuotaExceeded),
         retained => retained,
     };
     let mut plan = Plan::default();
@@ -63,15 +63,15 @@ pub fn publish(node: &ServerContext, message: &Arc<Message>, told: bool, lane: O
     }
     let mut stored: Vec<Submitted> = Vec::new();
     match retained {
-        Some(Some(reserved)) => stored.push(retain(node, cluster, message, reserved, lane)),
+        Some(Some(reserved)) => stored.push(retain(node, cluster, message, reserved, sequence)),
         Some(None) => {}
         None => retained_limits::raise_not_retained(node, message),
     }
     for (shard, targets) in plan.shards.drain(..) {
         let command = Command::Enqueue { message: Arc::clone(message), targets };
-        stored.push(Box::pin(cluster.submit_in_lane(shard, command, lane)));
+        stored.push(Box::pin(cluster.submit_in_lane(shard, command, sequence)));
     }
-    let late = hand_to_hubs(node, message, &mut plan.local, message.qos != QoS::AtMostOnce);
+    let delayed = hand_to_hubs(node, message, &mut plan.local, message.qos != QoS::AtMostOnce);
     for peer in plan.nodes {
         if !send_to_node(node, cluster, peer, PeerMessage::Publish { message: Arc::clone(message) }) {
             raise_lost(node, message, &matches, peer);
@@ -80,15 +80,15 @@ pub fn publish(node: &ServerContext, message: &Arc<Message>, told: bool, lane: O
     if !matches.any {
         node.signals.dead(message, clock::wall_ms());
     }
-    if (stored.is_empty() && late.is_none()) || is_planted(Plant::PubackBeforeStored) {
+    if (stored.is_empty() && delayed.is_none()) || is_planted(Plant::PubackBeforeStored) {
         return Published::Done(code);
     }
     Published::Stored(Box::pin(async move {
         let code = worst(try_join_all(stored).await?, code);
-        if let Some(late) = late {
+        if let Some(delayed) = delayed {
             // Boxed because it is rare and large. Otherwise every stored message would carry its
             // timers.
-            Box::pin(late.wait()).await;
+            Box::pin(delayed.wait()).await;
         }
         Ok(code)
     }))
@@ -97,7 +97,7 @@ pub fn publish(node: &ServerContext, message: &Arc<Message>, told: bool, lane: O
 /// Reserves retained capacity. Returns `Some(None)` if the message is not retained, and `None` if a
 /// limit is reached.
 #[expect(clippy::option_option, reason = "three outcomes, looked at where they are made")]
-fn room(node: &ServerContext, cluster: &Cluster, message: &Message) -> Option<Option<Reserved>> {
+fn reserve_retained(node: &ServerContext, cluster: &Cluster, message: &Message) -> Option<Option<Reserved>> {
     if !message.retain || !matches!(message.origin, Origin::Client(_)) {
         return Some(None);
     }
@@ -114,20 +114,20 @@ fn retain(
     cluster: &Cluster,
     message: &Arc<Message>,
     reserved: Reserved,
-    lane: Option<&Arc<Lane>>,
+    sequence: Option<&Arc<Lane>>,
 ) -> Submitted {
     let shard = node.shard_of(&message.topic);
     let command = Command::Retain { message: Arc::clone(message) };
     let everywhere = message.qos != QoS::AtMostOnce;
-    let lane = lane.map(Arc::clone);
+    let sequence = sequence.map(Arc::clone);
     let submit = move |cluster: &Cluster| -> Submitted {
         if everywhere {
-            Box::pin(cluster.submit_everywhere_in_lane(shard, command, lane.as_ref()))
+            Box::pin(cluster.submit_everywhere_in_lane(shard, command, sequence.as_ref()))
         } else {
-            Box::pin(cluster.submit_in_lane(shard, command, lane.as_ref()))
+            Box::pin(cluster.submit_in_lane(shard, command, sequence.as_ref()))
         }
     };
-    let Some((before, on_its_way)) = node.detours.follow(message) else {
+    let Some((before, pending)) = node.detours.follow(message) else {
         let submitted = submit(cluster);
         return Box::pin(async move {
             let outcome = submitted.await;
@@ -140,7 +140,7 @@ fn retain(
     let waited = tokio::spawn(async move {
         let _ = before.await;
         let outcome = submit(&cluster).await;
-        drop((reserved, on_its_way));
+        drop((reserved, pending));
         outcome
     });
     Box::pin(async move { waited.await.unwrap_or(Err(SubmitError::Unknown)) })
@@ -153,21 +153,21 @@ pub fn receive(
     node: &Arc<ServerContext>,
     message: &Arc<Message>,
     (client, connection, packet_id): (&ByteString, ConnectionRef, PacketId),
-    told: bool,
-    lane: &Arc<Lane>,
+    can_reject: bool,
+    sequence: &Arc<Lane>,
 ) -> Published {
     let matches = node.routing.matches(&message.topic, message.publisher());
     let code = code_of(&matches);
     let dead = !matches.any;
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
     let shard = node.shard_of(client);
-    let Some(reserved) = room(node, cluster, message) else {
+    let Some(reserved) = reserve_retained(node, cluster, message) else {
         // A resend of a message that was already accepted succeeds.
         let received = cluster.read(shard, |state| state.session(client).is_some_and(|s| s.received.contains(&packet_id.get())));
         if received == Some(true) {
             return Published::Done(ReasonCode::Success);
         }
-        if told {
+        if can_reject {
             return Published::Done(ReasonCode::QuotaExceeded);
         }
         retained_limits::raise_not_retained(node, message);
@@ -175,27 +175,27 @@ pub fn receive(
             node,
             &Arc::new(Message { retain: false, ..Message::clone(message) }),
             (client, connection, packet_id),
-            told,
-            lane,
+            can_reject,
+            sequence,
         );
     };
-    let on_its_way = if message.retain { node.detours.enter(message) } else { None };
+    let pending = if message.retain { node.detours.enter(message) } else { None };
     let command = Command::Receive { client: client.clone(), connection, packet_id, message: Arc::clone(message), dead };
     // After PUBREC, every subscriber must find a retained message. It is in the outbox until the
     // topic's shard consumes it.
     let submitted: Submitted = if message.retain {
-        Box::pin(cluster.submit_everywhere_in_lane(shard, command, Some(lane)))
+        Box::pin(cluster.submit_everywhere_in_lane(shard, command, Some(sequence)))
     } else {
-        Box::pin(cluster.submit_in_lane(shard, command, Some(lane)))
+        Box::pin(cluster.submit_in_lane(shard, command, Some(sequence)))
     };
     let (node, message, topic_cluster) = (Arc::clone(node), Arc::clone(message), cluster.clone());
     Published::Stored(Box::pin(async move {
         let outcome = submitted.await;
         // From now on the message is counted in the outbox.
         drop(reserved);
-        if let Some(on_its_way) = on_its_way {
+        if let Some(pending) = pending {
             let topic_shard = node.shard_of(&message.topic);
-            tokio::spawn(on_its_way.until_consumed(topic_cluster, shard, topic_shard));
+            tokio::spawn(pending.until_consumed(topic_cluster, shard, topic_shard));
         }
         match outcome? {
             Outcome::Refused(refused) => return Ok(refused),
@@ -226,7 +226,7 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
     let members: Vec<Member> =
         node.routing.members(&found.group).into_iter().filter(|m| m.route.state().connection.is_some()).collect();
     if members.is_empty() {
-        return false; // QoS 0 for offline members is not kept and not counted (spec/hivemq.md 2.2)
+        return false; // as in HiveMQ, QoS 0 for offline members is neither queued nor counted
     }
     let Some(member) = members.get(node.next_turn() % members.len()) else { return false };
     let Some(connection) = member.route.state().connection else { return false };

@@ -50,7 +50,7 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// The outbox consumer actor.
 pub struct OutboxConsumer {
-    _essential: Critical,
+    _critical: Critical,
     node: Arc<ServerContext>,
     shard: ShardId,
     inbox: Arc<Inbox<ConsumerItem>>,
@@ -103,7 +103,7 @@ enum Uncounted {
 }
 
 /// The result of one scan of an outbox.
-struct Taken {
+struct Scanned {
     command: TakeCommand,
     /// QoS 0 messages of shared subscriptions. Each goes to one member once the command is stored.
     direct: Vec<(Arc<Message>, GroupMatch)>,
@@ -117,22 +117,22 @@ struct Taken {
     /// stored.
     refused: Vec<Dropped>,
     /// The remaining capacity of the queues checked so far.
-    rooms: Rooms,
+    capacities: QueueCapacities,
     /// There is nothing to store except the position.
     empty: bool,
 }
 
 /// Remaining queue capacity per owner. `None` means that the queue never refuses a message.
 #[derive(Default)]
-struct Rooms {
+struct QueueCapacities {
     sessions: HashMap<ByteString, Option<usize>>,
     groups: HashMap<GroupId, Option<usize>>,
 }
 
-impl Taken {
+impl Scanned {
     fn only(command: TakeCommand) -> Self {
-        let (direct, not_retained, reserved, uncounted, refused, rooms) = Default::default();
-        Self { command, direct, not_retained, reserved, uncounted, refused, rooms, empty: true }
+        let (direct, not_retained, reserved, uncounted, refused, capacities) = Default::default();
+        Self { command, direct, not_retained, reserved, uncounted, refused, capacities, empty: true }
     }
 }
 
@@ -140,8 +140,8 @@ impl OutboxConsumer {
     /// Starts a shard's consumer on the current arbiter.
     pub fn start_for(node: Arc<ServerContext>, shard: ShardId, shards: u16) -> ConsumerMailbox {
         let inbox = Arc::new(Inbox::default());
-        let taker = Self {
-            _essential: Critical("an outbox taker"),
+        let consumer = Self {
+            _critical: Critical("an outbox taker"),
             node,
             shard,
             inbox: Arc::clone(&inbox),
@@ -155,13 +155,13 @@ impl OutboxConsumer {
             to_count: false,
             next: 0,
         };
-        taker.start();
+        consumer.start();
         Mailbox::new(inbox)
     }
 
     /// Scans the outboxes in turn and proposes the first batch found. Scanning continues once that
     /// is applied.
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn scan(&mut self, ctx: &mut Context<Self>) {
         if !self.leads || self.busy {
             return;
         }
@@ -169,9 +169,9 @@ impl OutboxConsumer {
             // An event that seems to have no subscriber now would be skipped for good by all
             // consumers.
             if !std::mem::replace(&mut self.is_waiting, true) {
-                ctx.run_later(RETRY, |taker, ctx| {
-                    taker.is_waiting = false;
-                    taker.look(ctx);
+                ctx.run_later(RETRY, |consumer, ctx| {
+                    consumer.is_waiting = false;
+                    consumer.scan(ctx);
                 });
             }
             return;
@@ -182,16 +182,16 @@ impl OutboxConsumer {
             // Rotate, so that a busy outbox does not starve the others.
             self.next = (source + 1) % self.seen.len();
             let Ok(number) = u16::try_from(source) else { break };
-            while let Some(mut taken) = self.take(ShardId(number)) {
-                self.uncounted.append(&mut taken.uncounted);
-                self.set_seen(ShardId(number), Seen { from: taken.command.from, to: taken.command.to });
-                if !taken.empty {
-                    self.propose(taken, ctx);
+            while let Some(mut scanned) = self.scan_source(ShardId(number)) {
+                self.uncounted.append(&mut scanned.uncounted);
+                self.set_seen(ShardId(number), Seen { from: scanned.command.from, to: scanned.command.to });
+                if !scanned.empty {
+                    self.propose(scanned, ctx);
                     return;
                 }
             }
             if store_positions && let Some(command) = self.position_to_store(ShardId(number)) {
-                let none = Taken::only(command);
+                let none = Scanned::only(command);
                 self.propose(none, ctx);
                 return;
             }
@@ -212,7 +212,7 @@ impl OutboxConsumer {
             && !self.busy
             && let Some(command) = self.position_to_store(self.shard)
         {
-            self.propose(Taken::only(command), ctx);
+            self.propose(Scanned::only(command), ctx);
         }
     }
 
@@ -238,35 +238,36 @@ impl OutboxConsumer {
     }
 
     /// Scans the next part of a source's outbox. Returns `None` at its end.
-    fn take(&self, source: ShardId) -> Option<Taken> {
+    fn scan_source(&self, source: ShardId) -> Option<Scanned> {
         let seen = self.seen(source);
         let events = self.node.cluster()?.read(source, |state| state.outbox_after(seen.to, TAKE_MAX))?;
         if events.is_empty() {
             return None;
         }
         let now_ms = clock::wall_ms();
-        let mut taken = Taken::only(seen.command(source));
+        let mut scanned = Scanned::only(seen.command(source));
         let (mut bytes, mut names) = (0, 0);
         for (at, (position, event)) in events.iter().enumerate() {
             bytes += event.size_bytes();
             if at > 0 && bytes.max(names) > TAKE_BYTES_MAX {
                 break;
             }
-            let (enqueued, refused) = (taken.command.enqueue.len(), taken.refused.len());
-            self.take_event(event, source, now_ms, &mut taken);
+            let (enqueued, refused) = (scanned.command.enqueue.len(), scanned.refused.len());
+            self.consume_event(event, source, now_ms, &mut scanned);
             names +=
-                taken.command.enqueue.iter().skip(enqueued).flat_map(|(_, targets)| targets).map(target_bytes).sum::<usize>();
-            taken.command.to = *position;
-            bytes += (taken.refused.len() - refused) * size_of::<Dropped>();
+                scanned.command.enqueue.iter().skip(enqueued).flat_map(|(_, targets)| targets).map(target_bytes).sum::<usize>();
+            scanned.command.to = *position;
+            bytes += (scanned.refused.len() - refused) * size_of::<Dropped>();
         }
-        let TakeCommand { enqueue, retain, republish, .. } = &taken.command;
+        let TakeCommand { enqueue, retain, republish, .. } = &scanned.command;
         let stores_nothing = enqueue.is_empty() && retain.is_empty() && republish.is_empty();
-        taken.empty = stores_nothing && taken.direct.is_empty() && taken.not_retained.is_empty() && taken.refused.is_empty();
-        Some(taken)
+        scanned.empty =
+            stores_nothing && scanned.direct.is_empty() && scanned.not_retained.is_empty() && scanned.refused.is_empty();
+        Some(scanned)
     }
 
-    fn take_event(&self, event: &Arc<OutboxEvent>, source: ShardId, now_ms: u64, taken: &mut Taken) {
-        let Taken { command, direct, not_retained, reserved, uncounted, refused, rooms, .. } = taken;
+    fn consume_event(&self, event: &Arc<OutboxEvent>, source: ShardId, now_ms: u64, scanned: &mut Scanned) {
+        let Scanned { command, direct, not_retained, reserved, uncounted, refused, capacities, .. } = scanned;
         let dead_known = match &**event {
             OutboxEvent::Returned { group, message } => {
                 if self.node.shard_of(&group.full()) == self.shard {
@@ -363,11 +364,11 @@ impl OutboxConsumer {
             && self.node.shard_of(&message.topic) == self.shard
         {
             // A message whose publisher was already told that it is retained skips the limit check.
-            let room = if dead_known { None } else { self.room(&message) };
-            match room {
+            let capacity = if dead_known { None } else { self.reserve_retained(&message) };
+            match capacity {
                 Some(Capacity::Full) => not_retained.push(Arc::clone(&message)),
-                Some(Capacity::There(room)) => {
-                    reserved.push(room);
+                Some(Capacity::There(capacity)) => {
+                    reserved.push(capacity);
                     command.retain.push(Arc::clone(&message));
                 }
                 None => command.retain.push(Arc::clone(&message)),
@@ -375,7 +376,7 @@ impl OutboxConsumer {
         }
         self.drop_excess(&message, &mut targets, now_ms);
         if is_told_already(&message.topic, Namespace::Dropped) {
-            self.refuse(&message, &mut targets, rooms, refused, now_ms);
+            self.refuse(&message, &mut targets, capacities, refused, now_ms);
         }
         if !targets.is_empty() {
             command.enqueue.push((message, targets));
@@ -389,25 +390,25 @@ impl OutboxConsumer {
         &self,
         message: &Arc<Message>,
         targets: &mut Vec<Target>,
-        rooms: &mut Rooms,
+        capacities: &mut QueueCapacities,
         refused: &mut Vec<Dropped>,
         at_ms: u64,
     ) {
         let Some(cluster) = self.node.cluster() else { return };
         targets.retain(|target| {
-            let (room, receiver, qos) = match target {
+            let (capacity, receiver, qos) = match target {
                 Target::Session { client, qos, .. } => {
                     let read = || cluster.read(self.shard, |state| state.room(client)).flatten();
-                    (rooms.sessions.entry(client.clone()).or_insert_with(read), Receiver::Client(client.clone()), *qos)
+                    (capacities.sessions.entry(client.clone()).or_insert_with(read), Receiver::Client(client.clone()), *qos)
                 }
                 Target::Group { group, .. } => {
                     let read = || cluster.read(self.shard, |state| state.group_room(group)).flatten();
                     let receiver = Receiver::SharedSubscription(group.full());
-                    (rooms.groups.entry(group.clone()).or_insert_with(read), receiver, message.qos)
+                    (capacities.groups.entry(group.clone()).or_insert_with(read), receiver, message.qos)
                 }
                 Target::Member { .. } | Target::Returned { .. } => return true,
             };
-            match room {
+            match capacity {
                 Some(0) => {
                     let (message, reason) = (Arc::clone(message), DropReason::ClientMessageQueueFull);
                     refused.push(Dropped { message, qos, receiver, reason, at_ms, rendered: RenderedOnce::default() });
@@ -422,7 +423,7 @@ impl OutboxConsumer {
         });
     }
 
-    fn room(&self, message: &Message) -> Option<Capacity> {
+    fn reserve_retained(&self, message: &Message) -> Option<Capacity> {
         self.node.cluster().map(|cluster| retained_limits::reserve(&self.node, cluster, message))
     }
 
@@ -450,12 +451,12 @@ impl OutboxConsumer {
     /// Notes a message without subscribers for counting, and returns its `$dead` message if that
     /// has a subscriber.
     fn dead(&self, message: &Arc<Message>, now_ms: u64, uncounted: &mut Vec<Uncounted>) -> Option<Arc<Message>> {
-        let hears = |told: &Arc<Message>| self.node.routing.matches(&told.topic, None).any;
+        let has_subscribers = |report: &Arc<Message>| self.node.routing.matches(&report.topic, None).any;
         if self.node.routing.has_dollar_filters() {
             let signal = Signal::Dead(Dead { message: Arc::clone(message), at_ms: now_ms });
-            if let Some(told) = self.node.renderer.render(&signal, now_ms, false).filter(hears) {
+            if let Some(report) = self.node.renderer.render(&signal, now_ms, false).filter(has_subscribers) {
                 uncounted.push(Uncounted::Dead { signal, made: true });
-                return Some(told);
+                return Some(report);
             }
         }
         uncounted.push(Uncounted::Unheard(message.topic.clone()));
@@ -473,8 +474,8 @@ impl OutboxConsumer {
         }
     }
 
-    fn propose(&mut self, taken: Taken, ctx: &mut Context<Self>) {
-        let Taken { command, direct, not_retained, reserved, refused, .. } = taken;
+    fn propose(&mut self, scanned: Scanned, ctx: &mut Context<Self>) {
+        let Scanned { command, direct, not_retained, reserved, refused, .. } = scanned;
         let Some(cluster) = self.node.cluster() else { return };
         self.busy = true;
         let (source, to) = (command.source, command.to);
@@ -484,33 +485,33 @@ impl OutboxConsumer {
         let enqueued: Vec<(Arc<Message>, usize)> =
             command.enqueue.iter().map(|(message, targets)| (Arc::clone(message), targets.len())).collect();
         let submitted = cluster.submit(self.shard, Command::Take(Box::new(command)));
-        ctx.spawn(submitted.into_actor(self).map(move |outcome, taker, ctx| {
-            taker.busy = false;
+        ctx.spawn(submitted.into_actor(self).map(move |outcome, consumer, ctx| {
+            consumer.busy = false;
             if !matches!(outcome, Ok(Outcome::Done)) {
-                tracing::debug!(shard = taker.shard.0, ?outcome, "outbox events were not taken, trying again");
-                taker.reset();
-                ctx.run_later(RETRY, |taker, ctx| taker.look(ctx));
+                tracing::debug!(shard = consumer.shard.0, ?outcome, "outbox events were not taken, trying again");
+                consumer.reset();
+                ctx.run_later(RETRY, |consumer, ctx| consumer.scan(ctx));
                 return;
             }
-            taker.set_seen(source, Seen::nothing_behind(to));
-            taker.count(uncounted);
+            consumer.set_seen(source, Seen::nothing_behind(to));
+            consumer.count(uncounted);
             for (message, receivers) in enqueued {
-                taker.node.renderer.enqueued(&message, receivers);
+                consumer.node.renderer.enqueued(&message, receivers);
             }
             let now_ms = clock::wall_ms();
             for dropped in refused {
-                taker.node.renderer.enqueued(&dropped.message, 1);
-                taker.node.renderer.render(&Signal::Dropped(dropped), now_ms, true);
+                consumer.node.renderer.enqueued(&dropped.message, 1);
+                consumer.node.renderer.render(&Signal::Dropped(dropped), now_ms, true);
             }
             drop(reserved);
             for message in &not_retained {
-                retained_limits::raise_not_retained(&taker.node, message);
+                retained_limits::raise_not_retained(&consumer.node, message);
             }
             for (message, group) in direct {
-                let given = publish::deliver_to_member(&taker.node, &message, &group);
-                taker.node.renderer.enqueued(&message, usize::from(given));
+                let given = publish::deliver_to_member(&consumer.node, &message, &group);
+                consumer.node.renderer.enqueued(&message, usize::from(given));
             }
-            taker.look(ctx);
+            consumer.scan(ctx);
         }));
     }
 
@@ -543,7 +544,7 @@ impl Actor for OutboxConsumer {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         watch_inbox(ctx);
-        ctx.run_interval(POSITION_INTERVAL, |taker, ctx| taker.look(ctx));
+        ctx.run_interval(POSITION_INTERVAL, |consumer, ctx| consumer.scan(ctx));
     }
 }
 
@@ -564,6 +565,6 @@ impl InboxHandler for OutboxConsumer {
             }
         }
         self.batch = batch;
-        self.look(ctx);
+        self.scan(ctx);
     }
 }

@@ -28,16 +28,16 @@ fn a_publisher_waits_for_a_queue_that_has_not_seen_its_messages() {
         let mut sent = 0;
         while !node.congestion.delays_ack(&[RECEIVER]) {
             let until_late = |count| Some((count, hand(&node, RECEIVER, QoS::AtLeastOnce)?));
-            let (count, mut late) = (1..limit).find_map(until_late).expect("a late acknowledgement");
+            let (count, mut delayed) = (1..limit).find_map(until_late).expect("a late acknowledgement");
             assert_eq!(count, limit / 16 + 1);
             assert!(hand(&node, OTHER, QoS::AtLeastOnce).is_none() && hand(&node, RECEIVER, QoS::AtMostOnce).is_none());
-            let mut seen = late.seen.remove(0);
+            let mut seen = delayed.seen.remove(0);
             assert_eq!((&mut seen).now_or_never(), None);
             let _ = seen.await;
             sent += count;
             assert_eq!(node.congestion.delays_ack(&[RECEIVER]), sent > limit / 2, "after {sent}");
         }
-        let late = hand(&node, RECEIVER, QoS::AtLeastOnce).expect("the queue is half full");
-        assert_eq!(late.wait().now_or_never(), None);
+        let delayed = hand(&node, RECEIVER, QoS::AtLeastOnce).expect("the queue is half full");
+        assert_eq!(delayed.wait().now_or_never(), None);
     });
 }

@@ -62,15 +62,15 @@ impl SharedSubscription {
                     moving.is_stored = true;
                 }
             }
-            actor.look(ctx);
+            actor.advance(ctx);
         }));
     }
 
     /// Forgets entries that have arrived in their members' queues.
-    pub(super) fn settle_moved(&mut self) {
+    pub(super) fn forget_moved(&mut self) {
         let Some(cluster) = self.node.cluster().filter(|_| !self.moving.is_empty()) else { return };
         let mut under_way: Vec<(&ByteString, bool)> = Vec::new();
-        let mut come = Vec::new();
+        let mut arrived = Vec::new();
         for (seq, Moving { client, shard, .. }) in self.moving.iter().filter(|(_, moving)| moving.is_stored) {
             let is_under_way = match under_way.iter().find(|(known, _)| *known == client) {
                 Some((_, is_under_way)) => *is_under_way,
@@ -83,14 +83,14 @@ impl SharedSubscription {
                 }
             };
             if !is_under_way {
-                come.push(*seq);
+                arrived.push(*seq);
             }
         }
-        if !come.is_empty() {
+        if !arrived.is_empty() {
             self.finished += 1;
-            self.lending.finished();
+            self.prefetch.finished();
         }
-        for seq in come {
+        for seq in arrived {
             self.moving.remove(&seq);
             self.dispatcher.done(seq);
         }

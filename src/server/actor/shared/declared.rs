@@ -26,12 +26,12 @@ const DECLARE_SINCE: u16 = 3;
 /// Interval between checks of the declarations.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// A node counts as removed after it is missing from the members in this many consecutive checks.
-const LOOKS_WITHOUT: u32 = 3;
+const ABSENT_CHECKS: u32 = 3;
 
 /// Declares this node's shared subscriptions, then checks the declarations periodically.
 pub async fn run(node: Arc<ServerContext>) {
     let mut absent: BTreeMap<NodeId, u32> = BTreeMap::new();
-    let mut told = BTreeSet::new();
+    let mut logged = BTreeSet::new();
     let mut since = None;
     loop {
         let Some(cluster) = node.cluster().filter(|cluster| cluster.is_ready()) else {
@@ -49,7 +49,7 @@ pub async fn run(node: Arc<ServerContext>) {
         }
         node.has_declared.store(true, Ordering::Release);
         withdraw_of_others(&node, cluster, &mut absent).await;
-        tell_differences(&node, cluster, &mut told);
+        log_differences(&node, cluster, &mut logged);
         tokio::time::sleep(INTERVAL).await;
     }
 }
@@ -106,9 +106,9 @@ async fn withdraw_of_others(node: &ServerContext, cluster: &Cluster, absent: &mu
     }
     absent.retain(|id, _| declaring.contains(id) && !members.contains(id));
     for id in declaring.difference(&members) {
-        let looks = absent.entry(*id).or_default();
-        *looks += 1;
-        if *looks < LOOKS_WITHOUT {
+        let checks = absent.entry(*id).or_default();
+        *checks += 1;
+        if *checks < ABSENT_CHECKS {
             continue;
         }
         for shard in shards().filter(|shard| cluster.leads(*shard)) {
@@ -125,7 +125,7 @@ async fn withdraw_of_others(node: &ServerContext, cluster: &Cluster, absent: &mu
 }
 
 /// Warns once about shared subscriptions that other nodes declare and this node does not.
-fn tell_differences(node: &ServerContext, cluster: &Cluster, told: &mut BTreeSet<GroupId>) {
+fn log_differences(node: &ServerContext, cluster: &Cluster, logged: &mut BTreeSet<GroupId>) {
     let mut elsewhere = BTreeMap::new();
     for shard in (0..cluster.shards()).map(ShardId) {
         let others = |state: &State| {
@@ -134,12 +134,12 @@ fn tell_differences(node: &ServerContext, cluster: &Cluster, told: &mut BTreeSet
         };
         elsewhere.extend(cluster.read(shard, others).unwrap_or_default());
     }
-    told.retain(|group| elsewhere.contains_key(group));
+    logged.retain(|group| elsewhere.contains_key(group));
     if elsewhere.is_empty() {
         return;
     }
     let names: BTreeMap<NodeId, String> = cluster.status().members.into_iter().map(|member| (member.0, member.1)).collect();
-    let new: Vec<_> = elsewhere.into_iter().filter(|(group, _)| told.insert(group.clone())).collect();
+    let new: Vec<_> = elsewhere.into_iter().filter(|(group, _)| logged.insert(group.clone())).collect();
     let Some((first, _)) = new.first() else { return };
     let declaring: BTreeSet<&str> =
         new.iter().flat_map(|(_, nodes)| nodes).map(|id| names.get(id).map_or("a node that left", String::as_str)).collect();

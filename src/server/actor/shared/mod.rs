@@ -56,12 +56,12 @@ impl Groups {
     /// Returns the group's dispatcher, and starts it if needed.
     pub fn ensure(&self, node: &Arc<ServerContext>, group: &GroupId) -> GroupMailbox {
         let mut actors = self.actors.lock();
-        if let Some(mail) = actors.get(group) {
-            return mail.clone();
+        if let Some(mailbox) = actors.get(group) {
+            return mailbox.clone();
         }
-        let mail = SharedSubscription::start_for(node, group.clone());
-        actors.insert(group.clone(), mail.clone());
-        mail
+        let mailbox = SharedSubscription::start_for(node, group.clone());
+        actors.insert(group.clone(), mailbox.clone());
+        mailbox
     }
 }
 
@@ -129,16 +129,16 @@ pub fn refuse(node: &ServerContext, group: &GroupId, seq: u64, connection: Conne
 
 /// Passes a member's refusal to the local dispatcher.
 pub fn refused(node: &ServerContext, group: &GroupId, seq: u64, connection: ConnectionRef) {
-    if let Some(mail) = node.groups.get(group) {
+    if let Some(mailbox) = node.groups.get(group) {
         let member = (connection.node, connection.incarnation, connection.connection);
-        mail.post(GroupItem::Refused { seq, member });
+        mailbox.post(GroupItem::Refused { seq, member });
     }
 }
 
 /// How long a member's node waits for a dispatched entry to reach its replica. After that, the
 /// dispatcher sends it again.
-const STORED_PATIENCE: Duration = Duration::from_secs(4);
-const STORED_LOOK: Duration = Duration::from_millis(10);
+const STORED_WAIT_MAX: Duration = Duration::from_secs(4);
+const STORED_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Delivers a large message to a local member from the local replica, which may be slightly behind.
 pub async fn take_stored(
@@ -148,7 +148,7 @@ pub async fn take_stored(
     delivery: impl FnOnce(Arc<Message>, Source) -> Delivery,
 ) {
     let shard = node.shard_of(&group.full());
-    let until = Instant::now() + STORED_PATIENCE;
+    let until = Instant::now() + STORED_WAIT_MAX;
     let message = loop {
         let read = |state: &State| state.look_at_group(&group, seq.saturating_sub(1), 1);
         let Look { mut found, fetch, .. } = node.cluster().and_then(|cluster| cluster.read(shard, read)).unwrap_or_default();
@@ -165,7 +165,7 @@ pub async fn take_stored(
         if Instant::now() >= until {
             return;
         }
-        tokio::time::sleep(STORED_LOOK).await;
+        tokio::time::sleep(STORED_POLL_INTERVAL).await;
     };
     if let Some(hub) = node.hub_of(connection) {
         let delivery = Box::new(delivery(message, Source::Share { group, seq }));
@@ -176,7 +176,7 @@ pub async fn take_stored(
 /// Passes finished entries to the local dispatcher, or submits them if there is none.
 pub fn done(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
     match node.groups.get(group) {
-        Some(mail) => mail.post(GroupItem::Done(seqs)),
+        Some(mailbox) => mailbox.post(GroupItem::Done(seqs)),
         None => submit_steps(node, group, seqs.into_iter().map(|seq| (seq, QueueStep::Completed)).collect()),
     }
 }
@@ -194,7 +194,7 @@ fn submit_steps(node: &ServerContext, group: &GroupId, steps: Vec<(u64, QueueSte
 
 /// The dispatcher actor.
 pub struct SharedSubscription {
-    _essential: Critical,
+    _critical: Critical,
     node: Arc<ServerContext>,
     group: GroupId,
     shard: ShardId,
@@ -208,12 +208,12 @@ pub struct SharedSubscription {
     members: AHashMap<(u64, u64, u64), Member>,
     /// Each member's window for QoS 1 and 2.
     windows: AHashMap<(u64, u64, u64), u32>,
-    lending: Lending,
+    prefetch: Lending,
     /// Counts batches of finished entries. `stall_from` is its value when the stall timer started.
     finished: u64,
     stall_from: Option<u64>,
     /// An expiry check of the reserved entries is scheduled.
-    expiry_look: bool,
+    expiry_scheduled: bool,
     /// When entries were sent to remote members. A broken link can lose an entry or its result.
     remote: BTreeMap<u64, Instant>,
     /// QoS 2 entries that are moving to members' own queues.
@@ -232,7 +232,7 @@ impl SharedSubscription {
         let shard = node.shard_of(&group.full());
         let arbiter = node.arbiter(usize::from(shard.0));
         let actor = Self {
-            _essential: Critical("a shared subscription"),
+            _critical: Critical("a shared subscription"),
             node: Arc::clone(node),
             group,
             shard,
@@ -243,10 +243,10 @@ impl SharedSubscription {
             fetched: Fetched::default(),
             members: AHashMap::new(),
             windows: AHashMap::new(),
-            lending: Lending::default(),
+            prefetch: Lending::default(),
             finished: 0,
             stall_from: None,
-            expiry_look: false,
+            expiry_scheduled: false,
             remote: BTreeMap::new(),
             moving: BTreeMap::new(),
             retrying: false,
@@ -260,13 +260,13 @@ impl SharedSubscription {
         Mailbox::new(inbox)
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn advance(&mut self, ctx: &mut Context<Self>) {
         if !self.node.cluster().is_some_and(|c| c.leads(self.shard)) {
             return;
         }
         let all = self.node.routing.members(&self.group);
         let was_declared = std::mem::replace(&mut self.declared, self.node.routing.is_declared(&self.group));
-        let is_deserted = all.is_empty() && !self.declared;
+        let is_unused = all.is_empty() && !self.declared;
         self.members = all.into_iter().filter_map(|m| m.route.state().connection.map(|c| (c, m))).collect();
         self.windows.retain(|key, _| self.members.contains_key(key));
         for (key, member) in &self.members {
@@ -281,13 +281,13 @@ impl SharedSubscription {
         for seq in self.dispatcher.set_members(&connected) {
             self.remote.remove(&seq);
         }
-        if is_deserted {
+        if is_unused {
             self.remove_queue(was_declared, ctx);
             return;
         }
-        self.settle_moved();
+        self.forget_moved();
         self.read_ahead(ctx);
-        let through = self.borrow(ctx);
+        let through = self.reserve(ctx);
         self.dispatch(through, ctx);
         if !self.moving.is_empty() {
             self.retry_after(BUSY_RETRY, ctx);
@@ -313,9 +313,9 @@ impl SharedSubscription {
         ctx.spawn(join_all(barriers).into_actor(self).map(move |reached, actor, _| {
             actor.removing = false;
             let routing = &actor.node.routing;
-            let is_deserted = routing.members(&actor.group).is_empty() && !routing.is_declared(&actor.group);
-            if !is_deserted || reached.iter().any(Result::is_err) {
-                return; // looked at again by the timer
+            let is_unused = routing.members(&actor.group).is_empty() && !routing.is_declared(&actor.group);
+            if !is_unused || reached.iter().any(Result::is_err) {
+                return; // the timer checks again
             }
             let group = actor.group.full();
             if was_declared && messages > 0 {
@@ -355,7 +355,7 @@ impl SharedSubscription {
             if let Some(message) = &entry.message {
                 bytes += message.size_bytes();
                 if message.expires_at_ms().is_some() {
-                    self.lending.saw_expiry();
+                    self.prefetch.saw_expiry();
                 }
             }
             self.dispatcher.offer([seq]);
@@ -371,12 +371,12 @@ impl SharedSubscription {
         let reading = fetch::run(Arc::clone(&self.node.fetches), fetch).into_actor(self);
         ctx.spawn(reading.map(|read, actor, ctx| {
             if actor.fetched.end(read) {
-                actor.look(ctx);
+                actor.advance(ctx);
             } else {
                 actor.fetched.stop_where_missing(&actor.node);
                 ctx.run_later(fetch::RETRY, |actor, ctx| {
                     actor.fetched.resume();
-                    actor.look(ctx);
+                    actor.advance(ctx);
                 });
             }
         }));
@@ -399,7 +399,7 @@ impl SharedSubscription {
             // Only at QoS 1 can a member already have the message. An assigned QoS 2 message has
             // left this queue.
             let nobody_has_it = level < Command::LEND_SHARED_SINCE
-                || self.lending.is_known(handed.seq)
+                || self.prefetch.is_known(handed.seq)
                 || message.qos.min(member.options.qos) != QoS::AtLeastOnce;
             if nobody_has_it && message.is_expired(clock::wall_ms()) {
                 self.finish(handed.seq, QueueStep::Expired);
@@ -444,7 +444,7 @@ impl SharedSubscription {
             ctx.run_later(pause, |actor, ctx| {
                 actor.retrying = false;
                 actor.dispatcher.retry();
-                actor.look(ctx);
+                actor.advance(ctx);
             });
         }
     }
@@ -453,7 +453,7 @@ impl SharedSubscription {
     /// duplicates.
     fn restart(&mut self) {
         self.dispatcher = Dispatcher::new();
-        self.lending.forget_holders();
+        self.prefetch.forget_holders();
         self.entries.clear();
         self.remote.clear();
         self.moving.clear();
@@ -545,7 +545,7 @@ impl SharedSubscription {
     fn entries_done(&mut self, seqs: &[u64]) {
         if !seqs.is_empty() {
             self.finished += 1;
-            self.lending.finished();
+            self.prefetch.finished();
         }
         seqs.iter().for_each(|seq| self.forget(*seq));
         submit_steps(&self.node, &self.group, seqs.iter().map(|seq| (*seq, QueueStep::Completed)).collect());
@@ -559,7 +559,7 @@ impl Actor for SharedSubscription {
         watch_inbox(ctx);
         ctx.run_interval(RESEND, |actor, ctx| {
             actor.hand_over_again();
-            actor.look(ctx);
+            actor.advance(ctx);
         });
     }
 }
@@ -595,7 +595,7 @@ impl InboxHandler for SharedSubscription {
         }
         self.batch = batch;
         self.entries_done(&completed);
-        self.look(ctx);
+        self.advance(ctx);
     }
 }
 

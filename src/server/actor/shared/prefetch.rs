@@ -17,11 +17,11 @@ use super::{AHEAD_MAX, RETRY, SharedSubscription, submit_steps};
 /// If no entry is finished for this long, unused reservations are released.
 const STALL: Duration = Duration::from_millis(250);
 /// Longest and shortest interval between expiry checks of the reserved entries.
-const EXPIRY_LOOK: Duration = Duration::from_millis(500);
-const EXPIRY_LOOK_MIN: Duration = Duration::from_millis(20);
+const EXPIRY_CHECK: Duration = Duration::from_millis(500);
+const EXPIRY_CHECK_MIN: Duration = Duration::from_millis(20);
 /// Entries read per expiry check. It exceeds the entries that can be held, reserved ahead or
 /// awaiting removal.
-const LENT_MAX: usize = 2 * (AHEAD_MAX + LENT_AHEAD_MAX);
+const RESERVED_MAX: usize = 2 * (AHEAD_MAX + LENT_AHEAD_MAX);
 impl SharedSubscription {
     fn lender(&self) -> Option<Lender> {
         let read = |state: &State| {
@@ -33,41 +33,41 @@ impl SharedSubscription {
 
     /// Returns the position up to which entries may be delivered, and extends the reservation if
     /// needed.
-    pub(super) fn borrow(&mut self, ctx: &mut Context<Self>) -> u64 {
+    pub(super) fn reserve(&mut self, ctx: &mut Context<Self>) -> u64 {
         let Some(cluster) = self.node.cluster() else { return 0 };
         if cluster.level() < Command::LEND_SHARED_SINCE {
             return u64::MAX;
         }
         let Some(lender) = self.lender() else { return 0 };
-        self.lending.look(lender);
-        let mut ask = self.lending.ask(lender, &self.dispatcher);
-        if ask.is_some() && self.forget_missing(self.lending.through(lender)) {
+        self.prefetch.look(lender);
+        let mut ask = self.prefetch.ask(lender, &self.dispatcher);
+        if ask.is_some() && self.forget_missing(self.prefetch.through(lender)) {
             self.read_ahead(ctx);
-            ask = self.lending.ask(lender, &self.dispatcher);
+            ask = self.prefetch.ask(lender, &self.dispatcher);
         }
         if let Some(ask) = ask {
             self.ask(ask, ctx);
         }
-        if self.lending.is_idle_loan(lender, &self.dispatcher) {
-            self.give_back_unless_it_goes_on(ctx);
+        if self.prefetch.is_idle_loan(lender, &self.dispatcher) {
+            self.release_if_stalled(ctx);
         }
-        if lender.through > 0 && !self.expiry_look && !self.entries.is_empty() {
-            self.expire_lent(lender.through, ctx);
+        if lender.through > 0 && !self.expiry_scheduled && !self.entries.is_empty() {
+            self.expire_reserved(lender.through, ctx);
         }
-        self.lending.through(lender)
+        self.prefetch.through(lender)
     }
 
     fn ask(&mut self, ask: Ask, ctx: &mut Context<Self>) {
         let Some(cluster) = self.node.cluster() else { return };
-        self.lending.asked(ask);
+        self.prefetch.asked(ask);
         let command = Command::LendShared { group: self.group.clone(), from: ask.from, through: ask.through };
         ctx.spawn(cluster.submit(self.shard, command).into_actor(self).map(|outcome, actor, ctx| {
             let lender = actor.lender().filter(|_| outcome.is_ok());
-            if let Some(before) = actor.lending.answered(lender) {
+            if let Some(before) = actor.prefetch.answered(lender) {
                 actor.forget_missing(before);
             }
             match outcome {
-                Ok(_) => actor.look(ctx),
+                Ok(_) => actor.advance(ctx),
                 Err(_) => actor.retry_after(RETRY, ctx),
             }
         }));
@@ -88,38 +88,38 @@ impl SharedSubscription {
 
     /// More entries are reserved than members take. If none is finished within `STALL`, they are
     /// released so that the shard may discard them.
-    fn give_back_unless_it_goes_on(&mut self, ctx: &mut Context<Self>) {
+    fn release_if_stalled(&mut self, ctx: &mut Context<Self>) {
         if self.stall_from.is_some() {
             return;
         }
         self.stall_from = Some(self.finished);
         ctx.run_later(STALL, |actor, ctx| {
             if actor.stall_from.take() == Some(actor.finished) {
-                actor.lending.stall();
+                actor.prefetch.stall();
             }
-            actor.look(ctx);
+            actor.advance(ctx);
         });
     }
 
     /// Removes expired reserved entries that no member holds, because the shard leaves them alone.
     /// Repeats while entries are waiting.
-    fn expire_lent(&mut self, through: u64, ctx: &mut Context<Self>) {
-        let expiring = |state: &State| state.lent_expiring(&self.group, LENT_MAX);
-        let lent = self.node.cluster().and_then(|cluster| cluster.read(self.shard, expiring)).unwrap_or_default();
+    fn expire_reserved(&mut self, through: u64, ctx: &mut Context<Self>) {
+        let expiring = |state: &State| state.lent_expiring(&self.group, RESERVED_MAX);
+        let reserved = self.node.cluster().and_then(|cluster| cluster.read(self.shard, expiring)).unwrap_or_default();
         let now_ms = clock::wall_ms();
-        let is_free = |seq| seq <= through && self.lending.is_known(seq) && self.dispatcher.holder(seq).is_none();
-        let free = lent.into_iter().filter(|(seq, _)| is_free(*seq));
+        let is_free = |seq| seq <= through && self.prefetch.is_known(seq) && self.dispatcher.holder(seq).is_none();
+        let free = reserved.into_iter().filter(|(seq, _)| is_free(*seq));
         let (expired, later): (Vec<_>, Vec<_>) = free.partition(|(_, at_ms)| *at_ms <= now_ms);
         for (seq, _) in &expired {
             self.forget(*seq);
         }
         submit_steps(&self.node, &self.group, expired.into_iter().map(|(seq, _)| (seq, QueueStep::Expired)).collect());
         let next_ms = later.into_iter().map(|(_, at_ms)| at_ms).min();
-        let pause = next_ms.map_or(EXPIRY_LOOK, |at_ms| Duration::from_millis(at_ms.saturating_sub(now_ms)));
-        self.expiry_look = true;
-        ctx.run_later(pause.clamp(EXPIRY_LOOK_MIN, EXPIRY_LOOK), |actor, ctx| {
-            actor.expiry_look = false;
-            actor.look(ctx);
+        let pause = next_ms.map_or(EXPIRY_CHECK, |at_ms| Duration::from_millis(at_ms.saturating_sub(now_ms)));
+        self.expiry_scheduled = true;
+        ctx.run_later(pause.clamp(EXPIRY_CHECK_MIN, EXPIRY_CHECK), |actor, ctx| {
+            actor.expiry_scheduled = false;
+            actor.advance(ctx);
         });
     }
 }

@@ -12,53 +12,53 @@ use std::rc::Rc;
 use std::task::Waker;
 
 /// Teardowns per pass, which is 1 to 2 ms of work.
-const PASS_ENDS: usize = 32;
+const PASS_TEARDOWNS: usize = 32;
 /// Or this fraction of the waiting ones, if that is more. Passes are long on a busy arbiter, and
 /// teardowns must keep up with accepts.
 const PASS_PART: usize = 64;
 
 /// Paces the teardowns of one arbiter.
 #[derive(Debug, Default)]
-pub(crate) struct Ebb {
+pub(crate) struct ClosePacer {
     /// Teardowns in the current pass.
-    ends: Cell<usize>,
+    teardowns: Cell<usize>,
     waiting: RefCell<VecDeque<Waker>>,
     /// The task that resumes waiting connections is running.
-    attended: Cell<bool>,
+    running: Cell<bool>,
 }
 
-impl Ebb {
+impl ClosePacer {
     /// Counts a turn in which a connection began its teardown or was closed.
-    pub(crate) fn count_end(self: &Rc<Self>) {
-        self.ends.update(|ends| ends + 1);
-        if !self.attended.replace(true) {
-            actix_rt::spawn(Rc::clone(self).attend());
+    pub(crate) fn count_teardown(self: &Rc<Self>) {
+        self.teardowns.update(|teardowns| teardowns + 1);
+        if !self.running.replace(true) {
+            actix_rt::spawn(Rc::clone(self).run());
         }
     }
 
     /// Whether an ending connection should yield.
-    pub(crate) fn is_on(&self) -> bool {
-        self.ends.get() > PASS_ENDS || !self.waiting.borrow().is_empty()
+    pub(crate) fn is_active(&self) -> bool {
+        self.teardowns.get() > PASS_TEARDOWNS || !self.waiting.borrow().is_empty()
     }
 
     /// Wakes the task in a later pass. Call it only while `is_active`.
-    pub(crate) fn step_aside(&self, task: &Waker) {
+    pub(crate) fn defer(&self, task: &Waker) {
         self.waiting.borrow_mut().push_back(task.clone());
     }
 
     /// Runs once per pass while connections are waiting.
-    async fn attend(self: Rc<Self>) {
-        while self.let_some_go_on() {
+    async fn run(self: Rc<Self>) {
+        while self.wake_batch() {
             tokio::task::yield_now().await;
         }
-        self.attended.set(false);
+        self.running.set(false);
     }
 
     /// Wakes the next batch. Returns true if more are waiting.
-    fn let_some_go_on(&self) -> bool {
-        self.ends.set(0);
+    fn wake_batch(&self) -> bool {
+        self.teardowns.set(0);
         let mut waiting = self.waiting.borrow_mut();
-        let count = (waiting.len() / PASS_PART).max(PASS_ENDS).min(waiting.len());
+        let count = (waiting.len() / PASS_PART).max(PASS_TEARDOWNS).min(waiting.len());
         waiting.drain(..count).for_each(Waker::wake);
         if waiting.is_empty() {
             *waiting = VecDeque::new();

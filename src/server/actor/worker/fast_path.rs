@@ -17,14 +17,14 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 
 /// The state that a queue actor shares with its arbiter.
 #[derive(Debug, Default)]
-pub(crate) struct Passage {
+pub(crate) struct FastPath {
     /// Unfinished QoS 1 and 2 deliveries, through the queue or the fast path.
     in_flight: Cell<usize>,
     /// The limit for `in_flight` while the path is open.
     window: Cell<Option<usize>>,
 }
 
-impl Passage {
+impl FastPath {
     pub(crate) fn open(&self, window: usize) {
         self.window.set(Some(window));
     }
@@ -40,8 +40,8 @@ impl Passage {
     /// Whether a message may take the fast path to a client with `waiting` items in its inbox. If
     /// so, a QoS 1 or 2 message is counted as in flight.
     pub(crate) fn pass(&self, qos: QoS, size_bytes: usize, waiting: usize) -> bool {
-        let has_room = self.window.get().is_some_and(|window| qos == QoS::AtMostOnce || self.in_flight() < window);
-        let passes = has_room && size_bytes <= MESSAGE_BYTES_MAX && waiting < WAITING_MAX;
+        let has_capacity = self.window.get().is_some_and(|window| qos == QoS::AtMostOnce || self.in_flight() < window);
+        let passes = has_capacity && size_bytes <= MESSAGE_BYTES_MAX && waiting < WAITING_MAX;
         if passes && qos != QoS::AtMostOnce {
             self.handed_out();
         }
@@ -67,26 +67,26 @@ mod tests {
 
     #[test]
     fn what_passes_and_what_the_queue_hands_out_share_one_window() {
-        let passage = Passage::default();
-        let pass = |qos| passage.pass(qos, 100, 0);
-        passage.handed_out();
-        passage.open(2);
+        let path = FastPath::default();
+        let pass = |qos| path.pass(qos, 100, 0);
+        path.handed_out();
+        path.open(2);
         assert_eq!([QoS::ExactlyOnce, QoS::AtLeastOnce, QoS::AtMostOnce].map(pass), [true, false, true]);
-        passage.completed(1);
+        path.completed(1);
         assert_eq!([QoS::AtLeastOnce, QoS::AtLeastOnce].map(pass), [true, false]);
-        assert_eq!(passage.in_flight(), 2);
+        assert_eq!(path.in_flight(), 2);
     }
 
     #[test]
     fn nothing_passes_that_is_large_or_one_of_many_or_finds_it_closed() {
         for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
-            let passage = Passage::default();
-            assert!(!passage.pass(qos, 100, 0));
-            passage.open(50);
-            assert!(!passage.pass(qos, MESSAGE_BYTES_MAX + 1, 0) && !passage.pass(qos, 100, WAITING_MAX));
-            passage.close();
-            assert!(!passage.pass(qos, 100, 0));
-            assert_eq!(passage.in_flight(), 0);
+            let path = FastPath::default();
+            assert!(!path.pass(qos, 100, 0));
+            path.open(50);
+            assert!(!path.pass(qos, MESSAGE_BYTES_MAX + 1, 0) && !path.pass(qos, 100, WAITING_MAX));
+            path.close();
+            assert!(!path.pass(qos, 100, 0));
+            assert_eq!(path.in_flight(), 0);
         }
     }
 }

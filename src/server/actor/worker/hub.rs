@@ -21,28 +21,28 @@ use crate::mqtt::{Delivery, Message, ReasonCode, Source};
 use crate::replica::{ConnectionRef, ShardId, State};
 use crate::signal::ConnectionFacts;
 
-use super::close_pacer::Ebb;
+use super::close_pacer::ClosePacer;
 use super::paused_reads::PausedReads;
-use super::queue::{Queue, QueueItem, QueueMail};
+use super::queue::{Queue, QueueItem, QueueMailbox};
 use super::timers::{self, Timers};
 
 /// The hub's entry for a connection. To stay small, it stores only the parts of the `Grant` that
 /// cannot be derived.
 struct LocalClient {
-    mail: ClientMailbox,
-    queue: Option<Rc<QueueMail>>,
+    mailbox: ClientMailbox,
+    queue: Option<Rc<QueueMailbox>>,
     /// `None` until the CONNECT is accepted.
     facts: Option<Arc<ConnectionFacts>>,
     shard: ShardId,
     window: u16,
     may_have_entries: bool,
     /// The connection was asked to drain.
-    leaves: bool,
+    draining: bool,
 }
 
 impl LocalClient {
-    fn new(mail: ClientMailbox) -> Self {
-        Self { mail, queue: None, facts: None, shard: ShardId(0), window: 0, may_have_entries: false, leaves: false }
+    fn new(mailbox: ClientMailbox) -> Self {
+        Self { mailbox, queue: None, facts: None, shard: ShardId(0), window: 0, may_have_entries: false, draining: false }
     }
 
     fn is_registered(&self) -> bool {
@@ -63,8 +63,8 @@ pub struct Local {
     timers: RefCell<Timers>,
     /// Connections whose queues hold messages that may expire.
     ticking: RefCell<Vec<u64>>,
-    pub(crate) holding: PausedReads,
-    pub(crate) ebb: Rc<Ebb>,
+    pub(crate) paused_reads: PausedReads,
+    pub(crate) close_pacer: Rc<ClosePacer>,
 }
 
 impl Local {
@@ -76,8 +76,8 @@ impl Local {
             clients,
             timers: RefCell::default(),
             ticking: RefCell::default(),
-            holding: PausedReads::default(),
-            ebb: Rc::default(),
+            paused_reads: PausedReads::default(),
+            close_pacer: Rc::default(),
         })
     }
 
@@ -90,8 +90,8 @@ impl Local {
     }
 
     /// Adds a connection, so that it can receive deliveries.
-    pub fn insert(&self, connection: u64, mail: ClientMailbox) {
-        self.clients.borrow_mut().insert(connection, LocalClient::new(mail));
+    pub fn insert(&self, connection: u64, mailbox: ClientMailbox) {
+        self.clients.borrow_mut().insert(connection, LocalClient::new(mailbox));
     }
 
     /// Removes a connection and stops its queue actor.
@@ -140,17 +140,17 @@ impl Local {
             return;
         }
         let grant = client.grant(self.node.connection_ref(connection));
-        let queue = Queue::start_for(Rc::clone(self), connection, client.mail.clone(), grant);
+        let queue = Queue::start_for(Rc::clone(self), connection, client.mailbox.clone(), grant);
         client.queue.insert(queue).post(item);
     }
 
     /// Passes a message to the connection's queue actor, or directly to the client if the queue is
     /// idle.
     fn deliver(self: &Rc<Self>, connection: u64, delivery: Box<Delivery>) {
-        if let Some(LocalClient { mail, queue: Some(queue), .. }) = self.clients.borrow().get(&connection)
-            && queue.passage.pass(delivery.qos, delivery.message.size_bytes(), mail.len())
+        if let Some(LocalClient { mailbox, queue: Some(queue), .. }) = self.clients.borrow().get(&connection)
+            && queue.fast_path.pass(delivery.qos, delivery.message.size_bytes(), mailbox.len())
         {
-            return mail.post(ClientItem::Deliver(delivery));
+            return mailbox.post(ClientItem::Deliver(delivery));
         }
         self.post(connection, QueueItem::Push { delivery, retained: false });
     }
@@ -158,7 +158,7 @@ impl Local {
     /// Records finished QoS 1 and 2 deliveries, without waking an idle queue actor.
     pub(crate) fn completed(&self, connection: u64, count: usize) {
         match self.clients.borrow().get(&connection).and_then(|client| client.queue.as_ref()) {
-            Some(queue) if queue.passage.is_open() => queue.passage.completed(count),
+            Some(queue) if queue.fast_path.is_open() => queue.fast_path.completed(count),
             Some(queue) => queue.post(QueueItem::Completed(count)),
             None => {}
         }
@@ -177,12 +177,12 @@ impl Local {
         self.timers.borrow_mut().set(connection, due_ms, now_ms)
     }
 
-    pub(crate) fn mail(&self, connection: u64) -> Option<ClientMailbox> {
-        self.clients.borrow().get(&connection).map(|c| c.mail.clone())
+    pub(crate) fn mailbox(&self, connection: u64) -> Option<ClientMailbox> {
+        self.clients.borrow().get(&connection).map(|c| c.mailbox.clone())
     }
 
     /// Whether the connection's CONNECT was accepted.
-    pub(crate) fn has_come_in(&self, connection: u64) -> bool {
+    pub(crate) fn is_registered(&self, connection: u64) -> bool {
         self.clients.borrow().get(&connection).is_some_and(LocalClient::is_registered)
     }
 
@@ -190,8 +190,8 @@ impl Local {
         loop {
             let due = self.timers.borrow_mut().pop_due(now_ms);
             let Some(connection) = due else { break };
-            if let Some(mail) = self.mail(connection) {
-                mail.post(ClientItem::Timeout);
+            if let Some(mailbox) = self.mailbox(connection) {
+                mailbox.post(ClientItem::Timeout);
             }
         }
     }
@@ -199,7 +199,7 @@ impl Local {
 
 /// The hub actor.
 pub struct Hub {
-    _essential: Critical,
+    _critical: Critical,
     local: Rc<Local>,
     inbox: Arc<Inbox<HubItem>>,
     batch: Vec<HubItem>,
@@ -209,9 +209,9 @@ pub struct Hub {
 impl Hub {
     /// Starts the hub of the current arbiter.
     pub fn start(local: Rc<Local>) -> HubMailbox {
-        let (inbox, crowding) = (Arc::new(Inbox::default()), Arc::clone(&local.node.hub_crowding));
-        Self { _essential: Critical("a hub"), local, inbox: Arc::clone(&inbox), batch: Vec::new(), ticks: 0 }.start();
-        HubMailbox { mail: Mailbox::new(inbox), crowding }
+        let (inbox, pressure) = (Arc::new(Inbox::default()), Arc::clone(&local.node.hub_pressure));
+        Self { _critical: Critical("a hub"), local, inbox: Arc::clone(&inbox), batch: Vec::new(), ticks: 0 }.start();
+        HubMailbox { mailbox: Mailbox::new(inbox), pressure }
     }
 
     fn handle_item(&self, item: HubItem) {
@@ -223,54 +223,54 @@ impl Hub {
             }
             HubItem::Dispatch { connection, delivery } => {
                 // If the connection is gone, the dispatcher learns that from the routing table.
-                if let Some(mail) = self.local.mail(connection) {
-                    mail.post(ClientItem::Deliver(delivery));
+                if let Some(mailbox) = self.local.mailbox(connection) {
+                    mailbox.post(ClientItem::Deliver(delivery));
                 }
             }
             HubItem::Queued { connection } => self.local.post(connection, QueueItem::Queued),
             HubItem::Reconcile { shard } => self.reconcile(shard),
             HubItem::Settle { connection, done } => {
-                if let Some(mail) = self.local.mail(connection) {
-                    mail.post(ClientItem::Settle { done });
+                if let Some(mailbox) = self.local.mailbox(connection) {
+                    mailbox.post(ClientItem::Settle { done });
                 }
             }
             HubItem::Close { connection, reason_code } => {
-                if let Some(mail) = self.local.mail(connection) {
-                    mail.post(ClientItem::Close { reason_code, tell_shard: false });
+                if let Some(mailbox) = self.local.mailbox(connection) {
+                    mailbox.post(ClientItem::Close { reason_code, tell_shard: false });
                 }
             }
             HubItem::Banned { connection, reason } => {
-                if let Some(mail) = self.local.mail(connection) {
-                    mail.post(ClientItem::Banned { reason });
+                if let Some(mailbox) = self.local.mailbox(connection) {
+                    mailbox.post(ClientItem::Banned { reason });
                 }
             }
             HubItem::CloseAll { reason_code, tell_shard } => {
-                let clients: Vec<ClientMailbox> = self.local.clients.borrow().values().map(|c| c.mail.clone()).collect();
-                for mail in clients {
-                    mail.post(ClientItem::Close { reason_code, tell_shard });
+                let clients: Vec<ClientMailbox> = self.local.clients.borrow().values().map(|c| c.mailbox.clone()).collect();
+                for mailbox in clients {
+                    mailbox.post(ClientItem::Close { reason_code, tell_shard });
                 }
             }
-            HubItem::PartWith { count, registered, told, max } => self.part_with(count, registered, &told, max),
+            HubItem::PartWith { count, registered, told, max } => self.drain(count, registered, &told, max),
         }
     }
 
     /// Drains connections that are not draining yet, and only registered ones if `registered` is
     /// set.
-    fn part_with(&self, count: usize, registered: bool, told: &AtomicU64, max: u64) {
-        let mut mails = Vec::new();
+    fn drain(&self, count: usize, registered: bool, told: &AtomicU64, max: u64) {
+        let mut mailboxes = Vec::new();
         let mut clients = self.local.clients.borrow_mut();
-        let candidates = clients.values_mut().filter(|client| !client.leaves && (client.is_registered() || !registered));
+        let candidates = clients.values_mut().filter(|client| !client.draining && (client.is_registered() || !registered));
         for client in candidates.take(count) {
             let one_more = |told: u64| (told < max).then_some(told + 1);
             if told.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_err() {
                 break;
             }
-            client.leaves = true;
-            mails.push(client.mail.clone());
+            client.draining = true;
+            mailboxes.push(client.mailbox.clone());
         }
         drop(clients);
-        for mail in mails {
-            mail.post(ClientItem::Leave);
+        for mailbox in mailboxes {
+            mailbox.post(ClientItem::Leave);
         }
     }
 
@@ -279,15 +279,15 @@ impl Hub {
         let node = self.local.node();
         let of_shard = |(connection, client): (&u64, &LocalClient)| {
             let grant = client.grant(node.connection_ref(*connection)).filter(|grant| grant.shard == shard)?;
-            Some((*connection, client.mail.clone(), grant))
+            Some((*connection, client.mailbox.clone(), grant))
         };
         let local: Vec<_> = self.local.clients.borrow().iter().filter_map(of_shard).collect();
-        for (connection, mail, grant) in local {
+        for (connection, mailbox, grant) in local {
             let current = |state: &State| state.session(grant.client()).and_then(|session| session.connection);
             if cluster.read(shard, current).flatten() == Some(grant.connection) {
                 self.local.post(connection, QueueItem::Queued);
             } else {
-                mail.post(ClientItem::Close { reason_code: ReasonCode::SessionTakenOver, tell_shard: false });
+                mailbox.post(ClientItem::Close { reason_code: ReasonCode::SessionTakenOver, tell_shard: false });
             }
         }
     }
@@ -340,7 +340,7 @@ impl InboxHandler for Hub {
 
     fn on_mail(&mut self, _: &mut Self::Context) {
         let mut batch = std::mem::take(&mut self.batch);
-        self.local.node.hub_crowding.take(&self.inbox, &mut batch);
+        self.local.node.hub_pressure.take(&self.inbox, &mut batch);
         for item in batch.drain(..) {
             self.handle_item(item);
         }

@@ -18,10 +18,10 @@ use super::hub::Local;
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// Checks between attempts to resume connections that are not registered yet.
-const NEWCOMERS_LOOKS: u32 = 50;
+const UNREGISTERED_CHECKS: u32 = 50;
 
 /// Checks between limited reads, which let a PINGREQ through during long backpressure.
-const SIP_LOOKS: u32 = 500;
+const LIMITED_READ_CHECKS: u32 = 500;
 
 /// The paused connections of one arbiter.
 #[derive(Debug, Default)]
@@ -30,71 +30,71 @@ pub struct PausedReads {
     /// Connections that wait for the next tick's credits.
     spent: RefCell<Vec<u64>>,
     /// The task that resumes connections is running.
-    attended: Cell<bool>,
+    running: Cell<bool>,
 }
 
 /// Arranges for `ClientItem::Read` to be posted when the connection may read again. Call it once
 /// per pause.
 pub fn wait_for_turn(local: &Rc<Local>, connection: u64, is_spent: bool) {
     if is_spent {
-        local.holding.spent.borrow_mut().push(connection);
+        local.paused_reads.spent.borrow_mut().push(connection);
     } else {
-        local.holding.waiting.borrow_mut().push_back(connection);
+        local.paused_reads.waiting.borrow_mut().push_back(connection);
     }
-    if !local.holding.attended.replace(true) {
-        actix_rt::spawn(attend(Rc::clone(local)));
+    if !local.paused_reads.running.replace(true) {
+        actix_rt::spawn(run(Rc::clone(local)));
     }
 }
 
-async fn attend(local: Rc<Local>) {
-    let mut looks: u32 = 0;
+async fn run(local: Rc<Local>) {
+    let mut checks: u32 = 0;
     let mut tick = clock::now().mono_ms / TICK_MS;
-    while !local.holding.is_empty() {
+    while !local.paused_reads.is_empty() {
         actix_rt::time::sleep(PAUSE).await;
         if std::mem::replace(&mut tick, clock::now().mono_ms / TICK_MS) != tick {
-            let spent = std::mem::take(&mut *local.holding.spent.borrow_mut());
-            local.tell(&spent, || ClientItem::Read);
+            let spent = std::mem::take(&mut *local.paused_reads.spent.borrow_mut());
+            local.notify(&spent, || ClientItem::Read);
         }
         let node = local.node();
         if node.pauses_clients() {
-            looks += 1;
-            if looks.is_multiple_of(SIP_LOOKS) && !node.is_stale() {
-                let waiting: Vec<u64> = local.holding.waiting.borrow().iter().copied().collect();
-                local.tell(&waiting, || ClientItem::Sip);
+            checks += 1;
+            if checks.is_multiple_of(LIMITED_READ_CHECKS) && !node.is_stale() {
+                let waiting: Vec<u64> = local.paused_reads.waiting.borrow().iter().copied().collect();
+                local.notify(&waiting, || ClientItem::Sip);
             }
-            if looks.is_multiple_of(NEWCOMERS_LOOKS) && !node.pauses_new_connections() {
-                local.read_newcomers();
+            if checks.is_multiple_of(UNREGISTERED_CHECKS) && !node.pauses_new_connections() {
+                local.resume_unregistered();
             }
             continue;
         }
         let mut turns = node.throttle.as_ref().map_or(usize::MAX, |throttle| throttle.turns(clock::now().mono_ms));
         while turns > 0
-            && let Some(connection) = local.holding.take_first()
+            && let Some(connection) = local.paused_reads.take_first()
         {
             // A closed connection does not use up a turn.
-            if let Some(mail) = local.mail(connection) {
-                mail.post(ClientItem::Read);
+            if let Some(mailbox) = local.mailbox(connection) {
+                mailbox.post(ClientItem::Read);
                 turns -= 1;
             }
         }
     }
-    local.holding.attended.set(false);
+    local.paused_reads.running.set(false);
 }
 
 impl Local {
-    fn tell(&self, connections: &[u64], item: impl Fn() -> ClientItem) {
-        for mail in connections.iter().filter_map(|id| self.mail(*id)) {
-            mail.post(item());
+    fn notify(&self, connections: &[u64], item: impl Fn() -> ClientItem) {
+        for mailbox in connections.iter().filter_map(|id| self.mailbox(*id)) {
+            mailbox.post(item());
         }
     }
 
     /// Resumes unregistered connections, so that a node that accepts no clients can refuse them.
-    fn read_newcomers(&self) {
-        let waiting = std::mem::take(&mut *self.holding.waiting.borrow_mut());
-        let (others, newcomers): (Vec<u64>, Vec<u64>) = waiting.into_iter().partition(|id| self.has_come_in(*id));
-        self.holding.waiting.borrow_mut().extend(others);
-        for mail in newcomers.into_iter().filter_map(|id| self.mail(id)) {
-            mail.post(ClientItem::Read);
+    fn resume_unregistered(&self) {
+        let waiting = std::mem::take(&mut *self.paused_reads.waiting.borrow_mut());
+        let (others, unregistered): (Vec<u64>, Vec<u64>) = waiting.into_iter().partition(|id| self.is_registered(*id));
+        self.paused_reads.waiting.borrow_mut().extend(others);
+        for mailbox in unregistered.into_iter().filter_map(|id| self.mailbox(id)) {
+            mailbox.post(ClientItem::Read);
         }
     }
 }

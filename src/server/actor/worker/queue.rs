@@ -23,7 +23,7 @@ use crate::replica::session::QueueEntry;
 use crate::replica::{Command, Fetch, Found, Look, State};
 use crate::signal::{DropReason, Receiver};
 
-use super::fast_path::Passage;
+use super::fast_path::FastPath;
 use super::fetch::{self, Fetched};
 use super::hub::Local;
 
@@ -63,15 +63,15 @@ pub enum QueueItem {
 }
 
 /// Posts items to a queue actor from the same arbiter.
-pub(crate) struct QueueMail {
-    mail: Mailbox<QueueItem>,
-    pub(crate) passage: Passage,
+pub(crate) struct QueueMailbox {
+    mailbox: Mailbox<QueueItem>,
+    pub(crate) fast_path: FastPath,
 }
 
-impl QueueMail {
+impl QueueMailbox {
     pub(crate) fn post(&self, item: QueueItem) {
-        self.passage.close();
-        self.mail.post(item);
+        self.fast_path.close();
+        self.mailbox.post(item);
     }
 }
 
@@ -116,13 +116,13 @@ pub struct Queue {
     may_have_entries: bool,
     /// Entries of the replicated queue that were read from disk.
     fetched: Fetched,
-    own: Rc<QueueMail>,
+    own: Rc<QueueMailbox>,
     writable: bool,
     /// The client actor has not finished a full batch.
-    handing: bool,
+    batch_pending: bool,
     connection: u64,
     /// Another read of the replica is scheduled.
-    looking: bool,
+    poll_scheduled: bool,
     /// The state last reported to `ServerContext::congestion`.
     congested: bool,
     /// A `Tick` has been requested.
@@ -131,10 +131,10 @@ pub struct Queue {
 
 impl Queue {
     /// Starts a connection's queue actor on the current arbiter.
-    pub(crate) fn start_for(local: Rc<Local>, connection: u64, client: ClientMailbox, grant: Option<Grant>) -> Rc<QueueMail> {
+    pub(crate) fn start_for(local: Rc<Local>, connection: u64, client: ClientMailbox, grant: Option<Grant>) -> Rc<QueueMailbox> {
         tracing::trace!(connection, "queue starts");
         let inbox = Arc::new(Inbox::default());
-        let mail = Rc::new(QueueMail { mail: Mailbox::new(Arc::clone(&inbox)), passage: Passage::default() });
+        let mailbox = Rc::new(QueueMailbox { mailbox: Mailbox::new(Arc::clone(&inbox)), fast_path: FastPath::default() });
         let queue = Self {
             local,
             client,
@@ -146,19 +146,19 @@ impl Queue {
             sent_seq: 0,
             may_have_entries: false,
             fetched: Fetched::default(),
-            own: Rc::clone(&mail),
+            own: Rc::clone(&mailbox),
             writable: true,
-            handing: false,
+            batch_pending: false,
             connection,
-            looking: false,
+            poll_scheduled: false,
             congested: false,
             ticking: false,
         };
         queue.start();
         if let Some(grant) = grant {
-            mail.post(QueueItem::Grant(grant));
+            mailbox.post(QueueItem::Grant(grant));
         }
-        mail
+        mailbox
     }
 
     fn handle_item(&mut self, item: QueueItem, ctx: &mut Context<Self>) {
@@ -166,14 +166,14 @@ impl Queue {
             QueueItem::Push { delivery, retained } => self.push(delivery, retained),
             QueueItem::Queued => self.may_have_entries = true,
             QueueItem::Grant(grant) => self.granted(grant),
-            QueueItem::Completed(count) => self.own.passage.completed(count),
+            QueueItem::Completed(count) => self.own.fast_path.completed(count),
             QueueItem::Writable(writable) => {
                 self.writable = writable;
-                self.handing = false;
+                self.batch_pending = false;
             }
-            QueueItem::HandMore => self.handing = false,
+            QueueItem::HandMore => self.batch_pending = false,
             QueueItem::Barrier(seen) => {
-                self.tell_congestion();
+                self.report_congestion();
                 drop(seen);
             }
             QueueItem::Tick => {
@@ -197,14 +197,14 @@ impl Queue {
         let node = self.local.node();
         // A message that leaves at once is exempt from the node's memory limit, so slow readers do
         // not affect fast ones.
-        let waits = !self.writable || self.handing || self.grant.is_none() || self.waiting.qos0_bytes() >= BATCH_BYTES_MAX;
+        let waits = !self.writable || self.batch_pending || self.grant.is_none() || self.waiting.qos0_bytes() >= BATCH_BYTES_MAX;
         let full = waits && node.qos0_bytes.load(Ordering::Relaxed) >= node.settings.qos0_total_bytes_max;
         if delivery.qos == QoS::AtMostOnce && full {
             self.raise_dropped(&delivery, DropReason::Qos0MemoryExceeded);
             return;
         }
         let before = self.waiting.qos0_bytes();
-        let in_flight = u32::try_from(self.own.passage.in_flight()).unwrap_or(u32::MAX);
+        let in_flight = u32::try_from(self.own.fast_path.in_flight()).unwrap_or(u32::MAX);
         let outcome = self.waiting.push(delivery, retained, in_flight, &node.settings.queue);
         self.account(before);
         if let Push::Dropped { delivery, reason, .. } = outcome {
@@ -213,7 +213,7 @@ impl Queue {
     }
 
     /// Reports congestion above half of the queue's limit, and its end at three eighths.
-    fn tell_congestion(&mut self) {
+    fn report_congestion(&mut self) {
         let limit = self.local.node().settings.queue.max_queue_size as usize;
         let waiting = self.waiting.counted_len();
         let congested = if self.congested { waiting > limit * 3 / 8 } else { waiting > limit / 2 };
@@ -223,12 +223,12 @@ impl Queue {
         }
     }
 
-    fn open_passage_if_idle(&self) {
+    fn open_fast_path_if_idle(&self) {
         let is_idle =
-            self.writable && !self.handing && !self.may_have_entries && self.waiting.is_empty() && self.inbox.is_empty();
+            self.writable && !self.batch_pending && !self.may_have_entries && self.waiting.is_empty() && self.inbox.is_empty();
         if let Some(grant) = self.grant.as_ref().filter(|_| is_idle) {
             // As in HiveMQ, messages in flight count against the queue's limit.
-            self.own.passage.open(usize::from(grant.window).min(self.local.node().settings.queue.max_queue_size as usize));
+            self.own.fast_path.open(usize::from(grant.window).min(self.local.node().settings.queue.max_queue_size as usize));
         }
     }
 
@@ -256,26 +256,26 @@ impl Queue {
     }
 
     /// Sends as many messages as the window and the socket allow.
-    fn pump(&mut self, ctx: &mut Context<Self>) {
+    fn deliver(&mut self, ctx: &mut Context<Self>) {
         let Some(grant) = &self.grant else { return };
-        if !self.writable || self.handing {
+        if !self.writable || self.batch_pending {
             return;
         }
         let window = usize::from(grant.window);
         let mut batch = Batch::default();
-        if self.may_have_entries && self.own.passage.in_flight() < window {
-            self.pump_entries(window - self.own.passage.in_flight(), &mut batch, ctx);
+        if self.may_have_entries && self.own.fast_path.in_flight() < window {
+            self.deliver_entries(window - self.own.fast_path.in_flight(), &mut batch, ctx);
         }
         let now_ms = clock::wall_ms();
         let before = self.waiting.qos0_bytes();
         while !batch.is_full() {
             // Entries that remain from a persistent session are older than those in memory, so they
             // go first [MQTT-4.6.0-5].
-            let room = if self.may_have_entries { 0 } else { window.saturating_sub(self.own.passage.in_flight()) };
-            match self.waiting.pop(room, now_ms) {
+            let capacity = if self.may_have_entries { 0 } else { window.saturating_sub(self.own.fast_path.in_flight()) };
+            match self.waiting.pop(capacity, now_ms) {
                 Pop::Deliver(delivery) => {
                     if delivery.qos != QoS::AtMostOnce {
-                        self.own.passage.handed_out();
+                        self.own.fast_path.handed_out();
                     }
                     batch.add(Some(&delivery.message));
                     self.client.post(ClientItem::Deliver(delivery));
@@ -286,24 +286,24 @@ impl Queue {
         }
         self.account(before);
         if batch.is_full() {
-            self.handing = true;
+            self.batch_pending = true;
             self.client.post(ClientItem::HandMore);
         }
     }
 
-    fn pump_entries(&mut self, room: usize, batch: &mut Batch, ctx: &mut Context<Self>) {
+    fn deliver_entries(&mut self, capacity: usize, batch: &mut Batch, ctx: &mut Context<Self>) {
         let Some(grant) = self.grant.clone() else { return };
-        let want = room.min(READ_MAX);
+        let want = capacity.min(READ_MAX);
         let cursor = self.cursor;
         let Entries { look: Look { queue, found, fetch }, allowed } = self.entries_after(&grant, cursor, want);
         self.may_have_entries = found.len() == allowed;
         // The queue is a full window ahead of the applied acknowledgements. No event reports when
         // they are applied, so poll.
-        if self.may_have_entries && allowed < want && !self.looking {
-            self.looking = true;
+        if self.may_have_entries && allowed < want && !self.poll_scheduled {
+            self.poll_scheduled = true;
             ctx.run_later(AHEAD_PAUSE, |queue, ctx| {
-                queue.looking = false;
-                queue.pump(ctx);
+                queue.poll_scheduled = false;
+                queue.deliver(ctx);
             });
         }
         let mut found = found.into_iter();
@@ -323,7 +323,7 @@ impl Queue {
             };
             batch.add(entry.message.as_deref());
             self.cursor = entry.seq;
-            self.own.passage.handed_out();
+            self.own.fast_path.handed_out();
             self.client.post(self.item_of(entry));
         }
     }
@@ -336,12 +336,12 @@ impl Queue {
         let reading = fetch::run(Arc::clone(&self.local.node().fetches), fetch).into_actor(self);
         ctx.spawn(reading.map(|read, queue, ctx| {
             if queue.fetched.end(read) {
-                queue.pump(ctx);
+                queue.deliver(ctx);
             } else {
                 queue.fetched.stop_where_missing(queue.local.node());
                 ctx.run_later(fetch::RETRY, |queue, ctx| {
                     queue.fetched.resume();
-                    queue.pump(ctx);
+                    queue.deliver(ctx);
                 });
             }
         }));
@@ -442,20 +442,20 @@ impl InboxHandler for Queue {
     fn on_mail(&mut self, ctx: &mut Self::Context) {
         let mut batch = std::mem::take(&mut self.batch);
         self.inbox.take(&mut batch);
-        let mut pumped = false;
+        let mut delivered = false;
         for item in batch.drain(..) {
             self.handle_item(item, ctx);
             // One large message in this turn may have filled the QoS 0 limit. Send it now, so that
             // a fast client does not lose the next ones.
-            if !pumped && self.waiting.qos0_bytes() >= self.local.node().settings.queue.qos0_bytes_max {
-                pumped = true;
-                self.pump(ctx);
+            if !delivered && self.waiting.qos0_bytes() >= self.local.node().settings.queue.qos0_bytes_max {
+                delivered = true;
+                self.deliver(ctx);
             }
         }
         self.batch = batch;
-        self.pump(ctx);
-        self.tell_congestion();
-        self.open_passage_if_idle();
+        self.deliver(ctx);
+        self.report_congestion();
+        self.open_fast_path_if_idle();
         let may_expire = self.may_have_entries || self.waiting.next_expiry_ms().is_some();
         if may_expire && !std::mem::replace(&mut self.ticking, true) {
             self.local.ask_for_tick(self.connection);

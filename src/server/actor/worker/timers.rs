@@ -52,8 +52,8 @@ mod tests {
 
     /// A model of the client actor's timer use: one timer, set again when it fires.
     struct Connection {
-        patience_ms: u64,
-        heard_ms: u64,
+        timeout_ms: u64,
+        received_ms: u64,
         speaks_every_ms: u64,
         silent_from_ms: u64,
         timer_ms: u64,
@@ -62,7 +62,7 @@ mod tests {
 
     impl Connection {
         fn due_ms(&self) -> u64 {
-            self.heard_ms + self.patience_ms
+            self.received_ms + self.timeout_ms
         }
     }
 
@@ -71,8 +71,8 @@ mod tests {
     fn a_connection_is_closed_within_a_quarter_second_after_its_patience_and_never_before() {
         let mut connections: Vec<Connection> = (1..=200_u64)
             .map(|n| Connection {
-                patience_ms: 1500 * (1 + n % 5),
-                heard_ms: 0,
+                timeout_ms: 1500 * (1 + n % 5),
+                received_ms: 0,
                 speaks_every_ms: 37 + n * 13 % 1400,
                 silent_from_ms: n * 97 % 9_000,
                 timer_ms: 0,
@@ -84,7 +84,7 @@ mod tests {
         for now_ms in 0..25_000_u64 {
             for (index, connection) in connections.iter_mut().enumerate().filter(|(_, c)| c.closed_ms.is_none()) {
                 if now_ms < connection.silent_from_ms && now_ms.is_multiple_of(connection.speaks_every_ms) {
-                    connection.heard_ms = now_ms;
+                    connection.received_ms = now_ms;
                 }
                 if connection.timer_ms == 0 {
                     connection.timer_ms = timers.set(index as u64, connection.due_ms(), now_ms);
