@@ -22,7 +22,7 @@ impl Client {
         }
         if delivery.qos != QoS::AtMostOnce {
             if !self.delayed.get().is_none_or(VecDeque::is_empty)
-                || !self.writable
+                || !self.flags.writable
                 || self.subscribing > 0
                 || self.machine.send_quota() == 0
             {
@@ -38,7 +38,7 @@ impl Client {
             }
         } else if self.waits_for_the_socket(&delivery) {
             self.delayed.get_mut().push_back(delivery);
-        } else if !self.writable && !self.reserve_unflushed() {
+        } else if !self.flags.writable && !self.reserve_unflushed() {
             self.not_writable(&delivery);
         } else if !self.machine.deliver(delivery, self.now, &mut self.effects) {
             tracing::debug!("a QoS 0 message came before the connection was registered");
@@ -61,7 +61,7 @@ impl Client {
     fn waits_for_the_socket(&self, delivery: &Delivery) -> bool {
         let holds_qos0 =
             || self.delayed.get().is_some_and(|delayed| delayed.iter().any(|delivery| delivery.qos == QoS::AtMostOnce));
-        (!self.writable && delivery.retain) || holds_qos0()
+        (!self.flags.writable && delivery.retain) || holds_qos0()
     }
 
     /// Reserves space for a QoS 0 message on an unwritable socket.
@@ -85,7 +85,7 @@ impl Client {
 
     /// Sends deliveries that were waiting for send quota or a writable socket.
     pub(super) fn deliver_delayed(&mut self) {
-        while self.writable && self.subscribing == 0 {
+        while self.flags.writable && self.subscribing == 0 {
             let quota = self.machine.send_quota();
             let may_go = |delivery: &Delivery| quota > 0 || delivery.qos == QoS::AtMostOnce;
             let Some(delayed) = self.delayed.existing().filter(|delayed| delayed.front().is_some_and(may_go)) else { break };

@@ -25,6 +25,7 @@ use crate::telemetry::RateLimited;
 
 use super::deregister::{self, Claim, NotRegistered, Registering};
 use super::retained::{self, Retained};
+use super::state::Lifecycle;
 use super::{Client, buffers, reauthorize, takeover};
 
 /// Handles the result of a deferred request.
@@ -122,7 +123,7 @@ impl Client {
         {
             let Poll::Ready(go_on) = front.as_mut().poll(cx) else { break };
             deferred.pop_front();
-            if deferred.is_empty() && (deferred.capacity() > 32 || !self.counted) {
+            if deferred.is_empty() && (deferred.capacity() > 32 || !self.admission.is_accepted()) {
                 // Many connections never make another request.
                 self.deferred.clear();
             }
@@ -149,7 +150,7 @@ impl Client {
                 self.end(end);
             }
             Effect::Close => {
-                self.closing = true;
+                self.lifecycle = Lifecycle::Closing;
                 self.record_end();
             }
         }
@@ -208,9 +209,9 @@ impl Client {
                 claim
             });
             client.registered(outcome, ctx);
-            if client.counted {
+            if client.admission.is_accepted() {
                 client.record_connected(clean_start, expiry_s);
-                if client.closing {
+                if client.lifecycle.is_closing() {
                     // A packet right after the CONNECT closed the connection.
                     client.record_end();
                 }
@@ -273,7 +274,7 @@ impl Client {
     }
 
     fn registered(&mut self, outcome: Result<Claim, NotRegistered>, ctx: &mut Context<Self>) {
-        if self.closing {
+        if self.lifecycle.is_closing() {
             return; // the peer has gone, and dropping the claim undoes the registration
         }
         let Some(identity) = self.identity.clone() else { return };
@@ -291,7 +292,7 @@ impl Client {
         self.run_effects(ctx);
         if connected {
             self.window = u16::try_from(self.machine.send_quota()).unwrap_or(u16::MAX);
-            self.counted = true;
+            self.admission.accept();
             self.local.node().metrics.connection_opened();
             let grant = Grant {
                 facts: Arc::clone(&identity.facts),
@@ -307,7 +308,7 @@ impl Client {
     /// Disconnects at once if one of the client's messages was not stored, without waiting for
     /// earlier requests. The client then sends the message again.
     pub(super) fn close_if_broken(&mut self, ctx: &mut Context<Self>) {
-        if self.is_sequence_broken() && !self.closing {
+        if self.is_sequence_broken() && !self.lifecycle.is_closing() {
             self.unavailable();
             self.run_effects(ctx);
         }
@@ -603,7 +604,7 @@ impl Client {
         let Some(identity) = &self.identity else { return };
         // As in HiveMQ, a stopping node reports its disconnects as UNSPECIFIED, without a reason
         // code.
-        let (initiator, reason_code) = if self.stopping && end.initiator == Initiator::Server {
+        let (initiator, reason_code) = if self.flags.node_stopping && end.initiator == Initiator::Server {
             (Initiator::Unspecified, None)
         } else {
             (end.initiator, end.reason_code.map(ReasonCode::byte))

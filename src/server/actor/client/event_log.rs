@@ -41,7 +41,7 @@ impl Client {
     /// Logs the end of an accepted connection, once. It is called when the end is decided, not when
     /// the socket closes.
     pub(super) fn record_end(&mut self) {
-        if !self.counted || std::mem::replace(&mut self.end_recorded, true) {
+        if !self.admission.end() {
             return;
         }
         let (listener, port) = (self.accepted.listener.kind, self.accepted.listener_port);
@@ -49,7 +49,7 @@ impl Client {
             (Initiator::Client, _) => {
                 Event::Left { who, reason: self.extras.get().and_then(|extras| extras.given_reason.as_deref()) }
             }
-            _ if self.stopping => Event::Closed { who, reason: ReasonCode::ServerShuttingDown.name() },
+            _ if self.flags.node_stopping => Event::Closed { who, reason: ReasonCode::ServerShuttingDown.name() },
             (Initiator::Server | Initiator::SessionTakenOver, Some(code)) => Event::Closed { who, reason: code.name() },
             (Initiator::Server | Initiator::SessionTakenOver | Initiator::Unspecified, _) => Event::Lost { who, listener, port },
         });

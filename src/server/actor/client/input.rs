@@ -7,6 +7,7 @@ use actix::Context;
 use crate::mqtt::{Packet, ReasonCode, codec};
 use crate::telemetry::RateLimited;
 
+use super::state::Lifecycle;
 use super::{Client, TURN_PACKETS_MAX, WriteBuffer, effects};
 
 static BUDGET_EXCEEDED: RateLimited = RateLimited::new(Duration::from_secs(10));
@@ -17,7 +18,7 @@ impl Client {
         self.local.node().metrics.transferred(bytes.len(), 0);
         self.machine.handle_bytes(self.now);
         let mut rest = bytes;
-        while !self.partial.is_empty() && !rest.is_empty() && !self.closing {
+        while !self.partial.is_empty() && !rest.is_empty() && !self.lifecycle.is_closing() {
             // Copy only the bytes that complete the buffered packet.
             let wanted =
                 if self.takes_packets() { self.partial.missing(self.machine.max_packet_size_bytes()) } else { usize::MAX };
@@ -27,7 +28,7 @@ impl Client {
             self.on_partial(ctx);
         }
         let used = self.on_slice(rest, ctx);
-        if !self.closing {
+        if !self.lifecycle.is_closing() {
             self.keep(rest.get(used..).unwrap_or_default(), ctx);
         }
     }
@@ -98,12 +99,15 @@ impl Client {
         let kept = self.partial.bytes();
         let is_whole =
             || codec::frame(kept, codec::MAX_PACKET_SIZE).ok().flatten().is_some_and(|frame| kept.len() >= frame.total_len());
-        !kept.is_empty() && !self.gone && self.takes_packets() && is_whole()
+        !kept.is_empty() && !self.flags.peer_gone && self.takes_packets() && is_whole()
     }
 
     /// Whether another packet may be handled in this turn.
     pub(super) fn takes_packets(&self) -> bool {
-        !self.closing && !self.leaving && self.turn_packets < TURN_PACKETS_MAX && self.machine.wants_input() && !self.is_spent()
+        self.lifecycle == Lifecycle::Open
+            && self.turn_packets < TURN_PACKETS_MAX
+            && self.machine.wants_input()
+            && !self.is_spent()
     }
 
     fn on_packet(&mut self, frame: codec::Frame, packet: bytes::Bytes, ctx: &mut Context<Self>) {
@@ -147,14 +151,14 @@ impl Client {
 
     /// The peer closed the connection, or the socket failed.
     pub(super) fn on_closed(&mut self, ctx: &mut Context<Self>) {
-        if self.gone {
+        if self.flags.peer_gone {
             return;
         }
-        self.gone = true;
+        self.flags.peer_gone = true;
         self.out = WriteBuffer::default();
         // The machine handles the close after the client's earlier packets, and then emits
         // `Effect::Close`.
-        if !self.closing {
+        if !self.lifecycle.is_closing() {
             self.machine.handle_closed(self.now, &mut self.effects);
             self.run_effects(ctx);
         }
@@ -163,7 +167,7 @@ impl Client {
     /// The transport framing is invalid, and the transport has already notified the peer. This
     /// counts as a disconnect by the broker.
     pub(super) fn on_bad_frame(&mut self, ctx: &mut Context<Self>) {
-        if !self.closing {
+        if !self.lifecycle.is_closing() {
             self.machine.handle_decode_error(&codec::DecodeError::Carrier, None, self.now, &mut self.effects);
             self.run_effects(ctx);
         }

@@ -17,6 +17,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::transport::BadFrame;
 
 use super::output::HIGH_WATER_BYTES;
+use super::state::Lifecycle;
 use super::{Client, TURN_PACKETS_MAX, TimedOut, buffers};
 
 /// Size of the thread's read buffer.
@@ -114,7 +115,7 @@ impl IoLoop {
 
     /// Writes the buffered bytes. Returns false if the socket failed.
     fn write(client: &mut Client, cx: &mut TaskContext<'_>) -> bool {
-        if client.write_failed || !client.write_out(cx) {
+        if client.flags.write_failed || !client.write_out(cx) {
             return false;
         }
         client.written();
@@ -128,15 +129,15 @@ impl IoLoop {
         if client.extras.get().is_none_or(|extras| extras.takeover_flushes.is_empty()) {
             return;
         }
-        if client.flush_due || client.closing || client.gone {
+        if client.flags.flush_due || client.lifecycle.is_closing() || client.flags.peer_gone {
             if !will_read {
                 client.extras.get_mut().takeover_flushes.clear();
-                (client.flush_due, self.flush_timer_set) = (false, false);
+                (client.flags.flush_due, self.flush_timer_set) = (false, false);
             }
         } else if !self.flush_timer_set {
             self.flush_timer_set = true;
             ctx.run_later(TURN, |client, _| {
-                client.flush_due = client.extras.get().is_some_and(|extras| !extras.takeover_flushes.is_empty());
+                client.flags.flush_due = client.extras.get().is_some_and(|extras| !extras.takeover_flushes.is_empty());
                 client.wake();
             });
         }
@@ -147,9 +148,9 @@ impl IoLoop {
         let local = Rc::clone(&client.local);
         let Some(throttle) = &local.node().throttle else {
             // A client that does not read its responses is not read either.
-            return (0..READS_MAX).all(|_| client.writable && Self::read_once(client, READ_BUFFER_BYTES, ctx, cx) > 0);
+            return (0..READS_MAX).all(|_| client.flags.writable && Self::read_once(client, READ_BUFFER_BYTES, ctx, cx) > 0);
         };
-        if !client.writable || !client.takes_packets() {
+        if !client.flags.writable || !client.takes_packets() {
             return false;
         }
         // Read only once, because other connections may be waiting for the same bandwidth.
@@ -216,7 +217,7 @@ impl IoLoop {
     /// Handles a timeout of the machine. An unwritable client is normally not read, but may have
     /// sent a PINGREQ, so it gets one limited read first.
     fn check_timer(client: &mut Client, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) {
-        if !client.writable && client.out.len() < PROBED_BYTES_MAX {
+        if !client.flags.writable && client.out.len() < PROBED_BYTES_MAX {
             Self::read_once(client, PROBE_BYTES, ctx, cx);
         }
         client.machine.handle_timeout(client.now, &mut client.effects);
@@ -260,7 +261,7 @@ impl ActorFuture<Client> for IoLoop {
         client.poll_deferred(ctx, cx);
         client.close_if_broken(ctx);
         // Packets buffered while the machine accepted no input, or after the limit per turn.
-        if !client.partial.is_empty() && !client.gone && client.machine.wants_input() {
+        if !client.partial.is_empty() && !client.flags.peer_gone && client.machine.wants_input() {
             client.on_partial(ctx);
         }
         let mut more = false;
@@ -272,10 +273,10 @@ impl ActorFuture<Client> for IoLoop {
                 client.wake();
             });
         }
-        if !client.closing && !client.gone {
+        if !client.lifecycle.is_closing() && !client.flags.peer_gone {
             if client.paused_since_ms.is_some() {
                 // `ClientItem::Read` resumes normal reads.
-                if std::mem::take(&mut client.limited_read) && !client.local.node().is_stale() {
+                if std::mem::take(&mut client.flags.limited_read) && !client.local.node().is_stale() {
                     Self::read_once(client, PROBE_BYTES, ctx, cx);
                 }
             } else if client.is_node_paused() || client.is_spent() {
@@ -295,7 +296,7 @@ impl ActorFuture<Client> for IoLoop {
             }
         }
         // A paused client will be read shortly.
-        let will_read = more || (client.paused_since_ms.is_some() && !client.closing && !client.gone);
+        let will_read = more || (client.paused_since_ms.is_some() && !client.lifecycle.is_closing() && !client.flags.peer_gone);
         self.finish_takeover_flush(client, ctx, will_read);
         let could_read = client.may_read();
         client.poll_deferred(ctx, cx);
@@ -304,21 +305,21 @@ impl ActorFuture<Client> for IoLoop {
             // would not wake the task.
             cx.waker().wake_by_ref();
         }
-        if client.leaving && client.deferred.get().is_none_or(VecDeque::is_empty) && !client.closing {
+        if client.lifecycle == Lifecycle::Draining && client.deferred.get().is_none_or(VecDeque::is_empty) {
             client.disconnect_for_drain();
             client.run_effects(ctx);
         }
-        let was_unwritable = !client.writable;
-        if !client.gone && !self.broken && !Self::write(client, cx) {
-            (self.broken, client.write_failed) = (true, true);
+        let was_unwritable = !client.flags.writable;
+        if !client.flags.peer_gone && !self.broken && !Self::write(client, cx) {
+            (self.broken, client.flags.write_failed) = (true, true);
             // When the timer fires, the reactor has polled the socket.
             ctx.run_later(TURN, Self::end_after_failed_write);
         }
-        if was_unwritable && client.writable {
+        if was_unwritable && client.flags.writable {
             client.run_effects(ctx); // send the delayed deliveries
             cx.waker().wake_by_ref(); // there may be more to read and write
         }
-        if client.closing {
+        if client.lifecycle.is_closing() {
             client.partial.take_all();
             let begins = !std::mem::replace(&mut self.ending, true);
             if begins {
@@ -326,7 +327,7 @@ impl ActorFuture<Client> for IoLoop {
             }
             if self.yields_to_pacer(client, cx, || begins) {
                 // Yielded, because closing the socket is the most expensive part of a teardown.
-            } else if client.gone || (client.out.is_empty() && self.shut_down(client, ctx, cx)) {
+            } else if client.flags.peer_gone || (client.out.is_empty() && self.shut_down(client, ctx, cx)) {
                 if !begins {
                     client.local.close_pacer.count_teardown();
                 }

@@ -21,6 +21,7 @@ mod login;
 mod output;
 mod reauthorize;
 pub mod retained;
+mod state;
 pub mod takeover;
 mod write_buffer;
 
@@ -55,6 +56,7 @@ use crate::session::{Effect, Machine, Now, Seldom};
 use crate::signal::Initiator;
 
 use reauthorize::Withdrawn;
+use state::{Admission, Flags, Lifecycle};
 use write_buffer::WriteBuffer;
 
 #[doc(hidden)]
@@ -111,6 +113,9 @@ pub struct Client {
     accepted: Box<Accepted>,
     connection: ConnectionRef,
     machine: Machine,
+    lifecycle: Lifecycle,
+    admission: Admission,
+    flags: Flags,
     /// The authentication in progress.
     login: Option<Box<Login>>,
     identity: Option<Identity>,
@@ -137,38 +142,17 @@ pub struct Client {
     /// SUBACKs that wait until retained messages are in the replicated queue. Deliveries from that
     /// queue wait for these SUBACKs.
     subscribing: u32,
-    /// The reactor has looked at the socket since the first of them came.
-    flush_due: bool,
-    writable: bool,
     /// QoS 0 messages buffered since the socket stopped being writable.
     unflushed_qos0: u32,
-    /// A write failed.
-    write_failed: bool,
     /// When reads were paused by backpressure or throttling, in monotonic ms.
     paused_since_ms: Option<NonZeroU64>,
-    /// A little is read of it though it is held.
-    limited_read: bool,
     timed_out: TimedOut,
     /// Packets handled since the actor last yielded.
     turn_packets: u16,
     /// The current time, read once per turn.
     now: Now,
-    /// Close when `out` is written.
-    closing: bool,
-    /// The peer closed, or the socket failed.
-    gone: bool,
-    /// To go when there is no answer to wait for.
-    leaving: bool,
-    /// The node stops: connections end as UNSPECIFIED (spec/hivemq.md 10.1).
-    stopping: bool,
     /// How the connection ended, for the metrics and the event log.
     ended: (Initiator, Option<ReasonCode>),
-    /// Counted as a connection: its CONNECT was accepted.
-    counted: bool,
-    /// The event log has its end.
-    end_recorded: bool,
-    /// The actor stopped in the ordinary way.
-    over: bool,
     timer_ms: u64,
     /// Orders the client's publishes, and breaks if one is not stored. Created at the first
     /// PUBLISH.
@@ -202,6 +186,9 @@ impl Client {
             accepted: Box::new(accepted),
             connection,
             machine,
+            lifecycle: Lifecycle::Open,
+            admission: Admission::Pending,
+            flags: Flags { writable: true, ..Flags::default() },
             login: None,
             identity: None,
             principal: login::unrestricted(),
@@ -217,23 +204,12 @@ impl Client {
             steps: Seldom::default(),
             completed: 0,
             subscribing: 0,
-            flush_due: false,
-            writable: true,
             unflushed_qos0: 0,
-            write_failed: false,
             paused_since_ms: None,
-            limited_read: false,
             timed_out: TimedOut::No,
             turn_packets: 0,
             now,
-            closing: false,
-            gone: false,
-            leaving: false,
-            stopping: false,
             ended: (Initiator::Unspecified, None),
-            counted: false,
-            end_recorded: false,
-            over: false,
             timer_ms: 0,
             sequence: None,
             storing_bytes: 0,
@@ -245,10 +221,10 @@ impl Client {
     /// Stops reading, and disconnects once all packets read so far are answered. A publisher thus
     /// gets an acknowledgement for every message that the broker accepted.
     fn leave(&mut self, ctx: &mut Context<Self>) {
-        self.leaving = true;
+        self.lifecycle.drain();
         // A CONNECT that is being registered takes effect and produces an event, so it is answered
         // like any other packet instead of refused.
-        if self.counted || self.identity.is_some() {
+        if self.admission.is_accepted() || self.identity.is_some() {
             ctx.run_later(LEAVE_MAX, |client, ctx| {
                 client.disconnect_for_drain();
                 client.run_effects(ctx);
@@ -260,7 +236,7 @@ impl Client {
 
     fn disconnect_for_drain(&mut self) {
         let reason_code = ReasonCode::ServerShuttingDown;
-        self.stopping = true;
+        self.flags.node_stopping = true;
         self.machine.registration_unknown(&mut self.effects);
         self.machine.disconnect(reason_code, reason_code.name(), true, self.now, &mut self.effects);
     }
@@ -291,9 +267,9 @@ impl Client {
                 self.machine.resume_release(seq, now, &mut self.effects);
             }
             // The end of the connection is already reported.
-            ClientItem::Close { .. } if self.closing => {}
+            ClientItem::Close { .. } if self.lifecycle.is_closing() => {}
             ClientItem::Close { reason_code, tell_shard } => {
-                self.stopping = reason_code == ReasonCode::ServerShuttingDown;
+                self.flags.node_stopping = reason_code == ReasonCode::ServerShuttingDown;
                 if reason_code == ReasonCode::SessionTakenOver {
                     self.ended = (Initiator::SessionTakenOver, Some(reason_code));
                 } else if !tell_shard {
@@ -307,7 +283,7 @@ impl Client {
                 // Run the effects now, so that the first cause is the one reported.
                 self.run_effects(ctx);
             }
-            ClientItem::Banned { reason } if self.counted => self.ban(&reason),
+            ClientItem::Banned { reason } if self.admission.is_accepted() => self.ban(&reason),
             // The CONNECT has taken effect and produced an event, so the client is accepted first
             // and then disconnected.
             ClientItem::Banned { reason } => self.defer(std::future::ready(reason), |reason, client, ctx| {
@@ -330,9 +306,9 @@ impl Client {
                 }
             }
             ClientItem::Read => self.resume_reads(),
-            ClientItem::Sip => self.limited_read = self.paused_since_ms.is_some(),
+            ClientItem::Sip => self.flags.limited_read = self.paused_since_ms.is_some(),
             // If the socket is not writable, `QueueItem::Writable` resumes the queue later.
-            ClientItem::HandMore if self.writable => {
+            ClientItem::HandMore if self.flags.writable => {
                 self.local.post_existing(self.connection.connection, QueueItem::HandMore);
             }
             ClientItem::HandMore => {}
@@ -352,7 +328,7 @@ impl Client {
 
     /// Whether the socket should be read now.
     fn may_read(&self) -> bool {
-        !self.gone && !self.is_store_backlogged() && self.takes_packets()
+        !self.flags.peer_gone && !self.is_store_backlogged() && self.takes_packets()
     }
 
     /// Sets an arbiter timer for the machine's next deadline. Every packet moves the deadline, but
@@ -377,7 +353,7 @@ impl Client {
     /// Whether node-wide backpressure pauses reads from this client.
     fn is_node_paused(&self) -> bool {
         let node = self.local.node();
-        if self.counted { node.pauses_clients() } else { node.pauses_new_connections() }
+        if self.admission.is_accepted() { node.pauses_clients() } else { node.pauses_new_connections() }
     }
 
     /// Pauses reads until `ClientItem::Read` arrives.
@@ -418,7 +394,7 @@ impl Client {
     /// Removes this client from the node's gauges and counters, however the actor ends.
     fn release_gauges(&mut self) {
         let hivemq = &self.local.node().metrics.hivemq;
-        if !self.writable {
+        if !self.flags.writable {
             hivemq.not_writable_current.dec();
         }
         if self.paused_since_ms.take().is_some() {
@@ -441,11 +417,11 @@ impl Actor for Client {
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
-        self.over = true;
+        self.flags.stopped = true;
         let node = self.local.node();
         self.local.remove(self.connection.connection);
         node.connections.fetch_sub(1, Ordering::Relaxed);
-        if self.counted {
+        if self.admission.is_accepted() {
             node.metrics.connection_closed(self.ended.0, self.ended.1);
         }
         self.record_end();
@@ -456,13 +432,13 @@ impl Actor for Client {
 impl Drop for Client {
     /// After a panic, closes only this connection and updates its session.
     fn drop(&mut self) {
-        if self.over || !std::thread::panicking() {
+        if self.flags.stopped || !std::thread::panicking() {
             return;
         }
         tracing::error!(peer = ?self.accepted.peer(), "a client's actor failed; its connection is closed");
         self.local.remove(self.connection.connection);
         self.local.node().connections.fetch_sub(1, Ordering::Relaxed);
-        if self.counted {
+        if self.admission.is_accepted() {
             self.local.node().metrics.connection_closed(Initiator::Unspecified, None);
         }
         self.record_end();

@@ -18,14 +18,14 @@ impl Client {
         let version = self.machine.protocol().unwrap_or(ProtocolVersion::V5);
         self.local.node().metrics.sent(packet);
         self.record_sent(packet);
-        if self.gone {
+        if self.flags.peer_gone {
             return;
         }
         let before_bytes = self.out.len();
         self.out.push(packet, version, || self.transport.is_write_vectored());
         let size_bytes = self.out.len() - before_bytes;
         self.local.node().metrics.sent_bytes(matches!(packet, Packet::Publish(_)), size_bytes);
-        if self.writable && self.out.len() > HIGH_WATER_BYTES {
+        if self.flags.writable && self.out.len() > HIGH_WATER_BYTES {
             // A long turn does not mean a slow reader, so try to write first.
             self.write_early();
             if self.out.len() > HIGH_WATER_BYTES {
@@ -38,7 +38,7 @@ impl Client {
     pub(super) fn write_early(&mut self) {
         let Some(waker) = self.waker.clone() else { return };
         if !self.write_out(&mut TaskContext::from_waker(&waker)) {
-            self.write_failed = true;
+            self.flags.write_failed = true;
         }
     }
 
@@ -54,7 +54,7 @@ impl Client {
                 Poll::Ready(Ok(count)) => {
                     self.local.node().metrics.transferred(0, count);
                     self.out.advance(count);
-                    if !self.writable {
+                    if !self.flags.writable {
                         // Reads are paused until the client catches up, and it is making progress.
                         self.machine.handle_unheard(self.now);
                     }
@@ -70,7 +70,7 @@ impl Client {
     }
 
     pub(super) fn set_writable(&mut self, writable: bool) {
-        self.writable = writable;
+        self.flags.writable = writable;
         let gauge = &self.local.node().metrics.hivemq.not_writable_current;
         if writable {
             gauge.dec();
@@ -84,7 +84,7 @@ impl Client {
 
     /// Marks the socket writable again if enough was written.
     pub(super) fn written(&mut self) {
-        if !self.writable && self.out.len() < LOW_WATER_BYTES {
+        if !self.flags.writable && self.out.len() < LOW_WATER_BYTES {
             self.set_writable(true);
         }
     }
