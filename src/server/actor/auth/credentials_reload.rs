@@ -83,7 +83,7 @@ impl CredentialsReloader {
             }
             Err(errors) => {
                 for error in &errors {
-                    tracing::error!("changed credentials are of no use, those from before stay in force: {error}");
+                    tracing::error!("changed credentials are invalid; keeping the previous credentials: {error}");
                 }
                 CheckResult::Refused
             }
@@ -93,7 +93,7 @@ impl CredentialsReloader {
     fn take(&mut self, credentials: Credentials, raw: Vec<u8>) {
         let users = credentials.users.len();
         self.rbac.replace(credentials);
-        tracing::info!(users, "credentials have changed; clients that connect from now on are judged by them");
+        tracing::info!(users, "reloaded credentials; they apply to new connections");
         let replaced = self.in_force.replace(raw);
         let archive = self.rbac.settings().folder.join(ARCHIVE);
         if let Some(replaced) = replaced

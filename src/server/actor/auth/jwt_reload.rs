@@ -21,7 +21,7 @@ impl JwtKeyReloader {
         // The configuration check has just read the keys, and refuses to start if they are invalid.
         let keys = jwt::load(&settings.sources).map(|loaded| loaded.keys);
         if let Err(findings) = &keys {
-            log_errors(findings, "the keys of tokens are of no use, nobody is let in by one until they are corrected");
+            log_errors(findings, "JWT keys are invalid; all tokens are refused until the keys are corrected");
         }
         Self { jwt: Jwt::new(settings, keys.unwrap_or_default(), rbac), seen }
     }
@@ -40,13 +40,13 @@ impl JwtKeyReloader {
         match jwt::load(&settings.sources) {
             Ok(loaded) => {
                 for finding in &loaded.warnings {
-                    tracing::warn!("a key of tokens: {}", finding.message);
+                    tracing::warn!("JWT key: {}", finding.message);
                 }
                 let keys = loaded.keys.len();
                 self.jwt.replace(loaded.keys);
-                tracing::info!(keys, names = ?self.jwt.key_names(), "the keys of tokens have changed; clients that connect from now on are judged by them");
+                tracing::info!(keys, names = ?self.jwt.key_names(), "reloaded JWT keys; they apply to new connections");
             }
-            Err(findings) => log_errors(&findings, "changed keys of tokens are of no use, those from before stay in force"),
+            Err(findings) => log_errors(&findings, "changed JWT keys are invalid; keeping the previous keys"),
         }
         self.seen = seen;
     }

@@ -41,7 +41,7 @@ impl Client {
         } else if !self.flags.writable && !self.reserve_unflushed() {
             self.not_writable(&delivery);
         } else if !self.machine.deliver(delivery, self.now, &mut self.effects) {
-            tracing::debug!("a QoS 0 message came before the connection was registered");
+            tracing::debug!("discarded a QoS 0 message that arrived before the connection was registered");
         }
     }
 

@@ -470,7 +470,7 @@ impl Client {
     pub(super) fn unavailable(&mut self) {
         self.machine.disconnect(
             ReasonCode::ServerBusy,
-            "the session's shard has no leader in reach",
+            "the session's shard has no reachable leader",
             true,
             self.now,
             &mut self.effects,

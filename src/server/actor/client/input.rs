@@ -41,10 +41,10 @@ impl Client {
         crate::warn_limited!(
             BUDGET_EXCEEDED,
             peer = ?self.accepted.peer(),
-            "a client is closed: incomplete packets fill restrictions/max-incomplete-packet-memory"
+            "disconnecting a client: incomplete packets exceed restrictions/max-incomplete-packet-memory"
         );
         self.partial.take_all();
-        let reason = "the node has no room for more incomplete packets";
+        let reason = "the node's memory limit for incomplete packets is reached";
         self.machine.disconnect(ReasonCode::QuotaExceeded, reason, true, self.now, &mut self.effects);
         self.run_effects(ctx);
     }
@@ -143,7 +143,7 @@ impl Client {
     }
 
     pub(super) fn on_decode_error(&mut self, error: &codec::DecodeError, bytes: &[u8], ctx: &mut Context<Self>) {
-        tracing::debug!(peer = ?self.accepted.peer(), %error, "bytes are no valid packet");
+        tracing::debug!(peer = ?self.accepted.peer(), %error, "received an invalid packet");
         let version = if self.machine.protocol().is_none() { codec::connect_version(bytes) } else { None };
         self.machine.handle_decode_error(error, version, self.now, &mut self.effects);
         self.run_effects(ctx);

@@ -194,7 +194,7 @@ impl IoLoop {
                     Some(count)
                 }
                 Poll::Ready(Err(error)) => {
-                    tracing::debug!(peer = ?client.accepted.peer(), %error, "cannot read");
+                    tracing::debug!(peer = ?client.accepted.peer(), %error, "socket read failed");
                     if BadFrame::is(&error) {
                         client.on_bad_frame(ctx);
                     }

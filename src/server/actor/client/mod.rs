@@ -435,7 +435,7 @@ impl Drop for Client {
         if self.flags.stopped || !std::thread::panicking() {
             return;
         }
-        tracing::error!(peer = ?self.accepted.peer(), "a client's actor failed; its connection is closed");
+        tracing::error!(peer = ?self.accepted.peer(), "client actor panicked; closing its connection");
         self.local.remove(self.connection.connection);
         self.local.node().connections.fetch_sub(1, Ordering::Relaxed);
         if self.admission.is_accepted() {

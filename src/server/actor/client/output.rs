@@ -60,7 +60,7 @@ impl Client {
                     }
                 }
                 Poll::Ready(Err(error)) => {
-                    tracing::debug!(peer = ?self.accepted.peer(), %error, "cannot write");
+                    tracing::debug!(peer = ?self.accepted.peer(), %error, "socket write failed");
                     return false;
                 }
                 Poll::Pending => break,

@@ -65,7 +65,7 @@ pub(super) async fn withdraw(
     crate::warn_limited!(
         WITHDRAWN,
         subscriptions = filters.len(),
-        "a session had subscriptions that its client may not have any more"
+        "removed subscriptions that the client is no longer permitted to have"
     );
     Ok(filters)
 }
@@ -130,7 +130,7 @@ impl Client {
             return;
         }
         if self.withdrawn.as_ref().is_some_and(|withdrawn| withdrawn.0.len() > WITHDRAWN_MAX) {
-            let reason = "too many subscriptions were taken away";
+            let reason = "too many subscriptions were revoked";
             self.machine.disconnect(ReasonCode::QuotaExceeded, reason, true, self.now, &mut self.effects);
             return self.run_effects(ctx);
         }

@@ -173,7 +173,7 @@ fn still_to_queue(node: &ServerContext, identity: &Identity, failed: Vec<(Comman
         NOT_QUEUED,
         client = %identity.client(),
         messages = failed.len(),
-        "retained messages of a SUBSCRIBE wait: the session's shard has no leader in reach"
+        "retained messages for a SUBSCRIBE are delayed: the session's shard has no reachable leader"
     );
     let (unknown, again): (Vec<_>, Vec<_>) = failed.into_iter().partition(|(_, error)| *error == SubmitError::Unknown);
     for (command, _) in unknown {

@@ -199,7 +199,7 @@ pub fn for_peer(
             let _ = cluster.submit(shard, last).await;
         }
         if !cluster.send(from, PeerMessage::Settled { ticket }) {
-            tracing::debug!(from, "a node that asked for a connection to settle is out of reach");
+            tracing::debug!(from, "cannot answer a takeover flush request: the peer is unreachable");
         }
     });
 }

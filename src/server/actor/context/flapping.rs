@@ -101,7 +101,7 @@ impl FlappingDetector {
     pub fn unban(&self, whom: &Whom) -> bool {
         let removed = self.0.as_ref().is_some_and(|detector| detector.state.lock().bans.remove(whom));
         if removed {
-            tracing::info!(?whom, "a ban was ended by an operator");
+            tracing::info!(?whom, "ban removed by an operator");
         }
         removed
     }
@@ -149,7 +149,7 @@ impl Detector {
             count = detection.count,
             within_s = seconds,
             banned_s,
-            "a client does not come to rest"
+            "unstable client detected"
         );
     }
 }

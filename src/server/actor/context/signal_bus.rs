@@ -82,7 +82,7 @@ impl SignalBus {
             let bytes = self.pending_bytes.load(Ordering::Relaxed);
             if waiting >= PENDING_MAX || bytes >= PENDING_BYTES_MAX {
                 self.overflowed.fetch_add(1, Ordering::Relaxed);
-                crate::warn_limited!(OVERFLOWED, waiting, bytes, "add-on topics miss events: too many at once");
+                crate::warn_limited!(OVERFLOWED, waiting, bytes, "dropped events for add-on topics: too many are waiting");
                 return;
             }
             self.pending.fetch_add(1, Ordering::Relaxed);

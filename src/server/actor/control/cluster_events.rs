@@ -128,7 +128,7 @@ impl Hooks for NodeHooks {
                 let seqs = entries.into_iter().filter(|(_, completed)| *completed).map(|(seq, _)| seq).collect();
                 shared::done(&self.0, &group, seqs);
             }
-            other => tracing::warn!(from, ?other, "a peer message the cluster room should have taken"),
+            other => tracing::warn!(from, ?other, "ignored an unexpected peer message"),
         }
     }
 

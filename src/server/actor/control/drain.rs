@@ -82,7 +82,7 @@ fn shares(count: u64, parts: usize, turn: usize) -> impl Iterator<Item = usize> 
 pub async fn drain(node: Arc<ServerContext>) {
     let drains = || node.cluster().is_some_and(crate::cluster::Cluster::is_draining);
     let disconnected = disconnect_clients(&node, Selection::All, None, drains).await;
-    tracing::info!(clients = disconnected, drained = drains(), "parted with clients");
+    tracing::info!(clients = disconnected, drained = drains(), "disconnected clients for a drain");
 }
 
 /// Disconnects the clients that exceed this node's equal share of the cluster's clients.
@@ -94,7 +94,7 @@ pub async fn rebalance(node: Arc<ServerContext>) {
     }
     let disconnected = disconnect_clients(&node, Selection::Some(excess), None, || !cluster.is_draining()).await;
     node.rebalancing.store(false, Ordering::Release);
-    tracing::info!(clients = disconnected, excess, "parted with clients beyond this node's share");
+    tracing::info!(clients = disconnected, excess, "disconnected clients to rebalance the cluster");
 }
 
 /// How many clients a node has above an equal share, which is rounded up.

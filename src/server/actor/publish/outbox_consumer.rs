@@ -141,7 +141,7 @@ impl OutboxConsumer {
     pub fn start_for(node: Arc<ServerContext>, shard: ShardId, shards: u16) -> ConsumerMailbox {
         let inbox = Arc::new(Inbox::default());
         let consumer = Self {
-            _critical: Critical("an outbox taker"),
+            _critical: Critical("an outbox consumer"),
             node,
             shard,
             inbox: Arc::clone(&inbox),
@@ -488,7 +488,7 @@ impl OutboxConsumer {
         ctx.spawn(submitted.into_actor(self).map(move |outcome, consumer, ctx| {
             consumer.busy = false;
             if !matches!(outcome, Ok(Outcome::Done)) {
-                tracing::debug!(shard = consumer.shard.0, ?outcome, "outbox events were not taken, trying again");
+                tracing::debug!(shard = consumer.shard.0, ?outcome, "failed to consume outbox events; retrying");
                 consumer.reset();
                 ctx.run_later(RETRY, |consumer, ctx| consumer.scan(ctx));
                 return;

@@ -42,7 +42,7 @@ pub async fn run(node: Arc<ServerContext>) {
             let waits = since.get_or_insert_with(Instant::now).elapsed();
             // A node of an older release may stay for a long time, so serve clients meanwhile.
             if waits > OLD_RELEASE_WAIT && cluster.level() < DECLARE_SINCE && !node.has_declared.swap(true, Ordering::AcqRel) {
-                tracing::warn!("shared subscriptions are declared only once all nodes run this release");
+                tracing::warn!("declared shared subscriptions take effect only after all nodes are upgraded");
             }
             tokio::time::sleep(SOON).await;
             continue;
@@ -116,7 +116,7 @@ async fn withdraw_of_others(node: &ServerContext, cluster: &Cluster, absent: &mu
                 tracing::warn!(
                     node = format!("{id:016x}"),
                     shard = shard.0,
-                    "a node that left declares shared subscriptions no more"
+                    "withdrawing the declared shared subscriptions of a removed node"
                 );
                 let _ = submit(node, cluster, shard, *id, Vec::new()).await;
             }
@@ -142,13 +142,13 @@ fn log_differences(node: &ServerContext, cluster: &Cluster, logged: &mut BTreeSe
     let new: Vec<_> = elsewhere.into_iter().filter(|(group, _)| logged.insert(group.clone())).collect();
     let Some((first, _)) = new.first() else { return };
     let declaring: BTreeSet<&str> =
-        new.iter().flat_map(|(_, nodes)| nodes).map(|id| names.get(id).map_or("a node that left", String::as_str)).collect();
+        new.iter().flat_map(|(_, nodes)| nodes).map(|id| names.get(id).map_or("a removed node", String::as_str)).collect();
     tracing::warn!(
         subscriptions = new.len(),
         first = %first.full(),
         declared_by = declaring.into_iter().collect::<Vec<_>>().join(", "),
         node = node.id(),
-        "shared subscriptions are declared by other nodes and not in the declared-shared-subscriptions.xml of this one; they hold for \
+        "shared subscriptions are declared by other nodes but not in this node's declared-shared-subscriptions.xml; they apply to \
          the whole cluster"
     );
 }

@@ -319,13 +319,13 @@ impl SharedSubscription {
             }
             let group = actor.group.full();
             if was_declared && messages > 0 {
-                tracing::warn!(%group, messages, "a shared subscription is declared no more and has no member: its queue is removed");
+                tracing::warn!(%group, messages, "a shared subscription is no longer declared and has no members; removing its queue");
             } else {
                 tracing::debug!(%group, messages, "a shared subscription lost its last member: its queue is removed");
             }
             let command = Command::RemoveGroup { group: actor.group.clone(), next_seq };
             if actor.node.cluster().is_none_or(|cluster| cluster.submit_nowait(actor.shard, command).is_err()) {
-                tracing::debug!(%group, "the queue stays for now: the shard is overloaded");
+                tracing::debug!(%group, "postponed removing the queue: the shard is overloaded");
             }
         }));
     }

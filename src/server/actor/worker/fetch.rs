@@ -23,7 +23,7 @@ pub(crate) async fn run(turns: Arc<Semaphore>, fetch: Fetch) -> Result<Vec<Queue
         drop(turn);
         read
     });
-    reading.await.unwrap_or_else(|error| Err(ReadError(format!("a read did not end: {error}"))))
+    reading.await.unwrap_or_else(|error| Err(ReadError(format!("the read task failed: {error}"))))
 }
 
 /// One queue's entries that were read but not yet delivered, and the state of its current read.
