@@ -7,7 +7,7 @@
 
 use troupemq_cluster as cluster;
 use troupemq_config as config;
-use troupemq_core::{plant, queue, replica, routing, signal};
+use troupemq_core::{fault_injection, queue, replica, routing, signal};
 use troupemq_mqtt as mqtt;
 use troupemq_session::{self as session, auth};
 use troupemq_telemetry::{self as telemetry, warn_limited};

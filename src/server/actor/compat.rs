@@ -11,7 +11,7 @@ use super::context::state::Groups;
 use super::flow::congestion::Congestion;
 use super::flow::credits::{CreditUsage, Credits};
 use super::mailbox::messages::ConsumerMailbox;
-use crate::auth::bans::Whom;
+use crate::auth::bans::BanTarget;
 use crate::cluster::Cluster;
 use crate::internal_client::InternalClient;
 use crate::mqtt::GroupId;
@@ -208,8 +208,8 @@ impl FlappingDetector {
 
     #[doc(hidden)]
     #[inline]
-    pub fn pardon(&self, whom: &Whom) -> bool {
-        self.unban(whom)
+    pub fn pardon(&self, target: &BanTarget) -> bool {
+        self.unban(target)
     }
 }
 

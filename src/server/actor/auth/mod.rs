@@ -25,9 +25,9 @@ use crate::auth::failures::Failures;
 use crate::auth::jwt::is_token;
 use crate::auth::{Answer, Chain, Exchange, Refusal, Request, Verdict};
 use crate::telemetry::RateLimited;
-use crate::telemetry::event_log::{Event, EventLog, Who as Client};
+use crate::telemetry::event_log::{ClientInfo, Event, EventLog};
 use crate::telemetry::metrics::Metrics;
-use crate::telemetry::own::LoginFailure;
+use crate::telemetry::native_metrics::LoginFailure;
 
 use pool::Pool;
 
@@ -135,8 +135,8 @@ impl AuthService {
     /// Writes a failure to the event log, without credentials.
     fn record(&self, subject: &Subject, reason: &str) {
         if self.events.is_on() {
-            let client = Client { client_id: Some(&subject.client_id), ip: subject.address.as_deref() };
-            self.events.tell(&Event::LoginFailed { who: client, user_name: subject.user_name.as_deref(), reason });
+            let client = ClientInfo { client_id: Some(&subject.client_id), ip: subject.address.as_deref() };
+            self.events.record(&Event::LoginFailed { who: client, user_name: subject.user_name.as_deref(), reason });
         }
     }
 

@@ -28,7 +28,7 @@ pub fn propose(node: Arc<ServerContext>, of: &Identity, command: Command, connec
     let submit = move |node: &ServerContext, command: &Command| {
         let command = node.skip_unneeded_outbox(command.clone());
         let cluster = node.cluster()?;
-        Some(if leaves_nothing && command.is_unheard() {
+        Some(if leaves_nothing && command.bypasses_outbox() {
             Either::Left(cluster.submit_volatile(shard, command))
         } else {
             Either::Right(cluster.submit(shard, command))

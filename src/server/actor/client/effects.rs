@@ -134,7 +134,7 @@ impl Client {
     fn run(&mut self, effect: Effect, ctx: &mut Context<Self>) {
         match effect {
             Effect::Send(packet) => self.write(&packet),
-            Effect::Authenticate(evidence) => self.authenticate(*evidence),
+            Effect::Authenticate(input) => self.authenticate(*input),
             Effect::Register(registration) => self.register(*registration),
             Effect::Publish { ticket, message, receive } => self.publish(ticket, message, receive),
             Effect::Release { ticket, packet_id } => self.release(ticket, packet_id),

@@ -3,7 +3,7 @@
 use crate::mqtt::{Packet, ReasonCode};
 use crate::session::TooLarge;
 use crate::signal::Initiator;
-use crate::telemetry::event_log::{Event, Who};
+use crate::telemetry::event_log::{ClientInfo, Event};
 
 use super::Client;
 
@@ -55,7 +55,7 @@ impl Client {
         });
     }
 
-    fn record<'a>(&'a self, event: impl FnOnce(Who<'a>) -> Event<'a>) {
+    fn record<'a>(&'a self, event: impl FnOnce(ClientInfo<'a>) -> Event<'a>) {
         let events = &self.local.node().events;
         if !events.is_on() {
             return;
@@ -65,6 +65,6 @@ impl Client {
             (None, Some(login)) => (Some(&**login.client_id()), login.ip()),
             (None, None) => (None, None),
         };
-        events.tell(&event(Who { client_id, ip }));
+        events.record(&event(ClientInfo { client_id, ip }));
     }
 }

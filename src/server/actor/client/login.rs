@@ -9,9 +9,9 @@ use crate::actor::auth::{Outcome, Reply, log_refusal};
 use crate::actor::mailbox::transport::PeerCertificate;
 use crate::auth::{CertificateNames, Principal, Refusal, Request, Verdict};
 use crate::mqtt::{Packet, ReasonCode, topic_name};
-use crate::session::{Effect, Evidence, Stage};
-use crate::telemetry::event_log::{Event, Who};
-use crate::telemetry::own::LoginFailure;
+use crate::session::{AuthInput, Effect, Stage};
+use crate::telemetry::event_log::{ClientInfo, Event};
+use crate::telemetry::native_metrics::LoginFailure;
 
 use super::Client;
 
@@ -33,29 +33,29 @@ pub(super) enum EarlyRefusal {
 
 impl Client {
     /// Authenticates the credentials that the machine collected.
-    pub(super) fn authenticate(&mut self, evidence: Evidence) {
+    pub(super) fn authenticate(&mut self, input: AuthInput) {
         // Do not hash a password for a client that the node would refuse anyway.
-        if evidence.stage == Stage::Connect
+        if input.stage == Stage::Connect
             && let Some(code) = self.refuse_at_limit()
         {
             return self.apply_verdict(Verdict::Refuse(Refusal { code, reason: code.name() }));
         }
-        if evidence.stage == Stage::Connect && self.refuse_if_banned(&evidence.client_id) {
+        if input.stage == Stage::Connect && self.refuse_if_banned(&input.client_id) {
             return;
         }
         let Some(gate) = self.local.node().auth_service().cloned() else {
             // [MQTT-4.12.0-1]
-            let verdict = match evidence.method {
+            let verdict = match input.method {
                 Some(_) => Verdict::Refuse(Refusal::METHOD),
                 None => Verdict::Accept { principal: Arc::clone(&UNRESTRICTED), data: None },
             };
             return self.apply_verdict(verdict);
         };
-        let reply = match (evidence.stage, &mut self.login) {
-            (Stage::Further, Some(login)) => login.further(evidence.data.as_ref()),
+        let reply = match (input.stage, &mut self.login) {
+            (Stage::Further, Some(login)) => login.further(input.data.as_ref()),
             (Stage::Further, None) => return self.apply_verdict(Verdict::Refuse(Refusal::CREDENTIALS)),
             (Stage::Connect | Stage::Again, _) => {
-                let request = self.request(evidence);
+                let request = self.request(input);
                 let Some(mut login) = gate.open(&request, self.accepted.peer_ip) else {
                     return self.apply_verdict(Verdict::Refuse(Refusal::BUSY));
                 };
@@ -83,17 +83,17 @@ impl Client {
         true
     }
 
-    fn request(&self, evidence: Evidence) -> Request {
+    fn request(&self, input: AuthInput) -> Request {
         let names = |certificate: &PeerCertificate| CertificateNames {
             common_name: certificate.common_name.clone(),
             subject_alternative_name: certificate.subject_alternative_names.as_ref().and_then(|names| names.first().cloned()),
         };
         Request {
-            client_id: evidence.client_id,
-            user_name: evidence.user_name,
-            password: evidence.password,
-            method: evidence.method,
-            data: evidence.data,
+            client_id: input.client_id,
+            user_name: input.user_name,
+            password: input.password,
+            method: input.method,
+            data: input.data,
             listener: Arc::clone(&self.accepted.listener.name),
             // A certificate that only a proxy saw proves nothing: anyone who can reach the listener
             // could claim it.
@@ -187,7 +187,7 @@ impl Client {
         let node = self.local.node();
         node.metrics.own.login_failed(cause);
         if node.events.is_on() {
-            node.events.tell(&Event::LoginFailed { who: Who { client_id: Some(client_id), ip }, user_name, reason });
+            node.events.record(&Event::LoginFailed { who: ClientInfo { client_id: Some(client_id), ip }, user_name, reason });
         }
         log_refusal(ip, client_id, user_name, reason);
     }

@@ -52,7 +52,7 @@ use crate::cluster::Lane;
 use crate::mqtt::{Delivery, GroupId, Packet, QoS, ReasonCode, Source};
 use crate::replica::ConnectionRef;
 use crate::replica::command::QueueStep;
-use crate::session::{Effect, Machine, Now, Seldom};
+use crate::session::{Effect, LazyBox, Machine, Now};
 use crate::signal::Initiator;
 
 use reauthorize::Withdrawn;
@@ -130,14 +130,14 @@ pub struct Client {
     out: WriteBuffer,
     /// Deliveries that cannot be sent yet, in order: for example, because shared subscriptions used
     /// up the send quota.
-    delayed: Seldom<VecDeque<Delivery>>,
+    delayed: LazyBox<VecDeque<Delivery>>,
     /// The connection's send quota when nothing is in flight.
     window: u16,
-    extras: Seldom<ClientExtras>,
+    extras: LazyBox<ClientExtras>,
     /// The highest position of the replicated queue that was sent to the client.
     sent_seq: u64,
     /// Progress of replicated deliveries, collected during this turn.
-    steps: Seldom<Vec<(u64, QueueStep)>>,
+    steps: LazyBox<Vec<(u64, QueueStep)>>,
     completed: u32,
     /// SUBACKs that wait until retained messages are in the replicated queue. Deliveries from that
     /// queue wait for these SUBACKs.
@@ -160,7 +160,7 @@ pub struct Client {
     /// Payload bytes of the client's messages that are not stored yet.
     storing_bytes: usize,
     /// Pending asynchronous requests, oldest first.
-    deferred: Seldom<VecDeque<effects::Deferred>>,
+    deferred: LazyBox<VecDeque<effects::Deferred>>,
     /// Wakes the actor's task.
     waker: Option<Waker>,
 }
@@ -197,11 +197,11 @@ impl Client {
             effects: Vec::new(),
             partial: PartialPacket::new(Arc::clone(&node.incomplete)),
             out: WriteBuffer::default(),
-            delayed: Seldom::default(),
+            delayed: LazyBox::default(),
             window: 0,
-            extras: Seldom::default(),
+            extras: LazyBox::default(),
             sent_seq: 0,
-            steps: Seldom::default(),
+            steps: LazyBox::default(),
             completed: 0,
             subscribing: 0,
             unflushed_qos0: 0,
@@ -213,7 +213,7 @@ impl Client {
             timer_ms: 0,
             sequence: None,
             storing_bytes: 0,
-            deferred: Seldom::default(),
+            deferred: LazyBox::default(),
             waker: None,
         }
     }

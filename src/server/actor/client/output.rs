@@ -56,7 +56,7 @@ impl Client {
                     self.out.advance(count);
                     if !self.flags.writable {
                         // Reads are paused until the client catches up, and it is making progress.
-                        self.machine.handle_unheard(self.now);
+                        self.machine.restart_keep_alive(self.now);
                     }
                 }
                 Poll::Ready(Err(error)) => {

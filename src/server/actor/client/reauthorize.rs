@@ -21,7 +21,7 @@ use crate::replica::command::QueueStep;
 use crate::replica::{Command, ConnectionRef, State};
 use crate::signal::DropReason;
 use crate::telemetry::RateLimited;
-use crate::telemetry::event_log::{Event, Who};
+use crate::telemetry::event_log::{ClientInfo, Event};
 
 use super::Client;
 
@@ -33,7 +33,7 @@ pub(super) struct Withdrawn(Vec<SubscriptionFilter>);
 
 /// Finds the stored subscriptions that the client is not permitted to have.
 pub(super) fn forbidden_filters(node: &ServerContext, identity: &Identity, principal: &Principal) -> Vec<SubscriptionFilter> {
-    if principal.may_everything() {
+    if principal.is_unrestricted() {
         return Vec::new();
     }
     let forbidden = |state: &State| {
@@ -60,8 +60,8 @@ pub(super) async fn withdraw(
     submitted.await?;
     node.metrics.own.subscriptions_withdrawn_total.inc_by(u64::try_from(filters.len()).unwrap_or(u64::MAX));
     let names: Vec<String> = filters.iter().take(LOGGED_FILTERS_MAX).map(|filter| filter.full().to_string()).collect();
-    let who = Who { client_id: Some(identity.client()), ip: identity.facts.client_ip.as_deref() };
-    node.events.tell(&Event::SubscriptionsWithdrawn { who, filters: &names, more: filters.len() - names.len() });
+    let who = ClientInfo { client_id: Some(identity.client()), ip: identity.facts.client_ip.as_deref() };
+    node.events.record(&Event::SubscriptionsWithdrawn { who, filters: &names, more: filters.len() - names.len() });
     crate::warn_limited!(
         WITHDRAWN,
         subscriptions = filters.len(),

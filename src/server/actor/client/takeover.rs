@@ -111,7 +111,7 @@ async fn propose(
     let command = node.skip_unneeded_outbox(Command::connect(command, window, cluster.level()));
     if ends_subscriptions {
         Box::pin(cluster.submit_everywhere(shard, command)).await
-    } else if is_volatile && command.is_unheard() {
+    } else if is_volatile && command.bypasses_outbox() {
         // Only without events: one that a subscriber may have seen must still be true after a
         // crash.
         cluster.submit_volatile(shard, command).await

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::HubItem;
-use crate::auth::bans::{Ban, Bans, Whom};
+use crate::auth::bans::{Ban, BanTarget, Bans};
 use crate::auth::unstable::{Cause, Detection, Limits, Unstable};
 use crate::replica::ConnectionRef;
 use crate::signal::ConnectionFacts;
@@ -89,7 +89,7 @@ impl FlappingDetector {
         Some(reason(&ban, now_ms))
     }
 
-    pub fn bans(&self) -> Vec<(Whom, Ban)> {
+    pub fn bans(&self) -> Vec<(BanTarget, Ban)> {
         self.0.as_ref().map_or_else(Vec::new, |detector| detector.state.lock().bans.list(clock::wall_ms()))
     }
 
@@ -98,10 +98,10 @@ impl FlappingDetector {
     }
 
     /// Removes a ban. Returns true if there was one.
-    pub fn unban(&self, whom: &Whom) -> bool {
-        let removed = self.0.as_ref().is_some_and(|detector| detector.state.lock().bans.remove(whom));
+    pub fn unban(&self, target: &BanTarget) -> bool {
+        let removed = self.0.as_ref().is_some_and(|detector| detector.state.lock().bans.remove(target));
         if removed {
-            tracing::info!(?whom, "ban removed by an operator");
+            tracing::info!(whom = ?target, "ban removed by an operator");
         }
         removed
     }
@@ -118,9 +118,9 @@ impl Detector {
             cause: detection.cause,
         });
         if let Some(ban) = ban {
-            state.bans.add(Whom::ClientId(facts.client_id.clone()), ban);
+            state.bans.add(BanTarget::ClientId(facts.client_id.clone()), ban);
             for address in detection.addresses.iter().filter(|_| self.settings.ban_addresses) {
-                state.bans.add(Whom::Address(address.clone()), ban);
+                state.bans.add(BanTarget::Address(address.clone()), ban);
             }
             self.has_bans.store(true, Ordering::Relaxed);
         }
@@ -132,7 +132,7 @@ impl Detector {
         node.metrics.own.unstable_client(takeovers);
         let ips: Vec<&str> = detection.addresses.iter().map(|address| &**address).collect();
         let (seconds, banned_s) = (self.settings.limits.window_ms / 1000, ban.and(self.settings.ban_ms).map(|ms| ms / 1000));
-        node.events.tell(&Event::Unstable {
+        node.events.record(&Event::Unstable {
             client_id: &facts.client_id,
             ips: &ips,
             count: detection.count,
@@ -229,13 +229,13 @@ mod tests {
             "{reason}"
         );
         assert_eq!(guard.bans_len(), 1);
-        assert!(guard.unban(&Whom::ClientId("c".into())) && guard.ban_reason("c", None).is_none());
+        assert!(guard.unban(&BanTarget::ClientId("c".into())) && guard.ban_reason("c", None).is_none());
     }
 
     #[test]
     fn a_guard_without_settings_keeps_nobody_out() {
         let guard = FlappingDetector::default();
         assert_eq!((guard.ban_reason("c", None), guard.bans().len(), guard.bans_len()), (None, 0, 0));
-        assert!(!guard.unban(&Whom::ClientId("c".into())));
+        assert!(!guard.unban(&BanTarget::ClientId("c".into())));
     }
 }

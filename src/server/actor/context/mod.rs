@@ -201,7 +201,9 @@ impl ServerContext {
     /// has applied the subscription (`cluster::visibility`).
     pub fn skip_unneeded_outbox(&self, command: Command) -> Command {
         match self.cluster() {
-            Some(cluster) if !self.routing.has_dollar_filters() && self.knows_subscriptions() => command.unheard(cluster.level()),
+            Some(cluster) if !self.routing.has_dollar_filters() && self.knows_subscriptions() => {
+                command.bypassing_outbox(cluster.level())
+            }
             _ => command,
         }
     }

@@ -159,7 +159,7 @@ impl NodeHooks {
             }
             Event::SessionRemoved { client, expired_at_ms } => {
                 if let Some(at_ms) = expired_at_ms.filter(|_| leads) {
-                    node.events.tell(&Recorded::SessionExpired { client_id: client, at_ms });
+                    node.events.record(&Recorded::SessionExpired { client_id: client, at_ms });
                 }
                 let groups = node.groups.of_client(node, client);
                 node.routing.remove_client(client);

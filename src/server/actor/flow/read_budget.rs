@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::mqtt::codec;
-use crate::session::Seldom;
+use crate::session::LazyBox;
 
 /// Packets up to this size are copied out of the buffer instead of split off.
 const COPY_BYTES_MAX: usize = 65_536;
@@ -50,7 +50,7 @@ impl ReadBudget {
 pub(crate) struct PartialPacket {
     budget: Arc<ReadBudget>,
     /// Allocated only while it holds bytes.
-    buffer: Seldom<Buffer>,
+    buffer: LazyBox<Buffer>,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ struct Buffer {
 
 impl PartialPacket {
     pub(crate) fn new(budget: Arc<ReadBudget>) -> Self {
-        Self { budget, buffer: Seldom::default() }
+        Self { budget, buffer: LazyBox::default() }
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {

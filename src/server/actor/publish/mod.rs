@@ -19,9 +19,9 @@ use crate::actor::flow::congestion::DelayedAck;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{HubItem, LocalTarget, LocalTargets, counted_receiver};
 use crate::cluster::{Cluster, Lane, PeerMessage, SubmitError};
+use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Delivery, Message, Origin, QoS, ReasonCode, Source, SubscriptionIds, topic_name};
-use crate::plant::{Plant, is_planted};
 use crate::replica::event::Outcome;
 use crate::replica::{Command, ConnectionRef, NodeId, ShardId, Target};
 use crate::routing::{ClientMatch, GroupMatch, Matches, Member};
@@ -80,7 +80,7 @@ pub fn publish(node: &ServerContext, message: &Arc<Message>, can_reject: bool, s
     if !matches.any {
         node.signals.dead(message, clock::wall_ms());
     }
-    if (stored.is_empty() && delayed.is_none()) || is_planted(Plant::PubackBeforeStored) {
+    if (stored.is_empty() && delayed.is_none()) || is_injected(InjectedFault::PubackBeforeStored) {
         return Published::Done(code);
     }
     Published::Stored(Box::pin(async move {

@@ -29,7 +29,7 @@ use crate::replica::command::TakeCommand;
 use crate::replica::event::Outcome;
 use crate::replica::{Command, OutboxEvent, Position, ShardId, Target};
 use crate::routing::GroupMatch;
-use crate::signal::namespace::{Namespace, is_told_already};
+use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::{Dead, DropReason, Dropped, Receiver, RenderedOnce, Signal};
 
 use super::retained_limits::{self, Capacity};
@@ -375,7 +375,7 @@ impl OutboxConsumer {
             }
         }
         self.drop_excess(&message, &mut targets, now_ms);
-        if is_told_already(&message.topic, Namespace::Dropped) {
+        if is_in_namespace(&message.topic, Namespace::Dropped) {
             self.refuse(&message, &mut targets, capacities, refused, now_ms);
         }
         if !targets.is_empty() {
@@ -398,11 +398,11 @@ impl OutboxConsumer {
         targets.retain(|target| {
             let (capacity, receiver, qos) = match target {
                 Target::Session { client, qos, .. } => {
-                    let read = || cluster.read(self.shard, |state| state.room(client)).flatten();
+                    let read = || cluster.read(self.shard, |state| state.free_capacity(client)).flatten();
                     (capacities.sessions.entry(client.clone()).or_insert_with(read), Receiver::Client(client.clone()), *qos)
                 }
                 Target::Group { group, .. } => {
-                    let read = || cluster.read(self.shard, |state| state.group_room(group)).flatten();
+                    let read = || cluster.read(self.shard, |state| state.group_free_capacity(group)).flatten();
                     let receiver = Receiver::SharedSubscription(group.full());
                     (capacities.groups.entry(group.clone()).or_insert_with(read), receiver, message.qos)
                 }

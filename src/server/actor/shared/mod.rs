@@ -30,11 +30,11 @@ use crate::actor::mailbox::messages::{GroupItem, GroupMailbox, HubItem};
 use crate::actor::worker::fetch::{self, Fetched};
 use crate::cluster::PeerMessage;
 use crate::mqtt::{Delivery, GroupId, Message, QoS, Source};
-use crate::queue::{Dispatcher, Lending};
-use crate::replica::body::INLINE_BYTES_MAX;
+use crate::queue::{Dispatcher, PrefetchWindow};
 use crate::replica::command::{Assignment, QueueStep};
+use crate::replica::large_payload::INLINE_BYTES_MAX;
 use crate::replica::session::{QueueEntry, Session};
-use crate::replica::{Command, ConnectionRef, Fetch, Found, Look, Position, ShardId, State};
+use crate::replica::{Command, ConnectionRef, Fetch, Found, Position, QueueRead, ShardId, State};
 use crate::routing::Member;
 
 use assign::Moving;
@@ -150,8 +150,8 @@ pub async fn take_stored(
     let shard = node.shard_of(&group.full());
     let until = Instant::now() + STORED_WAIT_MAX;
     let message = loop {
-        let read = |state: &State| state.look_at_group(&group, seq.saturating_sub(1), 1);
-        let Look { mut found, fetch, .. } = node.cluster().and_then(|cluster| cluster.read(shard, read)).unwrap_or_default();
+        let read = |state: &State| state.read_group_queue(&group, seq.saturating_sub(1), 1);
+        let QueueRead { mut found, fetch, .. } = node.cluster().and_then(|cluster| cluster.read(shard, read)).unwrap_or_default();
         let entry = match (found.pop().filter(|found| found.seq == seq).map(|found| found.entry), fetch) {
             (Some(None), Some(fetch)) => {
                 let read = fetch::run(Arc::clone(&node.fetches), fetch).await.unwrap_or_default();
@@ -208,7 +208,7 @@ pub struct SharedSubscription {
     members: AHashMap<(u64, u64, u64), Member>,
     /// Each member's window for QoS 1 and 2.
     windows: AHashMap<(u64, u64, u64), u32>,
-    prefetch: Lending,
+    prefetch: PrefetchWindow,
     /// Counts batches of finished entries. `stall_from` is its value when the stall timer started.
     finished: u64,
     stall_from: Option<u64>,
@@ -243,7 +243,7 @@ impl SharedSubscription {
             fetched: Fetched::default(),
             members: AHashMap::new(),
             windows: AHashMap::new(),
-            prefetch: Lending::default(),
+            prefetch: PrefetchWindow::default(),
             finished: 0,
             stall_from: None,
             expiry_scheduled: false,
@@ -338,8 +338,8 @@ impl SharedSubscription {
         }
         let (after, want) = (self.dispatcher.offered(), AHEAD_MAX - self.entries.len());
         let Some(cluster) = self.node.cluster() else { return };
-        let look = cluster.read(self.shard, |state| state.look_at_group(&self.group, after, want));
-        let Look { queue, found, fetch } = look.unwrap_or_default();
+        let read = cluster.read(self.shard, |state| state.read_group_queue(&self.group, after, want));
+        let QueueRead { queue, found, fetch } = read.unwrap_or_default();
         let mut found = found.into_iter();
         while bytes < AHEAD_BYTES_MAX
             && let Some(Found { seq, entry, .. }) = found.next()
@@ -487,7 +487,7 @@ impl SharedSubscription {
 
     fn is_queued(&self, seq: u64) -> bool {
         let read =
-            |state: &State| state.look_at_group(&self.group, seq.saturating_sub(1), 1).found.first().map(|found| found.seq);
+            |state: &State| state.read_group_queue(&self.group, seq.saturating_sub(1), 1).found.first().map(|found| found.seq);
         self.node.cluster().and_then(|cluster| cluster.read(self.shard, read)).flatten() == Some(seq)
     }
 

@@ -7,8 +7,8 @@ use actix::fut::ActorFutureExt;
 use actix::{AsyncContext, Context, WrapFuture};
 
 use crate::actor::mailbox::clock;
-use crate::queue::lending::LENT_AHEAD_MAX;
-use crate::queue::{Ask, Lender};
+use crate::queue::prefetch::PREFETCH_MAX;
+use crate::queue::{ReserveRequest, SharedQueueView};
 use crate::replica::command::QueueStep;
 use crate::replica::{Command, State};
 
@@ -21,12 +21,12 @@ const EXPIRY_CHECK: Duration = Duration::from_millis(500);
 const EXPIRY_CHECK_MIN: Duration = Duration::from_millis(20);
 /// Entries read per expiry check. It exceeds the entries that can be held, reserved ahead or
 /// awaiting removal.
-const RESERVED_MAX: usize = 2 * (AHEAD_MAX + LENT_AHEAD_MAX);
+const RESERVED_MAX: usize = 2 * (AHEAD_MAX + PREFETCH_MAX);
 impl SharedSubscription {
-    fn lender(&self) -> Option<Lender> {
+    fn view(&self) -> Option<SharedQueueView> {
         let read = |state: &State| {
             let head = &state.group(&self.group)?.queue_head;
-            Some(Lender { through: head.sent_seq, limit: head.limit as usize, discard_oldest: head.discard_oldest })
+            Some(SharedQueueView { through: head.sent_seq, limit: head.limit as usize, discard_oldest: head.discard_oldest })
         };
         self.node.cluster().and_then(|cluster| cluster.read(self.shard, read)).flatten()
     }
@@ -38,32 +38,32 @@ impl SharedSubscription {
         if cluster.level() < Command::LEND_SHARED_SINCE {
             return u64::MAX;
         }
-        let Some(lender) = self.lender() else { return 0 };
-        self.prefetch.look(lender);
-        let mut ask = self.prefetch.ask(lender, &self.dispatcher);
-        if ask.is_some() && self.forget_missing(self.prefetch.through(lender)) {
+        let Some(view) = self.view() else { return 0 };
+        self.prefetch.observe(view);
+        let mut request = self.prefetch.next_request(view, &self.dispatcher);
+        if request.is_some() && self.forget_missing(self.prefetch.through(view)) {
             self.read_ahead(ctx);
-            ask = self.prefetch.ask(lender, &self.dispatcher);
+            request = self.prefetch.next_request(view, &self.dispatcher);
         }
-        if let Some(ask) = ask {
-            self.ask(ask, ctx);
+        if let Some(request) = request {
+            self.request(request, ctx);
         }
-        if self.prefetch.is_idle_loan(lender, &self.dispatcher) {
+        if self.prefetch.has_unused_reservation(view, &self.dispatcher) {
             self.release_if_stalled(ctx);
         }
-        if lender.through > 0 && !self.expiry_scheduled && !self.entries.is_empty() {
-            self.expire_reserved(lender.through, ctx);
+        if view.through > 0 && !self.expiry_scheduled && !self.entries.is_empty() {
+            self.expire_reserved(view.through, ctx);
         }
-        self.prefetch.through(lender)
+        self.prefetch.through(view)
     }
 
-    fn ask(&mut self, ask: Ask, ctx: &mut Context<Self>) {
+    fn request(&mut self, request: ReserveRequest, ctx: &mut Context<Self>) {
         let Some(cluster) = self.node.cluster() else { return };
-        self.prefetch.asked(ask);
-        let command = Command::LendShared { group: self.group.clone(), from: ask.from, through: ask.through };
+        self.prefetch.request_sent(request);
+        let command = Command::LendShared { group: self.group.clone(), from: request.from, through: request.through };
         ctx.spawn(cluster.submit(self.shard, command).into_actor(self).map(|outcome, actor, ctx| {
-            let lender = actor.lender().filter(|_| outcome.is_ok());
-            if let Some(before) = actor.prefetch.answered(lender) {
+            let view = actor.view().filter(|_| outcome.is_ok());
+            if let Some(before) = actor.prefetch.request_finished(view) {
                 actor.forget_missing(before);
             }
             match outcome {
@@ -104,7 +104,7 @@ impl SharedSubscription {
     /// Removes expired reserved entries that no member holds, because the shard leaves them alone.
     /// Repeats while entries are waiting.
     fn expire_reserved(&mut self, through: u64, ctx: &mut Context<Self>) {
-        let expiring = |state: &State| state.lent_expiring(&self.group, RESERVED_MAX);
+        let expiring = |state: &State| state.reserved_expiring(&self.group, RESERVED_MAX);
         let reserved = self.node.cluster().and_then(|cluster| cluster.read(self.shard, expiring)).unwrap_or_default();
         let now_ms = clock::wall_ms();
         let is_free = |seq| seq <= through && self.prefetch.is_known(seq) && self.dispatcher.holder(seq).is_none();

@@ -20,7 +20,7 @@ use crate::mqtt::{Delivery, Message, QoS, Source};
 use crate::queue::{ClientQueue, Pop, Push};
 use crate::replica::command::QueueStep;
 use crate::replica::session::QueueEntry;
-use crate::replica::{Command, Fetch, Found, Look, State};
+use crate::replica::{Command, Fetch, Found, QueueRead, State};
 use crate::signal::{DropReason, Receiver};
 
 use super::fast_path::FastPath;
@@ -96,7 +96,7 @@ impl Batch {
 /// The result of reading the replicated queue.
 #[derive(Default)]
 struct Entries {
-    look: Look,
+    read: QueueRead,
     /// The most entries that the read could return. It may be less than requested.
     allowed: usize,
 }
@@ -295,7 +295,7 @@ impl Queue {
         let Some(grant) = self.grant.clone() else { return };
         let want = capacity.min(READ_MAX);
         let cursor = self.cursor;
-        let Entries { look: Look { queue, found, fetch }, allowed } = self.entries_after(&grant, cursor, want);
+        let Entries { read: QueueRead { queue, found, fetch }, allowed } = self.entries_after(&grant, cursor, want);
         self.may_have_entries = found.len() == allowed;
         // The queue is a full window ahead of the applied acknowledgements. No event reports when
         // they are applied, so poll.
@@ -356,10 +356,10 @@ impl Queue {
     fn entries_after(&self, grant: &Grant, after: u64, max: usize) -> Entries {
         let read = |state: &State| {
             let current = state.session(grant.client()).filter(|session| session.connection == Some(grant.connection));
-            let Some(current) = current else { return Entries { look: Look::default(), allowed: max } };
+            let Some(current) = current else { return Entries { read: QueueRead::default(), allowed: max } };
             let handed = state.handed_out(grant.client(), after);
             let allowed = max.min(current.window().saturating_sub(handed));
-            Entries { look: state.look(grant.client(), after, allowed), allowed }
+            Entries { read: state.read_queue(grant.client(), after, allowed), allowed }
         };
         self.local.node().cluster().and_then(|cluster| cluster.read(grant.shard, read)).unwrap_or_default()
     }
@@ -369,7 +369,7 @@ impl Queue {
     fn expire_entries(&self, now_ms: u64) {
         let Some(grant) = self.grant.as_ref().filter(|_| self.may_have_entries) else { return };
         let expired = |found: &Found| found.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
-        let found = self.entries_after(grant, self.cursor, READ_MAX).look.found.into_iter();
+        let found = self.entries_after(grant, self.cursor, READ_MAX).read.found.into_iter();
         let steps: Vec<_> = found.filter(expired).map(|found| (found.seq, QueueStep::Expired)).collect();
         if steps.is_empty() {
             return;
