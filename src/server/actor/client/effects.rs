@@ -14,7 +14,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::actor::publish::{self, Published, retained_limits};
 use crate::actor::shared;
-use crate::cluster::{Lane, SubmitError};
+use crate::cluster::{PublishSequence, SubmitError};
 use crate::mqtt::{Delivery, QoS, ReasonCode, Source, SubscriptionIds};
 use crate::replica::command::{QueueStep, SubscriptionRecord, TakeOver, WillRecord};
 use crate::replica::event::Outcome;
@@ -340,7 +340,7 @@ impl Client {
         let can_reject =
             self.identity.as_ref().is_some_and(|identity| retained_limits::can_reject(identity.facts.protocol, message.qos));
         let sequence = &*self.sequence.get_or_insert_with(|| {
-            let sequence = Arc::new(Lane::default());
+            let sequence = Arc::new(PublishSequence::default());
             if let Some(waker) = &self.waker {
                 sequence.register(waker);
             }

@@ -48,7 +48,7 @@ use crate::actor::worker::hub::Local;
 use crate::actor::worker::paused_reads;
 use crate::actor::worker::queue::QueueItem;
 use crate::auth::Principal;
-use crate::cluster::Lane;
+use crate::cluster::PublishSequence;
 use crate::mqtt::{Delivery, GroupId, Packet, QoS, ReasonCode, Source};
 use crate::replica::ConnectionRef;
 use crate::replica::command::QueueStep;
@@ -156,7 +156,7 @@ pub struct Client {
     timer_ms: u64,
     /// Orders the client's publishes, and breaks if one is not stored. Created at the first
     /// PUBLISH.
-    sequence: Option<Arc<Lane>>,
+    sequence: Option<Arc<PublishSequence>>,
     /// Payload bytes of the client's messages that are not stored yet.
     storing_bytes: usize,
     /// Pending asynchronous requests, oldest first.

@@ -108,7 +108,7 @@ async fn propose(
     let is_volatile = command.session_expiry_interval_s == 0
         && command.will.is_none()
         && node.routing.client(&command.facts.client_id).is_none();
-    let command = node.skip_unneeded_outbox(Command::connect(command, window, cluster.level()));
+    let command = node.skip_unneeded_outbox(Command::connect(command, window, cluster.cluster_version()));
     if ends_subscriptions {
         Box::pin(cluster.submit_everywhere(shard, command)).await
     } else if is_volatile && command.bypasses_outbox() {
@@ -133,7 +133,7 @@ async fn flush(node: &Arc<ServerContext>, shard: ShardId, client: &ByteString, c
         // The connection belonged to this node's previous process.
         return Flush::Unanswered;
     }
-    let without = || if cluster.hears(connection.node) { Flush::Done } else { Flush::Unanswered };
+    let without = || if cluster.is_connected_to(connection.node) { Flush::Done } else { Flush::Unanswered };
     let Some((ticket, response)) = node.settling.add() else { return without() };
     let outcome = if cluster.send(connection.node, PeerMessage::Settle { ticket, shard, client: client.clone(), connection }) {
         // The sender signals by being dropped.
@@ -158,7 +158,7 @@ async fn ended(node: &ServerContext, cluster: &Cluster, client: &ByteString, con
         if !is_present(node, client, connection) {
             return Flush::Done;
         }
-        if !cluster.hears(connection.node) {
+        if !cluster.is_connected_to(connection.node) {
             return Flush::Unanswered;
         }
         actix_rt::time::sleep(POLL_INTERVAL).await;

@@ -202,7 +202,7 @@ impl ServerContext {
     pub fn skip_unneeded_outbox(&self, command: Command) -> Command {
         match self.cluster() {
             Some(cluster) if !self.routing.has_dollar_filters() && self.knows_subscriptions() => {
-                command.bypassing_outbox(cluster.level())
+                command.bypassing_outbox(cluster.cluster_version())
             }
             _ => command,
         }
@@ -280,7 +280,7 @@ impl ServerContext {
     /// Whether so many events wait in outboxes that reads must pause. Outboxes are held in memory,
     /// and clients cause the events.
     fn is_behind_with_events(&self) -> bool {
-        self.cluster().is_some_and(|cluster| cluster.untaken_events() > OUTBOX_EVENTS_MAX)
+        self.cluster().is_some_and(|cluster| cluster.unconsumed_events() > OUTBOX_EVENTS_MAX)
     }
 
     /// Whether client input must wait because this node may have missed acknowledged changes: it

@@ -87,7 +87,7 @@ fn shares(node: &ServerContext, mono_ms: u64) -> [(Resource, f64); 7] {
     [
         (Resource::Arbiter, share(arbiter, HUB_ITEMS_MAX)),
         (Resource::Commands, cluster.map_or(0.0, crate::cluster::Cluster::backlog)),
-        (Resource::Events, share(cluster.map_or(0, crate::cluster::Cluster::untaken_events), OUTBOX_EVENTS_MAX)),
+        (Resource::Events, share(cluster.map_or(0, crate::cluster::Cluster::unconsumed_events), OUTBOX_EVENTS_MAX)),
         (Resource::Signals, node.signals.fullness()),
         (Resource::Qos0Memory, share(qos0, node.settings.qos0_total_bytes_max)),
         (Resource::IncompletePackets, share(node.incomplete.used(), node.settings.incomplete_bytes_max)),

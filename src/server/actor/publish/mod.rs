@@ -18,7 +18,7 @@ use crate::actor::context::state::Reserved;
 use crate::actor::flow::congestion::DelayedAck;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{HubItem, LocalTarget, LocalTargets, counted_receiver};
-use crate::cluster::{Cluster, Lane, PeerMessage, SubmitError};
+use crate::cluster::{Cluster, PeerMessage, PublishSequence, SubmitError};
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Delivery, Message, Origin, QoS, ReasonCode, Source, SubscriptionIds, topic_name};
@@ -47,7 +47,12 @@ pub enum Published {
 /// If `can_reject` is set, a message that exceeds the retained limits is rejected and not routed.
 /// `lane` is the publish sequence of the sending connection. The caller must close that connection
 /// as soon as the sequence breaks, because the result may be waiting behind other commands.
-pub fn publish(node: &ServerContext, message: &Arc<Message>, can_reject: bool, sequence: Option<&Arc<Lane>>) -> Published {
+pub fn publish(
+    node: &ServerContext,
+    message: &Arc<Message>,
+    can_reject: bool,
+    sequence: Option<&Arc<PublishSequence>>,
+) -> Published {
     let matches = node.routing.matches(&message.topic, message.publisher());
     let code = code_of(&matches);
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
@@ -69,7 +74,7 @@ pub fn publish(node: &ServerContext, message: &Arc<Message>, can_reject: bool, s
     }
     for (shard, targets) in plan.shards.drain(..) {
         let command = Command::Enqueue { message: Arc::clone(message), targets };
-        stored.push(Box::pin(cluster.submit_in_lane(shard, command, sequence)));
+        stored.push(Box::pin(cluster.submit_in_sequence(shard, command, sequence)));
     }
     let delayed = hand_to_hubs(node, message, &mut plan.local, message.qos != QoS::AtMostOnce);
     for peer in plan.nodes {
@@ -114,7 +119,7 @@ fn retain(
     cluster: &Cluster,
     message: &Arc<Message>,
     reserved: Reserved,
-    sequence: Option<&Arc<Lane>>,
+    sequence: Option<&Arc<PublishSequence>>,
 ) -> Submitted {
     let shard = node.shard_of(&message.topic);
     let command = Command::Retain { message: Arc::clone(message) };
@@ -122,9 +127,9 @@ fn retain(
     let sequence = sequence.map(Arc::clone);
     let submit = move |cluster: &Cluster| -> Submitted {
         if everywhere {
-            Box::pin(cluster.submit_everywhere_in_lane(shard, command, sequence.as_ref()))
+            Box::pin(cluster.submit_everywhere_in_sequence(shard, command, sequence.as_ref()))
         } else {
-            Box::pin(cluster.submit_in_lane(shard, command, sequence.as_ref()))
+            Box::pin(cluster.submit_in_sequence(shard, command, sequence.as_ref()))
         }
     };
     let Some((before, pending)) = node.detours.follow(message) else {
@@ -154,7 +159,7 @@ pub fn receive(
     message: &Arc<Message>,
     (client, connection, packet_id): (&ByteString, ConnectionRef, PacketId),
     can_reject: bool,
-    sequence: &Arc<Lane>,
+    sequence: &Arc<PublishSequence>,
 ) -> Published {
     let matches = node.routing.matches(&message.topic, message.publisher());
     let code = code_of(&matches);
@@ -184,9 +189,9 @@ pub fn receive(
     // After PUBREC, every subscriber must find a retained message. It is in the outbox until the
     // topic's shard consumes it.
     let submitted: Submitted = if message.retain {
-        Box::pin(cluster.submit_everywhere_in_lane(shard, command, Some(sequence)))
+        Box::pin(cluster.submit_everywhere_in_sequence(shard, command, Some(sequence)))
     } else {
-        Box::pin(cluster.submit_in_lane(shard, command, Some(sequence)))
+        Box::pin(cluster.submit_in_sequence(shard, command, Some(sequence)))
     };
     let (node, message, topic_cluster) = (Arc::clone(node), Arc::clone(message), cluster.clone());
     Published::Stored(Box::pin(async move {

@@ -290,7 +290,7 @@ impl OutboxConsumer {
                         retain: *retain,
                         subscription_ids: subscription_ids.clone(),
                     };
-                    let is_known = self.node.cluster().is_some_and(|cluster| target.since() <= cluster.level());
+                    let is_known = self.node.cluster().is_some_and(|cluster| target.since() <= cluster.cluster_version());
                     let target = if is_known { target } else { assigned(client, *retain, subscription_ids) };
                     command.enqueue.push((Arc::clone(message), vec![target]));
                 }

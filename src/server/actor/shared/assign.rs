@@ -49,7 +49,7 @@ impl SharedSubscription {
     pub(super) fn assign(&mut self, assignments: Vec<Assignment>, ctx: &mut Context<Self>) {
         let Some(cluster) = self.node.cluster().filter(|_| !assignments.is_empty()) else { return };
         let seqs: Vec<u64> = assignments.iter().map(|assignment| assignment.seq).collect();
-        let submitted = cluster.submit(self.shard, assign(self.group.clone(), assignments, cluster.level()));
+        let submitted = cluster.submit(self.shard, assign(self.group.clone(), assignments, cluster.cluster_version()));
         ctx.spawn(submitted.into_actor(self).map(move |outcome, actor, ctx| {
             if outcome.is_err() {
                 // The entries may or may not have left the queue, so read it again from the start.
@@ -103,8 +103,8 @@ fn is_for(event: &OutboxEvent, member: &ByteString) -> bool {
 
 /// The assignment command for this cluster version. Nodes before version 3 can decode neither the
 /// newer command nor its events.
-fn assign(group: GroupId, assignments: Vec<Assignment>, level: u16) -> Command {
-    if level < ASSIGN_FROM_SINCE {
+fn assign(group: GroupId, assignments: Vec<Assignment>, version: u16) -> Command {
+    if version < ASSIGN_FROM_SINCE {
         Command::AssignShared { group, assignments }
     } else {
         Command::AssignSharedFrom { group, assignments }
@@ -118,9 +118,9 @@ mod tests {
     #[test]
     fn what_hands_entries_over_is_known_to_all_members() {
         let group = GroupId { share: "g".into(), filter: "t".into() };
-        for level in [2, 3] {
-            let command = assign(group.clone(), Vec::new(), level);
-            assert_eq!(command.since(), level, "{command:?}");
+        for version in [2, 3] {
+            let command = assign(group.clone(), Vec::new(), version);
+            assert_eq!(command.since(), version, "{command:?}");
         }
     }
 }

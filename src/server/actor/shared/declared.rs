@@ -41,7 +41,10 @@ pub async fn run(node: Arc<ServerContext>) {
         if !declare(&node, cluster).await {
             let waits = since.get_or_insert_with(Instant::now).elapsed();
             // A node of an older release may stay for a long time, so serve clients meanwhile.
-            if waits > OLD_RELEASE_WAIT && cluster.level() < DECLARE_SINCE && !node.has_declared.swap(true, Ordering::AcqRel) {
+            if waits > OLD_RELEASE_WAIT
+                && cluster.cluster_version() < DECLARE_SINCE
+                && !node.has_declared.swap(true, Ordering::AcqRel)
+            {
                 tracing::warn!("declared shared subscriptions take effect only after all nodes are upgraded");
             }
             tokio::time::sleep(SOON).await;

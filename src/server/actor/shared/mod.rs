@@ -383,7 +383,7 @@ impl SharedSubscription {
     }
 
     fn dispatch(&mut self, through: u64, ctx: &mut Context<Self>) {
-        let level = self.node.cluster().map_or(0, |cluster| cluster.level());
+        let version = self.node.cluster().map_or(0, |cluster| cluster.cluster_version());
         let mut refused = None;
         let (mut assignments, mut busy) = (Vec::new(), AHashSet::new());
         for handed in self.dispatcher.dispatch(through) {
@@ -398,7 +398,7 @@ impl SharedSubscription {
             let Some(member) = self.members.get(&handed.member) else { continue };
             // Only at QoS 1 can a member already have the message. An assigned QoS 2 message has
             // left this queue.
-            let nobody_has_it = level < Command::LEND_SHARED_SINCE
+            let nobody_has_it = version < Command::LEND_SHARED_SINCE
                 || self.prefetch.is_known(handed.seq)
                 || message.qos.min(member.options.qos) != QoS::AtLeastOnce;
             if nobody_has_it && message.is_expired(clock::wall_ms()) {

@@ -35,7 +35,7 @@ impl SharedSubscription {
     /// needed.
     pub(super) fn reserve(&mut self, ctx: &mut Context<Self>) -> u64 {
         let Some(cluster) = self.node.cluster() else { return 0 };
-        if cluster.level() < Command::LEND_SHARED_SINCE {
+        if cluster.cluster_version() < Command::LEND_SHARED_SINCE {
             return u64::MAX;
         }
         let Some(view) = self.view() else { return 0 };

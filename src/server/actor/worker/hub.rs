@@ -16,7 +16,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::critical::Critical;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox, Grant, HubItem, HubMailbox, LocalTargets, counted_receiver};
-use crate::cluster::chance;
+use crate::cluster::random;
 use crate::mqtt::{Delivery, Message, ReasonCode, Source};
 use crate::replica::{ConnectionRef, ShardId, State};
 use crate::signal::ConnectionFacts;
@@ -69,7 +69,7 @@ pub struct Local {
 
 impl Local {
     pub fn new(node: Arc<ServerContext>, arbiter: usize) -> Rc<Self> {
-        let clients = RefCell::new(AHashMap::with_hasher(chance::hasher()));
+        let clients = RefCell::new(AHashMap::with_hasher(random::hasher()));
         Rc::new(Self {
             node,
             arbiter,
