@@ -1,12 +1,12 @@
-# The image of TroupeMQ: the program, the libraries it is linked with, its configuration, and nothing else.
+# The TroupeMQ image: the binary, its shared libraries and its configuration.
 #
 #   docker build -t troupemq .
 #
-# Folders, ports, user and environment are those of HiveMQ's image, so what mounts and sets them need not change; README.md has the variables.
-# `make image` makes the same last stage from a program that is built already.
+# Folders, ports, user and environment match HiveMQ's image, so existing mounts and variables keep working (docs/containers.md).
+# `make image` builds the last stage from a binary that is already built.
 
 FROM rust:1.95-slim AS build
-# The allocator is built with it.
+# jemalloc is built with make.
 RUN apt-get update && apt-get install -y --no-install-recommends make && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
@@ -21,22 +21,22 @@ LABEL org.opencontainers.image.title="TroupeMQ" \
       org.opencontainers.image.version="0.1.0"
 COPY --from=build /rootfs/ /
 
-# The first three are for the placeholders of conf/config.xml.
+# The first three fill placeholders in conf/config.xml.
 ENV TROUPEMQ_CLUSTER=false \
     TROUPEMQ_CLUSTER_SECRET= \
     TROUPEMQ_EXPECTED_NODES=3 \
     PATH=/usr/local/bin
 
-# By number, so that Kubernetes sees that it is not root. The group 0 may write data and log, and nothing else.
+# Numeric, so that Kubernetes can verify that the user is not root. Group 0 can write only to data and log.
 USER 10000:0
 # `troupemq cluster status` in a container finds the node by ./data.
 WORKDIR /opt/hivemq
 VOLUME ["/opt/hivemq/data", "/opt/hivemq/log"]
-# MQTT, WebSocket, HTTP; metrics alone and health alone, where they are configured; 7000 is for the other nodes.
+# MQTT, WebSocket, HTTP, the optional metrics and health listeners, and the cluster transport.
 EXPOSE 1883 8000 8080 9399 8889 7000
-# A restart, not a leave. The default of `docker stop`, 10 s, is shorter than what a node with many clients may take: give `--time 30`.
+# The node stays a cluster member. With many clients it needs more than the default 10 s: use `docker stop --time 30`.
 STOPSIGNAL SIGTERM
-# Liveness, as some engines kill what is unhealthy: a node that waits for its cluster must not be. `troupemq health` alone asks for readiness.
+# Checks liveness, not readiness: some engines kill unhealthy containers, and a node may have to wait for its peers.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s --retries=3 CMD ["troupemq", "health", "--liveness"]
 ENTRYPOINT ["troupemq"]
 CMD ["start", "--config", "/opt/hivemq/conf/config.xml", "--data", "/opt/hivemq/data"]

@@ -1,5 +1,6 @@
 //! Rules for the source tree that the compiler does not check. Cargo enforces the direction between crates.
 
+mod build_context;
 mod source;
 
 /// Crates without async, I/O, clocks or randomness.
