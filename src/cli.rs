@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod health;
 pub mod node;
 pub mod reference;
+pub mod sections;
 pub mod storage;
 
 use std::fmt::Display;
@@ -204,10 +205,10 @@ pub fn run_config_check(path: &Path) -> ExitCode {
 
 /// Returns the exit status.
 fn config_check(path: &Path, env: &dyn Fn(&str) -> Option<String>, out: &mut impl Write, err: &mut impl Write) -> u8 {
-    match config::load(path, env) {
-        Ok(loaded) => {
-            write_diagnostics(err, &loaded.warnings);
-            write_line(out, config::render(&loaded.settings).trim_end());
+    match sections::schema().load(path, env) {
+        Ok(checked) => {
+            write_diagnostics(err, &checked.loaded.warnings);
+            write_line(out, checked.render().trim_end());
             0
         }
         Err(errors) => {

@@ -17,7 +17,7 @@
 
 pub use troupemq_cluster as cluster;
 pub use troupemq_config as config;
-pub use troupemq_core::{plant, queue, replica, routing, signal};
+pub use troupemq_core::{fault_injection, plant, queue, replica, routing, signal};
 pub use troupemq_http as edge;
 pub use troupemq_load as load;
 pub use troupemq_mqtt as mqtt;

@@ -34,11 +34,11 @@ fn main() -> ExitCode {
 
 fn start(arguments: &StartArgs) -> ExitCode {
     let loaded = match &arguments.config {
-        Some(file) => config::load(file, config::process_env),
-        None => config::embedded_default(),
+        Some(file) => cli::sections::schema().load(file, config::process_env),
+        None => cli::sections::schema().embedded_default(),
     };
     let loaded = match loaded {
-        Ok(loaded) => loaded,
+        Ok(config) => config.loaded,
         Err(errors) => return cli::report_config_errors(&errors),
     };
     if let Err(error) = logging::init(&arguments.log) {

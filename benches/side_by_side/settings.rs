@@ -20,7 +20,7 @@ use std::env;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use troupemq::load::{make_room, parse_sources};
+use troupemq::load::{parse_sources, raise_file_limit};
 use troupemq::mqtt::ProtocolVersion;
 
 use crate::Failure;
@@ -107,7 +107,7 @@ impl Settings {
             return Err("TROUPEMQ_BENCH_ROUNDS is 0".into());
         }
         // Raise the limit before starting a broker, which needs as many files as this process.
-        make_room(settings.clients.max(2 * settings.pairs).max(settings.burst) + BROKER_FILES)?;
+        raise_file_limit(settings.clients.max(2 * settings.pairs).max(settings.burst) + BROKER_FILES)?;
         Ok(settings)
     }
 

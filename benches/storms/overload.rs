@@ -119,7 +119,7 @@ async fn storm_beside(
         // They stay until the publishers finish, since a mass disconnect is a separate scene.
         ..connects(settings.storm, ConnectPace::Rate(f64::from(settings.limit * TIMES)), CALM * 2)
     };
-    let storming = thread::spawn(move || play(target(server), Scene::Connect(plan), &mut load::Nobody));
+    let storming = thread::spawn(move || play(target(server), Scene::Connect(plan), &mut load::NoObserver));
     let mut peak = 0;
     while !storming.is_finished() {
         peak = peak.max(user_bytes(trio));

@@ -233,7 +233,9 @@ async fn a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_p
         trio.wait_ready_one(VICTIM);
     }
     // The repaired node must be able to stand in for an undamaged one.
-    wait::until("the node votes again", SOON, || trio.nodes[VICTIM].stderr().contains("has its votes").then_some(()));
+    wait::until("the node votes again", SOON, || {
+        trio.nodes[VICTIM].stderr().contains("has caught up and may vote").then_some(())
+    });
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     let copies = same_states(&mut trio);
     println!("{copies} records on each node");

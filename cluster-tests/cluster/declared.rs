@@ -93,7 +93,7 @@ async fn a_group_that_no_node_declares_any_more_goes_with_a_warning_and_not_befo
     }
     wait::until("the queue is gone", SOON, || (queued(&trio) == 0.0).then_some(()));
     wait::until("somebody says so", SOON, || {
-        trio.nodes.iter().any(|node| node.stderr().contains("declared no more and has no member")).then_some(())
+        trio.nodes.iter().any(|node| node.stderr().contains("no longer declared and has no members")).then_some(())
     });
     let mut publisher = Client::connect(trio.mqtt(1), &Options::v5("publisher")).await;
     assert_eq!(publisher.publish("t", b"dead", QoS::AtLeastOnce).await, ReasonCode::NoMatchingSubscribers);

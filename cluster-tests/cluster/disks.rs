@@ -111,7 +111,7 @@ async fn holds(address: std::net::SocketAddr, count: usize) {
 
 /// Any write may fail first, and the engine's background writes give a less specific error.
 fn tells_of_a_full_disk(said: &str) -> bool {
-    said.contains("No space left on device") || (said.contains("is there room on the disk?") && said.contains("KiB are free"))
+    said.contains("No space left on device") || (said.contains("the disk may be full") && said.contains("KiB are free"))
 }
 
 #[tokio::test]
@@ -230,11 +230,7 @@ async fn a_directory_that_may_not_be_used_is_named_with_the_reason_and_left_as_i
     // The directory was written by a newer version.
     fs::write(&identity, "troupemq-data 99 00000000\n{}").unwrap();
     let refusal = node.refused();
-    assert!(
-        refusal.stderr.contains("format version 99") && refusal.stderr.contains("start the newer program"),
-        "{}",
-        refusal.stderr
-    );
+    assert!(refusal.stderr.contains("format version 99") && refusal.stderr.contains("run a newer release"), "{}", refusal.stderr);
     let finished = storage(&["recover", "--yes"], &node);
     assert!(finished.code == Some(2) && finished.stderr.contains("format version 99"), "{finished:?}");
     fs::write(&identity, own).unwrap();

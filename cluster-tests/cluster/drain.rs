@@ -124,7 +124,7 @@ async fn a_rolling_restart_loses_nothing_that_was_acknowledged() {
         let begun = Instant::now();
         assert!(node.stop().success(), "{} ends well", node.name);
         println!("{} stopped within {:?}", node.name, begun.elapsed());
-        assert!(!node.stderr().contains("the time to stop is over"));
+        assert!(!node.stderr().contains("shutdown timed out"));
         node.launch();
         node.wait_ready();
         let node = &*node;

@@ -60,14 +60,14 @@ fn status_shows_the_cluster_and_says_by_its_exit_status_whether_the_node_is_read
         let status = trio.nodes[0].admin(&["status"]);
         (status.code == Some(1)).then_some(status)
     });
-    assert!(alone.stdout.contains("ready    no, for ") && alone.stdout.contains("waits for"), "{alone:?}");
+    assert!(alone.stdout.contains("ready    no, for ") && alone.stdout.contains("waiting for"), "{alone:?}");
     let forgotten = trio.nodes[0].admin(&["transfer-leadership", "--to", "node2"]);
     assert_eq!(forgotten.code, Some(1), "{forgotten:?}");
     assert!(trio.nodes[0].stop().success());
     assert!(!socket.exists(), "a node that stops leaves no socket behind");
     let gone = trio.nodes[0].admin(&["status"]);
     assert_eq!(gone.code, Some(2), "{gone:?}");
-    assert!(gone.stderr.contains("no node runs with the data directory"), "{gone:?}");
+    assert!(gone.stderr.contains("no node is running with the data directory"), "{gone:?}");
 }
 
 #[tokio::test]
@@ -86,7 +86,7 @@ async fn a_node_leaves_and_a_dead_one_is_forgotten() {
         left.stdout.contains("node3 left the cluster") && left.stdout.contains("2 members are left, none of which"),
         "{left:?}"
     );
-    assert!(left.stderr.contains("hands leadership over"), "{left:?}");
+    assert!(left.stderr.contains("transferring leadership"), "{left:?}");
     assert_eq!(client.closed().await, Some(ReasonCode::ServerShuttingDown));
     assert!(trio.nodes[2].wait_ended().success());
     assert_eq!(alive(&trio.nodes[0]), 2);
@@ -142,7 +142,7 @@ async fn leadership_is_handed_over_on_request_without_a_lost_message() {
     }
     let wrong = trio.nodes[0].admin(&["transfer-leadership", "--to", "node9"]);
     assert_eq!(wrong.code, Some(1));
-    assert!(wrong.stderr.contains("there is no member node9; there are: "), "{wrong:?}");
+    assert!(wrong.stderr.contains("there is no member node9; the members are: "), "{wrong:?}");
     let led = trio.nodes[1].admin(&["transfer-leadership"]);
     assert!(led.code == Some(0) && !led.stdout.contains("node2"), "{led:?}");
 }
@@ -163,7 +163,7 @@ async fn a_node_that_lost_its_disk_joins_again_under_its_name_and_counts_again()
     fs::remove_dir_all(trio.nodes[2].data()).expect("the lost disk");
     trio.nodes[2].launch();
     trio.wait_ready();
-    let filled = |node: &Node| node.stderr().contains("this node has its votes").then_some(());
+    let filled = |node: &Node| node.stderr().contains("this node has caught up and may vote").then_some(());
     wait::until("the empty node has its votes", FILLED, || filled(&trio.nodes[2]));
     // Check every node: a change that only the leader knows to be committed would be lost with it.
     trio.nodes.iter().for_each(wait_three_vote);
@@ -217,7 +217,8 @@ fn settings_that_differ_are_told_in_both_logs_and_by_status() {
         let status = trio.nodes[0].admin(&["status"]).stdout;
         status.contains("warning  setting ").then_some(status)
     });
-    let line = "setting mqtt-addons/dropped-messages-topic/enabled is true on node1 and false on node3: give all nodes the same";
+    let line =
+        "setting mqtt-addons/dropped-messages-topic/enabled is true on node1 and false on node3: use the same value on all nodes";
     assert!(status.contains(line), "{status}");
     assert!(!trio.nodes[0].stderr().contains("peer=\"node2\" a setting"), "node2 has the same");
 }
@@ -359,7 +360,7 @@ fn a_node_whose_name_has_nobody_else_founds_at_once_and_else_looks_around_first(
             let line = log.lines().find(|line| line.contains(what)).unwrap_or_else(|| panic!("no line {what:?} in {log}"));
             seconds_of_day(line)
         };
-        (at("founded the cluster") - at("the name of the cluster has an address")).rem_euclid(86_400.0)
+        (at("bootstrapped the cluster") - at("DNS discovery added an address")).rem_euclid(86_400.0)
     };
     let (mut alone, _) = launched("node1", "127.0.0.1", &[("127.0.0.1", "nodes.test")]);
     let begun = Instant::now();
@@ -371,7 +372,7 @@ fn a_node_whose_name_has_nobody_else_founds_at_once_and_else_looks_around_first(
     wait::until("the node without a name answers", SOON, || unnamed.status());
     names.write(&[("127.0.0.3", "nodes.test")]);
     unnamed.wait_ready();
-    assert!(unnamed.stderr().contains("founded the cluster"), "{}", unnamed.stderr());
+    assert!(unnamed.stderr().contains("bootstrapped the cluster"), "{}", unnamed.stderr());
     deserted.wait_ready();
     // Never sooner, however fast the machine is.
     assert!(begun.elapsed() >= ALONE_WAIT, "{:?}: {}", begun.elapsed(), deserted.stderr());
@@ -421,6 +422,9 @@ fn without_a_number_of_founders_a_node_found_by_dns_founds_nothing_and_says_so()
     std::thread::sleep(Duration::from_secs(7));
     let status = node.admin(&["status"]);
     assert_eq!(status.code, Some(1), "{status:?}");
-    assert!(status.stdout.contains("waits for a cluster to join: without <expected-nodes> this node founds none"), "{status:?}");
-    assert!(node.stderr().contains("nobody says how many nodes found the cluster"), "{}", node.stderr());
+    assert!(
+        status.stdout.contains("waiting for a cluster to join: without <expected-nodes> this node does not bootstrap one"),
+        "{status:?}"
+    );
+    assert!(node.stderr().contains("<expected-nodes> is not set"), "{}", node.stderr());
 }

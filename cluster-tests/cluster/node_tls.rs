@@ -147,7 +147,7 @@ async fn renewed_certificates_are_taken_up_without_a_restart() {
     trio.wait_ready_one(2);
     // An incomplete change is logged and has no effect.
     fs::write(pki.path().join("node1.key"), "no key").expect("a file");
-    wait_log(&trio.nodes[0], &["ERROR", "changed TLS files of the cluster cannot be used", "node1.key"]);
+    wait_log(&trio.nodes[0], &["ERROR", "cannot use the cluster's changed TLS files", "node1.key"]);
     assert!(alive(&trio.nodes[0]) == 3 && trio.nodes[0].is_up());
 }
 
@@ -163,7 +163,7 @@ async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {
     let right = trio.nodes[2].config.cluster.as_ref().expect("a cluster").transport.clone();
     let files = pki.path();
     let own = ["node3".to_owned()];
-    let plain = "the dialer talks without TLS, and the acceptor to nothing else";
+    let plain = "the connecting node does not use TLS, but the accepting node requires it";
     let wrong = |trio: &mut Trio, transport: &str, own_log: &[&[&str]], others_log: &[&[&str]]| {
         trio.nodes[2].config.cluster.as_mut().expect("a cluster").transport = transport.to_owned();
         trio.nodes[2].launch();
@@ -174,7 +174,7 @@ async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {
         trio.nodes[2].kill();
     };
     // The node both opens and accepts connections.
-    let none = "the dialer talks TLS, and the acceptor is configured without";
+    let none = "the connecting node uses TLS, but the accepting node does not";
     let others = [&["WARN", "refused: ", plain][..], &["WARN", "refused by the peer", none]];
     wrong(
         &mut trio,
@@ -196,7 +196,7 @@ async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {
     assert!(checked.code == Some(0) && checked.stderr.contains("its certificate has expired; renew it"), "{checked:?}");
 
     put(files, "node3", Pki::new().node(&own));
-    let untrusted = "goes back to no certificate of the trust store";
+    let untrusted = "is not signed by a CA in the trust store";
     wrong(
         &mut trio,
         &right,

@@ -96,7 +96,7 @@ async fn nodes_that_cannot_reach_each_other_serve_on_through_the_third() {
     }
     println!("{round} subscriptions while a pair was cut");
     assert!(trio.nodes.iter().all(|node| node.is_up() && alive(node) == 3));
-    assert!(trio.nodes.iter().any(|node| node.stderr().contains("passes bytes on to a node that another did not reach")));
+    assert!(trio.nodes.iter().any(|node| node.stderr().contains("relaying a connection between two nodes")));
     wired.set_cut(0, 1, false);
     wait::until("they reach each other directly again", SOON, || {
         let is_direct = |node: usize, peer: usize| {

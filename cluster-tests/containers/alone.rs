@@ -46,7 +46,7 @@ fn a_pod_alone_is_alive_not_ready_and_founds_nothing_until_the_others_come_howev
     let healthy = pods.exec(0, &["health", "--liveness"]);
     assert_eq!((healthy.code, healthy.stdout.trim()), (Some(0), "UP"), "{healthy:?}");
     let unready = pods.exec(0, &["health"]);
-    assert!(unready.code == Some(1) && unready.stdout.starts_with("DOWN: waits for "), "{unready:?}");
+    assert!(unready.code == Some(1) && unready.stdout.starts_with("DOWN: waiting for "), "{unready:?}");
 
     pods.start_all(1..3, 3);
     names.addresses.lock().expect("no panic").extend([pods.address(1), pods.address(2)]);

@@ -57,7 +57,7 @@ fn variables_that_are_wrong_are_told_before_anything_starts() {
     let _permit = acquire(Weight::Node);
     let Some(engine) = engine("variables_that_are_wrong_are_told_before_anything_starts") else { return };
     let cases: [(&[&str], &str); 4] = [
-        (&["HIVEMQ_ALLOW_ALL_CLIENTS=false"], "which other machines reach, and no authenticator"),
+        (&["HIVEMQ_ALLOW_ALL_CLIENTS=false"], "which other machines can reach, but no authenticator"),
         (&["TROUPEMQ_CLUSTER=true", "HIVEMQ_DNS_DISCOVERY_ADDRESS=nodes"], "found 0 characters; allowed: 16 characters or more"),
         (
             &["TROUPEMQ_CLUSTER=true", "TROUPEMQ_CLUSTER_SECRET=0123456789abcdef"],

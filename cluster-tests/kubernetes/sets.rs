@@ -48,7 +48,7 @@ authentication: {clientCertificate: {enabled: true, userName: SUBJECT_ALTERNATIV
     set("cert-manager", CERT_MANAGER),
     set("TLS between nodes", CLUSTER_TLS),
     Set {
-        warns_of: &["connections without TLS are taken, and made to nodes that have nothing else"],
+        warns_of: &["plaintext connections between nodes are allowed"],
         ..set(
             "TLS everywhere, in the middle of the change",
             "
@@ -89,7 +89,7 @@ loadBalancer:
         ..set("no clients", "shutdown: {clientsPerNode: 0, clientsPerSecond: 1000000, noticeSeconds: 1}")
     },
     Set {
-        warns_of: &["clients without credentials are let in from other machines"],
+        warns_of: &["clients on other machines can connect without credentials"],
         ..set(
             "everybody may connect, nothing is guarded",
             "

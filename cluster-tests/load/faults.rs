@@ -123,7 +123,7 @@ fn a_wrong_command_line_gives_2() {
         ("pubsub --qos 4", "0, 1 or 2"),
         ("pubsub --payload 10", "24 bytes or more"),
         ("connect --burst --rate 5", "cannot be used with"),
-        ("connect --source here", "no IP address"),
+        ("connect --source here", "not an IP address"),
         ("connect --tls --ca-file /nowhere.pem", "/nowhere.pem"),
         ("offline --qos 0", "--qos 1 or 2"),
     ];
@@ -145,9 +145,7 @@ fn too_few_files_are_raised_where_they_may_and_told_where_not() {
     assert_eq!(raised.code, Some(0), "{raised:?}");
     let refused = limited("-n 100");
     assert!(
-        refused.code == Some(1)
-            && refused.stderr.contains("250 open files are needed")
-            && refused.stderr.contains("ulimit -n 250"),
+        refused.code == Some(1) && refused.stderr.contains("needs 250 open files") && refused.stderr.contains("ulimit -n 250"),
         "{refused:?}"
     );
 }

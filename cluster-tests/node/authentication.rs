@@ -405,7 +405,7 @@ async fn changed_credentials_hold_for_who_comes_next_and_bad_ones_change_nothing
     let old = Options::v5("old").username("ann").password("secret");
     let mut connected = Client::connect(node.mqtt(), &old).await;
     files.write_text("<file-rbac><users>");
-    wait::until("the mistake is told", SOON, || node.stderr().contains("changed credentials are of no use").then_some(()));
+    wait::until("the mistake is told", SOON, || node.stderr().contains("changed credentials are invalid").then_some(()));
     Client::connect(node.mqtt(), &old.clone().named("still")).await.ping().await;
     assert!(files.archived().is_empty());
 

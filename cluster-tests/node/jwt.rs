@@ -340,10 +340,10 @@ async fn a_set_of_keys_that_changes_is_taken_and_one_that_is_broken_is_not() {
     let mut before = Client::connect(node.mqtt(), &options(&old, "before")).await;
     assert_eq!(refusal(&node, &options(&new, "early")).await.0, ReasonCode::NotAuthorized);
     keys.write("{\"keys\": [{\"kty\": \"RSA\", \"n\": \"AQAB\", \"e\": \"AQAB\"}]}");
-    wait::until("the broken set is said", SOON, || node.stderr().contains("those from before stay in force").then_some(()));
+    wait::until("the broken set is said", SOON, || node.stderr().contains("keeping the previous").then_some(()));
     Client::connect(node.mqtt(), &options(&old, "meanwhile")).await.ping().await;
     keys.set(&[new.jwk()]);
-    wait::until("the set is taken", SOON, || node.stderr().contains("the keys of tokens have changed").then_some(()));
+    wait::until("the set is taken", SOON, || node.stderr().contains("reloaded JWT keys").then_some(()));
     Client::connect(node.mqtt(), &options(&new, "after")).await.ping().await;
     assert_eq!(refusal(&node, &options(&old, "late")).await.0, ReasonCode::NotAuthorized);
     before.ping().await;
@@ -522,15 +522,13 @@ async fn secrets_stay_inside(token_from: &str) {
     }
     // Invalid replacement files that contain secrets.
     keys.write(&format!("{{\"keys\": [{{\"kty\": \"oct\", \"k\": \"{}!\"}}]}}", secret("Broken-K-4711".to_owned())));
-    wait::until("the broken set is said", SOON, || node.stderr().contains("those from before stay in force").then_some(()));
+    wait::until("the broken set is said", SOON, || node.stderr().contains("keeping the previous").then_some(()));
     keys.set(&[shared("shared")]);
     files.write(
         &[User::new("x", &format!("<password>a&{};z</password>", secret("Broken-File-4711".to_owned())), "no role")],
         roles,
     );
-    wait::until("broken credentials are said", SOON, || {
-        node.stderr().contains("changed credentials are of no use").then_some(())
-    });
+    wait::until("broken credentials are said", SOON, || node.stderr().contains("changed credentials are invalid").then_some(()));
     files.write(&users(), roles);
 
     let logged = || fs::read_to_string(node.data().join("log/event.log")).unwrap_or_default();

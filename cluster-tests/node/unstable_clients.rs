@@ -48,7 +48,7 @@ async fn refusal(node: &Node, options: &Options) -> (ReasonCode, Option<String>)
 async fn a_client_that_connects_again_and_again_is_kept_out_until_it_is_pardoned() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config { more: BANS.to_owned(), ..Config::default() });
-    assert_eq!(operator(&node, &["ban", "list"]), ("nobody is banned on this node\n".to_owned(), Some(0)));
+    assert_eq!(operator(&node, &["ban", "list"]), ("no bans on this node\n".to_owned(), Some(0)));
     for version in [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1, ProtocolVersion::V5] {
         let id = format!("restless {version:?}");
         let options = Options::of(version, &id);
@@ -78,7 +78,7 @@ async fn a_client_that_connects_again_and_again_is_kept_out_until_it_is_pardoned
     }
     assert_eq!(node.metric("troupemq_unstable_clients_total{cause=\"flapping\"}"), 3.0);
     assert!(node.metric("troupemq_login_failures_total{cause=\"banned\"}") >= 3.0);
-    assert!(node.stderr().contains("a client does not come to rest"), "{}", node.stderr());
+    assert!(node.stderr().contains("unstable client detected"), "{}", node.stderr());
 }
 
 /// The connect that triggers the ban takes effect: it is accepted, has its events, and its will is

@@ -42,8 +42,8 @@ impl Cluster {
         let folder = tempfile::Builder::new().prefix("fail-over-").tempdir().expect("a directory");
         let path = folder.path();
         let ports: HashMap<u16, u16> = PORTS.iter().flatten().map(|port| (*port, ports::reserve())).collect();
-        fs::create_dir_all(path.join("target/release")).expect("a directory");
-        symlink(program(), path.join("target/release/troupemq")).expect("a link");
+        fs::create_dir_all(path.join("target/fast")).expect("a directory");
+        symlink(program(), path.join("target/fast/troupemq")).expect("a link");
         symlink(repository().join("Makefile"), path.join("Makefile")).expect("a link");
         let to = path.join("config/cluster");
         fs::create_dir_all(&to).expect("a directory");
@@ -277,7 +277,7 @@ fn the_failover_walkthrough_prints_the_documented_output() {
     let seconds = seen["troupemq_raft_failover_seconds_sum"];
     assert!(seconds > 0.0, "the failover time is recorded");
     let log = cluster.log();
-    let again = "target/release/troupemq start --config";
+    let again = "target/fast/troupemq start --config";
     assert!(log.contains("node1 was killed (signal 9)") && log.contains(again), "the restart command is printed: {log}");
 }
 

@@ -79,7 +79,7 @@ pub(crate) fn cluster(settings: &Settings, shards: u16) -> ClusterSettings {
             timeout: Duration::from_secs(dns.resolution_timeout_s),
             interval: Duration::from_secs(dns.reload_interval_s),
         }),
-        expected_nodes: if cluster.enabled { cluster.founders() } else { Some(1) },
+        expected_nodes: if cluster.enabled { cluster.bootstrap_size() } else { Some(1) },
         secret: cluster.secret.clone(),
         tls: cluster.tls.clone(),
         shards,

@@ -18,7 +18,7 @@ pub fn run() -> ExitCode {
 }
 
 fn document() -> String {
-    crate::config::reference(&[command_line()])
+    super::sections::schema().reference(&[command_line()])
 }
 
 fn command_line() -> AddedChapter {

@@ -279,7 +279,7 @@ mod tests {
         assert_eq!(recover(&arguments(dir.path(), false, false), &mut out, &mut err), EXIT_UNUSABLE);
         assert_eq!(recover(&arguments(dir.path(), true, true), &mut out, &mut err), EXIT_UNUSABLE);
         let err = String::from_utf8(err).unwrap();
-        assert_eq!(err.matches("no data directory of a node").count(), 3, "{err}");
+        assert_eq!(err.matches("is not a node's data directory").count(), 3, "{err}");
         assert!(out.is_empty() && std::fs::read_dir(dir.path()).unwrap().count() == 1);
     }
 
