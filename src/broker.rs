@@ -19,11 +19,15 @@ use std::time::Duration;
 use actix_rt::{Arbiter, ArbiterHandle};
 use tokio::sync::oneshot;
 
-use crate::actor::gate::{key_watch, watch};
-use crate::actor::hooks::NodeHooks;
-use crate::actor::hub::{Hub, HubMail, Local};
-use crate::actor::outbox_taker::{OutboxTaker, TakerMail};
-use crate::actor::{Node, clock, declared, overload};
+use crate::actor::ServerContext;
+use crate::actor::auth::{credentials_reload, jwt_reload};
+use crate::actor::control::cluster_events::NodeHooks;
+use crate::actor::control::overload;
+use crate::actor::mailbox::clock;
+use crate::actor::mailbox::messages::{ConsumerMailbox, HubMailbox};
+use crate::actor::publish::outbox_consumer::OutboxConsumer;
+use crate::actor::shared::declared;
+use crate::actor::worker::hub::{Hub, Local};
 use crate::addon::supervisor::{AddonRenderer, Supervisor};
 use crate::addon::{AddonSettings, supervisor::SupervisorMailbox};
 use crate::admin::AdminHandle;
@@ -74,7 +78,7 @@ fn local() -> Option<Rc<Local>> {
 
 /// A running broker.
 pub struct Broker {
-    node: Arc<Node>,
+    node: Arc<ServerContext>,
     cluster: Cluster,
     storage: Arc<Storage>,
     runtime: ClusterRuntime,
@@ -109,15 +113,18 @@ impl Broker {
         let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
         let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)).with_events(events.clone()));
         let authentication = authentication::build(&settings.security, &metrics, &events).map_err(BrokerError::Runtime)?;
-        let node = Node::new(settings::node(settings), Arc::clone(&metrics), renderer.clone());
-        let node =
-            Arc::new(node.with_gate(authentication.gate).with_events(events).with_guard(settings::guard(&settings.security)));
+        let node = ServerContext::new(settings::node(settings), Arc::clone(&metrics), renderer.clone());
+        let node = Arc::new(
+            node.with_auth_service(authentication.gate)
+                .with_events(events)
+                .with_flapping_detector(settings::guard(&settings.security)),
+        );
 
         let arbiters: Vec<Arbiter> = (0..arbiter_count()).map(|_| Arbiter::new()).collect();
         let handles: Vec<ArbiterHandle> = arbiters.iter().map(Arbiter::handle).collect();
         node.connect_arbiters(handles.clone());
         node.connect_hubs(start_hubs(&node, &handles).await?);
-        node.connect_takers(start_takers(&node, &handles, shards).await?);
+        node.connect_outbox_consumers(start_takers(&node, &handles, shards).await?);
         let client = InternalClient::new(Arc::clone(&node));
         let supervisor = on_arbiter(&handles, 0, move || Supervisor::start_for(client, renderer)).await?;
         node.signals.connect(Box::<SupervisorMailbox>::new(supervisor));
@@ -151,8 +158,8 @@ impl Broker {
             left,
             declared: actix_rt::spawn(declared::run(declaring)),
             overload: actix_rt::spawn(overload::run(measured)),
-            credentials: authentication.watch.map(|watch| actix_rt::spawn(watch::run(watch))),
-            keys: authentication.keys.map(|keys| actix_rt::spawn(key_watch::run(keys))),
+            credentials: authentication.watch.map(|watch| actix_rt::spawn(credentials_reload::run(watch))),
+            keys: authentication.keys.map(|keys| actix_rt::spawn(jwt_reload::run(keys))),
         };
         for http in &settings.http {
             let address = SocketAddr::new(http.bind_address, http.port);
@@ -282,14 +289,14 @@ fn cluster_runtime() -> Result<ClusterRuntime, BrokerError> {
 }
 
 /// Measures event-loop lag on each arbiter, and on the cluster runtime as a whole.
-fn watch_loops(node: &Node, arbiters: &[ArbiterHandle], runtime: &ClusterRuntime) {
+fn watch_loops(node: &ServerContext, arbiters: &[ArbiterHandle], runtime: &ClusterRuntime) {
     for (number, arbiter) in arbiters.iter().enumerate() {
         arbiter.spawn(node.load.lags.watch(&number.to_string(), &node.metrics));
     }
     drop(runtime.spawn(node.load.lags.watch("cluster", &node.metrics)));
 }
 
-async fn start_hubs(node: &Arc<Node>, arbiters: &[ArbiterHandle]) -> Result<Vec<HubMail>, BrokerError> {
+async fn start_hubs(node: &Arc<ServerContext>, arbiters: &[ArbiterHandle]) -> Result<Vec<HubMailbox>, BrokerError> {
     let mut hubs = Vec::new();
     for index in 0..arbiters.len() {
         let node = Arc::clone(node);
@@ -303,11 +310,15 @@ async fn start_hubs(node: &Arc<Node>, arbiters: &[ArbiterHandle]) -> Result<Vec<
     Ok(hubs)
 }
 
-async fn start_takers(node: &Arc<Node>, arbiters: &[ArbiterHandle], shards: u16) -> Result<Vec<TakerMail>, BrokerError> {
+async fn start_takers(
+    node: &Arc<ServerContext>,
+    arbiters: &[ArbiterHandle],
+    shards: u16,
+) -> Result<Vec<ConsumerMailbox>, BrokerError> {
     let mut takers = Vec::new();
     for shard in 0..shards {
         let node = Arc::clone(node);
-        let start = move || OutboxTaker::start_for(node, ShardId(shard), shards);
+        let start = move || OutboxConsumer::start_for(node, ShardId(shard), shards);
         takers.push(on_arbiter(arbiters, usize::from(shard), start).await?);
     }
     Ok(takers)

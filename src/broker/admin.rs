@@ -10,9 +10,9 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::actor::Node;
-use crate::actor::clock::wall_ms;
-use crate::actor::parting::{self, Whom as Parting};
+use crate::actor::ServerContext;
+use crate::actor::control::drain::{self, Selection};
+use crate::actor::mailbox::clock::wall_ms;
 use crate::admin::report::{GroupReport, MemberReport, StatusReport, Waiting};
 use crate::admin::{Handler, Outcome, Progress};
 use crate::auth::bans::BanTarget;
@@ -31,7 +31,7 @@ const BANS_LISTED_MAX: usize = 1_000;
 const QUEUES_LISTED_MAX: usize = 1_000;
 
 pub(super) struct NodeAdmin {
-    node: Arc<Node>,
+    node: Arc<ServerContext>,
     cluster: Cluster,
     health: Arc<NodeHealth>,
     /// Allows one `leave` at a time.
@@ -41,7 +41,7 @@ pub(super) struct NodeAdmin {
 
 impl NodeAdmin {
     /// `left` is set once the node is no longer a member.
-    pub(super) fn new(node: Arc<Node>, cluster: Cluster, health: Arc<NodeHealth>, left: watch::Sender<bool>) -> Self {
+    pub(super) fn new(node: Arc<ServerContext>, cluster: Cluster, health: Arc<NodeHealth>, left: watch::Sender<bool>) -> Self {
         Self { node, cluster, health, leaving: tokio::sync::Mutex::default(), left }
     }
 
@@ -50,8 +50,10 @@ impl NodeAdmin {
         self.health.set_draining();
         self.health.stop_listeners();
         let until = Instant::now() + DRAIN;
-        let parting =
-            tokio::time::timeout(DRAIN, parting::part_with(&self.node, Parting::All, until.checked_sub(DRAIN / 2), || true));
+        let parting = tokio::time::timeout(
+            DRAIN,
+            drain::disconnect_clients(&self.node, Selection::All, until.checked_sub(DRAIN / 2), || true),
+        );
         if parting.await.is_err() {
             tracing::warn!("some clients did not disconnect in time");
         }
@@ -200,7 +202,7 @@ impl Handler for NodeAdmin {
             [client_id.map(|id| BanTarget::ClientId(id.into())), address.map(|address| BanTarget::Address(address.into()))];
         let mut found = false;
         for target in named.iter().flatten() {
-            found |= self.node.guard.pardon(target);
+            found |= self.node.guard.unban(target);
         }
         match found {
             true => Ok("ban removed on this node; other nodes keep their own bans".to_owned()),
@@ -248,7 +250,7 @@ impl Handler for NodeAdmin {
     }
 
     fn accept_loss(&self) -> Outcome {
-        describe_loss(&self.cluster.accept_loss(), || self.cluster.in_reach())
+        describe_loss(&self.cluster.accept_loss(), || self.cluster.reachability())
     }
 }
 
@@ -318,10 +320,10 @@ fn check_drain(hears_majority: bool, members: &[MemberStatus], own: u64) -> Resu
 impl NodeAdmin {
     async fn drained(&self, progress: Progress) -> Outcome {
         if !self.cluster.is_draining() {
-            check_drain(self.cluster.hears_majority(), &self.cluster.members(), self.cluster.node())?;
+            check_drain(self.cluster.reaches_majority(), &self.cluster.members(), self.cluster.node())?;
             self.cluster.set_draining(true);
             self.health.begin_drain();
-            tokio::spawn(parting::drain(Arc::clone(&self.node)));
+            tokio::spawn(drain::drain(Arc::clone(&self.node)));
         }
         let mut handed_over = std::pin::pin!(self.cluster.hand_over());
         let mut leads = true;
@@ -339,12 +341,12 @@ impl NodeAdmin {
             if !self.cluster.is_draining() {
                 return Err("the drain was ended by `cluster undrain`".to_owned());
             }
-            if self.cluster.hears_majority() {
+            if self.cluster.reaches_majority() {
                 majority_seen = Instant::now();
             } else if majority_seen.elapsed() >= NO_MAJORITY_TIMEOUT {
                 return Err(format!("{NO_MAJORITY} The node keeps draining until `cluster undrain`."));
             }
-            report(format!("clients left: {clients}, groups led: {}", self.cluster.led().len()));
+            report(format!("clients left: {clients}, groups led: {}", self.cluster.led_groups().len()));
             tokio::select! {
                 () = tokio::time::sleep(DRAIN_POLL) => {}
                 () = &mut handed_over, if leads => leads = false,

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::actor::gate::Gate;
-use crate::actor::gate::key_watch::KeyWatch;
-use crate::actor::gate::watch::Watch;
+use crate::actor::auth::AuthService;
+use crate::actor::auth::credentials_reload::CredentialsReloader;
+use crate::actor::auth::jwt_reload::JwtKeyReloader;
 use crate::auth::certificate::ClientCertificate;
 use crate::auth::{Authenticator, Chain};
 use crate::config::settings::SecuritySettings;
@@ -13,9 +13,9 @@ use crate::telemetry::{EventLog, Metrics};
 /// The authentication service and its reloaders. All are `None` if authentication is off.
 #[derive(Default)]
 pub(super) struct Authentication {
-    pub(super) gate: Option<Arc<Gate>>,
-    pub(super) watch: Option<Watch>,
-    pub(super) keys: Option<KeyWatch>,
+    pub(super) gate: Option<Arc<AuthService>>,
+    pub(super) watch: Option<CredentialsReloader>,
+    pub(super) keys: Option<JwtKeyReloader>,
 }
 
 /// Builds the chain in the order JWT, client certificate, File RBAC. A token comes first because a
@@ -25,9 +25,9 @@ pub(super) fn build(security: &SecuritySettings, metrics: &Arc<Metrics>, events:
     if settings.is_off() {
         return Ok(Authentication::default());
     }
-    let watch = settings.file_rbac.clone().map(|rbac| Watch::start(rbac, &rand::random()));
+    let watch = settings.file_rbac.clone().map(|rbac| CredentialsReloader::start(rbac, &rand::random()));
     let rbac = watch.as_ref().map(|watch| watch.rbac().clone());
-    let keys = settings.jwt.clone().map(|jwt| KeyWatch::start(jwt, rbac.clone()));
+    let keys = settings.jwt.clone().map(|jwt| JwtKeyReloader::start(jwt, rbac.clone()));
     let mut links: Vec<Box<dyn Authenticator>> = Vec::new();
     if let Some(keys) = &keys {
         links.push(Box::new(keys.jwt().clone()));
@@ -41,6 +41,6 @@ pub(super) fn build(security: &SecuritySettings, metrics: &Arc<Metrics>, events:
         links.push(Box::new(keys.jwt().fallback()));
     }
     let chain = Chain::new(links, security.allow_anonymous);
-    let gate = Gate::new(chain, Arc::clone(metrics))?.with_events(events.clone());
+    let gate = AuthService::new(chain, Arc::clone(metrics))?.with_events(events.clone());
     Ok(Authentication { gate: Some(Arc::new(gate)), watch, keys })
 }

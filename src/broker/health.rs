@@ -5,14 +5,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
-use crate::actor::overload::{Overload, Resource};
-use crate::actor::{Node, clock};
+use crate::actor::ServerContext;
+use crate::actor::flow::load::{Overload, Resource};
+use crate::actor::mailbox::clock;
 use crate::cluster::Cluster;
 use crate::edge::{ClusterHealth, GroupHealth, HealthSource, ListenerHealth, LoadHealth, MqttHealth, Waiting};
 use crate::listener::Bound;
 
 pub(super) struct NodeHealth {
-    node: Arc<Node>,
+    node: Arc<ServerContext>,
     cluster: Cluster,
     listeners: RwLock<Vec<Bound>>,
     draining: AtomicBool,
@@ -22,7 +23,7 @@ pub(super) struct NodeHealth {
 }
 
 impl NodeHealth {
-    pub(super) fn new(node: Arc<Node>, cluster: Cluster) -> Self {
+    pub(super) fn new(node: Arc<ServerContext>, cluster: Cluster) -> Self {
         Self {
             node,
             cluster,

@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering;
 use parking_lot::Mutex;
 
 use super::session_stats::{SessionCounts, SessionStats};
-use crate::actor::{Node, clock};
+use crate::actor::ServerContext;
+use crate::actor::mailbox::clock;
 use crate::replica::{ShardId, State};
 use crate::storage::Storage;
 use crate::telemetry::{DiskSample, Metrics, RaftGroupSample, Sampled};
 
 pub(super) struct Sampler {
-    node: Arc<Node>,
+    node: Arc<ServerContext>,
     storage: Arc<Storage>,
     session_stats: Mutex<SessionStats>,
 }
@@ -29,7 +30,7 @@ struct Sums {
 }
 
 impl Sampler {
-    pub(super) fn new(node: Arc<Node>, storage: Arc<Storage>) -> Self {
+    pub(super) fn new(node: Arc<ServerContext>, storage: Arc<Storage>) -> Self {
         Self { node, storage, session_stats: Mutex::default() }
     }
 
@@ -53,7 +54,7 @@ impl Sampler {
         let alive = status.members.iter().filter(|member| member.3).count();
         metrics.hivemq.cluster_nodes.set(gauge(alive));
         metrics.own.ready.set(i64::from(status.ready && self.node.has_declared.load(Ordering::Acquire)));
-        metrics.own.draining.set(i64::from(cluster.leaves_work()));
+        metrics.own.draining.set(i64::from(cluster.is_draining_or_stopping()));
         let samples: Vec<RaftGroupSample> = status
             .groups
             .iter()
@@ -111,8 +112,8 @@ impl Sampled for Sampler {
         let stats = self.storage.stats();
         metrics.own.set_flushes(stats.flushes, stats.flush_seconds_total);
         if let Some(cluster) = self.node.cluster() {
-            metrics.own.set_peers_left_out(cluster.left_out_total());
-            metrics.own.outbox_events_untaken.set(gauge(cluster.untaken_events()));
+            metrics.own.set_peers_left_out(cluster.excluded_total());
+            metrics.own.outbox_events_untaken.set(gauge(cluster.unconsumed_events()));
             metrics.vitals.set_links(&cluster.links());
             metrics.set_failovers(cluster.failover_seconds());
         }

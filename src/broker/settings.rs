@@ -7,8 +7,8 @@ use std::time::Duration;
 
 pub(crate) use troupemq_server::settings::node;
 
-use crate::actor::clock;
-use crate::actor::guard::{Guard, GuardSettings};
+use crate::actor::context::flapping::{FlappingDetector, FlappingSettings};
+use crate::actor::mailbox::clock;
 use crate::auth::jwt::is_token;
 use crate::auth::unstable::Limits;
 use crate::cluster::{ClusterSettings, Dns};
@@ -40,9 +40,9 @@ pub(super) fn event_log(log: &config::EventLogSettings, data: &Path, metrics: &M
     EventLog::start(files, metrics.own.event_log_lines_lost_total.clone(), clock::wall_ms, is_token)
 }
 
-pub(super) fn guard(security: &config::SecuritySettings) -> Guard {
-    let Some(clients) = security.unstable_clients else { return Guard::default() };
-    Guard::new(GuardSettings {
+pub(super) fn guard(security: &config::SecuritySettings) -> FlappingDetector {
+    let Some(clients) = security.unstable_clients else { return FlappingDetector::default() };
+    FlappingDetector::new(FlappingSettings {
         limits: Limits {
             window_ms: clients.window_s.saturating_mul(1000),
             connects: clients.connects,

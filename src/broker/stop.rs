@@ -9,9 +9,9 @@ use actix_rt::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Broker, POLL};
-use crate::actor::hub::HubItem;
-use crate::actor::parting::{self, Whom};
-use crate::cluster::handle::{GOODBYE, HAND_OVER};
+use crate::actor::control::drain::{self, Selection};
+use crate::actor::mailbox::messages::HubItem;
+use crate::cluster::handle::{ANNOUNCE_SHUTDOWN, HAND_OVER};
 use crate::mqtt::ReasonCode;
 use crate::replica::ShardId;
 
@@ -65,7 +65,7 @@ impl Broker {
         tracing::warn!(
             unfinished = STAGES.get(stage.load(Ordering::Relaxed)),
             clients = self.node.connections.load(Ordering::Relaxed),
-            leads = ?self.cluster.led(),
+            leads = ?self.cluster.led_groups(),
             commands_not_stored = self.pending(),
             "shutdown timed out; exiting with work unfinished, but no acknowledged data is lost"
         );
@@ -92,7 +92,7 @@ impl Broker {
         begins(2);
         let parting = until.checked_sub(reserve);
         let disconnected = async {
-            parting::part_with(&self.node, Whom::All, parting, || true).await;
+            drain::disconnect_clients(&self.node, Selection::All, parting, || true).await;
         };
         tokio::select! {
             () = disconnected => {}
@@ -107,7 +107,7 @@ impl Broker {
         begins(3);
         self.wait(PENDING_TIMEOUT.min(reserve), || self.pending() == 0).await;
         begins(4);
-        self.in_cluster(GOODBYE.min(reserve), |cluster| async move { cluster.say_goodbye().await }).await;
+        self.in_cluster(ANNOUNCE_SHUTDOWN.min(reserve), |cluster| async move { cluster.announce_shutdown().await }).await;
         begins(5);
         let cluster = self.cluster.clone();
         let _ = self.runtime.spawn(async move { cluster.close().await }).await;

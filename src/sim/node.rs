@@ -11,13 +11,14 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
-use crate::actor::Node;
+use crate::actor::ServerContext;
 use crate::actor::client::Client;
-use crate::actor::hooks::NodeHooks;
-use crate::actor::hub::{Hub, HubItem, Local};
-use crate::actor::outbox_taker::OutboxTaker;
-use crate::actor::parting::{self, Whom};
-use crate::actor::transport::{Accepted, ListenerName};
+use crate::actor::control::cluster_events::NodeHooks;
+use crate::actor::control::drain::{self, Selection};
+use crate::actor::mailbox::messages::HubItem;
+use crate::actor::mailbox::transport::{Accepted, ListenerName};
+use crate::actor::publish::outbox_consumer::OutboxConsumer;
+use crate::actor::worker::hub::{Hub, Local};
 use crate::addon::AddonSettings;
 use crate::addon::supervisor::{AddonRenderer, Supervisor, SupervisorMailbox};
 use crate::broker::settings as broker_settings;
@@ -64,7 +65,7 @@ struct Process {
     stopping: Option<actix_rt::task::JoinHandle<()>>,
     local: Rc<Local>,
     cluster: Cluster,
-    node: Arc<Node>,
+    node: Arc<ServerContext>,
     storage: Arc<Storage>,
     turn: RefCell<Option<Turn>>,
     /// Client connections.
@@ -337,7 +338,7 @@ impl SimNode {
 struct Running<'a> {
     local: &'a Rc<Local>,
     cluster: &'a Cluster,
-    node: &'a Arc<Node>,
+    node: &'a Arc<ServerContext>,
     pipes: &'a mut Vec<std::rc::Weak<RefCell<Pipe>>>,
     stopping: &'a mut Option<actix_rt::task::JoinHandle<()>>,
 }
@@ -358,7 +359,7 @@ fn settings_of(index: usize, name: &str, nodes: usize, settings: &Settings) -> (
 }
 
 /// A graceful shutdown with the stages of `broker::stop`.
-async fn stop_gracefully(cluster: Cluster, node: Arc<Node>) {
+async fn stop_gracefully(cluster: Cluster, node: Arc<ServerContext>) {
     const STAGE_MAX: Duration = Duration::from_secs(3);
     let none_left = async || {
         while node.connections.load(Ordering::Relaxed) > 0 {
@@ -368,7 +369,7 @@ async fn stop_gracefully(cluster: Cluster, node: Arc<Node>) {
     cluster.begin_stop();
     let _ = tokio::time::timeout(STAGE_MAX, cluster.hand_over()).await;
     let by = Instant::now() + STAGE_MAX;
-    let _ = tokio::time::timeout(STAGE_MAX, parting::part_with(&node, Whom::All, Some(by), || true)).await;
+    let _ = tokio::time::timeout(STAGE_MAX, drain::disconnect_clients(&node, Selection::All, Some(by), || true)).await;
     for hub in node.hubs() {
         hub.post(HubItem::CloseAll { reason_code: ReasonCode::ServerShuttingDown, tell_shard: true });
     }
@@ -379,7 +380,7 @@ async fn stop_gracefully(cluster: Cluster, node: Arc<Node>) {
         }
     };
     let _ = tokio::time::timeout(STAGE_MAX, settled).await;
-    let _ = tokio::time::timeout(STAGE_MAX, cluster.say_goodbye()).await;
+    let _ = tokio::time::timeout(STAGE_MAX, cluster.announce_shutdown()).await;
     cluster.close().await;
 }
 
@@ -388,17 +389,17 @@ async fn assemble(
     settings: (ClusterSettings, Settings),
     storage: Arc<Storage>,
     arbiter: actix_rt::ArbiterHandle,
-) -> Result<(Rc<Local>, Cluster, Arc<Node>), String> {
+) -> Result<(Rc<Local>, Cluster, Arc<ServerContext>), String> {
     let (cluster_settings, settings) = settings;
     let metrics = Arc::new(Metrics::new().map_err(|e| e.to_string())?);
     let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
     let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)));
-    let node = Arc::new(Node::new(broker_settings::node(&settings), metrics, renderer.clone()));
+    let node = Arc::new(ServerContext::new(broker_settings::node(&settings), metrics, renderer.clone()));
     node.connect_arbiters(vec![arbiter]);
     let local = Local::new(Arc::clone(&node), 0);
     node.connect_hubs(vec![Hub::start(Rc::clone(&local))]);
-    let takers = (0..SHARDS).map(|shard| OutboxTaker::start_for(Arc::clone(&node), ShardId(shard), SHARDS)).collect();
-    node.connect_takers(takers);
+    let takers = (0..SHARDS).map(|shard| OutboxConsumer::start_for(Arc::clone(&node), ShardId(shard), SHARDS)).collect();
+    node.connect_outbox_consumers(takers);
     let supervisor = Supervisor::start_for(InternalClient::new(Arc::clone(&node)), renderer);
     node.signals.connect(Box::<SupervisorMailbox>::new(supervisor));
     let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(&node)));

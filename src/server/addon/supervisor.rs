@@ -13,11 +13,11 @@ use bytestring::ByteString;
 
 use super::settings::AddonSettings;
 use super::{AddonCounter, dead::record_without_subscribers, lifecycle, on_enqueued, record, record_rendered, render};
-use crate::actor::essential::Essential;
-use crate::actor::inbox::{Attends, Crowding, Inbox, Mail, attend};
+use crate::actor::context::render::Renderer;
+use crate::actor::context::signal_bus::{BusItem, BusListener, PENDING_MAX};
+use crate::actor::mailbox::critical::Critical;
+use crate::actor::mailbox::inbox::{Inbox, InboxHandler, InboxPressure, Mailbox, watch_inbox};
 use crate::actor::publish::Stored;
-use crate::actor::render::Renderer;
-use crate::actor::signal_bus::{BusItem, BusListener, PENDING_MAX};
 use crate::internal_client::InternalClient;
 use crate::mqtt::Message;
 use crate::replica::OutboxEvent;
@@ -158,18 +158,18 @@ fn signal_of(event: &OutboxEvent) -> Option<Signal> {
 
 /// The add-on supervisor actor.
 pub struct Supervisor {
-    _essential: Essential,
+    _essential: Critical,
     client: InternalClient,
     renderer: Arc<dyn Renderer>,
     inbox: Arc<Inbox<BusItem>>,
-    crowding: Arc<Crowding>,
+    crowding: Arc<InboxPressure>,
     batch: Vec<BusItem>,
 }
 
 /// The sending side of the supervisor's inbox.
 pub struct SupervisorMailbox {
-    mail: Mail<BusItem>,
-    crowding: Arc<Crowding>,
+    mail: Mailbox<BusItem>,
+    crowding: Arc<InboxPressure>,
 }
 
 impl BusListener for SupervisorMailbox {
@@ -189,9 +189,9 @@ impl BusListener for SupervisorMailbox {
 impl Supervisor {
     /// Starts the supervisor on the current arbiter.
     pub fn start_for(client: InternalClient, renderer: Arc<dyn Renderer>) -> SupervisorMailbox {
-        let (inbox, crowding) = (Arc::new(Inbox::default()), Arc::new(Crowding::new(PENDING_MAX - 1)));
+        let (inbox, crowding) = (Arc::new(Inbox::default()), Arc::new(InboxPressure::new(PENDING_MAX - 1)));
         let supervisor = Self {
-            _essential: Essential("the add-on supervisor"),
+            _essential: Critical("the add-on supervisor"),
             client,
             renderer,
             inbox: Arc::clone(&inbox),
@@ -199,11 +199,11 @@ impl Supervisor {
             batch: Vec::new(),
         };
         supervisor.start();
-        SupervisorMailbox { mail: Mail::new(inbox), crowding }
+        SupervisorMailbox { mail: Mailbox::new(inbox), crowding }
     }
 
     fn handle_item(&self, item: BusItem) {
-        let now_ms = crate::actor::clock::wall_ms();
+        let now_ms = crate::actor::mailbox::clock::wall_ms();
         match item {
             BusItem::Local(signal) => {
                 let stored = self.renderer.render(&signal, now_ms, true).and_then(|message| self.client.publish(&message));
@@ -214,7 +214,7 @@ impl Supervisor {
             }
             BusItem::Outbox { event } => {
                 // A published message can have any topic. All other events use add-on topics.
-                let may_have_subscribers = matches!(*event, OutboxEvent::Publish { .. }) || self.client.is_heard();
+                let may_have_subscribers = matches!(*event, OutboxEvent::Publish { .. }) || self.client.has_subscribers();
                 if may_have_subscribers && let Some(message) = self.renderer.render_outbox(&event, now_ms) {
                     self.client.deliver_local(&message);
                 }
@@ -240,11 +240,11 @@ impl Actor for Supervisor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        attend(ctx);
+        watch_inbox(ctx);
     }
 }
 
-impl Attends for Supervisor {
+impl InboxHandler for Supervisor {
     type Item = BusItem;
 
     fn inbox(&self) -> &Arc<Inbox<BusItem>> {

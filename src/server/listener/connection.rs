@@ -14,7 +14,7 @@ use super::stream::{PrefixedStream, Socket, StreamTransport};
 use super::websocket::{self, transport::WebSocketTransport};
 use super::{proxy, tls};
 use crate::actor::Transport;
-use crate::actor::transport::{Accepted, ListenerName, PeerCertificate};
+use crate::actor::mailbox::transport::{Accepted, ListenerName, PeerCertificate};
 
 /// The steps that a listener performs on a connection before MQTT begins.
 #[derive(Debug)]

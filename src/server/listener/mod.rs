@@ -25,8 +25,8 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::actor::client::Client;
-use crate::actor::hub::Local;
-use crate::actor::transport::ListenerName;
+use crate::actor::mailbox::transport::ListenerName;
+use crate::actor::worker::hub::Local;
 use crate::config::settings::{ListenerKind, ListenerSettings};
 use crate::config::tls::TlsError;
 use crate::telemetry::RateLimited;

@@ -3,7 +3,7 @@
 use bytestring::ByteString;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::actor::transport::PeerCertificate;
+use crate::actor::mailbox::transport::PeerCertificate;
 use crate::config::tls::names;
 
 /// Reads the common name and alternative names of a verified certificate. Unparsable parts are

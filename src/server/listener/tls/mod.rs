@@ -17,7 +17,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::connection::with_timeout;
 use super::stream::PrefixedStream;
-use crate::actor::transport::PeerCertificate;
+use crate::actor::mailbox::transport::PeerCertificate;
 
 #[doc(hidden)]
 pub use super::compat::Current;

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::frame::{self, Control, Decoder};
 use crate::actor::Transport;
-use crate::actor::transport::BadFrame;
+use crate::actor::mailbox::transport::BadFrame;
 use crate::listener::stream::PeerActivity;
 
 /// Maximum payload of an outgoing frame.
