@@ -1,11 +1,13 @@
-//! Set-up of log output.
+//! Sets up log output.
 
 use std::io::IsTerminal;
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// Why log output could not be set up; the operator's to mend, except `AlreadySet`.
+use crate::log_targets::translate;
+
+/// Why log output could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum LoggingError {
     #[error("log filter `{filter}` is not valid")]
@@ -14,12 +16,13 @@ pub enum LoggingError {
         #[source]
         source: tracing_subscriber::filter::ParseError,
     },
-    #[error("log output is set up already")]
+    #[error("log output is already set up")]
     AlreadySet(#[source] tracing_subscriber::util::TryInitError),
 }
 
-/// Sends log lines to standard error, as the filter says: `info`, or `info,troupemq::cluster=debug`. Coloured on a terminal only.
-/// Once a process.
+/// Sends log lines to standard error, coloured if it is a terminal. Call it once per process.
+///
+/// `filter` is a level such as `info`, or directives such as `info,troupemq::cluster=debug`.
 pub fn init(filter: &str) -> Result<(), LoggingError> {
     let parsed = parse(&with_quiet_libraries(filter))?;
     tracing_subscriber::fmt()
@@ -31,7 +34,7 @@ pub fn init(filter: &str) -> Result<(), LoggingError> {
         .map_err(LoggingError::AlreadySet)
 }
 
-/// A bare level is meant for the broker: libraries that are chatty at `info` stay at `warn`. A filter that names modules is taken as it is.
+/// A bare level applies to the broker, and verbose libraries stay quieter. Other filters are unchanged.
 fn with_quiet_libraries(filter: &str) -> String {
     match filter {
         "info" => format!("{filter},{QUIET}"),
@@ -40,14 +43,14 @@ fn with_quiet_libraries(filter: &str) -> String {
     }
 }
 
-/// openraft warns of every call to a peer that is away and of every vote that is not granted, many times a second while a node restarts, and
-/// names neither node nor group; and it calls it an error that a group was asked something when it had been stopped with its node. (A group that stops
-/// by itself ends the node, and the log says why.) The `cluster` room says who is away, who leads and what is waited for.
+/// openraft warns about every failed call and refused vote, many times a second during a restart and
+/// without naming the node or group. It also logs an error for a request to a group that has shut
+/// down. The cluster crate logs unreachable peers, leader changes and failed groups itself.
 const QUIET_RAFT: &str = "openraft=error,openraft::raft::raft_inner=off";
 const QUIET: &str = "openraft=error,openraft::raft::raft_inner=off,actix_server=warn,fjall=warn,lsm_tree=warn";
 
 fn parse(filter: &str) -> Result<EnvFilter, LoggingError> {
-    EnvFilter::builder().parse(filter).map_err(|source| LoggingError::Filter { filter: filter.to_owned(), source })
+    EnvFilter::builder().parse(translate(filter)).map_err(|source| LoggingError::Filter { filter: filter.to_owned(), source })
 }
 
 #[cfg(test)]

@@ -1,0 +1,117 @@
+//! Translates `troupemq::…` targets in log filters.
+//!
+//! A log target is a module path, such as `troupemq_cluster::membership`. Filters may also use the
+//! paths of commit 5cd2421, such as `troupemq::cluster::membership`.
+
+/// Paths below `troupemq::` at that commit, and the targets that their log events have now.
+const MOVED: &[(&str, &str)] = &[
+    ("actor", "troupemq_server::actor"),
+    ("actor::client::pump", "troupemq_server::actor::client::io"),
+    ("actor::client::recheck", "troupemq_server::actor::client::reauthorize"),
+    ("actor::declared", "troupemq_server::actor::shared::declared"),
+    ("actor::essential", "troupemq_server::actor::mailbox::critical"),
+    ("actor::fetch", "troupemq_server::actor::worker::fetch"),
+    ("actor::gate", "troupemq_server::actor::auth"),
+    ("actor::gate::key_watch", "troupemq_server::actor::auth::jwt_reload"),
+    ("actor::gate::watch", "troupemq_server::actor::auth::credentials_reload"),
+    ("actor::guard", "troupemq_server::actor::context::flapping"),
+    ("actor::hooks", "troupemq_server::actor::control::cluster_events"),
+    ("actor::outbox_taker", "troupemq_server::actor::publish::outbox_consumer"),
+    ("actor::parting", "troupemq_server::actor::control::drain"),
+    ("actor::queue", "troupemq_server::actor::worker::queue"),
+    ("actor::retained", "troupemq_server::actor::client::retained"),
+    ("actor::retaining", "troupemq_server::actor::publish::retained_limits"),
+    ("actor::settle", "troupemq_server::actor::client::takeover"),
+    ("actor::shared_subscription", "troupemq_server::actor::shared"),
+    ("actor::signal_bus", "troupemq_server::actor::context::signal_bus"),
+    ("addon", "troupemq_server::addon"),
+    ("auth", "troupemq_session::auth"),
+    ("cluster", "troupemq_cluster"),
+    ("cluster::about", "troupemq_cluster::membership::node_info"),
+    ("cluster::balancer", "troupemq_cluster::leadership::balancer"),
+    ("cluster::drain", "troupemq_cluster::leadership::drain"),
+    ("cluster::founding", "troupemq_cluster::membership::bootstrap"),
+    ("cluster::housekeeping", "troupemq_cluster::tasks::compaction"),
+    ("cluster::liveness", "troupemq_cluster::membership::liveness"),
+    ("cluster::meta", "troupemq_cluster::shard::meta"),
+    ("cluster::node", "troupemq_cluster::start"),
+    ("cluster::node", "troupemq_cluster::state"),
+    ("cluster::raft::network", "troupemq_cluster::group::network"),
+    ("cluster::removal", "troupemq_cluster::membership::removal"),
+    ("cluster::submit::submitter", "troupemq_cluster::shard::submit::submitter"),
+    ("cluster::succession", "troupemq_cluster::leadership::fast_election"),
+    ("cluster::ticker", "troupemq_cluster::tasks::shard_tick"),
+    ("cluster::transfer", "troupemq_cluster::leadership::transfer"),
+    ("cluster::versions", "troupemq_cluster::membership::versions"),
+    ("cluster::visibility", "troupemq_cluster::tasks::visibility"),
+    ("cluster::visibility", "troupemq_cluster::visibility"),
+    ("config", "troupemq_config"),
+    ("edge", "troupemq_http"),
+    ("internal_client", "troupemq_server::internal_client"),
+    ("listener", "troupemq_server::listener"),
+    ("load", "troupemq_load"),
+    ("mqtt", "troupemq_mqtt"),
+    ("queue", "troupemq_core::queue"),
+    ("replica", "troupemq_core::replica"),
+    ("routing", "troupemq_core::routing"),
+    ("session", "troupemq_session"),
+    ("signal", "troupemq_core::signal"),
+    ("storage", "troupemq_storage"),
+    ("telemetry", "troupemq_telemetry"),
+];
+
+/// Appends a directive for each current target of each `troupemq::…` directive.
+pub(crate) fn translate(filter: &str) -> String {
+    let mut directives: Vec<(&str, &str)> = filter
+        .split(',')
+        .filter_map(|directive| directive.trim().strip_prefix("troupemq::"))
+        .map(|directive| directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len())))
+        .collect();
+    // Of two directives for one target the later wins, so the more specific ones go last.
+    directives.sort_by_key(|(path, _)| path.len());
+    let mut translated = filter.to_owned();
+    for (path, rest) in directives {
+        for target in targets(path) {
+            translated.extend([",", &target, rest]);
+        }
+    }
+    translated
+}
+
+/// A directive matches by prefix, so it covers the modules whose old path starts with `path`.
+fn targets(path: &str) -> Vec<String> {
+    let below = MOVED.iter().filter(|(old, _)| old.starts_with(path)).map(|(_, new)| (*new).to_owned());
+    let parents = MOVED.iter().filter_map(|(old, new)| Some((new, path.strip_prefix(old)?.strip_prefix("::")?)));
+    let inside = parents.min_by_key(|(_, child)| child.len()).map(|(new, child)| format!("{new}::{child}"));
+    inside.into_iter().chain(below).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    use super::*;
+
+    #[test]
+    fn released_filters_select_the_same_modules() {
+        let bootstrap = "troupemq_cluster::membership::bootstrap";
+        for (filter, target, enabled) in [
+            ("info,troupemq=debug", bootstrap, true),
+            ("info,troupemq::cluster=debug", bootstrap, true),
+            ("info,troupemq::cluster=debug", "troupemq_storage::store", false),
+            ("info,troupemq::cluster::founding=debug", bootstrap, true),
+            ("info,troupemq::cluster::founding=debug", "troupemq_cluster::membership", false),
+            ("troupemq::cluster::founding=off,troupemq::cluster=debug", bootstrap, false),
+            ("info,troupemq::cluster::transport=debug", "troupemq_cluster::transport::link", true),
+            ("info,troupemq::actor=debug", "troupemq_server::actor::worker::hub", true),
+            ("info,troupemq::actor=debug", "troupemq_server::listener", false),
+            ("info,troupemq::edge::http=debug", "troupemq_http::http", true),
+            ("info,troupemq::broker=debug", "troupemq::broker::stop", true),
+            ("info,troupemq_cluster=debug", bootstrap, true),
+        ] {
+            let targets: Targets = translate(filter).parse().unwrap();
+            assert_eq!(targets.would_enable(target, &Level::DEBUG), enabled, "{filter} {target}");
+        }
+    }
+}
