@@ -1,6 +1,7 @@
 //! Rules for the source tree that the compiler does not check. Cargo enforces the direction between crates.
 
 mod build_context;
+mod layers;
 mod source;
 
 /// Crates without async, I/O, clocks or randomness.

@@ -1,0 +1,82 @@
+//! Checks the layer order inside the two largest crates: a module imports only from lower layers.
+
+use super::source::{self, Source};
+
+/// Lowest first. Modules in one layer may import each other.
+const ACTOR: &[&str] = &["mailbox", "flow", "auth", "context", "publish", "worker", "shared", "client", "control", "mod compat"];
+const CLUSTER: &[&str] = &[
+    "env",
+    "protocol",
+    "settings hooks error status",
+    "raft",
+    "transport",
+    "visibility",
+    "group",
+    "shard",
+    "state",
+    "leadership",
+    "membership",
+    "tasks",
+    "start handle compat lib",
+];
+/// Lower crates, which `cluster/lib.rs` imports under these names.
+const BELOW_CLUSTER: &[&str] = &["config", "fault_injection", "mqtt", "replica", "storage", "telemetry", "warn_limited"];
+
+#[test]
+fn actor_folders_import_only_from_lower_layers() {
+    check("server/actor", "crate::actor::", ACTOR, &[]);
+}
+
+#[test]
+fn cluster_folders_import_only_from_lower_layers() {
+    check("cluster", "crate::", CLUSTER, BELOW_CLUSTER);
+}
+
+#[test]
+fn imports_are_found_in_paths_and_in_lists() {
+    let code = "use crate::{a::{X, Y}, b}; use super::super::c::Z; use super::own; fn f() { crate::d::g() }";
+    assert_eq!(imported(code, "crate::"), ["a", "b", "d"]);
+    assert_eq!(imported(code, "super::super::"), ["c"]);
+}
+
+fn check(folder: &str, prefix: &str, layers: &[&str], below: &[&str]) {
+    let layer = |name: &str| layers.iter().position(|layer| layer.split(' ').any(|module| module == name));
+    let mut wrong = Vec::new();
+    for Source { path, lines } in source::production(folder) {
+        let inside = path.strip_prefix(folder).unwrap().with_extension("");
+        let modules: Vec<&str> = inside.iter().map(|part| part.to_str().unwrap()).collect();
+        let own = layer(modules[0]).unwrap_or_else(|| panic!("{} is in no layer", path.display()));
+        if own == layers.len() - 1 {
+            continue;
+        }
+        let code: String = lines.iter().map(|(_, line)| line.as_str()).collect();
+        let to_top = "super::".repeat(modules.iter().filter(|&&module| module != "mod").count());
+        for name in [prefix, &to_top].iter().flat_map(|prefix| imported(&code, prefix)) {
+            // A name that is in no layer is a re-export of the top module.
+            if !below.contains(&name) && layer(name).is_none_or(|used| used > own) {
+                wrong.push(format!("{} imports {name}", path.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// The first segment of each path that follows `prefix`.
+fn imported<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
+    let segment = |text: &'a str| text.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default();
+    let mut names = Vec::new();
+    for rest in code.split(prefix).skip(1) {
+        names.push(segment(rest));
+        let mut depth = 0;
+        for (at, character) in rest.char_indices() {
+            depth += i32::from(character == '{') - i32::from(character == '}');
+            match (depth, character) {
+                (..=0, _) => break,
+                (1, '{' | ',') => names.push(segment(&rest[at + 1..])),
+                _ => {}
+            }
+        }
+    }
+    names.retain(|name| !name.is_empty());
+    names
+}
