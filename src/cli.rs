@@ -4,6 +4,7 @@ pub mod bench;
 pub mod cluster;
 pub mod health;
 pub mod node;
+pub mod program;
 pub mod reference;
 pub mod sections;
 pub mod storage;

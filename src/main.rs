@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use troupemq::broker::{Broker, reachable};
+use troupemq::cli::program::{self, Invocation};
 use troupemq::cli::{self, Command, ConfigCommand, EXIT_CONFIG, PasswordCommand, StartArgs};
 use troupemq::config::{self, Loaded, Settings};
 use troupemq::edge::Surface;
@@ -17,7 +18,14 @@ use troupemq::telemetry::logging;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    match cli::parse().command {
+    match program::parse() {
+        Invocation::Base(command) => run_command(command),
+        Invocation::Added(command) => command.run(),
+    }
+}
+
+fn run_command(command: Command) -> ExitCode {
+    match command {
         Command::Start(arguments) => start(&arguments),
         Command::Storage(command) => cli::storage::run(&command),
         Command::Cluster(arguments) => cli::cluster::run(arguments),
@@ -81,7 +89,7 @@ async fn run(loaded: &Loaded, data: &Path) -> ExitCode {
                     tracing::error!("stopping: {failure}");
                     return ExitCode::FAILURE;
                 }
-                if let Some(misplaced) = broker.cluster().misplaced() {
+                if let Some(misplaced) = broker.cluster().cluster_mismatch() {
                     broker.stop(CancellationToken::new()).await;
                     return fail(&misplaced);
                 }

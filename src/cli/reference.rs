@@ -6,9 +6,10 @@ use std::fmt::Write;
 use std::io;
 use std::process::ExitCode;
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Command};
 
-use super::{Cli, write_line};
+use super::program::definition;
+use super::write_line;
 use crate::config::AddedChapter;
 
 /// Prints the reference of this version.
@@ -23,7 +24,7 @@ fn document() -> String {
 
 fn command_line() -> AddedChapter {
     let mut text = "Run any command with `--help` for the same information, with examples.\n".to_owned();
-    let program = Cli::command();
+    let program = definition();
     commands(&mut text, &program, program.get_name(), &[]);
     AddedChapter { title: "Command line".to_owned(), text }
 }
@@ -133,7 +134,7 @@ mod tests {
             });
             arguments.count() + command.get_subcommands().map(|child| walk(child, text)).sum::<usize>()
         }
-        assert!(walk(&Cli::command(), &command_line().text) > 30);
+        assert!(walk(&definition(), &command_line().text) > 30);
     }
 
     /// Creates the files that the examples refer to, then runs `troupemq config check` on each.

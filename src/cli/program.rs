@@ -1,0 +1,70 @@
+//! The complete command line: the commands of [`Cli`], and those added after it was released.
+//!
+//! [`Command`] is an exhaustive public enum, so a new variant would break programs that match on
+//! it. New commands go into [`AddedCommand`].
+
+use std::io;
+use std::process::ExitCode;
+
+use clap::{CommandFactory, FromArgMatches, Subcommand};
+use clap_complete::Shell;
+
+use super::{Cli, Command, write_line};
+
+/// The command that the user asked for.
+#[derive(Debug)]
+pub enum Invocation {
+    Base(Command),
+    Added(AddedCommand),
+}
+
+// No doc comment: clap would use it as the description of the program.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum AddedCommand {
+    /// Print a shell completion script
+    #[command(after_long_help = COMPLETIONS_EXAMPLES)]
+    Completions {
+        /// The shell to print the script for
+        #[arg(value_name = "SHELL")]
+        shell: Shell,
+    },
+}
+
+const COMPLETIONS_EXAMPLES: &str = "\
+Examples:
+  source <(troupemq completions bash)
+  troupemq completions zsh > /usr/local/share/zsh/site-functions/_troupemq
+  troupemq completions fish > ~/.config/fish/completions/troupemq.fish";
+
+/// The clap definition of all commands.
+pub fn definition() -> clap::Command {
+    AddedCommand::augment_subcommands(Cli::command())
+}
+
+/// Parses the process's arguments. Prints and exits after `--help`, `--version` or an error.
+pub fn parse() -> Invocation {
+    let matches = definition().get_matches();
+    let parsed = if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
+        AddedCommand::from_arg_matches(&matches).map(Invocation::Added)
+    } else {
+        Cli::from_arg_matches(&matches).map(|cli| Invocation::Base(cli.command))
+    };
+    parsed.unwrap_or_else(|error| error.format(&mut definition()).exit())
+}
+
+impl AddedCommand {
+    pub fn run(self) -> ExitCode {
+        match self {
+            Self::Completions { shell } => print_completions(shell),
+        }
+    }
+}
+
+fn print_completions(shell: Shell) -> ExitCode {
+    // clap_complete panics when a write fails, for example into a closed pipe, so it writes to memory.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut definition(), "troupemq", &mut script);
+    write_line(&mut io::stdout(), String::from_utf8_lossy(&script).trim_end());
+    ExitCode::SUCCESS
+}
