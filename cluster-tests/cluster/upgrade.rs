@@ -1,7 +1,7 @@
-//! From the release before to this one: its data directories are served, and a cluster is rolled node by node.
+//! Upgrades: data directories of released versions open, and a cluster upgrades node by node.
 //!
-//! `fixtures/format-2` holds what the first release with persistent sessions wrote (revision 2e829bd; protocol version 2, format 1 of all that
-//! is stored). It stays as it is: a format that was released is read for ever. `make_the_fixture` is how it came to be.
+//! `fixtures/format-2` was written by commit 2e829bd and `fixtures/protocol-4` by commit 5cd2421, both
+//! through `make_the_fixture`. Fixtures are never regenerated.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,8 +27,8 @@ const WORK: usize = 10;
 const TOOL: Duration = Duration::from_secs(60);
 const VOTES_AGAIN: Duration = Duration::from_secs(60);
 
-fn fixture() -> PathBuf {
-    repository().join("cluster-tests/fixtures/format-2")
+fn fixture(name: &str) -> PathBuf {
+    repository().join("cluster-tests/fixtures").join(name)
 }
 
 /// A session that outlives the fixture.
@@ -172,9 +172,18 @@ async fn served(trio: &Trio) {
 /// Case 26: this version opens the data directories that the previous release wrote.
 #[tokio::test]
 async fn directories_of_the_release_before_are_served() {
+    fixture_is_served("format-2").await;
+}
+
+#[tokio::test]
+async fn directories_of_commit_5cd2421_are_served() {
+    fixture_is_served("protocol-4").await;
+}
+
+async fn fixture_is_served(name: &str) {
     let mut trio = Trio::new(Weight::Cluster, |_| {});
     for node in &trio.nodes {
-        unpack(node);
+        unpack(name, node);
         let checked = storage(&["check"], node);
         assert!(checked.code == Some(0) && checked.stdout.contains("nothing is damaged"), "{checked:?}");
     }
@@ -182,8 +191,8 @@ async fn directories_of_the_release_before_are_served() {
     served(&trio).await;
 }
 
-fn unpack(node: &Node) {
-    let archive = fixture().join(format!("{}.tar.gz", node.name));
+fn unpack(name: &str, node: &Node) {
+    let archive = fixture(name).join(format!("{}.tar.gz", node.name));
     fs::create_dir_all(node.data()).unwrap();
     tool(Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(node.data()));
 }
@@ -213,15 +222,17 @@ fn tool(command: &mut Command) {
     assert_eq!(finished.code, Some(0), "{finished:?}");
 }
 
-/// Three nodes of the release before, filled, all killed at the same moment; of the last node the power took what its state had not flushed since
-/// the first half, so that log entries stand behind it.
+/// Fills three nodes and kills them at once. The last node's state is then rolled back to the first
+/// half, as after a power cut, so that its log has entries to replay.
 ///
-/// To be run once for each release, with its program in `TROUPEMQ_OLD_BIN`.
+/// Run it once per release, with the binary in `TROUPEMQ_OLD_BIN` and the name in `TROUPEMQ_FIXTURE`.
 #[tokio::test]
 #[ignore = "makes cluster-tests/fixtures"]
 async fn make_the_fixture() {
+    let folder = fixture(&std::env::var("TROUPEMQ_FIXTURE").expect("TROUPEMQ_FIXTURE names the new fixture"));
+    assert!(!folder.exists(), "{} exists; fixtures are never regenerated", folder.display());
     let Some(old) = old_program() else { panic!("TROUPEMQ_OLD_BIN does not name the program of the release before") };
-    let mut trio = Trio::new(Weight::Whole, |_| {});
+    let mut trio = Trio::new(Weight::Cluster, |_| {});
     trio.nodes.iter_mut().for_each(|node| node.program = Some(old.clone()));
     trio.start_all();
     fill_first_half(&trio).await;
@@ -234,10 +245,10 @@ async fn make_the_fixture() {
     trio.nodes.iter_mut().for_each(Node::kill);
     fs::remove_dir_all(&state).unwrap();
     fs::rename(&earlier, &state).unwrap();
-    fs::create_dir_all(fixture()).unwrap();
+    fs::create_dir_all(&folder).unwrap();
     for node in &trio.nodes {
         fs::remove_file(node.data().join("lock")).unwrap();
-        let archive = fixture().join(format!("{}.tar.gz", node.name));
+        let archive = folder.join(format!("{}.tar.gz", node.name));
         tool(Command::new("tar").arg("-I").arg("gzip -9n").arg("-cSf").arg(&archive).arg("-C").arg(node.data()).arg("."));
     }
 }
@@ -251,7 +262,7 @@ fn old_program() -> Option<PathBuf> {
 #[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
 async fn a_cluster_of_the_release_before_is_rolled_under_load() {
     let Some(old) = old_program() else { panic!("TROUPEMQ_OLD_BIN does not name the program of the release before") };
-    let mut trio = Trio::new(Weight::Whole, |_| {});
+    let mut trio = Trio::new(Weight::Cluster, |_| {});
     trio.nodes.iter_mut().for_each(|node| node.program = Some(old.clone()));
     trio.start_all();
     fill_first_half(&trio).await;
