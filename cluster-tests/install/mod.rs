@@ -1,0 +1,79 @@
+//! Installed binaries and the release archive. `make test-install` runs these tests again on the binaries that `cargo install` builds.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use troupemq_mqtt::QoS;
+
+use crate::harness::client::{Client, Options};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::script::run;
+use crate::harness::{program, repository};
+
+const WITHIN: Duration = Duration::from_secs(120);
+
+/// Also the smoke test of `make check`.
+#[tokio::test]
+async fn the_binary_keeps_a_queued_message_across_a_crash() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::ready(Config::default());
+    let session = Options::v5("subscriber").persistent();
+    let mut subscriber = Client::connect(node.mqtt(), &session).await;
+    subscriber.subscribe("a", QoS::AtLeastOnce).await;
+    subscriber.disconnect().await;
+    Client::connect(node.mqtt(), &Options::v5("publisher")).await.publish("a", b"queued", QoS::AtLeastOnce).await;
+    node.kill();
+    node.start();
+    assert_eq!(Client::connect(node.mqtt(), &session).await.text().await, "queued");
+}
+
+#[test]
+fn the_binary_has_the_allocator_settings() {
+    // With `confirm_conf`, jemalloc prints each option as it applies it.
+    let finished = run(Command::new(program()).arg("version").env("_RJEM_MALLOC_CONF", "confirm_conf:true"), WITHIN);
+    for option in [
+        "background_thread:true",
+        "dirty_decay_ms:500",
+        "muzzy_decay_ms:0",
+        "tcache_max:4096",
+        "tcache_nslots_small_max:64",
+        "thp:never",
+    ] {
+        assert!(finished.stderr.contains(&format!("Set conf value: {option}\n")), "{option}: {}", finished.stderr);
+    }
+}
+
+#[test]
+fn the_archive_has_a_stripped_binary_and_the_files_to_install_it() {
+    let _permit = acquire(Weight::Node);
+    let folder = tempfile::tempdir().unwrap();
+    let archive = output(Command::new(repository().join("config/dist/archive.sh")).arg(program()).arg(folder.path()));
+    let top = folder.path().join("with space");
+    fs::create_dir(&top).unwrap();
+    output(Command::new("tar").args(["--strip-components", "1", "-xzf", archive.trim(), "-C"]).arg(&top));
+
+    let binary = top.join("bin/troupemq");
+    assert!(!output(Command::new("readelf").arg("--sections").arg(&binary)).contains(".symtab"));
+    output(Command::new(&binary).args(["config", "check"]).arg(top.join("config/config.xml")));
+    for (file, text) in [
+        ("LICENSE", "Apache License"),
+        ("systemd/troupemq.service", "ExecStart=/usr/local/bin/troupemq start"),
+        ("completions/_troupemq", "#compdef troupemq"),
+        ("completions/troupemq.fish", "complete -c troupemq"),
+    ] {
+        assert!(fs::read_to_string(top.join(file)).unwrap().contains(text), "{file}");
+    }
+    let complete = "source completions/troupemq.bash; COMP_WORDS=(troupemq clu); COMP_CWORD=1; \
+                    _troupemq troupemq clu troupemq; echo \"${COMPREPLY[*]}\"";
+    assert_eq!(output(Command::new("bash").args(["-c", complete]).current_dir(&top)).trim(), "cluster");
+}
+
+#[track_caller]
+fn output(command: &mut Command) -> String {
+    let finished = run(command, WITHIN);
+    assert_eq!(finished.code, Some(0), "{finished:?}");
+    finished.stdout
+}
