@@ -290,7 +290,7 @@ fn is_test(root: &Path, number: u16, test: &str) -> bool {
         lines[..at].iter().rev().take_while(|line| line.starts_with("#[") || line.starts_with("///")).copied().collect();
     let runs = |line: &&str| line.starts_with("#[test") || line.starts_with("#[tokio::test");
     let names_case = |line: &&str| {
-        let (_, behind) = line.split_once("Case ").or_else(|| line.split_once("row ")).unwrap_or_default();
+        let (_, behind) = line.split_once("Case ").unwrap_or_default();
         line.starts_with("///") && behind.chars().take_while(char::is_ascii_digit).collect::<String>() == number.to_string()
     };
     head.iter().any(runs) && head.iter().any(names_case) && !head.iter().any(|line| line.starts_with("#[ignore"))

@@ -116,7 +116,7 @@ fn tells_of_a_full_disk(said: &str) -> bool {
 
 #[tokio::test]
 async fn a_full_disk_ends_the_node_with_the_reason_and_with_room_it_has_all_it_acknowledged() {
-    let _permit = acquire(Weight::Whole);
+    let _permit = acquire(Weight::Cluster);
     let mut node = Node::new(Config::default());
     let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=24m", "tmpfs"], &node.data()) else { return };
     node.start();
@@ -141,7 +141,7 @@ async fn a_full_disk_ends_the_node_with_the_reason_and_with_room_it_has_all_it_a
 
 #[tokio::test]
 async fn a_full_disk_of_one_node_of_three_costs_nothing_acknowledged_and_the_others_go_on() {
-    let mut trio = Trio::new(Weight::Whole, |_| {});
+    let mut trio = Trio::new(Weight::Cluster, |_| {});
     let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=24m", "tmpfs"], &trio.nodes[2].data()) else { return };
     trio.start_all();
     hold(trio.mqtt(0)).await;
@@ -169,7 +169,7 @@ async fn a_full_disk_of_one_node_of_three_costs_nothing_acknowledged_and_the_oth
 /// The device is smaller than its file system, so writes succeed and the flush fails.
 #[tokio::test]
 async fn a_failed_flush_ends_the_node_and_nothing_acknowledged_is_lost() {
-    let _permit = acquire(Weight::Whole);
+    let _permit = acquire(Weight::Cluster);
     let mut node = Node::new(Config::default());
     let home = node.data().parent().unwrap().to_owned();
     let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=24m", "tmpfs"], &home.join("disk")) else { return };
@@ -268,7 +268,7 @@ async fn a_snapshot_interrupted_at_either_end_begins_anew_and_leaves_nothing() {
     const ROUNDS: usize = 4;
     let topics: Vec<String> =
         (0..).map(|n| format!("retained/{n}")).filter(|topic| ShardId::of(topic, SHARDS) == ShardId(0)).take(MESSAGES).collect();
-    let mut trio = Trio::ready(Weight::Whole);
+    let mut trio = Trio::ready(Weight::Cluster);
     let clean = keyspaces(&trio.nodes[2]);
     assert!(trio.nodes[2].stop().success());
     let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;

@@ -44,7 +44,7 @@ async fn qos_2_publishes_while_nodes_are_killed_arrive_exactly_once() {
 /// Publishes numbers from one persistent session to another while their nodes are killed. Returns
 /// the number of messages, all acknowledged, and the numbers received, in order.
 async fn numbers_through_kills(qos: QoS) -> (usize, Vec<usize>) {
-    let mut trio = Trio::ready_with(Weight::Whole, |config| {
+    let mut trio = Trio::ready_with(Weight::Cluster, |config| {
         config.mqtt = "<queued-messages><max-queue-size>100000</max-queue-size></queued-messages>".to_owned();
     });
     let mut subscriber = Roamer::connect(trio.all_mqtt(), 0, Options::v5("subscriber").persistent()).await;

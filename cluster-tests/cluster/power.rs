@@ -153,7 +153,7 @@ async fn agree(addresses: &[std::net::SocketAddr], acknowledged: [(QoS, usize); 
 /// Case 7: the power fails on all nodes at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn when_the_power_of_all_nodes_fails_at_once_all_that_was_acknowledged_is_there() {
-    let mut trio = Trio::new(Weight::Whole, |_| {});
+    let mut trio = Trio::new(Weight::Cluster, |_| {});
     let Some(mut disks) = disks(&trio) else { return };
     trio.start_all();
     hold(&trio).await;
@@ -176,7 +176,7 @@ async fn when_the_power_of_all_nodes_fails_at_once_all_that_was_acknowledged_is_
 /// other stays down, so the messages must come from the disk that lost power.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_two_nodes_acknowledged_is_on_the_disk_of_the_one_whose_power_fails() {
-    let mut trio = Trio::new(Weight::Whole, |_| {});
+    let mut trio = Trio::new(Weight::Cluster, |_| {});
     let Some(mut disks) = disks(&trio) else { return };
     trio.start_all();
     hold(&trio).await;

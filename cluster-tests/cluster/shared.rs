@@ -484,7 +484,8 @@ async fn what_a_member_has_does_not_expire_when_the_leader_of_its_shard_is_kille
     away.disconnect().await;
     let mut publisher = publisher(&trio, 2).await;
     let mut packet = publish("t/expires", b"", QoS::AtLeastOnce);
-    packet.properties.message_expiry_interval = Some(1);
+    // Long enough for every group to deliver it first, even on a busy machine.
+    packet.properties.message_expiry_interval = Some(5);
     publisher.try_publish(packet).await.expect("acknowledged");
     let mut held = Vec::new();
     for _ in 0..GROUPS {

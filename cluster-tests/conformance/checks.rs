@@ -1,4 +1,4 @@
-//! Runs `normative.py` against a broker and reads what it says.
+//! Runs `normative.py` against a broker and parses its output.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,10 +11,10 @@ use crate::harness::repository;
 use crate::harness::script::{Finished, run};
 
 const WITHIN: Duration = Duration::from_secs(300);
-/// Two checks, for 3.1.1 and 5.0, use the same client ids, and so take each other over when they run at the same time.
+/// These checks use the same client ids for 3.1.1 and 5.0, so they must not run concurrently.
 const ALONE: &str = "*/client-id-1-to-23";
 
-/// Where a broker, or something in front of several, listens.
+/// The addresses of a broker or a load balancer.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
     pub mqtt: SocketAddr,
@@ -23,7 +23,7 @@ pub struct Target {
     pub arguments: &'static [&'static str],
 }
 
-/// What became of each check, by name.
+/// The result of each check, by name.
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub passed: BTreeSet<String>,
@@ -55,8 +55,8 @@ fn names(stdout: &str) -> Vec<String> {
     checks.filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
 }
 
-/// Runs checks, and those that failed once more, one at a time: several of them allow the broker a few hundred
-/// milliseconds, which it does not always have while eight run at once beside other tests. A check that fails alone too has found a fault.
+/// Runs checks, and reruns each failed one alone. Some checks allow only a few hundred milliseconds,
+/// which a busy machine can miss. `make test` reports each rerun.
 pub fn run_checks(target: Target, which: Which<'_>) -> Outcome {
     let mut outcome = Outcome::default();
     match which {
@@ -93,7 +93,7 @@ fn take(outcome: &mut Outcome, target: Target, arguments: &[&str]) {
     assert!(finished.code == Some(0) || !failed.is_empty(), "{}\n{}", finished.stdout, finished.stderr);
     for name in failed {
         assert!(!name.ends_with("/observed"), "a packet of any check broke {name}:\n{}", finished.stdout);
-        println!("once more, alone: {name}");
+        report(&format!("rerun-{}-{}.txt", target.mqtt.port(), name.replace('/', "-")), &format!("rerun alone: {name}\n"));
         let alone = normative(target, &["--only", &name, "--jobs", "1", "--quiet", "1.5"]);
         assert_eq!(alone.code, Some(0), "{}\n{}", alone.stdout, alone.stderr);
         outcome.passed.insert(name);
@@ -105,7 +105,7 @@ fn normative(target: Target, arguments: &[&str]) -> Finished {
     command.args([target.mqtt.ip().to_string(), target.mqtt.port().to_string()]);
     command.args(["--ws", &target.websocket.port().to_string()]).args(target.arguments).args(arguments);
     command.arg("--known").arg(repository().join("cluster-tests/conformance/known_failures.txt"));
-    // More than on a quiet machine: other tests run beside.
+    // Longer than the defaults, because other tests share the machine.
     command.args(["--wait", "6", "--slack", "5"]);
     run(&mut command, WITHIN)
 }
@@ -117,7 +117,7 @@ fn script() -> Command {
     command
 }
 
-/// Leaves lines for `make test` to print at its end.
+/// Writes lines for the summary of `make test`.
 pub fn report(name: &str, text: &str) {
     println!("{text}");
     let directory = repository().join("target/conformance");

@@ -87,7 +87,7 @@ impl Phase {
 /// Case 36.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn qos_2_is_exactly_once_in_every_phase_whatever_happens() {
-    let mut trio = Trio::ready(Weight::Whole);
+    let mut trio = Trio::ready(Weight::Cluster);
     let mut failures = Vec::new();
     for happens in ALL {
         let leaders = tokio::task::block_in_place(|| Leaders::of(&trio, 0));

@@ -24,7 +24,7 @@ const QUEUED: &str = "com_hivemq_messages_queued_count";
 async fn sessions_end_everywhere_and_once_when_their_leader_dies_at_about_their_expiry() {
     let seed = from_environment("TROUPEMQ_FAULTS_SEED").unwrap_or(1);
     let mut random = Random::new(seed);
-    let mut trio = Trio::ready(Weight::Whole);
+    let mut trio = Trio::ready(Weight::Cluster);
     let mut watcher = Client::connect(trio.mqtt(0), &Options::v5("watcher").persistent()).await;
     watcher.subscribe(events::FILTER, QoS::ExactlyOnce).await;
     for round in 0..from_environment("TROUPEMQ_EXPIRY_ROUNDS").unwrap_or(1) {
@@ -161,7 +161,7 @@ async fn analyse(client: &mut Client, wanted: usize) -> Vec<(bool, Missed)> {
 /// online analyst and to one that connects later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn what_expires_or_is_dropped_while_leaders_are_killed_is_told_once() {
-    let mut trio = Trio::ready_with(Weight::Whole, |config| {
+    let mut trio = Trio::ready_with(Weight::Cluster, |config| {
         let is_small = config.cluster.as_ref().is_some_and(|cluster| cluster.node_name != "node3");
         let room = if is_small { QUEUE_SIZE } else { 100_000 };
         config.mqtt = format!("<queued-messages><max-queue-size>{room}</max-queue-size></queued-messages>");

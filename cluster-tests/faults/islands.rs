@@ -46,7 +46,7 @@ impl Islands {
             eprintln!("SKIPPED {test}: network namespaces are not permitted here: {reason}");
             return None;
         }
-        let mut trio = Trio::new(Weight::Whole, |config| {
+        let mut trio = Trio::new(Weight::Cluster, |config| {
             // The addresses are not loopback, so anonymous access must be allowed explicitly.
             config.more = "<security><allow-anonymous><enabled>true</enabled></allow-anonymous></security>".to_owned();
             shape(config);

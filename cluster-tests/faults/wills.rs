@@ -52,7 +52,7 @@ fn assert_once(came: &BTreeMap<String, usize>, expected: &[String], what: &str) 
 async fn wills_come_once_when_their_leader_dies_at_about_the_moment_they_are_due() {
     let seed = from_environment("TROUPEMQ_FAULTS_SEED").unwrap_or(1);
     let mut random = Random::new(seed);
-    let mut trio = Trio::ready(Weight::Whole);
+    let mut trio = Trio::ready(Weight::Cluster);
     let mut watcher = watcher(&trio).await;
     for round in 0..from_environment("TROUPEMQ_WILL_ROUNDS").unwrap_or(2) {
         let victim = 1 + random.index(2);
@@ -86,7 +86,7 @@ async fn wills_come_once_when_their_leader_dies_at_about_the_moment_they_are_due
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wills_due_while_all_nodes_are_down_come_once_when_they_are_back() {
-    let mut trio = Trio::ready(Weight::Whole);
+    let mut trio = Trio::ready(Weight::Cluster);
     let session = watcher(&trio).await.disconnect().await;
     let (mut expected, mut connected) = (Vec::new(), Vec::new());
     for number in 0..CLIENTS {
@@ -122,7 +122,7 @@ async fn wills_due_while_all_nodes_are_down_come_once_when_they_are_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_wills_of_a_node_that_is_killed_or_stopped_come_once() {
     const OF_NODE: usize = 100;
-    let mut trio = Trio::ready(Weight::Whole);
+    let mut trio = Trio::ready(Weight::Cluster);
     let mut watcher = watcher(&trio).await;
     for kill in [true, false] {
         let options = |number: usize| {

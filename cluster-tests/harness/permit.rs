@@ -1,18 +1,22 @@
-//! Keeps tests that start many processes from starting them all at once, whatever the number of test threads.
+//! Limits how many brokers run at once.
+//!
+//! Under `cargo test`, tests are threads and wait here for their share of the machine. nextest runs
+//! each test in its own process, so `.config/nextest.toml` sets the same limits there.
 
+use std::env;
 use std::sync::{Condvar, Mutex};
 
-/// Shares of the machine.
+/// The number of shares of the machine.
 const CAPACITY: usize = 6;
 
-/// How much of the machine a test asks for.
+/// The share of the machine that a test needs.
 #[derive(Debug, Clone, Copy)]
 pub enum Weight {
     /// One node.
     Node = 1,
     /// Three nodes.
     Cluster = 2,
-    /// Three nodes under load, or a measurement: alone.
+    /// The test saturates the CPU or asserts a latency, and runs alone.
     Whole = CAPACITY as isize,
 }
 
@@ -25,18 +29,21 @@ struct State {
 static STATE: Mutex<State> = Mutex::new(State { free: CAPACITY, next_ticket: 0, serving: 0 });
 static CHANGED: Condvar = Condvar::new();
 
-/// A share of the machine, given back when dropped.
+/// A share of the machine, released on drop.
 #[derive(Debug)]
 pub struct Permit(usize);
 
 /// Waits for a share, first come, first served.
 pub fn acquire(weight: Weight) -> Permit {
+    if let (Weight::Whole, Ok(group)) = (weight, env::var("NEXTEST_TEST_GROUP")) {
+        assert_eq!(group, "alone", "add this test to the group `alone` in .config/nextest.toml");
+    }
     let wanted = weight as usize;
-    let mut state = STATE.lock().expect("nobody panics while holding it");
+    let mut state = STATE.lock().expect("the lock is not poisoned");
     let ticket = state.next_ticket;
     state.next_ticket += 1;
     while state.serving != ticket || state.free < wanted {
-        state = CHANGED.wait(state).expect("nobody panics while holding it");
+        state = CHANGED.wait(state).expect("the lock is not poisoned");
     }
     state.serving += 1;
     state.free -= wanted;

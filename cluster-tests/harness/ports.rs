@@ -1,34 +1,28 @@
-//! Ports that must be known before a process starts.
+//! Reserves ports that must be known before a process starts.
 
-use std::collections::HashSet;
 use std::net::TcpListener;
+use std::ops::Range;
 use std::sync::{LazyLock, Mutex};
+use std::{env, process};
 
-/// Below the range from which the kernel gives ports to outgoing connections: while a node is down, none of the clients that try to
-/// reach it may be given its port.
-const FIRST: u16 = 12_000;
-const LAST: u16 = 31_900;
+/// Below the kernel's ephemeral range, so that no outgoing connection takes the port of a stopped node.
+const ALL: Range<u16> = 12_000..31_900;
+/// nextest runs each test in its own process, and numbers the running ones. Each gets its own range.
+const SLOTS: u16 = 32;
 
-struct Given {
-    next: u16,
-    taken: HashSet<u16>,
-}
-
-static GIVEN: LazyLock<Mutex<Given>> = LazyLock::new(|| {
-    // Test runs at the same time start at different places.
-    let start = FIRST + (std::process::id() as u16).wrapping_mul(997) % (LAST - FIRST);
-    Mutex::new(Given { next: start, taken: HashSet::new() })
+static UNUSED: LazyLock<Mutex<Vec<u16>>> = LazyLock::new(|| {
+    let slot = env::var("NEXTEST_TEST_GLOBAL_SLOT").ok().and_then(|slot| slot.parse::<u16>().ok());
+    let per_slot = (ALL.end - ALL.start) / SLOTS;
+    let first = |slot| ALL.start + slot % SLOTS * per_slot;
+    let mut ports: Vec<u16> = slot.map_or(ALL, |slot| first(slot)..first(slot) + per_slot).collect();
+    // Concurrent test runs, and successive tests in one slot, start at different ports.
+    let start = process::id() as usize * 997 % ports.len();
+    ports.rotate_left(start);
+    Mutex::new(ports)
 });
 
-/// A port that was free a moment ago and that this process gives to nobody else.
+/// Returns a port that was free a moment ago and that no other test of this run is using.
 pub fn reserve() -> u16 {
-    let mut given = GIVEN.lock().expect("nobody panics while holding it");
-    for _ in FIRST..LAST {
-        let port = given.next;
-        given.next = if port + 1 >= LAST { FIRST } else { port + 1 };
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() && given.taken.insert(port) {
-            return port;
-        }
-    }
-    panic!("no free port between {FIRST} and {LAST}");
+    let mut unused = UNUSED.lock().expect("the lock is not poisoned");
+    std::iter::from_fn(|| unused.pop()).find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok()).expect("a free port")
 }

@@ -1,5 +1,5 @@
-//! Network namespaces with one TUN device each. Their names begin with `tmq` and the process id of the test run, so that a later run finds
-//! what one that was killed left behind.
+//! Network namespaces with one TUN device each. Each name starts with `tmq` and the test's process id, so that a later run can find
+//! the namespaces that a killed run left behind.
 
 use std::fs;
 use std::net::Ipv4Addr;
