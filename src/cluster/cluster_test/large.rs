@@ -1,4 +1,4 @@
-//! Payloads that travel in parts, over real Raft groups and links.
+//! Tests of large payloads, which are sent in parts, over real Raft groups and links.
 
 use std::time::Duration;
 

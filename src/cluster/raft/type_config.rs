@@ -1,4 +1,4 @@
-//! The types openraft is instantiated with: one set for the meta group and all shards.
+//! The openraft type configuration, shared by the `meta` group and all shards.
 
 use std::fmt;
 use std::sync::Arc;

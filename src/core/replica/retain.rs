@@ -1,4 +1,4 @@
-//! Retained messages: one for each topic of this shard.
+//! Applies changes to the shard's retained messages. Each topic has at most one.
 
 use std::sync::Arc;
 

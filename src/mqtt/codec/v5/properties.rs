@@ -1,6 +1,6 @@
 //! Reading and writing a list of properties (MQTT 5 section 2.2.2).
 //!
-//! Each packet (and the Will) says which identifiers it has by the arms of its `read_one`; anything
+//! The match arms in the `read_one` of each packet and of the Will list its identifiers. Anything
 //! else is malformed. A property given twice is a protocol error, except User Property and, in
 //! PUBLISH, Subscription Identifier.
 
