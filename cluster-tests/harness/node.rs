@@ -222,7 +222,10 @@ impl Node {
     }
 
     pub fn metrics(&self) -> std::collections::HashMap<String, f64> {
-        let (status, page) = http::get(self.http(), "/metrics").expect("the node serves metrics");
+        // actix-web times requests by a cached clock. After SIGCONT it answers 408 until that clock catches up.
+        let (status, page) = wait::until("the HTTP server's clock is current", super::SOON, || {
+            Some(http::get(self.http(), "/metrics").expect("the node serves metrics")).filter(|(status, _)| *status != 408)
+        });
         assert_eq!(status, 200);
         http::samples(&page)
     }

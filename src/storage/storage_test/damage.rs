@@ -287,7 +287,7 @@ fn a_killed_process_loses_nothing_it_reported() {
     use std::io::BufRead;
     let dir = tempfile::tempdir().unwrap();
     let mut child = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--nocapture", "--exact", "storage::storage_test::damage::child_that_appends_until_it_is_killed"])
+        .args(["--nocapture", "--exact", "storage_test::damage::child_that_appends_until_it_is_killed"])
         .env(CHILD, dir.path())
         .stderr(std::process::Stdio::piped())
         .stdout(std::process::Stdio::null())
