@@ -1,6 +1,9 @@
 //! The sets of chart values under test, and their rendered manifests.
 
+use std::fs;
 use std::sync::OnceLock;
+
+use serde_json::Value;
 
 use super::manifest::Manifest;
 use super::tools::{Tools, succeeded};
@@ -165,18 +168,35 @@ pub struct Rendered {
 pub fn rendered(tools: &Tools) -> &'static [Rendered] {
     static RENDERED: OnceLock<Vec<Rendered>> = OnceLock::new();
     RENDERED.get_or_init(|| {
-        let charts = SETS.iter().map(|set| (set.name, Some(set), succeeded(set.name, tools.template(set.values, &[]))));
-        let folders = FOLDERS.iter().map(|folder| (*folder, None, succeeded(folder, tools.kustomize(folder))));
-        let mut names = Vec::new();
-        let mut texts = Vec::new();
-        for (name, set, text) in charts.chain(folders) {
-            names.push((name, set));
-            texts.push(text);
-        }
-        let manifests = tools.objects(&texts);
+        let charts = SETS.iter().map(|set| (set.name, Some(set)));
+        let names: Vec<_> = charts.chain(FOLDERS.iter().map(|folder| (*folder, None))).collect();
+        let manifests = once_per_run(|| {
+            let render = |&(name, set): &(&str, Option<&Set>)| {
+                succeeded(name, set.map_or_else(|| tools.kustomize(name), |set| tools.template(set.values, &[])))
+            };
+            tools.objects(&names.iter().map(render).collect::<Vec<_>>())
+        });
         assert_eq!(manifests.len(), names.len());
         names.into_iter().zip(manifests).map(|((name, set), manifest)| Rendered { name, set, manifest }).collect()
     })
+}
+
+/// nextest runs each test in its own process, so the tests of one run share the result through a file.
+fn once_per_run(render: impl FnOnce() -> Vec<Manifest>) -> Vec<Manifest> {
+    let Ok(run) = std::env::var("NEXTEST_RUN_ID") else { return render() };
+    let folder = crate::harness::repository().join("target/kubernetes");
+    fs::create_dir_all(&folder).expect("a folder for the manifests");
+    let lock = fs::File::create(folder.join("lock")).expect("a lock file");
+    lock.lock().expect("the lock");
+    let file = folder.join("manifests.json");
+    let saved = fs::read(&file).ok().and_then(|bytes| serde_json::from_slice::<(String, Vec<Vec<Value>>)>(&bytes).ok());
+    if let Some((_, lists)) = saved.filter(|(saved_run, _)| *saved_run == run) {
+        return lists.into_iter().map(Manifest).collect();
+    }
+    let manifests = render();
+    let lists: Vec<&Vec<Value>> = manifests.iter().map(|manifest| &manifest.0).collect();
+    fs::write(file, serde_json::to_vec(&(run, lists)).expect("JSON")).expect("the manifests are saved");
+    manifests
 }
 
 /// The manifest of the installation with this name.
