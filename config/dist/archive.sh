@@ -17,7 +17,7 @@ trap 'rm -rf "$work"' EXIT
 top=$work/$name
 
 umask 022
-mkdir -p "$top"/{bin,completions,config/cluster,docs,systemd} "$folder"
+mkdir -p "$top"/{benches,bin,completions,config/cluster,config/container,docs,systemd} "$folder"
 strip -o "$top/bin/troupemq" "$program"
 "$program" completions bash >"$top/completions/troupemq.bash"
 "$program" completions zsh >"$top/completions/_troupemq"
@@ -26,6 +26,10 @@ cp "$root"/{LICENSE,README.md,ARCHITECTURE.md} "$top"
 cp "$root"/docs/*.md "$top/docs"
 cp "$root/config/dist/troupemq.service" "$top/systemd"
 cp "$root/config/default.xml" "$top/config/config.xml"
+# Files that the manual links to.
+for file in benches/RESULTS.md benches/storm.svg compose.yaml config/default.xml config/container/config.xml; do
+  cp "$root/$file" "$top/$file"
+done
 cp "$root"/config/cluster/*.xml "$top/config/cluster"
 cp -R "$root"/config/{examples,monitoring,rbac} "$top/config"
 

@@ -129,7 +129,7 @@ fn node_rules() -> Vec<Rule> {
              the element is absent, a node with existing data keeps the number in its data.",
         )
         .default(SHARDS)
-        .prints(|s| s.cluster.shards.map_or_else(|| format!("{SHARDS}, or as the data have it"), |shards| shards.to_string())),
+        .prints(|s| s.cluster.shards.map_or_else(|| format!("{SHARDS}, or the count stored in the data directory"), |shards| shards.to_string())),
         Rule::number("raft/heartbeat-interval", 10..=60_000, "The time between a leader's heartbeats.")
             .default(200)
             .unit("ms")
@@ -175,7 +175,7 @@ fn transport_rules() -> Vec<Rule> {
         Rule::group("transport/tcp/tls", "See [TLS between nodes](#tls-between-nodes).").hivemq().prints_if(|s| {
             s.cluster
                 .enabled
-                .then(|| s.cluster.tls.as_ref().map_or("off: nodes do not encrypt what they say", NodeTlsSettings::summary))
+                .then(|| s.cluster.tls.as_ref().map_or("off: traffic between nodes is not encrypted", NodeTlsSettings::summary))
         }),
     ]);
     rules

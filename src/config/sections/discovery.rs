@@ -64,8 +64,8 @@ pub(super) fn rules() -> Vec<Rule> {
         .if_absent("the number of nodes in `discovery/static`")
         .prints_if(|s| {
             s.cluster.enabled.then(|| match (s.cluster.bootstrap_size(), s.cluster.expected_nodes) {
-                (None, _) => "not told: joins a cluster, founds none".to_owned(),
-                (Some(_), None) => "those listed".to_owned(),
+                (None, _) => "not set: joins a cluster, never bootstraps one".to_owned(),
+                (Some(_), None) => "the number of listed nodes".to_owned(),
                 (Some(count), _) => count.to_string(),
             })
         }),

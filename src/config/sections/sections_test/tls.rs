@@ -168,7 +168,7 @@ fn tls_between_nodes_arrives_in_the_settings() {
         line.split_whitespace().skip(1).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(line(&settings), "on");
-    assert_eq!(line(&check_text(&cluster_file("")).settings.unwrap()), "off: nodes do not encrypt what they say");
+    assert_eq!(line(&check_text(&cluster_file("")).settings.unwrap()), "off: traffic between nodes is not encrypted");
 
     let changing = check_text(&files.file(&identity, "<optional>true</optional><handshake-timeout>500</handshake-timeout>"));
     assert!(
