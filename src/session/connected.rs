@@ -75,7 +75,12 @@ impl Connected {
             principal: negotiated.principal,
             enhanced: negotiated.method.map(|method| Box::new(Enhanced::new(method, negotiated.claimed_name))),
             session_expiry_interval_s: negotiated.session_expiry_interval_s,
-            keep_alive: KeepAlive::new(negotiated.keep_alive_s, settings.keep_alive_multiplier_milli, now.mono_ms),
+            keep_alive: KeepAlive::new(
+                negotiated.keep_alive_s,
+                settings.keep_alive_multiplier_milli,
+                settings.keep_alive_policy,
+                now.mono_ms,
+            ),
             inbound: Inbound::resume(received, TopicAliases::new(negotiated.topic_alias_max, &settings.alias_memory)),
             outbound: Outbound::new(
                 negotiated.send_window,

@@ -4,22 +4,77 @@ use super::error::Violation;
 use super::settings::KeepAlivePolicy;
 use crate::mqtt::ProtocolVersion;
 
+/// EMQX's default `keepalive_check_interval`.
+const EMQX_CHECK_INTERVAL_MS: u16 = 30_000;
+/// Mosquitto counts a part of a packet as activity only while more than this remains.
+const MOSQUITTO_LARGE_REMAINDER_BYTES: usize = 1000;
+
 /// The Keep Alive timer of one connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct KeepAlive {
     /// The interval times the configured multiplier (1.5 by default); 0 disables the timer.
-    timeout_ms: u64,
+    timeout_ms: u32,
+    activity: Activity,
+    /// Under `Activity::CheckedPackets`, the check that sees the last packet, which can be ahead.
     last_received_ms: u64,
 }
 
+/// The input that restarts the timer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Activity {
+    /// HiveMQ: any bytes.
+    Bytes,
+    /// EMQX: whole packets, noticed by a periodic check. A PINGREQ restarts the checks.
+    CheckedPackets { interval_ms: u16 },
+    /// Mosquitto: whole packets, and parts of a large packet.
+    PacketsAndLargeParts,
+}
+
 impl KeepAlive {
-    pub(super) fn new(interval_s: u16, multiplier_milli: u32, now_ms: u64) -> Self {
-        Self { timeout_ms: u64::from(interval_s) * u64::from(multiplier_milli), last_received_ms: now_ms }
+    pub(super) fn new(interval_s: u16, multiplier_milli: u32, policy: KeepAlivePolicy, now_ms: u64) -> Self {
+        let mut timeout_ms = u32::from(interval_s).saturating_mul(multiplier_milli);
+        let activity = match policy {
+            KeepAlivePolicy::HiveMq { .. } => Activity::Bytes,
+            KeepAlivePolicy::Mosquitto { .. } => Activity::PacketsAndLargeParts,
+            KeepAlivePolicy::Emqx { .. } => {
+                let interval_ms = interval_s.saturating_mul(500).clamp(1000, EMQX_CHECK_INTERVAL_MS);
+                timeout_ms = timeout_ms.checked_next_multiple_of(interval_ms.into()).unwrap_or(u32::MAX);
+                Activity::CheckedPackets { interval_ms }
+            }
+        };
+        Self { timeout_ms, activity, last_received_ms: now_ms }
     }
 
-    /// Restarts the timer when bytes arrive or reading resumes.
+    /// Restarts the timer under any policy, for example when reading resumes.
     pub(super) fn restart(&mut self, now_ms: u64) {
-        self.last_received_ms = now_ms;
+        self.last_received_ms = self.last_received_ms.max(now_ms);
+    }
+
+    pub(super) fn on_bytes(&mut self, now_ms: u64) {
+        if self.activity == Activity::Bytes {
+            self.restart(now_ms);
+        }
+    }
+
+    pub(super) fn on_partial_packet(&mut self, remaining_bytes: usize, now_ms: u64) {
+        if self.activity == Activity::PacketsAndLargeParts && remaining_bytes > MOSQUITTO_LARGE_REMAINDER_BYTES {
+            self.restart(now_ms);
+        }
+    }
+
+    pub(super) fn on_packet(&mut self, is_pingreq: bool, now_ms: u64) {
+        match self.activity {
+            Activity::CheckedPackets { .. } if is_pingreq => self.last_received_ms = now_ms,
+            Activity::CheckedPackets { interval_ms } => {
+                self.last_received_ms += now_ms.saturating_sub(self.last_received_ms).next_multiple_of(interval_ms.into());
+            }
+            Activity::Bytes | Activity::PacketsAndLargeParts => self.restart(now_ms),
+        }
+    }
+
+    /// Whether a timeout sends DISCONNECT 0x8D. Mosquitto only closes the connection.
+    pub(super) fn sends_disconnect(&self) -> bool {
+        self.activity != Activity::PacketsAndLargeParts
     }
 
     /// Extends the deadline by the time that reading was paused.
@@ -31,7 +86,7 @@ impl KeepAlive {
     pub(super) fn deadline_ms(&self) -> Option<u64> {
         // Add 1 ms because both times are truncated, and the timeout must never be early
         // [MQTT-3.1.2-22].
-        (self.timeout_ms > 0).then(|| self.last_received_ms.saturating_add(self.timeout_ms).saturating_add(1))
+        (self.timeout_ms > 0).then(|| self.last_received_ms.saturating_add(self.timeout_ms.into()).saturating_add(1))
     }
 }
 
@@ -64,6 +119,34 @@ pub(super) fn negotiate(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const HIVEMQ: KeepAlivePolicy = KeepAlivePolicy::HiveMq { max_s: u16::MAX, allow_unlimited: true };
+    const EMQX: KeepAlivePolicy = KeepAlivePolicy::Emqx { server_s: None };
+    const MOSQUITTO: KeepAlivePolicy = KeepAlivePolicy::Mosquitto { max_s: None };
+
+    #[test]
+    fn a_partial_packet_counts_as_each_policy_says() {
+        for (policy, remaining, deadline) in
+            [(HIVEMQ, 5, 19_001), (EMQX, 5000, 15_001), (MOSQUITTO, 1000, 15_001), (MOSQUITTO, 1001, 19_001)]
+        {
+            let mut timer = KeepAlive::new(10, 1500, policy, 0);
+            timer.on_bytes(4_000);
+            timer.on_partial_packet(remaining, 4_000);
+            assert_eq!(timer.deadline_ms(), Some(deadline), "{policy:?} {remaining}");
+        }
+    }
+
+    #[test]
+    fn emqx_notices_a_packet_at_its_next_check_and_a_pingreq_at_once() {
+        let mut timer = KeepAlive::new(10, 1500, EMQX, 0);
+        timer.on_packet(false, 6_000);
+        assert_eq!(timer.deadline_ms(), Some(25_001));
+        timer.on_packet(true, 7_000);
+        assert_eq!(timer.deadline_ms(), Some(22_001));
+        assert_eq!(KeepAlive::new(1, 1500, EMQX, 0).deadline_ms(), Some(2_001));
+        assert_eq!(KeepAlive::new(130, 1500, EMQX, 0).deadline_ms(), Some(210_001));
+        assert_eq!(KeepAlive::new(0, 1500, EMQX, 0).deadline_ms(), None);
+    }
 
     /// The observed behaviour of three brokers (Mqttable, "MQTT Keep Alive", 6 October 2026), with
     /// and without a policy of 10 s, for requests of 0, 10 and 30 s. `overridden` means that
@@ -108,14 +191,14 @@ mod tests {
 
     #[test]
     fn the_deadline_is_one_and_a_half_intervals_after_the_last_bytes_or_what_is_configured() {
-        let mut clock = KeepAlive::new(3, 1500, 1_000);
+        let mut clock = KeepAlive::new(3, 1500, HIVEMQ, 1_000);
         assert_eq!(clock.deadline_ms(), Some(5_501));
         clock.restart(2_000);
         assert_eq!(clock.deadline_ms(), Some(6_501));
         clock.pause(700);
         assert_eq!(clock.deadline_ms(), Some(7_201));
-        assert_eq!(KeepAlive::new(0, 1500, 1_000).deadline_ms(), None);
-        assert_eq!(KeepAlive::new(3, 2250, 1_000).deadline_ms(), Some(7_751));
-        assert_eq!(KeepAlive::new(65_535, 10_000, 0).deadline_ms(), Some(655_350_001));
+        assert_eq!(KeepAlive::new(0, 1500, HIVEMQ, 1_000).deadline_ms(), None);
+        assert_eq!(KeepAlive::new(3, 2250, HIVEMQ, 1_000).deadline_ms(), Some(7_751));
+        assert_eq!(KeepAlive::new(65_535, 10_000, HIVEMQ, 0).deadline_ms(), Some(655_350_001));
     }
 }

@@ -111,6 +111,9 @@ impl Machine {
     /// Handles one packet. `assigned_id` must return a unique client id, for a CONNECT with an
     /// empty one.
     pub fn handle_packet(&mut self, packet: Packet, assigned_id: &dyn Fn() -> String, now: Now, out: &mut Vec<Effect>) {
+        if let State::Connected(connected) = &mut self.state {
+            connected.keep_alive.on_packet(matches!(packet, Packet::Pingreq), now.mono_ms);
+        }
         if !matches!(self.state, State::AwaitConnect { .. }) {
             return self.handle_input(Input::Packet(packet), now, out);
         }
@@ -121,17 +124,26 @@ impl Machine {
         }
     }
 
-    /// Restarts the Keep Alive timer when any bytes arrive, even part of a packet.
+    /// Notes that bytes arrived. Under the `hivemq` policy, this restarts the Keep Alive timer.
     pub fn handle_bytes(&mut self, now: Now) {
         if let State::Connected(connected) = &mut self.state {
-            connected.keep_alive.restart(now.mono_ms);
+            connected.keep_alive.on_bytes(now.mono_ms);
+        }
+    }
+
+    /// Notes that a read ended inside a packet, of which `remaining_bytes` are still to come.
+    pub fn handle_partial_packet(&mut self, remaining_bytes: usize, now: Now) {
+        if let State::Connected(connected) = &mut self.state {
+            connected.keep_alive.on_partial_packet(remaining_bytes, now.mono_ms);
         }
     }
 
     /// Restarts the Keep Alive timer while the broker is not reading, since the peer may have sent
     /// data.
     pub fn restart_keep_alive(&mut self, now: Now) {
-        self.handle_bytes(now);
+        if let State::Connected(connected) = &mut self.state {
+            connected.keep_alive.restart(now.mono_ms);
+        }
     }
 
     /// Extends the Keep Alive deadline by the time that the broker paused reading.
@@ -356,7 +368,11 @@ impl Machine {
                     }
                     return;
                 };
-                self.fail(violation, now, out);
+                let is_silent = violation == Violation::KeepAliveTimeout && !connected.keep_alive.sends_disconnect();
+                let mut effects = Vec::new();
+                self.fail(violation, now, &mut effects);
+                effects.retain(|effect| !(is_silent && matches!(effect, Effect::Send(Packet::Disconnect(_)))));
+                out.append(&mut effects);
             }
             State::AwaitConnect { .. } | State::AwaitRegistration(_) | State::Closed => self.close(out),
         }
@@ -511,7 +527,7 @@ impl Machine {
         }
         if !wanted_input && self.wants_input() {
             // The client's silence does not count while the broker was not reading.
-            self.handle_bytes(now);
+            self.restart_keep_alive(now);
         }
     }
 

@@ -31,6 +31,15 @@ impl Client {
         if !self.lifecycle.is_closing() {
             self.keep(rest.get(used..).unwrap_or_default(), ctx);
         }
+        if self.partial.is_empty() {
+            return;
+        }
+        if self.takes_packets() {
+            self.machine.handle_partial_packet(self.partial.missing(self.machine.max_packet_size_bytes()), self.now);
+        } else {
+            // The kept bytes may be whole packets that the broker has not taken yet.
+            self.machine.restart_keep_alive(self.now);
+        }
     }
 
     /// Buffers bytes of an incomplete packet, or disconnects if the node's read budget is used up.

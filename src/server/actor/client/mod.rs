@@ -294,7 +294,7 @@ impl Client {
             ClientItem::Timeout => {
                 if self.is_store_backlogged() {
                     // The broker is not reading, so the silence does not count against Keep Alive.
-                    self.machine.handle_bytes(now);
+                    self.machine.restart_keep_alive(now);
                 }
                 // Every packet moves the deadline, so check it again.
                 if self.machine.next_timeout().is_some_and(|due| due <= now.mono_ms) {
