@@ -15,6 +15,7 @@ mod harness;
 mod install;
 mod interop;
 mod kubernetes;
+mod lab;
 mod load;
 mod node;
 mod stories;

@@ -21,6 +21,7 @@ pub use proxy::proxy;
 pub use session::session;
 pub use topic_match::topic_match;
 pub use troupemq_core::draw::Draw;
+pub use troupemq_lab::fuzz::reassembly;
 
 pub use crate::cluster::fuzz::peer_frame;
 pub use crate::listener::websocket::fuzz::websocket;

@@ -49,7 +49,7 @@ macro_rules! replayed {
     };
 }
 
-replayed! { decode_v3_1 decode_v3_1_1 decode_v5 session topic_match config websocket proxy replica peer_frame stored_record }
+replayed! { decode_v3_1 decode_v3_1_1 decode_v5 session topic_match config websocket proxy replica peer_frame stored_record reassembly }
 
 /// Every cargo-fuzz target must be replayed, and every input folder must have a target.
 #[test]

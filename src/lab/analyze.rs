@@ -1,0 +1,127 @@
+//! Recognises the format of a file and reports its connections.
+
+use std::io::Read;
+
+use serde::Serialize;
+
+use crate::capture::Flows;
+use crate::capture::file::{self, Frame};
+use crate::capture::link::{self, Skipped};
+use crate::diagnosis::{Limits, Sink};
+use crate::input::{Damage, Input};
+use crate::recording;
+use crate::text::counted;
+
+/// Facts about the whole file.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Summary {
+    /// `pcap`, `pcapng` or `recording`.
+    pub(crate) format: Option<&'static str>,
+    pub(crate) gzip: bool,
+    /// The frames of a capture, or the events of a recording.
+    pub(crate) records: u64,
+    pub(crate) other_tcp_connections: u64,
+    pub(crate) warnings: Vec<String>,
+    /// Everything before the damage has been reported.
+    pub(crate) error: Option<Damage>,
+}
+
+/// `ports` limits a capture to these broker ports, unless it is empty.
+pub(crate) fn analyze(source: impl Read, ports: &[u16], limits: Limits, sink: &mut dyn Sink) -> Summary {
+    let mut summary = Summary::default();
+    summary.error = Input::new(source).and_then(|mut input| read(&mut input, ports, limits, &mut summary, sink)).err();
+    summary
+}
+
+fn read(input: &mut Input<'_>, ports: &[u16], limits: Limits, summary: &mut Summary, sink: &mut dyn Sink) -> Result<(), Damage> {
+    summary.gzip = input.compressed;
+    let magic = input.peek(4)?;
+    let (format, reader): (_, fn(&mut Input<'_>, file::Visit<'_>) -> _) = if file::is_pcap(magic) {
+        ("pcap", file::read_pcap)
+    } else if magic == file::PCAPNG_MAGIC {
+        ("pcapng", file::read_pcapng)
+    } else if recording::is_recording(input.peek(512)?) {
+        summary.format = Some("recording");
+        return recording::read(input, limits, &mut summary.records, sink);
+    } else {
+        return Err(Damage::new(0, describe_foreign(input.peek(16)?)));
+    };
+    summary.format = Some(format);
+    let mut flows = Flows::new(ports.to_vec(), limits);
+    let mut skipped = SkippedFrames::default();
+    let result = reader(input, &mut |frame| {
+        summary.records += 1;
+        flows.advance(frame.time_us);
+        match link::segment(frame.link_type, frame.data, frame.cut) {
+            Ok(segment) => flows.push(&segment, frame.time_us, summary.records, sink),
+            Err(reason) => skipped.count(reason, &frame),
+        }
+        !sink.is_closed()
+    });
+    flows.finish(sink);
+    summary.other_tcp_connections = flows.ignored;
+    result.and(skipped.explain(summary))
+}
+
+#[derive(Default)]
+struct SkippedFrames {
+    unsupported: u64,
+    /// The offset and link type of the first unsupported frame.
+    first_unsupported: Option<(u64, u16)>,
+    fragments: u64,
+    cut: u64,
+}
+
+impl SkippedFrames {
+    fn count(&mut self, reason: Skipped, frame: &Frame<'_>) {
+        match reason {
+            Skipped::UnsupportedLink => {
+                self.unsupported += 1;
+                self.first_unsupported.get_or_insert((frame.offset, frame.link_type));
+            }
+            Skipped::Fragment => self.fragments += 1,
+            Skipped::Cut => self.cut += 1,
+            Skipped::NotTcp => {}
+        }
+    }
+
+    fn explain(&self, summary: &mut Summary) -> Result<(), Damage> {
+        if self.fragments > 0 {
+            summary.warnings.push(format!("skipped {}; their bytes count as missing", counted(self.fragments, "IP fragment")));
+        }
+        if self.cut > 0 {
+            let frames = counted(self.cut, "frame");
+            summary.warnings.push(format!("skipped {frames} without a whole TCP header; capture with `-s 0`"));
+        }
+        let Some((offset, link_type)) = self.first_unsupported else { return Ok(()) };
+        let cause =
+            format!("link type {link_type} is not supported; capture on an Ethernet or loopback interface, or with `-i any`");
+        if self.unsupported == summary.records {
+            return Err(Damage::new(offset, cause));
+        }
+        summary.warnings.push(format!("skipped {}: {cause}", counted(self.unsupported, "frame")));
+        Ok(())
+    }
+}
+
+fn describe_foreign(start: &[u8]) -> String {
+    let hint = match start {
+        [] => return "the file is empty".to_owned(),
+        [b'P', b'K', 3, 4, ..] => "it is a ZIP archive; extract it first",
+        [0x28, 0xB5, 0x2F, 0xFD, ..] => "it is compressed with zstd; decompress it first",
+        [0xFD, b'7', b'z', b'X', ..] => "it is compressed with xz; decompress it first",
+        [b'B', b'Z', b'h', ..] => "it is compressed with bzip2; decompress it first",
+        [0x04, 0x22, 0x4D, 0x18, ..] => "it is compressed with LZ4; decompress it first",
+        [0x1F, 0x8B, ..] => "it is compressed twice; decompress it first",
+        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => "it is UTF-16 text, as PowerShell's `>` writes it; use the original file",
+        [b'\r', b'\n', b'\r', ..] | [b'\n', b'\r', b'\n', ..] | [b'\n', b'\n', b'\n', ..] => {
+            "it looks like pcapng with converted line ends; transfer it in binary mode"
+        }
+        _ if start.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace()) => {
+            "it is text; save a capture with `tcpdump -w FILE`, or a recording with `lab proxy --record FILE`"
+        }
+        _ => "convert other capture formats with `editcap -F pcapng`",
+    };
+    let magic: Vec<String> = start.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    format!("not a pcap file, a pcapng file or a lab recording (it starts with {}): {hint}", magic.join(" "))
+}

@@ -1,0 +1,195 @@
+//! The pcap and pcapng containers, read as a stream.
+
+use pcap_parser::pcapng::{self, Block, OptionCode};
+use pcap_parser::{PcapHeader, parse_pcap_frame, parse_pcap_frame_be, parse_pcap_frame_modified, parse_pcap_header};
+
+use crate::event::Micros;
+use crate::input::{Damage, Input};
+
+/// The largest record or block. Wireshark has the same limit for pcapng blocks.
+const BLOCK_BYTES_MAX: usize = 16 * 1024 * 1024;
+const INTERFACES_MAX: usize = 65_536;
+/// The year 9999. It keeps differences of times far from overflow.
+pub(crate) const TIME_US_MAX: Micros = 253_402_300_799_000_000;
+
+pub(crate) const PCAPNG_MAGIC: [u8; 4] = [0x0A, 0x0D, 0x0D, 0x0A];
+const OBSOLETE_PACKET_BLOCK: u32 = 2;
+
+/// One captured link-layer frame.
+pub(crate) struct Frame<'a> {
+    /// The offset of its record in the file.
+    pub(crate) offset: u64,
+    pub(crate) time_us: Micros,
+    pub(crate) link_type: u16,
+    pub(crate) data: &'a [u8],
+    /// The bytes that the snapshot length cut off.
+    pub(crate) cut: usize,
+}
+
+/// Receives each frame. It returns false to stop reading.
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(Frame<'_>) -> bool;
+
+pub(crate) fn is_pcap(start: &[u8]) -> bool {
+    let magic = start.first_chunk().map(|magic| u32::from_le_bytes(*magic));
+    matches!(magic, Some(0xA1B2_C3D4 | 0xA1B2_3C4D | 0xA1B2_CD34 | 0xD4C3_B2A1 | 0x4D3C_B2A1))
+}
+
+/// # Errors
+/// The first damaged record. All frames before it have been visited.
+pub(crate) fn read_pcap(input: &mut Input<'_>, visit: Visit<'_>) -> Result<(), Damage> {
+    let mut header = read_pcap_header(input)?;
+    while !input.at_end()? {
+        let offset = input.offset();
+        // `cat a.pcap b.pcap`. As a time, these magic numbers would be far from today.
+        if is_pcap(input.peek(4)?)
+            && input.peek(8)?.get(4..).is_some_and(|version| matches!(version, [2, 0, 4, 0] | [0, 2, 0, 4]))
+        {
+            header = read_pcap_header(input)?;
+            continue;
+        }
+        let header_len = if header.is_modified_format() { 24 } else { 16 };
+        let len = word(input.need(header_len, "record header")?, 8, header.is_bigendian()) as usize;
+        if len > BLOCK_BYTES_MAX.min((header.snaplen as usize).max(262_144)) {
+            return Err(Damage::new(offset, format!("the record claims an impossible length of {len} bytes")));
+        }
+        let record = input.need(header_len + len, "record")?;
+        let parsed = match (header.is_modified_format(), header.is_bigendian()) {
+            (true, _) => parse_pcap_frame_modified(record),
+            (_, true) => parse_pcap_frame_be(record),
+            _ => parse_pcap_frame(record),
+        };
+        let (_, record) = parsed.map_err(|_| Damage::new(offset, "the record is invalid"))?;
+        let micros = if header.is_nanosecond_precision() { record.ts_usec / 1000 } else { record.ts_usec };
+        if micros > 1_000_000 || record.origlen == 0 {
+            return Err(Damage::new(offset, "the record header has an impossible time or length"));
+        }
+        let frame = Frame {
+            offset,
+            time_us: Micros::from(record.ts_sec) * 1_000_000 + Micros::from(micros),
+            link_type: link_type(header.network.0),
+            data: record.data,
+            cut: record.origlen.saturating_sub(record.caplen) as usize,
+        };
+        if !visit(frame) {
+            break;
+        }
+        input.consume(header_len + len);
+    }
+    Ok(())
+}
+
+fn read_pcap_header(input: &mut Input<'_>) -> Result<PcapHeader, Damage> {
+    let offset = input.offset();
+    let (_, header) =
+        parse_pcap_header(input.need(24, "file header")?).map_err(|_| Damage::new(offset, "the pcap header is invalid"))?;
+    if header.version_major != 2 {
+        return Err(Damage::new(offset + 4, format!("pcap version {} is not supported", header.version_major)));
+    }
+    input.consume(24);
+    Ok(header)
+}
+
+struct Interface {
+    link_type: u16,
+    snap_len: u32,
+    ticks_per_second: u128,
+    offset_s: i64,
+}
+
+/// # Errors
+/// The first damaged block. All frames before it have been visited.
+pub(crate) fn read_pcapng(input: &mut Input<'_>, visit: Visit<'_>) -> Result<(), Damage> {
+    let mut interfaces = Vec::new();
+    let mut big_endian = false;
+    let mut time_us = 0;
+    while !input.at_end()? {
+        let offset = input.offset();
+        let damage = |cause: &str| Damage::new(offset, cause);
+        let start = input.need(12, "block header")?;
+        if start.starts_with(&PCAPNG_MAGIC) {
+            big_endian = match word(start, 8, false) {
+                0x1A2B_3C4D => false,
+                0x4D3C_2B1A => true,
+                _ => return Err(damage("the section header has an invalid byte-order magic")),
+            };
+        }
+        let (kind, len) = (word(start, 0, big_endian), word(start, 4, big_endian) as usize);
+        if !(12..=BLOCK_BYTES_MAX).contains(&len) || len % 4 != 0 {
+            return Err(damage(&format!("the block claims an impossible length of {len} bytes")));
+        }
+        let bytes = input.need(len, "block")?;
+        if word(bytes, len - 4, big_endian) as usize != len {
+            return Err(damage("the lengths at the start and the end of the block differ"));
+        }
+        let parse = || {
+            let parsed = if big_endian { pcapng::parse_block_be(bytes) } else { pcapng::parse_block_le(bytes) };
+            parsed.map(|(_, block)| block).map_err(|_| damage("the content of the block does not fit its length"))
+        };
+        // Interface, ticks, data, captured length, original length.
+        let packet = match kind {
+            OBSOLETE_PACKET_BLOCK if len >= 32 => {
+                let field = |at| word(bytes, at, big_endian);
+                let id = if big_endian { field(8) >> 16 } else { field(8) & 0xFFFF };
+                Some((id, Some((field(12), field(16))), &bytes[28..len - 4], field(20), field(24)))
+            }
+            pcapng::SHB_MAGIC | pcapng::IDB_MAGIC | pcapng::EPB_MAGIC | pcapng::SPB_MAGIC => match parse()? {
+                Block::EnhancedPacket(block) => {
+                    Some((block.if_id, Some((block.ts_high, block.ts_low)), block.data, block.caplen, block.origlen))
+                }
+                Block::SimplePacket(block) => {
+                    let limit = interfaces.first().map(|first: &Interface| first.snap_len).filter(|len| *len > 0);
+                    Some((0, None, block.data, block.origlen.min(limit.unwrap_or(u32::MAX)), block.origlen))
+                }
+                Block::InterfaceDescription(block) if interfaces.len() < INTERFACES_MAX => {
+                    interfaces.push(Interface::of(&block, big_endian).ok_or_else(|| damage("the time resolution is invalid"))?);
+                    None
+                }
+                Block::SectionHeader(_) => {
+                    interfaces.clear();
+                    None
+                }
+                _ => None,
+            },
+            _ => None,
+        };
+        if let Some((id, ticks, data, captured, original)) = packet {
+            let interface =
+                interfaces.get(id as usize).ok_or_else(|| damage(&format!("the packet names the undefined interface {id}")))?;
+            // A Simple Packet Block has no time of its own.
+            time_us = ticks.map_or(time_us, |(high, low)| interface.time_us(u64::from(high) << 32 | u64::from(low)));
+            let data = data.get(..captured as usize).unwrap_or(data);
+            let cut = (original as usize).saturating_sub(data.len());
+            if !visit(Frame { offset, time_us, link_type: interface.link_type, data, cut }) {
+                break;
+            }
+        }
+        input.consume(len);
+    }
+    Ok(())
+}
+
+impl Interface {
+    fn of(block: &pcapng::InterfaceDescriptionBlock<'_>, big_endian: bool) -> Option<Self> {
+        // The library reads the offset as little-endian in any section, and rejects binary resolutions.
+        let has_offset = block.options.iter().any(|option| option.code == OptionCode::IfTsoffset);
+        let offset_s = if big_endian && has_offset { block.if_tsoffset.swap_bytes() } else { block.if_tsoffset };
+        let base: u128 = if block.if_tsresol & 0x80 == 0 { 10 } else { 2 };
+        let ticks_per_second = base.checked_pow(u32::from(block.if_tsresol & 0x7F))?;
+        Some(Self { link_type: link_type(block.linktype.0), snap_len: block.snaplen, ticks_per_second, offset_s })
+    }
+
+    fn time_us(&self, ticks: u64) -> Micros {
+        let micros = Micros::try_from(u128::from(ticks) * 1_000_000 / self.ticks_per_second).unwrap_or(Micros::MAX);
+        micros.saturating_add(self.offset_s.saturating_mul(1_000_000)).clamp(0, TIME_US_MAX)
+    }
+}
+
+/// The upper bits describe the frame check sequence.
+fn link_type(field: i32) -> u16 {
+    u16::try_from(field & 0xFFFF).unwrap_or(u16::MAX)
+}
+
+fn word(bytes: &[u8], at: usize, big_endian: bool) -> u32 {
+    let word = bytes.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
+    if big_endian { u32::from_be_bytes(word) } else { u32::from_le_bytes(word) }
+}

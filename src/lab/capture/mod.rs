@@ -1,0 +1,16 @@
+//! Reading pcap and pcapng files, and reassembling their TCP connections.
+//!
+//! `file` yields frames, `link` turns a frame into a TCP segment, `tcp` orders the segments of one
+//! direction, `flow` decodes both directions, and `flows` holds the open connections. Only `file`
+//! does I/O.
+
+pub(crate) mod file;
+mod flow;
+mod flows;
+pub(crate) mod link;
+mod tcp;
+
+#[cfg(test)]
+mod flows_test;
+
+pub(crate) use flows::Flows;

@@ -1,0 +1,281 @@
+//! Words the verdict and the answers to the five questions.
+
+use std::collections::BTreeMap;
+
+use super::connection::{Facts, Signal};
+use super::report::{Answers, Loss};
+use super::timeline::Timeline;
+use super::verdict::{Finding, KEEP_ALIVE_TIMEOUT};
+use super::{ClosedBy, Report, Verdict, timeout_window};
+use crate::event::{Direction, Leg, Micros, Transport, seconds};
+use crate::text::{connack_code, counted, disconnect_code, timestamp};
+use crate::wire::{Packet, PacketType};
+
+const ENCRYPTED: &str = "unknown: the packets are encrypted";
+
+pub(super) fn report(facts: &Facts, finding: &Finding, timeline: Timeline) -> Report {
+    let (connect, connack) = (facts.connect.as_ref(), facts.connack.as_ref());
+    let (timeline, timeline_gap, timeline_omitted) = timeline.finish();
+    let lost = losses(facts);
+    let (observation_sufficient, observation) = observation(facts, finding);
+    Report {
+        connection: facts.number,
+        client_id: [connack, connect].into_iter().flatten().find_map(|packet| packet.client_id.as_deref()).map(str::to_owned),
+        client: facts.addresses.as_ref().map(|(client, _)| client.clone()),
+        broker: facts.addresses.as_ref().map(|(_, broker)| broker.clone()),
+        transport: facts.transport,
+        mqtt_version: connect.and_then(|packet| packet.protocol_level).map(Packet::protocol_name),
+        start: timestamp(facts.start_us),
+        duration_seconds: seconds(finding.end_us - facts.start_us),
+        keep_alive_requested: connect.and_then(|packet| packet.keep_alive),
+        keep_alive_effective: facts.keep_alive(),
+        server_keep_alive: connack.and_then(|packet| packet.keep_alive),
+        connack_code: connack.and_then(|packet| packet.reason_code),
+        closed_by: finding.closed_by,
+        disconnect_reason_code: finding.reason_code,
+        idle_seconds: idle_us(finding).map(seconds),
+        pingresp_wait_seconds: finding.ping_wait_us.map(seconds),
+        ping_interval_seconds: facts.pings.interval_us.map(seconds),
+        heartbeats: facts.pings.heartbeats,
+        verdict: finding.verdict,
+        summary: summary(facts, finding),
+        answers: Answers {
+            effective_keep_alive: keep_alive(facts),
+            closed_first: closed_first(facts, finding),
+            packet_loss: packet_loss(facts, finding, &lost),
+            other_upstream_traffic: upstream_traffic(facts, finding),
+            observation,
+        },
+        observation_sufficient,
+        packets_up: by_name(&facts.sent[Direction::Up.index()]),
+        packets_down: by_name(&facts.sent[Direction::Down.index()]),
+        lost,
+        retransmissions: facts.retransmissions.iter().sum(),
+        missing_bytes: facts.missing_bytes,
+        other_leg: facts.pair.as_ref().map(|pair| pair.other),
+        timeline,
+        timeline_omitted,
+        timeline_gap,
+        start_us: facts.start_us,
+        end_us: finding.end_us,
+    }
+}
+
+fn idle_us(finding: &Finding) -> Option<Micros> {
+    finding.last_accepted.map(|last| (finding.end_us - last.time_us).max(0))
+}
+
+fn by_name(counts: &[u64; 16]) -> BTreeMap<&'static str, u64> {
+    PacketType::ALL.iter().zip(counts).filter(|(_, count)| **count > 0).map(|((_, name), count)| (*name, *count)).collect()
+}
+
+fn summary(facts: &Facts, finding: &Finding) -> String {
+    let idle = match (idle_us(finding), facts.keep_alive()) {
+        (Some(idle), Some(keep_alive @ 1..)) => {
+            let ratio = seconds(idle) / f64::from(keep_alive);
+            format!(" {:.3} s ({ratio:.2} x Keep Alive) after the last client packet that reached it", seconds(idle))
+        }
+        (Some(idle), _) => format!(" {:.3} s after the last client packet that reached it", seconds(idle)),
+        (None, _) => String::new(),
+    };
+    let code = finding.reason_code.map(|code| format!(" {}", disconnect_code(code))).unwrap_or_default();
+    match (finding.verdict, facts.close.as_ref().map(|close| &close.signal)) {
+        (Verdict::BrokerKeepAliveTimeout, _) if finding.reason_code == Some(KEEP_ALIVE_TIMEOUT) => {
+            format!("The broker sent DISCONNECT{code}{idle}.")
+        }
+        (Verdict::BrokerKeepAliveTimeout, _) => {
+            format!(
+                "The broker closed without DISCONNECT{idle}. The timeout is inferred from the timing; confirm it in the broker's log."
+            )
+        }
+        (Verdict::ClientPingrespTimeout, _) => format!(
+            "The client closed {:.3} s after a PINGREQ whose PINGRESP did not reach it. The timeout is inferred from the timing.",
+            seconds(finding.ping_wait_us.unwrap_or(0))
+        ),
+        (Verdict::ClientDisconnect, _) => format!("The client sent DISCONNECT{code}."),
+        (Verdict::ClientClosed, _) => "The client closed without DISCONNECT. The cause is unknown.".to_owned(),
+        (Verdict::BrokerDisconnect, _) => format!("The broker sent DISCONNECT{code}."),
+        (Verdict::BrokerClosed, _) => format!("The broker closed without DISCONNECT{idle}. The cause is unknown."),
+        (Verdict::ConnectRefused, Some(Signal::Refusal(code))) => {
+            let hint = if *code == 2 { " Mosquitto also sends this code for a Keep Alive outside max_keepalive." } else { "" };
+            format!("The broker refused the connection with CONNACK {}.{hint}", connack_code(*code))
+        }
+        (Verdict::ClosedByProxy, Some(Signal::Proxy(reason))) => format!("The proxy ended the connection: {reason}."),
+        (Verdict::StillOpen, _) => "The connection was still open at the end of the observation.".to_owned(),
+        _ if facts.transport == Transport::Tls => {
+            "TLS hides the MQTT packets. Terminate TLS in `lab proxy` to see them.".to_owned()
+        }
+        _ if facts.roles_in_doubt => "The capture does not show which end is the broker. Name its port with --port.".to_owned(),
+        _ => "Unreadable bytes just before the close may have held a DISCONNECT.".to_owned(),
+    }
+}
+
+fn keep_alive(facts: &Facts) -> String {
+    let requested = facts.connect.as_ref().and_then(|packet| packet.keep_alive);
+    let from_server = facts.connack.as_ref().and_then(|packet| packet.keep_alive);
+    let refused = facts.connack.as_ref().and_then(|packet| packet.reason_code).is_some_and(|code| code != 0);
+    match (facts.keep_alive(), from_server, requested) {
+        (Some(effective), Some(_), Some(requested)) => {
+            format!("{effective} s, the Server Keep Alive; the client requested {requested} s")
+        }
+        (Some(effective), Some(_), None) => format!("{effective} s, the Server Keep Alive"),
+        (Some(0), None, _) => "0, as the client requested: Keep Alive is off".to_owned(),
+        (Some(effective), None, _) => format!("{effective} s, as the client requested"),
+        (None, _, Some(requested)) if refused => {
+            format!("none: the broker refused the connection; the client requested {requested} s")
+        }
+        (None, _, Some(requested)) => format!("unknown: the client requested {requested} s, but no whole CONNACK was observed"),
+        _ if facts.transport == Transport::Tls => ENCRYPTED.to_owned(),
+        _ => {
+            let pings =
+                facts.pings.interval_us.map(|interval| format!("; the last PINGREQs were {:.1} s apart", seconds(interval)));
+            format!("unknown: no whole CONNECT was observed{}", pings.unwrap_or_default())
+        }
+    }
+}
+
+fn closed_first(facts: &Facts, finding: &Finding) -> String {
+    let Some(close) = &facts.close else { return "unknown: no close was observed".to_owned() };
+    let signal = match &close.signal {
+        Signal::Proxy(reason) => return format!("neither side: the proxy did ({reason})"),
+        Signal::Disconnect => {
+            finding.reason_code.map_or("DISCONNECT".to_owned(), |code| format!("DISCONNECT {}", disconnect_code(code)))
+        }
+        Signal::Refusal(code) => format!("CONNACK {}", connack_code(*code)),
+        Signal::WebsocketClose => "a WebSocket Close frame".to_owned(),
+        Signal::Fin => "TCP FIN".to_owned(),
+        Signal::Reset => "TCP RST".to_owned(),
+    };
+    let sender = close.direction.map_or("proxy", Direction::sender);
+    let at = seconds(close.time_us - facts.start_us);
+    match finding.closed_by {
+        ClosedBy::Unknown if facts.roles_in_doubt => format!("unknown: the roles are unknown; the first sign was {signal}"),
+        ClosedBy::Unknown => format!("unknown: the {sender} sent {signal} first, but just after unreadable bytes from its peer"),
+        _ => format!("the {sender}, with {signal} at +{at:.3} s"),
+    }
+}
+
+fn losses(facts: &Facts) -> Vec<Loss> {
+    let legs = facts.pair.as_ref().map(|pair| *pair.counts.lock());
+    let mut lost = Vec::new();
+    for direction in Direction::BOTH {
+        for (kind, name) in PacketType::ALL {
+            let on = |leg: Leg| legs.map_or(0, |legs| legs[leg as usize][direction.index()][kind.index()]);
+            let between_legs = on(direction.inbound_leg()).saturating_sub(on(direction.outbound_leg()));
+            let count = facts.dropped[direction.index()][kind.index()] + between_legs;
+            if count > 0 {
+                lost.push(Loss { direction, kind: name, count });
+            }
+        }
+    }
+    lost
+}
+
+fn packet_loss(facts: &Facts, finding: &Finding, lost: &[Loss]) -> String {
+    if !lost.is_empty() {
+        let describe = |loss: &Loss| {
+            format!(
+                "{} {} from the {} did not go on to the {}",
+                loss.count,
+                loss.kind,
+                loss.direction.sender(),
+                loss.direction.receiver()
+            )
+        };
+        let other = facts.pair.as_ref().map(|pair| format!(" (its other leg is connection {})", pair.other)).unwrap_or_default();
+        return format!("in the proxy{other}: {}", lost.iter().map(describe).collect::<Vec<_>>().join("; "));
+    }
+    if facts.transport == Transport::Tls {
+        return ENCRYPTED.to_owned();
+    }
+    for direction in Direction::BOTH {
+        if let count @ 1.. = facts.unacknowledged_retransmissions[direction.index()] {
+            let (repeats, receiver) = (counted(count, "retransmission"), direction.receiver());
+            return format!(
+                "between the capture point and the {receiver}: its TCP did not acknowledge the last bytes, despite {repeats}"
+            );
+        }
+    }
+    let up = Direction::Up.index();
+    let unanswered = facts.pings.unanswered;
+    let timed_out = finding.verdict == Verdict::BrokerKeepAliveTimeout;
+    if timed_out && finding.last_accepted.is_some() && finding.last_accepted != facts.last[up] {
+        "between the capture point and the broker: the client's last packets passed here, but did not restart the broker's timer"
+            .to_owned()
+    } else if finding.ping_wait_us.is_some() && facts.proxied {
+        format!(
+            "not in the proxy: {unanswered} PINGREQ got no PINGRESP in time; the broker did not answer, or a toxic delayed a packet"
+        )
+    } else if finding.ping_wait_us.is_some() {
+        format!(
+            "unknown: {unanswered} PINGREQ passed the capture point and no PINGRESP came back; a capture at the broker would show which was lost"
+        )
+    } else if timed_out && finding.last_accepted.is_some() {
+        let point = if facts.proxied { "proxy" } else { "capture point" };
+        format!("before the {point}, if anywhere: the client sent no PINGREQ in time, or it was lost on the way here")
+    } else if facts.missing_bytes > 0 {
+        format!("unknown: {} bytes are missing from the capture or not decodable", facts.missing_bytes)
+    } else {
+        "no loss was observed".to_owned()
+    }
+}
+
+fn upstream_traffic(facts: &Facts, finding: &Finding) -> String {
+    if facts.transport == Transport::Tls {
+        return ENCRYPTED.to_owned();
+    }
+    let mut others = facts.sent[Direction::Up.index()];
+    for kind in [PacketType::Connect, PacketType::Pingreq, PacketType::Disconnect] {
+        others[kind.index()] = 0;
+    }
+    let listed: Vec<String> = by_name(&others).into_iter().map(|(name, count)| format!("{count} {name}")).collect();
+    let listed = match listed.join(", ") {
+        none if none.is_empty() && facts.missing_bytes > 0 => "none in the readable part".to_owned(),
+        none if none.is_empty() => "none".to_owned(),
+        listed => listed,
+    };
+    match finding.last_accepted {
+        Some(last) => {
+            format!(
+                "{listed}; the last packet for the broker was {} at +{:.3} s",
+                last.kind.name(),
+                seconds(last.time_us - facts.start_us)
+            )
+        }
+        None => listed,
+    }
+}
+
+/// A sufficient observation has the handshake, two heartbeat cycles or as much time, and the outcome.
+fn observation(facts: &Facts, finding: &Finding) -> (bool, String) {
+    let duration_us = finding.end_us - facts.start_us;
+    let span = format!("{:.1} s with {}", seconds(duration_us), counted(facts.pings.heartbeats, "heartbeat"));
+    if facts.transport == Transport::Tls {
+        return (false, format!("{ENCRYPTED} ({:.1} s observed)", seconds(duration_us)));
+    }
+    if finding.verdict == Verdict::ConnectRefused {
+        return (true, "yes: the refusal was observed".to_owned());
+    }
+    let Some(keep_alive) = facts.keep_alive() else {
+        let why = if facts.saw_start { "the Keep Alive is unknown" } else { "the capture starts mid-connection" };
+        return (false, format!("no: {span}, but {why}"));
+    };
+    let two_cycles_us = 2 * Micros::from(keep_alive) * 1_000_000;
+    let healthy_us = finding.last_accepted.map_or(0, |last| last.time_us - facts.start_us);
+    let has_baseline = facts.pings.heartbeats >= 2 || healthy_us >= two_cycles_us;
+    let idle = idle_us(finding).unwrap_or(0);
+    match (&facts.close, has_baseline) {
+        (Some(_), true) => (true, format!("yes: {span}, up to the first close")),
+        (Some(_), false) => (false, format!("partly: {span}, up to the first close; a baseline needs two heartbeat cycles")),
+        (None, _) if keep_alive > 0 && idle > *timeout_window(keep_alive).end() => {
+            (true, format!("yes: {span}; the client was silent for {:.1} s and the broker's close is overdue", seconds(idle)))
+        }
+        (None, _) if keep_alive > 0 && (finding.ping_wait_us.is_some() || idle > two_cycles_us / 2 + 1_000_000) => {
+            (false, format!("no: {span}; a heartbeat is overdue, and the observation ends before the outcome"))
+        }
+        (None, true) => (true, format!("yes: {span}, and no close")),
+        (None, false) => {
+            (false, format!("no: {span}; observe at least two Keep Alive intervals ({} s)", 2 * u32::from(keep_alive)))
+        }
+    }
+}

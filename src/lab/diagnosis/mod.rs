@@ -1,0 +1,39 @@
+//! Pure diagnosis of one connection from its events.
+//!
+//! `connection` folds events into bounded state, `verdict` decides why the connection ended, and
+//! `answers` words the five questions of a [`Report`].
+
+mod answers;
+mod connection;
+mod report;
+mod timeline;
+mod verdict;
+
+#[cfg(test)]
+mod verdict_test;
+
+pub(crate) use connection::Connection;
+pub(crate) use report::{ClosedBy, Report};
+pub(crate) use timeline::Limits;
+pub(crate) use verdict::{Verdict, timeout_window};
+
+use crate::event::Event;
+
+/// Receives the results of an analysis while the file is being read.
+pub(crate) trait Sink {
+    /// Receives each event before it is added to `connection`.
+    fn event(&mut self, _connection: &Connection, _event: &Event) {}
+
+    fn report(&mut self, report: Report);
+
+    /// Whether reading can stop, because the output is closed.
+    fn is_closed(&self) -> bool {
+        false
+    }
+}
+
+impl Sink for Vec<Report> {
+    fn report(&mut self, report: Report) {
+        self.push(report);
+    }
+}

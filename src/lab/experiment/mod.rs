@@ -1,0 +1,137 @@
+//! The whole Keep Alive experiment against one broker.
+
+pub(crate) mod html;
+mod policy;
+mod probe;
+mod scenario;
+
+use std::io::Write;
+
+use futures_util::future::{join_all, try_join_all};
+use serde::Serialize;
+
+use crate::client::Options;
+use crate::clock::{now, sleep_until};
+use crate::event::{Micros, SECOND, seconds};
+use crate::mqtt::ProtocolVersion;
+use crate::net::Dialer;
+use crate::text::{printable, table, timestamp};
+use scenario::Name;
+
+pub(crate) struct Setup {
+    pub(crate) dialer: Dialer,
+    /// Its client id is the prefix of all client ids.
+    pub(crate) client: Options,
+    pub(crate) quiet: bool,
+    pub(crate) start_us: Micros,
+}
+
+impl Setup {
+    fn options(&self, suffix: &str) -> Options {
+        Options { client_id: format!("{}{suffix}", self.client.client_id), ..self.client.clone() }
+    }
+
+    fn progress(&self, text: &str) {
+        if !self.quiet {
+            let _ = writeln!(std::io::stderr(), "[{:5.1} s] {}", seconds(now() - self.start_us), printable(text));
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Outcome {
+    broker: String,
+    start: String,
+    keep_alive: u16,
+    pub(crate) passed: bool,
+    /// The one known policy that matches.
+    policy: Option<&'static str>,
+    candidates: Vec<policy::Candidate>,
+    behaviour: policy::Traits,
+    scenarios: Vec<scenario::Scenario>,
+    probes: Vec<probe::Probe>,
+}
+
+pub(crate) async fn run(setup: &Setup) -> Result<Outcome, String> {
+    let (broker, keep_alive) = (setup.dialer.endpoint.to_string(), setup.client.keep_alive);
+    let first = probe::connect(setup, setup.client.version, keep_alive).await;
+    if first.connack_code != Some(0) {
+        return Err(format!("cannot connect to {broker}: {}", first.result));
+    }
+    let effective = first.server_keep_alive.unwrap_or(keep_alive);
+    if effective == 0 {
+        return Err(format!("{broker} turns Keep Alive off with a Server Keep Alive of 0, so there is no timeout to measure"));
+    }
+    setup.progress(&format!(
+        "Connected with Keep Alive {effective} s; the experiment takes about {} s",
+        u32::from(effective) * 11 / 2 + 3
+    ));
+    let mut requests = vec![0, keep_alive, keep_alive.saturating_mul(3), u16::MAX];
+    requests.dedup();
+    let versions = [ProtocolVersion::V5, ProtocolVersion::V3_1_1];
+    let probes = join_all(
+        versions.into_iter().flat_map(|version| requests.iter().map(move |seconds| probe::connect(setup, version, *seconds))),
+    );
+    let groups: [&[Name]; 5] = [
+        &[Name::Baseline],
+        &[Name::Override],
+        &[Name::UpstreamLoss, Name::Recovery],
+        &[Name::DownstreamLoss],
+        &[Name::ApplicationTraffic],
+    ];
+    let scenarios = try_join_all(groups.map(|names| scenario::run(setup, names)));
+    let mut all = Box::pin(async { tokio::join!(probes, scenarios, probe::trickle(setup, 500), probe::trickle(setup, 5000)) });
+    let (probes, scenarios, small, large) = loop {
+        tokio::select! {
+            results = &mut all => break results,
+            () = sleep_until(Some(now() + 10 * SECOND)) => setup.progress("Waiting for heartbeats and timeouts"),
+        }
+    };
+    let mut scenarios: Vec<_> = scenarios?.into_iter().flatten().collect();
+    scenarios.sort_by_key(|scenario| scenario.name as u8);
+    let timeout =
+        scenarios.iter().find(|scenario| scenario.name == Name::UpstreamLoss && scenario.passed && setup.client.version.is_v5());
+    let behaviour = policy::Traits {
+        timeout_sends_disconnect: timeout.map(|scenario| scenario.connection.disconnect_reason_code.is_some()),
+        small_partial_packet_counts: small,
+        large_partial_packet_counts: large,
+    };
+    let candidates = policy::compare(&probes, behaviour);
+    let passed = scenarios.iter().all(|scenario| scenario.passed);
+    let mut matching = candidates.iter().filter(|candidate| candidate.differences.is_empty());
+    let policy = matching.next().filter(|_| matching.next().is_none()).map(|candidate| candidate.policy);
+    Ok(Outcome { broker, start: timestamp(setup.start_us), keep_alive, passed, policy, candidates, behaviour, scenarios, probes })
+}
+
+impl Outcome {
+    fn conclusion(&self) -> String {
+        self.policy.map_or("The behaviour matches no single known policy.".to_owned(), |policy| {
+            format!("The behaviour matches the {policy} policy.")
+        })
+    }
+
+    /// Each table starts with its header row.
+    fn tables(&self) -> [Vec<Vec<String>>; 4] {
+        let row = |cells: &[&str]| cells.iter().map(|cell| printable(cell).to_string()).collect::<Vec<_>>();
+        let with = |header: &[&str], rows: Vec<Vec<String>>| [vec![row(header)], rows].concat();
+        let scenarios =
+            self.scenarios.iter().map(|it| row(&[it.name.describe().0, if it.passed { "ok" } else { "FAILED" }, &it.result]));
+        let probes = self.probes.iter().map(|it| row(&[it.mqtt_version, &format!("{} s", it.requested), &it.result]));
+        let traits = self
+            .behaviour
+            .described()
+            .map(|(text, seen)| row(&[text, seen.map_or("unknown", |seen| if seen { "yes" } else { "no" })]));
+        let candidates =
+            self.candidates.iter().map(|it| row(&[it.policy, it.differences.first().map_or("matches", String::as_str)]));
+        [
+            with(&["Scenario", "Status", "Result"], scenarios.collect()),
+            with(&["MQTT", "Requested", "CONNACK"], probes.collect()),
+            with(&["Behaviour", "Observed"], traits.into()),
+            with(&["Known policy", "Comparison"], candidates.collect()),
+        ]
+    }
+
+    pub(crate) fn text(&self) -> String {
+        format!("{}\n{}\n", self.tables().map(|rows| table(&rows)).join("\n"), self.conclusion())
+    }
+}

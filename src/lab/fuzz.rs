@@ -1,0 +1,63 @@
+//! The `reassembly` fuzz target.
+
+use crate::analyze::analyze;
+use crate::capture::Flows;
+use crate::capture::link::{ACK, SYN, Segment};
+use crate::diagnosis::{Limits, Report};
+use crate::event::{Event, Kind};
+use crate::wire::Packet;
+
+const LIMITS: Limits = Limits { timeline_len: usize::MAX };
+
+/// Reads `data` as a file and as a script of segments. Then checks that reordered and repeated
+/// segments of one stream give the same packets as segments in order.
+///
+/// # Panics
+/// If reassembly panics or depends on the order.
+pub fn reassembly(data: &[u8]) {
+    let mut reports: Vec<Report> = Vec::new();
+    analyze(data, &[], LIMITS, &mut reports);
+    let mut flows = Flows::new(Vec::new(), LIMITS);
+    let (mut rest, mut time_us) = (data, 0);
+    while let Some((&[flags, seq, ack, len, odd], after)) = rest.split_first_chunk() {
+        let payload;
+        (payload, rest) = after.split_at(after.len().min(len.into()));
+        time_us += i64::from(odd) * 10_000;
+        let segment =
+            Segment { ack: ack.into(), missing: usize::from(odd & 3), ..segment(flags & 0x80 == 0, flags, seq.into(), payload) };
+        flows.push(&segment, time_us, 1, &mut reports);
+        assert!(flows.len() <= 1);
+    }
+    flows.finish(&mut reports);
+    reports.iter().for_each(|report| assert!(!report.to_string().contains('\x1b')));
+
+    let stream = [CONNECT, &data[..data.len().min(2048)]].concat();
+    let size = 1 + usize::from(data.first().copied().unwrap_or(0));
+    let mut parts: Vec<(u32, &[u8])> = (0..).step_by(size).zip(stream.chunks(size)).collect();
+    let in_order = packets(&parts);
+    let len = parts.len();
+    data.iter().take(len).enumerate().for_each(|(index, byte)| parts.swap(index, usize::from(*byte) % len));
+    parts.extend_from_within(..len / 2);
+    assert_eq!(packets(&parts), in_order);
+}
+
+/// MQTT 5, client id `c`, Keep Alive 10.
+pub(crate) const CONNECT: &[u8] = b"\x10\x0e\0\x04MQTT\x05\x02\0\x0a\0\0\x01c";
+
+pub(crate) fn segment(up: bool, flags: u8, seq: u32, payload: &[u8]) -> Segment<'_> {
+    let (client, broker) = (([127, 0, 0, 1], 50_000).into(), ([127, 0, 0, 1], 1883).into());
+    let (source, destination) = if up { (client, broker) } else { (broker, client) };
+    Segment { source, destination, seq, ack: 0, flags, payload, missing: 0 }
+}
+
+/// The sequence numbers wrap after a few bytes.
+fn packets(parts: &[(u32, &[u8])]) -> Vec<Packet> {
+    let (mut flows, mut reports) = (Flows::new(Vec::new(), LIMITS), Vec::new());
+    flows.push(&segment(true, SYN, u32::MAX - 6, &[]), 0, 1, &mut reports);
+    for (offset, bytes) in parts {
+        flows.push(&segment(true, ACK, (u32::MAX - 5).wrapping_add(*offset), bytes), 0, 1, &mut reports);
+    }
+    flows.finish(&mut reports);
+    let packet = |event: Event| if let Kind::Packet(packet) = event.kind { Some(packet) } else { None };
+    reports.into_iter().flat_map(|report| report.timeline).filter_map(packet).collect()
+}

@@ -1,0 +1,150 @@
+//! TLS towards a broker, and on the proxy's listener.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tokio::net::TcpStream;
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::crypto::{self, CryptoProvider};
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+
+use super::{Dialer, Endpoint, Socket, Stream};
+
+const SYSTEM_ROOTS: [&str; 3] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
+#[command(next_help_heading = "TLS to the broker (tls:// or wss://)")]
+pub(crate) struct TlsArgs {
+    /// PEM file of the trusted certificate authorities [default: the system's]
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// Do not verify the broker's certificate
+    #[arg(long, conflicts_with = "ca_file")]
+    insecure: bool,
+    /// PEM file of the client certificate
+    #[arg(long, value_name = "FILE", requires = "key")]
+    cert: Option<PathBuf>,
+    /// PEM file of the client certificate's private key
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// Name that the broker's certificate must have [default: HOST]
+    #[arg(long, value_name = "NAME")]
+    server_name: Option<String>,
+}
+
+impl TlsArgs {
+    pub(crate) fn dialer(&self, endpoint: &Endpoint) -> Result<Dialer, String> {
+        if !endpoint.tls && *self != Self::default() {
+            return Err(format!("the TLS options need a tls:// or wss:// address, such as tls://{}", endpoint.authority()));
+        }
+        Ok(Dialer { endpoint: endpoint.clone(), tls: endpoint.tls.then(|| self.client(&endpoint.host)).transpose()? })
+    }
+
+    fn client(&self, host: &str) -> Result<Client, String> {
+        let provider = Arc::new(crypto::ring::default_provider());
+        let builder =
+            ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions().map_err(failed)?;
+        let builder = if self.insecure {
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAny(provider)))
+        } else {
+            let system = || SYSTEM_ROOTS.into_iter().map(Path::new).find(|path| path.is_file());
+            let file = self.ca_file.as_deref().or_else(|| system()).ok_or("this system has no CA bundle: pass --ca-file")?;
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(certificates(file)?);
+            builder.with_root_certificates(roots)
+        };
+        let config = match self.cert.as_deref().zip(self.key.as_deref()) {
+            Some((cert, key)) => builder.with_client_auth_cert(certificates(cert)?, private_key(key)?).map_err(failed)?,
+            None => builder.with_no_client_auth(),
+        };
+        let name = self.server_name.as_deref().unwrap_or(host);
+        let name = ServerName::try_from(name.to_owned()).map_err(|_| format!("{name:?} is not a valid server name"))?;
+        Ok(Client { connector: Arc::new(config).into(), name })
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Client {
+    connector: TlsConnector,
+    name: ServerName<'static>,
+}
+
+impl Client {
+    pub(super) async fn connect(&self, tcp: TcpStream) -> io::Result<Stream> {
+        Ok(Box::new(TlsStream::from(Box::pin(self.connector.connect(self.name.clone(), tcp)).await?)))
+    }
+}
+
+pub(crate) fn acceptor(cert: &Path, key: &Path) -> Result<TlsAcceptor, String> {
+    let builder = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(failed)?.with_no_client_auth();
+    Ok(Arc::new(builder.with_single_cert(certificates(cert)?, private_key(key)?).map_err(failed)?).into())
+}
+
+pub(crate) async fn accept(acceptor: &TlsAcceptor, tcp: TcpStream) -> io::Result<Stream> {
+    Ok(Box::new(TlsStream::from(super::within_timeout(Box::pin(acceptor.accept(tcp))).await?)))
+}
+
+impl Socket for TlsStream<TcpStream> {
+    fn tcp(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+}
+
+fn failed(error: Error) -> String {
+    format!("cannot set up TLS: {error}")
+}
+
+fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    match CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+        Ok(certificates) if certificates.is_empty() => Err(format!("{} holds no PEM certificate", file.display())),
+        other => other.map_err(|error| format!("cannot read certificates from {}: {error}", file.display())),
+    }
+}
+
+fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
+    PrivateKeyDer::from_pem_file(file).map_err(|error| format!("cannot read a private key from {}: {error}", file.display()))
+}
+
+/// The verifier of `--insecure`.
+#[derive(Debug)]
+struct AcceptAny(Arc<CryptoProvider>);
+
+impl ServerCertVerifier for AcceptAny {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls12_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls13_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
+    }
+}
