@@ -29,7 +29,10 @@ fn the_packet_list_agrees_with_tshark() {
             .flat_map(|(frame, types)| types.split(',').map(move |number| format!("{frame} \"{}\"", name(number))))
             .collect();
         let listed = lab(&corpus(), &format!("analyze {file} --packets --json")).stdout;
-        let packets = listed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        let mut packets: Vec<Value> = listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        // cooked.pcap lacks some segments, and the packets behind a hole are listed late.
+        packets.sort_by_key(|packet| packet["frame"].as_u64());
+        let packets = packets.iter();
         assert!(expected.len() > 15, "{}", tshark.stderr);
         assert_eq!(
             packets.map(|packet| format!("{} {}", packet["frame"], packet["type"])).collect::<Vec<_>>(),
