@@ -37,7 +37,8 @@ pub(super) async fn run(args: &KeepaliveArgs) -> Result<ExitCode, String> {
     let outcome = experiment::run(&Setup { dialer, client, quiet: args.quiet, start_us: crate::clock::now() }).await?;
     let json = serde_json::to_string_pretty(&outcome).map_err(|error| error.to_string())? + "\n";
     let json_to_stdout = args.json == Path::new("-");
-    let _ = io::stdout().write_all(if json_to_stdout { json.clone() } else { outcome.text() }.as_bytes());
+    let table = outcome.text();
+    let _ = io::stdout().write_all(if json_to_stdout { &json } else { &table }.as_bytes());
     for (path, content) in [(&args.json, json), (&args.html, html::render(&outcome))].into_iter().skip(json_to_stdout.into()) {
         std::fs::write(path, content).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         say(&format!("wrote {}", path.display()));

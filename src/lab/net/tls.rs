@@ -51,8 +51,8 @@ impl TlsArgs {
         let builder = if self.insecure {
             builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAny(provider)))
         } else {
-            let system = || SYSTEM_ROOTS.into_iter().map(Path::new).find(|path| path.is_file());
-            let file = self.ca_file.as_deref().or_else(|| system()).ok_or("this system has no CA bundle: pass --ca-file")?;
+            let system = SYSTEM_ROOTS.into_iter().map(Path::new).find(|path| path.is_file());
+            let file = self.ca_file.as_deref().or(system).ok_or("this system has no CA bundle: pass --ca-file")?;
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(certificates(file)?);
             builder.with_root_certificates(roots)
