@@ -29,6 +29,8 @@ pub enum AddedCommand {
         #[arg(value_name = "SHELL")]
         shell: Shell,
     },
+    /// Diagnose Keep Alive: fault proxy, test client and capture analysis
+    Lab(Box<troupemq_lab::LabArgs>),
 }
 
 const COMPLETIONS_EXAMPLES: &str = "\
@@ -57,6 +59,7 @@ impl AddedCommand {
     pub fn run(self) -> ExitCode {
         match self {
             Self::Completions { shell } => print_completions(shell),
+            Self::Lab(args) => troupemq_lab::run(&args),
         }
     }
 }

@@ -41,7 +41,9 @@ pub(super) fn rules() -> Vec<Rule> {
             POLICIES,
             "Which broker's handling to follow. `hivemq` caps the Keep Alive of MQTT 5 clients at the maximum. `emqx` gives every MQTT 5 client \
              `server-keep-alive`, if set. `mosquitto`, if `max-keep-alive` is set, replaces 0 and larger values for MQTT 5 clients and refuses \
-             MQTT 3 clients that request them.",
+             MQTT 3 clients that request them. Any byte counts as activity under `hivemq`. `emqx` counts whole packets, checked every half Keep \
+             Alive (1 to 30 s). `mosquitto` counts whole packets, and a partial one while more than 1,000 bytes remain; its timeout closes \
+             without DISCONNECT.",
         )
         .prints(|s| match s.mqtt.keep_alive.policy {
             KeepAlivePolicy::HiveMq { .. } => word(POLICIES, &Policy::HiveMq),
