@@ -5,9 +5,10 @@
 /// * 2: large payloads in pieces and commands in parts, which version 1 cannot apply.
 /// * 3: more `Control` messages, and the cluster version (`membership::versions`).
 /// * 4: `Command::Unheard` and `PeerMessage::Load`.
+/// * 5: acknowledged peer deliveries, shared payloads and byte limits.
 pub const VERSION_MIN: u16 = 2;
 
-pub const VERSION_MAX: u16 = 4;
+pub const VERSION_MAX: u16 = 5;
 
 /// How long all members must run the new release before the cluster version is raised.
 const RAISE_AFTER_MS: u64 = 60_000;
