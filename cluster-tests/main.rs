@@ -6,11 +6,16 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::cast_possible_truncation, reason = "tests")]
 
 mod addons;
+mod budget;
 mod cases;
 mod cluster;
 mod conformance;
+mod consensus;
 mod containers;
+mod defaults;
+mod disk;
 mod faults;
+mod flow;
 mod harness;
 mod install;
 mod interop;
@@ -18,5 +23,7 @@ mod kubernetes;
 mod lab;
 mod load;
 mod node;
+mod payloads;
+mod real_kubernetes;
 mod stories;
 mod transports;

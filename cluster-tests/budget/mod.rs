@@ -1,0 +1,1 @@
+//! The memory budget and in-memory queues.

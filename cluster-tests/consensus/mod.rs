@@ -1,0 +1,1 @@
+//! Leadership, bootstrap and upgrades.

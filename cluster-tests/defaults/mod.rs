@@ -1,0 +1,1 @@
+//! Ordinary clients against default settings.

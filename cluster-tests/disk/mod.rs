@@ -1,0 +1,1 @@
+//! The disk reserve, and recovery of storage.

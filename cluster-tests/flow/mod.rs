@@ -1,0 +1,1 @@
+//! Backpressure, and delivery between nodes.

@@ -1,0 +1,1 @@
+//! Stored payloads, byte limits and expiry of replicated queues.
