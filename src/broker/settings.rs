@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-pub(crate) use troupemq_server::settings::node;
+#[allow(unused_imports, reason = "the simulator may be compiled out")]
+pub(crate) use troupemq_server::settings::{node, node_within};
 
 use crate::actor::context::flapping::{FlappingDetector, FlappingSettings};
 use crate::actor::mailbox::clock;

@@ -1,12 +1,12 @@
 //! The list of configuration sections that other crates add to `config.xml`.
 
-use crate::config::Schema;
+use crate::config::{ResourceSettings, Schema};
 
 /// Returns the schema that `start`, `config check` and `config reference` use.
 ///
 /// To add a crate's section, append `.with::<TheSettings>()`.
 pub fn schema() -> Schema {
-    Schema::new()
+    Schema::new().with::<ResourceSettings>()
 }
 
 #[cfg(test)]

@@ -39,6 +39,7 @@ pub use load::{Config, Loaded};
 pub use reference::{AddedChapter, COMMAND as REFERENCE_COMMAND};
 pub use render::{must_agree, render};
 pub use schema::{CustomSection, Rule, Schema, Section, View};
+pub use sections::resources::ResourceSettings;
 pub use settings::Settings;
 
 /// Looks up a variable in the process environment. A value that is not UTF-8 counts as unset.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::actor::context::NodeSettings;
 use crate::actor::context::prevented::{self, Prevented};
+use crate::actor::context::resources::Resources;
 use crate::actor::context::state::RetainedLimits;
 use crate::config::Settings;
 use crate::config::settings as config;
@@ -15,10 +16,14 @@ use crate::session::{AliasMemory, ServerReference, SessionSettings};
 const MAX_INFLIGHT: u16 = 50;
 /// The most QoS 0 bytes that may wait for one client, as in HiveMQ.
 const QOS0_CLIENT_BYTES_MAX: usize = 5_242_880;
-/// Used in place of a quarter of the memory if the machine's memory is unknown.
-const MEMORY_QUARTER_FALLBACK: usize = 256 * 1024 * 1024;
 
+/// The actors' settings under the default memory budget.
 pub fn node(settings: &Settings) -> NodeSettings {
+    node_within(settings, &Resources::default())
+}
+
+/// The actors' settings. Byte limits that `settings` leaves open derive from the memory budget.
+pub fn node_within(settings: &Settings, resources: &Resources) -> NodeSettings {
     NodeSettings {
         session: Arc::new(session(settings)),
         queue: QueueLimits {
@@ -26,8 +31,8 @@ pub fn node(settings: &Settings) -> NodeSettings {
             discard_oldest: settings.mqtt.discard_oldest,
             qos0_bytes_max: QOS0_CLIENT_BYTES_MAX,
         },
-        qos0_total_bytes_max: settings.restrictions.max_qos0_memory.unwrap_or_else(quarter_of_memory),
-        incomplete_bytes_max: settings.restrictions.max_incomplete_packet_memory.unwrap_or_else(quarter_of_memory),
+        qos0_total_bytes_max: settings.restrictions.max_qos0_memory.unwrap_or(resources.memory_queues_bytes()),
+        incomplete_bytes_max: settings.restrictions.max_incomplete_packet_memory.unwrap_or(resources.incomplete_packets_bytes()),
         inbound_bytes_per_s: settings.restrictions.incoming_bandwidth_throttling,
         max_connections: settings.restrictions.max_connections,
         clients_per_second: settings.shutdown.clients_per_second,
@@ -80,19 +85,4 @@ pub fn session(settings: &Settings) -> SessionSettings {
 
 fn server_reference(server: &config::ServerReference) -> ServerReference {
     ServerReference { reference: server.reference.as_str().into(), at_shutdown: server.at_shutdown, refuse: server.refuse }
-}
-
-fn quarter_of_memory() -> usize {
-    memory_limit_bytes().map_or(MEMORY_QUARTER_FALLBACK, |bytes| bytes / 4)
-}
-
-/// The memory that this process may use: the lower of the cgroup limit and the machine's memory.
-fn memory_limit_bytes() -> Option<usize> {
-    let group = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"]
-        .iter()
-        .find_map(|path| std::fs::read_to_string(path).ok()?.trim().parse::<usize>().ok());
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let machine = line.trim().strip_suffix(" kB")?.trim().parse::<usize>().ok()?.checked_mul(1024)?;
-    Some(group.map_or(machine, |limit| limit.min(machine)))
 }

@@ -2,10 +2,19 @@
 //!
 //! They are read from `/proc` on Linux. On other platforms the series stay at 0.
 
+#[cfg(target_os = "linux")]
+mod cgroup;
+
 use parking_lot::Mutex;
 use prometheus::{Gauge, IntGauge, Registry};
 
 use super::naming::{self, Kind};
+
+/// The memory that this process may use: the lower of its cgroup limit and the machine's memory.
+/// `None` if neither is known.
+pub fn memory_limit_bytes() -> Option<u64> {
+    Reading::current().usable_bytes()
+}
 
 /// CPU and memory of the host, and the process's anonymous memory in place of HiveMQ's JVM heap.
 #[derive(Debug)]
@@ -32,8 +41,21 @@ struct Reading {
     total_bytes: Option<u64>,
     available_bytes: Option<u64>,
     anonymous_bytes: Option<u64>,
-    /// The container's memory limit.
+    /// The memory limit of the process's cgroup.
     limit_bytes: Option<u64>,
+}
+
+impl Reading {
+    fn current() -> Self {
+        #[cfg(target_os = "linux")]
+        return linux::read();
+        #[cfg(not(target_os = "linux"))]
+        Self::default()
+    }
+
+    fn usable_bytes(&self) -> Option<u64> {
+        self.limit_bytes.into_iter().chain(self.total_bytes).min()
+    }
 }
 
 impl SystemMetrics {
@@ -51,10 +73,7 @@ impl SystemMetrics {
 
     /// Updates the gauges. A value that cannot be read is left unchanged.
     pub(super) fn sample(&self) {
-        #[cfg(target_os = "linux")]
-        self.update(&linux::read());
-        #[cfg(not(target_os = "linux"))]
-        self.update(&Reading::default());
+        self.update(&Reading::current());
     }
 
     fn update(&self, reading: &Reading) {
@@ -68,7 +87,7 @@ impl SystemMetrics {
             (&self.memory_total_bytes, reading.total_bytes),
             (&self.memory_available_bytes, reading.available_bytes),
             (&self.heap_used_bytes, reading.anonymous_bytes),
-            (&self.heap_max_bytes, reading.limit_bytes.into_iter().chain(reading.total_bytes).min()),
+            (&self.heap_max_bytes, reading.usable_bytes()),
         ] {
             if let Some(bytes) = bytes {
                 gauge.set(i64::try_from(bytes).unwrap_or(i64::MAX));
@@ -94,15 +113,13 @@ mod linux {
     pub(super) fn read() -> Reading {
         let memory = Meminfo::current().ok();
         let status = Process::myself().and_then(|process| process.status()).ok();
-        // The file holds `max` if there is no limit. procfs does not cover cgroup files.
-        let limit = std::fs::read_to_string("/sys/fs/cgroup/memory.max").ok();
         Reading {
             cpu: KernelStats::current().ok().map(|stats| cpu_ticks(&stats.total)),
             total_bytes: memory.as_ref().map(|memory| memory.mem_total),
             available_bytes: memory.and_then(|memory| memory.mem_available),
             // procfs converts `Meminfo` to bytes, but leaves `Status` in KiB.
             anonymous_bytes: status.and_then(|status| status.rssanon?.checked_mul(1024)),
-            limit_bytes: limit.and_then(|limit| limit.trim().parse().ok()),
+            limit_bytes: super::cgroup::memory_limit_bytes(),
         }
     }
 

@@ -26,6 +26,7 @@ fn values(rule: &Rule) -> String {
         Kind::Flag => "`true`, `false`".to_owned(),
         Kind::Number(number) => range(number, &unit),
         Kind::Choice(words) => words.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(", "),
+        Kind::Bytes(_) => value::allowed(&rule.kind),
         Kind::Rate | Kind::Decimal(..) => format!("{}{unit}", value::allowed(&rule.kind)),
         Kind::Text | Kind::Secret => "text".to_owned(),
     };

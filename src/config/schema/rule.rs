@@ -46,6 +46,8 @@ pub(crate) enum Kind {
     Any,
     Flag,
     Number(Number),
+    /// A size of at least this many bytes, with an optional unit.
+    Bytes(u64),
     /// A decimal number above 0.
     Rate,
     /// A decimal number in an inclusive range.
@@ -100,6 +102,12 @@ impl Rule {
     /// An integer. A value outside `range` is an error, unless the rule is [`Self::clamped`].
     pub fn number(path: &str, range: RangeInclusive<i64>, description: impl Into<String>) -> Self {
         Self::new(path, Kind::Number(Number { min: *range.start(), max: *range.end(), replace: None }), description)
+    }
+
+    /// A size of at least `min` bytes, such as `1048576`, `512MiB`, `512Mi` or `1.5 GB`. It reads as
+    /// a `u64` number of bytes.
+    pub fn bytes(path: &str, min: u64, description: impl Into<String>) -> Self {
+        Self::new(path, Kind::Bytes(min), description).unit("bytes")
     }
 
     /// A port to listen on. 0 selects any free port.

@@ -17,6 +17,7 @@ pub(crate) mod listeners;
 pub(crate) mod mqtt;
 pub(crate) mod node_tls;
 pub(crate) mod persistence;
+pub(crate) mod resources;
 pub(crate) mod restrictions;
 pub(crate) mod security;
 pub(crate) mod shutdown;

@@ -15,9 +15,9 @@ pub struct RestrictionSettings {
     pub no_connect_idle_timeout_ms: u64,
     /// Bytes per second. 0 means unlimited.
     pub incoming_bandwidth_throttling: u64,
-    /// Bytes of QoS 0 messages buffered in the node. `None` means a quarter of its memory.
+    /// Bytes of QoS 0 messages buffered in the node. `None` means a third of its memory budget.
     pub max_qos0_memory: Option<usize>,
-    /// Bytes of partly received packets in the node. `None` means a quarter of its memory.
+    /// Bytes of partly received packets in the node. `None` means a third of its memory budget.
     pub max_incomplete_packet_memory: Option<usize>,
     pub prevented: PreventedSettings,
 }
@@ -38,7 +38,7 @@ pub struct PreventedRule {
 }
 
 const DIRECTIONS: &[&str] = &["inbound", "outbound"];
-const QUARTER: &str = "a quarter of the memory";
+const THIRD: &str = "a third of the memory budget";
 
 pub(super) fn section() -> Section {
     Section::new("restrictions", "Restrictions", "Limits for the node and its clients.")
@@ -90,19 +90,19 @@ fn limit_rules() -> Vec<Rule> {
             1..=i64::MAX,
             "Memory for buffered QoS 0 messages. Further messages are dropped and reported on `$dropped`.",
         )
-        .if_absent(QUARTER)
+        .if_absent(THIRD)
         .unit("bytes")
         .per_node()
-        .prints_or(QUARTER, |s| s.restrictions.max_qos0_memory),
+        .prints_or(THIRD, |s| s.restrictions.max_qos0_memory),
         Rule::number(
             "max-incomplete-packet-memory",
             1..=i64::MAX,
             "Memory for partly received packets. A client whose packet does not fit is disconnected.",
         )
-        .if_absent(QUARTER)
+        .if_absent(THIRD)
         .unit("bytes")
         .per_node()
-        .prints_or(QUARTER, |s| s.restrictions.max_incomplete_packet_memory),
+        .prints_or(THIRD, |s| s.restrictions.max_incomplete_packet_memory),
     ]
 }
 

@@ -15,6 +15,7 @@ fn every_element_of_a_type_refuses_other_types_and_names_line_and_path() {
             Kind::Marker => &["true", "<x/>"],
             Kind::Flag => &["", "yes", "TRUE", "2", "<true/>"],
             Kind::Number(_) => &["", "ten", "1.5", "1 0", "0x10", "+", "-", "<x/>"],
+            Kind::Bytes(_) => &["", "large", "-1", "1 0", "5 apples"],
             Kind::Rate => &["", "fast", "0", "-1", "NaN", "inf"],
             Kind::Decimal(..) => &["", "slow", "0", "1", "1.499", "10.01", "NaN", "inf"],
             Kind::Choice(_) => &["", "other"],

@@ -3,6 +3,7 @@
 pub mod flapping;
 pub mod prevented;
 pub mod render;
+pub mod resources;
 pub mod retain_order;
 pub mod signal_bus;
 pub mod state;
@@ -32,6 +33,7 @@ use crate::telemetry::metrics::Metrics;
 use flapping::FlappingDetector;
 use prevented::Prevented;
 use render::Renderer;
+use resources::Resources;
 use retain_order::RetainOrder;
 use signal_bus::SignalBus;
 use state::{FETCHES_MAX, Groups, PendingTakeovers, RetainedLimits, RetainedReservations};
@@ -88,6 +90,7 @@ pub struct ServerContext {
     pub connections: AtomicU64,
     /// Whether the node is disconnecting clients to rebalance.
     pub rebalancing: AtomicBool,
+    resources: Resources,
     /// `None` if all clients are accepted.
     auth_service: Option<Arc<AuthService>>,
     cluster: OnceLock<Cluster>,
@@ -124,6 +127,7 @@ impl ServerContext {
             fetches: Arc::new(Semaphore::new(FETCHES_MAX)),
             connections: AtomicU64::new(0),
             rebalancing: AtomicBool::new(false),
+            resources: Resources::default(),
             auth_service: None,
             cluster: OnceLock::new(),
             hubs: OnceLock::new(),
@@ -140,6 +144,18 @@ impl ServerContext {
     pub fn with_auth_service(mut self, auth_service: Option<Arc<AuthService>>) -> Self {
         self.auth_service = auth_service;
         self
+    }
+
+    /// Sets the memory budget and the other byte limits. The node's settings should come from
+    /// [`crate::settings::node_within`] with the same value.
+    #[must_use]
+    pub fn with_resources(mut self, resources: Resources) -> Self {
+        self.resources = resources;
+        self
+    }
+
+    pub fn resources(&self) -> &Resources {
+        &self.resources
     }
 
     /// Sets the event log.

@@ -1,0 +1,149 @@
+//! `<resources>`: the memory budget, the disk reserve and the byte limits of queues.
+//!
+//! [`Settings`](crate::Settings) cannot gain a field, so this is a [`CustomSection`].
+
+use crate::schema::{CustomSection, Rule, Section, View};
+
+const KIB: u64 = 1024;
+const MIB: u64 = 1024 * KIB;
+const QUEUE_BYTES_DEFAULT: u64 = 1024 * MIB;
+
+/// Limits in bytes. `None` means that the element is absent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ResourceSettings {
+    pub memory_budget: Option<u64>,
+    pub disk_reserve: Option<u64>,
+    /// For each stored queue.
+    pub queue_max_bytes: u64,
+    /// For all stored queues together.
+    pub stored_max_bytes: Option<u64>,
+    /// For each in-memory queue.
+    pub memory_queue_max_bytes: Option<u64>,
+}
+
+impl Default for ResourceSettings {
+    fn default() -> Self {
+        Self {
+            memory_budget: None,
+            disk_reserve: None,
+            queue_max_bytes: QUEUE_BYTES_DEFAULT,
+            stored_max_bytes: None,
+            memory_queue_max_bytes: None,
+        }
+    }
+}
+
+impl CustomSection for ResourceSettings {
+    fn section() -> Section {
+        let rules = [
+            Rule::bytes(
+                "memory-budget",
+                16 * MIB,
+                "The memory that the node plans with. Its other memory limits derive from it.",
+            )
+            .if_absent("three quarters of the cgroup limit, or of the machine's memory"),
+            Rule::bytes("disk-reserve", 0, "The free space on the data volume below which new stored messages are refused.")
+                .if_absent("derived from the size of the volume"),
+            Rule::bytes("queue-max-bytes", KIB, "The size of the stored queue of one persistent session or shared subscription.")
+                .default("1GiB"),
+            Rule::bytes("stored-max-bytes", KIB, "The size of all stored queues together.").if_absent("no limit"),
+            Rule::bytes(
+                "memory-queue-max-bytes",
+                KIB,
+                "The size of the QoS 1 and 2 messages, queued and in flight, of one clean session.",
+            )
+            .if_absent("a sixteenth of the memory budget, at most 64 MiB"),
+        ];
+        Section::new("resources", "Memory and disk", INTRO).rules(rules).examples(EXAMPLE, MISTAKES)
+    }
+
+    fn read(resources: &View<'_>) -> Self {
+        let settings = Self {
+            memory_budget: resources.optional("memory-budget"),
+            disk_reserve: resources.optional("disk-reserve"),
+            queue_max_bytes: resources.get("queue-max-bytes"),
+            stored_max_bytes: resources.optional("stored-max-bytes"),
+            memory_queue_max_bytes: resources.optional("memory-queue-max-bytes"),
+        };
+        if settings.memory_queue_max_bytes.zip(settings.memory_budget).is_some_and(|(queue, budget)| queue > budget / 3) {
+            resources.at("memory-queue-max-bytes").warning(
+                "is more than the third of <memory-budget> that all in-memory queues share, so no queue can reach it; \
+                 lower it or raise the budget",
+            );
+        }
+        settings
+    }
+}
+
+const INTRO: &str = "Limits in bytes. A size is a number of bytes, or a number with a unit: `kB`, `MB`, `GB` and `TB` are powers \
+of 1000, and `KiB`, `MiB`, `GiB` and `TiB` are powers of 1024. The `B` is optional, as in Kubernetes. [Limits](limits.md) \
+describes what happens at each limit.";
+
+const EXAMPLE: &str = "\
+<resources>
+  <memory-budget>768MiB</memory-budget>
+  <disk-reserve>2GiB</disk-reserve>
+  <queue-max-bytes>256MiB</queue-max-bytes>
+</resources>";
+
+const MISTAKES: &[&str] = &["<resources><memory-budget>512</memory-budget></resources>"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Config, ConfigErrors, Schema};
+
+    fn load(inside: &str) -> Result<Config, ConfigErrors> {
+        let listener =
+            "<listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>";
+        let text = format!("<hivemq>{listener}<resources>{inside}</resources></hivemq>");
+        Schema::new().with::<ResourceSettings>().parse(text.as_bytes(), "c.xml", &|_| None)
+    }
+
+    fn read(inside: &str) -> ResourceSettings {
+        *load(inside).unwrap().section().unwrap()
+    }
+
+    #[test]
+    fn an_empty_section_has_the_defaults() {
+        assert_eq!(read(""), ResourceSettings::default());
+    }
+
+    #[test]
+    fn each_element_sets_its_own_limit() {
+        let found = read(
+            "<memory-budget>1GiB</memory-budget><disk-reserve>0</disk-reserve><queue-max-bytes>2MiB</queue-max-bytes>\
+             <stored-max-bytes>3MiB</stored-max-bytes><memory-queue-max-bytes>4MiB</memory-queue-max-bytes>",
+        );
+        let expected = ResourceSettings {
+            memory_budget: Some(1024 * MIB),
+            disk_reserve: Some(0),
+            queue_max_bytes: 2 * MIB,
+            stored_max_bytes: Some(3 * MIB),
+            memory_queue_max_bytes: Some(4 * MIB),
+        };
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn sizes_take_decimal_and_binary_units() {
+        for (text, bytes) in [("536870912", 512 * MIB), ("512MiB", 512 * MIB), ("512Mi", 512 * MIB), ("1.5 GB", 1_500_000_000)] {
+            assert_eq!(read(&format!("<memory-budget>{text}</memory-budget>")).memory_budget, Some(bytes), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_size_is_an_error_that_shows_valid_ones() {
+        for text in ["", "512", "-1GiB", "MiB", "1 GiBs", "50%", "99999999999999999999 GiB"] {
+            let error = load(&format!("<memory-budget>{text}</memory-budget>")).unwrap_err().to_string();
+            assert!(error.contains("<resources/memory-budget>") && error.contains("at least 16.0 MiB, such as"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_queue_limit_that_the_budget_cannot_hold_is_a_warning() {
+        let config = load("<memory-budget>96MiB</memory-budget><memory-queue-max-bytes>33MiB</memory-queue-max-bytes>").unwrap();
+        assert!(config.loaded.warnings.iter().any(|warning| warning.path == "resources/memory-queue-max-bytes"));
+    }
+}

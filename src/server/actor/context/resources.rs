@@ -1,0 +1,89 @@
+//! The byte limits of a node: `<resources>` with its defaults filled in, and the shares of the
+//! memory budget.
+
+use crate::config::ResourceSettings;
+use crate::telemetry::hivemq::memory_limit_bytes;
+
+const MIB: u64 = 1024 * 1024;
+/// Assumed if the operating system does not report its memory.
+const MEMORY_LIMIT_FALLBACK: u64 = 1024 * MIB;
+/// The default limit of one in-memory queue stops growing with the budget here.
+const MEMORY_QUEUE_DEFAULT_MAX: u64 = 64 * MIB;
+
+/// The byte limits of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Resources {
+    /// The memory that the node plans with.
+    pub memory_budget_bytes: u64,
+    /// `None` leaves the reserve to the storage layer, which knows the size of the volume.
+    pub disk_reserve_bytes: Option<u64>,
+    /// The limit of each stored queue.
+    pub queue_max_bytes: u64,
+    /// The limit of all stored queues together, if there is one.
+    pub stored_max_bytes: Option<u64>,
+    /// The limit of each in-memory queue, for QoS 1 and 2 messages that wait or are in flight.
+    pub memory_queue_max_bytes: u64,
+}
+
+impl Default for Resources {
+    fn default() -> Self {
+        Self::new(&ResourceSettings::default())
+    }
+}
+
+impl Resources {
+    /// Fills in the defaults for the memory that this process may use.
+    pub fn new(settings: &ResourceSettings) -> Self {
+        Self::for_memory_limit(settings, memory_limit_bytes().unwrap_or(MEMORY_LIMIT_FALLBACK))
+    }
+
+    /// Fills in the defaults for a process that may use `limit_bytes` of memory.
+    pub fn for_memory_limit(settings: &ResourceSettings, limit_bytes: u64) -> Self {
+        // The last quarter is for the allocator's slack, the program's code and the page cache.
+        let budget = settings.memory_budget.unwrap_or(limit_bytes / 4 * 3);
+        Self {
+            memory_budget_bytes: budget,
+            disk_reserve_bytes: settings.disk_reserve,
+            queue_max_bytes: settings.queue_max_bytes,
+            stored_max_bytes: settings.stored_max_bytes,
+            memory_queue_max_bytes: settings.memory_queue_max_bytes.unwrap_or((budget / 16).min(MEMORY_QUEUE_DEFAULT_MAX)),
+        }
+    }
+
+    /// One of `parts` equal parts of the memory budget, in bytes.
+    pub fn budget_share(&self, parts: u64) -> usize {
+        usize::try_from(self.memory_budget_bytes / parts.max(1)).unwrap_or(usize::MAX)
+    }
+
+    /// The share of all in-memory queues together.
+    pub fn memory_queues_bytes(&self) -> usize {
+        self.budget_share(3)
+    }
+
+    /// The share of packets that are partly received.
+    pub fn incomplete_packets_bytes(&self) -> usize {
+        self.budget_share(3)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_defaults_follow_the_memory_limit() {
+        let of = |limit_mib| Resources::for_memory_limit(&ResourceSettings::default(), limit_mib * MIB);
+        assert_eq!((of(512).memory_budget_bytes, of(512).memory_queue_max_bytes), (384 * MIB, 24 * MIB));
+        assert_eq!((of(512).memory_queues_bytes(), of(512).incomplete_packets_bytes()), (128 << 20, 128 << 20));
+        assert_eq!(of(64 * 1024).memory_queue_max_bytes, 64 * MIB);
+    }
+
+    #[test]
+    fn a_configured_budget_replaces_the_memory_limit() {
+        let mut settings = ResourceSettings::default();
+        settings.memory_budget = Some(96 * MIB);
+        let resources = Resources::for_memory_limit(&settings, 8192 * MIB);
+        assert_eq!((resources.memory_queue_max_bytes, resources.memory_queues_bytes()), (6 * MIB, 32 << 20));
+    }
+}
