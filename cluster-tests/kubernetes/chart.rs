@@ -79,6 +79,8 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
         ("cluster: {secret: sixteen-characters-or-more, existingSecret: x}", "are mutually exclusive: set only one"),
         ("cluster: {expectedNodes: 2}", "cluster.expectedNodes is 2 but replicas is 3"),
         ("cluster: {expectedNodes: 6}", "cluster.expectedNodes is 6 but replicas is 3"),
+        ("cluster: {bootstrap: never}", "'auto', 'all', 'majority', 'manual'"),
+        ("cluster: {bootstrap: all, expectedNodes: 5}", "cluster.expectedNodes exceeds replicas"),
         ("http: {port: 1883}", "port 1883 is used by both mqtt and http.port"),
         ("listeners: {mqtt: {enabled: false}, websocket: {enabled: false}}", "no client listener is enabled"),
         ("shutdown: {clientsPerNode: 1000000, clientsPerSecond: 7}", "takes 142864 seconds, but the limit is 86400"),
@@ -155,13 +157,13 @@ fn every_value_has_a_comment() {
 }
 
 /// A mock API server (`api.py`) that serves the given objects. Stops on drop.
-struct Api {
+pub struct Api {
     child: Child,
     port: u16,
 }
 
 impl Api {
-    fn start(tools: &Tools, objects: &Value) -> Self {
+    pub fn start(tools: &Tools, objects: &Value) -> Self {
         let file = tools.path().join("installed.json");
         fs::write(&file, objects.to_string()).expect("a file");
         let mut command = tools.command("python");
@@ -174,9 +176,9 @@ impl Api {
     }
 
     /// Renders the manifests that an upgrade would apply.
-    fn upgrade(&self, tools: &Tools, values: &str) -> crate::harness::script::Finished {
+    pub fn upgrade(&self, tools: &Tools, values: &str) -> crate::harness::script::Finished {
         let server = format!("http://127.0.0.1:{}", self.port);
-        tools.template(values, &["--dry-run=server", "--disable-openapi-validation", "--kube-apiserver", &server])
+        tools.template(values, &["--is-upgrade", "--dry-run=server", "--disable-openapi-validation", "--kube-apiserver", &server])
     }
 }
 
@@ -187,7 +189,7 @@ impl Drop for Api {
     }
 }
 
-fn installed(kind: &str, version: &str, name: &str, content: &Value) -> Value {
+pub fn installed(kind: &str, version: &str, name: &str, content: &Value) -> Value {
     let mut object = json!({
         "apiVersion": version,
         "kind": kind,
@@ -228,12 +230,16 @@ fn secrets_are_drawn_once_and_kept_over_upgrades() {
     assert_eq!(secrets(&upgraded[0]), ("kept over upgrades".to_owned(), "kept as well".to_owned()));
     let users = contents(upgraded[0].get("Secret", "troupemq-users"));
     assert!(users["credentials.xml"].contains("<password>kept as well</password>"), "{users:?}");
-    let cluster = upgraded[0].get("Secret", "troupemq-cluster");
-    assert_eq!(
-        text(&cluster["metadata"]["annotations"]["helm.sh/resource-policy"]),
-        "keep",
-        "the secret must survive an uninstall"
-    );
+    for name in ["troupemq-cluster", "troupemq-users"] {
+        let annotations = &upgraded[0].get("Secret", name)["metadata"]["annotations"];
+        assert_eq!(text(&annotations["helm.sh/resource-policy"]), "keep", "{name} must survive an uninstall");
+    }
+
+    // Pods of the previous revision still use the old key and the generated user.
+    let changed = "{cluster: {secretKey: word}, authentication: {anonymous: true}}";
+    let changed = tools.objects(&[succeeded("upgrade", api.upgrade(&tools, changed))]);
+    assert_eq!(secrets(&changed[0]), secrets(&upgraded[0]));
+    assert_eq!(contents(changed[0].get("Secret", "troupemq-cluster"))["word"], "kept over upgrades");
 }
 
 #[test]
@@ -244,7 +250,9 @@ fn pods_are_not_taken_away_before_they_have_left() {
     let api = Api::start(&tools, &json!([five]));
     let refused = api.upgrade(&tools, "replicas: 3");
     assert_eq!(refused.code, Some(1), "{refused:?}");
-    for words in ["from 5 to 3", "kubectl -n mqtt exec troupemq-4 -- troupemq cluster leave", "--set allowShrink=true"] {
+    for words in
+        ["from 5 to 3", "kubectl -n mqtt exec troupemq-4 -- troupemq cluster leave", "--set allowShrink=true", "--set replicas=5"]
+    {
         assert!(refused.stderr.contains(words), "{words}: {}", refused.stderr);
     }
     for allowed in ["replicas: 5", "replicas: 7", "{replicas: 3, allowShrink: true}"] {

@@ -10,6 +10,7 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::run;
 use crate::harness::{program, repository};
 
+use super::pod::contents;
 use super::tools::{Tools, succeeded, tools};
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -99,6 +100,8 @@ fn the_commands_that_need_no_cluster_work_in_their_order() {
     {
         assert!(manifest.get("Secret", name)["data"][key].is_string(), "{name} has {key}");
     }
+    let users = &contents(manifests[1].get("Secret", "troupemq-users"))["credentials.xml"];
+    assert!(users.matches("<user>").count() == 1 && !users.contains("PASSWORD_HASH"), "only the operator's own user: {users}");
     assert!(manifests[5].find("PrometheusRule", "troupemq").is_some());
     assert!(manifests[6].find("Secret", "troupemq-cluster").is_none(), "it is to be there already");
 }
@@ -116,7 +119,7 @@ fn the_values_in_the_helm_commands_are_values_of_the_chart() {
             continue;
         };
         seen += 1;
-        let only_installed = ["--install", "--create-namespace", "--reset-then-reuse-values"];
+        let only_installed = ["--install", "--create-namespace", "--reset-then-reuse-values", "--force-conflicts"];
         let words: Vec<&str> = arguments.split(' ').filter(|word| !only_installed.contains(word)).collect();
         rendered.push(format!("helm template {} >/dev/null", words.join(" ")));
     }

@@ -8,6 +8,7 @@ mod manifest;
 mod objects;
 mod overlays;
 mod pod;
+mod revisions;
 mod running;
 mod sets;
 mod tools;

@@ -83,6 +83,11 @@ fn selectors_select_the_pods_and_ports_exist() {
             assert!(selects(selector, labels), "{name}: {selector} does not select {labels}");
         }
         assert!(selectors.len() >= 5, "{name}: {selectors:?}");
+        for hook in manifest.of_kind("Pod") {
+            let labels = &hook["metadata"]["labels"];
+            assert!(!selectors.iter().any(|selector| selects(selector, labels)), "{name}: {labels} counts as a broker");
+        }
+        assert!(spread.iter().all(|spread| spread["nodeTaintsPolicy"] == "Honor"), "{name}: {spread:?}");
 
         let ports = list(&manifest.container()["ports"]);
         let names: HashSet<&str> = ports.iter().map(|port| text(&port["name"])).collect();

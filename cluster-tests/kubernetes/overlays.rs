@@ -45,12 +45,13 @@ fn the_chart_and_the_overlays_give_the_same_objects() {
     }
 }
 
-/// Sorted names and objects, without the expected differences: Helm's labels, Secrets (which only
-/// Helm generates), and each tool's mechanism for restarting pods on a configuration change.
+/// Sorted names and objects, without the expected differences: Helm's labels, Secrets and hooks
+/// (which only Helm generates), and each tool's way of giving a revision its own configuration.
 fn comparable(manifest: &Manifest) -> Vec<(String, Value)> {
     let mut objects = Vec::new();
     for (name, object) in manifest.names().into_iter().zip(&manifest.0) {
-        if object["kind"] == "Secret" || TRIAL.contains(&name.as_str()) {
+        let is_hook = object["metadata"]["annotations"]["helm.sh/hook"].is_string();
+        if object["kind"] == "Secret" || is_hook || TRIAL.contains(&name.as_str()) {
             continue;
         }
         let mut object = object.clone();
@@ -68,7 +69,10 @@ fn plain(value: &mut Value) {
                 HELMS.iter().for_each(|label| _ = labels.remove(*label));
             }
             if let Some(Value::Object(annotations)) = map.get_mut("annotations") {
-                annotations.remove("checksum/config");
+                annotations.retain(|name, _| !name.starts_with("checksum/") && !name.starts_with("config/"));
+            }
+            if map.remove("downwardAPI").is_some() {
+                map.insert("configMap".to_owned(), serde_json::json!({ "name": "troupemq-config" }));
             }
             map.values_mut().for_each(plain);
             // The base has no namespace; kubectl supplies one.

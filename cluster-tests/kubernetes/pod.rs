@@ -117,6 +117,14 @@ fn files(manifest: &Manifest, volume: &str, pki: &Pki) -> BTreeMap<String, Strin
     if let Some(name) = volume["configMap"]["name"].as_str() {
         return contents(manifest.get("ConfigMap", name));
     }
+    if let Some(items) = volume["downwardAPI"]["items"].as_array() {
+        let annotation = |item: &Value| {
+            let field = text(&item["fieldRef"]["fieldPath"]);
+            let name = field.strip_prefix("metadata.annotations['").and_then(|rest| rest.strip_suffix("']"));
+            text(&manifest.pod()["metadata"]["annotations"][name.expect("an annotation")]).to_owned()
+        };
+        return items.iter().map(|item| (text(&item["path"]).to_owned(), annotation(item))).collect();
+    }
     let Some(name) = volume["secret"]["secretName"].as_str() else { return BTreeMap::new() };
     if let Some(secret) = manifest.find("Secret", name) {
         return contents(secret);

@@ -72,7 +72,8 @@ impl Pods {
         let set = self.manifest.stateful_set();
         let (pod, peers) = (text(&set["metadata"]["name"]), text(&set["spec"]["serviceName"]));
         let names = (0..count).map(|ordinal| format!("{0} {pod}-{ordinal}.{peers}\n{0} {peers}\n", ip(ordinal)));
-        let text: String = std::iter::once("127.0.0.1 localhost\n".to_owned()).chain(names).collect();
+        // The seed Service forwards to any pod.
+        let text: String = std::iter::once(format!("127.0.0.1 localhost\n{} {pod}-seed\n", ip(0))).chain(names).collect();
         // Overwritten in place, because the file is bind-mounted.
         fs::write(&self.hosts, text).expect("a file");
     }

@@ -24,6 +24,8 @@ configMapGenerator:
   - name: troupemq-founding
     literals:
       - expected-nodes=1
+      # Change this to `manual` once the cluster runs, so that lost volumes never lead to a new cluster.
+      - bootstrap=all
     options:
       disableNameSuffixHash: true
       labels: *labels

@@ -29,6 +29,28 @@ spec:
       targetPort: metrics
       protocol: TCP
 ---
+# Forwards to any pod. DNS caches can serve outdated pod addresses for 30 s, but this address never
+# changes, so pods that all start together find each other at once.
+apiVersion: v1
+kind: Service
+metadata:
+  name: troupemq-seed
+  labels:
+    app.kubernetes.io/name: troupemq
+    app.kubernetes.io/instance: troupemq
+    app.kubernetes.io/component: seed
+spec:
+  type: ClusterIP
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: troupemq
+    app.kubernetes.io/instance: troupemq
+  ports:
+    - name: cluster
+      port: 7000
+      targetPort: cluster
+      protocol: TCP
+---
 # For clients inside the cluster.
 apiVersion: v1
 kind: Service

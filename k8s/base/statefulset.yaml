@@ -41,10 +41,23 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      # The scheduler ignores the constraints below on machines without a zone label.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: troupemq
+                    app.kubernetes.io/instance: troupemq
+      # With `Honor`, tainted, cordoned and dead machines do not count as empty places.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
+          whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: troupemq
@@ -52,6 +65,7 @@ spec:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: troupemq
@@ -80,6 +94,16 @@ spec:
                 configMapKeyRef:
                   name: troupemq-founding
                   key: expected-nodes
+            - name: TROUPEMQ_BOOTSTRAP
+              valueFrom:
+                configMapKeyRef:
+                  name: troupemq-founding
+                  key: bootstrap
+                  optional: true
+            - name: TROUPEMQ_SEED_SERVICE
+              value: troupemq-seed:7000
+            - name: TROUPEMQ_DEMOTE_DEAD_VOTERS_AFTER
+              value: "15"
           ports:
             - name: mqtt
               containerPort: 1883

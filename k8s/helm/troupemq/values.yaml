@@ -89,6 +89,13 @@ cluster:
   # it, so a change restarts no pods. It must not be below `replicas`, or pods that lose their
   # volumes could bootstrap a second cluster.
   expectedNodes: null
+  # -- When pods without data create a new cluster: `all` (once every expected node is present and
+  # empty), `majority`, or `manual` (only by `troupemq cluster accept-loss`). `auto` is `all` at
+  # install, and `manual` from the first upgrade that finds a ready pod. A change restarts no pods.
+  bootstrap: auto
+  # -- Seconds after which a dead node stops counting towards the quorum size, as long as three
+  # voters remain. It votes again when it returns. 0 disables this.
+  demoteDeadVotersAfterSeconds: 15
   # -- Number of Raft groups that hold the sessions, fixed at bootstrap. Null means the number
   # stored on the volume, or 3 if the volume is empty.
   shards: null
@@ -135,8 +142,8 @@ authentication:
   # -- Disables authentication. For test clusters only.
   anonymous: false
   # -- An existing Secret with File RBAC's credentials.xml and, optionally, its config.xml. If
-  # empty, a Secret with one user is generated at install and kept across upgrades. Changes take
-  # effect within about two minutes, without a restart.
+  # empty, a Secret with one user is generated at install and kept across upgrades and
+  # reinstalls. Changes take effect within about two minutes, without a restart.
   existingSecret: ""
   # -- Name of the generated user, who can publish, subscribe and read all add-on topics.
   user: operator
@@ -170,6 +177,21 @@ extraEnv: []
 extraVolumes: []
 # -- Mounts for extraVolumes.
 extraVolumeMounts: []
+
+configCheck:
+  # -- Before an upgrade changes any pod, a Job checks the new configuration with the new image. The
+  # Job needs the Secrets and volumes named in these values, so disable it if the same upgrade
+  # creates them.
+  enabled: true
+  # -- Seconds allowed for the Job, including the image pull.
+  timeoutSeconds: 240
+
+# `helm test` publishes through one pod and receives through another, on topics below troupemq-test/.
+tests:
+  # -- A Secret with the keys `user` and `password`. Defaults to the Secret that holds the users.
+  loginSecret: ""
+  # -- A Secret with tls.crt and tls.key, if clients need a certificate.
+  certificateSecret: ""
 
 http:
   # -- Port for metrics, the status page and health. It has no authentication; the NetworkPolicy
@@ -260,9 +282,10 @@ podDisruptionBudget:
   maxUnavailable: 1
 
 topologySpread:
-  # -- Policy when pods cannot spread evenly across machines: DoNotSchedule or ScheduleAnyway. Both
-  # work on a single-machine cluster.
-  host: DoNotSchedule
+  # -- Policy when pods cannot spread evenly across machines. ScheduleAnyway lets them share a
+  # machine. DoNotSchedule leaves a pod Pending if the machine it belongs on has no capacity. Neither
+  # counts tainted, cordoned or dead machines.
+  host: ScheduleAnyway
   # -- The same policy for zones.
   zone: ScheduleAnyway
 
@@ -329,7 +352,8 @@ podAnnotations: {}
 nodeSelector: {}
 # -- Tolerations for the pods.
 tolerations: []
-# -- Affinity rules, applied in addition to topologySpread.
+# -- Affinity rules, applied in addition to topologySpread. A podAntiAffinity here replaces the
+# chart's preference for separate machines.
 affinity: {}
 # -- Priority class of the pods.
 priorityClassName: ""

@@ -95,6 +95,26 @@ labels:
 {{- end -}}
 {{- end -}}
 
+{{/*
+When pods without data may create a cluster. A pod that is ready proves that a cluster exists, and `manual` then stays.
+With more expected nodes than pods, `all` could never be met.
+*/}}
+{{- define "troupemq.bootstrap" -}}
+{{- $name := include "troupemq.fullname" . -}}
+{{- $mode := .Values.cluster.bootstrap | default "auto" -}}
+{{- if ne $mode "auto" -}}
+{{- $mode -}}
+{{- else if dig "status" "readyReplicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name | default dict) -}}
+manual
+{{- else if eq "manual" (dig "data" "bootstrap" "" (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-founding" $name) | default dict)) -}}
+manual
+{{- else if gt (include "troupemq.expectedNodes" . | int) (.Values.replicas | int) -}}
+majority
+{{- else -}}
+all
+{{- end -}}
+{{- end -}}
+
 {{/* The broker's shutdown timeout in seconds; values.yaml explains the formula. The broker reserves
 2 s for leadership handover and 4 s for the steps after clients are disconnected. */}}
 {{- define "troupemq.stopSeconds" -}}
@@ -160,13 +180,16 @@ labels:
 {{- if lt (include "troupemq.expectedNodes" . | int) (.Values.replicas | int) -}}
 {{- fail (printf "cluster.expectedNodes is %s but replicas is %d: pods that lose their volumes could bootstrap a second cluster; raise cluster.expectedNodes, or leave it null" (include "troupemq.expectedNodes" .) (.Values.replicas | int)) -}}
 {{- end -}}
+{{- if and (eq (.Values.cluster.bootstrap | default "auto") "all") (gt (include "troupemq.expectedNodes" . | int) (.Values.replicas | int)) -}}
+{{- fail "cluster.bootstrap is all, but cluster.expectedNodes exceeds replicas, so the pods would wait forever: leave cluster.expectedNodes null" -}}
+{{- end -}}
 {{- $running := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "troupemq.fullname" .) | default dict) | int -}}
 {{- if and (eq $running 0) (le (mul 2 (.Values.replicas | int)) (include "troupemq.expectedNodes" . | int)) -}}
 {{- fail (printf "cluster.expectedNodes is %s but replicas is %d: bootstrap needs more than half of the expected nodes, so the pods would wait forever; lower cluster.expectedNodes, or leave it null" (include "troupemq.expectedNodes" .) (.Values.replicas | int)) -}}
 {{- end -}}
 {{- if and (gt $running (.Values.replicas | int)) (not .Values.allowShrink) -}}
 {{- $pod := printf "%s-%d" (include "troupemq.fullname" .) (sub $running 1) -}}
-{{- fail (printf "replicas would go from %d to %d, but deleted pods remain members and count towards the quorum size: make each node leave first, starting with %s (kubectl -n %s exec %s -- troupemq cluster leave), then upgrade with --set allowShrink=true" $running (.Values.replicas | int) $pod .Release.Namespace $pod) -}}
+{{- fail (printf "replicas would go from %d to %d, but deleted pods remain members and count towards the quorum size: make each node leave first, starting with %s (kubectl -n %s exec %s -- troupemq cluster leave), then upgrade with --set allowShrink=true; to keep the pods, for example after kubectl scale, use --set replicas=%d" $running (.Values.replicas | int) $pod .Release.Namespace $pod $running) -}}
 {{- end -}}
 {{- with .Values.monitoring.serviceMonitor -}}
 {{- if and .enabled (eq .port "metrics") (not $.Values.prometheus.enabled) -}}

@@ -30,6 +30,10 @@ spec:
       {{- with .Values.networkPolicy.clientsFrom }}
       from:
         {{- toYaml . | nindent 8 }}
+        # `helm test`.
+        - podSelector:
+            matchLabels:
+              {{- include "troupemq.hookSelector" $ | nindent 14 }}
       {{- end }}
     # Metrics and health, from this namespace and any listed peers. Probes come from the pod's host,
     # which network policies do not block.

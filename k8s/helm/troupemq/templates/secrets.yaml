@@ -1,7 +1,9 @@
 {{- $name := include "troupemq.fullname" . }}
 {{- if not .Values.cluster.existingSecret }}
 {{- $key := .Values.cluster.secretKey }}
-{{- $old := dig "data" $key "" (lookup "v1" "Secret" .Release.Namespace (printf "%s-cluster" $name) | default dict) }}
+{{- $old := dig "data" dict (lookup "v1" "Secret" .Release.Namespace (printf "%s-cluster" $name) | default dict) }}
+{{- /* If secretKey changes, the new key gets the same secret, and the old key stays for the pods that still use it. */}}
+{{- $secret := .Values.cluster.secret | b64enc | default (get $old $key) | default (values $old | sortAlpha | first) | default (randAlphaNum 48 | b64enc) }}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -14,17 +16,15 @@ metadata:
     helm.sh/resource-policy: keep
 type: Opaque
 data:
-  {{- if .Values.cluster.secret }}
-  {{ $key }}: {{ .Values.cluster.secret | b64enc }}
-  {{- else if $old }}
-  {{ $key }}: {{ $old }}
-  {{- else }}
-  {{ $key }}: {{ randAlphaNum 48 | b64enc }}
+  {{- range append (keys $old) $key | uniq | sortAlpha }}
+  {{ . | quote }}: {{ $secret }}
   {{- end }}
 {{- end }}
-{{- if and (include "troupemq.hasUsers" .) (not .Values.authentication.existingSecret) }}
-{{- $old := dig "data" "password" "" (lookup "v1" "Secret" .Release.Namespace (printf "%s-users" $name) | default dict) }}
-{{- $password := $old | b64dec | default (randAlphaNum 32) }}
+{{- $live := lookup "v1" "Secret" .Release.Namespace (printf "%s-users" $name) | default dict }}
+{{- /* Once generated, the Secret stays in the release: older pods mount it, and a rollback needs it. */}}
+{{- $generated := and (eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $live) .Release.Name) (dig "data" "password" "" $live) (ne .Values.authentication.existingSecret (printf "%s-users" $name)) }}
+{{- if or $generated (and (include "troupemq.hasUsers" .) (not .Values.authentication.existingSecret)) }}
+{{- $password := dig "data" "password" "" $live | b64dec | default (randAlphaNum 32) }}
 ---
 apiVersion: v1
 kind: Secret
@@ -33,6 +33,9 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "troupemq.labels" . | nindent 4 }}
+  annotations:
+    # Sessions survive an uninstall, so the password of their clients is kept too.
+    helm.sh/resource-policy: keep
 type: Opaque
 stringData:
   # For operators. The broker reads only the files below.

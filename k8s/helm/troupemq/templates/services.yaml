@@ -32,6 +32,27 @@ spec:
       protocol: TCP
     {{- end }}
 ---
+# Forwards to any pod. DNS caches can serve outdated pod addresses for 30 s, but this address never
+# changes, so pods that all start together find each other at once.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-seed
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "troupemq.labels" . | nindent 4 }}
+    app.kubernetes.io/component: seed
+spec:
+  type: ClusterIP
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "troupemq.selector" . | nindent 4 }}
+  ports:
+    - name: cluster
+      port: {{ .Values.cluster.port }}
+      targetPort: cluster
+      protocol: TCP
+---
 # For clients inside the cluster.
 apiVersion: v1
 kind: Service

@@ -3,6 +3,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "troupemq.metadata" . | nindent 2 }}
+  annotations:
+    # An upgrade that keeps this checksum skips the configuration check.
+    checksum/checked: {{ include "troupemq.checkedInputs" . }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-peers
@@ -28,49 +31,39 @@ spec:
       annotations:
         # A configuration change triggers a rolling restart.
         checksum/config: {{ printf "%s%s" (include "troupemq.config" .) (include "troupemq.declared" .) | sha256sum }}
+        {{- with include "troupemq.configAnnotations" . }}
+        {{- . | nindent 8 }}
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
       serviceAccountName: {{ include "troupemq.serviceAccount" . }}
-      # The broker uses DNS and never calls the Kubernetes API.
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "troupemq.podBasics" . | nindent 6 }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
       # {{ .Values.shutdown.noticeSeconds }} (preStop) + {{ include "troupemq.stopSeconds" . }} (shutdown/timeout of config.xml) + 5.
       terminationGracePeriodSeconds: {{ include "troupemq.graceSeconds" . }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10000
-        runAsGroup: 10000
-        fsGroup: 10000
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+      # With `Honor`, tainted, cordoned and dead machines do not count as empty places.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.topologySpread.host }}
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
               {{- include "troupemq.selector" . | nindent 14 }}
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.topologySpread.zone }}
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
               {{- include "troupemq.selector" . | nindent 14 }}
       containers:
         - name: troupemq
-          image: {{ printf "%s:%s" .Values.image.repository (default .Chart.AppVersion .Values.image.tag) | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: ["troupemq"]
+          {{- include "troupemq.containerBasics" . | nindent 10 }}
           args: ["start", "--config", "/etc/troupemq/conf/config.xml", "--log", {{ .Values.logLevel | quote }}]
           # Commands default to ./data, so `kubectl exec POD -- troupemq cluster status` needs no
           # --data.
@@ -80,19 +73,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            - name: TROUPEMQ_CLUSTER_SECRET
-              valueFrom:
-                secretKeyRef:
-                  name: {{ include "troupemq.clusterSecret" . }}
-                  key: {{ .Values.cluster.secretKey }}
-            - name: EXPECTED_NODES
-              valueFrom:
-                configMapKeyRef:
-                  name: {{ $name }}-founding
-                  key: expected-nodes
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "troupemq.env" . | nindent 12 }}
           ports:
             {{- range include "troupemq.clientPorts" . | fromYamlArray }}
             - name: {{ .name }}
@@ -143,69 +124,13 @@ spec:
           {{- end }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: ["ALL"]
           volumeMounts:
             - name: data
               mountPath: /var/lib/troupemq
-            - name: config
-              mountPath: /etc/troupemq/conf
-              readOnly: true
-            {{- if include "troupemq.hasUsers" . }}
-            - name: users
-              mountPath: /etc/troupemq/users/conf
-              readOnly: true
-            {{- end }}
-            {{- if .Values.tls.enabled }}
-            - name: tls
-              mountPath: /etc/troupemq/tls
-              readOnly: true
-            {{- end }}
-            {{- if .Values.cluster.tls.enabled }}
-            - name: cluster-tls
-              mountPath: /etc/troupemq/cluster-tls
-              readOnly: true
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "troupemq.configMounts" . | nindent 12 }}
       volumes:
-        - name: config
-          configMap:
-            name: {{ $name }}-config
-        {{- if include "troupemq.hasUsers" . }}
-        - name: users
-          secret:
-            secretName: {{ include "troupemq.usersSecret" . }}
-            defaultMode: 0440
-        {{- end }}
-        {{- if .Values.tls.enabled }}
-        - name: tls
-          secret:
-            secretName: {{ include "troupemq.tlsSecret" . }}
-            defaultMode: 0440
-        {{- end }}
-        {{- if .Values.cluster.tls.enabled }}
-        - name: cluster-tls
-          secret:
-            secretName: {{ include "troupemq.clusterTlsSecret" . }}
-            defaultMode: 0440
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.affinity }}
+        {{- include "troupemq.configVolumes" . | nindent 8 }}
+      {{- with include "troupemq.affinity" . | fromYaml }}
       affinity:
         {{- toYaml . | nindent 8 }}
       {{- end }}
