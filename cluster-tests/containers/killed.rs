@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use super::load::Sleepers;
 use super::pods::Pods;
+use super::sleepers::Sleepers;
 use crate::harness::permit::Weight;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

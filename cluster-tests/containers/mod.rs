@@ -1,6 +1,7 @@
 //! Tests of the image, of `compose.yaml`, and of containers that imitate the pods of a StatefulSet.
-//! Each pod has a stable host name, its own volume, a new address after every start, SIGTERM with a
-//! grace period, and kubelet-style probes. Clients go only to ready pods.
+//! Each pod has a stable host name, its own volume, a new address after every start, and
+//! kubelet-style probes. These tests cover what `real_kubernetes` does not: SIGKILL of all pods, a
+//! network partition and slow DNS.
 //!
 //! `engine` runs a private Docker engine for the duration of the tests. If it cannot start, the
 //! tests are skipped, with the reason.
@@ -11,9 +12,6 @@ mod cut;
 mod engine;
 mod image;
 mod killed;
-mod load;
 mod names;
 mod pods;
-mod rolling;
-mod scale;
-mod service;
+mod sleepers;

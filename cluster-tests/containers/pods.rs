@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::engine::{Engine, IMAGE};
@@ -11,15 +11,13 @@ use crate::harness::permit::{Permit, Weight, acquire};
 use crate::harness::script::Finished;
 use crate::harness::{http, wait};
 
-/// As in the chart: longer than `shutdown/timeout`.
-const GRACE_S: &str = "30";
 /// The target for a new or restarted cluster is 10 s. A debug build on a busy machine takes longer.
 pub const READY: Duration = Duration::from_secs(45);
 const HTTP_PORT: u16 = 8080;
 pub const MQTT_PORT: u16 = 1883;
 
-/// The addresses of the running pods by index, shared with the service.
-pub type Places = Arc<Mutex<BTreeMap<usize, Ipv4Addr>>>;
+/// The addresses of the running pods by index.
+pub type Places = Mutex<BTreeMap<usize, Ipv4Addr>>;
 
 pub struct Pods {
     pub engine: &'static Engine,
@@ -28,8 +26,6 @@ pub struct Pods {
     prefix: String,
     next_address: AtomicU8,
     pub places: Places,
-    /// The image that `start` uses.
-    pub image: String,
     /// The DNS name that the pods use for discovery.
     pub discovery: String,
     /// The DNS server for names that the engine does not know.
@@ -49,7 +45,6 @@ impl Pods {
             prefix,
             next_address: AtomicU8::new(10),
             places: Places::default(),
-            image: IMAGE.to_owned(),
             discovery: name.to_owned(),
             name_server: None,
             _permit: permit,
@@ -79,10 +74,6 @@ impl Pods {
 
     /// Starts a pod at a new address. `expected` is its `expected-nodes` setting.
     pub fn start(&self, index: usize, expected: usize) {
-        self.start_image(index, expected, &self.image);
-    }
-
-    pub fn start_image(&self, index: usize, expected: usize, image: &str) {
         let (pod, address) = (self.pod(index), self.unused_address());
         let (data, expected) =
             (format!("{}:/opt/hivemq/data", self.volume(index)), format!("TROUPEMQ_EXPECTED_NODES={expected}"));
@@ -96,7 +87,7 @@ impl Pods {
         if let Some(address) = &name_server {
             arguments.extend(["--dns", address]);
         }
-        arguments.push(image);
+        arguments.push(IMAGE);
         self.engine.docker(&arguments);
         self.places.lock().expect("no panic").insert(index, address);
     }
@@ -112,15 +103,6 @@ impl Pods {
     pub fn unused_address(&self) -> Ipv4Addr {
         let last = self.next_address.fetch_add(1, Ordering::Relaxed);
         format!("{}{last}", self.prefix).parse().expect("an address")
-    }
-
-    /// Sends SIGTERM, waits out the grace period and removes the pod. Returns its exit status.
-    pub fn terminate(&self, index: usize) -> i32 {
-        let pod = self.pod(index);
-        self.engine.docker(&["stop", "--time", GRACE_S, &pod]);
-        let status = self.engine.docker(&["inspect", "--format", "{{.State.ExitCode}}", &pod]);
-        self.remove(index);
-        status.parse().expect("a number")
     }
 
     /// Sends SIGKILL to these pods at once and removes them.

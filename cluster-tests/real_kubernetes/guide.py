@@ -1,0 +1,58 @@
+"""Runs the shell blocks of docs/kubernetes.md."""
+
+import contextlib
+import os
+import re
+import signal
+import socket
+import subprocess
+import tempfile
+from collections.abc import Mapping
+
+from kube import PATIENCE, REPOSITORY, environment
+from release import Release
+
+
+def blocks(heading: str) -> list[str]:
+    """The shell blocks between this heading and the next."""
+    text = (REPOSITORY / "docs/kubernetes.md").read_text()
+    section = re.search(rf"^##+ {re.escape(heading)}\n(.*?)(?=^##+ |\Z)", text, re.MULTILINE | re.DOTALL)
+    assert section, f"the guide has no section {heading}"
+    return re.findall(r"^```sh[^\n]*\n(.*?)^```", section[1], re.MULTILINE | re.DOTALL)
+
+
+def free_port() -> int:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return int(probe.getsockname()[1])
+
+
+def follow(release: Release, heading: str, *numbers: int, replace: Mapping[str, str] | None = None) -> str:
+    """Runs the blocks with these numbers, or all, in one shell without pauses. Returns the output.
+
+    Only the namespace, the local ports and the texts in `replace` differ from the guide.
+    """
+    found = blocks(heading)
+    script = "".join(found[number] for number in numbers or range(len(found)))
+    assert script, f"{heading} has no commands"
+    script = re.sub(r"(-n|namespace) mqtt\b", rf"\1 {release.namespace}", script)
+    ports = {port: str(free_port()) for port in re.findall(r"port-forward \S+ (\d+):", script)}
+    script = re.sub(r"\b\d{5}\b", lambda number: ports.get(number[0], number[0]), script)
+    for old, new in (replace or {}).items():
+        assert old in script, f"{heading} has no {old}"
+        script = script.replace(old, new)
+    variables = environment() | {"PATH": f"{release.home}/bin:{os.environ['PATH']}"}
+    with tempfile.TemporaryFile("w+") as output:
+        command = ["bash", "-euo", "pipefail", "-c", script]
+        shell = subprocess.Popen(
+            command, cwd=release.home, env=variables, stdin=subprocess.DEVNULL, stdout=output, stderr=output, process_group=0
+        )
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            shell.wait(2 * PATIENCE)
+        # Ends the shell's background jobs too.
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(shell.pid, signal.SIGKILL)
+        output.seek(0)
+        printed = output.read()
+    assert shell.wait() == 0, f"{heading} exited with {shell.returncode}:\n{script}\n{printed}"
+    return printed

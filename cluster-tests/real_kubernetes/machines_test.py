@@ -1,0 +1,64 @@
+"""Scheduling on one, two and three workers, a drain and a dead machine."""
+
+from guide import follow
+from kube import CONTROL, attempt, local_only, run, until
+from release import BROKERS, ReleaseTest, is_ready
+from traffic import traffic
+
+CONTROL_PLANE = "node-role.kubernetes.io/control-plane:NoSchedule"
+
+
+@local_only
+class Machines(ReleaseTest):
+    def taint(self, machine: str) -> None:
+        run("kubectl", "taint", "node", machine, CONTROL_PLANE)
+        self.addCleanup(run, "kubectl", "taint", "node", machine, f"{CONTROL_PLANE}-")
+
+    def used(self) -> set[str]:
+        return set(self.release.machines().values())
+
+    def test_one_worker_is_enough(self) -> None:
+        self.taint("machine1")
+        self.taint("machine2")
+        self.release.install()
+        with traffic(self.release):
+            self.assertEqual(self.used(), {"machine3"})
+
+    def test_two_workers_share_the_pods_and_one_can_be_drained(self) -> None:
+        self.taint("machine1")
+        self.release.install()
+        self.assertEqual(self.used(), {"machine2", "machine3"})
+        # The machine with two pods, which the budget must evict one after the other.
+        crowded = sorted(self.release.machines().values())[1]
+        self.addCleanup(run, "kubectl", "uncordon", crowded)
+        with traffic(self.release):
+            drained = attempt("kubectl", "drain", crowded, "--pod-selector", BROKERS, "--timeout=5m")
+            self.assertEqual(drained.returncode, 0, drained)
+            self.assertIn("disruption budget", drained.stderr)
+            self.release.wait_ready()
+        self.assertEqual(self.used(), {"machine2", "machine3"} - {crowded})
+
+    def test_strict_spreading_does_not_count_a_tainted_machine(self) -> None:
+        self.taint("machine1")
+        self.release.install({"topologySpread": {"host": "DoNotSchedule"}})
+        self.assertEqual(self.used(), {"machine2", "machine3"})
+
+    def test_three_workers_get_one_pod_each_and_one_can_die(self) -> None:
+        self.release.install()
+        self.assertEqual(self.used(), {"machine1", "machine2", "machine3"})
+        victim = next(pod for pod, machine in self.release.machines().items() if machine == "machine3")
+
+        def moved() -> bool:
+            pod = self.release.pods().get(victim)
+            return pod is not None and is_ready(pod) and pod["spec"]["nodeName"] != "machine3"
+
+        with traffic(self.release):
+            run(CONTROL, "power-off", "machine3")
+            try:
+                follow(self.release, "Dead machine", 0, replace={"troupemq-2": victim})
+                until("the pod runs on another machine", moved)
+            finally:
+                run(CONTROL, "power-on", "machine3")
+                follow(self.release, "Dead machine", 1, replace={'"$NODE"': "machine3"})
+                run("kubectl", "wait", "--for=condition=Ready", "node/machine3", "--timeout=3m")
+            self.release.wait_ready()
