@@ -42,6 +42,7 @@ pub use native_metrics::{RaftGroupSample, SubmitFailure};
 pub use node_metrics::{DiskSample, PeerLinkSample};
 pub use packet_type::{IncomingPacket, OutgoingPacket};
 pub use rate_limited::RateLimited;
+pub use system::memory_limit_bytes;
 
 #[doc(hidden)]
 pub use compat::{Tally, own, tally, vitals};
