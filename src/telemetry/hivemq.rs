@@ -4,7 +4,6 @@
 use prometheus::{IntGauge, Registry};
 
 use super::naming::{self, Kind};
-pub use super::system::memory_limit_bytes;
 use crate::signal::DropReason;
 
 macro_rules! hivemq_metrics {

@@ -2,7 +2,7 @@
 //! memory budget.
 
 use crate::config::ResourceSettings;
-use crate::telemetry::hivemq::memory_limit_bytes;
+use crate::telemetry::memory_limit_bytes;
 
 const MIB: u64 = 1024 * 1024;
 /// Assumed if the operating system does not report its memory.
