@@ -1,5 +1,7 @@
 //! The node's implementation of the admin commands.
 
+mod queue_list;
+
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,6 +24,7 @@ use crate::replica::ShardId;
 
 use super::POLL;
 use super::health::NodeHealth;
+use queue_list::QueueList;
 
 /// Time allowed for disconnecting clients when the node leaves the cluster.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -211,42 +214,21 @@ impl Handler for NodeAdmin {
     }
 
     fn queues(&self, top: usize) -> Outcome {
-        let mut queues: Vec<(usize, u32, String)> = Vec::new();
-        let top = top.clamp(1, QUEUES_LISTED_MAX);
-        let fullest = |queues: &mut Vec<(usize, u32, String)>| {
-            let share =
-                |(len, limit, _): &(usize, u32, String)| (*len as u128 * u128::from(u32::MAX)) / u128::from((*limit).max(1));
-            queues.sort_by(|a, b| share(b).cmp(&share(a)).then_with(|| b.0.cmp(&a.0)).then_with(|| a.2.cmp(&b.2)));
-            queues.truncate(top);
-        };
+        let mut list = QueueList::new(top.clamp(1, QUEUES_LISTED_MAX));
         for shard in (0..self.cluster.shards()).map(ShardId) {
-            let of_shard = self.cluster.read(shard, |state| {
-                let mut queues = Vec::new();
-                for session in state.sessions().filter(|session| !session.queue.entries.is_empty()) {
-                    queues.push((session.queue.entries.len(), session.queue_head.limit, session.client.to_string()));
-                    if queues.len() >= top * 4 {
-                        fullest(&mut queues);
-                    }
+            self.cluster.read(shard, |state| {
+                for session in state.sessions_to_count().filter(|session| !session.queue.entries.is_empty()) {
+                    list.add_stored(&session.client, session.queue.entries.len(), session.queue_head.limit);
                 }
-                for (group, queue) in state.groups().filter(|(_, group)| !group.queue.entries.is_empty()) {
-                    queues.push((queue.queue.entries.len(), queue.queue_head.limit, group.full().to_string()));
-                    if queues.len() >= top * 4 {
-                        fullest(&mut queues);
-                    }
+                for (id, group) in state.groups().filter(|(_, group)| !group.queue.entries.is_empty()) {
+                    list.add_stored(&id.full(), group.queue.entries.len(), group.queue_head.limit);
                 }
-                queues
             });
-            queues.extend(of_shard.unwrap_or_default());
-            fullest(&mut queues);
         }
-        if queues.is_empty() {
-            return Ok("all queues are empty".to_owned());
+        for queue in self.node.memory().queues() {
+            list.add_in_memory(&queue, self.node.settings.queue.max_queue_size);
         }
-        let line = |(len, limit, owner): &(usize, u32, String)| {
-            let percent = *len as u128 * 100 / u128::from((*limit).max(1));
-            format!("{percent:>4} %  {len} of {limit}  {}", owner.escape_debug())
-        };
-        Ok(queues.iter().map(line).collect::<Vec<_>>().join("\n"))
+        Ok(list.into_text())
     }
 
     fn accept_loss(&self) -> Outcome {

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::session_stats::{SessionCounts, SessionStats};
 use crate::actor::ServerContext;
+use crate::actor::context::memory::NEARLY_FULL_PERCENT;
 use crate::actor::mailbox::clock;
 use crate::replica::{ShardId, State};
 use crate::storage::Storage;
@@ -46,6 +47,21 @@ impl Sampler {
         let count = |shard| cluster.read(shard, SessionCounts::of).unwrap_or_default();
         counted.add_all(self.session_stats.lock().sample(&led, now_ms, size, count));
         (sums, counted)
+    }
+
+    /// Sets the gauges of the memory budget, and adds this node's in-memory queues to the sums.
+    fn memory(&self, metrics: &Metrics, sums: &mut Sums, counted: &mut SessionCounts) {
+        let memory = self.node.memory();
+        for queue in memory.queues() {
+            sums.queued += queue.messages;
+            counted.nearly_full += usize::from(queue.percent >= NEARLY_FULL_PERCENT);
+        }
+        sums.queue_memory += memory.queued_bytes();
+        metrics.memory.budget.set(gauge(self.node.resources().budget_share(1)));
+        metrics.memory.queues_used.set(gauge(memory.queued_bytes()));
+        metrics.memory.queues_max.set(gauge(memory.limits.node));
+        metrics.memory.hub_inboxes_used.set(gauge(memory.hub_inboxes.used()));
+        metrics.memory.storing_used.set(gauge(memory.storing.used()));
     }
 
     fn raft(&self, metrics: &Metrics) {
@@ -88,7 +104,8 @@ impl Sums {
 
 impl Sampled for Sampler {
     fn sample(&self, metrics: &Metrics) {
-        let (sums, counted) = self.sums();
+        let (mut sums, mut counted) = self.sums();
+        self.memory(metrics, &mut sums, &mut counted);
         metrics.hivemq.sessions_current.set(gauge(sums.sessions));
         metrics.hivemq.sessions_persistent_active.set(gauge(counted.persistent));
         metrics.hivemq.queued_current.set(gauge(sums.queued));

@@ -63,7 +63,8 @@ const QUEUES_EXAMPLES: &str = "\
 Examples:
   troupemq queues --data /var/lib/troupemq --top 5
 
-Shows the length and limit of queues in the whole cluster. Sessions appear by client id, shared subscriptions as $share/name/filter.
+Shows the length and limit of the stored queues in the whole cluster, and of the in-memory queues on this node. Sessions appear by \
+client id, shared subscriptions as $share/name/filter. The percentage refers to the limit that a queue is nearest to.
 
 Exit status: 0 success, 1 no response from the node, 2 usage error.";
 

@@ -51,7 +51,7 @@ impl CustomSection for ResourceSettings {
             Rule::bytes(
                 "memory-queue-max-bytes",
                 KIB,
-                "The size of the QoS 1 and 2 messages, queued and in flight, of one clean session.",
+                "The size of the QoS 1 and 2 messages, waiting or being sent, of one clean session.",
             )
             .if_absent("a sixteenth of the memory budget, at most 64 MiB"),
         ];

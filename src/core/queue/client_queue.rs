@@ -45,6 +45,13 @@ pub enum Pop {
     Empty,
 }
 
+/// One end of a list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    Oldest,
+    Newest,
+}
+
 /// QoS 0 and QoS 1/2 lists of one connection; order holds within each list.
 #[derive(Debug, Default)]
 pub struct ClientQueue {
@@ -121,7 +128,13 @@ impl ClientQueue {
     /// Takes the next delivery, alternating between QoS 1/2 and QoS 0. QoS 1/2 is taken only while
     /// `quota > 0`.
     pub fn pop(&mut self, quota: usize, now_ms: u64) -> Pop {
-        let Some(kind) = self.next_kind(quota) else { return Pop::Empty };
+        self.pop_where(quota, now_ms, |_, _| true)
+    }
+
+    /// Like [`Self::pop`], but a delivery and those behind it in its list wait unless `may_go`
+    /// accepts its arrival number and the delivery.
+    pub fn pop_where(&mut self, quota: usize, now_ms: u64, may_go: impl Fn(u64, &Delivery) -> bool) -> Pop {
+        let Some(kind) = self.next_kind(quota, may_go) else { return Pop::Empty };
         let Some(delivery) = self.take_first(kind) else { return Pop::Empty };
         if delivery.message.is_expired(now_ms) {
             return Pop::Expired(delivery);
@@ -130,11 +143,31 @@ impl ClientQueue {
         Pop::Deliver(delivery)
     }
 
+    /// Removes a delivery from one end of the list for `qos`, to free memory. QoS 1 and 2 share a
+    /// list. Retained messages stay.
+    pub fn take(&mut self, qos: QoS, end: End) -> Option<Box<Delivery>> {
+        let kind = if qos == QoS::AtMostOnce { Kind::Qos0 } else { Kind::Normal };
+        match end {
+            End::Oldest => self.take_first(kind),
+            End::Newest => self.list(kind).take_last().map(|taken| self.unindex(kind, taken)),
+        }
+    }
+
+    /// All waiting deliveries, in no particular order.
+    pub fn into_deliveries(self) -> impl Iterator<Item = Box<Delivery>> {
+        let lists = [self.qos0, self.retained_qos0, self.normal, self.retained];
+        lists.into_iter().flat_map(|list| list.slots).filter_map(|(_, delivery)| delivery)
+    }
+
+    /// The arrival number of the next delivery that is accepted.
+    pub fn next_number(&self) -> u64 {
+        self.next
+    }
+
     /// Bytes of waiting QoS 0 messages.
     ///
-    /// Only `push`, `pop` and `take_expired` change it, so a caller can keep a node-wide budget
-    /// from the difference around each call. The caller releases the remainder when it drops the
-    /// queue.
+    /// A caller can keep a node-wide budget from the difference around each call that adds or
+    /// removes a delivery. The caller releases the remainder when it drops the queue.
     pub fn qos0_bytes(&self) -> usize {
         self.qos0_bytes + self.retained_qos0.len() * RETAINED_QOS0_BYTES
     }
@@ -173,9 +206,14 @@ impl ClientQueue {
         expired
     }
 
-    fn next_kind(&self, quota: usize) -> Option<Kind> {
-        let qos0 = || first((Kind::Qos0, &self.qos0), (Kind::RetainedQos0, &self.retained_qos0));
-        let qos12 = || first((Kind::Normal, &self.normal), (Kind::Retained, &self.retained)).filter(|_| quota > 0);
+    fn next_kind(&self, quota: usize, may_go: impl Fn(u64, &Delivery) -> bool) -> Option<Kind> {
+        let allowed = |(kind, list): (Kind, &List)| match list.slots.front()? {
+            (number, Some(delivery)) if may_go(*number, delivery) => Some(kind),
+            _ => None,
+        };
+        let qos0 = || first((Kind::Qos0, &self.qos0), (Kind::RetainedQos0, &self.retained_qos0)).and_then(allowed);
+        let qos12 =
+            || first((Kind::Normal, &self.normal), (Kind::Retained, &self.retained)).filter(|_| quota > 0).and_then(allowed);
         if self.qos0_turn { qos0().or_else(qos12) } else { qos12().or_else(qos0) }
     }
 
@@ -192,12 +230,16 @@ impl ClientQueue {
     }
 
     fn take_first(&mut self, kind: Kind) -> Option<Box<Delivery>> {
-        let (number, delivery) = self.list(kind).take_first()?;
+        self.list(kind).take_first().map(|taken| self.unindex(kind, taken))
+    }
+
+    /// Updates the expiry index and the byte count for a delivery that has left its list.
+    fn unindex(&mut self, kind: Kind, (number, delivery): (u64, Box<Delivery>)) -> Box<Delivery> {
         if let Some(at_ms) = delivery.message.expires_at_ms() {
             self.expiries.remove(&(at_ms, number, kind));
         }
         self.note_taken(kind, &delivery);
-        Some(delivery)
+        delivery
     }
 
     fn note_taken(&mut self, kind: Kind, delivery: &Delivery) {
@@ -218,11 +260,11 @@ impl ClientQueue {
 }
 
 /// Returns the list whose first delivery is older.
-fn first(one: (Kind, &List), other: (Kind, &List)) -> Option<Kind> {
+fn first<'a>(one: (Kind, &'a List), other: (Kind, &'a List)) -> Option<(Kind, &'a List)> {
     match (one.1.first(), other.1.first()) {
-        (Some(of_one), Some(of_other)) if of_other < of_one => Some(other.0),
-        (Some(_), _) => Some(one.0),
-        (None, of_other) => of_other.map(|_| other.0),
+        (Some(of_one), Some(of_other)) if of_other < of_one => Some(other),
+        (Some(_), _) => Some(one),
+        (None, of_other) => of_other.map(|_| other),
     }
 }
 
@@ -254,6 +296,17 @@ impl List {
         let (number, delivery) = self.slots.pop_front()?;
         self.tidy();
         delivery.map(|delivery| (number, delivery))
+    }
+
+    fn take_last(&mut self) -> Option<(u64, Box<Delivery>)> {
+        loop {
+            let (number, Some(delivery)) = self.slots.pop_back()? else {
+                self.gaps -= 1;
+                continue;
+            };
+            self.tidy();
+            return Some((number, delivery));
+        }
     }
 
     fn remove(&mut self, number: u64) -> Option<Box<Delivery>> {

@@ -3,11 +3,13 @@
 //!
 //! Push and pop return outcomes, so no message is dropped silently.
 
+pub mod byte_limits;
 pub mod client_queue;
 pub mod dispatch;
 pub mod prefetch;
 
-pub use client_queue::{ClientQueue, Pop, Push, QueueLimits};
+pub use byte_limits::ByteLimits;
+pub use client_queue::{ClientQueue, End, Pop, Push, QueueLimits};
 pub use dispatch::{Dispatched, Dispatcher};
 pub use prefetch::{PrefetchWindow, ReserveRequest, SharedQueueView};
 

@@ -4,19 +4,29 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::actor::context::ServerContext;
+use crate::actor::context::resources::Resources;
 use crate::actor::worker::hub::Local;
 use crate::addon::AddonSettings;
 use crate::addon::supervisor::AddonRenderer;
+use crate::config::{ResourceSettings, Settings};
 use crate::mqtt::{Message, Origin, QoS};
 use crate::telemetry::Metrics;
 
 /// The first arbiter of a node with the default settings and no cluster.
 pub(super) fn local() -> Rc<Local> {
-    let settings = crate::config::embedded_default().unwrap().settings;
+    local_with(&ResourceSettings::default(), |_| {})
+}
+
+/// Like [`local`], with other settings, on a machine with 1 GiB of memory.
+pub(super) fn local_with(resources: &ResourceSettings, change: impl FnOnce(&mut Settings)) -> Rc<Local> {
+    let mut settings = crate::config::embedded_default().unwrap().settings;
+    change(&mut settings);
+    let resources = Resources::for_memory_limit(resources, 1 << 30);
     let metrics = Arc::new(Metrics::new().unwrap());
     let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
     let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)));
-    Local::new(Arc::new(ServerContext::new(crate::settings::node(&settings), metrics, renderer)), 0)
+    let node = ServerContext::new(crate::settings::node_within(&settings, &resources), metrics, renderer);
+    Local::new(Arc::new(node.with_resources(resources)), 0)
 }
 
 pub(super) fn message(bytes: usize) -> Arc<Message> {

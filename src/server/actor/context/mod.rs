@@ -1,6 +1,7 @@
 //! `ServerContext`, the state that all actors of a node share.
 
 pub mod flapping;
+pub mod memory;
 pub mod prevented;
 pub mod render;
 pub mod resources;
@@ -31,6 +32,7 @@ use crate::telemetry::EventLog;
 use crate::telemetry::metrics::Metrics;
 
 use flapping::FlappingDetector;
+use memory::Memory;
 use prevented::Prevented;
 use render::Renderer;
 use resources::Resources;
@@ -91,6 +93,7 @@ pub struct ServerContext {
     /// Whether the node is disconnecting clients to rebalance.
     pub rebalancing: AtomicBool,
     resources: Resources,
+    memory: Memory,
     /// `None` if all clients are accepted.
     auth_service: Option<Arc<AuthService>>,
     cluster: OnceLock<Cluster>,
@@ -104,7 +107,10 @@ pub struct ServerContext {
 
 impl ServerContext {
     pub fn new(settings: NodeSettings, metrics: Arc<Metrics>, renderer: Arc<dyn Renderer>) -> Self {
+        let resources = Resources::default();
         Self {
+            memory: Memory::new(&settings, &resources),
+            signals: SignalBus::within(resources.signals_bytes(), Arc::clone(&metrics)),
             throttle: Throttle::new(settings.inbound_bytes_per_s),
             incomplete: Arc::new(ReadBudget::new(settings.incomplete_bytes_max)),
             transit: Transit::new(settings.queue.max_queue_size),
@@ -114,7 +120,6 @@ impl ServerContext {
             metrics,
             events: EventLog::default(),
             guard: FlappingDetector::default(),
-            signals: SignalBus::default(),
             renderer,
             groups: Groups::default(),
             congestion: Arc::default(),
@@ -127,7 +132,7 @@ impl ServerContext {
             fetches: Arc::new(Semaphore::new(FETCHES_MAX)),
             connections: AtomicU64::new(0),
             rebalancing: AtomicBool::new(false),
-            resources: Resources::default(),
+            resources,
             auth_service: None,
             cluster: OnceLock::new(),
             hubs: OnceLock::new(),
@@ -150,12 +155,18 @@ impl ServerContext {
     /// [`crate::settings::node_within`] with the same value.
     #[must_use]
     pub fn with_resources(mut self, resources: Resources) -> Self {
+        self.memory = Memory::new(&self.settings, &resources);
+        self.signals.limit_bytes(resources.signals_bytes());
         self.resources = resources;
         self
     }
 
     pub fn resources(&self) -> &Resources {
         &self.resources
+    }
+
+    pub fn memory(&self) -> &Memory {
+        &self.memory
     }
 
     /// Sets the event log.
@@ -277,7 +288,7 @@ impl ServerContext {
 
     /// Whether so much work waits for the hubs or the add-ons that reads must pause.
     pub fn is_backpressured(&self) -> bool {
-        self.hub_pressure.is_any() || self.signals.is_backpressured()
+        self.hub_pressure.is_any() || self.memory.hub_inboxes.is_exceeded() || self.signals.is_backpressured()
     }
 
     /// Whether reads from registered clients are paused.

@@ -22,7 +22,7 @@ pub struct Resources {
     pub queue_max_bytes: u64,
     /// The limit of all stored queues together, if there is one.
     pub stored_max_bytes: Option<u64>,
-    /// The limit of each in-memory queue, for QoS 1 and 2 messages that wait or are in flight.
+    /// The limit of each in-memory queue, for QoS 1 and 2 messages that wait or are being sent.
     pub memory_queue_max_bytes: u64,
 }
 
@@ -59,6 +59,21 @@ impl Resources {
     /// The share of all in-memory queues together.
     pub fn memory_queues_bytes(&self) -> usize {
         self.budget_share(3)
+    }
+
+    /// The share of clients' messages that are not stored yet.
+    pub fn storing_bytes(&self) -> usize {
+        self.budget_share(8)
+    }
+
+    /// The share of messages in signals that wait for the add-ons.
+    pub fn signals_bytes(&self) -> usize {
+        self.budget_share(8)
+    }
+
+    /// The share of messages in the hubs' inboxes.
+    pub fn hub_inboxes_bytes(&self) -> usize {
+        self.budget_share(32)
     }
 
     /// The share of packets that are partly received.

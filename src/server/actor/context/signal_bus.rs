@@ -5,14 +5,17 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
+use crate::actor::flow::payloads::{PayloadHolders, PayloadKey};
 use crate::mqtt::{Delivery, Message};
 use crate::replica::OutboxEvent;
 use crate::signal::{Dead, DropReason, Dropped, Expired, Receiver, RenderedOnce, Signal};
-use crate::telemetry::RateLimited;
+use crate::telemetry::{AddonCounter, Metrics, RateLimited};
 
 /// The most signals that may wait for the supervisor, or for their messages to be stored.
 pub const PENDING_MAX: usize = 100_000;
-/// Byte limit for the messages in those signals.
+/// Byte limit for the messages in those signals, unless the memory budget sets a lower one.
 const PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 static OVERFLOWED: RateLimited = RateLimited::new(Duration::from_secs(10));
@@ -38,16 +41,44 @@ pub trait BusListener: Send + Sync + 'static {
 }
 
 /// A node's signal bus.
-#[derive(Default)]
 pub struct SignalBus {
     listener: OnceLock<Box<dyn BusListener>>,
     overflowed: AtomicU64,
     /// The number and bytes of local signals that were posted and are not handled yet.
     pending: AtomicUsize,
     pending_bytes: AtomicUsize,
+    bytes_max: usize,
+    /// The payloads in `pending_bytes`. A message that many receivers lose counts once.
+    payloads: Mutex<PayloadHolders>,
+    /// Counts the drops whose signals are dropped too.
+    metrics: Option<Arc<Metrics>>,
+}
+
+impl Default for SignalBus {
+    fn default() -> Self {
+        Self {
+            listener: OnceLock::new(),
+            overflowed: AtomicU64::new(0),
+            pending: AtomicUsize::new(0),
+            pending_bytes: AtomicUsize::new(0),
+            bytes_max: PENDING_BYTES_MAX,
+            payloads: Mutex::default(),
+            metrics: None,
+        }
+    }
 }
 
 impl SignalBus {
+    pub(super) fn within(bytes_max: usize, metrics: Arc<Metrics>) -> Self {
+        let mut bus = Self { metrics: Some(metrics), ..Self::default() };
+        bus.limit_bytes(bytes_max);
+        bus
+    }
+
+    pub(super) fn limit_bytes(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max.clamp(1, PENDING_BYTES_MAX);
+    }
+
     /// Connects the supervisor, once.
     pub fn connect(&self, listener: Box<dyn BusListener>) {
         if self.listener.set(listener).is_err() {
@@ -65,7 +96,7 @@ impl SignalBus {
     pub fn fullness(&self) -> f64 {
         let listener = self.listener.get().map_or(0, |listener| listener.pending());
         let waiting = self.pending.load(Ordering::Relaxed).max(listener) as f64 / PENDING_MAX as f64;
-        waiting.max(self.pending_bytes.load(Ordering::Relaxed) as f64 / PENDING_BYTES_MAX as f64)
+        waiting.max(self.pending_bytes.load(Ordering::Relaxed) as f64 / self.bytes_max as f64)
     }
 
     /// The number of signals dropped at the limits.
@@ -80,13 +111,18 @@ impl SignalBus {
         if let BusItem::Local(signal) = &item {
             let waiting = self.pending.load(Ordering::Relaxed).max(listener.pending());
             let bytes = self.pending_bytes.load(Ordering::Relaxed);
-            if waiting >= PENDING_MAX || bytes >= PENDING_BYTES_MAX {
+            if waiting >= PENDING_MAX || bytes >= self.bytes_max {
                 self.overflowed.fetch_add(1, Ordering::Relaxed);
+                if let (Signal::Dropped(dropped), Some(metrics)) = (signal, &self.metrics) {
+                    metrics.addon(AddonCounter::Dropped, 1);
+                    metrics.dropped_because(dropped.reason);
+                }
                 crate::warn_limited!(OVERFLOWED, waiting, bytes, "dropped events for add-on topics: too many are waiting");
                 return;
             }
             self.pending.fetch_add(1, Ordering::Relaxed);
-            self.pending_bytes.fetch_add(signal.size_bytes(), Ordering::Relaxed);
+            let counted_already = payload_of(signal).filter(|key| !self.payloads.lock().add(*key)).map_or(0, PayloadKey::bytes);
+            self.pending_bytes.fetch_add(signal.size_bytes() - counted_already, Ordering::Relaxed);
         }
         listener.post(item);
     }
@@ -94,7 +130,8 @@ impl SignalBus {
     /// Records that a local signal is handled and its message is stored.
     pub fn handled(&self, signal: &Signal) {
         self.pending.fetch_sub(1, Ordering::Relaxed);
-        self.pending_bytes.fetch_sub(signal.size_bytes(), Ordering::Relaxed);
+        let still_held = payload_of(signal).filter(|key| !self.payloads.lock().remove(*key)).map_or(0, PayloadKey::bytes);
+        self.pending_bytes.fetch_sub(signal.size_bytes() - still_held, Ordering::Relaxed);
     }
 
     /// Signals that a delivery was dropped.
@@ -128,6 +165,15 @@ impl SignalBus {
     }
 }
 
+fn payload_of(signal: &Signal) -> Option<PayloadKey> {
+    match signal {
+        Signal::Dropped(Dropped { message, .. })
+        | Signal::Expired(Expired { message, .. })
+        | Signal::Dead(Dead { message, .. }) => PayloadKey::of(message),
+        Signal::Lifecycle(_) => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -152,15 +198,28 @@ mod tests {
 
     #[test]
     fn signals_keep_a_bounded_number_of_bytes() {
-        let message = message(PENDING_BYTES_MAX / 4);
+        let messages = [(); 6].map(|()| message(PENDING_BYTES_MAX / 4));
         let bus = bus(0);
-        for _ in 0..6 {
-            bus.dead(&message, 0);
+        messages.iter().for_each(|message| bus.dead(message, 0));
+        assert_eq!(bus.overflowed(), 2);
+        bus.handled(&Signal::Dead(Dead { message: Arc::clone(&messages[0]), at_ms: 0 }));
+        bus.dead(&messages[5], 0);
+        assert_eq!(bus.overflowed(), 2);
+    }
+
+    #[test]
+    fn a_message_that_many_receivers_lose_counts_once_and_an_unreported_drop_is_counted() {
+        let metrics = Arc::new(Metrics::new().unwrap());
+        let bus = SignalBus::within(1_000_000, Arc::clone(&metrics));
+        bus.connect(Box::new(NullListener(0)));
+        let messages = [(); 3].map(|()| message(600_000));
+        for index in [0; 100].into_iter().chain([1, 2]) {
+            let lost =
+                crate::actor::publish::delivery(&messages[index], crate::mqtt::QoS::AtLeastOnce, false, [].into_iter().collect());
+            bus.dropped(&lost, Receiver::Client("c".into()), DropReason::ClientMessageQueueFull, 0);
         }
-        assert_eq!(bus.overflowed(), 2);
-        bus.handled(&Signal::Dead(Dead { message: Arc::clone(&message), at_ms: 0 }));
-        bus.dead(&message, 0);
-        assert_eq!(bus.overflowed(), 2);
+        assert_eq!(bus.overflowed(), 1);
+        assert_eq!((metrics.addon_count(AddonCounter::Dropped), metrics.hivemq.dropped_queue_full.get()), (1, 1));
     }
 
     #[test]

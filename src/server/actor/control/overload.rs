@@ -9,8 +9,9 @@
 //! | Items waiting for one arbiter | 20,000 | Reads pause |
 //! | Commands waiting for one shard | The submitter's count and byte limits | Commands are refused |
 //! | Events in outboxes | 200,000 | Reads pause |
-//! | Signals waiting for the add-ons | 100,000 or 64 MiB | Local signals are dropped; reads pause at 100,000 |
+//! | Signals waiting for the add-ons | 100,000, or an eighth of the memory budget up to 64 MiB | Local signals are dropped; reads pause at 100,000 |
 //! | QoS 0 memory | `restrictions/max-qos-0-memory` | Messages are dropped |
+//! | All in-memory queues | A third of the memory budget | Messages are dropped |
 //! | Incomplete packets | `restrictions/max-incomplete-packet-memory` | Connections are closed |
 //! | Event-loop lag | A mean of 1 s over the last second | |
 
@@ -83,13 +84,14 @@ fn shares(node: &ServerContext, mono_ms: u64) -> [(Resource, f64); 7] {
     let share = |used: usize, max: usize| used as f64 / max.max(1) as f64;
     let arbiter = node.hubs().iter().map(HubMailbox::pending).max().unwrap_or(0);
     let cluster = node.cluster();
-    let qos0 = node.qos0_bytes.load(Ordering::Relaxed);
+    let qos0 = share(node.qos0_bytes.load(Ordering::Relaxed), node.settings.qos0_total_bytes_max);
+    let queues = share(node.memory().queued_bytes(), node.memory().limits.node);
     [
         (Resource::Arbiter, share(arbiter, HUB_ITEMS_MAX)),
         (Resource::Commands, cluster.map_or(0.0, crate::cluster::Cluster::backlog)),
         (Resource::Events, share(cluster.map_or(0, crate::cluster::Cluster::unconsumed_events), OUTBOX_EVENTS_MAX)),
         (Resource::Signals, node.signals.fullness()),
-        (Resource::Qos0Memory, share(qos0, node.settings.qos0_total_bytes_max)),
+        (Resource::Qos0Memory, qos0.max(queues)),
         (Resource::IncompletePackets, share(node.incomplete.used(), node.settings.incomplete_bytes_max)),
         (Resource::EventLoop, node.load.lags.worst(mono_ms).as_secs_f64() / LAG_MAX.as_secs_f64()),
     ]

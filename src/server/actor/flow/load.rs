@@ -20,6 +20,7 @@ pub enum Resource {
     Commands,
     Events,
     Signals,
+    /// In-memory queues of any QoS.
     Qos0Memory,
     IncompletePackets,
     EventLoop,
@@ -42,7 +43,7 @@ impl Resource {
             Self::Commands => "commands waiting for a shard",
             Self::Events => "events waiting in outboxes",
             Self::Signals => "signals waiting for the add-ons",
-            Self::Qos0Memory => "memory for QoS 0 messages",
+            Self::Qos0Memory => "memory for QoS 0 messages and other in-memory queues",
             Self::IncompletePackets => "memory for incomplete packets",
             Self::EventLoop => "lag of an event loop",
         }

@@ -4,5 +4,6 @@ pub mod congestion;
 pub mod credits;
 pub mod load;
 pub mod loop_lag;
+pub(crate) mod payloads;
 pub mod read_budget;
 pub mod throttle;

@@ -14,6 +14,7 @@ use crate::mqtt::{Delivery, Message, QoS, ReasonCode, SubscriptionIds};
 use crate::replica::{ConnectionRef, ShardId};
 use crate::signal::ConnectionFacts;
 
+use super::byte_budget::ByteBudget;
 use super::inbox::{InboxPressure, Mailbox};
 
 /// A message to a client actor, from its hub or its queue.
@@ -71,10 +72,12 @@ pub type ClientMailbox = Mailbox<ClientItem>;
 pub struct HubMailbox {
     pub(crate) mailbox: Mailbox<HubItem>,
     pub(crate) pressure: Arc<InboxPressure>,
+    pub(crate) bytes: Arc<ByteBudget>,
 }
 
 impl HubMailbox {
     pub fn post(&self, item: HubItem) {
+        self.bytes.add(item.message_bytes());
         self.pressure.post(&self.mailbox, item);
     }
 
@@ -129,6 +132,17 @@ pub enum HubItem {
     /// Drain up to `count` connections, and only registered ones if `registered` is set. `told`
     /// counts the drained connections of all hubs, up to `max`.
     PartWith { count: usize, registered: bool, told: Arc<AtomicU64>, max: u64 },
+}
+
+impl HubItem {
+    /// The size of the message that the item keeps in memory, if any.
+    pub(crate) fn message_bytes(&self) -> usize {
+        match self {
+            Self::Publish { message, .. } => message.size_bytes(),
+            Self::Enqueue { delivery, .. } | Self::Dispatch { delivery, .. } => delivery.message.size_bytes(),
+            _ => 0,
+        }
+    }
 }
 
 /// The settings that a registered connection's queue actor starts with.

@@ -1,5 +1,6 @@
 //! Inboxes, the message types of all actors, and the clock and transport interfaces.
 
+pub mod byte_budget;
 pub mod clock;
 pub mod critical;
 pub mod inbox;

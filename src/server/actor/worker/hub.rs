@@ -22,6 +22,7 @@ use crate::replica::{ConnectionRef, ShardId, State};
 use crate::signal::ConnectionFacts;
 
 use super::close_pacer::ClosePacer;
+use super::ledger::Ledger;
 use super::paused_reads::PausedReads;
 use super::queue::{Queue, QueueItem, QueueMailbox};
 use super::timers::{self, Timers};
@@ -61,8 +62,9 @@ pub struct Local {
     arbiter: usize,
     clients: RefCell<AHashMap<u64, LocalClient>>,
     timers: RefCell<Timers>,
-    /// Connections whose queues hold messages that may expire.
+    /// Connections whose queues hold messages that may expire, or have a backlog.
     ticking: RefCell<Vec<u64>>,
+    pub(super) ledger: Ledger,
     pub(crate) paused_reads: PausedReads,
     pub(crate) close_pacer: Rc<ClosePacer>,
 }
@@ -76,6 +78,7 @@ impl Local {
             clients,
             timers: RefCell::default(),
             ticking: RefCell::default(),
+            ledger: Ledger::default(),
             paused_reads: PausedReads::default(),
             close_pacer: Rc::default(),
         })
@@ -210,8 +213,9 @@ impl Hub {
     /// Starts the hub of the current arbiter.
     pub fn start(local: Rc<Local>) -> HubMailbox {
         let (inbox, pressure) = (Arc::new(Inbox::default()), Arc::clone(&local.node.hub_pressure));
+        let bytes = Arc::clone(&local.node.memory().hub_inboxes);
         Self { _critical: Critical("a hub"), local, inbox: Arc::clone(&inbox), batch: Vec::new(), ticks: 0 }.start();
-        HubMailbox { mailbox: Mailbox::new(inbox), pressure }
+        HubMailbox { mailbox: Mailbox::new(inbox), pressure, bytes }
     }
 
     fn handle_item(&self, item: HubItem) {
@@ -328,7 +332,7 @@ impl Actor for Hub {
     }
 }
 
-/// Ticks between checks for expired messages.
+/// Ticks between checks for expired messages and stalled receivers.
 const QUEUE_TICKS: u64 = 5;
 
 impl InboxHandler for Hub {
@@ -342,6 +346,7 @@ impl InboxHandler for Hub {
         let mut batch = std::mem::take(&mut self.batch);
         self.local.node.hub_pressure.take(&self.inbox, &mut batch);
         for item in batch.drain(..) {
+            self.local.node.memory().hub_inboxes.remove(item.message_bytes());
             self.handle_item(item);
         }
         self.batch = batch;

@@ -4,6 +4,8 @@ pub(crate) mod close_pacer;
 mod fast_path;
 pub(crate) mod fetch;
 pub mod hub;
+mod ledger;
+mod memory_queue;
 pub mod paused_reads;
 pub mod queue;
 pub mod timers;

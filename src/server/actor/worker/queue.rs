@@ -6,7 +6,6 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt;
@@ -17,7 +16,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox, Grant};
 use crate::mqtt::{Delivery, Message, QoS, Source};
-use crate::queue::{ClientQueue, Pop, Push};
+use crate::queue::Pop;
 use crate::replica::command::QueueStep;
 use crate::replica::session::QueueEntry;
 use crate::replica::{Command, Fetch, Found, QueueRead, State};
@@ -26,6 +25,7 @@ use crate::signal::{DropReason, Receiver};
 use super::fast_path::FastPath;
 use super::fetch::{self, Fetched};
 use super::hub::Local;
+use super::memory_queue::{MemoryQueue, Receiving};
 
 /// Entries read from the replica at a time.
 const READ_MAX: usize = 64;
@@ -34,6 +34,8 @@ const READ_MAX: usize = 64;
 /// bounds the backlog of an unwritable socket.
 const BATCH_MESSAGES_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 256 * 1024;
+/// A batch of this size can fill the write buffer, so its messages count until they are written.
+const BATCH_BYTES_COUNTED: usize = 64 * 1024;
 
 /// Delay before the replica is checked again for acknowledgements that are not applied yet.
 const AHEAD_PAUSE: Duration = Duration::from_millis(2);
@@ -57,7 +59,7 @@ pub enum QueueItem {
     HandMore,
     /// Dropped once the queue has handled all earlier items and updated its congestion state.
     Barrier(oneshot::Sender<()>),
-    /// Check for expired messages.
+    /// Check for expired messages and a stalled receiver.
     Tick,
     Stop,
 }
@@ -108,7 +110,7 @@ pub struct Queue {
     inbox: Arc<Inbox<QueueItem>>,
     batch: Vec<QueueItem>,
     grant: Option<Grant>,
-    waiting: ClientQueue,
+    waiting: MemoryQueue,
     /// The position in the replicated queue up to which entries were passed to the client actor.
     cursor: u64,
     /// Entries up to this position were sent on an earlier connection.
@@ -118,7 +120,7 @@ pub struct Queue {
     fetched: Fetched,
     own: Rc<QueueMailbox>,
     writable: bool,
-    /// The client actor has not finished a full batch.
+    /// The client actor has not finished a large batch.
     batch_pending: bool,
     connection: u64,
     /// Another read of the replica is scheduled.
@@ -141,7 +143,7 @@ impl Queue {
             inbox,
             batch: Vec::new(),
             grant: None,
-            waiting: ClientQueue::new(),
+            waiting: MemoryQueue::default(),
             cursor: 0,
             sent_seq: 0,
             may_have_entries: false,
@@ -170,8 +172,14 @@ impl Queue {
             QueueItem::Writable(writable) => {
                 self.writable = writable;
                 self.batch_pending = false;
+                if writable {
+                    self.waiting.written(&self.local);
+                }
             }
-            QueueItem::HandMore => self.batch_pending = false,
+            QueueItem::HandMore => {
+                self.batch_pending = false;
+                self.waiting.written(&self.local);
+            }
             QueueItem::Barrier(seen) => {
                 self.report_congestion();
                 drop(seen);
@@ -179,6 +187,7 @@ impl Queue {
             QueueItem::Tick => {
                 self.ticking = false;
                 self.expire();
+                self.waiting.tick(&self.local, self.connection, raise_dropped(&self.local, self.grant.as_ref()));
             }
             QueueItem::Stop => ctx.stop(),
         }
@@ -194,29 +203,21 @@ impl Queue {
     }
 
     fn push(&mut self, delivery: Box<Delivery>, retained: bool) {
-        let node = self.local.node();
-        // A message that leaves at once is exempt from the node's memory limit, so slow readers do
-        // not affect fast ones.
-        let waits = !self.writable || self.batch_pending || self.grant.is_none() || self.waiting.qos0_bytes() >= BATCH_BYTES_MAX;
-        let full = waits && node.qos0_bytes.load(Ordering::Relaxed) >= node.settings.qos0_total_bytes_max;
-        if delivery.qos == QoS::AtMostOnce && full {
-            self.raise_dropped(&delivery, DropReason::Qos0MemoryExceeded);
-            return;
-        }
-        let before = self.waiting.qos0_bytes();
-        let in_flight = u32::try_from(self.own.fast_path.in_flight()).unwrap_or(u32::MAX);
-        let outcome = self.waiting.push(delivery, retained, in_flight, &node.settings.queue);
-        self.account(before);
-        if let Push::Dropped { delivery, reason, .. } = outcome {
-            self.raise_dropped(&delivery, reason);
-        }
+        let receiving = Receiving {
+            is_ready: self.writable && !self.batch_pending && self.grant.is_some(),
+            in_flight: self.own.fast_path.in_flight(),
+            window: self.grant.as_ref().map_or(0, |grant| grant.window.into()),
+        };
+        self.waiting.push(&self.local, (delivery, retained), receiving, raise_dropped(&self.local, self.grant.as_ref()));
     }
 
-    /// Reports congestion above half of the queue's limit, and its end at three eighths.
+    /// Reports congestion above half of the queue's limit in messages or bytes, and its end at three
+    /// eighths.
     fn report_congestion(&mut self) {
         let limit = self.local.node().settings.queue.max_queue_size as usize;
-        let waiting = self.waiting.counted_len();
-        let congested = if self.congested { waiting > limit * 3 / 8 } else { waiting > limit / 2 };
+        let (waiting, percent) = (self.waiting.queue().counted_len(), self.waiting.percent_of_bytes(&self.local));
+        let congested =
+            if self.congested { waiting > limit * 3 / 8 || percent > 37 } else { waiting > limit / 2 || percent >= 50 };
         if congested != self.congested {
             self.congested = congested;
             self.local.node().congestion.set(self.connection, congested);
@@ -224,34 +225,24 @@ impl Queue {
     }
 
     fn open_fast_path_if_idle(&self) {
-        let is_idle =
-            self.writable && !self.batch_pending && !self.may_have_entries && self.waiting.is_empty() && self.inbox.is_empty();
+        let is_idle = self.writable
+            && !self.batch_pending
+            && !self.may_have_entries
+            && self.waiting.queue().is_empty()
+            && self.inbox.is_empty();
         if let Some(grant) = self.grant.as_ref().filter(|_| is_idle) {
             // As in HiveMQ, messages in flight count against the queue's limit.
             self.own.fast_path.open(usize::from(grant.window).min(self.local.node().settings.queue.max_queue_size as usize));
         }
     }
 
-    /// Updates the node's total of queued QoS 0 bytes.
-    fn account(&self, before: usize) {
-        let after = self.waiting.qos0_bytes();
-        let total = &self.local.node().qos0_bytes;
-        if after > before {
-            total.fetch_add(after - before, Ordering::Relaxed);
-        } else if after < before {
-            total.fetch_sub(before - after, Ordering::Relaxed);
-        }
-    }
-
     fn expire(&mut self) {
         let now_ms = clock::wall_ms();
         self.expire_entries(now_ms);
-        if self.waiting.next_expiry_ms().is_some_and(|due| due <= now_ms) {
-            let before = self.waiting.qos0_bytes();
-            for delivery in self.waiting.take_expired(now_ms) {
+        if self.waiting.queue().next_expiry_ms().is_some_and(|due| due <= now_ms) {
+            for delivery in self.waiting.take_expired(&self.local, now_ms) {
                 self.raise_expired(&delivery, now_ms);
             }
-            self.account(before);
         }
     }
 
@@ -267,12 +258,11 @@ impl Queue {
             self.deliver_entries(window - self.own.fast_path.in_flight(), &mut batch, ctx);
         }
         let now_ms = clock::wall_ms();
-        let before = self.waiting.qos0_bytes();
         while !batch.is_full() {
             // Entries that remain from a persistent session are older than those in memory, so they
             // go first [MQTT-4.6.0-5].
             let capacity = if self.may_have_entries { 0 } else { window.saturating_sub(self.own.fast_path.in_flight()) };
-            match self.waiting.pop(capacity, now_ms) {
+            match self.waiting.pop(&self.local, capacity, now_ms, |_, _| true) {
                 Pop::Deliver(delivery) => {
                     if delivery.qos != QoS::AtMostOnce {
                         self.own.fast_path.handed_out();
@@ -284,11 +274,13 @@ impl Queue {
                 Pop::Empty => break,
             }
         }
-        self.account(before);
-        if batch.is_full() {
+        if batch.is_full() || batch.bytes >= BATCH_BYTES_COUNTED {
             self.batch_pending = true;
             self.client.post(ClientItem::HandMore);
+        } else {
+            self.waiting.written(&self.local);
         }
+        self.local.ledger.report(self.local.node().memory());
     }
 
     fn deliver_entries(&mut self, capacity: usize, batch: &mut Batch, ctx: &mut Context<Self>) {
@@ -322,6 +314,9 @@ impl Queue {
                 break;
             };
             batch.add(entry.message.as_deref());
+            if let Some(message) = &entry.message {
+                self.waiting.handed_out(&self.local, message);
+            }
             self.cursor = entry.seq;
             self.own.fast_path.handed_out();
             self.client.post(self.item_of(entry));
@@ -394,23 +389,26 @@ impl Queue {
         }
     }
 
-    fn receiver(&self, delivery: &Delivery) -> Option<Receiver> {
-        let client = self.grant.as_ref()?.client().clone();
-        Some(match &delivery.source {
-            Source::Member { group } => Receiver::member(group.full(), client),
-            _ => Receiver::Client(client),
-        })
-    }
-
-    fn raise_dropped(&self, delivery: &Delivery, reason: DropReason) {
-        if let Some(receiver) = self.receiver(delivery) {
-            self.local.node().signals.dropped(delivery, receiver, reason, clock::wall_ms());
+    fn raise_expired(&self, delivery: &Delivery, now_ms: u64) {
+        if let Some(grant) = &self.grant {
+            self.local.node().signals.expired(delivery, receiver(grant, delivery), now_ms);
         }
     }
+}
 
-    fn raise_expired(&self, delivery: &Delivery, now_ms: u64) {
-        if let Some(receiver) = self.receiver(delivery) {
-            self.local.node().signals.expired(delivery, receiver, now_ms);
+fn receiver(grant: &Grant, delivery: &Delivery) -> Receiver {
+    let client = grant.client().clone();
+    match &delivery.source {
+        Source::Member { group } => Receiver::member(group.full(), client),
+        _ => Receiver::Client(client),
+    }
+}
+
+/// Returns a function that signals a dropped delivery.
+fn raise_dropped<'a>(local: &'a Local, grant: Option<&'a Grant>) -> impl Fn(&Delivery, DropReason) + 'a {
+    move |delivery, reason| {
+        if let Some(grant) = grant {
+            local.node().signals.dropped(delivery, receiver(grant, delivery), reason, clock::wall_ms());
         }
     }
 }
@@ -423,9 +421,9 @@ impl Actor for Queue {
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
-        // As in HiveMQ, queued QoS 0 messages end with the connection and are not counted as
-        // dropped.
-        self.local.node().qos0_bytes.fetch_sub(self.waiting.qos0_bytes(), Ordering::Relaxed);
+        // As in HiveMQ, messages in memory end with the connection and are not counted as dropped.
+        self.waiting.clear(&self.local, self.connection);
+        self.local.ledger.report(self.local.node().memory());
         if self.congested {
             self.local.node().congestion.set(self.connection, false);
         }
@@ -445,9 +443,9 @@ impl InboxHandler for Queue {
         let mut delivered = false;
         for item in batch.drain(..) {
             self.handle_item(item, ctx);
-            // One large message in this turn may have filled the QoS 0 limit. Send it now, so that
-            // a fast client does not lose the next ones.
-            if !delivered && self.waiting.qos0_bytes() >= self.local.node().settings.queue.qos0_bytes_max {
+            // Large messages in this turn may have filled a byte limit. Send some now, so that a fast
+            // client does not lose the next ones.
+            if !delivered && self.waiting.waiting_bytes() >= BATCH_BYTES_MAX {
                 delivered = true;
                 self.deliver(ctx);
             }
@@ -456,8 +454,12 @@ impl InboxHandler for Queue {
         self.deliver(ctx);
         self.report_congestion();
         self.open_fast_path_if_idle();
-        let may_expire = self.may_have_entries || self.waiting.next_expiry_ms().is_some();
-        if may_expire && !std::mem::replace(&mut self.ticking, true) {
+        self.local.ledger.report(self.local.node().memory());
+        if let Some(grant) = &self.grant {
+            self.waiting.list(&self.local, self.connection, grant.client(), self.own.fast_path.in_flight());
+        }
+        let needs_tick = self.may_have_entries || self.waiting.needs_tick();
+        if needs_tick && !std::mem::replace(&mut self.ticking, true) {
             self.local.ask_for_tick(self.connection);
         }
     }

@@ -1,0 +1,117 @@
+//! A node's use of its memory budget: in-memory queues, and messages on their way to them or to a
+//! shard.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
+
+use bytestring::ByteString;
+use parking_lot::Mutex;
+
+use super::NodeSettings;
+use super::resources::Resources;
+use crate::actor::flow::payloads::PayloadHolders;
+use crate::actor::mailbox::byte_budget::ByteBudget;
+use crate::queue::ByteLimits;
+
+/// A queue is nearly full from this percentage of any of its limits.
+pub const NEARLY_FULL_PERCENT: usize = 80;
+
+/// The counters of a node's memory budget.
+#[derive(Debug)]
+pub struct Memory {
+    pub limits: ByteLimits,
+    /// Messages in the hubs' inboxes. Reads pause while it is exceeded.
+    pub hub_inboxes: Arc<ByteBudget>,
+    /// Clients' messages that are not stored yet. While it is exceeded, the clients that contribute
+    /// to it are not read.
+    pub storing: Arc<ByteBudget>,
+    /// Signed, because arbiters report their changes in batches and in any order.
+    queued_bytes: AtomicIsize,
+    /// The payloads in `queued_bytes`. Each arbiter counts as one holder.
+    pub(crate) payloads: Mutex<PayloadHolders>,
+    /// The queues that have messages waiting, by connection.
+    backlogs: Mutex<BTreeMap<u64, Arc<Backlog>>>,
+}
+
+impl Memory {
+    pub(super) fn new(settings: &NodeSettings, resources: &Resources) -> Self {
+        let limits = ByteLimits {
+            queue: usize::try_from(resources.memory_queue_max_bytes).unwrap_or(usize::MAX),
+            // A larger `max-qos-0-memory` must remain usable.
+            node: resources.memory_queues_bytes().max(settings.qos0_total_bytes_max),
+        };
+        Self {
+            limits,
+            hub_inboxes: ByteBudget::new(resources.hub_inboxes_bytes()),
+            storing: ByteBudget::new(resources.storing_bytes()),
+            queued_bytes: AtomicIsize::new(0),
+            payloads: Mutex::default(),
+            backlogs: Mutex::default(),
+        }
+    }
+
+    /// Bytes that all in-memory queues hold. A payload in several queues counts once.
+    pub fn queued_bytes(&self) -> usize {
+        usize::try_from(self.queued_bytes.load(Ordering::Relaxed)).unwrap_or(0)
+    }
+
+    /// The in-memory queues that have messages waiting.
+    pub fn queues(&self) -> Vec<QueueSummary> {
+        self.backlogs.lock().values().map(|backlog| backlog.summary()).filter(|queue| queue.messages > 0).collect()
+    }
+
+    pub(crate) fn change_queued_bytes(&self, by: isize) {
+        self.queued_bytes.fetch_add(by, Ordering::Relaxed);
+    }
+
+    /// Lists a queue until `unlist` is called. The queue keeps the result up to date.
+    pub(crate) fn list(&self, connection: u64, client: ByteString) -> Arc<Backlog> {
+        let [messages, bytes, percent] = Default::default();
+        let backlog = Arc::new(Backlog { client, messages, bytes, percent });
+        self.backlogs.lock().insert(connection, Arc::clone(&backlog));
+        backlog
+    }
+
+    pub(crate) fn unlist(&self, connection: u64) {
+        self.backlogs.lock().remove(&connection);
+    }
+}
+
+/// The size of one in-memory queue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueSummary {
+    pub client: ByteString,
+    /// Messages that wait or are in flight.
+    pub messages: usize,
+    pub bytes: usize,
+    /// The use of the limit that the queue is nearest to.
+    pub percent: usize,
+}
+
+/// A [`QueueSummary`] that one thread writes and others read.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    client: ByteString,
+    messages: AtomicUsize,
+    bytes: AtomicUsize,
+    percent: AtomicUsize,
+}
+
+impl Backlog {
+    pub(crate) fn set(&self, messages: usize, bytes: usize, percent: usize) {
+        self.messages.store(messages, Ordering::Relaxed);
+        self.bytes.store(bytes, Ordering::Relaxed);
+        self.percent.store(percent, Ordering::Relaxed);
+    }
+
+    pub(crate) fn percent(&self) -> usize {
+        self.percent.load(Ordering::Relaxed)
+    }
+
+    fn summary(&self) -> QueueSummary {
+        let (messages, bytes) = (self.messages.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed));
+        QueueSummary { client: self.client.clone(), messages, bytes, percent: self.percent() }
+    }
+}

@@ -1,0 +1,334 @@
+//! A connection's in-memory queue within its byte limits.
+//!
+//! A message is counted from its arrival until it is written to the socket. After that only its
+//! packet identifier remains in memory.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytestring::ByteString;
+
+use crate::actor::context::memory::{Backlog, NEARLY_FULL_PERCENT};
+use crate::mqtt::{Delivery, Message, QoS};
+use crate::queue::byte_limits::Usage;
+use crate::queue::{ClientQueue, End, Pop, Push};
+use crate::session::LazyBox;
+use crate::signal::DropReason;
+use crate::telemetry::RateLimited;
+
+use super::hub::Local;
+
+/// A queue with more than this waiting cannot write it all in one turn.
+const TURN_BYTES: usize = 256 * 1024;
+/// Smaller messages are not counted once they are handed to the client actor. A batch bounds them.
+const UNWRITTEN_BYTES_MIN: usize = 4096;
+/// A receiver is stalled after this many ticks without progress.
+const STALLED_TICKS: u8 = 2;
+/// Shedding pauses while the signal bus is fuller than this, so that every drop can be reported.
+const SHED_SIGNALS_MAX: f64 = 0.25;
+
+static NEARLY_FULL: RateLimited = RateLimited::new(Duration::from_secs(10));
+
+/// The state of a queue's receiver.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Receiving {
+    /// The socket takes another batch now.
+    pub(super) is_ready: bool,
+    /// Unfinished QoS 1 and 2 deliveries, and their limit.
+    pub(super) in_flight: usize,
+    pub(super) window: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct MemoryQueue {
+    queue: ClientQueue,
+    waiting_bytes: usize,
+    /// What the QoS 1 and 2 messages, waiting or unwritten, count towards the queue's limit.
+    weight: usize,
+    /// Ticks since the receiver last made progress.
+    idle_ticks: u8,
+    behind: LazyBox<Behind>,
+}
+
+/// State that only a queue with large messages or a backlog needs.
+#[derive(Debug, Default)]
+struct Behind {
+    /// Messages that were handed to the client actor and may still be in its write buffer.
+    unwritten: Vec<Arc<Message>>,
+    unwritten_bytes: usize,
+    unwritten_weight: usize,
+    /// The queue's entry in the node's list.
+    listed: Option<Arc<Backlog>>,
+}
+
+impl MemoryQueue {
+    pub(super) fn queue(&self) -> &ClientQueue {
+        &self.queue
+    }
+
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+
+    /// Queues a delivery within all limits, and passes each message that is lost to `dropped`.
+    /// Returns whether the delivery was accepted.
+    pub(super) fn push(
+        &mut self,
+        local: &Local,
+        (delivery, retained): (Box<Delivery>, bool),
+        receiving: Receiving,
+        dropped: impl Fn(&Delivery, DropReason),
+    ) -> bool {
+        let size = delivery.message.size_bytes();
+        if !self.make_room(local, &delivery, size, receiving, &dropped) {
+            dropped(&delivery, reason_for(&delivery));
+            return false;
+        }
+        let qos0_before = self.queue.qos0_bytes();
+        self.add(local, &delivery, size);
+        let in_flight = u32::try_from(receiving.in_flight).unwrap_or(u32::MAX);
+        let outcome = self.queue.push(delivery, retained, in_flight, &local.node().settings.queue);
+        self.count_qos0(local, qos0_before);
+        let Push::Dropped { delivery, reason, pushed_accepted } = outcome else { return true };
+        self.remove(local, &delivery);
+        dropped(&delivery, reason);
+        pushed_accepted
+    }
+
+    /// Whether the byte limits admit the delivery, after `discard-oldest` has been applied.
+    fn make_room(
+        &mut self,
+        local: &Local,
+        delivery: &Delivery,
+        size: usize,
+        receiving: Receiving,
+        dropped: &impl Fn(&Delivery, DropReason),
+    ) -> bool {
+        let node = local.node();
+        let (memory, is_qos0) = (node.memory(), delivery.qos == QoS::AtMostOnce);
+        if is_qos0 {
+            // A message that leaves at once is exempt, so slow readers do not affect fast ones.
+            let waits = !receiving.is_ready || self.queue.qos0_bytes() >= TURN_BYTES;
+            if waits && node.qos0_bytes.load(Ordering::Relaxed) >= node.settings.qos0_total_bytes_max {
+                return false;
+            }
+        }
+        let has_quota = is_qos0 || receiving.in_flight + self.queue.counted_len() < receiving.window;
+        let leaves_at_once = receiving.is_ready && has_quota && self.waiting_bytes < TURN_BYTES;
+        let node_bytes = memory.queued_bytes();
+        let usage = Usage {
+            waiting: self.waiting_bytes,
+            node: node_bytes,
+            is_stalled: self.is_stalled(),
+            leaves_at_once,
+            is_shared: node_bytes >= memory.limits.node && local.ledger.is_held(memory, &delivery.message),
+        };
+        let mut to_free = if memory.limits.node_admits(&usage, size) { 0 } else { size };
+        if is_qos0 {
+            return to_free == 0;
+        }
+        // Older messages are not discarded for one that would still not fit.
+        let may_discard = node.settings.queue.discard_oldest && self.waiting_bytes - self.qos0_waiting() >= to_free;
+        while to_free > 0 || !memory.limits.queue_admits(self.weight, size) {
+            let oldest = if may_discard { self.take(local, QoS::AtLeastOnce, End::Oldest) } else { None };
+            let Some(oldest) = oldest else { return false };
+            to_free = to_free.saturating_sub(oldest.message.size_bytes());
+            dropped(&oldest, DropReason::ClientMessageQueueFull);
+        }
+        true
+    }
+
+    /// Takes the next delivery for the client actor. See [`ClientQueue::pop_where`].
+    pub(super) fn pop(&mut self, local: &Local, quota: usize, now_ms: u64, may_go: impl Fn(u64, &Delivery) -> bool) -> Pop {
+        let qos0_before = self.queue.qos0_bytes();
+        let pop = self.queue.pop_where(quota, now_ms, may_go);
+        match &pop {
+            Pop::Deliver(delivery) => {
+                // QoS 0 keeps flowing to a client that has stopped acknowledging.
+                if delivery.qos != QoS::AtMostOnce || self.queue.counted_len() == 0 {
+                    self.idle_ticks = 0;
+                }
+                self.hold(local, &delivery.message, delivery.qos != QoS::AtMostOnce);
+                self.remove(local, delivery);
+            }
+            Pop::Expired(delivery) => self.remove(local, delivery),
+            Pop::Empty => {}
+        }
+        self.count_qos0(local, qos0_before);
+        pop
+    }
+
+    /// Counts a message from another source, such as the replicated queue, until it is written.
+    pub(super) fn handed_out(&mut self, local: &Local, message: &Arc<Message>) {
+        self.idle_ticks = 0;
+        self.hold(local, message, false);
+    }
+
+    fn hold(&mut self, local: &Local, message: &Arc<Message>, has_weight: bool) {
+        let size = message.size_bytes();
+        if size < UNWRITTEN_BYTES_MIN {
+            return;
+        }
+        let memory = local.node().memory();
+        let weight = if has_weight { memory.limits.weight(size) } else { 0 };
+        local.ledger.add(memory, message, size);
+        self.weight += weight;
+        let behind = self.behind.get_mut();
+        behind.unwritten.push(Arc::clone(message));
+        behind.unwritten_bytes += size;
+        behind.unwritten_weight += weight;
+    }
+
+    /// Stops counting the messages that were handed to the client actor.
+    pub(super) fn written(&mut self, local: &Local) {
+        let Some(behind) = self.behind.existing() else { return };
+        for message in behind.unwritten.drain(..) {
+            local.ledger.remove(local.node().memory(), &message, message.size_bytes());
+        }
+        behind.unwritten_bytes = 0;
+        self.weight -= std::mem::take(&mut behind.unwritten_weight);
+    }
+
+    pub(super) fn take_expired(&mut self, local: &Local, now_ms: u64) -> Vec<Delivery> {
+        let qos0_before = self.queue.qos0_bytes();
+        let expired = self.queue.take_expired(now_ms);
+        expired.iter().for_each(|delivery| self.remove(local, delivery));
+        self.count_qos0(local, qos0_before);
+        expired
+    }
+
+    /// Notices a stalled receiver. If memory is short, its queue drops up to a quarter of its bytes,
+    /// so that all stalled queues shrink together.
+    pub(super) fn tick(&mut self, local: &Local, connection: u64, dropped: impl Fn(&Delivery, DropReason)) {
+        let node = local.node();
+        if self.queue.is_empty() {
+            self.idle_ticks = 0;
+            return self.unlist(local, connection);
+        }
+        self.idle_ticks = self.idle_ticks.saturating_add(1);
+        let (memory, keep) = (node.memory(), self.waiting_bytes / 4 * 3);
+        let end = if node.settings.queue.discard_oldest { End::Oldest } else { End::Newest };
+        while self.is_stalled()
+            && self.waiting_bytes > keep
+            && memory.limits.must_shed(self.waiting_bytes, memory.queued_bytes())
+            && node.signals.fullness() < SHED_SIGNALS_MAX
+            && let Some(lost) = self.take(local, QoS::AtMostOnce, end).or_else(|| self.take(local, QoS::AtLeastOnce, end))
+        {
+            dropped(&lost, reason_for(&lost));
+        }
+    }
+
+    /// Whether `tick` has work to do.
+    pub(super) fn needs_tick(&self) -> bool {
+        !self.queue.is_empty() || self.behind.get().is_some_and(|behind| behind.listed.is_some())
+    }
+
+    /// How full the queue is, in percent of the byte limit that it is nearest to. The limit for QoS
+    /// 0 is left out, because delayed acknowledgements cannot slow those publishers.
+    pub(super) fn percent_of_bytes(&self, local: &Local) -> usize {
+        if self.queue.counted_len() == 0 {
+            return 0;
+        }
+        let memory = local.node().memory();
+        memory.limits.percent_used(self.weight, self.waiting_bytes, memory.queued_bytes())
+    }
+
+    /// Updates the queue's entry in the node's list, and warns when the queue becomes nearly full.
+    pub(super) fn list(&mut self, local: &Local, connection: u64, client: &ByteString, in_flight: usize) {
+        if !self.needs_tick() {
+            return;
+        }
+        let node = local.node();
+        let limits = &node.settings.queue;
+        let in_flight = if self.queue.counted_len() > 0 { in_flight } else { 0 };
+        let percent = |used: usize, max: usize| used.saturating_mul(100) / max.max(1);
+        let percent = (self.percent_of_bytes(local))
+            .max(percent(self.queue.counted_len() + in_flight, limits.max_queue_size as usize))
+            .max(percent(self.queue.qos0_bytes(), limits.qos0_bytes_max))
+            .min(100);
+        let behind = self.behind.get_mut();
+        let listed = behind.listed.get_or_insert_with(|| node.memory().list(connection, client.clone()));
+        if percent >= NEARLY_FULL_PERCENT && listed.percent() < NEARLY_FULL_PERCENT {
+            crate::warn_limited!(
+                NEARLY_FULL,
+                owner = %client.escape_debug(),
+                "an in-memory queue has reached 80 % of its limit; messages will be dropped when it is full"
+            );
+        }
+        listed.set(self.queue.len() + in_flight, self.waiting_bytes + behind.unwritten_bytes, percent);
+    }
+
+    /// Discards everything without reporting it.
+    pub(super) fn clear(&mut self, local: &Local, connection: u64) {
+        local.node().qos0_bytes.fetch_sub(self.queue.qos0_bytes(), Ordering::Relaxed);
+        for delivery in std::mem::take(&mut self.queue).into_deliveries() {
+            self.remove(local, &delivery);
+        }
+        self.written(local);
+        self.unlist(local, connection);
+    }
+
+    fn unlist(&mut self, local: &Local, connection: u64) {
+        let Some(behind) = self.behind.existing() else { return };
+        if behind.listed.take().is_some() {
+            local.node().memory().unlist(connection);
+        }
+        if behind.unwritten.is_empty() {
+            self.behind.clear();
+        }
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.idle_ticks >= STALLED_TICKS
+    }
+
+    fn qos0_waiting(&self) -> usize {
+        self.queue.qos0_bytes().min(self.waiting_bytes)
+    }
+
+    fn take(&mut self, local: &Local, qos: QoS, end: End) -> Option<Box<Delivery>> {
+        let qos0_before = self.queue.qos0_bytes();
+        let delivery = self.queue.take(qos, end)?;
+        self.remove(local, &delivery);
+        self.count_qos0(local, qos0_before);
+        Some(delivery)
+    }
+
+    fn add(&mut self, local: &Local, delivery: &Delivery, size: usize) {
+        let memory = local.node().memory();
+        local.ledger.add(memory, &delivery.message, size);
+        self.waiting_bytes += size;
+        if delivery.qos != QoS::AtMostOnce {
+            self.weight += memory.limits.weight(size);
+        }
+    }
+
+    fn remove(&mut self, local: &Local, delivery: &Delivery) {
+        let (memory, size) = (local.node().memory(), delivery.message.size_bytes());
+        local.ledger.remove(memory, &delivery.message, size);
+        self.waiting_bytes -= size;
+        if delivery.qos != QoS::AtMostOnce {
+            self.weight -= memory.limits.weight(size);
+        }
+    }
+
+    /// Updates the node's total of queued QoS 0 bytes.
+    fn count_qos0(&self, local: &Local, before: usize) {
+        let (after, total) = (self.queue.qos0_bytes(), &local.node().qos0_bytes);
+        if after > before {
+            total.fetch_add(after - before, Ordering::Relaxed);
+        } else if after < before {
+            total.fetch_sub(before - after, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The reason to report for a message that a byte limit refuses.
+fn reason_for(delivery: &Delivery) -> DropReason {
+    if delivery.qos == QoS::AtMostOnce { DropReason::Qos0MemoryExceeded } else { DropReason::ClientMessageQueueFull }
+}
+
+#[cfg(test)]
+#[path = "memory_queue_test.rs"]
+mod tests;
