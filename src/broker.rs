@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 
 use crate::actor::ServerContext;
 use crate::actor::auth::{credentials_reload, jwt_reload};
+use crate::actor::context::resources::Resources;
 use crate::actor::control::cluster_events::NodeHooks;
 use crate::actor::control::overload;
 use crate::actor::mailbox::clock;
@@ -105,6 +106,11 @@ impl Broker {
     /// Starts the node. On return the listeners are bound, but they refuse clients until the node
     /// is ready. Must be called inside an actix `System`.
     pub async fn start(settings: &Settings, data: &Path) -> Result<Self, BrokerError> {
+        Self::start_with(settings, Resources::default(), data).await
+    }
+
+    /// Like [`Self::start`], with the byte limits of `<resources>` instead of their defaults.
+    pub async fn start_with(settings: &Settings, resources: Resources, data: &Path) -> Result<Self, BrokerError> {
         let files = FileBudget::of_this_process(arbiter_count(), settings.http.len())?;
         let storage = Arc::new(open_storage(settings, data)?);
         let shards = storage.identity().shards;
@@ -113,9 +119,10 @@ impl Broker {
         let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
         let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)).with_events(events.clone()));
         let authentication = authentication::build(&settings.security, &metrics, &events).map_err(BrokerError::Runtime)?;
-        let node = ServerContext::new(settings::node(settings), Arc::clone(&metrics), renderer.clone());
+        let node = ServerContext::new(settings::node_within(settings, &resources), Arc::clone(&metrics), renderer.clone());
         let node = Arc::new(
-            node.with_auth_service(authentication.gate)
+            node.with_resources(resources)
+                .with_auth_service(authentication.gate)
                 .with_events(events)
                 .with_flapping_detector(settings::guard(&settings.security)),
         );

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+use troupemq::actor::context::resources::Resources;
 use troupemq::broker::{Broker, reachable};
 use troupemq::cli::program::{self, Invocation};
 use troupemq::cli::{self, Command, ConfigCommand, EXIT_CONFIG, PasswordCommand, StartArgs};
@@ -45,8 +46,8 @@ fn start(arguments: &StartArgs) -> ExitCode {
         Some(file) => cli::sections::schema().load(file, config::process_env),
         None => cli::sections::schema().embedded_default(),
     };
-    let loaded = match loaded {
-        Ok(config) => config.loaded,
+    let (resources, loaded) = match loaded {
+        Ok(config) => (config.section().map_or_else(Resources::default, Resources::new), config.loaded),
         Err(errors) => return cli::report_config_errors(&errors),
     };
     if let Err(error) = logging::init(&arguments.log) {
@@ -58,15 +59,15 @@ fn start(arguments: &StartArgs) -> ExitCode {
     if let Err(error) = open_files::raise_limit() {
         tracing::warn!(%error, "cannot raise the open file limit; make sure `ulimit -n` allows one file per client");
     }
-    actix_rt::System::new().block_on(run(&loaded, &arguments.data))
+    actix_rt::System::new().block_on(run(&loaded, resources, &arguments.data))
 }
 
-async fn run(loaded: &Loaded, data: &Path) -> ExitCode {
+async fn run(loaded: &Loaded, resources: Resources, data: &Path) -> ExitCode {
     let began = Instant::now();
     let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt())) else {
         return fail("cannot install signal handlers");
     };
-    let broker = match Broker::start(&loaded.settings, data).await {
+    let broker = match Broker::start_with(&loaded.settings, resources, data).await {
         Ok(broker) => broker,
         Err(error) => return fail(&error.to_string()),
     };
