@@ -18,6 +18,7 @@ pub mod histogram;
 pub mod hivemq;
 mod log_targets;
 pub mod logging;
+pub mod memory_metrics;
 pub mod metrics;
 #[cfg(test)]
 mod names_test;

@@ -6,6 +6,7 @@ use prometheus::{IntGauge, Registry, TextEncoder};
 use super::addon_counter::AddonCounter;
 use super::histogram::Histogram;
 use super::hivemq::HiveMqMetrics;
+use super::memory_metrics::MemoryMetrics;
 use super::naming::{self, Kind};
 use super::native_metrics::NativeMetrics;
 use super::node_metrics::NodeMetrics;
@@ -27,6 +28,8 @@ pub struct Metrics {
     pub own: NativeMetrics,
     /// `troupemq_*` metrics of threads, disk, queues and peer links.
     pub vitals: NodeMetrics,
+    /// `troupemq_memory_*` metrics.
+    pub memory: MemoryMetrics,
     packets: PacketCounts,
     /// Client traffic in bytes, indexed by `READ` and `WRITTEN`.
     transferred: PerThread<2>,
@@ -62,6 +65,7 @@ impl Metrics {
             hivemq: HiveMqMetrics::register(&registry)?,
             own: NativeMetrics::register(&registry)?,
             vitals: NodeMetrics::register(&registry)?,
+            memory: MemoryMetrics::register(&registry)?,
             packets: PacketCounts::register(&registry)?,
             transferred: PerThread::default(),
             summing: Mutex::default(),

@@ -356,8 +356,10 @@ impl Client {
             Published::Done(code) => self.machine.handle_published(ticket, code, self.now, &mut self.effects),
             Published::Stored(stored) => {
                 self.storing_bytes += bytes;
+                let charge = self.local.node().memory().storing.charge(bytes);
                 self.defer(stored, move |stored, client, ctx| {
                     client.storing_bytes -= bytes;
+                    drop(charge);
                     match stored {
                         Ok(code) => client.machine.handle_published(ticket, code, client.now, &mut client.effects),
                         // Not acknowledged, so the client sends it again on its next connection.

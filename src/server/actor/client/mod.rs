@@ -66,6 +66,8 @@ pub use crate::actor::mailbox::messages::{ClientItem, Identity};
 /// Limit on one client's payload bytes that wait to be stored. One message of the maximum size does
 /// not pause reading, but two do.
 const STORING_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// A client with no more than this waiting is read even if the node's budget for such bytes is used up.
+const STORING_BYTES_MIN: usize = 16 * 1024;
 
 /// Packets handled before the actor yields. One read can hold thousands of small packets.
 const TURN_PACKETS_MAX: u16 = 512;
@@ -324,6 +326,7 @@ impl Client {
     /// Whether reading must wait because too many of the client's messages are not stored yet.
     fn is_store_backlogged(&self) -> bool {
         self.storing_bytes > STORING_BYTES_MAX
+            || (self.storing_bytes > STORING_BYTES_MIN && self.local.node().memory().storing.is_exceeded())
     }
 
     /// Whether the socket should be read now.
