@@ -1,1 +1,4 @@
 //! The memory budget and in-memory queues.
+
+mod cgroup;
+mod queues;

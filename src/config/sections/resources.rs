@@ -44,7 +44,7 @@ impl CustomSection for ResourceSettings {
             )
             .if_absent("three quarters of the cgroup limit, or of the machine's memory"),
             Rule::bytes("disk-reserve", 0, "The free space on the data volume below which new stored messages are refused.")
-                .if_absent("derived from the size of the volume"),
+                .if_absent("an eighth of the volume, at least 8 MiB and at most 1 GiB"),
             Rule::bytes("queue-max-bytes", KIB, "The size of the stored queue of one persistent session or shared subscription.")
                 .default("1GiB"),
             Rule::bytes("stored-max-bytes", KIB, "The size of all stored queues together.").if_absent("no limit"),
