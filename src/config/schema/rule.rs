@@ -276,7 +276,9 @@ impl Rule {
             }
             _ => false,
         };
-        let bad_default = self.default.as_ref().is_some_and(|default| !value::is_valid(&self.kind, default));
+        // A default is read as written, so that of a size must not have a unit.
+        let has_unit = |default: &str| matches!(self.kind, Kind::Bytes(_)) && default.parse::<u64>().is_err();
+        let bad_default = self.default.as_ref().is_some_and(|default| !value::is_valid(&self.kind, default) || has_unit(default));
         [
             (bad_replacement, "a replacement is out of range"),
             (bad_default, "the default is not a valid value"),

@@ -46,7 +46,7 @@ impl CustomSection for ResourceSettings {
             Rule::bytes("disk-reserve", 0, "The free space on the data volume below which new stored messages are refused.")
                 .if_absent("an eighth of the volume, at least 8 MiB and at most 1 GiB"),
             Rule::bytes("queue-max-bytes", KIB, "The size of the stored queue of one persistent session or shared subscription.")
-                .default("1GiB"),
+                .default(QUEUE_BYTES_DEFAULT),
             Rule::bytes("stored-max-bytes", KIB, "The size of all stored queues together.").if_absent("no limit"),
             Rule::bytes(
                 "memory-queue-max-bytes",
