@@ -556,7 +556,7 @@ pub fn raft_config(settings: &ClusterSettings) -> Result<Arc<Config>, ClusterErr
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
         max_in_snapshot_log_to_keep: kept_entries,
         replication_lag_threshold: snapshot_entries * 2,
-        purge_batch_size: 256,
+        purge_batch_size: kept_entries.min(256),
         enable_pre_vote: Some(true),
         // A restarted leader may hold less than it had applied, so it must be re-elected and append
         // an entry of its new term.
