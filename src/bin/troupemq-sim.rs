@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use troupemq::sim::{self, Coverage, Options, Report};
+use troupemq::sim::{self, Coverage, Options, Report, Scenario};
 use troupemq_core::fault_injection::InjectedFault;
 
 #[global_allocator]
@@ -16,6 +16,9 @@ struct Arguments {
     /// Seeds to simulate, as FIRST..END (END is excluded).
     #[arg(long, default_value = "1..11")]
     seeds: String,
+    /// The clients and faults to simulate.
+    #[arg(long, value_enum, default_value_t)]
+    scenario: Scenario,
     /// Number of nodes.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
@@ -79,14 +82,14 @@ fn main() -> ExitCode {
         if arguments.hours.is_some_and(|hours| simulated_ms as f64 / 3_600_000.0 >= hours) {
             break;
         }
-        let outcome = sim::run(seed, &options);
+        let outcome = sim::run_scenario(seed, arguments.scenario, &options);
         simulated_ms += outcome.simulated_ms;
         run += 1;
         coverage.merge(&outcome.coverage);
         if outcome.failure.is_some() {
             failed += 1;
             let lines = if options.aloud { 0 } else { arguments.lines };
-            print!("{}", Report { outcome: &outcome, options: &options, lines });
+            print!("{}", Report { outcome: &outcome, options: &options, lines }.of_scenario(arguments.scenario));
             if !arguments.keep_going {
                 break;
             }

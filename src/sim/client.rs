@@ -5,10 +5,12 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 use std::rc::Rc;
+use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use rand::Rng;
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
 
 use crate::mqtt::packet::{
     Connect, ConnectProperties, Disconnect, Packet, Publish, PublishAck, PublishProperties, RetainHandling, Subscribe,
@@ -16,34 +18,16 @@ use crate::mqtt::packet::{
 };
 use crate::mqtt::{ProtocolVersion, QoS, ReasonCode, codec};
 
-use super::oracle::{Ending, Oracle};
+use super::oracle::{Ending, Oracle, Published};
+use super::payload;
 use super::pipe::Pipe;
+use super::workload::{Profile, Role, STATUS_PREFIX, probe_topic};
 
 const VERSION: ProtocolVersion = ProtocolVersion::V5;
 /// After this long without a response, a client tries another node.
 const RESPONSE_TIMEOUT_MS: u64 = 20_000;
-/// After one in this many messages, a publisher reconnects without waiting for the acknowledgement.
-const ABANDON_ONE_IN: u32 = 25;
 /// Session Expiry Interval of persistent sessions, seconds.
 const EXPIRY_S: u32 = 7_200;
-
-/// A client's role and behaviour.
-#[derive(Debug, Clone)]
-pub struct Profile {
-    pub id: String,
-    pub persistent: bool,
-    pub filters: Vec<(String, QoS)>,
-    /// The topics it publishes to. `rate` is in messages per simulated second.
-    pub topics: Vec<String>,
-    pub rate: f64,
-    pub window: usize,
-    pub retain: bool,
-    pub will: bool,
-    /// Whether it disconnects shortly after each SUBACK and reconnects, to check retained messages.
-    pub visitor: bool,
-    /// Maximum delay before it acknowledges a message.
-    pub ack_delay_ms: u64,
-}
 
 /// A QoS 1 or 2 message whose exchange is not complete.
 struct Outgoing {
@@ -71,7 +55,10 @@ pub struct SimClient {
     pub subscribed: bool,
     /// Whether it has stopped creating messages.
     pub quiet: bool,
-    pub had_session: bool,
+    /// The number of its connections that were accepted.
+    accepted: usize,
+    /// The number of probe topics that it has published to.
+    probes: usize,
 }
 
 pub struct Connection {
@@ -83,8 +70,8 @@ pub struct Connection {
     last_read_ms: u64,
     acks: VecDeque<(u64, Packet)>,
     subscribe_sent: bool,
-    pub suback_ms: Option<u64>,
     will: Option<usize>,
+    /// When its role ends the connection.
     pub leave_ms: Option<u64>,
     /// When to abandon the connection without a DISCONNECT and reconnect immediately.
     pub abandon_ms: Option<u64>,
@@ -95,6 +82,20 @@ impl Connection {
         let mut bytes = BytesMut::new();
         codec::encode(packet, VERSION, &mut bytes);
         self.pipe.borrow_mut().send(&bytes);
+    }
+
+    /// Sends a message. The packet identifier of a QoS 0 message is 0.
+    fn publish(&self, message: usize, packet_id: u16, now_ms: u64, oracle: &mut Oracle) {
+        let published = oracle.message_sent(message, now_ms);
+        self.send(&Packet::Publish(Box::new(Publish {
+            dup: published.sends > 1,
+            qos: published.qos,
+            retain: published.retain,
+            topic: published.topic.into(),
+            packet_id: NonZeroU16::new(packet_id),
+            properties: PublishProperties { message_expiry_interval: published.expiry_s, ..PublishProperties::default() },
+            payload: payload::encode(message, published.padding_bytes),
+        })));
     }
 }
 
@@ -112,7 +113,8 @@ impl SimClient {
             incoming: BTreeSet::new(),
             subscribed: false,
             quiet: false,
-            had_session: false,
+            accepted: 0,
+            probes: 0,
         }
     }
 
@@ -124,13 +126,21 @@ impl SimClient {
         !self.profile.topics.is_empty()
     }
 
+    /// Whether its only connection has ended.
+    pub fn is_gone(&self) -> bool {
+        self.profile.role == Role::OneShot && self.accepted > 0 && self.connection.is_none()
+    }
+
     /// The node that it is connected to.
     pub fn node(&self) -> Option<usize> {
         self.connection.as_ref().filter(|connection| connection.online).map(|connection| connection.node)
     }
 
-    /// Whether it is online and has no unfinished exchange.
+    /// Whether it is gone, or online without an unfinished exchange.
     pub fn is_at_rest(&self) -> bool {
+        if self.is_gone() {
+            return true;
+        }
         self.is_online()
             && self.outgoing.is_empty()
             && self.incoming.is_empty()
@@ -140,20 +150,17 @@ impl SimClient {
 
     /// Sends CONNECT on a fresh connection.
     pub fn open(&mut self, node: usize, pipe: Rc<RefCell<Pipe>>, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
-        let will = self.profile.will.then(|| {
-            let delay_s = [0, 0, 2, 5][rng.random_range(0..4)];
-            (oracle.will_created(self.index, delay_s, now_ms), delay_s)
-        });
+        let will = self.profile.will_delays_s.choose(rng).map(|delay_s| (oracle.will_created(self.index, *delay_s), *delay_s));
         let connect = Connect {
             protocol: VERSION,
             clean_start: !self.profile.persistent,
             keep_alive: 0,
             client_id: self.profile.id.as_str().into(),
             will: will.map(|(id, delay_s)| Will {
-                topic: format!("w/{}", self.profile.id).into(),
+                topic: will_topic(&self.profile).into(),
                 payload: format!("w{id}").into(),
                 qos: QoS::AtLeastOnce,
-                retain: false,
+                retain: self.profile.role == Role::Device,
                 properties: WillProperties { will_delay_interval: Some(delay_s), ..WillProperties::default() },
             }),
             username: None,
@@ -172,7 +179,6 @@ impl SimClient {
             last_read_ms: now_ms,
             acks: VecDeque::new(),
             subscribe_sent: false,
-            suback_ms: None,
             will: will.map(|(id, _)| id),
             leave_ms: None,
             abandon_ms: None,
@@ -205,6 +211,10 @@ impl SimClient {
         if !self.profile.persistent {
             self.subscribed = false;
             self.incoming.clear();
+        }
+        // A device's birth message is valid for one connection only.
+        if !self.profile.persistent || self.profile.role == Role::Device {
+            self.outgoing.clear();
         }
     }
 
@@ -272,9 +282,15 @@ impl SimClient {
                 oracle
                     .trace
                     .record(now_ms, format_args!("{} is online at node {node}, session present {present}", self.profile.id));
-                oracle.connected(self.index, connection.will, present, self.had_session && self.profile.persistent, now_ms);
-                self.had_session |= self.profile.persistent;
+                let will = connection.will;
+                oracle.connected(self.index, will, present, self.accepted > 0 && self.profile.persistent);
+                self.accepted += 1;
                 self.resume();
+                if self.profile.role == Role::Device {
+                    let birth = Published { birth_of: will, ..self.message(will_topic(&self.profile), QoS::AtLeastOnce) };
+                    self.queue(oracle.message_created(birth));
+                }
+                self.plan_leaving(now_ms, rng);
             }
             Packet::Suback(suback) => {
                 if suback.reason_codes.iter().any(|code| (*code as u8) >= 0x80) {
@@ -282,11 +298,13 @@ impl SimClient {
                     connection.subscribe_sent = false;
                     return;
                 }
-                connection.suback_ms = Some(now_ms);
-                if self.profile.visitor {
-                    connection.leave_ms = Some(now_ms + 3_000);
-                }
                 self.subscribed = true;
+                if self.profile.role == Role::Collector {
+                    connection.subscribe_sent = false;
+                    self.next_message_ms = now_ms + pause_ms(&self.profile, rng);
+                    oracle.probe_topics += 1;
+                }
+                self.plan_leaving(now_ms, rng);
                 oracle.trace.record(now_ms, format_args!("{} has SUBACK", self.profile.id));
                 oracle.subscribed(self.index, now_ms);
             }
@@ -309,6 +327,33 @@ impl SimClient {
         }
     }
 
+    /// Schedules the end of the connection, once it has its subscriptions.
+    fn plan_leaving(&mut self, now_ms: u64, rng: &mut StdRng) {
+        let Some(connection) = &mut self.connection else { return };
+        if self.quiet || !(self.subscribed || self.profile.filters.is_empty()) {
+            return;
+        }
+        connection.leave_ms = match self.profile.role {
+            Role::Visitor => Some(now_ms + 3_000),
+            Role::Sleeper => Some(now_ms + rng.random_range(100..=1_000)),
+            Role::Device => Some(now_ms + rng.random_range(self.profile.period_ms.clone())),
+            Role::Steady | Role::OneShot | Role::Collector | Role::Prober => None,
+        };
+    }
+
+    fn leave_as_planned(&mut self, node: usize, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
+        let (how, away_ms) = match self.profile.role {
+            Role::Device => (if rng.random_ratio(1, 3) { Ending::Abort } else { Ending::Takeover }, 1..=30),
+            Role::Sleeper => (Ending::Disconnect, self.profile.period_ms.clone()),
+            _ => {
+                oracle.visited(self.index, node, now_ms);
+                (Ending::Disconnect, 100..=2_000)
+            }
+        };
+        self.leave(how, now_ms, oracle);
+        self.next_connect_ms = now_ms + rng.random_range(away_ms);
+    }
+
     fn delivered(&mut self, publish: &Publish, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
         let Some(connection) = &mut self.connection else { return };
         let due_ms = now_ms + rng.random_range(0..=self.profile.ack_delay_ms);
@@ -322,7 +367,7 @@ impl SimClient {
                 connection.acks.push_back((due_ms, Packet::Pubrec(ack(id))));
             }
         }
-        let text = String::from_utf8_lossy(&publish.payload);
+        let (text, _) = payload::split(&publish.payload);
         let qos = publish.qos as u8;
         let line = if text.len() > 40 { "event" } else { &text };
         oracle.trace.record(
@@ -363,7 +408,7 @@ impl SimClient {
             if out.received {
                 connection.send(&Packet::Pubrel(ack(out.packet_id)));
             } else {
-                // Makes `publish` send it again.
+                // Makes `send_queued` send it again.
                 out.sent_ms = 0;
             }
         }
@@ -374,7 +419,7 @@ impl SimClient {
         let waits_since = connection.last_read_ms.max(connection.opened_ms);
         let waits = !connection.online
             || self.outgoing.iter().any(|out| out.sent && out.sent_ms != 0)
-            || (connection.subscribe_sent && !self.subscribed);
+            || (connection.subscribe_sent && (!self.subscribed || self.profile.role == Role::Collector));
         if waits && now_ms.saturating_sub(waits_since) > RESPONSE_TIMEOUT_MS {
             self.leave(Ending::Abort, now_ms, oracle);
             self.next_connect_ms = now_ms + rng.random_range(20..=500);
@@ -384,10 +429,8 @@ impl SimClient {
             return;
         }
         if connection.leave_ms.is_some_and(|at| now_ms >= at) {
-            oracle.visited(self.index, connection.node, now_ms);
-            self.leave(Ending::Disconnect, now_ms, oracle);
-            self.next_connect_ms = now_ms + rng.random_range(100..=2_000);
-            return;
+            let node = connection.node;
+            return self.leave_as_planned(node, now_ms, rng, oracle);
         }
         if connection.abandon_ms.is_some_and(|at| now_ms >= at) {
             oracle.coverage.hit("publishers gone before they were answered");
@@ -401,70 +444,96 @@ impl SimClient {
                 connection.send(&packet);
             }
         }
-        if !self.subscribed && !connection.subscribe_sent && !self.profile.filters.is_empty() {
+        let collects = self.profile.role == Role::Collector;
+        let is_due = !self.subscribed || (collects && !self.quiet && now_ms >= self.next_message_ms);
+        if is_due && !connection.subscribe_sent && !self.profile.filters.is_empty() {
             connection.subscribe_sent = true;
-            connection.send(&Packet::Subscribe(Box::new(subscribe(&self.profile))));
+            let probe = [(probe_topic(oracle.probe_topics), QoS::AtLeastOnce)];
+            connection.send(&Packet::Subscribe(Box::new(subscribe(if collects { &probe } else { &self.profile.filters }))));
             oracle.subscribing(self.index, connection.node, now_ms);
         }
-        if !self.profile.topics.is_empty() {
-            self.publish(now_ms, rng, oracle);
+        self.send_queued(now_ms, rng, oracle);
+        if !self.quiet && self.outgoing.len() < self.profile.window {
+            self.create_message(now_ms, rng, oracle);
         }
     }
 
-    fn publish(&mut self, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
+    fn send_queued(&mut self, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
         let Some(connection) = &mut self.connection else { return };
         for out in self.outgoing.iter_mut().filter(|out| !out.received && out.sent_ms == 0) {
-            let dup = out.sent;
             out.sent = true;
             out.sent_ms = now_ms;
-            let message = oracle.message_sent(out.message, now_ms);
-            let (qos, expiry_s) = (message.qos as u8, message.expiry_s);
-            oracle.trace.record(
-                now_ms,
-                format_args!("{} sends m{}, QoS {qos}, expiry {expiry_s:?}, again: {dup}", self.profile.id, out.message),
-            );
-            connection.send(&Packet::Publish(Box::new(Publish {
-                dup,
-                qos: message.qos,
-                retain: self.profile.retain,
-                topic: message.topic.as_str().into(),
-                packet_id: NonZeroU16::new(out.packet_id),
-                properties: PublishProperties { message_expiry_interval: message.expiry_s, ..PublishProperties::default() },
-                payload: Bytes::from(format!("m{}", out.message)),
-            })));
-            if !self.quiet && rng.random_ratio(1, ABANDON_ONE_IN) {
+            connection.publish(out.message, out.packet_id, now_ms, oracle);
+            if !self.quiet && self.profile.abandon_one_in.is_some_and(|one_in| rng.random_ratio(1, one_in)) {
                 connection.abandon_ms = Some(now_ms + rng.random_range(1..=80));
             }
         }
-        if self.quiet || now_ms < self.next_message_ms || self.outgoing.len() >= self.profile.window {
+    }
+
+    /// Creates the next message if one is due.
+    fn create_message(&mut self, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
+        if self.profile.role == Role::Prober && self.probes < oracle.probe_topics {
+            self.probes = oracle.probe_topics;
+            oracle.coverage.hit("messages published right after a SUBACK");
+            let probe = self.message(probe_topic(self.probes - 1), QoS::AtLeastOnce);
+            return self.queue(oracle.message_created(probe));
+        }
+        if now_ms < self.next_message_ms {
             return;
         }
-        let pause = 1_000.0 / self.profile.rate;
-        self.next_message_ms = now_ms + rng.random_range(1.0..pause * 2.0) as u64;
-        let topic = self.profile.topics[rng.random_range(0..self.profile.topics.len())].clone();
-        let qos = if self.profile.retain {
-            QoS::AtLeastOnce
-        } else {
-            [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::AtLeastOnce, QoS::ExactlyOnce, QoS::ExactlyOnce][rng.random_range(0..5)]
-        };
-        let expiry_s = (!self.profile.retain && rng.random_ratio(1, 12)).then(|| rng.random_range(1..=4));
-        let message = oracle.message_created(self.index, topic.clone(), qos, expiry_s, self.profile.retain);
-        if qos == QoS::AtMostOnce {
-            oracle.message_sent(message, now_ms);
-            connection.send(&Packet::Publish(Box::new(Publish {
-                dup: false,
-                qos,
-                retain: false,
-                topic: topic.into(),
-                packet_id: None,
-                properties: PublishProperties { message_expiry_interval: expiry_s, ..PublishProperties::default() },
-                payload: Bytes::from(format!("m{message}")),
-            })));
-            return;
+        let Some(topic) = self.profile.topics.choose(rng) else { return };
+        let mut message = self.message(topic.clone(), QoS::AtLeastOnce);
+        self.next_message_ms = now_ms + pause_ms(&self.profile, rng);
+        if !self.profile.retain {
+            message.qos =
+                [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::AtLeastOnce, QoS::ExactlyOnce, QoS::ExactlyOnce][rng.random_range(0..5)];
+            if rng.random_ratio(1, self.profile.expiry_one_in) {
+                message.expiry_s = [1, 2, 3, 4, 10, 25].choose(rng).copied();
+            }
         }
+        if self.profile.large_one_in.is_some_and(|one_in| rng.random_ratio(1, one_in)) {
+            message.padding_bytes = payload::large_padding_bytes(rng);
+        }
+        let qos = message.qos;
+        let message = oracle.message_created(message);
+        match &self.connection {
+            Some(connection) if qos == QoS::AtMostOnce => connection.publish(message, 0, now_ms, oracle),
+            _ => self.queue(message),
+        }
+    }
+
+    /// A small message that does not expire.
+    fn message(&self, topic: String, qos: QoS) -> Published {
+        Published {
+            publisher: self.index,
+            session: if self.profile.persistent { 0 } else { self.accepted },
+            topic,
+            qos,
+            expiry_s: None,
+            retain: self.profile.retain,
+            padding_bytes: 0,
+            birth_of: None,
+            sends: 0,
+            first_sent_ms: 0,
+            acked_ms: None,
+        }
+    }
+
+    /// Queues a QoS 1 or 2 message for sending.
+    fn queue(&mut self, message: usize) {
         self.next_packet_id = self.next_packet_id % 60_000 + 1;
         self.outgoing.push_back(Outgoing { message, packet_id: self.next_packet_id, sent: false, received: false, sent_ms: 0 });
     }
+}
+
+/// Draws the time until a client's next message or subscription.
+fn pause_ms(profile: &Profile, rng: &mut StdRng) -> u64 {
+    let pause = Duration::from_secs_f64(rng.random_range(0.0..2.0) / profile.rate);
+    u64::try_from(pause.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn will_topic(profile: &Profile) -> String {
+    format!("{}{}", if profile.role == Role::Device { STATUS_PREFIX } else { "w/" }, profile.id)
 }
 
 fn ack(packet_id: u16) -> PublishAck {
@@ -476,15 +545,14 @@ fn ack(packet_id: u16) -> PublishAck {
     }
 }
 
-fn subscribe(profile: &Profile) -> Subscribe {
+fn subscribe(filters: &[(String, QoS)]) -> Subscribe {
     let options =
         |qos| SubscriptionOptions { qos, no_local: false, retain_as_published: false, retain_handling: RetainHandling::Send };
     Subscribe {
         packet_id: NonZeroU16::MAX,
         subscription_identifier: None,
         user_properties: Default::default(),
-        filters: profile
-            .filters
+        filters: filters
             .iter()
             .map(|(filter, qos)| SubscriptionRequest { filter: filter.as_str().into(), options: options(*qos) })
             .collect(),

@@ -115,6 +115,7 @@ struct State {
     synced: StateContent,
     now: StateContent,
     unsynced: VecDeque<(Changes, Vec<u8>)>,
+    snapshots: u64,
 }
 
 impl StateContent {
@@ -187,6 +188,21 @@ impl Disk {
             }
             state.crash(rng);
         }
+    }
+
+    /// Whether every shard's log lacks its first entries, so that an empty replica needs a snapshot.
+    pub fn has_purged_shard_logs(&self) -> bool {
+        self.logs.iter().skip(1).all(|log| log.lock().now.purged.is_some())
+    }
+
+    /// The number of snapshots installed since the last call.
+    pub fn take_snapshot_count(&self) -> u64 {
+        self.states.iter().map(|state| std::mem::take(&mut state.lock().snapshots)).sum()
+    }
+
+    /// Whether the value of any state record satisfies `wanted`.
+    pub fn has_record(&self, wanted: impl Fn(&[u8]) -> bool) -> bool {
+        self.states.iter().any(|state| state.lock().now.records.values().any(|value| wanted(value)))
     }
 
     fn guard(&self) -> HandleGuard {
@@ -402,6 +418,7 @@ impl Incoming for Received {
         state.unsynced.clear();
         state.now = StateContent { records, applied: Some(applied) };
         state.synced = state.now.clone();
+        state.snapshots += 1;
         Ok(())
     }
 }

@@ -2,12 +2,16 @@
 
 use rand::Rng;
 
+use crate::replica::ShardId;
+
+use super::Scenario;
 use super::client::SimClient;
-use super::node::SimNode;
+use super::node::{SHARDS, SimNode};
 use super::oracle::Ending;
+use super::workload::Role;
 use super::world::World;
 
-/// Average time between faults.
+/// Average time between the faults of the mixed scenario.
 const PAUSE_MS: u64 = 2_500;
 /// Maximum wall-clock offset. It must be too small to make sessions expire.
 const WALL_AHEAD_MAX_MS: i64 = 600_000;
@@ -20,9 +24,13 @@ pub enum Healing {
 #[derive(Default)]
 pub struct Faults {
     next_ms: u64,
+    /// The number of faults that were due so far.
+    turns: usize,
     pub healing: Vec<Healing>,
     /// Isolated nodes, and the times at which they lose power.
     pub power_cuts: Vec<(usize, u64)>,
+    /// Wall clocks that stepped ahead: the node, the size of the step, and when it is undone.
+    pub clock_returns: Vec<(usize, i64, u64)>,
     /// A node that lost its disk or was removed. It must be refilled before that happens to another
     /// node, because no guarantee holds if a majority lose their disks.
     pub refilling: Option<usize>,
@@ -30,17 +38,47 @@ pub struct Faults {
     pub removed: Option<(usize, u64)>,
 }
 
+type Fault = fn(&mut World);
+
+/// The faults that a scenario injects in turn, and the average time between them.
+fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
+    match scenario {
+        Scenario::Mixed => (&[World::random_fault], PAUSE_MS),
+        Scenario::PowerCuts => (&[World::all_lose_power], 6_000),
+        Scenario::Isolation => (&[World::cut_off_and_lose_power], 6_000),
+        Scenario::Transfers => (&[World::transfer_over_slow_links], 1_000),
+        Scenario::Snapshots => (&[World::lose_disk], 8_000),
+        Scenario::LaggingNode => (&[World::lag], 3_000),
+        Scenario::Takeovers => (&[World::lag, World::transfer_leadership], 3_000),
+        Scenario::ShortCuts => (&[World::isolate_briefly, World::reset_links, World::cut_pair, World::blip], 3_000),
+        Scenario::ClockSteps => (&[World::clock_ahead_and_back, World::transfer_leadership], 4_000),
+        Scenario::LargePayloads => (&[|world| world.kill(true), World::lose_disk, World::transfer_leadership], 4_000),
+    }
+}
+
 impl World {
     pub(super) fn faults(&mut self) {
         let now_ms = self.now_ms;
         self.heal_due();
         self.cut_power_due();
+        self.return_clocks_due();
         self.advance_membership();
+        let (faults, pause_ms) = schedule(self.scenario);
+        if self.faults.next_ms == 0 {
+            // Lets the clients publish and the logs grow first.
+            self.faults.next_ms = now_ms + pause_ms / 2;
+        }
         if now_ms < self.faults.next_ms {
             return;
         }
-        self.faults.next_ms = now_ms + self.rng.random_range(1..PAUSE_MS * 2);
-        match self.rng.random_range(0..100) {
+        let spread_ms = if self.scenario == Scenario::Mixed { pause_ms } else { pause_ms / 4 };
+        self.faults.next_ms = now_ms + self.rng.random_range(pause_ms - spread_ms..pause_ms + spread_ms);
+        faults[self.faults.turns % faults.len()](self);
+        self.faults.turns += 1;
+    }
+
+    fn random_fault(&mut self) {
+        match self.rng.random_range(0..112) {
             0..10 => self.kill(false),
             10..18 => self.kill(true),
             18..20 => self.all_lose_power(),
@@ -57,6 +95,10 @@ impl World {
             87..90 => self.lose_disk(),
             90..92 => self.remove_a_member(),
             92..96 => self.cut_off_and_lose_power(),
+            96..100 => self.transfer_leadership(),
+            100..103 => self.lag(),
+            103..106 => self.isolate_briefly(),
+            106..108 => self.clock_ahead_and_back(),
             _ => self.disturb_clients(),
         }
     }
@@ -88,7 +130,7 @@ impl World {
     pub(super) fn crash(&mut self, node: usize, power_lost: bool) {
         let net = std::rc::Rc::clone(&self.net);
         self.nodes[node].crash(&net, &mut self.rng, power_lost);
-        let longest = if self.rng.random_ratio(1, 3) { 20_000 } else { 3_000 };
+        let longest = if self.scenario == Scenario::Mixed && self.rng.random_ratio(1, 3) { 20_000 } else { 3_000 };
         self.nodes[node].restart_at_ms = Some(self.now_ms + self.rng.random_range(50..longest));
         self.oracle.node_crashed(self.now_ms);
     }
@@ -125,13 +167,23 @@ impl World {
     }
 
     fn cut_ms(&mut self) -> u64 {
-        let longest = if self.rng.random_ratio(1, 3) { 25_000 } else { 5_000 };
+        let longest = if self.scenario == Scenario::Mixed && self.rng.random_ratio(1, 3) { 25_000 } else { 5_000 };
         self.rng.random_range(300..longest)
     }
 
     fn isolate(&mut self) {
-        let node = self.rng.random_range(0..self.nodes.len());
         let for_ms = self.cut_ms();
+        self.isolate_for(for_ms);
+    }
+
+    /// Isolates a node for so short a time that its clients stay connected.
+    fn isolate_briefly(&mut self) {
+        let for_ms = self.rng.random_range(1_500..2_500);
+        self.isolate_for(for_ms);
+    }
+
+    fn isolate_for(&mut self, for_ms: u64) {
+        let node = self.rng.random_range(0..self.nodes.len());
         self.fault("nodes isolated", format_args!("node {node} for {for_ms} ms"));
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             self.cut(node, other, for_ms);
@@ -176,6 +228,41 @@ impl World {
         self.faults.healing.push(Healing::Direction { from, to, at_ms: self.now_ms + for_ms });
     }
 
+    fn delay(&mut self, from: usize, to: usize, delay_ms: u64, for_ms: u64) {
+        self.net.change_direction(from, to, |direction| direction.delay_ms = (delay_ms / 2, delay_ms));
+        self.faults.healing.push(Healing::Direction { from, to, at_ms: self.now_ms + for_ms });
+    }
+
+    /// Delays all traffic to one node, so that it applies commands later than the others.
+    fn lag(&mut self) {
+        let node = self.rng.random_range(0..self.nodes.len());
+        let (delay_ms, for_ms) = (self.rng.random_range(100..300), self.rng.random_range(1_500..2_250));
+        self.fault("lagging nodes", format_args!("node {node} by {delay_ms} ms, for {for_ms} ms"));
+        for other in (0..self.nodes.len()).filter(|other| *other != node) {
+            self.delay(other, node, delay_ms, for_ms);
+        }
+    }
+
+    /// Makes the leader of a random shard hand over. It stays alive, so it resends its pending
+    /// commands to its successor.
+    fn transfer_leadership(&mut self) {
+        let shard = ShardId(self.rng.random_range(0..SHARDS));
+        let Some(node) = self.nodes.iter().position(|node| node.leads(shard) && !node.is_paused(self.now_ms)) else { return };
+        self.fault("leadership transfers", format_args!("from node {node}"));
+        self.nodes[node].transfer_leadership(&self.net);
+    }
+
+    /// Slow links keep more commands pending while the leader changes.
+    fn transfer_over_slow_links(&mut self) {
+        for from in 0..self.nodes.len() {
+            for to in (0..self.nodes.len()).filter(|to| *to != from) {
+                let delay_ms = self.rng.random_range(20..80);
+                self.delay(from, to, delay_ms, 700);
+            }
+        }
+        self.transfer_leadership();
+    }
+
     fn reset_links(&mut self) {
         let (from, to) = self.random_pair();
         self.fault("connections of a pair reset", format_args!("{from} and {to}"));
@@ -185,10 +272,34 @@ impl World {
     fn clock_jump(&mut self) {
         let node = self.rng.random_range(0..self.nodes.len());
         let by_ms = self.rng.random_range(-120_000..=120_000);
+        self.step_clock(node, by_ms);
+    }
+
+    /// Steps a wall clock ahead for a moment, preferably that of a shard's leader.
+    fn clock_ahead_and_back(&mut self) {
+        let shard = ShardId(self.rng.random_range(0..SHARDS));
+        let node = self.nodes.iter().position(|node| node.leads(shard)).unwrap_or(0);
+        let by_ms = self.rng.random_range(30_000..=120_000);
+        let by_ms = self.step_clock(node, by_ms);
+        self.faults.clock_returns.push((node, by_ms, self.now_ms + self.rng.random_range(500..2_500)));
+    }
+
+    fn return_clocks_due(&mut self) {
+        let now_ms = self.now_ms;
+        let due: Vec<_> = self.faults.clock_returns.extract_if(.., |(_, _, at_ms)| *at_ms <= now_ms).collect();
+        for (node, by_ms, _) in due {
+            self.step_clock(node, -by_ms);
+        }
+    }
+
+    /// Returns the size of the step, which is limited.
+    fn step_clock(&mut self, node: usize, by_ms: i64) -> i64 {
         let ahead_ms = (self.nodes[node].wall_ahead_ms + by_ms).clamp(-WALL_AHEAD_MAX_MS, WALL_AHEAD_MAX_MS);
         let by_ms = ahead_ms - self.nodes[node].wall_ahead_ms;
         self.fault("jumps of a wall clock", format_args!("node {node} by {by_ms} ms"));
         self.nodes[node].jump(by_ms);
+        self.oracle.clock_stepped(self.now_ms);
+        by_ms
     }
 
     fn slow_disk(&mut self) {
@@ -295,6 +406,8 @@ impl World {
                 continue;
             }
             let how = [Ending::Disconnect, Ending::Abort, Ending::Takeover, Ending::Takeover][self.rng.random_range(0..4)];
+            let stays_away = self.clients[client].profile.role == Role::OneShot;
+            let how = if stays_away && how == Ending::Takeover { Ending::Abort } else { how };
             self.clients[client].leave(how, self.now_ms, &mut self.oracle);
             let longest = if how == Ending::Takeover { 20 } else { 10_000 };
             self.clients[client].next_connect_ms = self.now_ms + self.rng.random_range(1..longest);

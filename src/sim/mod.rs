@@ -17,8 +17,12 @@ mod faults;
 mod network;
 mod node;
 mod oracle;
+mod payload;
 mod pipe;
+mod replica_checks;
+mod scenario;
 mod trace;
+mod workload;
 mod world;
 
 use std::fmt;
@@ -27,7 +31,8 @@ use crate::config::{self, Settings};
 use troupemq_core::fault_injection::InjectedFault;
 
 pub use coverage::Coverage;
-pub use world::run;
+pub use scenario::Scenario;
+pub use world::{run, run_scenario};
 
 /// Options of a simulation run.
 #[derive(Debug, Clone)]
@@ -68,6 +73,17 @@ pub struct Report<'a> {
 
 impl fmt::Display for Report<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(Scenario::Mixed, f)
+    }
+}
+
+impl Report<'_> {
+    /// The report for an outcome of `run_scenario`.
+    pub fn of_scenario(&self, scenario: Scenario) -> impl fmt::Display {
+        fmt::from_fn(move |f| self.write(scenario, f))
+    }
+
+    fn write(&self, scenario: Scenario, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(failure) = &self.outcome.failure else { return Ok(()) };
         for line in self.outcome.trace.iter().skip(self.outcome.trace.len().saturating_sub(self.lines)) {
             writeln!(f, "{line}")?;
@@ -75,6 +91,9 @@ impl fmt::Display for Report<'_> {
         let Options { nodes, chaos_ms, plant, .. } = self.options;
         writeln!(f, "seed {} fails after {} s: {failure}", self.outcome.seed, self.outcome.simulated_ms / 1000)?;
         write!(f, "replay: make sim ARGS='--replay {} --nodes {nodes} --chaos-s {}", self.outcome.seed, chaos_ms / 1000)?;
+        if scenario != Scenario::Mixed {
+            write!(f, " --scenario {}", scenario.name())?;
+        }
         match plant {
             Some(plant) => writeln!(f, " --plant {plant:?}'"),
             None => writeln!(f, "'"),

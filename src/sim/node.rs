@@ -36,6 +36,8 @@ use super::network::{self, Network};
 use super::pipe::{NodeEnd, Pipe};
 
 pub const SHARDS: u16 = 2;
+/// The number of Raft groups: `meta`, then the shards.
+pub const GROUPS: usize = SHARDS as usize + 1;
 /// Time limit of a graceful shutdown, on the node's own clock.
 const STOP_MAX: Duration = Duration::from_secs(12);
 
@@ -43,7 +45,7 @@ const STOP_MAX: Duration = Duration::from_secs(12);
 pub struct SimNode {
     pub index: usize,
     pub name: String,
-    disk: Arc<Disk>,
+    pub disk: Arc<Disk>,
     process: Option<Process>,
     /// How fast its clocks run ahead, in parts per million.
     pub drift_ppm: i64,
@@ -57,6 +59,8 @@ pub struct SimNode {
     pub disk_busy_until_ms: u64,
     /// Whether it was removed from the cluster and must not restart yet.
     pub is_out: bool,
+    /// The highest term per group that it has had with its current disk.
+    pub stored_terms: [u64; GROUPS],
 }
 
 /// The parts of a running broker that the simulator uses. The fields drop in this order, so the
@@ -88,6 +92,7 @@ impl SimNode {
             restart_at_ms: None,
             disk_busy_until_ms: 0,
             is_out: false,
+            stored_terms: [0; GROUPS],
         }
     }
 
@@ -238,6 +243,7 @@ impl SimNode {
     /// Replaces the disk with an empty one.
     pub fn lose_disk(&mut self) {
         self.disk = Disk::new(SHARDS + 1);
+        self.stored_terms = [0; GROUPS];
     }
 
     /// Starts a graceful shutdown.
@@ -321,6 +327,16 @@ impl SimNode {
     pub fn groups(&self) -> Vec<(u64, u64, u64)> {
         let status = self.query(Cluster::status);
         status.map_or_else(Vec::new, |s| s.groups.iter().map(|g| (g.term, g.applied_index, g.snapshot_index)).collect())
+    }
+
+    /// Starts transferring the leadership of all groups that this node leads.
+    pub fn transfer_leadership(&mut self, net: &Network) {
+        self.within(net, async |running| {
+            let cluster = running.cluster.clone();
+            actix_rt::spawn(async move {
+                let _ = cluster.transfer_leadership(None, None, |_| ()).await;
+            });
+        });
     }
 
     /// Starts removing another node from the cluster. The caller retries if needed.

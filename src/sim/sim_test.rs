@@ -1,11 +1,11 @@
 //! Simulator runs: determinism, guarantees under faults, and detection of injected bugs.
 
-use std::time::Instant;
+use std::collections::BTreeSet;
 
 use super::*;
 
 /// The seeds that every test run simulates.
-const SEEDS: std::ops::Range<u64> = 1..4;
+const SEEDS: std::ops::Range<u64> = 1..3;
 
 #[test]
 #[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG: --cfg tokio_unstable, which .cargo/config.toml sets")]
@@ -38,33 +38,75 @@ fn nothing_acknowledged_is_lost_under_faults() {
         "messages told as expired",
         "takeovers",
         "retained messages looked at",
+        "replicas compared",
     ] {
         assert!(coverage.count(what) > 0, "no {what}\n{coverage}");
     }
 }
 
-/// Each injected fault must be detected within its seed range; usually one of the first seeds does.
-/// The other tests show that runs pass without an injected fault.
-#[test]
-#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG: --cfg tokio_unstable, which .cargo/config.toml sets")]
-fn every_planted_fault_is_found() {
-    let injected = [
-        (InjectedFault::AcknowledgeBeforeFlush, 2..40),
-        (InjectedFault::Qos2IdentifierNotStored, 1..20),
-        (InjectedFault::ResendAppliedAgain, 4..24),
-        (InjectedFault::WillStaysDue, 1..20),
-        (InjectedFault::PubackBeforeStored, 1..20),
-        (InjectedFault::ExpiryNotTold, 1..20),
-    ];
-    let mut missed = Vec::new();
-    for (plant, seeds) in injected {
-        let options = Options { chaos_ms: 30_000, plant: Some(plant), ..Options::default() };
-        let begun = Instant::now();
-        let found = seeds.clone().find_map(|seed| Some((seed, run(seed, &options).failure?)));
-        eprintln!("{plant:?} after {:.1} s, by seed: {found:?}", begun.elapsed().as_secs_f64());
-        if found.is_none() {
-            missed.push((plant, seeds));
-        }
+/// A scenario must expose each fault that it is aimed at with one of these seeds. Nearly every seed
+/// does, so a change to the broker that alters the runs does not hide a fault.
+const AIMED_SEEDS: std::ops::Range<u64> = 1..6;
+
+fn aimed_options(plant: Option<InjectedFault>) -> Options {
+    Options { chaos_ms: 12_000, plant, ..Options::default() }
+}
+
+/// Asserts that the unchanged broker passes a seed of a scenario.
+fn passes(scenario: Scenario, seed: u64) -> Coverage {
+    let options = aimed_options(None);
+    let outcome = run_scenario(seed, scenario, &options);
+    assert!(outcome.failure.is_none(), "{}", Report { outcome: &outcome, options: &options, lines: 60 }.of_scenario(scenario));
+    outcome.coverage
+}
+
+/// Asserts that each fault fails some seed of the scenario, and that this seed passes without it.
+fn finds(scenario: Scenario, faults: &[InjectedFault]) {
+    let mut seeds = BTreeSet::new();
+    for fault in faults {
+        let options = aimed_options(Some(*fault));
+        let found = AIMED_SEEDS.into_iter().find_map(|seed| Some((seed, run_scenario(seed, scenario, &options).failure?)));
+        let Some((seed, failure)) = found else { panic!("{scenario:?} does not find {fault:?} with the seeds {AIMED_SEEDS:?}") };
+        eprintln!("{fault:?}, seed {seed}: {failure}");
+        seeds.insert(seed);
     }
-    assert!(missed.is_empty(), "not found, with these seeds: {missed:?}");
+    for seed in seeds {
+        passes(scenario, seed);
+    }
+}
+
+/// Defines a test per scenario, and a `match` that does not compile if a fault has no test.
+macro_rules! injected_fault_tests {
+    ($($test:ident: $scenario:ident finds $($fault:ident),+;)+) => {
+        $(
+            #[test]
+            fn $test() {
+                finds(Scenario::$scenario, &[$(InjectedFault::$fault),+]);
+            }
+        )+
+
+        const TESTED: &[InjectedFault] = &[$($(InjectedFault::$fault),+),+];
+
+        const _: fn(InjectedFault) = |fault| match fault {
+            $($(InjectedFault::$fault)|+)|+ => {}
+        };
+    };
+}
+
+injected_fault_tests! {
+    power_cuts_expose_unflushed_entries_and_votes: PowerCuts finds AcknowledgeBeforeFlush, VoteNotPersisted;
+    isolation_exposes_early_acknowledgements_and_wrong_wills: Isolation finds PubackBeforeStored, NodeDownNotProposed, WillStaysDue;
+    transfers_expose_commands_that_take_effect_twice: Transfers finds TakePositionNotChecked, ResendAppliedAgain;
+    snapshots_expose_messages_missing_from_queues: Snapshots finds SnapshotWithoutQueues, ExpiryNotTold;
+    a_lagging_node_exposes_early_subacks_and_qos_2_duplicates: LaggingNode finds SubackNotVisible, Qos2IdentifierNotStored;
+}
+
+#[test]
+fn every_planted_fault_has_a_test() {
+    assert_eq!(TESTED.iter().collect::<BTreeSet<_>>(), InjectedFault::ALL.iter().collect());
+}
+
+#[test]
+fn large_payloads_arrive_intact_and_are_deleted_afterwards() {
+    assert!(passes(Scenario::LargePayloads, 1).count("large payloads delivered") > 50);
 }

@@ -7,17 +7,17 @@ use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
 use crate::config::Settings;
-use crate::mqtt::QoS;
-use crate::replica::{ShardId, State};
+use crate::replica::ShardId;
 use troupemq_core::fault_injection::{self, InjectedFault};
 
-use super::client::{Profile, SimClient};
+use super::client::SimClient;
 use super::faults::Faults;
 use super::network::Network;
-use super::node::{SHARDS, SimNode};
+use super::node::{GROUPS, SHARDS, SimNode};
 use super::oracle::Oracle;
 use super::trace::Trace;
-use super::{Options, Outcome};
+use super::workload;
+use super::{Options, Outcome, Scenario};
 
 /// Simulated time per step.
 const STEP_MS: u64 = 5;
@@ -26,12 +26,9 @@ const READY_MS_MAX: u64 = 60_000;
 const REST_MS_MAX: u64 = 180_000;
 /// The system counts as idle after this long without a delivery.
 const REST_MS: u64 = 8_000;
-/// Idle replicas must be equal at some point within this time.
-const EQUAL_MS_MAX: u64 = 2_000;
-/// Maximum range of log indexes that an idle shard's outbox may span.
-const OUTBOX_REST_MAX: u64 = 20_000;
 
 pub struct World {
+    pub scenario: Scenario,
     pub now_ms: u64,
     pub rng: StdRng,
     pub nodes: Vec<SimNode>,
@@ -39,13 +36,20 @@ pub struct World {
     pub net: Rc<Network>,
     pub oracle: Oracle,
     pub faults: Faults,
+    /// Per shard, the number of comparisons in a row at which its replicas differed.
+    pub mismatches: [u32; SHARDS as usize],
     settings: Settings,
     terms: Vec<u64>,
     steps: u64,
 }
 
-/// Simulates one seed to its end.
+/// Simulates one seed of the mixed scenario to its end.
 pub fn run(seed: u64, options: &Options) -> Outcome {
+    run_scenario(seed, Scenario::Mixed, options)
+}
+
+/// Simulates one seed of a scenario to its end.
+pub fn run_scenario(seed: u64, scenario: Scenario, options: &Options) -> Outcome {
     fault_injection::inject(options.plant);
     if std::env::var_os("SIM_LOG").is_some() {
         let _ = tracing_subscriber::fmt()
@@ -55,7 +59,7 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
             .with_writer(std::io::stderr)
             .try_init();
     }
-    let mut world = World::new(seed, options);
+    let mut world = World::new(seed, scenario, options);
     world.simulate(options.chaos_ms);
     let outcome = world.outcome(seed);
     drop(world);
@@ -64,9 +68,9 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
 }
 
 impl World {
-    fn new(seed: u64, options: &Options) -> Self {
+    fn new(seed: u64, scenario: Scenario, options: &Options) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
-        let profiles = profiles(&mut rng);
+        let profiles = workload::profiles(scenario, options.nodes, &mut rng);
         let net = Rc::new(Network::new(options.nodes, StdRng::seed_from_u64(rng.random())));
         let mut nodes: Vec<SimNode> = (0..options.nodes).map(SimNode::new).collect();
         for node in &mut nodes {
@@ -75,15 +79,17 @@ impl World {
         }
         let clients = profiles.iter().enumerate().map(|(index, profile)| SimClient::new(index, profile.clone())).collect();
         Self {
+            scenario,
             now_ms: 0,
             rng,
             nodes,
             clients,
             net,
-            oracle: Oracle::new(Trace::new(options.aloud), profiles, options.nodes),
+            oracle: Oracle::new(Trace::new(options.aloud), scenario, profiles, options.nodes),
             faults: Faults::default(),
+            mismatches: Default::default(),
             settings: super::settings(),
-            terms: vec![0; usize::from(SHARDS) + 1],
+            terms: vec![0; GROUPS],
             steps: 0,
         }
     }
@@ -108,8 +114,10 @@ impl World {
         self.clients[1].next_connect_ms = self.now_ms;
         self.until("the watcher of wills", READY_MS_MAX, |world| world.clients[1].subscribed);
         for client in self.clients.iter_mut().filter(|client| client.next_connect_ms == u64::MAX) {
-            let is_publisher = !client.profile.topics.is_empty();
-            client.next_connect_ms = self.now_ms + u64::from(is_publisher) * 2_000;
+            client.next_connect_ms = self.now_ms + u64::from(client.is_publisher()) * 500;
+        }
+        if self.scenario == Scenario::Snapshots {
+            self.until("purged logs", READY_MS_MAX, |world| world.nodes.iter().all(|node| node.disk.has_purged_shard_logs()));
         }
         let chaos_begins_ms = self.now_ms + 1_000;
         let chaos_ends_ms = self.now_ms + chaos_ms;
@@ -122,7 +130,7 @@ impl World {
         self.recover_and_check();
     }
 
-    fn until(&mut self, what: &str, ms_max: u64, condition: impl Fn(&Self) -> bool) {
+    pub(super) fn until(&mut self, what: &str, ms_max: u64, condition: impl Fn(&Self) -> bool) {
         let end_ms = self.now_ms + ms_max;
         while !condition(self) && self.oracle.failure.is_none() {
             if self.now_ms >= end_ms {
@@ -145,7 +153,7 @@ impl World {
         let applied: Vec<Vec<(u64, u64, u64)>> = self.nodes.iter().map(SimNode::groups).collect();
         let same_term =
             applied.windows(2).all(|pair| pair[0].iter().zip(&pair[1]).all(|(a, b)| a.0 == b.0 && a.1.abs_diff(b.1) < 20));
-        same_term && applied.iter().all(|groups| groups.len() == usize::from(SHARDS) + 1)
+        same_term && applied.iter().all(|groups| groups.len() == GROUPS)
     }
 
     /// Ends all faults, waits until the system is idle, and checks that nothing is missing.
@@ -157,6 +165,7 @@ impl World {
         self.net.heal();
         self.faults.healing.clear();
         self.faults.power_cuts.clear();
+        self.faults.clock_returns.clear();
         if let Some((removed, at_ms)) = &mut self.faults.removed {
             let _ = removed;
             *at_ms = (*at_ms).min(self.now_ms + 10_000);
@@ -168,7 +177,6 @@ impl World {
         for client in &mut self.clients {
             client.quiet = true;
             client.next_connect_ms = client.next_connect_ms.min(self.now_ms);
-            client.profile.visitor = false;
             if let Some(connection) = &mut client.connection {
                 (connection.leave_ms, connection.abandon_ms) = (None, None);
             }
@@ -197,7 +205,7 @@ impl World {
 
     fn check_rest(&mut self) {
         let online: Vec<usize> = self.clients.iter().filter(|client| client.is_online()).map(|client| client.index).collect();
-        if online.len() < self.clients.len() {
+        if self.clients.iter().any(|client| !client.is_online() && !client.is_gone()) {
             self.oracle.fail("some clients are offline after recovery".to_owned());
         }
         for client in &self.clients {
@@ -208,50 +216,14 @@ impl World {
             }
         }
         self.oracle.at_rest(&online);
-        self.check_replicas();
-    }
-
-    fn digests(&self, shard: ShardId) -> Vec<u64> {
-        self.nodes.iter().filter_map(|node| node.read(shard, |state| state.digest())).collect()
-    }
-
-    /// Checks that the replicas converge and that no messages or commands are left over.
-    fn check_replicas(&mut self) {
-        for shard in (0..SHARDS).map(ShardId) {
-            let differ = |digests: &[u64]| digests.windows(2).any(|pair| pair[0] != pair[1]);
-            let by_ms = self.now_ms + EQUAL_MS_MAX;
-            while differ(&self.digests(shard)) && self.now_ms < by_ms {
-                self.step();
-            }
-            let digests = self.digests(shard);
-            if differ(&digests) {
-                self.oracle.fail(format!("replicas of shard {} differ: {digests:x?}", shard.0));
-            }
-            for node in &self.nodes {
-                let Some((queued, bounds)) = node.read(shard, |state| (state.queued_count(), state.outbox_bounds())) else {
-                    continue;
-                };
-                let outbox = bounds.1.index.saturating_sub(bounds.0.index);
-                if queued > 0 || outbox > OUTBOX_REST_MAX || node.pending() > 0 {
-                    let pending = node.pending();
-                    let queues = node.read(shard, queues).unwrap_or_default();
-                    let leader = self.nodes.iter().position(|node| node.leads(shard));
-                    let what = format!(
-                        "idle node {} still holds {queued} queued messages in shard {} ({queues}; leader {leader:?}), {outbox} outbox \
-                         entries and {pending} commands",
-                        node.index, shard.0
-                    );
-                    self.oracle.fail(what);
-                    return;
-                }
-            }
-        }
+        self.check_idle_replicas();
     }
 
     fn start(&mut self, node: usize) {
         let nodes = self.nodes.len();
         let net = Rc::clone(&self.net);
         self.oracle.trace.record(self.now_ms, format_args!("node {node} starts"));
+        self.oracle.node_started(self.now_ms);
         if let Err(error) = self.nodes[node].start(nodes, &self.settings, &net, &mut self.rng, self.now_ms) {
             self.oracle.fail(format!("node {node} failed to start: {error}"));
         }
@@ -263,12 +235,14 @@ impl World {
         let now_ms = self.now_ms;
         let powered: Vec<bool> = self.nodes.iter().map(|node| node.is_running() || node.restart_at_ms.is_none()).collect();
         self.net.step(now_ms, |node| powered.get(node).copied().unwrap_or(false));
+        let mut started = Vec::new();
         for node in 0..self.nodes.len() {
             if !self.nodes[node].is_running()
                 && !self.nodes[node].is_out
                 && self.nodes[node].restart_at_ms.is_some_and(|at| at <= now_ms)
             {
                 self.start(node);
+                started.push(node);
             }
             if self.nodes[node].is_stopped() {
                 let net = Rc::clone(&self.net);
@@ -285,8 +259,15 @@ impl World {
                 self.nodes[node].turn(&net, STEP_MS, now_ms);
             }
         }
+        // These nodes have read their disks, and have not yet heard a term from a peer.
+        for node in started {
+            self.check_terms(node, &self.nodes[node].groups());
+        }
         if now_ms.is_multiple_of(100) {
             self.sample();
+        }
+        if now_ms.is_multiple_of(1_000) {
+            self.compare_replicas();
         }
     }
 
@@ -294,10 +275,10 @@ impl World {
         let net = Rc::clone(&self.net);
         for client in &mut self.clients {
             client.step(self.now_ms, &mut self.rng, &mut self.oracle);
-            if client.connection.is_some() || self.now_ms < client.next_connect_ms {
+            if client.connection.is_some() || client.is_gone() || self.now_ms < client.next_connect_ms {
                 continue;
             }
-            let node = self.rng.random_range(0..self.nodes.len());
+            let node = client.profile.home.unwrap_or_else(|| self.rng.random_range(0..self.nodes.len()));
             client.next_connect_ms = self.now_ms + 200;
             if self.nodes[node].is_paused(self.now_ms) {
                 continue;
@@ -315,8 +296,12 @@ impl World {
             let (bytes, connects) = self.net.totals();
             self.oracle.trace.record(self.now_ms, format_args!("{bytes} bytes between nodes, {connects} connections"));
         }
-        for node in &self.nodes {
-            for (group, (term, _, _)) in node.groups().into_iter().enumerate() {
+        for node in 0..self.nodes.len() {
+            let groups = self.nodes[node].groups();
+            self.check_terms(node, &groups);
+            let node = &self.nodes[node];
+            self.oracle.coverage.add("snapshots installed", node.disk.take_snapshot_count());
+            for (group, (term, _, _)) in groups.into_iter().enumerate() {
                 if term > self.terms[group] {
                     self.oracle.coverage.add("terms", term - self.terms[group]);
                     self.terms[group] = term;
@@ -365,60 +350,4 @@ impl Drop for World {
             node.crash(&net, &mut self.rng, false);
         }
     }
-}
-
-/// Lists the non-empty queues and their lengths.
-fn queues(state: &State) -> String {
-    let sessions = state.sessions().map(|session| (session.client.to_string(), session.queue.entries.len()));
-    let groups = state.groups().map(|(id, group)| (id.full().to_string(), group.queue.entries.len()));
-    let held = sessions.chain(groups).filter(|(_, count)| *count > 0);
-    held.map(|(owner, count)| format!("{owner} {count}")).collect::<Vec<_>>().join(", ")
-}
-
-fn profiles(rng: &mut StdRng) -> Vec<Profile> {
-    use QoS::{AtLeastOnce, ExactlyOnce};
-    let base = |id: &str, persistent: bool, filters: &[(&str, QoS)]| Profile {
-        id: id.to_owned(),
-        persistent,
-        filters: filters.iter().map(|(filter, qos)| ((*filter).to_owned(), *qos)).collect(),
-        topics: Vec::new(),
-        rate: 1.0,
-        window: 8,
-        retain: false,
-        will: false,
-        visitor: false,
-        ack_delay_ms: 60,
-    };
-    let mut all = vec![
-        base("events", true, &[("$client-events/#", AtLeastOnce), ("$expired/#", AtLeastOnce)]),
-        base("wills", true, &[("w/#", AtLeastOnce)]),
-        base("all-2", true, &[("t/#", ExactlyOnce)]),
-        base("all-1", true, &[("t/+/0", AtLeastOnce), ("t/#", AtLeastOnce)]),
-        base("some-2", true, &[("t/pub-0/#", ExactlyOnce)]),
-        base("clean", false, &[("t/#", ExactlyOnce)]),
-        base("g-1", true, &[("$share/g/t/#", ExactlyOnce)]),
-        base("g-2", true, &[("$share/g/t/#", ExactlyOnce)]),
-        base("g-3", true, &[("$share/g/t/#", ExactlyOnce)]),
-        base("h-1", true, &[("$share/h/t/#", AtLeastOnce)]),
-        base("h-2", true, &[("$share/h/t/#", AtLeastOnce)]),
-        base("late-1", true, &[("t/#", ExactlyOnce)]),
-        base("late-2", true, &[("t/#", AtLeastOnce)]),
-        base("late-3", true, &[("t/+/1", ExactlyOnce)]),
-        base("late-4", true, &[("t/#", ExactlyOnce)]),
-        Profile { visitor: true, ..base("visitor-1", false, &[("r/#", AtLeastOnce)]) },
-        Profile { visitor: true, ..base("visitor-2", false, &[("r/#", ExactlyOnce)]) },
-        Profile { will: true, ..base("willing-1", true, &[]) },
-        Profile { will: true, ..base("willing-2", false, &[]) },
-    ];
-    for number in 0..3 {
-        let id = format!("pub-{number}");
-        let topics = (0..2).map(|at| format!("t/{id}/{at}")).collect();
-        let rate = rng.random_range(1.0..5.0);
-        all.push(Profile { topics, rate, will: number == 0, ..base(&id, true, &[]) });
-    }
-    for number in 0..2 {
-        let topics = vec![format!("r/{number}")];
-        all.push(Profile { topics, rate: 1.0, window: 1, retain: true, ..base(&format!("keeper-{number}"), true, &[]) });
-    }
-    all
 }

@@ -1,12 +1,15 @@
 //! Checks delivery. An acknowledged message reaches each session, and one member of each shared
 //! subscription, at least once for QoS 1 and exactly once for QoS 2. Order holds per publisher,
 //! topic and QoS, and no message is queued twice.
+//!
+//! A clean session is owed the same for as long as its connection lives, unless the loss is
+//! reported on `$dropped`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::mqtt::QoS;
 
-use super::super::client::Profile;
+use super::super::workload::Profile;
 use super::expired::Expiries;
 use super::{Published, matches};
 
@@ -16,12 +19,39 @@ struct Session {
     subscribed_ms: Option<u64>,
     /// The packet identifier of each message's first delivery.
     seen: BTreeMap<usize, u16>,
-    /// The newest message per publisher, topic, published QoS and granted QoS.
-    newest: BTreeMap<(usize, String, u8, u8), usize>,
+    /// The newest message per stream.
+    newest: BTreeMap<Stream, usize>,
+}
+
+/// Messages that must stay in order: the publisher, its session, the topic and the QoS.
+type Stream = (usize, usize, String, u8);
+
+fn stream(published: &Published) -> Stream {
+    (published.publisher, published.session, published.topic.clone(), published.qos as u8)
+}
+
+impl Session {
+    /// Whether the message was acknowledged, and published after the session's SUBACK.
+    fn is_owed(&self, profile: &Profile, published: &Published) -> bool {
+        let wants = |(filter, qos): &(String, QoS)| {
+            let plain = filter.strip_prefix("$share/").map_or(filter.as_str(), |rest| rest.split_once('/').map_or("", |r| r.1));
+            *qos != QoS::AtMostOnce && matches(plain, &published.topic)
+        };
+        published.qos != QoS::AtMostOnce
+            && !published.retain
+            && (published.expiry_s.is_none() || published.sends == 1)
+            && published.acked_ms.is_some()
+            && self.subscribed_ms.is_some_and(|at| at < published.first_sent_ms)
+            && profile.filters.iter().any(wants)
+    }
 }
 
 pub(super) struct Deliveries {
     sessions: Vec<Session>,
+    /// Clean sessions that have ended, with their clients.
+    ended: Vec<(usize, Session)>,
+    /// The reports on `$dropped`: the message, and a client id or a full shared subscription.
+    dropped: BTreeSet<(usize, String)>,
     /// Clients whose sessions outlive their connections.
     persistent: Vec<bool>,
     /// Each client's share name, if it has a shared subscription.
@@ -38,6 +68,8 @@ impl Deliveries {
     pub(super) fn new(profiles: &[Profile]) -> Self {
         Self {
             sessions: profiles.iter().map(|_| Session::default()).collect(),
+            ended: Vec::new(),
+            dropped: BTreeSet::new(),
             persistent: profiles.iter().map(|profile| profile.persistent).collect(),
             shares: profiles.iter().map(share_of).collect(),
             shared_seen: BTreeMap::new(),
@@ -45,7 +77,14 @@ impl Deliveries {
     }
 
     pub(super) fn session_ended(&mut self, client: usize) {
-        self.sessions[client] = Session::default();
+        let session = std::mem::take(&mut self.sessions[client]);
+        if !session.seen.is_empty() {
+            self.ended.push((client, session));
+        }
+    }
+
+    pub(super) fn dropped(&mut self, message: usize, receiver: &str) {
+        self.dropped.insert((message, receiver.to_owned()));
     }
 
     pub(super) fn subscribed(&mut self, client: usize, now_ms: u64) {
@@ -96,8 +135,7 @@ impl Deliveries {
         if published.qos == QoS::AtMostOnce {
             return Ok(false);
         }
-        let key = (published.publisher, published.topic.clone(), published.qos as u8, qos as u8);
-        if let Some(newest) = session.newest.insert(key, message)
+        if let Some(newest) = session.newest.insert(stream(published), message)
             && newest > message
         {
             return Err(format!("m{message} was delivered after m{newest} of the same publisher, topic and QoS"));
@@ -106,21 +144,10 @@ impl Deliveries {
     }
 
     pub(super) fn at_rest(&self, messages: &[Published], profiles: &[Profile], expiries: &Expiries) -> Result<(), String> {
-        let kept = |published: &Published| {
-            published.qos != QoS::AtMostOnce && !published.retain && (published.expiry_s.is_none() || published.sends == 1)
-        };
-        for (message, published) in
-            messages.iter().enumerate().filter(|(_, published)| kept(published) && published.acked_ms.is_some())
-        {
+        for (message, published) in messages.iter().enumerate() {
             for (client, profile) in profiles.iter().enumerate().filter(|(_, profile)| profile.persistent) {
                 let session = &self.sessions[client];
-                let was_subscribed = session.subscribed_ms.is_some_and(|at| at < published.first_sent_ms);
-                let wants = |(filter, qos): &(String, QoS)| {
-                    let plain =
-                        filter.strip_prefix("$share/").map_or(filter.as_str(), |rest| rest.split_once('/').map_or("", |r| r.1));
-                    *qos != QoS::AtMostOnce && matches(plain, &published.topic)
-                };
-                if !was_subscribed || !profile.filters.iter().any(wants) {
+                if !session.is_owed(profile, published) {
                     continue;
                 }
                 let had = match &self.shares[client] {
@@ -134,13 +161,48 @@ impl Deliveries {
                     None => expiries.is_reported(message, &profile.id),
                 };
                 if !had && (published.expiry_s.is_none() || !reported()) {
-                    return Err(format!(
-                        "m{message} ({:?} by {} on {}) was acknowledged but never delivered to {}",
-                        published.qos, profiles[published.publisher].id, published.topic, profile.id
-                    ));
+                    return Err(never_delivered(message, published, profiles, client));
                 }
             }
         }
         Ok(())
     }
+
+    /// Checks that clean sessions missed nothing, and returns the number of messages they were owed.
+    pub(super) fn clean_sessions_at_rest(
+        &self,
+        messages: &[Published],
+        profiles: &[Profile],
+        expiries: &Expiries,
+    ) -> Result<u64, String> {
+        let live = self.sessions.iter().enumerate().filter(|(client, _)| !self.persistent[*client]);
+        let live = live.map(|(client, session)| (client, session, true));
+        let mut owed = 0;
+        for (client, session, is_live) in live.chain(self.ended.iter().map(|(client, session)| (*client, session, false))) {
+            let profile = &profiles[client];
+            for (message, published) in messages.iter().enumerate().filter(|(_, published)| session.is_owed(profile, published)) {
+                // A session that ended may have missed the end of a stream, but has no gap in it.
+                let is_passed =
+                    || published.sends == 1 && session.newest.get(&stream(published)).is_some_and(|newest| *newest >= message);
+                if !is_live && !is_passed() {
+                    continue;
+                }
+                owed += 1;
+                if !session.seen.contains_key(&message)
+                    && !self.dropped.contains(&(message, profile.id.clone()))
+                    && !expiries.is_reported(message, &profile.id)
+                {
+                    let what = never_delivered(message, published, profiles, client);
+                    return Err(format!("{what}, whose clean session lived on, and the loss was not reported"));
+                }
+            }
+        }
+        Ok(owed)
+    }
+}
+
+fn never_delivered(message: usize, published: &Published, profiles: &[Profile], client: usize) -> String {
+    let Published { qos, publisher, topic, .. } = published;
+    let (publisher, receiver) = (&profiles[*publisher].id, &profiles[client].id);
+    format!("m{message} ({qos:?} by {publisher} on {topic}) was acknowledged but never delivered to {receiver}")
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::super::client::Profile;
+use super::super::workload::Profile;
 
 #[derive(Default)]
 struct ClientEvents {

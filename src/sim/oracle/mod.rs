@@ -1,25 +1,30 @@
 //! The oracle records what clients send and receive, and fails on the first inconsistency.
 //!
 //! Each invariant has its own file: `delivery` (at least once, exactly once, order), `expired`,
-//! `retained`, `will` and `lifecycle`. Checks that need an idle system, such as that no
-//! acknowledged message is missing, are in the `at_rest` functions.
+//! `lifetime`, `retained`, `will`, `availability` and `lifecycle`. Checks that need an idle system,
+//! such as that no acknowledged message is missing, are in the `at_rest` functions.
 
+mod availability;
 mod delivery;
 mod expired;
 mod lifecycle;
+mod lifetime;
 mod retained;
 mod will;
 
 use crate::mqtt::packet::Publish;
 use crate::mqtt::{QoS, ReasonCode};
 
-use super::client::Profile;
 use super::coverage::Coverage;
 use super::trace::Trace;
+use super::workload::{Profile, STATUS_PREFIX};
+use super::{Scenario, payload};
 
+use availability::Availability;
 use delivery::Deliveries;
 use expired::Expiries;
 use lifecycle::Lifecycles;
+use lifetime::Lifetimes;
 use retained::Retained;
 use will::Wills;
 
@@ -39,10 +44,15 @@ pub enum Ending {
 #[derive(Debug, Clone)]
 pub struct Published {
     pub publisher: usize,
+    /// Which of the publisher's sessions sent it. Order holds only within a session.
+    pub session: usize,
     pub topic: String,
     pub qos: QoS,
     pub expiry_s: Option<u32>,
     pub retain: bool,
+    pub padding_bytes: usize,
+    /// For a device's birth message, the will of the connection that sent it.
+    pub birth_of: Option<usize>,
     /// How often the PUBLISH was sent.
     pub sends: u32,
     pub first_sent_ms: u64,
@@ -56,6 +66,11 @@ pub struct Oracle {
     pub failure: Option<String>,
     pub profiles: Vec<Profile>,
     pub messages: Vec<Published>,
+    /// The number of probe topics for which the collector has a SUBACK.
+    pub probe_topics: usize,
+    scenario: Scenario,
+    availability: Availability,
+    lifetimes: Lifetimes,
     deliveries: Deliveries,
     expiries: Expiries,
     retained: Retained,
@@ -64,12 +79,16 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    pub fn new(trace: Trace, profiles: Vec<Profile>, nodes: usize) -> Self {
+    pub fn new(trace: Trace, scenario: Scenario, profiles: Vec<Profile>, nodes: usize) -> Self {
         Self {
             trace,
             coverage: Coverage::default(),
             failure: None,
             messages: Vec::new(),
+            probe_topics: 0,
+            scenario,
+            availability: Availability::new(profiles.len()),
+            lifetimes: Lifetimes::default(),
             deliveries: Deliveries::new(&profiles),
             expiries: Expiries::default(),
             retained: Retained::new(profiles.len(), nodes),
@@ -89,8 +108,8 @@ impl Oracle {
         &self.profiles[client].id
     }
 
-    pub fn message_created(&mut self, publisher: usize, topic: String, qos: QoS, expiry_s: Option<u32>, retain: bool) -> usize {
-        self.messages.push(Published { publisher, topic, qos, expiry_s, retain, sends: 0, first_sent_ms: 0, acked_ms: None });
+    pub fn message_created(&mut self, message: Published) -> usize {
+        self.messages.push(message);
         self.messages.len() - 1
     }
 
@@ -102,6 +121,14 @@ impl Oracle {
         } else {
             self.coverage.hit("messages sent again by their publisher");
         }
+        let Published { publisher, topic, qos, expiry_s, padding_bytes, sends, .. } = &*published;
+        let (name, qos) = (&self.profiles[*publisher].id, *qos as u8);
+        self.trace.record(
+            now_ms,
+            format_args!(
+                "{name} sends m{message} on {topic}, QoS {qos}, expiry {expiry_s:?}, padding {padding_bytes}, try {sends}"
+            ),
+        );
         published.clone()
     }
 
@@ -113,7 +140,10 @@ impl Oracle {
         }
         self.coverage.hit("messages acknowledged");
         self.messages[message].acked_ms.get_or_insert(now_ms);
-        if self.messages[message].retain {
+        let published = &self.messages[message];
+        if let Some(connection) = published.birth_of {
+            self.availability.birth_acknowledged(&published.topic, connection);
+        } else if published.retain {
             self.retained.acknowledged(&self.messages, message);
         }
     }
@@ -122,7 +152,7 @@ impl Oracle {
         self.lifecycles.connect_sent(client);
     }
 
-    pub fn connected(&mut self, client: usize, will: Option<usize>, present: bool, expected: bool, now_ms: u64) {
+    pub fn connected(&mut self, client: usize, will: Option<usize>, present: bool, expected: bool) {
         self.coverage.hit("connections accepted");
         if expected && !present {
             self.fail(format!("the session of {} is lost", self.name(client)));
@@ -134,7 +164,7 @@ impl Oracle {
             self.deliveries.session_ended(client);
         }
         self.lifecycles.connected(client);
-        self.wills.connected(client, will, now_ms);
+        self.wills.connected(will);
     }
 
     pub fn ended(&mut self, client: usize, will: Option<usize>, how: Ending, now_ms: u64) {
@@ -147,6 +177,7 @@ impl Oracle {
 
     pub fn subscribing(&mut self, client: usize, node: usize, now_ms: u64) {
         self.retained.subscribing(client, node, now_ms);
+        self.availability.subscribing(client);
     }
 
     pub fn subscribed(&mut self, client: usize, now_ms: u64) {
@@ -173,43 +204,93 @@ impl Oracle {
         self.wills.node_crashed(now_ms);
     }
 
-    pub fn will_created(&mut self, client: usize, delay_s: u32, now_ms: u64) -> usize {
-        self.wills.created(client, delay_s, now_ms)
+    pub fn node_started(&mut self, now_ms: u64) {
+        self.lifetimes.node_started(now_ms);
+    }
+
+    pub fn clock_stepped(&mut self, now_ms: u64) {
+        self.lifetimes.clock_stepped(now_ms);
+    }
+
+    pub fn will_created(&mut self, client: usize, delay_s: u32) -> usize {
+        self.wills.created(client, delay_s)
     }
 
     /// Checks a message that reached a client's application.
     pub fn delivered(&mut self, client: usize, node: usize, publish: &Publish, packet_id: u16, now_ms: u64) {
         self.coverage.hit("messages delivered");
-        let text = String::from_utf8_lossy(&publish.payload).into_owned();
-        let checked = match text.split_at_checked(1) {
-            Some(("m", number)) => {
-                let Some(message) = number.parse().ok().filter(|number| *number < self.messages.len()) else {
-                    return self.fail(format!("{} received {text}, which was never published", self.name(client)));
-                };
-                if publish.topic.starts_with("$expired/") {
-                    return self.expired(publish, message, packet_id);
+        let (label, padding) = payload::split(&publish.payload);
+        let checked = match label.split_at_checked(1).map(|(kind, number)| (kind, number.parse::<usize>())) {
+            Some(("m", Ok(message))) if message < self.messages.len() => {
+                if padding != payload::padding(message, self.messages[message].padding_bytes) {
+                    Err(format!("the payload of m{message} on {} is damaged", publish.topic))
+                } else if publish.topic.starts_with("$expired/") {
+                    self.expired(publish, message, packet_id, now_ms)
+                } else if publish.topic.starts_with("$dropped/") {
+                    self.dropped(publish, message, now_ms);
+                    Ok(())
+                } else {
+                    self.message_delivered(client, node, publish, message, packet_id, now_ms)
                 }
-                self.message_delivered(client, node, publish, message, packet_id, now_ms)
             }
-            Some(("w", number)) => self.wills.delivered(number, packet_id),
-            Some(("{", _)) => self.lifecycles.delivered(&self.profiles, &publish.topic, &text, packet_id),
-            _ => Err(format!("{text} on {} was never published", publish.topic)),
+            Some(("w", Ok(will))) => self.will_delivered(client, node, publish, will, packet_id, now_ms),
+            Some(("{", _)) => self.lifecycles.delivered(&self.profiles, &publish.topic, &label, packet_id),
+            _ => Err(format!("{label} on {} was never published", publish.topic)),
         };
         if let Err(what) = checked {
             self.fail(format!("{}: {what}", self.name(client)));
         }
     }
 
-    fn expired(&mut self, publish: &Publish, message: usize, packet_id: u16) {
-        let receiver = ["hmq-exp-client", "hmq-exp-shared-subscription"]
-            .iter()
-            .find_map(|wanted| publish.properties.user_properties.iter().find(|(name, _)| name == wanted))
-            .map_or("", |(_, value)| value.as_ref());
-        match self.expiries.reported(&self.messages, (message, receiver), &publish.topic, packet_id) {
-            Ok(true) => self.coverage.hit("messages told as expired"),
-            Ok(false) => {}
-            Err(what) => self.fail(what),
+    fn will_delivered(
+        &mut self,
+        client: usize,
+        node: usize,
+        publish: &Publish,
+        will: usize,
+        packet_id: u16,
+        now_ms: u64,
+    ) -> Result<(), String> {
+        // Only one persistent session subscribes to wills.
+        if self.profiles[client].persistent {
+            self.wills.delivered(will, packet_id)?;
         }
+        // A CONNECT that got no response may take effect after a later one.
+        if !publish.topic.starts_with(STATUS_PREFIX) || !self.wills.was_accepted(will) {
+            return Ok(());
+        }
+        self.coverage.hit("wills compared with birth messages");
+        match publish.retain {
+            false => self.availability.will_delivered(client, &publish.topic, will),
+            true if self.retained.may_be_stale(client, node, now_ms) => Ok(()),
+            true => self.availability.will_retained(client, &publish.topic, will),
+        }
+    }
+
+    fn expired(&mut self, publish: &Publish, message: usize, packet_id: u16, now_ms: u64) -> Result<(), String> {
+        let receiver = property(publish, &["hmq-exp-client", "hmq-exp-shared-subscription"]);
+        self.trace.record(now_ms, format_args!("m{message} expired for {receiver}"));
+        if self.expiries.reported(&self.messages, (message, receiver), &publish.topic, packet_id)? {
+            self.coverage.hit("messages told as expired");
+        }
+        self.check_lifetime(message, 0, now_ms).map_err(|what| format!("{what} (queued for {receiver})"))
+    }
+
+    fn dropped(&mut self, publish: &Publish, message: usize, now_ms: u64) {
+        let receiver = property(publish, &["hmq-drop-client", "hmq-drop-shared-subscription"]);
+        let reason = property(publish, &["hmq-drop-reason"]);
+        self.trace.record(now_ms, format_args!("m{message} was dropped for {receiver}: {reason}"));
+        self.coverage.hit("messages reported as dropped");
+        self.deliveries.dropped(message, receiver);
+    }
+
+    fn check_lifetime(&mut self, message: usize, left_s: u32, now_ms: u64) -> Result<(), String> {
+        if self.scenario.includes(Scenario::ClockSteps)
+            && self.lifetimes.check(message, &self.messages[message], left_s, now_ms)?
+        {
+            self.coverage.hit("lifetimes checked");
+        }
+        Ok(())
     }
 
     fn message_delivered(
@@ -228,28 +309,48 @@ impl Oracle {
         if published.sends == 0 {
             return Err(format!("m{message} was delivered before it was published"));
         }
+        if let Some(connection) = published.birth_of {
+            // A message that is still on its way may follow a newer retained one.
+            if !publish.retain {
+                self.availability.birth_delivered(client, &published.topic, connection);
+            }
+            return Ok(());
+        }
         if published.retain {
             return self.retained.delivered(&self.messages, client, node, message, publish.retain, now_ms);
         }
-        let again = self.deliveries.delivered(&self.messages, client, message, publish.qos, packet_id)?;
-        if again {
+        self.coverage.add("large payloads delivered", u64::from(published.padding_bytes > 0));
+        if self.deliveries.delivered(&self.messages, client, message, publish.qos, packet_id)? {
             self.coverage.hit("messages delivered again");
         }
-        Ok(())
+        publish.properties.message_expiry_interval.map_or(Ok(()), |left_s| self.check_lifetime(message, left_s, now_ms))
     }
 
-    /// Checks that nothing is missing. All faults must have ended, and all clients must be online
-    /// and idle.
+    /// Checks that nothing is missing. All faults must have ended, and all clients must be idle.
     pub fn at_rest(&mut self, online: &[usize]) {
         let missing = self
             .deliveries
             .at_rest(&self.messages, &self.profiles, &self.expiries)
+            .and_then(|()| {
+                if !self.scenario.includes(Scenario::ShortCuts) {
+                    return Ok(());
+                }
+                let owed = self.deliveries.clean_sessions_at_rest(&self.messages, &self.profiles, &self.expiries)?;
+                self.coverage.add("messages owed to clean sessions", owed);
+                Ok(())
+            })
             .and_then(|()| self.wills.at_rest(&self.profiles))
             .and_then(|()| self.lifecycles.at_rest(&self.profiles, online));
         if let Err(what) = missing {
             self.fail(what);
         }
     }
+}
+
+/// The value of the first of these user properties that a message has.
+fn property<'a>(publish: &'a Publish, names: &[&str]) -> &'a str {
+    let properties = &publish.properties.user_properties;
+    names.iter().find_map(|wanted| properties.iter().find(|(name, _)| name == wanted)).map_or("", |(_, value)| value.as_ref())
 }
 
 /// Whether a filter, without any share prefix, matches a topic.

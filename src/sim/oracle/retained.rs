@@ -40,6 +40,11 @@ impl Retained {
         self.cut_off_ms[node].is_some_and(|at| now_ms < at + STALE_MS_MAX)
     }
 
+    /// Whether the node may have given the client's new subscription stale messages.
+    pub(super) fn may_be_stale(&self, client: usize, node: usize, now_ms: u64) -> bool {
+        self.is_cut_off(node, now_ms) || self.visits[client].as_ref().is_none_or(|visit| visit.excused)
+    }
+
     pub(super) fn subscribing(&mut self, client: usize, node: usize, now_ms: u64) {
         let excused = self.is_cut_off(node, now_ms);
         self.visits[client] = Some(Visit { excused, expected: self.acked.clone(), given: BTreeMap::new() });

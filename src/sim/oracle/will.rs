@@ -1,7 +1,7 @@
 //! Checks that a will is published exactly once if its connection ends without a DISCONNECT, and
 //! otherwise never.
 
-use super::super::client::Profile;
+use super::super::workload::{Profile, Role};
 use super::Ending;
 
 /// A DISCONNECT sent within this time of a node's crash may not have been read.
@@ -26,15 +26,19 @@ pub(super) struct Wills {
 }
 
 impl Wills {
-    pub(super) fn created(&mut self, client: usize, delay_s: u32, _now_ms: u64) -> usize {
+    pub(super) fn created(&mut self, client: usize, delay_s: u32) -> usize {
         self.all.push(Will { client, delay_s, connected: false, ended: None, doubtful: false, seen: None });
         self.all.len() - 1
     }
 
-    pub(super) fn connected(&mut self, _client: usize, will: Option<usize>, _now_ms: u64) {
+    pub(super) fn connected(&mut self, will: Option<usize>) {
         if let Some(will) = will {
             self.all[will].connected = true;
         }
+    }
+
+    pub(super) fn was_accepted(&self, will: usize) -> bool {
+        self.all.get(will).is_some_and(|will| will.connected)
     }
 
     pub(super) fn ended(&mut self, will: Option<usize>, how: Ending, now_ms: u64) {
@@ -51,8 +55,8 @@ impl Wills {
         }
     }
 
-    pub(super) fn delivered(&mut self, number: &str, packet_id: u16) -> Result<(), String> {
-        let Some(will) = number.parse().ok().and_then(|number: usize| self.all.get_mut(number)) else {
+    pub(super) fn delivered(&mut self, number: usize, packet_id: u16) -> Result<(), String> {
+        let Some(will) = self.all.get_mut(number) else {
             return Err(format!("will w{number} was never set"));
         };
         match will.seen {
@@ -72,7 +76,7 @@ impl Wills {
             let client = &profiles[will.client];
             // A reconnect within the delay cancels the will [MQTT-3.1.3-9], and the oracle cannot
             // tell whether it was in time.
-            let certain = will.connected && (will.delay_s == 0 || !client.persistent);
+            let certain = will.connected && (will.delay_s == 0 || !client.persistent || client.role == Role::OneShot);
             match (how, will.seen) {
                 (Ending::Disconnect, Some(_)) if !will.doubtful => {
                     return Err(format!("will w{number} of {} was published in spite of DISCONNECT", client.id));

@@ -1,0 +1,108 @@
+//! Checks on the nodes' replicas, which clients cannot observe directly.
+
+use crate::replica::{ShardId, State};
+
+use super::node::{SHARDS, SimNode};
+use super::payload;
+use super::world::World;
+
+/// Idle replicas must be equal at some point within this time.
+const EQUAL_MS_MAX: u64 = 2_000;
+/// Idle nodes must have deleted all payloads within this time.
+const FREED_MS_MAX: u64 = 10_000;
+/// Maximum range of log indexes that an idle shard's outbox may span.
+const OUTBOX_REST_MAX: u64 = 20_000;
+/// A node reports its applied index just after it changes its state. So replicas count as different
+/// only after this many comparisons in a row.
+const MISMATCHES_MAX: u32 = 3;
+
+impl World {
+    /// Checks that a node's Raft terms never decrease while it keeps its disk. A node that forgets
+    /// its term can vote twice, or follow a deposed leader and discard committed entries.
+    pub(super) fn check_terms(&mut self, node: usize, groups: &[(u64, u64, u64)]) {
+        let node = &mut self.nodes[node];
+        let is_stored = self.now_ms >= node.disk_busy_until_ms;
+        for (group, (&(term, _, _), stored)) in groups.iter().zip(&mut node.stored_terms).enumerate() {
+            if term < *stored {
+                self.oracle.fail(format!("the term of node {} in group {group} went back from {stored} to {term}", node.index));
+            } else if is_stored {
+                *stored = term;
+            }
+        }
+    }
+
+    /// Checks that replicas with the same applied index have the same state.
+    pub(super) fn compare_replicas(&mut self) {
+        let serving: Vec<_> = (self.nodes.iter())
+            .filter(|node| node.is_ready() && !node.is_paused(self.now_ms))
+            .map(|node| (node, node.groups()))
+            .collect();
+        for (shard, mismatches) in (0..SHARDS).map(ShardId).zip(&mut self.mismatches) {
+            let mut replicas: Vec<(u64, u64, usize)> = (serving.iter())
+                .filter_map(|(node, groups)| {
+                    let (_, applied, _) = groups.get(usize::from(shard.0) + 1)?;
+                    Some((*applied, node.read(shard, State::digest)?, node.index))
+                })
+                .collect();
+            replicas.sort_unstable();
+            let level: Vec<_> = replicas.windows(2).filter(|pair| pair[0].0 == pair[1].0).collect();
+            self.oracle.coverage.add("replicas compared", level.len() as u64);
+            if let Some([(applied, _, first), (_, _, second)]) = level.iter().find(|pair| pair[0].1 != pair[1].1) {
+                *mismatches += 1;
+                if *mismatches >= MISMATCHES_MAX {
+                    self.oracle
+                        .fail(format!("replicas of shard {} differ at index {applied}: nodes {first} and {second}", shard.0));
+                }
+            } else if level.len() + 1 == self.nodes.len() {
+                *mismatches = 0;
+            }
+        }
+    }
+
+    fn digests(&self, shard: ShardId) -> Vec<u64> {
+        self.nodes.iter().filter_map(|node| node.read(shard, State::digest)).collect()
+    }
+
+    /// Checks that idle replicas converge and that no messages, commands or payloads are left over.
+    pub(super) fn check_idle_replicas(&mut self) {
+        for shard in (0..SHARDS).map(ShardId) {
+            let differ = |digests: &[u64]| digests.windows(2).any(|pair| pair[0] != pair[1]);
+            let by_ms = self.now_ms + EQUAL_MS_MAX;
+            while differ(&self.digests(shard)) && self.now_ms < by_ms {
+                self.step();
+            }
+            let digests = self.digests(shard);
+            if differ(&digests) {
+                self.oracle.fail(format!("replicas of shard {} differ: {digests:x?}", shard.0));
+            }
+            if let Some(what) = self.nodes.iter().find_map(|node| self.leftovers(node, shard)) {
+                self.oracle.fail(what);
+            }
+        }
+        let stores_padding = |node: &SimNode| node.disk.has_record(payload::contains_padding);
+        self.until("stored payloads to be deleted", FREED_MS_MAX, |world| !world.nodes.iter().any(stores_padding));
+    }
+
+    fn leftovers(&self, node: &SimNode, shard: ShardId) -> Option<String> {
+        let (queued, bounds) = node.read(shard, |state| (state.queued_count(), state.outbox_bounds()))?;
+        let outbox = bounds.1.index.saturating_sub(bounds.0.index);
+        let pending = node.pending();
+        (queued > 0 || outbox > OUTBOX_REST_MAX || pending > 0).then(|| {
+            let queues = node.read(shard, queues).unwrap_or_default();
+            let leader = self.nodes.iter().position(|node| node.leads(shard));
+            format!(
+                "idle node {} still holds {queued} queued messages in shard {} ({queues}; leader {leader:?}), {outbox} outbox \
+                 entries and {pending} commands",
+                node.index, shard.0
+            )
+        })
+    }
+}
+
+/// Lists the non-empty queues and their lengths.
+fn queues(state: &State) -> String {
+    let sessions = state.sessions().map(|session| (session.client.to_string(), session.queue.entries.len()));
+    let groups = state.groups().map(|(id, group)| (id.full().to_string(), group.queue.entries.len()));
+    let held = sessions.chain(groups).filter(|(_, count)| *count > 0);
+    held.map(|(owner, count)| format!("{owner} {count}")).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,197 @@
+//! The clients of each scenario.
+
+use std::ops::RangeInclusive;
+
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use crate::mqtt::QoS::{self, AtLeastOnce, ExactlyOnce};
+
+use super::Scenario;
+
+/// What a client does besides subscribing and publishing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// Stays connected, and reconnects if its connection ends.
+    Steady,
+    /// Disconnects shortly after each SUBACK and reconnects, to check retained messages.
+    Visitor,
+    /// Is offline most of the time, so that its queue holds messages.
+    Sleeper,
+    /// Never reconnects, so only the broker can end the connection that it had on a dead node.
+    OneShot,
+    /// Has a retained will, publishes a retained birth message on the same topic after each
+    /// CONNACK, and often reconnects without a DISCONNECT.
+    Device,
+    /// Keeps adding subscriptions, each to a new probe topic.
+    Collector,
+    /// Publishes to each probe topic as soon as the collector has its SUBACK.
+    Prober,
+}
+
+/// A client's role and behaviour.
+#[derive(Debug, Clone)]
+pub struct Profile {
+    pub id: String,
+    pub role: Role,
+    pub persistent: bool,
+    /// The only node that it connects to. With `None` it picks a random node each time.
+    pub home: Option<usize>,
+    pub filters: Vec<(String, QoS)>,
+    /// The topics it publishes to. `rate` is in messages per simulated second.
+    pub topics: Vec<String>,
+    pub rate: f64,
+    pub window: usize,
+    pub retain: bool,
+    /// One in this many messages has a Message Expiry Interval.
+    pub expiry_one_in: u32,
+    /// One in this many messages has a large payload.
+    pub large_one_in: Option<u32>,
+    /// After one in this many messages, it reconnects without waiting for the acknowledgement.
+    pub abandon_one_in: Option<u32>,
+    /// The Will Delay Intervals to choose from. Empty if it has no will.
+    pub will_delays_s: &'static [u32],
+    /// How long a device stays connected, or a sleeper offline.
+    pub period_ms: RangeInclusive<u64>,
+    /// Maximum delay before it acknowledges a message.
+    pub ack_delay_ms: u64,
+}
+
+/// The topics of devices' wills and birth messages start with this.
+pub const STATUS_PREFIX: &str = "s/";
+
+pub fn probe_topic(number: usize) -> String {
+    format!("p/{number}")
+}
+
+fn persistent(id: &str, filters: &[(&str, QoS)]) -> Profile {
+    Profile {
+        id: id.to_owned(),
+        role: Role::Steady,
+        persistent: true,
+        home: None,
+        filters: filters.iter().map(|(filter, qos)| ((*filter).to_owned(), *qos)).collect(),
+        topics: Vec::new(),
+        rate: 1.0,
+        window: 8,
+        retain: false,
+        expiry_one_in: 12,
+        large_one_in: None,
+        abandon_one_in: None,
+        will_delays_s: &[],
+        period_ms: 0..=0,
+        ack_delay_ms: 60,
+    }
+}
+
+fn clean(id: &str, filters: &[(&str, QoS)]) -> Profile {
+    Profile { persistent: false, ..persistent(id, filters) }
+}
+
+const WILL_DELAYS_S: &[u32] = &[0, 0, 2, 5];
+
+/// The clients of a scenario. The first two watch events and wills, and must subscribe before the
+/// others connect.
+pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profile> {
+    let events = ["$client-events/#", "$expired/t/#", "$dropped/t/#"].map(|filter| (filter, AtLeastOnce));
+    let sleep_ms = if scenario == Scenario::Snapshots { 60_000..=90_000 } else { 10_000..=30_000 };
+    let sleeper = |id, filter| Profile { role: Role::Sleeper, period_ms: sleep_ms.clone(), ..persistent(id, &[filter]) };
+    let mut all = vec![
+        persistent("events", &events),
+        persistent("wills", &[("w/#", AtLeastOnce), ("s/#", AtLeastOnce)]),
+        persistent("all-2", &[("t/#", ExactlyOnce)]),
+        persistent("all-1", &[("t/+/0", AtLeastOnce), ("t/#", AtLeastOnce)]),
+        persistent("g-1", &[("$share/g/t/#", ExactlyOnce)]),
+        persistent("g-2", &[("$share/g/t/#", ExactlyOnce)]),
+        // Each has one topic, so that its queue stays below the limit.
+        sleeper("sleeper-1", ("t/pub-0/0", AtLeastOnce)),
+        sleeper("sleeper-2", ("t/pub-0/1", ExactlyOnce)),
+    ];
+    all.extend(publishers(scenario, rng));
+    for node in 0..nodes {
+        let at_home = |profile| Profile { home: Some(node), ..profile };
+        let one_shot = persistent(&format!("one-shot-{node}"), &[]);
+        all.push(at_home(Profile { role: Role::OneShot, will_delays_s: &[1, 2], ..one_shot }));
+        if scenario.includes(Scenario::LaggingNode) {
+            all.push(at_home(Profile { role: Role::Prober, ..persistent(&format!("prober-{node}"), &[]) }));
+        }
+        if scenario == Scenario::ShortCuts {
+            all.push(at_home(clean(&format!("clean-{node}"), &[("t/#", ExactlyOnce)])));
+        }
+    }
+    if scenario.includes(Scenario::LaggingNode) {
+        let rate = if scenario == Scenario::Mixed { 0.3 } else { 4.0 };
+        all.push(Profile { role: Role::Collector, rate, ..persistent("collector", &[("p/+", AtLeastOnce)]) });
+    }
+    if scenario.includes(Scenario::Takeovers) {
+        all.extend(devices(scenario));
+    }
+    if scenario == Scenario::Mixed {
+        all.extend(further_clients());
+    }
+    all
+}
+
+fn publishers(scenario: Scenario, rng: &mut StdRng) -> Vec<Profile> {
+    let mut publisher = |id: &str| Profile {
+        topics: (0..2).map(|at| format!("t/{id}/{at}")).collect(),
+        rate: if scenario == Scenario::Mixed { rng.random_range(1.0..4.0) } else { 6.0 },
+        expiry_one_in: if matches!(scenario, Scenario::ClockSteps | Scenario::Snapshots) { 3 } else { 12 },
+        large_one_in: match scenario {
+            Scenario::LargePayloads => Some(3),
+            Scenario::Mixed => Some(40),
+            _ => None,
+        },
+        abandon_one_in: Some(if scenario == Scenario::LaggingNode { 4 } else { 25 }),
+        ..persistent(id, &[])
+    };
+    let mut all = vec![Profile { will_delays_s: WILL_DELAYS_S, ..publisher("pub-0") }, publisher("pub-1")];
+    if matches!(scenario, Scenario::Mixed | Scenario::ShortCuts) {
+        all.push(Profile { persistent: false, ..publisher("pub-clean") });
+    }
+    all
+}
+
+/// Devices, and the clean sessions that watch them.
+fn devices(scenario: Scenario) -> Vec<Profile> {
+    let (count, period_ms) = if scenario == Scenario::Mixed { (2, 500..=15_000) } else { (4, 200..=2_000) };
+    let device = |number: usize| Profile {
+        role: Role::Device,
+        persistent: number.is_multiple_of(2),
+        retain: true,
+        will_delays_s: &[0],
+        period_ms: period_ms.clone(),
+        ..persistent(&format!("device-{number}"), &[])
+    };
+    let mut all: Vec<Profile> = (0..count).map(device).collect();
+    all.push(Profile { role: Role::Visitor, ..clean("dashboard", &[("r/#", AtLeastOnce), ("s/#", AtLeastOnce)]) });
+    all
+}
+
+/// The clients that only the mixed scenario has.
+fn further_clients() -> Vec<Profile> {
+    let keeper = |number: usize| Profile {
+        topics: vec![format!("r/{number}")],
+        window: 1,
+        retain: true,
+        abandon_one_in: Some(25),
+        ..persistent(&format!("keeper-{number}"), &[])
+    };
+    vec![
+        persistent("some-2", &[("t/pub-0/#", ExactlyOnce)]),
+        clean("clean", &[("t/#", ExactlyOnce)]),
+        persistent("g-3", &[("$share/g/t/#", ExactlyOnce)]),
+        persistent("h-1", &[("$share/h/t/#", AtLeastOnce)]),
+        persistent("h-2", &[("$share/h/t/#", AtLeastOnce)]),
+        persistent("late-1", &[("t/#", ExactlyOnce)]),
+        persistent("late-2", &[("t/#", AtLeastOnce)]),
+        persistent("late-3", &[("t/+/1", ExactlyOnce)]),
+        persistent("late-4", &[("t/#", ExactlyOnce)]),
+        Profile { role: Role::Visitor, ..clean("visitor-1", &[("r/#", AtLeastOnce)]) },
+        Profile { role: Role::Visitor, ..clean("visitor-2", &[("r/#", ExactlyOnce)]) },
+        Profile { will_delays_s: WILL_DELAYS_S, ..persistent("willing-1", &[]) },
+        Profile { will_delays_s: WILL_DELAYS_S, ..clean("willing-2", &[]) },
+        keeper(0),
+        keeper(1),
+    ]
+}
