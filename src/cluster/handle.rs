@@ -168,7 +168,7 @@ impl Cluster {
         match self.shard(shard) {
             // A newer command is refused, because some member could not decode it.
             Some((shard, group)) if command.since() <= self.cluster_version() => {
-                shard.submitter.submit(command, &group.view(), sequence)
+                shard.submitter.submit(shard.in_shard_time(command), &group.view(), sequence)
             }
             _ => {
                 sequence.into_iter().for_each(|sequence| sequence.mark_broken());
@@ -218,6 +218,11 @@ impl Cluster {
     pub fn read<R>(&self, shard: ShardId, f: impl FnOnce(&State) -> R) -> Option<R> {
         let (shard, _) = self.shard(shard)?;
         shard.read(f)
+    }
+
+    /// This node's replicas of the shards, by shard number.
+    pub fn local_shards(&self) -> &[Arc<Shard>] {
+        &self.inner.node.shards
     }
 
     /// Whether this node leads the shard now.
