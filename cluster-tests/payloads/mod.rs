@@ -1,1 +1,3 @@
 //! Stored payloads, byte limits and expiry of replicated queues.
+
+mod wall_clock;

@@ -132,6 +132,7 @@ impl Sampled for Sampler {
             metrics.own.set_peers_left_out(cluster.excluded_total());
             metrics.own.outbox_events_untaken.set(gauge(cluster.unconsumed_events()));
             metrics.vitals.set_links(&cluster.links());
+            cluster.local_shards().iter().for_each(|shard| shard.sample(metrics));
             metrics.set_failovers(cluster.failover_seconds());
         }
         let (log_bytes, state_bytes) = self.storage.disk_bytes();

@@ -20,6 +20,11 @@ pub trait Hooks: Send + Sync + 'static {
     fn pressed(&self) -> bool {
         false
     }
+    /// Whether a report of an expired message may have a subscriber. If not, expiry reads no
+    /// payloads.
+    fn reports_expiry(&self) -> bool {
+        true
+    }
     /// An operator asked nodes with more than their share of clients to disconnect the excess.
     fn rebalance(&self) {}
     /// This node's incarnation was declared dead, or it had no majority for too long. All

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
-use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 
 use super::distribution::Distribution;
 use super::histogram::{Histogram, MESSAGES, SECONDS};
@@ -45,6 +45,7 @@ pub struct NodeMetrics {
     log_bytes_appended_total: IntCounter,
     queues: Distribution,
     failovers: Distribution,
+    shard_clock_skew: GaugeVec,
     link_up: IntGaugeVec,
     link_encrypted: IntGaugeVec,
     link_queue_bytes: IntGaugeVec,
@@ -63,6 +64,7 @@ impl NodeMetrics {
         let lag = HistogramOpts::new("troupemq_event_loop_lag_seconds", lag).buckets(SECONDS.to_vec());
         let links = &["peer", "class"];
         let link = |name: &str, help: &str| Opts::new(format!("troupemq_peer_link_{name}"), help);
+        let shard = |name: &str, help: &str| Opts::new(format!("troupemq_shard_{name}"), help);
         Ok(Self {
             loop_lag: added(registry, HistogramVec::new(lag, &["arbiter"])?)?,
             flushes: Distribution::register(
@@ -98,6 +100,10 @@ impl NodeMetrics {
                 ),
                 SECONDS,
                 None,
+            )?,
+            shard_clock_skew: added(
+                registry,
+                GaugeVec::new(shard("clock_skew_seconds", "The shard's time minus this node's wall clock."), &["shard"])?,
             )?,
             link_up: added(
                 registry,
@@ -139,6 +145,11 @@ impl NodeMetrics {
         for (kind, histogram) in QUEUES.into_iter().zip([sessions, shared]) {
             self.queues.set_for(kind, histogram);
         }
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "exact for 285,000 years")]
+    pub fn set_shard_clock_skew(&self, shard: u16, skew_ms: i64) {
+        self.shard_clock_skew.with_label_values(&[shard.to_string()]).set(skew_ms as f64 / 1000.0);
     }
 
     pub fn set_disk(&self, sample: DiskSample) {

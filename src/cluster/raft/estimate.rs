@@ -50,7 +50,7 @@ pub fn command_bytes(command: &Command) -> usize {
             Command::Part(part) => part.bytes.len(),
             Command::Whole { command, cut } => command_bytes(command) + cut.len() * 4,
             Command::Unheard(command) => command_bytes(command),
-            Command::NodeDown { .. } | Command::TrimOutbox { .. } | Command::Expire { .. } => 0,
+            Command::NodeDown { .. } | Command::TrimOutbox { .. } | Command::Expire { .. } | Command::ClockSkew { .. } => 0,
         }
 }
 

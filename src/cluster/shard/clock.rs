@@ -1,45 +1,149 @@
-//! The shard's clock, which its leader stamps into proposals.
+//! This node's view of a shard's time, which the shard's leader stamps into proposals.
 //!
-//! It never goes back or stands still. After a leader whose wall clock was ahead, the next leader
-//! continues from the last stamp at the rate of its monotonic clock, until its own wall clock
-//! catches up. Every replica follows the stamps it applies, so any of them can lead next.
+//! Shard time starts at the first leader's wall clock and then advances at the rate of the
+//! monotonic clocks. It ignores steps of any wall clock, so a wrong clock neither expires stored
+//! messages nor keeps them alive. Every replica follows the stamps, so any of them can lead next.
+//!
+//! A node describes shard time as its wall clock plus a *skew* (see `replica::time`). The skew
+//! changes only if that sum is off by more than `TOLERANCE_MS`, so with correct clocks it is 0.
+//! After a restart, the wall clock plus the stored skew tells how long the node was down.
+
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
 use crate::env::clock::{monotonic_ms, wall_ms};
 
+/// Differences between clocks up to this are ignored.
+const TOLERANCE_MS: i64 = 1_000;
+/// The cached skew is used until the wall clock has moved this far against the monotonic clock.
+const STEP_MS: u64 = 100;
+
 /// The clock of a shard on this node.
 #[derive(Debug, Default)]
 pub struct ShardClock {
-    last: Mutex<Option<Last>>,
+    estimate: Mutex<Estimate>,
+    /// A copy of the estimate's skew, and `Reading::wall` at that time. Every read of the shard
+    /// needs the skew, and must not wait for the lock.
+    skew_ms: AtomicI64,
+    wall: AtomicI64,
 }
 
-/// The latest known time, and the monotonic clock at that moment.
+/// The local clocks at one moment.
 #[derive(Debug, Clone, Copy)]
-struct Last {
-    at_ms: u64,
-    monotonic_ms: u64,
+struct Reading {
+    monotonic_ms: i64,
+    /// The wall clock as an offset from the monotonic clock. It changes only with a step.
+    wall: i64,
+}
+
+impl Reading {
+    fn now() -> Self {
+        Self::of(wall_ms(), monotonic_ms())
+    }
+
+    fn of(wall_ms: u64, monotonic_ms: u64) -> Self {
+        let monotonic_ms = signed(monotonic_ms);
+        Self { monotonic_ms, wall: signed(wall_ms) - monotonic_ms }
+    }
+
+    /// A time as an offset from the monotonic clock.
+    fn offset_of(self, at_ms: u64) -> i64 {
+        signed(at_ms) - self.monotonic_ms
+    }
+}
+
+/// Leaves room for sums and differences.
+fn signed(ms: u64) -> i64 {
+    i64::try_from(ms).unwrap_or(i64::MAX).min(i64::MAX / 8)
+}
+
+/// Bounds on the shard's time, as offsets from the monotonic clock.
+#[derive(Debug, Default)]
+struct Estimate {
+    /// Any stamp is a lower bound, because it was made before it was applied.
+    earliest: Option<i64>,
+    /// Unknown until this node has led or has measured a round trip. Until then, the wall clock is
+    /// the only evidence of downtime.
+    latest: Option<i64>,
+    skew_ms: i64,
+}
+
+impl Estimate {
+    fn follow(&mut self, at_ms: u64, now: Reading) {
+        self.earliest = self.earliest.max(Some(now.offset_of(at_ms)));
+        self.latest = self.latest.and(self.latest.max(self.earliest));
+    }
+
+    fn limit(&mut self, at_ms: u64, now: Reading) {
+        let latest = now.offset_of(at_ms);
+        self.latest = Some(latest);
+        self.earliest = self.earliest.map(|earliest| earliest.min(latest));
+    }
+
+    /// Corrects the skew if the bounds rule it out.
+    fn correct(&mut self, now: Reading) {
+        let Some(earliest) = self.earliest else { return };
+        let fits = |skew_ms: i64| {
+            let offset = now.wall.saturating_add(skew_ms);
+            offset >= earliest - TOLERANCE_MS && self.latest.is_none_or(|latest| offset <= latest + TOLERANCE_MS)
+        };
+        if self.latest.is_some() && fits(0) {
+            self.skew_ms = 0;
+        } else if !fits(self.skew_ms) {
+            self.skew_ms = earliest - now.wall;
+        }
+    }
+
+    /// The time for a stamp. The leader's time is the shard's by definition, so it is both bounds.
+    fn lead(&mut self, now: Reading) -> u64 {
+        self.correct(now);
+        let by_wall = now.wall.saturating_add(self.skew_ms);
+        let offset = self.earliest.map_or(by_wall, |earliest| earliest.max(by_wall));
+        (self.earliest, self.latest) = (Some(offset), Some(offset));
+        u64::try_from(offset.saturating_add(now.monotonic_ms)).unwrap_or(0)
+    }
 }
 
 impl ShardClock {
-    /// The shard's time now, ms since 1970.
+    /// The clock of a loaded shard, from its last stamp and this node's stored skew.
+    pub fn resume(last_at_ms: u64, skew_ms: i64) -> Self {
+        let clock = Self { estimate: Mutex::new(Estimate { skew_ms, ..Estimate::default() }), ..Self::default() };
+        clock.follow(last_at_ms);
+        clock
+    }
+
+    /// The shard's time now, in ms. Only the leader may call this.
     pub fn now_ms(&self) -> u64 {
-        self.at(wall_ms(), monotonic_ms())
+        self.update(Estimate::lead)
     }
 
     /// Advances the clock to at least `at_ms`, a stamp from any leader.
     pub fn follow(&self, at_ms: u64) {
-        self.at(at_ms, monotonic_ms());
+        self.update(|estimate, now| estimate.follow(at_ms, now));
     }
 
-    /// The shard's time at `monotonic_ms`, and at least `observed_ms`.
-    fn at(&self, observed_ms: u64, monotonic_ms: u64) -> u64 {
-        let mut last = self.last.lock();
-        let gone_on = last.map_or(0, |last| last.at_ms.saturating_add(monotonic_ms.saturating_sub(last.monotonic_ms)));
-        if observed_ms > gone_on {
-            *last = Some(Last { at_ms: observed_ms, monotonic_ms });
+    /// Records that the shard's time is now at most `at_ms`.
+    pub fn limit(&self, at_ms: u64) {
+        self.update(|estimate, now| estimate.limit(at_ms, now));
+    }
+
+    /// The shard's time minus this node's wall clock.
+    pub fn skew_ms(&self) -> i64 {
+        if Reading::now().wall.abs_diff(self.wall.load(Ordering::Acquire)) > STEP_MS {
+            self.update(|_, _| ());
         }
-        observed_ms.max(gone_on)
+        self.skew_ms.load(Ordering::Relaxed)
+    }
+
+    fn update<R>(&self, change: impl FnOnce(&mut Estimate, Reading) -> R) -> R {
+        let mut estimate = self.estimate.lock();
+        let now = Reading::now();
+        let result = change(&mut estimate, now);
+        estimate.correct(now);
+        self.skew_ms.store(estimate.skew_ms, Ordering::Relaxed);
+        self.wall.store(now.wall, Ordering::Release);
+        result
     }
 }
 
@@ -47,16 +151,74 @@ impl ShardClock {
 mod tests {
     use super::*;
 
+    const HOUR_MS: u64 = 3_600_000;
+    const START_MS: u64 = 100 * HOUR_MS;
+
+    /// A node that has loaded a shard whose last stamp is `START_MS`.
+    fn loaded(skew_ms: i64, now: Reading) -> Estimate {
+        let mut estimate = Estimate { skew_ms, ..Estimate::default() };
+        estimate.follow(START_MS, now);
+        estimate
+    }
+
     #[test]
-    fn time_goes_on_from_the_last_stamp_where_the_wall_clock_is_behind() {
-        let clock = ShardClock::default();
-        assert_eq!(clock.at(1_000_000, 5), 1_000_000);
-        // The wall clock is set back by 600 s.
-        assert_eq!(clock.at(400_100, 105), 1_000_100);
-        assert_eq!(clock.at(401_000, 1_005), 1_001_000);
-        // The wall clock moves ahead.
-        assert_eq!(clock.at(2_000_000, 1_006), 2_000_000);
-        assert_eq!(clock.at(2_000_001, 1_007), 2_000_001);
+    fn a_leader_ignores_steps_of_its_wall_clock() {
+        let mut estimate = Estimate::default();
+        for (monotonic_ms, wall_ms, skew_ms) in [
+            (0, START_MS, 0),
+            (100, START_MS + 100 - 600_000, 600_000),
+            (1_000, START_MS + 1_000 - 600_000, 600_000),
+            (2_000, START_MS + 2_000 + HOUR_MS, -3_600_000),
+            (3_000, START_MS + 3_000, 0),
+        ] {
+            assert_eq!(estimate.lead(Reading::of(wall_ms, monotonic_ms)), START_MS + monotonic_ms);
+            assert_eq!(estimate.skew_ms, skew_ms);
+        }
+    }
+
+    #[test]
+    fn small_differences_leave_no_skew() {
+        let mut estimate = Estimate::default();
+        estimate.lead(Reading::of(START_MS, 0));
+        assert_eq!(estimate.lead(Reading::of(START_MS + 900, 100)), START_MS + 900);
+        assert_eq!(estimate.lead(Reading::of(START_MS + 200, 200)), START_MS + 1_000, "it never goes back");
+        assert_eq!(estimate.skew_ms, 0);
+    }
+
+    #[test]
+    fn downtime_counts_at_any_stored_skew() {
+        for skew_ms in [-3_600_000, 0, 3_600_000] {
+            let now = Reading::of((START_MS + 2 * HOUR_MS).saturating_add_signed(-skew_ms), 5);
+            assert_eq!(loaded(skew_ms, now).lead(now), START_MS + 2 * HOUR_MS);
+        }
+    }
+
+    #[test]
+    fn a_stored_time_that_is_ahead_becomes_the_skew() {
+        let now = Reading::of(START_MS - HOUR_MS, 5);
+        let mut estimate = loaded(0, now);
+        assert_eq!((estimate.lead(now), estimate.skew_ms), (START_MS, 3_600_000));
+    }
+
+    #[test]
+    fn a_follower_whose_clock_is_ahead_continues_the_time_of_its_leader() {
+        let at = |monotonic_ms| Reading::of(START_MS + HOUR_MS + monotonic_ms, monotonic_ms);
+        let mut estimate = loaded(0, at(0));
+        estimate.follow(START_MS + 90, at(100));
+        estimate.limit(START_MS + 110, at(100));
+        assert_eq!(estimate.lead(at(5_000)), START_MS + 4_990);
+    }
+
+    #[test]
+    fn late_stamps_do_not_change_the_skew() {
+        let now = Reading::of(START_MS + HOUR_MS, 5);
+        let mut estimate = loaded(0, now);
+        estimate.follow(START_MS + 1_000, now);
+        estimate.correct(now);
+        assert_eq!(estimate.skew_ms, 0, "the replica is catching up");
+        estimate.limit(START_MS + HOUR_MS + 20, now);
+        estimate.correct(now);
+        assert_eq!(estimate.skew_ms, 0);
     }
 
     #[test]
@@ -67,6 +229,7 @@ mod tests {
         clock.follow(5);
         let first = clock.now_ms();
         assert!((ahead_ms..ahead_ms + 60_000).contains(&first));
+        assert!((3_540_000..=3_601_000).contains(&clock.skew_ms()));
         let began = std::time::Instant::now();
         while clock.now_ms() < first + 20 {
             assert!(began.elapsed().as_secs() < 60, "it stands still");

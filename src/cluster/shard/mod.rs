@@ -12,12 +12,15 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
 use crate::hooks::Hooks;
+use crate::mqtt::Message;
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
 use crate::replica::event::Applied;
+use crate::replica::time;
 use crate::replica::{Command, Incarnation, NodeId, Proposal, ReadError, ShardId, State, StoredRecords, Unwritten};
 use crate::storage::state::{Changes, Incoming, Reads};
 use crate::storage::{StateStore, StorageError};
+use crate::telemetry::Metrics;
 use crate::telemetry::rate_limited::RateLimited;
 use crate::visibility::Visibility;
 use crate::warn_limited;
@@ -118,8 +121,7 @@ impl Shard {
             return Err(StorageError::Engine(error.to_string()));
         }
         hooks.shard_loaded(id, &state);
-        let clock = Arc::new(ShardClock::default());
-        clock.follow(state.last_at_ms());
+        let clock = Arc::new(ShardClock::resume(state.last_at_ms(), state.clock_skew_ms(node)));
         Ok(Arc::new(Self {
             id,
             node,
@@ -134,11 +136,32 @@ impl Shard {
         }))
     }
 
-    /// Reads the state. Returns `None` after a failed disk read left it incomplete, in which case
-    /// the node is about to stop.
+    /// Reads the state, with message times on this node's wall clock. Returns `None` after a failed
+    /// disk read left it incomplete, in which case the node is about to stop.
     pub fn read<R>(&self, f: impl FnOnce(&State) -> R) -> Option<R> {
         let state = self.state.read();
+        state.set_local_skew_ms(self.clock.skew_ms());
         state.failure().is_none().then(|| f(&state))
+    }
+
+    /// Converts a command's messages from this node's wall clock to the shard's time.
+    pub fn in_shard_time(&self, mut command: Command) -> Command {
+        command.shift_messages(|| self.clock.skew_ms());
+        command
+    }
+
+    /// Converts a message from this node's wall clock to that of a peer.
+    pub fn in_peer_time(&self, message: Arc<Message>, peer: NodeId) -> Arc<Message> {
+        if message.message_expiry_interval.is_none() {
+            return message;
+        }
+        let state = self.state.read();
+        time::shifted(&message, state.clock_skew_ms(self.node).saturating_sub(state.clock_skew_ms(peer)))
+    }
+
+    /// Sets this shard's gauges.
+    pub fn sample(&self, metrics: &Metrics) {
+        metrics.vitals.set_shard_clock_skew(self.id.0, self.clock.skew_ms());
     }
 
     pub fn set_leads(&self, leads: bool) {
@@ -159,6 +182,7 @@ impl Machine for Shard {
         };
         let mut applied = self.state.write().apply(index, proposal);
         self.clock.follow(proposal.at_ms);
+        time::shift_events(&mut applied.events, self.clock.skew_ms().saturating_neg());
         let mut unpublished = self.unpublished.lock();
         unpublished.applied.answers.append(&mut applied.answers);
         unpublished.applied.events.append(&mut applied.events);

@@ -2,11 +2,14 @@
 //! dead incarnations. Every node updates its readiness, flushes its state and takes snapshots by
 //! log size.
 
+mod clock_sync;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -38,6 +41,11 @@ struct InFlight {
 }
 
 pub async fn run(node: Arc<ClusterState>) {
+    let clocks = join_all(node.shards.iter().map(|shard| clock_sync::run(&node, shard)));
+    join(clocks, tick(Arc::clone(&node))).await;
+}
+
+async fn tick(node: Arc<ClusterState>) {
     let in_flight: Vec<Arc<Mutex<InFlight>>> = node.shards.iter().map(|_| Arc::default()).collect();
     let (mut trimmed, mut flushed) = (Instant::now(), Instant::now());
     let flushing = Arc::new(AtomicBool::new(false));

@@ -176,6 +176,7 @@ impl State {
             Command::Declare(declare) => self.declare(scope, declare),
             Command::Part(part) => self.take_part(scope, part),
             Command::Whole { command, cut } => return self.apply_whole(scope, command, cut),
+            Command::ClockSkew { skew_ms } => self.store_clock_skew(scope.origin.0, *skew_ms),
             Command::Unheard(command) => return self.apply_bypassing_outbox(scope, command),
         }
         Outcome::Done

@@ -22,8 +22,8 @@ const LOST_SINCE: u16 = 3;
 /// One Raft entry: the commands that arrived while the previous entry was in flight.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// The leader's wall clock in ms. The shard's time is the maximum of this and its previous
-    /// time.
+    /// The shard's time in ms, as the leader knows it (see `time`). An earlier time than that of
+    /// the previous entry is ignored.
     pub at_ms: u64,
     pub batches: Vec<Batch>,
 }
@@ -131,6 +131,9 @@ pub enum Command {
     /// subscribers. The events bypass the outbox and are emitted only to be counted. Outcome: that
     /// of the wrapped command.
     Unheard(Box<Self>),
+    /// Stores the shard's time minus the submitter's wall clock, so that the node can tell the
+    /// shard's time after a restart (see `time`). Outcome: `Done`.
+    ClockSkew { skew_ms: i64 },
 }
 
 /// The content of `Command::Declare`.
@@ -159,6 +162,8 @@ impl Command {
     pub const LEND_SHARED_SINCE: u16 = 3;
     /// The cluster version that introduced `Unheard`.
     pub const UNHEARD_SINCE: u16 = 4;
+    /// The cluster version that introduced `ClockSkew`.
+    pub const CLOCK_SKEW_SINCE: u16 = 5;
 
     /// The cluster version that this command requires. Every member decodes it, so it must not be
     /// proposed earlier.
@@ -171,6 +176,7 @@ impl Command {
             Self::ConnectWithin { connect, .. } => CONNECT_WITHIN_SINCE.max(connect.take_over.since()),
             Self::Connect(connect) => connect.take_over.since(),
             Self::LendShared { .. } => Self::LEND_SHARED_SINCE,
+            Self::ClockSkew { .. } => Self::CLOCK_SKEW_SINCE,
             Self::Unheard(command) => Self::UNHEARD_SINCE.max(command.since()),
             Self::Disconnect { .. }
             | Self::NodeDown { .. }
@@ -263,6 +269,7 @@ impl Command {
             | Self::TrimOutbox { .. }
             | Self::Expire { .. }
             | Self::RemoveSession { .. }
+            | Self::ClockSkew { .. }
             | Self::Kick { .. } => false,
         }
     }

@@ -558,6 +558,7 @@ impl State {
             | RecordKey::Received(..)
             | RecordKey::Assigned(..)
             | RecordKey::Window(_)
+            | RecordKey::ClockSkew(_)
             | RecordKey::Declared(_)
             | RecordKey::Group(_) => return None,
         };
@@ -594,7 +595,7 @@ pub fn cut(mut command: Command) -> Cut {
 }
 
 /// The messages of a command that may have a large payload. Their order is part of the format.
-fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
+pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
     match command {
         Command::Enqueue { message, .. } | Command::Receive { message, .. } | Command::Retain { message } => vec![message],
         Command::Take(take) => {
@@ -621,6 +622,7 @@ fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
         | Command::Part(_)
         | Command::Declare(_)
         | Command::Unheard(_)
+        | Command::ClockSkew { .. }
         | Command::Whole { .. } => Vec::new(),
     }
 }

@@ -36,6 +36,7 @@ pub mod slot;
 pub mod state;
 mod stored_queue;
 mod subscribe;
+pub mod time;
 
 #[cfg(test)]
 mod apply_test;

@@ -8,6 +8,7 @@ use super::record_key::QueueOwner;
 use super::session::{Queue, QueueEntry};
 use super::slot::Slot;
 use super::state::State;
+use super::time::{shift, shifted};
 use crate::mqtt::GroupId;
 
 /// A snapshot of part of a queue.
@@ -37,6 +38,8 @@ pub struct Fetch {
     owner: QueueOwner,
     first: u64,
     last: u64,
+    /// Converts shard time to this node's wall clock.
+    by_ms: i64,
 }
 
 impl Fetch {
@@ -52,7 +55,7 @@ impl Fetch {
     /// the others are still queued before it delivers them.
     pub fn run(&self) -> Result<Vec<QueueEntry>, ReadError> {
         let read = self.disk.entries(&self.owner, self.first, self.last)?;
-        Ok(read.into_iter().map(|(entry, _)| entry).collect())
+        Ok(read.into_iter().map(|(entry, _)| shifted_entry(entry, self.by_ms)).collect())
     }
 }
 
@@ -70,11 +73,12 @@ impl State {
     }
 
     fn read_range(&self, queue: &Queue, after: u64, max: usize, owner: impl FnOnce() -> QueueOwner) -> QueueRead {
-        let found: Vec<Found> = queue.after(after, max).map(Found::of).collect();
+        let by_ms = self.to_local_ms();
+        let found: Vec<Found> = queue.after(after, max).map(|slot| Found::of(slot, by_ms)).collect();
         let mut stubs = found.iter().skip_while(|found| found.entry.is_some()).take_while(|found| found.entry.is_none());
         let fetch = stubs.next().and_then(|first| {
             let last = stubs.last().map_or(first.seq, |last| last.seq);
-            Some(Fetch { disk: self.disk.clone()?, owner: owner(), first: first.seq, last })
+            Some(Fetch { disk: self.disk.clone()?, owner: owner(), first: first.seq, last, by_ms })
         });
         QueueRead { queue: queue.id.number(), found, fetch }
     }
@@ -84,7 +88,7 @@ impl State {
     pub fn reserved_expiring(&self, group: &GroupId, max: usize) -> Vec<(u64, u64)> {
         let Some(kept) = self.groups.get(group) else { return Vec::new() };
         let reserved = kept.queue.after(0, max).take_while(|slot| slot.seq() <= kept.queue_head.sent_seq);
-        reserved.filter_map(|slot| Some((slot.seq(), slot.expires_at_ms()?))).collect()
+        reserved.filter_map(|slot| Some((slot.seq(), shift(slot.expires_at_ms()?, self.to_local_ms())))).collect()
     }
 
     /// The entries of `seqs` that are no longer in a shared subscription's queue.
@@ -113,7 +117,15 @@ impl State {
 }
 
 impl Found {
-    fn of(slot: &Slot) -> Self {
-        Self { seq: slot.seq(), expires_at_ms: slot.expires_at_ms(), entry: slot.entry() }
+    fn of(slot: &Slot, by_ms: i64) -> Self {
+        let expires_at_ms = slot.expires_at_ms().map(|at_ms| shift(at_ms, by_ms));
+        Self { seq: slot.seq(), expires_at_ms, entry: slot.entry().map(|entry| shifted_entry(entry, by_ms)) }
     }
+}
+
+fn shifted_entry(mut entry: QueueEntry, by_ms: i64) -> QueueEntry {
+    if by_ms != 0 {
+        entry.message = entry.message.map(|message| shifted(&message, by_ms));
+    }
+    entry
 }

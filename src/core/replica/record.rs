@@ -161,6 +161,7 @@ impl State {
             let key = RecordKey::PayloadPart(id, ordinal);
             Some((key.encode(), self.value(&key)?))
         });
+        let skews = self.clock_skews.iter().map(|(node, skew_ms)| (RecordKey::ClockSkew(*node).encode(), encode(skew_ms)));
         let of_sessions = sessions().map(|s| (RecordKey::Session(s.client.clone()).encode(), encode(s)));
         let queue_heads = sessions().map(|s| (RecordKey::QueueHead(s.client.clone()).encode(), encode(&s.queue_head)));
         let subscriptions = sessions().flat_map(|s| {
@@ -188,6 +189,7 @@ impl State {
         let outbox = self.outbox.iter().map(|(position, event)| (RecordKey::Outbox(*position).encode(), self.event_value(event)));
         Box::new(
             head.chain(payloads)
+                .chain(skews)
                 .chain(of_sessions)
                 .chain(queue_heads)
                 .chain(subscriptions)
@@ -212,6 +214,9 @@ impl State {
             RecordKey::PayloadPart(id, ordinal) => {
                 let (bytes_total, part) = decode_part(key, value)?;
                 self.payloads.load((id, ordinal), bytes_total, part, self.disk.is_some()).map_err(|what| damaged(key, what))?;
+            }
+            RecordKey::ClockSkew(node) => {
+                self.clock_skews.insert(node, decode(key, value)?);
             }
             RecordKey::Session(client) => {
                 let session: Session = decode(key, value)?;
@@ -327,6 +332,7 @@ impl State {
                 };
                 Some([&[FORMAT][..], &bytes_total.to_be_bytes(), part].concat())
             }
+            RecordKey::ClockSkew(node) => self.clock_skews.get(node).map(encode),
             RecordKey::Session(client) => self.sessions.get(client).map(encode),
             RecordKey::QueueHead(client) => self.sessions.get(client).map(|session| encode(&session.queue_head)),
             RecordKey::Subscription(client, filter) => self.sessions.get(client)?.subscriptions.get(filter).map(encode),

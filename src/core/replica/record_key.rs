@@ -7,6 +7,7 @@
 use bytestring::ByteString;
 
 use super::event::Position;
+use super::ids::NodeId;
 use super::large_payload::PayloadId;
 use crate::mqtt::{GroupId, SubscriptionFilter};
 
@@ -23,6 +24,8 @@ pub(super) enum RecordKey {
     Head,
     /// A numbered part of a large payload. It sorts before all records that refer to it.
     PayloadPart(PayloadId, u32),
+    /// The shard's time minus a node's wall clock, if they differ.
+    ClockSkew(NodeId),
     Session(ByteString),
     QueueHead(ByteString),
     Subscription(ByteString, SubscriptionFilter),
@@ -41,6 +44,7 @@ pub(super) enum RecordKey {
 
 const HEAD: u8 = 0x01;
 const PAYLOAD_PART: u8 = 0x02;
+const CLOCK_SKEW: u8 = 0x03;
 const SESSION: u8 = 0x10;
 const QUEUE_HEAD: u8 = 0x11;
 const SUBSCRIPTION: u8 = 0x12;
@@ -64,6 +68,7 @@ impl RecordKey {
         match self {
             Self::Head => vec![HEAD],
             Self::PayloadPart(id, ordinal) => joined(PAYLOAD_PART, &[&id.encode(), &ordinal.to_be_bytes()]),
+            Self::ClockSkew(node) => joined(CLOCK_SKEW, &[&node.to_be_bytes()]),
             Self::Session(client) => joined(SESSION, &[client.as_ref()]),
             Self::QueueHead(client) => joined(QUEUE_HEAD, &[client.as_ref()]),
             Self::Subscription(client, SubscriptionFilter { share, filter }) => {
@@ -98,6 +103,7 @@ impl RecordKey {
                 let (id, ordinal) = rest.split_last_chunk().ok_or(SHORT)?;
                 Self::PayloadPart(PayloadId::decode(id).ok_or("the payload id has the wrong size")?, u32::from_be_bytes(*ordinal))
             }
+            CLOCK_SKEW => Self::ClockSkew(u64::from_be_bytes(rest.try_into().map_err(|_| "the node id has the wrong size")?)),
             SESSION => Self::Session(name(rest)?),
             QUEUE_HEAD => Self::QueueHead(name(rest)?),
             SUBSCRIPTION => {

@@ -27,9 +27,9 @@ pub struct Session {
     pub lifecycle: bool,
     pub session_expiry_interval_s: u32,
     pub will: Option<WillRecord>,
-    /// Wall clock ms; set while a delayed Will is pending.
+    /// Shard time in ms; set while a delayed Will is pending.
     pub will_due_ms: Option<u64>,
-    /// Wall clock ms; set while disconnected with a finite expiry.
+    /// Shard time in ms; set while disconnected with a finite expiry.
     pub expires_at_ms: Option<u64>,
     /// Stored as one record each, so adding one does not rewrite the others.
     #[serde(skip)]

@@ -18,7 +18,7 @@ pub struct Slot {
 /// Data that most slots of a long queue do not have.
 #[derive(Debug, Clone)]
 enum Rest {
-    /// The message is on disk and expires, wall clock ms.
+    /// The message is on disk and expires, in shard time.
     Expires(u64),
     /// The message, while it is in memory.
     Whole(Box<Whole>),
@@ -80,7 +80,7 @@ impl Slot {
         self.packed & HAS_MESSAGE != 0
     }
 
-    /// Wall clock ms; `None` never.
+    /// Shard time in ms; `None` never.
     pub fn expires_at_ms(&self) -> Option<u64> {
         match self.rest.as_deref()? {
             Rest::Expires(at_ms) => Some(*at_ms),

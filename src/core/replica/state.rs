@@ -2,6 +2,7 @@
 //! changes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock};
 
 use bytestring::ByteString;
@@ -17,6 +18,7 @@ use super::record_key::QueueOwner;
 use super::retained::RetainedTree;
 use super::session::{Group, Session};
 use super::sessions::Sessions;
+use super::time::{shift, shifted_event};
 use crate::mqtt::{GroupId, Message};
 
 pub use super::record::{Record, RecordError};
@@ -38,6 +40,8 @@ pub struct State {
     pub(super) outbox: VecDeque<(Position, Arc<OutboxEvent>)>,
     /// Large payloads of the messages above.
     pub(super) payloads: LargePayloads,
+    /// The shard's time minus the wall clock, for the nodes where they differ.
+    pub(super) clock_skews: BTreeMap<NodeId, i64>,
 
     // Derived from the above; rebuilt by `finish_load`.
     pub(super) connected: BTreeMap<(NodeId, Incarnation), usize>,
@@ -60,12 +64,14 @@ pub struct State {
     /// The queue that last became nearly full.
     pub(super) nearly_full: Option<QueueOwner>,
     pub(super) failure: OnceLock<ReadError>,
+    /// The shard's time minus this node's wall clock. Only reads use it, never `apply`.
+    pub(super) local_skew_ms: AtomicI64,
 }
 
 /// The shard-wide part of the state. It is small, and changes with every log entry.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Head {
-    /// Time of the last entry in wall clock ms. It never decreases.
+    /// The shard's time at the last entry, in ms. It never decreases.
     pub last_at_ms: u64,
     pub nodes: BTreeMap<NodeId, NodeProgress>,
     /// How far this shard has consumed each outbox.
@@ -104,6 +110,7 @@ impl State {
             retained: RetainedTree::default(),
             outbox: VecDeque::new(),
             payloads: LargePayloads::default(),
+            clock_skews: BTreeMap::new(),
             connected: BTreeMap::new(),
             to_retain: VecDeque::new(),
             due: DueTimes::default(),
@@ -116,6 +123,7 @@ impl State {
             read_ahead: ReadAhead::default(),
             nearly_full: None,
             failure: OnceLock::new(),
+            local_skew_ms: AtomicI64::new(0),
         }
     }
 
@@ -183,7 +191,9 @@ impl State {
 
     /// Retained messages of this shard whose topic matches `filter`, none expired at `now_ms`.
     pub fn retained_matching(&self, filter: &str, now_ms: u64) -> Vec<Arc<Message>> {
-        self.retained.matching(filter).filter(|message| !message.is_expired(now_ms)).cloned().collect()
+        let now_ms = shift(now_ms, self.local_skew_ms());
+        let live = self.retained.matching(filter).filter(|message| !message.is_expired(now_ms));
+        live.map(|message| self.in_local_time(message)).collect()
     }
 
     /// Bytes of the message retained for a topic, as `Message::size_bytes` counts them.
@@ -221,7 +231,8 @@ impl State {
     /// Up to `max` outbox events after `after`, in order.
     pub fn outbox_after(&self, after: Position, max: usize) -> Vec<(Position, Arc<OutboxEvent>)> {
         let start = self.outbox.partition_point(|(position, _)| *position <= after);
-        self.outbox.range(start..).take(max).cloned().collect()
+        let by_ms = self.to_local_ms();
+        self.outbox.range(start..).take(max).map(|(position, event)| (*position, shifted_event(event, by_ms))).collect()
     }
 
     /// How many events there are in the outbox after `after`.
@@ -233,7 +244,7 @@ impl State {
     /// retain.
     pub fn to_retain_after(&self, after: Position) -> Vec<(Position, Arc<Message>)> {
         let start = self.to_retain.partition_point(|(position, _)| *position <= after);
-        self.to_retain.range(start..).cloned().collect()
+        self.to_retain.range(start..).map(|(position, message)| (*position, self.in_local_time(message))).collect()
     }
 
     /// Number of messages with RETAIN in the outbox.
@@ -251,12 +262,12 @@ impl State {
         (self.head.outbox_last, self.head.outbox_trimmed)
     }
 
-    /// When `Command::Expire` has something to do next, wall clock ms.
+    /// When `Command::Expire` has something to do next, in shard time.
     pub fn next_expiry_ms(&self) -> Option<u64> {
         self.due.next_ms()
     }
 
-    /// The shard's time at the last entry, wall clock ms; 0 before the first.
+    /// The shard's time at the last entry, in ms; 0 before the first.
     pub fn last_at_ms(&self) -> u64 {
         self.head.last_at_ms
     }

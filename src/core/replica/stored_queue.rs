@@ -174,7 +174,7 @@ impl Queue {
         }
     }
 
-    /// When the first entry that is not shielded expires, wall clock ms.
+    /// When the first entry that is not shielded expires, in shard time.
     pub(super) fn next_expiry_ms(&self) -> Option<u64> {
         self.expiring.first().map(|(at_ms, _)| *at_ms)
     }

@@ -132,6 +132,10 @@ impl Hooks for NodeHooks {
         }
     }
 
+    fn reports_expiry(&self) -> bool {
+        self.0.routing.has_dollar_filters() || !self.0.knows_subscriptions()
+    }
+
     fn rebalance(&self) {
         tokio::spawn(drain::rebalance(Arc::clone(&self.0)));
     }

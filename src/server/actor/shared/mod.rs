@@ -523,10 +523,12 @@ impl SharedSubscription {
             };
             return self.node.cluster().is_some_and(|cluster| cluster.send(member.0, dispatch));
         }
+        let Some(cluster) = self.node.cluster() else { return false };
+        let Some(shard) = cluster.local_shards().get(usize::from(self.shard.0)) else { return false };
         let dispatch = PeerMessage::Dispatch {
             group,
             seq,
-            message: delivery.message,
+            message: shard.in_peer_time(delivery.message, member.0),
             qos: delivery.qos,
             retain: delivery.retain,
             subscription_ids: delivery.subscription_ids,
@@ -534,7 +536,7 @@ impl SharedSubscription {
             client,
             connection,
         };
-        self.node.cluster().is_some_and(|cluster| cluster.send(member.0, dispatch))
+        cluster.send(member.0, dispatch)
     }
 
     fn finish(&mut self, seq: u64, step: QueueStep) {

@@ -1,0 +1,84 @@
+//! Keeps this node's view of a shard's time accurate, and stores and logs its skew.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::env::clock::wall_ms;
+use crate::group::Group;
+use crate::replica::{Command, Position};
+use crate::shard::Shard;
+use crate::state::ClusterState;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Clocks drift by far less than the tolerance in this time.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(600);
+/// A measurement that took longer is imprecise, and is repeated after `MEASURE_RETRY`.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+const MEASURE_RETRY: Duration = Duration::from_secs(1);
+/// A skew of at least this is logged.
+const LOGGED_SKEW_MS: u64 = 5_000;
+
+pub(super) async fn run(node: &ClusterState, shard: &Shard) {
+    let Some(group) = node.group_of(shard.id) else { return };
+    let mut views = group.watch();
+    let (mut measure_at, mut measured_ms, mut logged_ms) = (Instant::now(), 0, 0);
+    loop {
+        if views.wait_for(|view| view.reachable).await.is_err() {
+            return;
+        }
+        let is_stored = node.cluster_version() >= Command::CLOCK_SKEW_SINCE;
+        if group.is_leader() {
+            if !is_stored {
+                // Older nodes compare shard time with their wall clocks, so it must not fall behind.
+                shard.clock.follow(wall_ms());
+            }
+        } else if Instant::now() >= measure_at || shard.clock.skew_ms() != measured_ms {
+            let is_precise = measure(shard, group).await.is_some_and(|round_trip| round_trip <= ROUND_TRIP_MAX);
+            measure_at = Instant::now() + if is_precise { MEASURE_INTERVAL } else { MEASURE_RETRY };
+            measured_ms = shard.clock.skew_ms();
+        }
+        let skew_ms = shard.clock.skew_ms();
+        log(shard, &mut logged_ms, skew_ms);
+        let stored_ms = shard.state.read().clock_skew_ms(node.id);
+        if is_stored && stored_ms != skew_ms {
+            // A failed command is repeated in the next round.
+            let _ = submit(shard, group, Command::ClockSkew { skew_ms }).await;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Bounds the shard's time from above, and returns the round trip. The leader stamps a command
+/// after it is submitted, so that stamp is at most one round trip old.
+async fn measure(shard: &Shard, group: &Group) -> Option<Duration> {
+    let began = Instant::now();
+    submit(shard, group, Command::TrimOutbox { through: Position::default() }).await?;
+    let state = shard.state.read();
+    let round_trip = began.elapsed();
+    shard.clock.limit(state.last_at_ms().saturating_add(u64::try_from(round_trip.as_millis()).ok()?));
+    Some(round_trip)
+}
+
+async fn submit(shard: &Shard, group: &Group, command: Command) -> Option<()> {
+    let submitted = shard.submitter.submit(command, &group.view(), None).ok()?;
+    submitted.await.ok()?.ok().map(drop)
+}
+
+fn log(shard: &Shard, logged_ms: &mut i64, skew_ms: i64) {
+    let skew_ms = if skew_ms.unsigned_abs() >= LOGGED_SKEW_MS { skew_ms } else { 0 };
+    if skew_ms.abs_diff(*logged_ms) < LOGGED_SKEW_MS {
+        return;
+    }
+    *logged_ms = skew_ms;
+    if skew_ms == 0 {
+        tracing::info!(shard = shard.id.0, "the shard's time agrees with this node's wall clock again");
+    } else {
+        tracing::warn!(
+            shard = shard.id.0,
+            skew_s = skew_ms / 1000,
+            "the shard's time differs from this node's wall clock, so a clock is or was wrong; check time synchronisation \
+             on all nodes. Stored messages, wills and sessions keep their intervals"
+        );
+    }
+}

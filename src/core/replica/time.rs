@@ -1,0 +1,179 @@
+//! Conversion between a shard's time and a node's wall clock.
+//!
+//! Every time in the replicated state is *shard time*, which advances steadily whatever the nodes'
+//! wall clocks do. Every time in an actor is on that node's wall clock. The difference is the
+//! node's *skew*, which is 0 unless a clock is or was wrong. A node adds its skew to the messages
+//! that it submits, and subtracts it from the messages and events that it reads. So an interval
+//! always starts and ends on the same clock.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::command::Command;
+use super::event::{Event, OutboxEvent};
+use super::ids::NodeId;
+use super::large_payload::{message_of_event_mut, messages_mut};
+use super::record_key::RecordKey;
+use super::state::State;
+use crate::mqtt::Message;
+
+pub(super) fn shift(at_ms: u64, by_ms: i64) -> u64 {
+    at_ms.saturating_add_signed(by_ms)
+}
+
+/// The message on a clock that is `by_ms` ahead. A message that never expires is unchanged.
+pub fn shifted(message: &Arc<Message>, by_ms: i64) -> Arc<Message> {
+    if by_ms == 0 || message.message_expiry_interval.is_none() {
+        return Arc::clone(message);
+    }
+    Arc::new(Message { received_at_ms: shift(message.received_at_ms, by_ms), ..Message::clone(message) })
+}
+
+pub(super) fn shifted_event(event: &Arc<OutboxEvent>, by_ms: i64) -> Arc<OutboxEvent> {
+    if by_ms == 0 {
+        return Arc::clone(event);
+    }
+    let mut event = OutboxEvent::clone(event);
+    if let Some(message) = message_of_event_mut(&mut event) {
+        *message = shifted(message, by_ms);
+    }
+    match &mut event {
+        OutboxEvent::Lifecycle(lifecycle) => lifecycle.at_ms = shift(lifecycle.at_ms, by_ms),
+        OutboxEvent::Dropped(dropped) => dropped.at_ms = shift(dropped.at_ms, by_ms),
+        OutboxEvent::Expired(expired) => expired.at_ms = shift(expired.at_ms, by_ms),
+        OutboxEvent::Assigned { .. }
+        | OutboxEvent::AssignedFrom { .. }
+        | OutboxEvent::Publish { .. }
+        | OutboxEvent::Returned { .. } => {}
+    }
+    Arc::new(event)
+}
+
+/// Moves the times in the result of `apply` to a clock that is `by_ms` ahead of the shard's.
+pub fn shift_events(events: &mut [Event], by_ms: i64) {
+    if by_ms == 0 {
+        return;
+    }
+    for event in events {
+        match event {
+            Event::Connected { at_ms, .. } | Event::SessionRemoved { expired_at_ms: Some(at_ms), .. } => {
+                *at_ms = shift(*at_ms, by_ms);
+            }
+            Event::Unheard { lifecycle, .. } => lifecycle.at_ms = shift(lifecycle.at_ms, by_ms),
+            Event::Outbox { event, .. } => *event = shifted_event(event, by_ms),
+            Event::Disconnected { .. }
+            | Event::Close { .. }
+            | Event::SessionRemoved { .. }
+            | Event::Subscribed { .. }
+            | Event::Unsubscribed { .. }
+            | Event::Queued { .. }
+            | Event::GroupQueued { .. }
+            | Event::GroupRemoved { .. }
+            | Event::GroupDeclared { .. } => {}
+        }
+    }
+}
+
+impl Command {
+    /// Moves the messages that can expire to a clock that is `by_ms()` ahead. A Will is left alone,
+    /// because the shard stamps it when it is due.
+    pub fn shift_messages(&mut self, by_ms: impl Fn() -> i64) {
+        let shift = |message: &mut Arc<Message>| {
+            if message.message_expiry_interval.is_some() {
+                *message = shifted(message, by_ms());
+            }
+        };
+        // The most frequent command needs no list.
+        if let Self::Enqueue { message, .. } = self {
+            return shift(message);
+        }
+        messages_mut(self).into_iter().for_each(shift);
+    }
+}
+
+impl State {
+    /// The skew that a node last stored with `Command::ClockSkew`.
+    pub fn clock_skew_ms(&self, node: NodeId) -> i64 {
+        self.clock_skews.get(&node).copied().unwrap_or(0)
+    }
+
+    pub(super) fn store_clock_skew(&mut self, node: NodeId, skew_ms: i64) {
+        if skew_ms == 0 {
+            self.clock_skews.remove(&node);
+        } else {
+            self.clock_skews.insert(node, skew_ms);
+        }
+        self.dirty.mark(RecordKey::ClockSkew(node));
+    }
+
+    /// Sets this node's skew. From then on, reads of queues, retained messages and the outbox use
+    /// its wall clock.
+    pub fn set_local_skew_ms(&self, skew_ms: i64) {
+        // Readers on all threads call this, so avoid needless writes to the cache line.
+        if self.local_skew_ms() != skew_ms {
+            self.local_skew_ms.store(skew_ms, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn local_skew_ms(&self) -> i64 {
+        self.local_skew_ms.load(Ordering::Relaxed)
+    }
+
+    /// The shift from shard time to this node's wall clock.
+    pub(super) fn to_local_ms(&self) -> i64 {
+        self.local_skew_ms().saturating_neg()
+    }
+
+    /// A stored message on this node's wall clock.
+    pub fn in_local_time(&self, message: &Arc<Message>) -> Arc<Message> {
+        shifted(message, self.to_local_ms())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::event::Position;
+    use crate::replica::testing::{Bench, Disk, LEADER, connect, disconnect, expiring, on, outbox_of, to_session};
+
+    #[test]
+    fn a_message_lives_for_its_interval_at_any_skew() {
+        for skew_ms in [-3_600_000, 0, 900_000] {
+            let (mut bench, disk) = (Bench::new(), Disk::default());
+            bench.state = disk.load(0);
+            bench.state.set_local_skew_ms(skew_ms);
+            let wall_ms = shift(bench.now_ms, -skew_ms);
+            bench.connect(connect("c", on(1, 1, 1)));
+            bench.run(disconnect("c", on(1, 1, 1), false));
+            let message = expiring("t", Some(60), wall_ms);
+            let enqueue = Command::Enqueue { message: message.clone(), targets: vec![to_session("c")] };
+            for mut command in [enqueue, Command::Retain { message: message.clone() }] {
+                command.shift_messages(|| skew_ms);
+                bench.run(command);
+            }
+            let found = bench.state.read_queue("c", 0, 1).found.remove(0);
+            assert_eq!((found.expires_at_ms, found.entry.unwrap().message), (Some(wall_ms + 60_000), Some(message.clone())));
+            disk.write(&mut bench.state);
+            assert_eq!(bench.state.read_queue("c", 0, 1).fetch.unwrap().run().unwrap()[0].message, Some(message.clone()));
+            assert_eq!(bench.state.retained_matching("t", wall_ms + 59_999), [message]);
+            assert_eq!(bench.state.retained_matching("t", wall_ms + 60_000), []);
+            assert_eq!(outbox_of(&bench.pass(59_999)), [""; 0]);
+            let mut events = bench.pass(1);
+            shift_events(&mut events, -skew_ms);
+            let Some(Event::Outbox { event, .. }) = events.pop() else { panic!("no report") };
+            assert!(matches!(&*event, OutboxEvent::Expired(expired) if expired.at_ms == wall_ms + 60_000));
+            assert_eq!(bench.state.outbox_after(Position::default(), 10).pop().unwrap().1, event);
+        }
+    }
+
+    #[test]
+    fn a_skew_is_stored_until_it_is_zero() {
+        let (mut bench, disk) = (Bench::new(), Disk::default());
+        for skew_ms in [-5_000, 7_000, 0] {
+            bench.run(Command::ClockSkew { skew_ms });
+            disk.write(&mut bench.state);
+            assert_eq!((disk.load(0).clock_skew_ms(LEADER), bench.reloaded().clock_skew_ms(LEADER)), (skew_ms, skew_ms));
+        }
+        assert_eq!(disk.records().len(), 1, "only the head is left");
+    }
+}
