@@ -2,7 +2,7 @@
 
 use crate::protocol::peer_message::PeerMessage;
 use crate::replica::event::Event;
-use crate::replica::{NodeId, ShardId, State};
+use crate::replica::{NodeId, ShardId, State, StoredLimits};
 
 /// Called from the cluster's threads. Methods must return quickly and never block on a client.
 pub trait Hooks: Send + Sync + 'static {
@@ -24,6 +24,10 @@ pub trait Hooks: Send + Sync + 'static {
     /// payloads.
     fn reports_expiry(&self) -> bool {
         true
+    }
+    /// The queue limits for the shards that this node leads. `None` leaves them as they are.
+    fn stored_limits(&self) -> Option<StoredLimits> {
+        None
     }
     /// An operator asked nodes with more than their share of clients to disconnect the excess.
     fn rebalance(&self) {}

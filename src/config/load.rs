@@ -9,7 +9,8 @@ use crate::diagnostic::{ConfigErrors, Diagnostic, Level, Report};
 use crate::limits::FILE_SIZE_MAX;
 use crate::render::{self, Summary};
 use crate::schema::{Context, CustomSection, Schema, View, shape};
-use crate::{Settings, declared, placeholder, sections, xml};
+use crate::sections::mqtt::{REJECT, STRATEGY};
+use crate::{ResourceSettings, Settings, declared, placeholder, sections, xml};
 
 /// The file name of the built-in configuration in diagnostics.
 pub(crate) const EMBEDDED_NAME: &str = "built-in configuration";
@@ -40,7 +41,11 @@ impl Config {
 
     /// Formats the effective settings of all sections for `troupemq config check`.
     pub fn render(&self) -> String {
-        render::render(&self.loaded.settings) + &self.custom_summary
+        let mut text = render::render(&self.loaded.settings);
+        if self.section::<ResourceSettings>().is_some_and(|resources| resources.reject_when_full) {
+            text = text.replace(&render::line(STRATEGY, "discard"), &render::line(STRATEGY, REJECT));
+        }
+        text + &self.custom_summary
     }
 }
 
@@ -92,6 +97,13 @@ impl Schema {
             if view.exists() {
                 custom.push(read(&view));
                 summary.custom_section(&view);
+            }
+        }
+        if root.at("mqtt").at(STRATEGY).content() == Some(REJECT) {
+            // `Settings` cannot gain a field for this value.
+            match custom.iter_mut().find_map(|section| section.downcast_mut::<ResourceSettings>()) {
+                Some(resources) => resources.reject_when_full = true,
+                None => custom.push(Box::new(ResourceSettings { reject_when_full: true, ..ResourceSettings::default() })),
             }
         }
         sections::exposure::check(&root, &settings.security);

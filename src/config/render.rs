@@ -45,6 +45,11 @@ pub(crate) fn word<T: PartialEq>(choices: &[(&'static str, T)], value: &T) -> &'
     choices.iter().find(|(_, choice)| choice == value).map_or("", |(word, _)| word)
 }
 
+/// The line of one setting.
+pub(crate) fn line(name: &str, value: impl Display) -> String {
+    format!("  {name:<NAME_WIDTH$} {value}\n")
+}
+
 /// The output under construction.
 #[derive(Default)]
 pub(crate) struct Summary {
@@ -68,7 +73,7 @@ impl Summary {
     }
 
     pub(crate) fn line(&mut self, name: &str, value: impl Display) {
-        _ = writeln!(self.text, "  {name:<NAME_WIDTH$} {value}");
+        self.text.push_str(&line(name, &value));
         self.pairs.push((format!("{}/{name}", self.heading), value.to_string()));
     }
 

@@ -61,7 +61,10 @@ const REFUSE: &[(&str, RefuseConnections); 3] = &[
     ("when-unavailable", RefuseConnections::WhenUnavailable),
     ("always", RefuseConnections::Always),
 ];
-const DISCARD_OLDEST: &[(&str, bool); 2] = &[("discard", false), ("discard-oldest", true)];
+/// In-memory queues treat `reject` as `discard`.
+const DISCARD_OLDEST: &[(&str, bool); 3] = &[("discard", false), ("discard-oldest", true), (REJECT, false)];
+pub(crate) const STRATEGY: &str = "queued-messages/strategy";
+pub(crate) const REJECT: &str = "reject";
 
 /// One above the largest Message Expiry Interval.
 const MESSAGE_EXPIRY_UNLIMITED: i64 = U32_MAX + 1;
@@ -206,7 +209,8 @@ fn messaging_rules() -> Vec<Rule> {
         Rule::choice(
             "queued-messages/strategy",
             DISCARD_OLDEST,
-            "Whether a full queue drops the new or the oldest message. Either is reported on `$dropped`.",
+            "Whether a full queue drops the new or the oldest message. Either is reported on `$dropped`. With `reject`, which \
+             HiveMQ lacks, a full stored queue drops the new message and its publisher gets 0x97.",
         )
         .hivemq()
         .prints(|s| word(DISCARD_OLDEST, &s.mqtt.discard_oldest)),

@@ -20,6 +20,9 @@ pub struct ResourceSettings {
     pub stored_max_bytes: Option<u64>,
     /// For each in-memory queue.
     pub memory_queue_max_bytes: Option<u64>,
+    /// `<mqtt/queued-messages/strategy>` is `reject`. A file with that value always has these
+    /// settings, even without `<resources>`.
+    pub reject_when_full: bool,
 }
 
 impl Default for ResourceSettings {
@@ -30,6 +33,7 @@ impl Default for ResourceSettings {
             queue_max_bytes: QUEUE_BYTES_DEFAULT,
             stored_max_bytes: None,
             memory_queue_max_bytes: None,
+            reject_when_full: false,
         }
     }
 }
@@ -65,6 +69,7 @@ impl CustomSection for ResourceSettings {
             queue_max_bytes: resources.get("queue-max-bytes"),
             stored_max_bytes: resources.optional("stored-max-bytes"),
             memory_queue_max_bytes: resources.optional("memory-queue-max-bytes"),
+            reject_when_full: false,
         };
         if settings.memory_queue_max_bytes.zip(settings.memory_budget).is_some_and(|(queue, budget)| queue > budget / 3) {
             resources.at("memory-queue-max-bytes").warning(
@@ -122,8 +127,23 @@ mod tests {
             queue_max_bytes: 2 * MIB,
             stored_max_bytes: Some(3 * MIB),
             memory_queue_max_bytes: Some(4 * MIB),
+            reject_when_full: false,
         };
         assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn the_strategy_reject_is_read_and_printed_with_or_without_the_section() {
+        let listener =
+            "<listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>";
+        let reject = "<mqtt><queued-messages><strategy>reject</strategy></queued-messages></mqtt>";
+        for (resources, queue_max_bytes) in [("", QUEUE_BYTES_DEFAULT), ("<resources><queue-max-bytes>2MiB</queue-max-bytes></resources>", 2 * MIB)] {
+            let text = format!("<hivemq>{listener}{reject}{resources}</hivemq>");
+            let config = Schema::new().with::<ResourceSettings>().parse(text.as_bytes(), "c.xml", &|_| None).unwrap();
+            assert_eq!(config.section(), Some(&ResourceSettings { queue_max_bytes, reject_when_full: true, ..Default::default() }));
+            assert!(!config.loaded.settings.mqtt.discard_oldest);
+            assert!(config.render().lines().any(|line| line.split_whitespace().eq(["queued-messages/strategy", "reject"])));
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::diagnostic::Level;
 fn errors_name_file_line_element_value_and_what_is_allowed() {
     assert_eq!(
         error(&file("<mqtt>\n<queued-messages>\n<strategy>drop</strategy></queued-messages></mqtt>")),
-        "c.xml:5: <mqtt/queued-messages/strategy>: found \"drop\"; allowed: discard or discard-oldest; correct the value or remove the element"
+        "c.xml:5: <mqtt/queued-messages/strategy>: found \"drop\"; allowed: discard or discard-oldest or reject; correct the value or remove the element"
     );
     let outcome = check_text(&file("<mqtt><packets><max-packet-size>14</max-packet-size></packets></mqtt>"));
     assert_eq!(

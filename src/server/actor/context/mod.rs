@@ -307,7 +307,9 @@ impl ServerContext {
     /// Whether so many events wait in outboxes that reads must pause. Outboxes are held in memory,
     /// and clients cause the events.
     fn is_behind_with_events(&self) -> bool {
-        self.cluster().is_some_and(|cluster| cluster.unconsumed_events() > OUTBOX_EVENTS_MAX)
+        self.cluster().is_some_and(|cluster| {
+            cluster.unconsumed_events() > OUTBOX_EVENTS_MAX || cluster.local_shards().iter().any(|shard| shard.is_outbox_full())
+        })
     }
 
     /// Whether client input must wait because this node may have missed acknowledged changes: it

@@ -20,6 +20,8 @@ pub struct Resources {
     pub disk_reserve_bytes: Option<u64>,
     /// The limit of each stored queue.
     pub queue_max_bytes: u64,
+    /// The queue strategy is `reject`.
+    pub reject_when_full: bool,
     /// The limit of all stored queues together, if there is one.
     pub stored_max_bytes: Option<u64>,
     /// The limit of each in-memory queue, for QoS 1 and 2 messages that wait or are being sent.
@@ -46,6 +48,7 @@ impl Resources {
             memory_budget_bytes: budget,
             disk_reserve_bytes: settings.disk_reserve,
             queue_max_bytes: settings.queue_max_bytes,
+            reject_when_full: settings.reject_when_full,
             stored_max_bytes: settings.stored_max_bytes,
             memory_queue_max_bytes: settings.memory_queue_max_bytes.unwrap_or((budget / 16).min(MEMORY_QUEUE_DEFAULT_MAX)),
         }

@@ -11,7 +11,7 @@ use crate::actor::mailbox::messages::{ConsumerItem, GroupItem, HubItem};
 use crate::actor::{publish, shared};
 use crate::cluster::{Hooks, PeerMessage};
 use crate::mqtt::{Delivery, ReasonCode, Source};
-use crate::replica::{ConnectionRef, Event, NodeId, ShardId, State};
+use crate::replica::{ConnectionRef, Event, NodeId, ShardId, State, StoredLimits};
 use crate::routing::RouteState;
 use crate::signal::Lifecycle;
 use crate::telemetry::event_log::Event as Recorded;
@@ -134,6 +134,11 @@ impl Hooks for NodeHooks {
 
     fn reports_expiry(&self) -> bool {
         self.0.routing.has_dollar_filters() || !self.0.knows_subscriptions()
+    }
+
+    fn stored_limits(&self) -> Option<StoredLimits> {
+        let resources = self.0.resources();
+        Some(StoredLimits { queue_bytes_max: resources.queue_max_bytes, reject: resources.reject_when_full })
     }
 
     fn rebalance(&self) {

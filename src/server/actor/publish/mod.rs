@@ -3,6 +3,7 @@
 
 pub mod outbox_consumer;
 pub mod retained_limits;
+mod stored_limits;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -54,6 +55,9 @@ pub fn publish(
     sequence: Option<&Arc<PublishSequence>>,
 ) -> Published {
     let matches = node.routing.matches(&message.topic, message.publisher());
+    if stored_limits::refuses(node, message, &matches, can_reject) {
+        return Published::Done(ReasonCode::QuotaExceeded);
+    }
     let code = code_of(&matches);
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
     let retained = match reserve_retained(node, cluster, message) {
@@ -162,6 +166,9 @@ pub fn receive(
     sequence: &Arc<PublishSequence>,
 ) -> Published {
     let matches = node.routing.matches(&message.topic, message.publisher());
+    if stored_limits::refuses_qos2(node, message, &matches, client, packet_id) {
+        return Published::Done(ReasonCode::QuotaExceeded);
+    }
     let code = code_of(&matches);
     let dead = !matches.any;
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
