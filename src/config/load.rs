@@ -99,7 +99,7 @@ impl Schema {
                 summary.custom_section(&view);
             }
         }
-        if root.at("mqtt").at(STRATEGY).content() == Some(REJECT) {
+        if root.at("mqtt").at(STRATEGY).effective().as_deref() == Some(REJECT) {
             // `Settings` cannot gain a field for this value.
             match custom.iter_mut().find_map(|section| section.downcast_mut::<ResourceSettings>()) {
                 Some(resources) => resources.reject_when_full = true,
