@@ -46,6 +46,13 @@ pub struct NodeMetrics {
     queues: Distribution,
     failovers: Distribution,
     shard_clock_skew: GaugeVec,
+    shard_stored_bytes: IntGaugeVec,
+    shard_outbox_bytes: IntGaugeVec,
+    shard_fetched_bytes: IntGaugeVec,
+    /// Publishes refused because all stored queues together were full.
+    pub stored_limit_refusals_total: IntCounter,
+    /// Publishes refused under the queue strategy `reject`, before they were submitted.
+    pub queue_full_refusals_total: IntCounter,
     link_up: IntGaugeVec,
     link_encrypted: IntGaugeVec,
     link_queue_bytes: IntGaugeVec,
@@ -65,6 +72,7 @@ impl NodeMetrics {
         let links = &["peer", "class"];
         let link = |name: &str, help: &str| Opts::new(format!("troupemq_peer_link_{name}"), help);
         let shard = |name: &str, help: &str| Opts::new(format!("troupemq_shard_{name}"), help);
+        let by_shard = |name: &str, help: &str| added(registry, IntGaugeVec::new(shard(name, help), &["shard"])?);
         Ok(Self {
             loop_lag: added(registry, HistogramVec::new(lag, &["arbiter"])?)?,
             flushes: Distribution::register(
@@ -104,6 +112,19 @@ impl NodeMetrics {
             shard_clock_skew: added(
                 registry,
                 GaugeVec::new(shard("clock_skew_seconds", "The shard's time minus this node's wall clock."), &["shard"])?,
+            )?,
+            shard_stored_bytes: by_shard("stored_bytes", "Bytes of the shard's queued messages. A shared payload counts once.")?,
+            shard_outbox_bytes: by_shard("outbox_bytes", "Memory of the messages in the shard's outbox.")?,
+            shard_fetched_bytes: by_shard("fetched_bytes", "Memory of the payloads that were read from disk for delivery.")?,
+            stored_limit_refusals_total: counter(
+                registry,
+                "stored_limit_refusals_total",
+                "Publishes refused with 0x97 because the stored queues had reached stored-max-bytes.",
+            )?,
+            queue_full_refusals_total: counter(
+                registry,
+                "queue_full_refusals_total",
+                "Publishes refused for all receivers under the queue strategy reject.",
             )?,
             link_up: added(
                 registry,
@@ -150,6 +171,13 @@ impl NodeMetrics {
     #[expect(clippy::cast_precision_loss, reason = "exact for 285,000 years")]
     pub fn set_shard_clock_skew(&self, shard: u16, skew_ms: i64) {
         self.shard_clock_skew.with_label_values(&[shard.to_string()]).set(skew_ms as f64 / 1000.0);
+    }
+
+    pub fn set_shard_bytes(&self, shard: u16, stored: u64, outbox: u64, fetched: u64) {
+        let labels = [shard.to_string()];
+        self.shard_stored_bytes.with_label_values(&labels).set(clamp(stored));
+        self.shard_outbox_bytes.with_label_values(&labels).set(clamp(outbox));
+        self.shard_fetched_bytes.with_label_values(&labels).set(clamp(fetched));
     }
 
     pub fn set_disk(&self, sample: DiskSample) {

@@ -50,7 +50,12 @@ pub fn command_bytes(command: &Command) -> usize {
             Command::Part(part) => part.bytes.len(),
             Command::Whole { command, cut } => command_bytes(command) + cut.len() * 4,
             Command::Unheard(command) => command_bytes(command),
-            Command::NodeDown { .. } | Command::TrimOutbox { .. } | Command::Expire { .. } | Command::ClockSkew { .. } => 0,
+            Command::NodeDown { .. }
+            | Command::TrimOutbox { .. }
+            | Command::Expire { .. }
+            | Command::ClockSkew { .. }
+            | Command::SetLimits(_)
+            | Command::ExpireUnheard { .. } => 0,
         }
 }
 

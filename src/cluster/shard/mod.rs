@@ -6,7 +6,7 @@ pub mod submit;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
@@ -31,6 +31,11 @@ use submit::Submitter;
 /// Limits warnings about queues that are nearly full.
 static NEARLY_FULL: RateLimited = RateLimited::new(Duration::from_secs(10));
 
+/// Client reads pause while an outbox holds this many times the shard's resident bytes, and at least
+/// `OUTBOX_BYTES_MIN`.
+const OUTBOX_PER_RESIDENT: usize = 4;
+const OUTBOX_BYTES_MIN: usize = 8 * 1024 * 1024;
+
 /// One shard's replica.
 pub struct Shard {
     pub id: ShardId,
@@ -41,6 +46,9 @@ pub struct Shard {
     /// Results that are applied but not yet published.
     unpublished: Mutex<Unpublished>,
     leads: AtomicBool,
+    /// Copies of the state's byte counts, which are read without its lock.
+    stored_bytes: AtomicU64,
+    outbox_bytes: AtomicUsize,
     hooks: Arc<dyn Hooks>,
     visibility: Arc<Visibility>,
     disk: Disk,
@@ -125,6 +133,8 @@ impl Shard {
         Ok(Arc::new(Self {
             id,
             node,
+            stored_bytes: state.stored_bytes().into(),
+            outbox_bytes: state.outbox_bytes().into(),
             state: RwLock::new(state),
             submitter: Arc::new(Submitter::new(id, node, incarnation)),
             clock,
@@ -159,9 +169,35 @@ impl Shard {
         time::shifted(&message, state.clock_skew_ms(self.node).saturating_sub(state.clock_skew_ms(peer)))
     }
 
+    /// See `State::stored_bytes`.
+    pub fn stored_bytes(&self) -> u64 {
+        self.stored_bytes.load(Ordering::Relaxed)
+    }
+
+    /// See `State::outbox_bytes`.
+    pub fn outbox_bytes(&self) -> usize {
+        self.outbox_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn outbox_bytes_max(&self) -> usize {
+        self.disk.resident_bytes_max.saturating_mul(OUTBOX_PER_RESIDENT).max(OUTBOX_BYTES_MIN)
+    }
+
+    /// Whether client reads must pause until the outbox is trimmed.
+    pub fn is_outbox_full(&self) -> bool {
+        self.outbox_bytes() >= self.outbox_bytes_max()
+    }
+
+    fn copy_byte_counts(&self, state: &State) {
+        self.stored_bytes.store(state.stored_bytes(), Ordering::Relaxed);
+        self.outbox_bytes.store(state.outbox_bytes(), Ordering::Relaxed);
+    }
+
     /// Sets this shard's gauges.
     pub fn sample(&self, metrics: &Metrics) {
         metrics.vitals.set_shard_clock_skew(self.id.0, self.clock.skew_ms());
+        let fetched_bytes = self.state.read().fetched_bytes();
+        metrics.vitals.set_shard_bytes(self.id.0, self.stored_bytes(), self.outbox_bytes() as u64, fetched_bytes as u64);
     }
 
     pub fn set_leads(&self, leads: bool) {
@@ -197,7 +233,9 @@ impl Machine for Shard {
     }
 
     fn written(&self) {
-        self.state.write().written();
+        let mut state = self.state.write();
+        state.written();
+        self.copy_byte_counts(&state);
     }
 
     fn unwritten(&self) -> Unwritten {
@@ -208,6 +246,7 @@ impl Machine for Shard {
         let filling = {
             let mut state = self.state.write();
             check_intact(&state)?;
+            self.copy_byte_counts(&state);
             state.take_nearly_full()
         };
         // All nodes see this, but only the leader logs it.

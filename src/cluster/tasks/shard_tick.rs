@@ -1,6 +1,6 @@
-//! The periodic tick of the shards. A shard's leader submits expiry, outbox trimming and the end of
-//! dead incarnations. Every node updates its readiness, flushes its state and takes snapshots by
-//! log size.
+//! The periodic tick of the shards. A shard's leader submits expiry, outbox trimming, the queue
+//! limits and the end of dead incarnations. Every node updates its readiness, flushes its state and
+//! takes snapshots by log size.
 
 mod clock_sync;
 
@@ -17,7 +17,7 @@ use crate::env::blocking::spawn_detached;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::group::{Group, SNAPSHOT_LOG_BYTES};
 use crate::protocol::ids::META_GROUP;
-use crate::replica::{Command, Incarnation, NodeId, Position, ShardId};
+use crate::replica::{Command, ExpiryBatch, Incarnation, NodeId, Position, ShardId};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 
@@ -31,12 +31,18 @@ const EXPIRE_LIMIT: u32 = 1_000;
 /// Maximum queue entries that one `Expire` deletes with their sessions. They go into one write,
 /// which takes memory.
 const EXPIRE_ENTRIES: usize = 10_000;
+/// Message expiry waits while the outbox holds this fraction of its limit, and one command adds at most as
+/// much again. So it goes on at the pace of the outbox consumers, and never pauses clients.
+const EXPIRE_OUTBOX_FRACTION: usize = 8;
+/// An outbox with this many bytes is trimmed on every tick.
+const TRIM_BYTES: usize = 1024 * 1024;
 
 /// The tick's commands for one shard that have no outcome yet.
 #[derive(Default)]
 struct InFlight {
     expire: bool,
     trim: bool,
+    limits: bool,
     dead: HashSet<(NodeId, Incarnation)>,
 }
 
@@ -68,10 +74,11 @@ async fn tick(node: Arc<ClusterState>) {
         }
         node.unconsumed.store(unconsumed(&node), Ordering::Relaxed);
         for (shard, in_flight) in node.shards.iter().zip(&in_flight) {
+            set_limits(&node, shard, in_flight);
             if shard.leads() {
                 expire(&node, shard, in_flight);
                 end_dead(&node, shard, in_flight);
-                if trim {
+                if trim || shard.outbox_bytes() >= TRIM_BYTES {
                     trim_outbox(&node, shard, in_flight);
                 }
             }
@@ -83,7 +90,7 @@ async fn tick(node: Arc<ClusterState>) {
 }
 
 fn expire(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
-    let Some(first) = due(shard) else { return };
+    let Some(first) = due(node, shard, true) else { return };
     if std::mem::replace(&mut in_flight.lock().expire, true) {
         return;
     }
@@ -97,18 +104,36 @@ fn expire(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<In
             if submitted.await.is_err() || !shard.leads() {
                 break;
             }
-            next = due(&shard);
+            next = due(&node, &shard, false);
         }
         in_flight.lock().expire = false;
     });
 }
 
-/// The `Expire` command for everything that is due by the shard's clock.
-fn due(shard: &Shard) -> Option<Command> {
+/// The command for the next batch of what is due by the shard's clock.
+fn due(node: &ClusterState, shard: &Shard, is_first_of_tick: bool) -> Option<Command> {
     let now_ms = shard.clock.now_ms();
-    let state = shard.state.read();
-    state.next_expiry_ms().filter(|at_ms| *at_ms <= now_ms)?;
-    Some(Command::Expire { limit: state.expire_batch_len(now_ms, EXPIRE_LIMIT, EXPIRE_ENTRIES) })
+    shard.state.read().next_expiry_ms().filter(|at_ms| *at_ms <= now_ms)?;
+    let share = shard.outbox_bytes_max() / EXPIRE_OUTBOX_FRACTION;
+    // One message per tick expires even behind a busy outbox, because wills and sessions wait in the
+    // same order.
+    let bytes_max = if shard.outbox_bytes() < share { share } else { usize::from(is_first_of_tick && !shard.is_outbox_full()) };
+    let is_heard = node.cluster_version() < Command::BYTE_LIMITS_SINCE || node.hooks.reports_expiry();
+    let batch = ExpiryBatch { items_max: EXPIRE_LIMIT, entries_max: EXPIRE_ENTRIES, bytes_max: bytes_max as u64, is_heard };
+    let limit = shard.state.read().due_within(now_ms, batch);
+    (limit > 0).then_some(if is_heard { Command::Expire { limit } } else { Command::ExpireUnheard { limit } })
+}
+
+/// Gives the shard its leader's queue limits. Any node sets the first ones, so that they precede its
+/// clients' commands.
+fn set_limits(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
+    let Some(wanted) = node.hooks.stored_limits().filter(|_| node.cluster_version() >= Command::BYTE_LIMITS_SINCE) else {
+        return;
+    };
+    let is_due = shard.state.read().limits().is_none_or(|present| present != wanted && shard.leads());
+    if is_due && !std::mem::replace(&mut in_flight.lock().limits, true) {
+        submit(node, shard, Command::SetLimits(wanted), in_flight, |in_flight| in_flight.limits = false);
+    }
 }
 
 /// Submits `NodeDown` for the shard's incarnations that `meta` has declared dead.

@@ -137,10 +137,15 @@ mod tests {
         let listener =
             "<listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>";
         let reject = "<mqtt><queued-messages><strategy>reject</strategy></queued-messages></mqtt>";
-        for (resources, queue_max_bytes) in [("", QUEUE_BYTES_DEFAULT), ("<resources><queue-max-bytes>2MiB</queue-max-bytes></resources>", 2 * MIB)] {
+        for (resources, queue_max_bytes) in
+            [("", QUEUE_BYTES_DEFAULT), ("<resources><queue-max-bytes>2MiB</queue-max-bytes></resources>", 2 * MIB)]
+        {
             let text = format!("<hivemq>{listener}{reject}{resources}</hivemq>");
             let config = Schema::new().with::<ResourceSettings>().parse(text.as_bytes(), "c.xml", &|_| None).unwrap();
-            assert_eq!(config.section(), Some(&ResourceSettings { queue_max_bytes, reject_when_full: true, ..Default::default() }));
+            assert_eq!(
+                config.section(),
+                Some(&ResourceSettings { queue_max_bytes, reject_when_full: true, ..Default::default() })
+            );
             assert!(!config.loaded.settings.mqtt.discard_oldest);
             assert!(config.render().lines().any(|line| line.split_whitespace().eq(["queued-messages/strategy", "reject"])));
         }

@@ -9,6 +9,7 @@ use super::ending::{Ending, WillAction};
 use super::event::{Answer, Applied, Event, Outcome};
 use super::ids::{Incarnation, NodeId};
 use super::record_key::RecordKey;
+use super::report::Reported;
 use super::state::State;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::{GroupId, ReasonCode};
@@ -25,6 +26,9 @@ pub(super) struct Scope {
     pub origin: (NodeId, Incarnation, u64),
     /// The current command's lifecycle events have no subscribers and bypass the outbox.
     pub bypass_outbox: bool,
+    /// A queue refused the current command's message.
+    pub refused: bool,
+    pub reported: Reported,
     queued: BTreeSet<ByteString>,
     queued_groups: BTreeSet<GroupId>,
 }
@@ -81,6 +85,8 @@ impl State {
             out: Applied::default(),
             origin: (0, 0, 0),
             bypass_outbox: false,
+            refused: false,
+            reported: Reported::default(),
             queued: BTreeSet::new(),
             queued_groups: BTreeSet::new(),
         };
@@ -154,7 +160,7 @@ impl State {
             Command::Unsubscribe { client, connection, filters } => {
                 return self.unsubscribe(scope, client, *connection, filters);
             }
-            Command::Enqueue { message, targets } => self.enqueue(scope, message, targets),
+            Command::Enqueue { message, targets } => return self.enqueue(scope, message, targets, self.bounds()),
             // Outbox consumers do not need `dead`: the publisher's node has already checked for
             // subscribers and raised any signal.
             Command::Receive { client, connection, packet_id, message, dead: _ } => {
@@ -170,7 +176,9 @@ impl State {
             Command::Retain { message } => self.retain(scope.now_ms, message),
             Command::Take(take) => return self.take(scope, take),
             Command::TrimOutbox { through } => self.trim_outbox(*through),
-            Command::Expire { limit } => self.expire(scope, *limit),
+            Command::Expire { limit } => self.expire(scope, *limit, true),
+            Command::ExpireUnheard { limit } => self.expire(scope, *limit, false),
+            Command::SetLimits(limits) => self.set_limits(*limits),
             Command::RemoveSession { client, reason_code, will } => self.kick(scope, client, *reason_code, *will, true),
             Command::Kick { client, reason_code, will } => self.kick(scope, client, *reason_code, *will, false),
             Command::Declare(declare) => self.declare(scope, declare),

@@ -12,6 +12,7 @@ use bytestring::ByteString;
 use super::apply::Scope;
 use super::event::OutboxEvent;
 use super::expiry::DueKey;
+use super::limits::Bounds;
 use super::record_key::{QueueOwner, RecordKey};
 use super::session::{QueueEntry, Session};
 use super::state::State;
@@ -43,7 +44,8 @@ impl State {
             subscription_ids: subscription_ids.clone(),
             ..QueueEntry::for_group(message)
         };
-        self.enqueue_for_session(scope, client, message, entry);
+        // The dispatcher's window bounds these, and `takes` has checked the count.
+        self.enqueue_for_session(scope, client, message, entry, Bounds::NONE);
         if self.sessions.get(client).is_some_and(|session| session.queue_head.next_seq > seq) {
             self.assigned.entry(client.clone()).or_default().insert(seq, group.clone());
             self.dirty.created(RecordKey::Assigned(client.clone(), seq));
@@ -63,14 +65,13 @@ impl State {
         for (seq, group) in unsent {
             self.dirty.gone(RecordKey::Assigned(client.clone(), seq));
             let Some(slot) = session.queue.find(seq).and_then(|index| session.queue.take(index)) else { continue };
-            self.queued_count -= 1;
-            self.dirty.gone(RecordKey::Entry(QueueOwner::Session(client.clone()), seq));
             returned.push((group, slot));
         }
         let after_ms = session.queue.next_expiry_ms();
         let owner = QueueOwner::Session(client.clone());
         self.due.change(before_ms, after_ms, || DueKey::Queue(owner.clone()));
         for (group, slot) in returned {
+            self.forget_entry(&owner, &slot);
             if let Some(message) = self.message_of_taken(&owner, slot) {
                 self.append_outbox(scope, OutboxEvent::Returned { group, message });
             }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::event::Position;
 use super::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
+use super::limits::StoredLimits;
 use super::stored_queue::IN_FLIGHT_MAX;
 use crate::mqtt::packet::{PacketId, SubscriptionOptions};
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionFilter, SubscriptionIds, UserProperties};
@@ -71,7 +72,8 @@ pub enum Command {
     Subscribe { client: ByteString, connection: ConnectionRef, subscriptions: Vec<SubscriptionRecord> },
     /// Outcome: `Unsubscribed`.
     Unsubscribe { client: ByteString, connection: ConnectionRef, filters: Vec<SubscriptionFilter> },
-    /// Queues one message for sessions and shared subscriptions of this shard. Outcome: `Done`.
+    /// Queues one message for sessions and shared subscriptions of this shard. Outcome: `Done`,
+    /// or `Refused` if a full queue rejects it (`StoredLimits::reject`). The others still get it.
     Enqueue { message: Arc<Message>, targets: Vec<Target> },
     /// A QoS 2 PUBLISH from a persistent session. Stores the Packet Identifier and, unless it is a
     /// resend, appends the message to the outbox for all shards. `dead` means that the publisher's
@@ -134,6 +136,11 @@ pub enum Command {
     /// Stores the shard's time minus the submitter's wall clock, so that the node can tell the
     /// shard's time after a restart (see `time`). Outcome: `Done`.
     ClockSkew { skew_ms: i64 },
+    /// Replaces the limits of the shard's queues. Outcome: `Done`.
+    SetLimits(StoredLimits),
+    /// `Expire` while reports of expired messages have no subscribers. The messages are only
+    /// counted, so their payloads are not read. Outcome: `Done`.
+    ExpireUnheard { limit: u32 },
 }
 
 /// The content of `Command::Declare`.
@@ -164,6 +171,8 @@ impl Command {
     pub const UNHEARD_SINCE: u16 = 4;
     /// The cluster version that introduced `ClockSkew`.
     pub const CLOCK_SKEW_SINCE: u16 = 5;
+    /// The cluster version that introduced `SetLimits` and `ExpireUnheard`.
+    pub const BYTE_LIMITS_SINCE: u16 = 5;
 
     /// The cluster version that this command requires. Every member decodes it, so it must not be
     /// proposed earlier.
@@ -177,6 +186,7 @@ impl Command {
             Self::Connect(connect) => connect.take_over.since(),
             Self::LendShared { .. } => Self::LEND_SHARED_SINCE,
             Self::ClockSkew { .. } => Self::CLOCK_SKEW_SINCE,
+            Self::SetLimits(_) | Self::ExpireUnheard { .. } => Self::BYTE_LIMITS_SINCE,
             Self::Unheard(command) => Self::UNHEARD_SINCE.max(command.since()),
             Self::Disconnect { .. }
             | Self::NodeDown { .. }
@@ -270,6 +280,8 @@ impl Command {
             | Self::Expire { .. }
             | Self::RemoveSession { .. }
             | Self::ClockSkew { .. }
+            | Self::SetLimits(_)
+            | Self::ExpireUnheard { .. }
             | Self::Kick { .. } => false,
         }
     }

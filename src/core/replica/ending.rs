@@ -175,6 +175,7 @@ impl State {
         self.queued_count -= session.queue.entries.len();
         self.subscription_count -= session.subscriptions.len();
         self.dirty.session_gone(&session);
+        session.queue.entries.iter().for_each(|slot| self.payloads.release(slot));
         self.read_ahead.forget(&QueueOwner::Session(client.clone()));
         self.forget_all_assigned(client);
         let expired_at_ms = session.expires_at_ms.filter(|at_ms| *at_ms <= scope.now_ms);

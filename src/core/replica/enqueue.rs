@@ -1,30 +1,30 @@
-//! Adds messages to replicated queues, applies acknowledgements, and reports dropped and expired
-//! messages.
+//! Adds messages to replicated queues, and applies acknowledgements.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use bytestring::ByteString;
 
 use super::apply::Scope;
 use super::command::{QueueStep, Target};
-use super::event::OutboxEvent;
+use super::event::Outcome;
 use super::expiry::{DueKey, DueTimes};
 use super::ids::ConnectionRef;
+use super::limits::Bounds;
+use super::payload_store::PayloadStore;
 use super::record::DirtyRecords;
 use super::record_key::{QueueOwner, RecordKey};
 use super::session::{Queue, QueueEntry};
 use super::slot::Slot;
 use super::state::State;
 use super::stored_queue::Pushed;
-use crate::fault_injection::{InjectedFault, is_injected};
-use crate::mqtt::{Message, QoS, UserProperties};
-use crate::signal::namespace::{Namespace, is_in_namespace};
-use crate::signal::{DropReason, Dropped, Expired, Receiver, RenderedOnce};
+use crate::mqtt::{Message, QoS, ReasonCode};
+use crate::signal::{DropReason, Receiver};
 
 impl State {
     /// Queues one message for each target.
-    pub(super) fn enqueue(&mut self, scope: &mut Scope, message: &Arc<Message>, targets: &[Target]) {
+    pub(super) fn enqueue(&mut self, scope: &mut Scope, message: &Arc<Message>, targets: &[Target], bounds: Bounds) -> Outcome {
+        self.payloads.message_arrived(message, targets.len());
+        scope.refused = false;
         for target in targets {
             match target {
                 Target::Session { client, qos, retain, subscription_ids, retained_origin } => {
@@ -36,11 +36,11 @@ impl State {
                         subscription_ids: subscription_ids.clone(),
                         message: Some(message.clone()),
                     };
-                    self.enqueue_for_session(scope, client, message, entry);
+                    self.enqueue_for_session(scope, client, message, entry, bounds);
                 }
                 Target::Group { group, queue_limit, discard_oldest } => {
                     let entry = QueueEntry::for_group(message);
-                    self.enqueue_for_group(scope, group, (*queue_limit, *discard_oldest), message, entry);
+                    self.enqueue_for_group(scope, group, (*queue_limit, *discard_oldest), message, entry, bounds);
                 }
                 Target::Member { client, group, retain, subscription_ids } => {
                     self.enqueue_for_member(scope, (client, group), message, *retain, subscription_ids);
@@ -48,6 +48,7 @@ impl State {
                 Target::Returned { group } => self.take_back(scope, group, message),
             }
         }
+        if scope.refused && self.rejects() { Outcome::Refused(ReasonCode::QuotaExceeded) } else { Outcome::Done }
     }
 
     pub(super) fn enqueue_for_session(
@@ -56,6 +57,7 @@ impl State {
         client: &ByteString,
         message: &Arc<Message>,
         entry: QueueEntry,
+        bounds: Bounds,
     ) {
         let Some(session) = self.sessions.get_mut(client).filter(|session| !session.is_expired(scope.now_ms)) else { return };
         let qos = entry.qos;
@@ -63,12 +65,14 @@ impl State {
             return self.report_expired(scope, message.clone(), qos, Receiver::Client(client.clone()));
         }
         let before_ms = session.queue.next_expiry_ms();
-        let pushed = session.queue.push(&mut session.queue_head, entry);
+        let (bytes_before, retained_origin) = (session.queue.bytes(), entry.retained_origin);
+        let pushed = session.queue.push(&mut session.queue_head, entry, bounds);
+        scope.refused |= pushed == Pushed::Refused && !retained_origin;
         if pushed != Pushed::Refused {
             self.due.change(before_ms, session.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Session(client.clone())));
             self.dirty.mark(RecordKey::QueueHead(client.clone()));
             scope.emit_queued(client);
-            if session.queue.became_nearly_full(&session.queue_head) {
+            if session.queue.became_nearly_full(&session.queue_head, bytes_before, bounds) {
                 self.nearly_full = Some(QueueOwner::Session(client.clone()));
             }
         }
@@ -83,25 +87,32 @@ impl State {
         (message, qos): (&Arc<Message>, QoS),
         owner: impl Fn() -> QueueOwner,
     ) {
-        match pushed {
-            Pushed::Queued { seq } => {
-                self.queued_count += 1;
-                self.dirty.created(RecordKey::Entry(owner(), seq));
-            }
-            Pushed::QueuedInstead { seq, discarded } => {
-                self.dirty.created(RecordKey::Entry(owner(), seq));
-                let (owner, qos) = (owner(), discarded.qos());
-                self.dirty.gone(RecordKey::Entry(owner.clone(), discarded.seq()));
-                let receiver = self.receiver_of(&owner, discarded.seq());
-                self.forget_assigned(&owner, discarded.seq());
-                if let Some(message) = self.message_of_taken(&owner, discarded) {
-                    self.report_dropped(scope, message, qos, receiver, DropReason::ClientMessageQueueFull);
-                }
-            }
+        let (seq, discarded) = match pushed {
+            Pushed::Queued { seq } => (seq, Vec::new()),
+            Pushed::QueuedInstead { seq, discarded } => (seq, discarded),
             Pushed::Refused => {
-                self.report_dropped(scope, message.clone(), qos, owner().receiver(), DropReason::ClientMessageQueueFull);
+                return self.report_dropped(scope, message.clone(), qos, owner().receiver(), DropReason::ClientMessageQueueFull);
+            }
+        };
+        self.queued_count += 1;
+        self.payloads.entry_added(message.size_bytes() as u64);
+        self.dirty.created(RecordKey::Entry(owner(), seq));
+        for slot in discarded {
+            let (owner, qos) = (owner(), slot.qos());
+            let receiver = self.receiver_of(&owner, slot.seq());
+            self.forget_entry(&owner, &slot);
+            self.forget_assigned(&owner, slot.seq());
+            if let Some(message) = self.message_to_report(scope, &owner, slot) {
+                self.report_dropped(scope, message, qos, receiver, DropReason::ClientMessageQueueFull);
             }
         }
+    }
+
+    /// Deletes the record of an entry that has left its queue, and stops counting it.
+    pub(super) fn forget_entry(&mut self, owner: &QueueOwner, slot: &Slot) {
+        self.queued_count -= 1;
+        self.payloads.release(slot);
+        self.dirty.gone(RecordKey::Entry(owner.clone(), slot.seq()));
     }
 
     /// Applies delivery steps from the session's current connection.
@@ -116,7 +127,7 @@ impl State {
             return;
         };
         let owner = QueueOwner::Session(client.clone());
-        let results = apply_steps(&mut session.queue, &owner, steps, &mut self.due, &mut self.dirty);
+        let results = apply_steps(&mut session.queue, &owner, steps, &mut self.due, &mut self.dirty, &mut self.payloads);
         self.record_steps(scope, &owner, results);
         for (seq, _) in steps {
             self.forget_assigned(&owner, *seq);
@@ -128,7 +139,7 @@ impl State {
         self.queued_count -= results.removed;
         for (entry, loss) in results.lost {
             let (qos, receiver) = (entry.qos(), self.receiver_of(owner, entry.seq()));
-            let Some(message) = self.message_of_taken(owner, entry) else { continue };
+            let Some(message) = self.message_to_report(scope, owner, entry) else { continue };
             match loss {
                 Loss::Expired => self.report_expired(scope, message, qos, receiver),
                 Loss::Dropped(reason) => self.report_dropped(scope, message, qos, receiver, reason),
@@ -141,37 +152,6 @@ impl State {
     pub(super) fn receiver_of(&self, owner: &QueueOwner, seq: u64) -> Receiver {
         self.group_of(owner, seq).map_or_else(|| owner.receiver(), |group| Receiver::SharedSubscription(group.full()))
     }
-
-    fn report_dropped(&mut self, scope: &mut Scope, message: Arc<Message>, qos: QoS, receiver: Receiver, reason: DropReason) {
-        let message = if is_in_namespace(&message.topic, Namespace::Dropped) { without_content(&message) } else { message };
-        let dropped = Dropped { message, qos, receiver, reason, at_ms: scope.now_ms, rendered: RenderedOnce::default() };
-        self.append_outbox(scope, OutboxEvent::Dropped(dropped));
-    }
-
-    pub(super) fn report_expired(&mut self, scope: &mut Scope, message: Arc<Message>, qos: QoS, receiver: Receiver) {
-        if is_injected(InjectedFault::ExpiryNotTold) {
-            return;
-        }
-        let message = if is_in_namespace(&message.topic, Namespace::Expired) { without_content(&message) } else { message };
-        let expired = Expired { message, qos, receiver, at_ms: scope.now_ms, rendered: RenderedOnce::default() };
-        self.append_outbox(scope, OutboxEvent::Expired(expired));
-    }
-}
-
-/// Strips the payload and properties from a message whose loss is only counted, not republished.
-///
-/// Outboxes are held in memory and on disk, and a slow subscriber to `$dropped` or `$expired`
-/// causes one such event per loss. Older releases keep the whole message here, which is harmless
-/// because the content is never read.
-fn without_content(message: &Message) -> Arc<Message> {
-    Arc::new(Message {
-        payload: Bytes::new(),
-        content_type: None,
-        response_topic: None,
-        correlation_data: None,
-        user_properties: UserProperties::default(),
-        ..message.clone()
-    })
 }
 
 impl QueueOwner {
@@ -204,12 +184,15 @@ pub(super) fn apply_steps(
     steps: &[(u64, QueueStep)],
     due: &mut DueTimes,
     dirty: &mut DirtyRecords,
+    payloads: &mut PayloadStore,
 ) -> StepResults {
     let before_ms = queue.next_expiry_ms();
     let mut results = StepResults::default();
     for (seq, step) in steps {
         let Some(index) = queue.find(*seq) else { continue };
         let key = RecordKey::Entry(owner.clone(), *seq);
+        // Every step ends the entry's need for its message.
+        queue.entries.get(index).into_iter().for_each(|slot| payloads.release(slot));
         let loss = match step {
             QueueStep::Received => {
                 dirty.mark(key);

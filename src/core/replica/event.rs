@@ -174,6 +174,8 @@ pub enum OutboxEvent {
         retain: bool,
         subscription_ids: SubscriptionIds,
     },
+    /// An expired message without its content, which is only counted; since version 5.
+    ExpiredUnheard(Expired),
 }
 
 impl OutboxEvent {

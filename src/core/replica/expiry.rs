@@ -1,12 +1,14 @@
 //! Deadlines and `Command::Expire`. Every node handles them in the same order: by time, kind and
 //! name.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
+use std::ops::Bound;
 
 use bytestring::ByteString;
 
 use super::apply::Scope;
-use super::record_key::{QueueOwner, RecordKey};
+use super::record_key::QueueOwner;
 use super::session::Queue;
 use super::state::State;
 
@@ -66,7 +68,52 @@ impl DueTimes {
     }
 }
 
+/// Bounds on the work of one `Expire` or `ExpireUnheard`.
+#[derive(Debug, Clone, Copy)]
+pub struct ExpiryBatch {
+    pub items_max: u32,
+    /// The batch ends once the queues of its expired sessions hold this many entries.
+    pub entries_max: usize,
+    /// No further message expires once those before it need this many bytes read.
+    pub bytes_max: u64,
+    /// The messages are reported with their payloads.
+    pub is_heard: bool,
+}
+
 impl State {
+    /// The limit for the next expiry command: the number of items that are due, within the bounds.
+    /// It visits them in the order of `expire`.
+    pub fn due_within(&self, now_ms: u64, batch: ExpiryBatch) -> u32 {
+        let due = self.due.times.iter().take_while(|(at_ms, _)| *at_ms <= now_ms).take(batch.items_max as usize);
+        // The last field is the queue's previous expiring entry.
+        let mut due: BinaryHeap<_> = due.map(|(at_ms, key)| Reverse((*at_ms, key, (0, 0)))).collect();
+        let (mut count, mut entries, mut bytes, mut payloads) = (0, 0, 0, BTreeSet::new());
+        while count < batch.items_max
+            && entries < batch.entries_max
+            && let Some(Reverse((_, key, previous))) = due.pop()
+        {
+            if bytes >= batch.bytes_max && matches!(key, DueKey::Queue(_)) {
+                break;
+            }
+            count += 1;
+            if let DueKey::Session(client) = key {
+                entries += self.sessions.get(client).map_or(0, |session| session.queue.entries.len());
+            }
+            let DueKey::Queue(owner) = key else { continue };
+            let Some(queue) = self.queue_of(owner) else { continue };
+            let Some(expiring) = queue.expiring.get() else { continue };
+            let mut expiring = expiring.range((Bound::Excluded(previous), Bound::Unbounded));
+            let Some(&first) = expiring.next() else { continue };
+            if let Some(slot) = queue.find(first.1).and_then(|index| queue.entries.get(index)) {
+                let is_whole =
+                    self.payloads.id_of(slot).is_none_or(|id| id.is_message() || (batch.is_heard && payloads.insert(id)));
+                bytes += if is_whole { slot.bytes() } else { self.payloads.own_bytes(slot) };
+            }
+            due.extend(expiring.next().filter(|(at_ms, _)| *at_ms <= now_ms).map(|(at_ms, _)| Reverse((*at_ms, key, first))));
+        }
+        count
+    }
+
     /// The limit to use for the next `Expire` command, at most `limit`.
     ///
     /// An expiring session's queue is removed as a whole, so the batch ends once those queues hold
@@ -86,14 +133,14 @@ impl State {
         limit
     }
 
-    /// Handles up to `limit` due items.
-    pub(super) fn expire(&mut self, scope: &mut Scope, limit: u32) {
+    /// Handles up to `limit` due items. Unless `is_heard`, expired messages are only counted.
+    pub(super) fn expire(&mut self, scope: &mut Scope, limit: u32, is_heard: bool) {
         for _ in 0..limit {
             let Some(key) = self.due.pop_due(scope.now_ms) else { return };
             match key {
                 DueKey::Will(client) => self.publish_pending_will(scope, &client),
                 DueKey::Session(client) => self.remove_session(scope, &client),
-                DueKey::Queue(owner) => self.expire_queued(scope, owner),
+                DueKey::Queue(owner) => self.expire_queued(scope, owner, is_heard),
                 DueKey::Retained(topic) => self.remove_retained(&topic),
             }
         }
@@ -101,7 +148,7 @@ impl State {
 
     /// Removes the queue's earliest expiring message. The caller has already popped the queue's
     /// deadline.
-    fn expire_queued(&mut self, scope: &mut Scope, owner: QueueOwner) {
+    fn expire_queued(&mut self, scope: &mut Scope, owner: QueueOwner, is_heard: bool) {
         let queue = match &owner {
             QueueOwner::Session(client) => self.sessions.get_mut(client).map(|session| &mut session.queue),
             QueueOwner::Group(group) => self.groups.get_mut(group).map(|group| &mut group.queue),
@@ -110,11 +157,14 @@ impl State {
         let expired = queue.take_first_expiring();
         self.due.change(None, queue.next_expiry_ms(), || DueKey::Queue(owner.clone()));
         let Some(expired) = expired else { return };
-        self.queued_count -= 1;
         let (receiver, qos) = (self.receiver_of(&owner, expired.seq()), expired.qos());
         self.forget_assigned(&owner, expired.seq());
-        self.dirty.gone(RecordKey::Entry(owner.clone(), expired.seq()));
-        if let Some(message) = self.message_of_taken(&owner, expired) {
+        self.forget_entry(&owner, &expired);
+        if !is_heard {
+            if let Some((header, _)) = self.header_of_taken(&owner, expired) {
+                self.count_expired(scope, &header, qos, receiver);
+            }
+        } else if let Some(message) = self.message_to_report(scope, &owner, expired) {
             self.report_expired(scope, message, qos, receiver);
         }
     }

@@ -240,6 +240,7 @@ impl World {
 
     fn check(&self) {
         let state = &self.running;
+        assert_eq!(state.check_payloads(), Ok(()));
         let queues = state.sessions().map(|session| (&session.queue, &session.queue_head));
         let queues: Vec<_> = queues.chain(state.groups().map(|(_, group)| (&group.queue, &group.queue_head))).collect();
         assert_eq!(state.queued_count(), queues.iter().map(|(queue, _)| queue.entries.len()).sum::<usize>());

@@ -14,6 +14,7 @@ use super::enqueue::apply_steps;
 use super::event::{Event, OutboxEvent};
 use super::expiry::DueKey;
 use super::ids::NodeId;
+use super::limits::Bounds;
 use super::record_key::{QueueOwner, RecordKey};
 use super::session::{Group, Queue, QueueEntry, QueueHead};
 use super::state::State;
@@ -30,6 +31,7 @@ impl State {
         (limit, discard_oldest): (u32, bool),
         message: &Arc<Message>,
         entry: QueueEntry,
+        bounds: Bounds,
     ) {
         let qos = entry.qos;
         if message.is_expired(scope.now_ms) {
@@ -45,12 +47,14 @@ impl State {
         group.queue_head.limit = limit;
         group.queue_head.discard_oldest = discard_oldest;
         let before_ms = group.queue.next_expiry_ms();
-        let pushed = group.queue.push(&mut group.queue_head, entry);
+        let bytes_before = group.queue.bytes();
+        let pushed = group.queue.push(&mut group.queue_head, entry, bounds);
+        scope.refused |= pushed == Pushed::Refused;
         self.dirty.mark(RecordKey::Group(id.clone()));
         if pushed != Pushed::Refused {
             self.due.change(before_ms, group.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Group(id.clone())));
             scope.emit_group_queued(id);
-            if group.queue.became_nearly_full(&group.queue_head) {
+            if group.queue.became_nearly_full(&group.queue_head, bytes_before, bounds) {
                 self.nearly_full = Some(QueueOwner::Group(id.clone()));
             }
         }
@@ -61,7 +65,7 @@ impl State {
     pub(super) fn acknowledge_shared(&mut self, scope: &mut Scope, id: &GroupId, steps: &[(u64, QueueStep)]) {
         let Some(group) = self.groups.get_mut(id) else { return };
         let owner = QueueOwner::Group(id.clone());
-        let results = apply_steps(&mut group.queue, &owner, steps, &mut self.due, &mut self.dirty);
+        let results = apply_steps(&mut group.queue, &owner, steps, &mut self.due, &mut self.dirty, &mut self.payloads);
         self.record_steps(scope, &owner, results);
     }
 
@@ -101,7 +105,7 @@ impl State {
     pub(super) fn take_back(&mut self, scope: &mut Scope, id: &GroupId, message: &Arc<Message>) {
         let Some(group) = self.groups.get(id) else { return };
         let (limit, discard_oldest) = (group.queue_head.limit, group.queue_head.discard_oldest);
-        self.enqueue_for_group(scope, id, (u32::MAX, discard_oldest), message, QueueEntry::for_group(message));
+        self.enqueue_for_group(scope, id, (u32::MAX, discard_oldest), message, QueueEntry::for_group(message), Bounds::NONE);
         if let Some(group) = self.groups.get_mut(id) {
             group.queue_head.limit = limit;
         }
@@ -149,10 +153,9 @@ impl State {
         }
         let Some(group) = self.groups.remove(id) else { return };
         self.due.change(group.queue.next_expiry_ms(), None, || DueKey::Queue(QueueOwner::Group(id.clone())));
-        self.queued_count -= group.queue.entries.len();
         self.dirty.gone(RecordKey::Group(id.clone()));
         for entry in &group.queue.entries {
-            self.dirty.gone(RecordKey::Entry(QueueOwner::Group(id.clone()), entry.seq()));
+            self.forget_entry(&QueueOwner::Group(id.clone()), entry);
         }
         self.read_ahead.forget(&QueueOwner::Group(id.clone()));
         scope.emit_group_removed(id.clone());

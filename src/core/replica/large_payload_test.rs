@@ -448,6 +448,7 @@ proptest! {
             let applied: Applied = running.apply(driver.index, &proposal);
             prop_assert_eq!(applied.answers.len(), proposal.batches[0].commands.len());
             prop_assert_eq!(&applied, &other.apply(driver.index, &proposal));
+            prop_assert_eq!((running.check_payloads(), other.check_payloads()), (Ok(()), Ok(())));
             if *restart {
                 disk.write(&mut running);
                 prop_assert_eq!(&disk.records(), &running.records().collect::<BTreeMap<_, _>>());

@@ -21,17 +21,22 @@ pub mod fuzz;
 mod group;
 pub mod ids;
 pub mod large_payload;
+mod limits;
+mod loaded;
 pub mod meta;
 pub mod on_disk;
 mod outbox;
+mod payload_store;
 mod qos2;
 pub mod queue_read;
 mod record;
 mod record_key;
+mod report;
 mod retain;
 pub mod retained;
 pub mod session;
 mod sessions;
+mod sharing;
 pub mod slot;
 pub mod state;
 mod stored_queue;
@@ -47,6 +52,8 @@ mod connect_test;
 #[cfg(test)]
 mod large_payload_test;
 #[cfg(test)]
+mod limits_test;
+#[cfg(test)]
 mod on_disk_test;
 #[cfg(test)]
 mod property_test;
@@ -54,6 +61,8 @@ mod property_test;
 mod queue_test;
 #[cfg(test)]
 mod record_test;
+#[cfg(test)]
+mod sharing_test;
 #[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code))]
 #[allow(clippy::unwrap_used, reason = "test code, also built for the fuzzer")]
@@ -61,11 +70,14 @@ mod testing;
 
 pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
 pub use event::{Event, OutboxEvent, Outcome, Position};
+pub use expiry::ExpiryBatch;
 pub use ids::{ConnectionRef, Incarnation, NodeId, ShardId};
+pub use limits::StoredLimits;
 pub use on_disk::{ReadError, StoredRecords};
 pub use queue_read::{Fetch, Found, QueueRead};
 pub use record::Unwritten;
 pub use record_key::is_queue_entry;
+pub use report::CONTENT_OMITTED;
 pub use state::State;
 pub use stored_queue::IN_FLIGHT_MAX;
 

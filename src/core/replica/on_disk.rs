@@ -14,14 +14,18 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use ahash::RandomState;
 use bytes::Bytes;
 
-use super::large_payload::{LoadedPayloads, PayloadId, with_payload};
+use super::large_payload::with_payload;
+use super::loaded::{Buffer, Loaded};
+use super::payload_store::PayloadId;
 use super::record::{decode_entry, decode_part};
 use super::record_key::{QueueOwner, RecordKey};
 use super::session::{Queue, QueueEntry};
+use super::sharing::APART_BYTES_MIN;
 use super::slot::{Budget, Slot};
 use super::state::State;
 use crate::mqtt::{GroupId, Message};
@@ -34,8 +38,16 @@ pub(super) const RESIDENT_FIRST: usize = 128;
 pub const READ_ENTRIES_MAX: usize = 64;
 const READ_BYTES_MAX: usize = 256 * 1024;
 
-/// Limit on entries read ahead while one log entry is applied.
+/// Limits on the entries read ahead while one log entry is applied.
 const READ_AHEAD_MAX: usize = 1024;
+const READ_AHEAD_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// The budget for fetched payloads is this many times that for resident entries, and at least
+/// `FETCHED_BYTES_MIN`.
+const FETCHED_PER_RESIDENT: usize = 4;
+const FETCHED_BYTES_MIN: usize = 4 * 1024 * 1024;
+/// A smaller fetched payload is not worth the allocation of a charge.
+const CHARGED_BYTES_MIN: usize = 1024;
 
 /// Read access to the state's records on disk.
 pub trait StoredRecords: Send + Sync {
@@ -51,12 +63,17 @@ pub trait StoredRecords: Send + Sync {
 #[error("{0}")]
 pub struct ReadError(pub String);
 
-/// Reads records from disk. Clones share the loaded payloads and the memory budget.
+/// Reads records from disk. Clones share the loaded payloads and the memory budgets.
 #[derive(Clone)]
 pub(super) struct DiskReader {
     records: Arc<dyn StoredRecords>,
-    loaded: LoadedPayloads,
+    loaded: Loaded,
+    /// For resident entries.
     pub(super) budget: Arc<Budget>,
+    /// For payloads that queue actors have fetched and not yet written to their sockets.
+    pub(super) fetched: Arc<Budget>,
+    /// See `Fetch::may_exceed_budget`.
+    pub(super) exceeded_at_ms: Arc<AtomicU64>,
 }
 
 impl fmt::Debug for DiskReader {
@@ -65,12 +82,13 @@ impl fmt::Debug for DiskReader {
     }
 }
 
-/// A decoded entry, and the id of its large payload if it has one.
+/// A decoded entry, and the stored payload that its message lacks.
 type Read = (QueueEntry, Option<PayloadId>);
 
 impl DiskReader {
-    pub(super) fn new(records: Arc<dyn StoredRecords>, loaded: LoadedPayloads, resident_bytes_max: usize) -> Self {
-        Self { records, loaded, budget: Budget::new(resident_bytes_max) }
+    pub(super) fn new(records: Arc<dyn StoredRecords>, loaded: Loaded, resident_bytes_max: usize) -> Self {
+        let fetched = Budget::new(resident_bytes_max.saturating_mul(FETCHED_PER_RESIDENT).max(FETCHED_BYTES_MIN));
+        Self { records, loaded, budget: Budget::new(resident_bytes_max), fetched, exceeded_at_ms: Arc::default() }
     }
 
     pub(super) fn get(&self, key: &RecordKey) -> Result<Vec<u8>, ReadError> {
@@ -78,7 +96,8 @@ impl DiskReader {
         self.records.get(&key)?.ok_or_else(|| missing(&key))
     }
 
-    /// Reads one batch of a queue's stored entries, from `first` up to `last`.
+    /// Reads one batch of a queue's stored entries, from `first` up to `last`, without the
+    /// payloads that they refer to.
     pub(super) fn entries(&self, owner: &QueueOwner, first: u64, last: u64) -> Result<Vec<Read>, ReadError> {
         let key = |seq| RecordKey::Entry(owner.clone(), seq).encode();
         let (first, last) = (key(first), key(last));
@@ -93,12 +112,10 @@ impl DiskReader {
                 return true;
             }
             match decode_entry(key, value) {
-                Ok(entry) => {
-                    let is_large = entry.1.is_some();
-                    read.push(entry);
+                Ok((entry, reference)) => {
+                    read.push((entry, reference.map(|reference| reference.id)));
                     bytes += value.len();
-                    // A large payload ends the batch.
-                    !is_large && bytes < READ_BYTES_MAX && read.len() < READ_ENTRIES_MAX
+                    bytes < READ_BYTES_MAX && read.len() < READ_ENTRIES_MAX
                 }
                 Err(error) => {
                     failed = Some(ReadError(error.to_string()));
@@ -113,30 +130,74 @@ impl DiskReader {
         } else {
             self.records.range(&first, &last, &mut take)?;
         }
-        if let Some(failed) = failed {
-            return Err(failed);
-        }
-        for (entry, payload_id) in &mut read {
-            if let (Some(message), Some(id)) = (&mut entry.message, *payload_id) {
-                *message = with_payload(message, self.payload(id)?);
-            }
-        }
-        Ok(read)
+        failed.map_or(Ok(read), Err)
     }
 
-    /// Returns a large payload, reading it only if no message holds it already.
-    pub(super) fn payload(&self, id: PayloadId) -> Result<Bytes, ReadError> {
-        if let Some(bytes) = self.loaded.get(id) {
-            return Ok(bytes);
+    /// Reads one batch of whole entries for delivery. It ends before an entry whose payload was
+    /// deleted meanwhile.
+    ///
+    /// While the budget for fetched payloads is spent, a batch has one entry. If that needs a large
+    /// payload which is not in memory, the result is `None` unless `force` is set.
+    pub(super) fn fetch(
+        &self,
+        owner: &QueueOwner,
+        (first, last): (u64, u64),
+        force: bool,
+    ) -> Result<Option<Vec<QueueEntry>>, ReadError> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for (mut entry, id) in self.entries(owner, first, last)? {
+            let is_spent = self.fetched.is_spent();
+            if bytes >= READ_BYTES_MAX || (is_spent && !entries.is_empty()) {
+                break;
+            }
+            if is_spent && !force && id.map_or(entry.size_bytes() >= APART_BYTES_MIN, |id| !self.loaded.contains(id)) {
+                return Ok(None);
+            }
+            match (&mut entry.message, id) {
+                (Some(message), Some(id)) => match self.loaded.resolve(message, id, || self.payload(id, true))? {
+                    Some(whole) => *message = whole,
+                    None => break,
+                },
+                (Some(message), None) if message.payload.len() >= CHARGED_BYTES_MIN => {
+                    let charge = self.fetched.force(message.payload.len());
+                    *message = with_payload(message, Buffer::new(message.payload.clone(), Some(charge)).share());
+                }
+                (Some(_) | None, _) => {}
+            }
+            bytes += entry.size_bytes();
+            entries.push(entry);
+        }
+        Ok(Some(entries))
+    }
+
+    /// Returns a stored payload, reading it only if no message holds it already. `None` if it is
+    /// missing or incomplete.
+    pub(super) fn payload(&self, id: PayloadId, is_fetched: bool) -> Result<Option<Bytes>, ReadError> {
+        if let Some(buffer) = self.loaded.payloads.get(id) {
+            return Ok(Some(buffer.share()));
         }
         let (bytes, bytes_total) = self.parts(id)?;
-        if bytes.len() != bytes_total {
-            return Err(missing(&RecordKey::PayloadPart(id, u32::MAX).encode()));
+        if bytes.is_empty() || bytes.len() != bytes_total {
+            return Ok(None);
         }
-        Ok(self.loaded.share(id, bytes))
+        let charge = is_fetched.then(|| self.fetched.force(bytes_total));
+        Ok(Some(self.loaded.payloads.share(id, Buffer::new(bytes.into(), charge)).share()))
     }
 
-    /// The stored bytes of a large payload, and its total length.
+    /// The parts of all payloads on disk.
+    pub(super) fn part_keys(&self) -> Result<Vec<(PayloadId, u32)>, ReadError> {
+        let (first, last) = (RecordKey::PayloadPart(PayloadId::FIRST, 0), RecordKey::PayloadPart(PayloadId::LAST, u32::MAX));
+        let mut parts = Vec::new();
+        self.records.range(&first.encode(), &last.encode(), &mut |key, _| {
+            if let Ok(RecordKey::PayloadPart(id, ordinal)) = RecordKey::decode(key) {
+                parts.push((id, ordinal));
+            }
+            true
+        })?;
+        Ok(parts)
+    }
+
+    /// The stored bytes of a payload, and its total length.
     pub(super) fn parts(&self, id: PayloadId) -> Result<(Vec<u8>, usize), ReadError> {
         let key = |ordinal| RecordKey::PayloadPart(id, ordinal).encode();
         let (mut bytes, mut total) = (Vec::new(), 0);
@@ -169,12 +230,13 @@ fn missing(key: &[u8]) -> ReadError {
 pub(super) struct ReadAhead {
     queues: HashMap<QueueOwner, BTreeMap<u64, Read>, RandomState>,
     entries: usize,
+    bytes: usize,
 }
 
 impl ReadAhead {
     pub(super) fn clear(&mut self) {
         self.queues.clear();
-        self.entries = 0;
+        (self.entries, self.bytes) = (0, 0);
     }
 
     /// Drops the entries of a removed queue, because a new queue with that owner reuses their
@@ -195,9 +257,11 @@ impl ReadAhead {
         let mut read = disk.entries(owner, seq, last)?.into_iter();
         let found = read.next().filter(|(entry, _)| entry.seq == seq && entry.message.is_some());
         let found = found.ok_or_else(|| missing(&RecordKey::Entry(owner.clone(), seq).encode()))?;
-        if self.entries + read.len() >= READ_AHEAD_MAX {
+        let bytes: usize = read.as_slice().iter().map(|(entry, _)| entry.size_bytes()).sum();
+        if self.entries + read.len() >= READ_AHEAD_MAX || self.bytes + bytes >= READ_AHEAD_BYTES_MAX {
             self.clear();
         }
+        self.bytes += bytes;
         self.entries += read.len() + 1;
         self.queues.entry(owner.clone()).or_default().extend(read.map(|read| (read.0.seq, read)));
         Ok(found)
@@ -224,10 +288,16 @@ impl State {
         self.disk.as_ref().map_or(0, |disk| disk.budget.used())
     }
 
+    /// Bytes of payloads that were fetched for delivery and are still in memory.
+    pub fn fetched_bytes(&self) -> usize {
+        self.disk.as_ref().map_or(0, |disk| disk.fetched.used())
+    }
+
     /// Evicts messages that are not needed soon. Call it after the result of `take_changes` is
     /// written, and before the next `apply`.
     pub fn written(&mut self) {
         let Some(disk) = &self.disk else { return };
+        self.is_writing = false;
         for (owner, seq) in std::mem::take(&mut self.just_written) {
             let (queue, is_served) = match &owner {
                 QueueOwner::Session(client) => {
@@ -257,30 +327,42 @@ impl State {
 
     /// The message of an entry that was taken out of its queue.
     pub(super) fn message_of_taken(&mut self, owner: &QueueOwner, slot: Slot) -> Option<Arc<Message>> {
-        if slot.is_stub() { self.read_message(owner, slot.seq()) } else { slot.into_message() }
+        let (header, payload) = self.header_of_taken(owner, slot)?;
+        self.with_stored_payload(header, payload)
+    }
+
+    /// Like `message_of_taken`, but a stored payload is not read. Its id is returned instead.
+    pub(super) fn header_of_taken(&mut self, owner: &QueueOwner, slot: Slot) -> Option<(Arc<Message>, Option<PayloadId>)> {
+        if slot.is_stub() { self.read_header(owner, slot.seq()) } else { Some((slot.into_message()?, None)) }
     }
 
     /// The message of an entry of a shared subscription's queue.
     pub(super) fn message_of_group(&mut self, id: &GroupId, seq: u64) -> Option<Arc<Message>> {
         let queue = &self.groups.get(id)?.queue;
         let slot = queue.entries.get(queue.find(seq)?)?;
-        if slot.is_stub() { self.read_message(&QueueOwner::Group(id.clone()), seq) } else { slot.message().cloned() }
+        if !slot.is_stub() {
+            return slot.message().cloned();
+        }
+        let (header, payload) = self.read_header(&QueueOwner::Group(id.clone()), seq)?;
+        self.with_stored_payload(header, payload)
     }
 
-    fn read_message(&mut self, owner: &QueueOwner, seq: u64) -> Option<Arc<Message>> {
-        let disk = self.disk.as_ref()?;
-        match self.read_ahead.read(disk, owner, seq) {
-            Ok((entry, payload_id)) => {
-                if let (Some(id), Some(message)) = (payload_id, &entry.message) {
-                    self.payloads.adopt(id, &message.payload);
-                }
-                entry.message
-            }
-            Err(error) => {
-                self.fail(error);
-                None
-            }
+    fn read_header(&mut self, owner: &QueueOwner, seq: u64) -> Option<(Arc<Message>, Option<PayloadId>)> {
+        let read = self.read_ahead.read(self.disk.as_ref()?, owner, seq);
+        let (entry, id) = read.map_err(|error| self.fail(error)).ok()?;
+        if id.is_some_and(PayloadId::is_message) {
+            return Some((self.with_stored_payload(entry.message?, id)?, None));
         }
+        Some((entry.message?, id))
+    }
+
+    /// Completes the result of `header_of_taken`.
+    pub(super) fn with_stored_payload(&mut self, header: Arc<Message>, id: Option<PayloadId>) -> Option<Arc<Message>> {
+        let Some(id) = id else { return Some(header) };
+        let unreadable = |error| ReadError(format!("message on {:?}: {error}", header.topic));
+        let message = self.resolve(&header, id).map_err(|error| self.fail(unreadable(error))).ok()?;
+        self.payloads.adopt(id, &message);
+        Some(message)
     }
 
     pub(super) fn fail(&self, error: ReadError) {

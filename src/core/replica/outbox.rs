@@ -1,18 +1,68 @@
 //! The outbox: a shard's ordered list of events. Every shard consumes it exactly once and stores
 //! its own position in it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::apply::Scope;
 use super::command::TakeCommand;
 use super::event::{Event, OutboxEvent, Outcome, Position};
+use super::large_payload::message_of_event;
+use super::payload_store::{Place, place};
 use super::record_key::RecordKey;
 use super::state::State;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::Origin;
 use crate::signal::{ConnectionFacts, Lifecycle, LifecycleEvent, RenderedOnce};
 
+/// A payload of at least this length counts once for all events that share it.
+const SHARED_BYTES_MIN: usize = 1024;
+
+/// The memory that the outbox's messages take on this node.
+#[derive(Debug, Default)]
+pub(super) struct OutboxBytes {
+    total: usize,
+    holders: BTreeMap<Place, usize>,
+}
+
+impl OutboxBytes {
+    fn add(&mut self, event: &OutboxEvent) {
+        self.total += event.size_bytes();
+        let Some(payload) = shared_payload(event) else { return };
+        let holders = self.holders.entry(payload).or_default();
+        *holders += 1;
+        if *holders > 1 {
+            self.total -= payload.1;
+        }
+    }
+
+    fn remove(&mut self, event: &OutboxEvent) {
+        if let Some(payload) = shared_payload(event)
+            && let Some(holders) = self.holders.remove(&payload).filter(|holders| *holders > 1)
+        {
+            self.holders.insert(payload, holders - 1);
+            self.total += payload.1;
+        }
+        self.total -= event.size_bytes();
+    }
+}
+
+fn shared_payload(event: &OutboxEvent) -> Option<Place> {
+    message_of_event(event).map(|message| place(&message.payload)).filter(|(_, length)| *length >= SHARED_BYTES_MIN)
+}
+
 impl State {
+    /// The memory that the outbox's messages take, including consumed events that are not trimmed
+    /// yet. Replicas may differ.
+    pub fn outbox_bytes(&self) -> usize {
+        self.outbox_bytes.total
+    }
+
+    pub(super) fn outbox_event(&self, position: Position) -> Option<&OutboxEvent> {
+        let index = self.outbox.binary_search_by_key(&position, |(position, _)| *position).ok()?;
+        self.outbox.get(index).map(|(_, event)| &**event)
+    }
+
     /// Appends a new event and emits it.
     pub(super) fn append_outbox(&mut self, scope: &mut Scope, event: OutboxEvent) {
         scope.ordinal += 1;
@@ -32,6 +82,7 @@ impl State {
         {
             self.to_retain.push_back((position, message.clone()));
         }
+        self.outbox_bytes.add(&event);
         self.outbox.push_back((position, event));
     }
 
@@ -52,7 +103,7 @@ impl State {
             return Outcome::Stale;
         }
         for (message, targets) in &take.enqueue {
-            self.enqueue(scope, message, targets);
+            self.enqueue(scope, message, targets, self.bounds_after_outbox(message));
         }
         for message in &take.retain {
             self.retain(scope.now_ms, message);
@@ -66,7 +117,8 @@ impl State {
 
     /// Removes the events that all shards have consumed.
     pub(super) fn trim_outbox(&mut self, through: Position) {
-        while let Some((position, _)) = self.outbox.pop_front_if(|(position, _)| *position <= through) {
+        while let Some((position, event)) = self.outbox.pop_front_if(|(position, _)| *position <= through) {
+            self.outbox_bytes.remove(&event);
             self.head.outbox_trimmed = position;
             self.dirty.gone(RecordKey::Outbox(position));
         }

@@ -289,6 +289,7 @@ fn script() -> impl Strategy<Value = Vec<(Vec<Op>, u64, bool)>> {
 
 /// Checks the invariants of a state.
 fn check(state: &State) {
+    assert_eq!(state.check_payloads(), Ok(()));
     let queues = state.sessions().map(|s| (&s.queue, &s.queue_head));
     // Messages returned to a group may exceed its limit.
     let queues: Vec<_> = queues.map(|(queue, head)| (queue, head, true)).collect();
@@ -401,6 +402,7 @@ impl Watcher {
             | OutboxEvent::AssignedFrom { .. }
             | OutboxEvent::Returned { .. }
             | OutboxEvent::Dropped(_)
+            | OutboxEvent::ExpiredUnheard(_)
             | OutboxEvent::Expired(_) => {}
         }
     }

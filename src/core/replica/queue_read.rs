@@ -1,6 +1,8 @@
 //! Reads queues for delivery. Entries in memory are returned directly. Entries on disk are read by
 //! a [`Fetch`], which does not need the state's lock.
 
+use std::sync::atomic::Ordering;
+
 use bytestring::ByteString;
 
 use super::on_disk::{DiskReader, ReadError};
@@ -54,8 +56,24 @@ impl Fetch {
     /// The queue can change meanwhile. Deleted entries are left out, and the caller must check that
     /// the others are still queued before it delivers them.
     pub fn run(&self) -> Result<Vec<QueueEntry>, ReadError> {
-        let read = self.disk.entries(&self.owner, self.first, self.last)?;
-        Ok(read.into_iter().map(|(entry, _)| shifted_entry(entry, self.by_ms)).collect())
+        Ok(self.run_within_budget(true)?.unwrap_or_default())
+    }
+
+    /// Like `run`. Unless `force` is set, returns `None` instead of loading a payload while the
+    /// shard's fetched payloads fill their budget.
+    pub fn run_within_budget(&self, force: bool) -> Result<Option<Vec<QueueEntry>>, ReadError> {
+        let read = self.disk.fetch(&self.owner, (self.first, self.last), force)?;
+        Ok(read.map(|read| read.into_iter().map(|entry| shifted_entry(entry, self.by_ms)).collect()))
+    }
+
+    pub fn is_budget_spent(&self) -> bool {
+        self.disk.fetched.is_spent()
+    }
+
+    /// Returns true for one of the shard's fetches per `interval_ms` of a monotonic clock.
+    pub fn may_exceed_budget(&self, now_ms: u64, interval_ms: u64) -> bool {
+        let is_due = |last_ms: u64| (now_ms.saturating_sub(last_ms) >= interval_ms).then_some(now_ms);
+        self.disk.exceeded_at_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
     }
 }
 
@@ -110,8 +128,8 @@ impl State {
 
     fn read_after(&self, owner: &QueueOwner, after: u64, max: usize) -> Vec<QueueEntry> {
         let Some(queue) = self.queue_of(owner) else { return Vec::new() };
-        let read = |seq| self.disk.as_ref()?.entries(owner, seq, seq).map_err(|error| self.fail(error)).ok()?.pop();
-        let whole = |slot: &Slot| slot.entry().or_else(|| read(slot.seq()).map(|(entry, _)| entry));
+        let read = |seq| self.disk.as_ref()?.fetch(owner, (seq, seq), true).map_err(|error| self.fail(error)).ok()??.pop();
+        let whole = |slot: &Slot| slot.entry().or_else(|| read(slot.seq()));
         queue.after(after, max).filter_map(whole).collect()
     }
 }

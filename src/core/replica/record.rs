@@ -1,8 +1,8 @@
 //! Encodes the state as key-value records, incrementally or as a snapshot, and loads it back.
 //!
 //! A value is one byte of format version followed by the fields in bincode. A released format never
-//! changes: a new one is added, and the old one stays readable. A large payload has one record per
-//! part (see `large_payload`), which holds the format version, the total length (u64, big-endian)
+//! changes: a new one is added, and the old one stays readable. A stored payload has one record per
+//! part (see `payload_store`), which holds the format version, the total length (u64, big-endian)
 //! and the bytes.
 
 use std::collections::HashMap;
@@ -18,12 +18,15 @@ use serde::de::DeserializeOwned;
 use super::command::SubscriptionRecord;
 use super::event::OutboxEvent;
 use super::expiry::DueKey;
-use super::large_payload::{PayloadId, message_of_event, message_of_event_mut, with_payload};
+use super::large_payload::{message_of_event_mut, with_payload};
+use super::on_disk::ReadError;
+use super::payload_store::PayloadId;
 use super::record_key::{QueueOwner, RecordKey};
+use super::report::without_content;
 use super::session::{Group, Queue, QueueEntry, QueueHead, Session};
 use super::slot::{SEQ_MAX, Slot};
 use super::state::{Head, State};
-use crate::mqtt::{GroupId, Message};
+use crate::mqtt::{GroupId, Message, Origin};
 
 /// A record of the state as it is stored and sent in snapshots: key and value, both versioned
 /// encodings.
@@ -38,10 +41,21 @@ pub enum RecordError {
     Damaged { key: String, what: String },
 }
 
-/// The format of a record without a large payload.
+/// The format of a record without a reference to the payload store.
 const FORMAT: u8 = 1;
-/// The format of a record whose message has a large payload. The payload's id precedes the fields.
+/// The format of a record whose message has a stored payload. The payload's id precedes the fields.
 const FORMAT_WITH_PAYLOAD_ID: u8 = 2;
+/// The format of a record whose whole message is in the payload store; since cluster version 5. The
+/// id and the message's size (u64, big-endian) precede the fields, which keep only its expiry.
+const FORMAT_WITH_MESSAGE_ID: u8 = 3;
+
+/// A record's reference to the payload store.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reference {
+    pub id: PayloadId,
+    /// The size of the message, if all of it is in the store.
+    message_bytes: Option<usize>,
+}
 
 /// Initial buffer size, enough for most records.
 const RECORD_BYTES_USUAL: usize = 128;
@@ -81,6 +95,10 @@ enum Written {
 impl DirtyRecords {
     pub(super) fn keys(&self) -> impl Iterator<Item = &RecordKey> {
         self.keys.keys()
+    }
+
+    pub(super) fn contains(&self, key: &RecordKey) -> bool {
+        self.keys.contains_key(key)
     }
 
     /// The record may have changed.
@@ -133,7 +151,8 @@ impl State {
     /// Write them in one atomic batch with the applied index, then call `written` if the state has
     /// a disk. Call this periodically even if nothing is stored, or the dirty keys accumulate.
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-        self.collect_unreferenced_payloads();
+        self.share_payloads();
+        self.is_writing = self.disk.is_some();
         let DirtyRecords { keys, .. } = std::mem::take(&mut self.dirty);
         // The next batch is probably as large, and growing the table rehashes every key.
         self.dirty.keys.reserve(keys.len().min(DIRTY_RESERVED_MAX));
@@ -157,11 +176,12 @@ impl State {
         let sessions = || sorted.clone().into_iter();
         let head = std::iter::once_with(|| (RecordKey::Head.encode(), encode(&self.head)));
         let live = self.referenced_payloads();
-        let payloads = self.payloads.parts(&live).into_iter().filter_map(|(id, ordinal)| {
+        let payloads = self.payloads.parts(|id| live.contains(id)).into_iter().filter_map(|(id, ordinal)| {
             let key = RecordKey::PayloadPart(id, ordinal);
             Some((key.encode(), self.value(&key)?))
         });
         let skews = self.clock_skews.iter().map(|(node, skew_ms)| (RecordKey::ClockSkew(*node).encode(), encode(skew_ms)));
+        let limits = self.limits.map(|limits| (RecordKey::Limits.encode(), encode(&limits)));
         let of_sessions = sessions().map(|s| (RecordKey::Session(s.client.clone()).encode(), encode(s)));
         let queue_heads = sessions().map(|s| (RecordKey::QueueHead(s.client.clone()).encode(), encode(&s.queue_head)));
         let subscriptions = sessions().flat_map(|s| {
@@ -184,12 +204,16 @@ impl State {
         let declared = self.declared.iter().map(|(id, nodes)| (RecordKey::Declared(id.clone()).encode(), encode(nodes)));
         let retained = self.retained.iter().map(|message| {
             let key = RecordKey::Retained(message.topic.clone());
-            (key.encode(), self.retained_value(message))
+            (key.encode(), retained_value(message, self.reference_of(&key)))
         });
-        let outbox = self.outbox.iter().map(|(position, event)| (RecordKey::Outbox(*position).encode(), self.event_value(event)));
+        let outbox = self.outbox.iter().map(|(position, event)| {
+            let key = RecordKey::Outbox(*position);
+            (key.encode(), event_value(event, self.reference_of(&key)))
+        });
         Box::new(
             head.chain(payloads)
                 .chain(skews)
+                .chain(limits)
                 .chain(of_sessions)
                 .chain(queue_heads)
                 .chain(subscriptions)
@@ -218,6 +242,7 @@ impl State {
             RecordKey::ClockSkew(node) => {
                 self.clock_skews.insert(node, decode(key, value)?);
             }
+            RecordKey::Limits => self.limits = Some(decode(key, value)?),
             RecordKey::Session(client) => {
                 let session: Session = decode(key, value)?;
                 if session.client != client {
@@ -244,8 +269,9 @@ impl State {
                 self.owner(key, &client)?.received.insert(packet_id);
             }
             RecordKey::Entry(QueueOwner::Session(client), seq) => {
+                check_order(&self.owner(key, &client)?.queue, key, seq)?;
                 let slot = self.load_slot(key, value, seq)?;
-                load_entry(&mut self.owner(key, &client)?.queue, key, slot)?;
+                self.owner(key, &client)?.queue.append(slot);
             }
             RecordKey::Assigned(client, seq) => {
                 self.owner(key, &client)?;
@@ -263,22 +289,25 @@ impl State {
                 self.groups.insert(id, Group { queue, ..group });
             }
             RecordKey::Entry(QueueOwner::Group(id), seq) => {
+                let missing = || damaged(key, "its group is missing");
+                check_order(&self.groups.get(&id).ok_or_else(missing)?.queue, key, seq)?;
                 let slot = self.load_slot(key, value, seq)?;
-                let group = self.groups.get_mut(&id).ok_or_else(|| damaged(key, "its group is missing"))?;
-                load_entry(&mut group.queue, key, slot)?;
+                self.groups.get_mut(&id).ok_or_else(missing)?.queue.append(slot);
             }
             RecordKey::Retained(topic) => {
-                let message: Arc<Message> = self.decode_with_payload(key, value, |message: &mut Arc<Message>| Some(message))?;
+                let (message, id) = self.decode_with_payload(key, value, |message: &mut Arc<Message>| Some(message))?;
                 if message.topic != topic {
                     return Err(damaged(key, "its topic does not match the key"));
                 }
+                self.payloads.refer(&RecordKey::Retained(topic), id);
                 self.retained.insert(message);
             }
             RecordKey::Outbox(position) => {
                 if self.outbox.back().is_some_and(|(last, _)| *last >= position) {
                     return Err(damaged(key, "it is out of order"));
                 }
-                let event = self.decode_with_payload(key, value, message_of_event_mut)?;
+                let (event, id) = self.decode_with_payload(key, value, message_of_event_mut)?;
+                self.payloads.refer(&RecordKey::Outbox(position), id);
                 self.push_outbox(position, Arc::new(event));
             }
         }
@@ -333,6 +362,7 @@ impl State {
                 Some([&[FORMAT][..], &bytes_total.to_be_bytes(), part].concat())
             }
             RecordKey::ClockSkew(node) => self.clock_skews.get(node).map(encode),
+            RecordKey::Limits => self.limits.as_ref().map(encode),
             RecordKey::Session(client) => self.sessions.get(client).map(encode),
             RecordKey::QueueHead(client) => self.sessions.get(client).map(|session| encode(&session.queue_head)),
             RecordKey::Subscription(client, filter) => self.sessions.get(client)?.subscriptions.get(filter).map(encode),
@@ -350,11 +380,8 @@ impl State {
                 let queue = self.queue_of(owner)?;
                 self.slot_value(key, queue.entries.get(queue.find(*seq)?)?)
             }
-            RecordKey::Retained(topic) => self.retained.get(topic).map(|message| self.retained_value(message)),
-            RecordKey::Outbox(position) => {
-                let index = self.outbox.binary_search_by_key(position, |(position, _)| *position).ok()?;
-                self.outbox.get(index).map(|(_, event)| self.event_value(event))
-            }
+            RecordKey::Retained(topic) => self.retained.get(topic).map(|message| retained_value(message, self.reference_of(key))),
+            RecordKey::Outbox(position) => self.outbox_event(*position).map(|event| event_value(event, self.reference_of(key))),
         }
     }
 
@@ -367,111 +394,122 @@ impl State {
 
     fn slot_value(&self, key: &RecordKey, slot: &Slot) -> Option<Vec<u8>> {
         match slot.entry() {
-            Some(entry) => Some(self.queued_value(&entry)),
+            Some(entry) => Some(encode_referring(entry, self.payloads.id_of(slot), |entry| entry.message.as_mut())),
             None => self.stored_value(key),
         }
     }
 
-    fn queued_value(&self, entry: &QueueEntry) -> Vec<u8> {
-        let Some((id, message)) = entry.message.as_ref().and_then(|message| self.without_large_payload(message)) else {
-            return encode(entry);
-        };
-        encode_with_payload_id(id, &QueueEntry { message: Some(message), ..entry.clone() })
-    }
-
-    fn retained_value(&self, message: &Arc<Message>) -> Vec<u8> {
-        match self.without_large_payload(message) {
-            Some((id, message)) => encode_with_payload_id(id, &message),
-            None => encode(message),
-        }
-    }
-
-    fn event_value(&self, event: &OutboxEvent) -> Vec<u8> {
-        let Some((id, message)) = message_of_event(event).and_then(|message| self.without_large_payload(message)) else {
-            return encode(event);
-        };
-        let mut event = event.clone();
-        if let Some(kept) = message_of_event_mut(&mut event) {
-            *kept = message;
-        }
-        encode_with_payload_id(id, &event)
-    }
-
-    /// Splits a message with a large payload into the payload's id and the rest.
-    fn without_large_payload(&self, message: &Arc<Message>) -> Option<(PayloadId, Arc<Message>)> {
-        let id = self.payloads.of(message)?;
-        Some((id, with_payload(message, Bytes::new())))
-    }
-
     /// Loads a queue entry. With a disk, its message stays there.
     fn load_slot(&mut self, key: &[u8], value: &[u8], seq: u64) -> Result<Slot, RecordError> {
-        let slot = if self.disk.is_some() {
-            let (entry, payload_id) = decode_entry(key, value)?;
-            if let Some(id) = payload_id {
-                if !self.payloads.is_complete(id) {
-                    return Err(damaged(key, PAYLOAD_MISSING));
-                }
-                self.payloads.load_reference(RecordKey::decode(key).map_err(|what| damaged(key, what))?, id);
-            }
-            Slot::stub_of(&entry)
+        let (mut slot, id) = if self.disk.is_some() {
+            let (entry, reference) = decode_entry(key, value)?;
+            let bytes = match reference {
+                Some(Reference { id, .. }) if !self.payloads.is_complete(id) => return Err(damaged(key, PAYLOAD_MISSING)),
+                Some(Reference { id, message_bytes }) => message_bytes.unwrap_or(entry.size_bytes() + self.payloads.length(id)),
+                None => entry.size_bytes(),
+            };
+            (Slot::stub_of(&entry, bytes), reference.map(|reference| reference.id))
         } else {
-            Slot::new(self.decode_with_payload(key, value, |entry: &mut QueueEntry| entry.message.as_mut())?)
+            let (entry, id) = self.decode_with_payload(key, value, |entry: &mut QueueEntry| entry.message.as_mut())?;
+            (Slot::new(entry), id)
         };
-        if slot.seq() == seq { Ok(slot) } else { Err(damaged(key, "its sequence number does not match the key")) }
+        if slot.seq() != seq {
+            return Err(damaged(key, "its sequence number does not match the key"));
+        }
+        self.payloads.entry_added(slot.bytes());
+        self.payloads.entry_written(&mut slot, id);
+        Ok(slot)
     }
 
-    /// Decodes a record and attaches its message's large payload, if it has one.
+    /// Decodes a record, and completes its message from the payload store if it refers to that.
     fn decode_with_payload<T: DeserializeOwned>(
         &mut self,
         key: &[u8],
         value: &[u8],
         message: impl FnOnce(&mut T) -> Option<&mut Arc<Message>>,
-    ) -> Result<T, RecordError> {
-        let (mut decoded, id) = decode_fields_and_payload_id::<T>(key, value)?;
-        let Some(id) = id else { return Ok(decoded) };
-        let payload = self.payloads.payload(id, self.disk.as_ref()).map_err(|error| damaged(key, error))?;
-        let payload = payload.ok_or_else(|| damaged(key, PAYLOAD_MISSING))?;
+    ) -> Result<(T, Option<PayloadId>), RecordError> {
+        let (mut decoded, reference) = decode_with_reference::<T>(key, value)?;
+        let Some(Reference { id, .. }) = reference else { return Ok((decoded, None)) };
         let message = message(&mut decoded).ok_or_else(|| damaged(key, NO_MESSAGE))?;
-        *message = with_payload(message, payload);
-        let parsed = RecordKey::decode(key).map_err(|what| damaged(key, what))?;
-        self.payloads.load_reference(parsed, id);
-        Ok(decoded)
+        *message = self.resolve(message, id).map_err(|error| damaged(key, error))?;
+        self.payloads.adopt(id, message);
+        Ok((decoded, Some(id)))
+    }
+
+    /// Completes the message of a record that refers to `id`.
+    pub(super) fn resolve(&self, stored: &Message, id: PayloadId) -> Result<Arc<Message>, ReadError> {
+        let read = || self.payloads.read(id, self.disk.as_ref());
+        self.payloads.loaded().resolve(stored, id, read)?.ok_or_else(|| ReadError(PAYLOAD_MISSING.to_owned()))
     }
 }
 
 const PAYLOAD_MISSING: &str = "its payload is missing or incomplete";
 const NO_MESSAGE: &str = "it has a payload and no message";
 
-/// Decodes a queue entry. If a payload id is returned, the message's own payload is empty.
-pub(super) fn decode_entry(key: &[u8], value: &[u8]) -> Result<(QueueEntry, Option<PayloadId>), RecordError> {
-    let (entry, payload_id) = decode_fields_and_payload_id::<QueueEntry>(key, value)?;
-    if payload_id.is_some() && entry.message.is_none() { Err(damaged(key, NO_MESSAGE)) } else { Ok((entry, payload_id)) }
+fn retained_value(message: &Arc<Message>, id: Option<PayloadId>) -> Vec<u8> {
+    encode_referring(Arc::clone(message), id, |message| Some(message))
 }
 
-/// Decodes a record's fields and the id of its large payload, if any.
-fn decode_fields_and_payload_id<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<(T, Option<PayloadId>), RecordError> {
-    let rest = match value.split_first() {
-        Some((&FORMAT_WITH_PAYLOAD_ID, rest)) => rest,
-        Some((&found, _)) if found > FORMAT_WITH_PAYLOAD_ID => {
-            return Err(RecordError::NewerFormat { key: shown(key), found, known: FORMAT_WITH_PAYLOAD_ID });
+fn event_value(event: &OutboxEvent, id: Option<PayloadId>) -> Vec<u8> {
+    if id.is_some() { encode_referring(event.clone(), id, message_of_event_mut) } else { encode(event) }
+}
+
+/// Encodes a record without the part of its message that is stored as `id`.
+fn encode_referring<T: Serialize>(
+    mut fields: T,
+    id: Option<PayloadId>,
+    message: impl FnOnce(&mut T) -> Option<&mut Arc<Message>>,
+) -> Vec<u8> {
+    let (Some(id), Some(message)) = (id, message(&mut fields)) else { return encode(&fields) };
+    let start = if id.is_message() {
+        let bytes = message.size_bytes() as u64;
+        *message = Arc::new(Message { topic: ByteString::new(), origin: Origin::Broker, ..without_content(message) });
+        [&[FORMAT_WITH_MESSAGE_ID][..], &id.encode(), &bytes.to_be_bytes()].concat()
+    } else {
+        *message = with_payload(message, Bytes::new());
+        [&[FORMAT_WITH_PAYLOAD_ID][..], &id.encode()].concat()
+    };
+    encode_after(start, &fields)
+}
+
+/// Decodes a queue entry. If a reference is returned, the message is incomplete.
+pub(super) fn decode_entry(key: &[u8], value: &[u8]) -> Result<(QueueEntry, Option<Reference>), RecordError> {
+    let (entry, reference) = decode_with_reference::<QueueEntry>(key, value)?;
+    if reference.is_some() && entry.message.is_none() { Err(damaged(key, NO_MESSAGE)) } else { Ok((entry, reference)) }
+}
+
+/// Decodes a record's fields and its reference to the payload store, if any.
+pub(super) fn decode_with_reference<T: DeserializeOwned>(
+    key: &[u8],
+    value: &[u8],
+) -> Result<(T, Option<Reference>), RecordError> {
+    let (format, rest) = match value.split_first() {
+        Some((format @ (&FORMAT_WITH_PAYLOAD_ID | &FORMAT_WITH_MESSAGE_ID), rest)) => (*format, rest),
+        Some((&found, _)) if found > FORMAT_WITH_MESSAGE_ID => {
+            return Err(RecordError::NewerFormat { key: shown(key), found, known: FORMAT_WITH_MESSAGE_ID });
         }
         _ => return Ok((decode(key, value)?, None)),
     };
-    let (id, fields) = rest.split_at_checked(PayloadId::BYTES).ok_or_else(|| damaged(key, "it is too short"))?;
-    let id = PayloadId::decode(id).ok_or_else(|| damaged(key, "it is too short"))?;
-    Ok((decode_fields(key, fields)?, Some(id)))
+    let short = || damaged(key, "it is too short");
+    let (id, mut fields) = rest.split_at_checked(PayloadId::BYTES).ok_or_else(short)?;
+    let id = PayloadId::decode(id).ok_or_else(short)?;
+    if id.is_message() != (format == FORMAT_WITH_MESSAGE_ID) {
+        return Err(damaged(key, "its format does not match its payload"));
+    }
+    let mut message_bytes = None;
+    if id.is_message() {
+        let (bytes, rest) = fields.split_first_chunk().ok_or_else(short)?;
+        (message_bytes, fields) = (Some(usize::try_from(u64::from_be_bytes(*bytes)).unwrap_or(usize::MAX)), rest);
+    }
+    Ok((decode_fields(key, fields)?, Some(Reference { id, message_bytes })))
 }
 
 fn check_head(key: &[u8], head: &QueueHead) -> Result<(), RecordError> {
     if head.next_seq > SEQ_MAX { Err(damaged(key, "its sequence number is too large")) } else { Ok(()) }
 }
 
-fn load_entry(queue: &mut Queue, key: &[u8], entry: Slot) -> Result<(), RecordError> {
-    if queue.entries.back().is_some_and(|last| last.seq() >= entry.seq()) {
-        return Err(damaged(key, "it is out of order"));
-    }
-    queue.append(entry);
-    Ok(())
+fn check_order(queue: &Queue, key: &[u8], seq: u64) -> Result<(), RecordError> {
+    if queue.entries.back().is_some_and(|last| last.seq() >= seq) { Err(damaged(key, "it is out of order")) } else { Ok(()) }
 }
 
 #[expect(
@@ -483,14 +521,10 @@ fn encode_after<T: Serialize>(mut bytes: Vec<u8>, value: &T) -> Vec<u8> {
     bytes
 }
 
-fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(RECORD_BYTES_USUAL);
     bytes.push(FORMAT);
     encode_after(bytes, value)
-}
-
-fn encode_with_payload_id<T: Serialize>(id: PayloadId, value: &T) -> Vec<u8> {
-    encode_after([&[FORMAT_WITH_PAYLOAD_ID][..], &id.encode()].concat(), value)
 }
 
 /// Decodes a payload part into the total length and the part's bytes.
@@ -505,7 +539,7 @@ pub(super) fn decode_part<'a>(key: &[u8], value: &'a [u8]) -> Result<(u64, &'a [
     }
 }
 
-fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, RecordError> {
+pub(super) fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, RecordError> {
     match value.split_first() {
         None => Err(damaged(key, "it is empty")),
         Some((0, _)) => Err(damaged(key, "format version 0 does not exist")),

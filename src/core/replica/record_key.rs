@@ -8,7 +8,7 @@ use bytestring::ByteString;
 
 use super::event::Position;
 use super::ids::NodeId;
-use super::large_payload::PayloadId;
+use super::payload_store::PayloadId;
 use crate::mqtt::{GroupId, SubscriptionFilter};
 
 /// The owner of a queue.
@@ -22,10 +22,11 @@ pub(super) enum QueueOwner {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum RecordKey {
     Head,
-    /// A numbered part of a large payload. It sorts before all records that refer to it.
+    /// A numbered part of a stored payload. It sorts before all records that refer to it.
     PayloadPart(PayloadId, u32),
     /// The shard's time minus a node's wall clock, if they differ.
     ClockSkew(NodeId),
+    Limits,
     Session(ByteString),
     QueueHead(ByteString),
     Subscription(ByteString, SubscriptionFilter),
@@ -45,6 +46,7 @@ pub(super) enum RecordKey {
 const HEAD: u8 = 0x01;
 const PAYLOAD_PART: u8 = 0x02;
 const CLOCK_SKEW: u8 = 0x03;
+const LIMITS: u8 = 0x04;
 const SESSION: u8 = 0x10;
 const QUEUE_HEAD: u8 = 0x11;
 const SUBSCRIPTION: u8 = 0x12;
@@ -69,6 +71,7 @@ impl RecordKey {
             Self::Head => vec![HEAD],
             Self::PayloadPart(id, ordinal) => joined(PAYLOAD_PART, &[&id.encode(), &ordinal.to_be_bytes()]),
             Self::ClockSkew(node) => joined(CLOCK_SKEW, &[&node.to_be_bytes()]),
+            Self::Limits => vec![LIMITS],
             Self::Session(client) => joined(SESSION, &[client.as_ref()]),
             Self::QueueHead(client) => joined(QUEUE_HEAD, &[client.as_ref()]),
             Self::Subscription(client, SubscriptionFilter { share, filter }) => {
@@ -98,7 +101,8 @@ impl RecordKey {
         let (kind, rest) = bytes.split_first().ok_or("the key is empty")?;
         Ok(match *kind {
             HEAD if rest.is_empty() => Self::Head,
-            HEAD => return Err("the key is too long"),
+            LIMITS if rest.is_empty() => Self::Limits,
+            HEAD | LIMITS => return Err("the key is too long"),
             PAYLOAD_PART => {
                 let (id, ordinal) = rest.split_last_chunk().ok_or(SHORT)?;
                 Self::PayloadPart(PayloadId::decode(id).ok_or("the payload id has the wrong size")?, u32::from_be_bytes(*ordinal))

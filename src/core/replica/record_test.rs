@@ -1,6 +1,6 @@
 use super::command::{Command, ConnectCommand, Target};
 use super::event::Position;
-use super::large_payload::PayloadId;
+use super::payload_store::PayloadId;
 use super::record::RecordError;
 use super::record_key::{QueueOwner, RecordKey};
 use super::testing::{Bench, connect, expiring, filter, group, message, on, subscription, to_session, will};
@@ -33,6 +33,8 @@ fn keys_are_read_back_as_they_were_written() {
     let odd_share = SubscriptionFilter { share: Some("".into()), filter: "".into() };
     let keys = [
         RecordKey::Head,
+        RecordKey::ClockSkew(7),
+        RecordKey::Limits,
         RecordKey::PayloadPart(PayloadId { node: u64::MAX, incarnation: 2, seq: 0x6162 }, 7),
         RecordKey::Session("".into()),
         RecordKey::Session("ä\u{1}".into()),
@@ -92,7 +94,7 @@ fn damaged_and_newer_values_are_refused_and_named() {
     let damage: [(&str, Damage); 4] = [
         ("is empty", Vec::clear),
         ("version 0", |value| value[0] = 0),
-        ("format version 3", |value| value[0] = 3),
+        ("format version 4", |value| value[0] = 4),
         ("left over", |value| value.push(0)),
     ];
     for (what, spoil) in damage {

@@ -94,6 +94,8 @@ pub struct Queue {
     pub entries: VecDeque<Slot>,
     /// Entries of retained origin, which have their own limit.
     pub retained_count: u32,
+    /// See `Queue::bytes`.
+    pub(super) bytes: u64,
     /// (expiry, `seq`) of the entries the shard may expire: those that have an expiry and are not
     /// shielded.
     pub(super) expiring: LazyBox<BTreeSet<(u64, u64)>>,
@@ -147,6 +149,10 @@ pub struct QueueEntry {
 }
 
 impl QueueEntry {
+    pub(super) fn size_bytes(&self) -> usize {
+        self.message.as_ref().map_or(0, |message| message.size_bytes())
+    }
+
     /// An entry for a shared queue. The member's options and granted QoS are applied at dispatch.
     pub(super) fn for_group(message: &Arc<Message>) -> Self {
         Self {

@@ -7,12 +7,33 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::session::QueueEntry;
 use crate::mqtt::{Message, QoS, SubscriptionIds};
 
-/// One queue entry. With its message on disk it takes 16 bytes, or 32 if it can expire.
+/// One queue entry. With its message on disk it takes 24 bytes, or 40 if it can expire.
 #[derive(Debug, Clone)]
 pub struct Slot {
     /// `seq`, with the QoS and two flags in the lowest bits.
     packed: u64,
+    /// The message's `size_bytes`; 0 without a message.
+    bytes: u32,
+    stored_as: StoredAs,
     rest: Option<Box<Rest>>,
+}
+
+/// How this replica stores an entry's message: not yet, inline, or through a handle of the payload
+/// store.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(super) struct StoredAs(u32);
+
+impl StoredAs {
+    pub(super) const UNWRITTEN: Self = Self(0);
+    pub(super) const INLINE: Self = Self(1);
+
+    pub(super) fn is_handle(self) -> bool {
+        self.0 > Self::INLINE.0
+    }
+
+    pub(super) fn next_handle(self) -> Self {
+        Self(self.0.wrapping_add(1).max(Self::INLINE.0 + 1))
+    }
 }
 
 /// Data that most slots of a long queue do not have.
@@ -48,14 +69,28 @@ impl Clone for Whole {
 impl Slot {
     /// A whole entry.
     pub(super) fn new(entry: QueueEntry) -> Self {
-        let packed = pack(&entry);
+        let (packed, bytes) = (pack(&entry), clamped(entry.size_bytes()));
         let rest = entry.message.is_some().then(|| Rest::Whole(Box::new(Whole { entry, _charge: None })));
-        Self { packed, rest: rest.map(Box::new) }
+        Self { packed, bytes, stored_as: StoredAs::UNWRITTEN, rest: rest.map(Box::new) }
     }
 
-    /// An entry whose record is on disk.
-    pub(super) fn stub_of(entry: &QueueEntry) -> Self {
-        Self { packed: pack(entry), rest: expiry_of(entry).map(Rest::Expires).map(Box::new) }
+    /// An entry whose record is on disk. `bytes` is the size of its whole message.
+    pub(super) fn stub_of(entry: &QueueEntry, bytes: usize) -> Self {
+        let rest = expiry_of(entry).map(Rest::Expires).map(Box::new);
+        Self { packed: pack(entry), bytes: clamped(bytes), stored_as: StoredAs::UNWRITTEN, rest }
+    }
+
+    /// The message's `size_bytes`, wherever it is stored; 0 after PUBREC.
+    pub fn bytes(&self) -> u64 {
+        u64::from(self.bytes)
+    }
+
+    pub(super) fn stored_as(&self) -> StoredAs {
+        self.stored_as
+    }
+
+    pub(super) fn set_stored_as(&mut self, stored_as: StoredAs) {
+        self.stored_as = stored_as;
     }
 
     pub fn seq(&self) -> u64 {
@@ -125,6 +160,7 @@ impl Slot {
     /// Forgets the message: the entry waits for PUBCOMP and can't expire any more.
     pub(super) fn forget_message(&mut self) {
         self.packed &= !HAS_MESSAGE;
+        (self.bytes, self.stored_as) = (0, StoredAs::UNWRITTEN);
         self.rest = None;
     }
 
@@ -165,8 +201,12 @@ impl Slot {
 /// Ignores whether the message is in memory or on disk.
 impl PartialEq for Slot {
     fn eq(&self, other: &Self) -> bool {
-        (self.packed, self.expires_at_ms()) == (other.packed, other.expires_at_ms())
+        (self.packed, self.bytes, self.expires_at_ms()) == (other.packed, other.bytes, other.expires_at_ms())
     }
+}
+
+fn clamped(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
 fn pack(entry: &QueueEntry) -> u64 {
@@ -179,7 +219,7 @@ fn expiry_of(entry: &QueueEntry) -> Option<u64> {
     entry.message.as_ref().and_then(|message| message.expires_at_ms())
 }
 
-/// A shard's memory budget for queued messages that are also on disk.
+/// One of a shard's memory budgets for queued messages that are also on disk.
 #[derive(Debug)]
 pub(super) struct Budget {
     used: AtomicUsize,
@@ -200,13 +240,22 @@ impl Budget {
         if self.used().saturating_add(bytes) > self.max {
             return None;
         }
+        Some(self.force(bytes))
+    }
+
+    /// Charges `bytes` even if they exceed the budget.
+    pub(super) fn force(self: &Arc<Self>, bytes: usize) -> Charge {
         self.used.fetch_add(bytes, Ordering::Relaxed);
-        Some(Charge { budget: Arc::clone(self), bytes })
+        Charge { budget: Arc::clone(self), bytes }
+    }
+
+    pub(super) fn is_spent(&self) -> bool {
+        self.used() >= self.max
     }
 }
 
 #[derive(Debug)]
-struct Charge {
+pub(super) struct Charge {
     budget: Arc<Budget>,
     bytes: usize,
 }
@@ -235,7 +284,7 @@ mod tests {
 
     #[test]
     fn a_slot_is_small() {
-        assert!(size_of::<Slot>() <= 16);
+        assert!(size_of::<Slot>() <= 24);
         assert!(size_of::<Rest>() <= 16);
     }
 
@@ -246,7 +295,7 @@ mod tests {
                 for (retained_origin, has_message) in [(false, false), (false, true), (true, false), (true, true)] {
                     let message = entry(seq).message.filter(|_| has_message);
                     let entry = QueueEntry { qos, retained_origin, message, ..entry(seq) };
-                    for slot in [Slot::new(entry.clone()), Slot::stub_of(&entry)] {
+                    for slot in [Slot::new(entry.clone()), Slot::stub_of(&entry, entry.size_bytes())] {
                         let found = (slot.seq(), slot.qos(), slot.is_retained_origin(), slot.has_message(), slot.expires_at_ms());
                         assert_eq!(found, (seq, qos, retained_origin, has_message, has_message.then_some(6000)));
                     }
@@ -262,14 +311,14 @@ mod tests {
             let mut slot = Slot::new(entry.clone());
             slot.evict();
             assert!(slot.is_stub());
-            assert_eq!(slot, Slot::stub_of(&entry));
+            assert_eq!(slot, Slot::stub_of(&entry, entry.size_bytes()));
             assert_eq!(slot.rest.is_some(), slot.expires_at_ms().is_some());
         }
     }
 
     #[test]
     fn a_stub_stands_for_the_same_entry() {
-        let (whole, stub) = (Slot::new(entry(3)), Slot::stub_of(&entry(3)));
+        let (whole, stub) = (Slot::new(entry(3)), Slot::stub_of(&entry(3), entry(3).size_bytes()));
         assert_eq!(whole, stub);
         assert_eq!((whole.entry(), stub.entry()), (Some(entry(3)), None));
         assert_eq!((stub.seq(), stub.expires_at_ms(), stub.is_stub(), whole.is_stub()), (3, Some(6000), true, false));
@@ -277,7 +326,7 @@ mod tests {
 
     #[test]
     fn what_is_left_after_pubrec_is_the_same_wherever_the_message_was() {
-        let (mut whole, mut stub) = (Slot::new(entry(3)), Slot::stub_of(&entry(3)));
+        let (mut whole, mut stub) = (Slot::new(entry(3)), Slot::stub_of(&entry(3), entry(3).size_bytes()));
         whole.forget_message();
         stub.forget_message();
         assert!(!stub.is_stub() && whole.entry().is_some());

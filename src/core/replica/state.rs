@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::event::{OutboxEvent, Position};
 use super::expiry::DueTimes;
 use super::ids::{Incarnation, NodeId, ShardId};
-use super::large_payload::LargePayloads;
+use super::limits::StoredLimits;
 use super::on_disk::{DiskReader, ReadAhead, ReadError};
+use super::outbox::OutboxBytes;
+use super::payload_store::PayloadStore;
 use super::record::DirtyRecords;
 use super::record_key::QueueOwner;
 use super::retained::RetainedTree;
@@ -38,8 +40,9 @@ pub struct State {
     pub(super) assigned: BTreeMap<ByteString, BTreeMap<u64, GroupId>>,
     pub(super) retained: RetainedTree,
     pub(super) outbox: VecDeque<(Position, Arc<OutboxEvent>)>,
-    /// Large payloads of the messages above.
-    pub(super) payloads: LargePayloads,
+    /// Payloads that are stored apart from the messages above.
+    pub(super) payloads: PayloadStore,
+    pub(super) limits: Option<StoredLimits>,
     /// The shard's time minus the wall clock, for the nodes where they differ.
     pub(super) clock_skews: BTreeMap<NodeId, i64>,
 
@@ -47,6 +50,7 @@ pub struct State {
     pub(super) connected: BTreeMap<(NodeId, Incarnation), usize>,
     /// Messages in `outbox` that their topics' shards will retain.
     pub(super) to_retain: VecDeque<(Position, Arc<Message>)>,
+    pub(super) outbox_bytes: OutboxBytes,
     pub(super) due: DueTimes,
     pub(super) queued_count: usize,
     pub(super) subscription_count: usize,
@@ -58,6 +62,8 @@ pub struct State {
     pub(super) disk: Option<DiskReader>,
     /// Queue entries among the changes that `take_changes` last returned.
     pub(super) just_written: Vec<(QueueOwner, u64)>,
+    /// `take_changes` was called, and `written` not yet.
+    pub(super) is_writing: bool,
     /// Sessions whose connections ended since the last `written`.
     pub(super) disconnected: Vec<ByteString>,
     pub(super) read_ahead: ReadAhead,
@@ -109,16 +115,19 @@ impl State {
             assigned: BTreeMap::new(),
             retained: RetainedTree::default(),
             outbox: VecDeque::new(),
-            payloads: LargePayloads::default(),
+            payloads: PayloadStore::default(),
+            limits: None,
             clock_skews: BTreeMap::new(),
             connected: BTreeMap::new(),
             to_retain: VecDeque::new(),
+            outbox_bytes: OutboxBytes::default(),
             due: DueTimes::default(),
             queued_count: 0,
             subscription_count: 0,
             dirty: DirtyRecords::default(),
             disk: None,
             just_written: Vec::new(),
+            is_writing: false,
             disconnected: Vec::new(),
             read_ahead: ReadAhead::default(),
             nearly_full: None,

@@ -1,9 +1,10 @@
 //! Operations on a replicated queue: push within limits, remove, and shield entries that may be in
 //! flight. The callers report dropped messages.
 
+use super::limits::Bounds;
 use super::session::{Queue, QueueEntry, QueueHead};
 use super::slot::Slot;
-use crate::mqtt::QoS;
+use crate::mqtt::{Message, QoS};
 
 /// The largest send window of a client. Entries are sent in order, so in-flight entries are always
 /// among this many at the head of the queue.
@@ -21,10 +22,10 @@ pub(super) enum Pushed {
     Queued {
         seq: u64,
     },
-    /// Queued, after discarding the oldest discardable entry.
+    /// Queued, after discarding the oldest discardable entries.
     QueuedInstead {
         seq: u64,
-        discarded: Slot,
+        discarded: Vec<Slot>,
     },
     Refused,
 }
@@ -32,14 +33,18 @@ pub(super) enum Pushed {
 impl Queue {
     /// Assigns the entry its `seq` and appends it, subject to the limits. Entries of retained
     /// origin have a separate limit.
-    pub(super) fn push(&mut self, head: &mut QueueHead, mut entry: QueueEntry) -> Pushed {
-        let retained = self.retained_count as usize;
-        let is_full = if entry.retained_origin { retained >= RETAINED_ORIGIN_MAX } else { self.counted() >= head.limit as usize };
-        let mut discarded = None;
-        if is_full {
-            let oldest = if head.discard_oldest { self.oldest_discardable(head.sent_seq, entry.retained_origin) } else { None };
-            discarded = oldest.and_then(|index| self.take(index));
-            if discarded.is_none() {
+    pub(super) fn push(&mut self, head: &mut QueueHead, mut entry: QueueEntry, bounds: Bounds) -> Pushed {
+        let (is_full, excess_bytes) = if entry.retained_origin {
+            (self.retained_count as usize >= RETAINED_ORIGIN_MAX, 0)
+        } else {
+            (self.is_full(head, bounds), self.excess_bytes(entry.size_bytes(), bounds))
+        };
+        let mut discarded = Vec::new();
+        if is_full || excess_bytes > 0 {
+            if head.discard_oldest && bounds.may_discard {
+                discarded = self.discard_oldest(head.sent_seq, entry.retained_origin, excess_bytes);
+            }
+            if discarded.is_empty() {
                 return Pushed::Refused;
             }
         }
@@ -47,10 +52,25 @@ impl Queue {
         head.next_seq += 1;
         entry.seq = seq;
         self.append(Slot::new(entry));
-        match discarded {
-            Some(entry) => Pushed::QueuedInstead { seq, discarded: entry },
-            None => Pushed::Queued { seq },
-        }
+        if discarded.is_empty() { Pushed::Queued { seq } } else { Pushed::QueuedInstead { seq, discarded } }
+    }
+
+    /// The bytes that count for `StoredLimits::queue_bytes_max`.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn is_full(&self, head: &QueueHead, bounds: Bounds) -> bool {
+        self.counted() >= (head.limit as usize).saturating_add(bounds.extra_entries)
+    }
+
+    /// The bytes that must leave before a message fits. It always fits an empty queue.
+    fn excess_bytes(&self, message_bytes: usize, bounds: Bounds) -> u64 {
+        (self.bytes + message_bytes as u64).saturating_sub(bounds.bytes_max).min(self.bytes)
+    }
+
+    pub(super) fn is_full_for(&self, head: &QueueHead, message: &Message, bounds: Bounds) -> bool {
+        self.is_full(head, bounds) || self.excess_bytes(message.size_bytes(), bounds) > 0
     }
 
     /// Whether the queue has reached four fifths of its limit.
@@ -59,8 +79,10 @@ impl Queue {
     }
 
     /// Whether the last push made the queue nearly full.
-    pub(super) fn became_nearly_full(&self, head: &QueueHead) -> bool {
-        self.is_nearly_full(head) && (self.counted() - 1) * 5 < head.limit as usize * 4
+    pub(super) fn became_nearly_full(&self, head: &QueueHead, bytes_before: u64, bounds: Bounds) -> bool {
+        let nearly_bytes = bounds.bytes_max / 5 * 4;
+        (self.is_nearly_full(head) && (self.counted() - 1) * 5 < head.limit as usize * 4)
+            || (bytes_before < nearly_bytes && self.bytes >= nearly_bytes)
     }
 
     /// How many more messages the queue accepts; `None` if it discards its oldest entry when full.
@@ -76,6 +98,7 @@ impl Queue {
     /// Appends an entry that has its `seq` already.
     pub(super) fn append(&mut self, entry: Slot) {
         self.retained_count += u32::from(entry.is_retained_origin());
+        self.bytes += counted_bytes(&entry);
         if self.entries.len() >= self.shielded() && entry.seq() > self.reserved_seq {
             self.watch(&entry);
         }
@@ -86,6 +109,7 @@ impl Queue {
     pub(super) fn take(&mut self, index: usize) -> Option<Slot> {
         let entry = self.entries.remove(index)?;
         self.retained_count -= u32::from(entry.is_retained_origin());
+        self.bytes -= counted_bytes(&entry);
         debug_assert!(self.retained_count as usize <= self.entries.len(), "only queued entries are counted");
         self.unwatch_entry(&entry);
         // Release the memory of a queue that has shrunk.
@@ -104,6 +128,7 @@ impl Queue {
     pub(super) fn forget_message(&mut self, index: usize) {
         self.unwatch(index);
         if let Some(entry) = self.entries.get_mut(index) {
+            self.bytes -= counted_bytes(entry);
             entry.forget_message();
         }
     }
@@ -186,13 +211,23 @@ impl Queue {
         self.take(index)
     }
 
-    /// The oldest entry of the same kind that is not in flight. An entry after PUBREC is in flight
-    /// by definition.
-    fn oldest_discardable(&self, sent_seq: u64, retained_origin: bool) -> Option<usize> {
+    /// Takes out the oldest entries of one kind that are not in flight: at least one, and at least
+    /// `bytes`. Takes none if there are too few. An entry after PUBREC is in flight by definition.
+    fn discard_oldest(&mut self, sent_seq: u64, retained_origin: bool, mut bytes: u64) -> Vec<Slot> {
         let unsent = self.entries.partition_point(|entry| entry.seq() <= sent_seq);
         let start = unsent.max(self.shielded()).min(self.entries.len());
-        let found = self.entries.range(start..).position(|e| e.is_retained_origin() == retained_origin && e.has_message());
-        found.map(|offset| start + offset)
+        let mut seqs = Vec::new();
+        for entry in self.entries.range(start..).filter(|e| e.is_retained_origin() == retained_origin && e.has_message()) {
+            seqs.push(entry.seq());
+            bytes = bytes.saturating_sub(entry.bytes());
+            if bytes == 0 {
+                break;
+            }
+        }
+        if bytes > 0 {
+            return Vec::new();
+        }
+        seqs.into_iter().filter_map(|seq| self.take(self.find(seq)?)).collect()
     }
 
     fn watch(&mut self, entry: &Slot) {
@@ -212,6 +247,10 @@ impl Queue {
             self.expiring.remove(&key);
         }
     }
+}
+
+fn counted_bytes(entry: &Slot) -> u64 {
+    if entry.is_retained_origin() { 0 } else { entry.bytes() }
 }
 
 /// (expiry, `seq`) of an entry that can expire.

@@ -50,6 +50,12 @@ impl Disk {
         std::mem::take(&mut self.0.lock().reads)
     }
 
+    /// Deletes the records whose keys are not kept.
+    #[cfg(test)]
+    pub(super) fn retain(&self, keep: impl Fn(&[u8]) -> bool) {
+        self.0.lock().records.retain(|key, _| keep(key));
+    }
+
     /// Makes all reads fail, or succeed again.
     pub(super) fn set_broken(&self, broken: bool) {
         self.0.lock().broken = broken;
@@ -305,6 +311,7 @@ pub(super) fn shown(event: &OutboxEvent) -> String {
         }
         OutboxEvent::Dropped(dropped) => format!("drop {}", dropped.message.topic),
         OutboxEvent::Expired(expired) => format!("expire {}", expired.message.topic),
+        OutboxEvent::ExpiredUnheard(expired) => format!("count {}", expired.message.topic),
         OutboxEvent::Assigned { client, message, .. } | OutboxEvent::AssignedFrom { client, message, .. } => {
             format!("assign {} to {client}", message.topic)
         }

@@ -40,7 +40,7 @@ pub(super) fn shifted_event(event: &Arc<OutboxEvent>, by_ms: i64) -> Arc<OutboxE
     match &mut event {
         OutboxEvent::Lifecycle(lifecycle) => lifecycle.at_ms = shift(lifecycle.at_ms, by_ms),
         OutboxEvent::Dropped(dropped) => dropped.at_ms = shift(dropped.at_ms, by_ms),
-        OutboxEvent::Expired(expired) => expired.at_ms = shift(expired.at_ms, by_ms),
+        OutboxEvent::Expired(expired) | OutboxEvent::ExpiredUnheard(expired) => expired.at_ms = shift(expired.at_ms, by_ms),
         OutboxEvent::Assigned { .. }
         | OutboxEvent::AssignedFrom { .. }
         | OutboxEvent::Publish { .. }

@@ -71,7 +71,7 @@ impl Renderer for AddonRenderer {
         match event {
             OutboxEvent::Publish { message, .. } => Some(Arc::clone(message)),
             OutboxEvent::Dropped(dropped) => dropped.rendered.get_or_make(make),
-            OutboxEvent::Expired(expired) => expired.rendered.get_or_make(make),
+            OutboxEvent::Expired(expired) | OutboxEvent::ExpiredUnheard(expired) => expired.rendered.get_or_make(make),
             OutboxEvent::Lifecycle(lifecycle) => lifecycle.rendered.get_or_make(make),
             // These messages are in the member's replicated queue.
             OutboxEvent::Assigned { .. } | OutboxEvent::AssignedFrom { .. } | OutboxEvent::Returned { .. } => None,
@@ -90,7 +90,7 @@ impl Renderer for AddonRenderer {
     fn count_outbox(&self, event: &OutboxEvent, now_ms: u64) {
         let made = match event {
             OutboxEvent::Dropped(dropped) => dropped.rendered.is_made(),
-            OutboxEvent::Expired(expired) => expired.rendered.is_made(),
+            OutboxEvent::Expired(expired) | OutboxEvent::ExpiredUnheard(expired) => expired.rendered.is_made(),
             OutboxEvent::Lifecycle(lifecycle) => lifecycle.rendered.is_made(),
             _ => false,
         };
@@ -146,7 +146,7 @@ impl Renderer for AddonRenderer {
 fn signal_of(event: &OutboxEvent) -> Option<Signal> {
     match event {
         OutboxEvent::Dropped(dropped) => Some(Signal::Dropped(dropped.clone())),
-        OutboxEvent::Expired(expired) => Some(Signal::Expired(expired.clone())),
+        OutboxEvent::Expired(expired) | OutboxEvent::ExpiredUnheard(expired) => Some(Signal::Expired(expired.clone())),
         OutboxEvent::Lifecycle(lifecycle) => Some(Signal::Lifecycle(Box::new(lifecycle.clone()))),
         // These carry a message to publish, or one in a member's replicated queue.
         OutboxEvent::Publish { .. }
@@ -212,6 +212,7 @@ impl Supervisor {
                     None => self.client.signal_handled(&signal),
                 }
             }
+            BusItem::Outbox { event } if matches!(*event, OutboxEvent::ExpiredUnheard(_)) => {}
             BusItem::Outbox { event } => {
                 // A published message can have any topic. All other events use add-on topics.
                 let may_have_subscribers = matches!(*event, OutboxEvent::Publish { .. }) || self.client.has_subscribers();

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use actix::fut::ActorFutureExt;
 use actix::{Actor, AsyncContext, Context, WrapFuture};
+use bytes::Bytes;
 use bytestring::ByteString;
 use tokio::time::Instant;
 
@@ -36,7 +37,8 @@ use super::retained_limits::{self, Capacity};
 
 /// The most events in one command.
 const TAKE_MAX: usize = 1024;
-/// Approximate limit on message bytes in one command. A larger message gets its own command.
+/// Approximate limit on message bytes in one command. A larger message gets its own command. The
+/// first event's payload counts once, because `large_payload::cut` sends it once.
 const TAKE_BYTES_MAX: usize = 1024 * 1024;
 /// Limit on the bytes of one message's targets in a command. A shard reaches it only if its client
 /// ids are extremely long.
@@ -44,6 +46,8 @@ const TARGETS_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// A position that passed only events without receivers in this shard is stored at least this
 /// often.
 const POSITION_INTERVAL: Duration = Duration::from_secs(1);
+/// It is stored at once after this many bytes of such events, so that the outbox can be trimmed.
+const POSITION_BYTES: usize = 512 * 1024;
 /// It is stored this soon if events of the consumer's own shard are waiting to be counted.
 const COUNT_DELAY: Duration = Duration::from_millis(200);
 const RETRY: Duration = Duration::from_millis(100);
@@ -76,11 +80,13 @@ pub struct OutboxConsumer {
 struct Seen {
     from: Position,
     to: Position,
+    /// The size of the events in the range.
+    bytes: usize,
 }
 
 impl Seen {
     fn nothing_behind(position: Position) -> Self {
-        Self { from: position, to: position }
+        Self { from: position, to: position, bytes: 0 }
     }
 
     /// A command that only advances the position.
@@ -118,6 +124,8 @@ struct Scanned {
     refused: Vec<Dropped>,
     /// The remaining capacity of the queues checked so far.
     capacities: QueueCapacities,
+    /// The size of the events in the command's range.
+    bytes: usize,
     /// There is nothing to store except the position.
     empty: bool,
 }
@@ -132,7 +140,7 @@ struct QueueCapacities {
 impl Scanned {
     fn only(command: TakeCommand) -> Self {
         let (direct, not_retained, reserved, uncounted, refused, capacities) = Default::default();
-        Self { command, direct, not_retained, reserved, uncounted, refused, capacities, empty: true }
+        Self { command, direct, not_retained, reserved, uncounted, refused, capacities, bytes: 0, empty: true }
     }
 }
 
@@ -184,13 +192,16 @@ impl OutboxConsumer {
             let Ok(number) = u16::try_from(source) else { break };
             while let Some(mut scanned) = self.scan_source(ShardId(number)) {
                 self.uncounted.append(&mut scanned.uncounted);
-                self.set_seen(ShardId(number), Seen { from: scanned.command.from, to: scanned.command.to });
+                self.set_seen(ShardId(number), Seen { from: scanned.command.from, to: scanned.command.to, bytes: scanned.bytes });
                 if !scanned.empty {
                     self.propose(scanned, ctx);
                     return;
                 }
             }
-            if store_positions && let Some(command) = self.position_to_store(ShardId(number)) {
+            let is_much = self.seen.get(source).is_some_and(|seen| seen.bytes >= POSITION_BYTES);
+            if (store_positions || is_much)
+                && let Some(command) = self.position_to_store(ShardId(number))
+            {
                 let none = Scanned::only(command);
                 self.propose(none, ctx);
                 return;
@@ -246,10 +257,17 @@ impl OutboxConsumer {
         }
         let now_ms = clock::wall_ms();
         let mut scanned = Scanned::only(seen.command(source));
+        scanned.bytes = seen.bytes;
         let (mut bytes, mut names) = (0, 0);
+        // Older nodes would store a copy of the payload for each report.
+        let is_shared = self.node.cluster()?.cluster_version() >= Command::BYTE_LIMITS_SINCE;
+        let first = events.first().and_then(|(_, event)| reported_payload(event)).filter(|_| is_shared);
         for (at, (position, event)) in events.iter().enumerate() {
-            bytes += event.size_bytes();
-            if at > 0 && bytes.max(names) > TAKE_BYTES_MAX {
+            let repeated = reported_payload(event).filter(|payload| at > 0 && first.is_some_and(|first| is_same(first, payload)));
+            bytes += event.size_bytes() - repeated.map_or(0, Bytes::len);
+            // A large first payload must leave room for its repetitions.
+            let bytes_max = TAKE_BYTES_MAX + repeated.map_or(0, Bytes::len);
+            if at > 0 && (bytes > bytes_max || names > TAKE_BYTES_MAX) {
                 break;
             }
             let (enqueued, refused) = (scanned.command.enqueue.len(), scanned.refused.len());
@@ -257,6 +275,7 @@ impl OutboxConsumer {
             names +=
                 scanned.command.enqueue.iter().skip(enqueued).flat_map(|(_, targets)| targets).map(target_bytes).sum::<usize>();
             scanned.command.to = *position;
+            scanned.bytes += event.size_bytes();
             bytes += (scanned.refused.len() - refused) * size_of::<Dropped>();
         }
         let TakeCommand { enqueue, retain, republish, .. } = &scanned.command;
@@ -293,6 +312,14 @@ impl OutboxConsumer {
                     let is_known = self.node.cluster().is_some_and(|cluster| target.since() <= cluster.cluster_version());
                     let target = if is_known { target } else { assigned(client, *retain, subscription_ids) };
                     command.enqueue.push((Arc::clone(message), vec![target]));
+                }
+                return;
+            }
+            OutboxEvent::ExpiredUnheard(_) => {
+                if source == self.shard {
+                    uncounted.push(Uncounted::Event(Arc::clone(event)));
+                    let report = self.node.renderer.render_outbox(event, now_ms);
+                    uncounted.extend(report.map(|report| Uncounted::Unheard(report.topic.clone())));
                 }
                 return;
             }
@@ -520,6 +547,19 @@ impl OutboxConsumer {
         self.seen.fill(Seen::default());
         self.uncounted.clear();
     }
+}
+
+/// The payload of a dropped or expired message. Its reports for many receivers share it.
+fn reported_payload(event: &OutboxEvent) -> Option<&Bytes> {
+    match event {
+        OutboxEvent::Dropped(dropped) => Some(&dropped.message.payload),
+        OutboxEvent::Expired(expired) => Some(&expired.message.payload),
+        _ => None,
+    }
+}
+
+fn is_same(one: &Bytes, other: &Bytes) -> bool {
+    std::ptr::eq(&**one, &**other)
 }
 
 /// The target for the chosen member of a shared subscription.

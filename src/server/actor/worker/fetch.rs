@@ -1,5 +1,5 @@
 //! Reads queued messages from disk, off the arbiter threads. A node runs a few reads at a time, and
-//! a queue runs one.
+//! a queue runs one. Queues that need the same payload share one copy.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,21 +9,38 @@ use tokio::sync::Semaphore;
 
 use crate::actor::context::ServerContext;
 use crate::cluster::blocking::blocking;
+use crate::cluster::clock::monotonic_ms;
 use crate::replica::session::QueueEntry;
 use crate::replica::{Fetch, ReadError};
 
 /// Delay before an empty or failed read is retried. A disk failure stops the node.
 pub(crate) const RETRY: Duration = Duration::from_millis(100);
 
-/// Waits for a permit, then reads the entries.
+/// Delay before a read checks again whether the budget for fetched payloads has room.
+const BUDGET_POLL: Duration = Duration::from_millis(50);
+/// One read per shard may exceed the budget this often, so that stalled clients which hold all of it
+/// cannot stop the others.
+const EXCEED_INTERVAL_MS: u64 = 250;
+
+/// Waits for a permit and for room in the shard's budget, then reads the entries.
 pub(crate) async fn run(turns: Arc<Semaphore>, fetch: Fetch) -> Result<Vec<QueueEntry>, ReadError> {
-    let Ok(turn) = turns.acquire_owned().await else { return Ok(Vec::new()) };
-    let reading = blocking(move || {
-        let read = fetch.run();
-        drop(turn);
-        read
-    });
-    reading.await.unwrap_or_else(|error| Err(ReadError(format!("the read task failed: {error}"))))
+    let mut force = false;
+    loop {
+        let Ok(turn) = Arc::clone(&turns).acquire_owned().await else { return Ok(Vec::new()) };
+        let attempt = fetch.clone();
+        let reading = blocking(move || {
+            let read = attempt.run_within_budget(force);
+            drop(turn);
+            read
+        });
+        if let Some(entries) = reading.await.map_err(|error| ReadError(format!("the read task failed: {error}")))?? {
+            return Ok(entries);
+        }
+        while fetch.is_budget_spent() && !force {
+            tokio::time::sleep(BUDGET_POLL).await;
+            force = fetch.may_exceed_budget(monotonic_ms(), EXCEED_INTERVAL_MS);
+        }
+    }
 }
 
 /// One queue's entries that were read but not yet delivered, and the state of its current read.
