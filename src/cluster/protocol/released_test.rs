@@ -12,6 +12,7 @@ use crate::mqtt::{Message, Origin, QoS};
 use crate::protocol::codec::encode;
 use crate::protocol::control::Control;
 use crate::protocol::peer_message::PeerMessage;
+use crate::raft::encoding::Encoded;
 use crate::raft::state_machine::AppliedMarker;
 use crate::raft::type_config::Vote;
 use crate::raft::{Payload, PeerNode};
@@ -70,7 +71,7 @@ fn released_encodings_are_as_they_were() {
         ("log entry of a shard", hex(&Payload::Shard(Arc::new(proposal)))),
         ("log entry of meta", hex(&Payload::Meta(meta_commands()))),
         ("member of a group", hex(&PeerNode { name: "n".into(), address: "n:1".into() })),
-        ("vote", hex(&Vote::new(3, 7))),
+        ("vote", hex(&Vote::new(3, 7).to_wire())),
         ("applied", hex(&AppliedMarker::default())),
         ("ping", hex(&Outbound::Ping)),
         ("commands", hex(&Outbound::Message(PeerMessage::Commands { shard: ShardId(2), batch: batch() }))),

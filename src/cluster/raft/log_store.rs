@@ -15,9 +15,9 @@ use openraft::{EntryPayload, LogState, OptionalSend};
 use parking_lot::Mutex;
 
 use crate::env::blocking::blocking;
-use crate::protocol::codec::{decode, encode};
 use crate::storage::LogStore;
 
+use super::encoding::{decode, encode};
 use super::entry_cache::EntryCache;
 use super::type_config::{Entry, LogId, Payload, TypeConfig, Vote};
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::replica::NodeId;
 use crate::replica::state::Record;
 
+use super::encoding;
 use super::snapshot::SnapshotData;
 use super::transfers::Transfers;
 use super::type_config::{Raft, SnapshotMeta, TypeConfig, Vote};
@@ -16,10 +17,10 @@ use super::type_config::{Raft, SnapshotMeta, TypeConfig, Vote};
 /// A call to a group's replica on another node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Request {
-    Append(AppendEntriesRequest<TypeConfig>),
-    Vote(VoteRequest<TypeConfig>),
-    PreVote(VoteRequest<TypeConfig>),
-    TransferLeader(TransferLeaderRequest<TypeConfig>),
+    Append(#[serde(with = "encoding")] AppendEntriesRequest<TypeConfig>),
+    Vote(#[serde(with = "encoding")] VoteRequest<TypeConfig>),
+    PreVote(#[serde(with = "encoding")] VoteRequest<TypeConfig>),
+    TransferLeader(#[serde(with = "encoding")] TransferLeaderRequest<TypeConfig>),
     /// A part of a snapshot; `ordinal` counts from 0 within the transfer.
     SnapshotChunk {
         transfer: u64,
@@ -31,7 +32,9 @@ pub enum Request {
     SnapshotEnd {
         transfer: u64,
         chunks: u32,
+        #[serde(with = "encoding")]
         vote: Vote,
+        #[serde(with = "encoding")]
         meta: SnapshotMeta,
     },
 }
@@ -71,11 +74,11 @@ mod raw_records {
 /// The answer to a call.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Response {
-    Append(AppendEntriesResponse<TypeConfig>),
-    Vote(VoteResponse<TypeConfig>),
-    TransferLeader(TransferLeaderResponse<TypeConfig>),
+    Append(#[serde(with = "encoding")] AppendEntriesResponse<TypeConfig>),
+    Vote(#[serde(with = "encoding")] VoteResponse<TypeConfig>),
+    TransferLeader(#[serde(with = "encoding")] TransferLeaderResponse<TypeConfig>),
     ChunkTaken,
-    Snapshot(SnapshotResponse<TypeConfig>),
+    Snapshot(#[serde(with = "encoding")] SnapshotResponse<TypeConfig>),
     /// The group is not running, the replica may not vote yet, or the transfer is unknown.
     Refused(String),
 }

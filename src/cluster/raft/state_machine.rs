@@ -18,6 +18,7 @@ use crate::replica::Unwritten;
 use crate::storage::state::{Changes, Incoming};
 use crate::storage::{LogStore, StateStore, StorageError};
 
+use super::encoding;
 use super::log_store::RaftLog;
 use super::snapshot::{ChunkReader, SnapshotBuilder, SnapshotData};
 use super::type_config::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
@@ -62,7 +63,9 @@ pub trait Machine: Send + Sync + 'static {
 /// The applied position and membership, stored in one batch with the state.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct AppliedMarker {
+    #[serde(with = "encoding")]
     pub log_id: Option<LogId>,
+    #[serde(with = "encoding")]
     pub membership: StoredMembership,
 }
 
