@@ -3,9 +3,12 @@
 //! `fixtures/format-2` was written by commit 2e829bd and `fixtures/protocol-4` by commit 5cd2421, both
 //! through `make_the_fixture`. Fixtures are never regenerated.
 
+use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use troupemq_mqtt::packet::{Publish, PublishAck};
@@ -25,6 +28,8 @@ const LARGE_BYTES: usize = 1_500_000;
 const QUEUED: usize = 20;
 const WORK: usize = 10;
 const TOOL: Duration = Duration::from_secs(60);
+/// The cluster version rises one minute after the last node was upgraded.
+const VERSION_RAISED: Duration = Duration::from_secs(150);
 const VOTES_AGAIN: Duration = Duration::from_secs(60);
 
 fn fixture(name: &str) -> PathBuf {
@@ -257,8 +262,9 @@ fn old_program() -> Option<PathBuf> {
     std::env::var_os("TROUPEMQ_OLD_BIN").map(PathBuf::from).filter(|path| Path::exists(path))
 }
 
-/// A real roll under load. The old program is not in the tree: without it, `mixed versions` in the library's cluster tests stand for it.
-#[tokio::test]
+/// Upgrades a cluster of the previous release node by node under load, which continues until the
+/// cluster version has risen. `make test-upgrade` builds that release and runs this test.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
 async fn a_cluster_of_the_release_before_is_rolled_under_load() {
     let Some(old) = old_program() else { panic!("TROUPEMQ_OLD_BIN does not name the program of the release before") };
@@ -272,8 +278,14 @@ async fn a_cluster_of_the_release_before_is_rolled_under_load() {
     let addresses = trio.all_mqtt();
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let load = tokio::spawn(async move { keep_publishing(addresses, stopped).await });
+    let count = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&count);
+    let wait_traffic = |when: &str| {
+        let target = count.load(Ordering::Relaxed) + 100;
+        wait::until(&format!("messages arrive {when}"), SOON, || (count.load(Ordering::Relaxed) >= target).then_some(()));
+    };
     let received = tokio::spawn(async move {
-        let mut numbers: Vec<u64> = Vec::new();
+        let (mut numbers, mut seen) = (Vec::<u64>::new(), HashSet::new());
         let mut quiet_since = Instant::now();
         while quiet_since.elapsed() < SOON {
             let Some(message) = subscriber.message(Duration::from_secs(1)).await else { continue };
@@ -282,14 +294,15 @@ async fn a_cluster_of_the_release_before_is_rolled_under_load() {
             if number == u64::MAX {
                 break;
             }
-            if !numbers.contains(&number) {
+            if seen.insert(number) {
                 numbers.push(number);
+                counted.fetch_add(1, Ordering::Relaxed);
             }
         }
-        (numbers, subscriber.wrongly_redelivered)
+        (numbers, seen, subscriber.wrongly_redelivered)
     });
     for index in [1, 2, 0] {
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        wait_traffic(&format!("before node {index} is upgraded"));
         let node = &mut trio.nodes[index];
         assert!(node.stop().success());
         node.program = None;
@@ -297,15 +310,32 @@ async fn a_cluster_of_the_release_before_is_rolled_under_load() {
         trio.wait_ready_one(index);
         println!("node {index} rolled");
     }
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    wait::until("the cluster version is raised", VERSION_RAISED, || {
+        trio.nodes.iter().any(|node| node.stderr().contains("raising the cluster version")).then_some(())
+    });
+    wait_traffic("after the cluster version was raised");
+    // The raise is in effect once the previous release is refused. The restart also replays a log
+    // that holds commands of both versions.
+    assert!(trio.nodes[1].stop().success());
+    let home = tempfile::tempdir().unwrap();
+    let mut outdated = Node::within(home.path(), "outdated", trio.nodes[1].config.clone());
+    outdated.program = Some(old);
+    outdated.launch();
+    wait::until("the previous release is refused", SOON, || {
+        outdated.stderr().contains("refused by the peer: protocol versions").then_some(())
+    });
+    outdated.kill();
+    trio.nodes[1].launch();
+    trio.wait_ready_one(1);
+    wait_traffic("after a restart with the new cluster version");
     _ = stop.send(());
     let acknowledged = load.await.unwrap();
     let mut last = Client::connect(trio.mqtt(1), &Options::v5("last")).await;
     last.publish("load", u64::MAX.to_string().as_bytes(), QoS::AtLeastOnce).await;
-    let (numbers, wrong) = received.await.unwrap();
+    let (numbers, seen, wrong) = received.await.unwrap();
     println!("{} messages acknowledged, {} received", acknowledged.len(), numbers.len());
     assert_eq!(wrong, Vec::<String>::new());
-    let missing: Vec<u64> = acknowledged.iter().copied().filter(|number| !numbers.contains(number)).collect();
+    let missing: Vec<u64> = acknowledged.iter().copied().filter(|number| !seen.contains(number)).collect();
     assert_eq!(missing, Vec::<u64>::new());
     assert!(numbers.is_sorted(), "in order of their first arrival");
     served(&trio).await;
@@ -332,6 +362,8 @@ async fn keep_publishing(addresses: Vec<std::net::SocketAddr>, mut stopped: toki
             }
         }
         acknowledged.push(number);
+        // Slow enough that the subscriber's queue holds everything while it reconnects.
+        tokio::time::sleep(Duration::from_millis(5)).await;
         if stopped.try_recv().is_ok() {
             break;
         }
