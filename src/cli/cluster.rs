@@ -6,9 +6,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use serde::Serialize;
 
 use crate::admin::report::{GroupReport, MemberReport, StatusReport};
 use crate::admin::{self, Answer};
+use crate::cluster::Quorum;
 
 use super::{EXIT_CONFIG, write_line};
 
@@ -25,7 +27,7 @@ pub struct ClusterArgs {
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum ClusterCommand {
-    /// Show members, Raft groups and readiness
+    /// Show members, Raft groups, quorum margin and readiness
     ///
     /// The exit status is 0 if the node is ready for clients, 1 if it is not, and 2 if it does not
     /// respond.
@@ -81,6 +83,9 @@ pub enum ClusterCommand {
     /// its peers have refilled it, which never happens if too many nodes lost their data. This
     /// command lets it vote anyway. Acknowledged messages, sessions and subscriptions that no
     /// remaining disk holds are lost.
+    ///
+    /// On a node that TROUPEMQ_BOOTSTRAP keeps from bootstrapping, the command lets the connected
+    /// nodes create a new, empty cluster. A node with the old cluster's data cannot join that one.
     #[command(
         after_long_help = "Examples:\n  troupemq cluster accept-loss --yes --data /var/lib/troupemq\n\nExit status: 0 success or nothing to do, 1 nothing was changed (the next step is printed)."
     )]
@@ -125,7 +130,7 @@ pub fn run(arguments: ClusterArgs) -> ExitCode {
     let print_progress = |text: &str| write_line(&mut io::stderr(), text);
     match admin::call(&arguments.data, command(arguments.command), print_progress) {
         Ok(Answer::Status(report)) => {
-            let text = if json { serde_json::to_string_pretty(&report).unwrap_or_default() } else { table(&report) };
+            let text = if json { to_json(&report) } else { table(&report) };
             write_line(&mut io::stdout(), text.trim_end());
             if report.ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
@@ -153,6 +158,22 @@ fn command(command: ClusterCommand) -> admin::Command {
     }
 }
 
+fn quorum(report: &StatusReport) -> Option<Quorum> {
+    let is_reachable =
+        |name: &str| name == report.node || report.members.iter().any(|member| member.name == name && member.connected);
+    Quorum::weakest(report.groups.iter().map(|group| group.voters.clone()), is_reachable)
+}
+
+fn to_json(report: &StatusReport) -> String {
+    #[derive(Serialize)]
+    struct Output<'a> {
+        #[serde(flatten)]
+        report: &'a StatusReport,
+        quorum: Option<Quorum>,
+    }
+    serde_json::to_string_pretty(&Output { report, quorum: quorum(report) }).unwrap_or_default()
+}
+
 /// Formats the report as text tables.
 fn table(report: &StatusReport) -> String {
     let mut out = String::new();
@@ -162,6 +183,9 @@ fn table(report: &StatusReport) -> String {
         _ if report.ready => out.push_str("ready    yes\n"),
         Some(waiting) => _ = writeln!(out, "ready    no, for {} s: waiting for {}", waiting.for_ms / 1000, waiting.what),
         None => out.push_str("ready    no\n"),
+    }
+    if let Some(Quorum { voters, reachable, margin, .. }) = quorum(report) {
+        _ = writeln!(out, "quorum   {reachable} of {voters} voters reachable, margin {margin}");
     }
     report.warnings.iter().for_each(|warning| _ = writeln!(out, "warning  {warning}"));
     out.push('\n');
@@ -203,6 +227,9 @@ fn state(member: &MemberReport) -> &'static str {
 }
 
 fn replicas(group: &GroupReport) -> String {
+    if group.voters.is_empty() {
+        return "unknown".to_owned();
+    }
     let voters = group.voters.join(",");
     let all = if group.learners.is_empty() { voters } else { format!("{voters} ({})", group.learners.join(",")) };
     if group.changing { format!("{all}, changing") } else { all }
@@ -287,6 +314,7 @@ mod tests {
         for line in [
             "cluster  none yet",
             "ready    no, for 61 s: waiting for a leader of group 0",
+            "quorum   1 of 2 voters reachable, margin -1",
             "warning  settings differ",
             "node1          node1:7000          alive  1.2.3    2..3      0",
             "a-longer-name  a-longer-name:7000  dead   -        -         0",

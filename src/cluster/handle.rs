@@ -8,6 +8,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::config::process_env;
+use crate::config::settings::MembershipPolicy;
 use crate::env::clock::wall_ms;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::group::Group;
@@ -15,10 +17,10 @@ use crate::group::placement::VOTERS_MAX;
 use crate::hooks::Hooks;
 use crate::leadership::{drain, transfer};
 use crate::membership::leave::{self, LeaveError};
-use crate::membership::node_info;
 use crate::membership::removal::{self, RemoveError};
+use crate::membership::{dead_voters, node_info};
 use crate::protocol::control::{Control, FEATURES};
-use crate::protocol::ids::group_name;
+use crate::protocol::ids::{group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
 use crate::replica::event::Outcome;
 use crate::replica::meta::Member;
@@ -38,7 +40,7 @@ use crate::visibility::EVERYWHERE_MAX;
 #[doc(hidden)]
 pub use crate::compat::GOODBYE;
 pub use crate::error::{ClusterError, SubmitError};
-pub use crate::status::{ClusterStatus, GroupStatus, Loss, MemberStatus};
+pub use crate::status::{ClusterStatus, GroupStatus, Loss, MemberStatus, Quorum};
 
 /// A cheaply cloneable handle to the running cluster. Dropping the last clone stops everything, as
 /// in a crash.
@@ -63,9 +65,11 @@ pub const ANNOUNCE_SHUTDOWN: Duration = Duration::from_secs(1);
 
 impl Cluster {
     /// Starts the peer transport, all groups, and bootstrap or join. Does not wait for readiness:
-    /// see `status().ready`.
+    /// see `status().ready`. A cluster node reads its `MembershipPolicy` from the environment.
     pub async fn start(settings: ClusterSettings, storage: Arc<Storage>, hooks: Arc<dyn Hooks>) -> Result<Self, ClusterError> {
-        let node = ClusterState::start(settings, storage, hooks).await?;
+        let policy =
+            MembershipPolicy::from_env(|name| process_env(name).filter(|_| settings.enabled)).map_err(ClusterError::Raft)?;
+        let node = ClusterState::start(settings, policy, storage, hooks).await?;
         Ok(Self { inner: Arc::new(Inner { node }) })
     }
 
@@ -326,6 +330,17 @@ impl Cluster {
         }
     }
 
+    /// The quorum of the group that is closest to losing its majority. `None` until this node knows
+    /// any voters.
+    pub fn quorum(&self) -> Option<Quorum> {
+        let node = &self.inner.node;
+        let voters = |group: &Arc<Group>| {
+            let membership = group.metrics().membership_config;
+            membership.voter_ids().filter_map(|id| Some(membership.get_node(&id)?.name.clone())).collect()
+        };
+        Quorum::weakest(node.groups.iter().map(voters), |name| node.is_connected_to(node_id(name)))
+    }
+
     /// Samples of both links to every peer. Empty on a single node.
     pub fn links(&self) -> Vec<PeerLinkSample> {
         self.inner.node.transport.as_ref().map_or_else(Vec::new, |transport| transport.links())
@@ -412,9 +427,12 @@ impl Cluster {
     }
 
     /// Lets this node's empty replicas vote with the data they have. Data that only lost disks held
-    /// is given up.
+    /// is given up. If the bootstrap policy keeps this node waiting, it may bootstrap instead.
     pub fn accept_loss(&self) -> Loss {
         let node = &self.inner.node;
+        if node.approve_bootstrap() {
+            return Loss { accepted: node.groups.iter().map(|group| group.name()).collect(), ..Loss::default() };
+        }
         let mut loss = Loss::default();
         for group in &node.groups {
             let votes = group.may_vote();
@@ -439,7 +457,8 @@ impl Cluster {
         reachability(&self.inner.node)
     }
 
-    /// Warnings for operators: settings that differ between nodes, and unencrypted links.
+    /// Warnings for operators: dead members, settings that differ between nodes, and unencrypted
+    /// links.
     pub fn warnings(&self) -> Vec<String> {
         node_info::warnings(&self.inner.node)
     }
@@ -449,9 +468,11 @@ impl Cluster {
         self.inner.node.begin_stop();
     }
 
-    /// Resolves when this node leads no group that another could lead.
+    /// Resolves when this node leads no group that another could lead. If dead voters are demoted,
+    /// it also waits briefly until the other nodes keep their majority without this one.
     pub async fn hand_over(&self) {
         drain::hand_over(&self.inner.node).await;
+        dead_voters::wait_before_stop(&self.inner.node).await;
     }
 
     /// Ends this node's incarnation in the cluster, and resolves when that is applied locally.

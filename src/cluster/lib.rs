@@ -56,7 +56,7 @@ pub use protocol::peer_message::{self, PeerMessage};
 pub use protocol::version::Protocol;
 pub use settings::{ClusterSettings, Dns};
 pub use shard::submit::PublishSequence;
-pub use status::{ClusterStatus, GroupStatus, Loss, MemberStatus};
+pub use status::{ClusterStatus, GroupStatus, Loss, MemberStatus, Quorum};
 
 #[cfg(test)]
 mod cluster_test;

@@ -10,16 +10,18 @@ use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tracing::{Instrument, Span};
 
+use crate::config::settings::MembershipPolicy;
 use crate::env::socket::Listener;
 use crate::error::ClusterError;
 use crate::group::network::Network;
+use crate::group::restart_lease::RestartLease;
 use crate::group::{Group, raft_config};
 use crate::hooks::Hooks;
 use crate::leadership::{balancer, drain, fast_election, transfer};
 use crate::membership::bootstrap::{self, Source};
 use crate::membership::removal::{self, remove_from_led};
-use crate::membership::{self, Empty, failure_detector, liveness, node_info, versions};
-use crate::protocol::control::{Control, Progress};
+use crate::membership::{self, Empty, addresses, dead_voters, failure_detector, liveness, node_info, versions};
+use crate::protocol::control::{Control, LeaderId, Progress};
 use crate::protocol::ids::{META_GROUP, group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
 use crate::protocol::version::VERSION_MIN;
@@ -50,6 +52,7 @@ impl ClusterState {
     /// transport.
     pub async fn start(
         settings: ClusterSettings,
+        policy: MembershipPolicy,
         storage: Arc<Storage>,
         hooks: Arc<dyn Hooks>,
     ) -> Result<Arc<Self>, ClusterError> {
@@ -84,7 +87,13 @@ impl ClusterState {
         // commits that it forgot (see `membership`).
         let was_there = |group| identity.cluster_id.is_some() && storage.votes_in(group);
         let may_vote = |group| Arc::new(AtomicBool::new(was_there(group) || transport.is_none()));
-        let network = |group| Network { transport: transport.clone(), node: id, group, may_vote: may_vote(group) };
+        let network = |group| Network {
+            transport: transport.clone(),
+            node: id,
+            group,
+            may_vote: may_vote(group),
+            restart_lease: RestartLease::default(),
+        };
         let meta_store = storage.state(META_GROUP)?;
         let meta = Meta::load(meta_store.as_ref())?;
         let machine: Arc<dyn Machine> = Arc::clone(&meta) as _;
@@ -123,6 +132,7 @@ impl ClusterState {
         let node = Arc::new(Self::new(Parts {
             id,
             settings,
+            policy,
             storage,
             hooks,
             transport,
@@ -170,6 +180,9 @@ impl ClusterState {
             self.spawn(failure_detector::run(Arc::clone(self)));
             self.spawn(balancer::run(Arc::clone(self)));
             self.spawn(node_info::run(Arc::clone(self)));
+            self.spawn(dead_voters::run(Arc::clone(self)));
+            self.spawn(addresses::run(Arc::clone(self)));
+            self.spawn(addresses::probe_seed_service(Arc::clone(self)));
             self.spawn(fast_election::run(Arc::clone(self)));
         }
     }
@@ -276,7 +289,13 @@ async fn handle_controls(node: Arc<ClusterState>, mut controls: mpsc::Receiver<(
                 membership::admit(&node, from, PeerNode { name, address }, Some(Empty { process, groups }));
             }
             Control::Counted { group, index, process } => membership::counted(&node, from, group, index, process),
-            Control::Terms { process, groups } => membership::record_terms(&node, from, process, groups),
+            Control::Terms { process, groups } => {
+                let reports = groups.into_iter().map(|(group, term, voters)| (group, LeaderId::lowest_of(term), voters));
+                membership::record_terms(&node, from, process, reports.collect());
+            }
+            Control::LeaderIds { process, groups } => membership::record_terms(&node, from, process, groups),
+            Control::Addresses(reached) => addresses::on_message(&node, &reached),
+            Control::BootstrapApproved => node.record_bootstrap_approval(),
             Control::About(text) => node_info::on_message(&node, from, &text),
             Control::Forget { node: removed } => removal::on_request(&node, from, removed),
             Control::Forgotten { node: removed, error } => {

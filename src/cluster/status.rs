@@ -1,5 +1,7 @@
 //! Status of the cluster, its members and its Raft groups, as this node sees it.
 
+use serde::Serialize;
+
 use crate::replica::{Incarnation, NodeId};
 
 /// State of the cluster as this node sees it.
@@ -68,4 +70,60 @@ pub struct Loss {
     pub waiting: Vec<String>,
     /// No reachable node knows the voters, so the group cannot recover.
     pub hopeless: Vec<String>,
+}
+
+/// How close a Raft group is to losing its majority, as seen from this node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Quorum {
+    pub voters: usize,
+    /// The voters that this node has a link to, including itself.
+    pub reachable: usize,
+    /// How many more voters may fail. Negative without a majority.
+    pub margin: i64,
+    /// The names of the other voters.
+    pub unreachable: Vec<String>,
+}
+
+impl Quorum {
+    /// The quorum with the smallest margin. `groups` yields the names of each group's voters.
+    /// `None` if no group's voters are known.
+    pub fn weakest(groups: impl IntoIterator<Item = Vec<String>>, is_reachable: impl Fn(&str) -> bool) -> Option<Self> {
+        let signed = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+        let of_group = |mut names: Vec<String>| {
+            let voters = names.len();
+            names.retain(|name| !is_reachable(name));
+            names.sort_unstable();
+            let reachable = voters - names.len();
+            Self { voters, reachable, margin: signed(reachable) - signed(voters / 2 + 1), unreachable: names }
+        };
+        groups.into_iter().filter(|names| !names.is_empty()).map(of_group).min_by_key(|quorum| quorum.margin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is a voter. Capitals are reachable.
+    fn weakest(groups: &[&str]) -> Option<Quorum> {
+        let names = groups.iter().map(|voters| voters.chars().map(String::from).collect());
+        Quorum::weakest(names, |name| name.chars().all(char::is_uppercase))
+    }
+
+    #[test]
+    fn the_margin_is_the_number_of_voters_that_may_still_fail() {
+        for (voters, margin) in
+            [("A", 0), ("AB", 0), ("ABC", 1), ("ABc", 0), ("Abc", -1), ("ABCD", 1), ("ABCDE", 2), ("ABCde", 0)]
+        {
+            assert_eq!(weakest(&[voters]).unwrap().margin, margin, "{voters}");
+        }
+    }
+
+    #[test]
+    fn the_group_with_the_smallest_margin_is_reported() {
+        let expected = Quorum { voters: 5, reachable: 3, margin: 0, unreachable: vec!["d".to_owned(), "e".to_owned()] };
+        assert_eq!(weakest(&["ABC", "", "ABCed"]), Some(expected));
+        assert_eq!(weakest(&[""]), None);
+    }
 }

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use crate::mqtt::GroupId;
 pub use crate::sections::addons::{AddonSettings, LifecycleSettings};
 pub use crate::sections::authentication::{AuthenticationSettings, CertificateName};
+pub use crate::sections::cluster::membership_policy::{Bootstrap, MembershipPolicy};
 pub use crate::sections::cluster::{ClusterSettings, SHARDS};
 pub use crate::sections::discovery::DnsSettings;
 pub use crate::sections::event_log::EventLogSettings;

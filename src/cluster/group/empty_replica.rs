@@ -3,21 +3,23 @@
 //! An empty replica has forgotten its term. A deposed leader that was paused could form a majority
 //! with it in an old term, and entries that a newer leader committed with this replica's help would
 //! be lost. So the replica accepts nothing from a leader until a majority of the other voters, as
-//! that leader knows them, have reported their terms to this process (`Control::Terms`), and no
-//! reported term is higher than the leader's.
+//! that leader knows them, have reported their votes to this process (`Control::LeaderIds`), and
+//! none is for a higher leader id. Peers with an older protocol report only the term
+//! (`Control::Terms`), which does not tell two leaders of one term apart.
 //!
 //! A newer leader was elected by a majority, so any majority of the other voters includes one that
-//! knows its term. Empty replicas report nothing.
+//! knows its id. Empty replicas report nothing.
 
 use std::collections::BTreeMap;
 
+use crate::protocol::control::LeaderId;
 use crate::replica::NodeId;
 
-/// A peer's report on a group: its term and its voter sets. A decision needs a majority of each
-/// set.
+/// A peer's report on a group: the leader id of its vote, and its voter sets. A decision needs a
+/// majority of each set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TermReport {
-    pub term: u64,
+    pub leader: LeaderId,
     pub voters: Vec<Vec<NodeId>>,
 }
 
@@ -31,8 +33,8 @@ impl TermReports {
     pub fn record(&mut self, by: NodeId, report: TermReport) {
         let known = self.of.entry(by).or_default();
         // An older report may arrive later over another route.
-        let term = known.term.max(report.term);
-        *known = TermReport { term, voters: report.voters };
+        let leader = known.leader.max(report.leader);
+        *known = TermReport { leader, voters: report.voters };
     }
 
     /// Records a peer whose release sends no reports. It is trusted, as in that release.
@@ -53,7 +55,7 @@ impl TermReports {
             let reported = others.clone().filter(|voter| self.of.contains_key(voter)).count();
             reported * 2 > others.count()
         };
-        report.voters.iter().all(enough) && self.of.values().all(|report| report.term <= term)
+        report.voters.iter().all(enough) && self.of.values().all(|report| report.leader <= LeaderId { term, node: leader })
     }
 }
 
@@ -62,7 +64,21 @@ mod tests {
     use super::*;
 
     fn report(term: u64, voters: &[NodeId]) -> TermReport {
-        TermReport { term, voters: vec![voters.to_vec()] }
+        TermReport { leader: LeaderId::lowest_of(term), voters: vec![voters.to_vec()] }
+    }
+
+    #[test]
+    fn of_two_leaders_in_one_term_only_the_later_is_followed() {
+        let (own, deposed, later) = (3, 1, 2);
+        let voted_for = |node| TermReport { leader: LeaderId { term: 7, node }, voters: vec![vec![1, 2, 3]] };
+        let mut term_reports = TermReports::default();
+        term_reports.record(deposed, voted_for(deposed));
+        term_reports.record(later, voted_for(later));
+        assert!(!term_reports.may_follow(own, deposed, 7));
+        assert!(term_reports.may_follow(own, later, 7));
+        term_reports.record(later, voted_for(deposed));
+        assert!(!term_reports.may_follow(own, deposed, 7), "a delayed report changes nothing");
+        assert!(term_reports.may_follow(own, deposed, 8));
     }
 
     #[test]
@@ -103,7 +119,7 @@ mod tests {
     #[test]
     fn each_set_of_a_change_under_way_counts() {
         let mut term_reports = TermReports::default();
-        let both = |term| TermReport { term, voters: vec![vec![1, 2, 9], vec![1, 4, 9]] };
+        let both = |term| TermReport { leader: LeaderId::lowest_of(term), voters: vec![vec![1, 2, 9], vec![1, 4, 9]] };
         term_reports.record(1, both(7));
         term_reports.record(2, both(7));
         assert!(!term_reports.may_follow(9, 1, 7));

@@ -4,6 +4,7 @@ pub mod empty_replica;
 pub mod failover;
 pub mod network;
 pub mod placement;
+pub mod restart_lease;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::raft::TransferLeaderRequest;
-use openraft::storage::RaftLogStorage;
+use openraft::storage::{RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::CommittedLeaderIdOf;
 use openraft::vote::RaftLeaderId;
 use openraft::{Config, Instant, OptionalSend, RaftMetrics, SnapshotPolicy};
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::env::clock::monotonic_ms;
 use crate::error::ClusterError;
+use crate::protocol::control::LeaderId;
 use crate::protocol::ids::group_name;
 use crate::raft::log_store::RaftLog;
 use crate::raft::rpc::{Request, Response, execute};
@@ -38,6 +40,7 @@ use empty_replica::{TermReport, TermReports};
 use failover::Failovers;
 use network::Network;
 use placement::preferred_leader;
+use restart_lease::RestartLease;
 
 /// Entries between snapshots. A snapshot is only a state flush, so frequent ones are cheap and keep
 /// the log short.
@@ -109,6 +112,7 @@ pub struct Group {
     changing: Arc<AtomicBool>,
     /// The leader lease: no other node can lead for this long after a majority responded.
     lease_ms: u64,
+    restart_lease: RestartLease,
     failovers: Mutex<Failovers>,
 }
 
@@ -162,11 +166,18 @@ impl Group {
         let transfers = Transfers::new(index, Arc::clone(&state));
         let serving = Arc::new(AtomicBool::new(false));
         let (stored, log) = (Arc::clone(&log), RaftLog::new(log));
+        let failed = |error| ClusterError::Raft(format!("group {}: {error}", group_name(index)));
         let machine = StateMachine::new(machine, state, stored, Arc::clone(&serving))
             .await
             .and_then(|machine| machine.check_no_gap(&log).map(|()| machine))
-            .map_err(|error| ClusterError::Raft(format!("group {}: {error}", group_name(index))))?;
+            .map_err(failed)?;
         let applied = machine.applied();
+        if let Some(last_applied) = applied.last_applied().filter(|_| !may_vote.load(Ordering::Relaxed)) {
+            log.remove_superseded(last_applied).await.map_err(failed)?;
+        }
+        let vote = log.clone().read_vote().await.map_err(failed)?;
+        let restart_lease = RestartLease::new(node, vote, monotonic_ms().saturating_add(lease_ms));
+        let network = Network { restart_lease, ..network };
         let raft = Raft::build(node, config, network, log.clone(), machine)
             .await
             .map_err(|error| ClusterError::Raft(format!("{}: {error}", group_name(index))))?;
@@ -188,6 +199,7 @@ impl Group {
             term_reports: Mutex::default(),
             changing: Arc::default(),
             lease_ms,
+            restart_lease,
             failovers: Mutex::default(),
         }))
     }
@@ -239,8 +251,8 @@ impl Group {
         self.term_reports.lock()
     }
 
-    /// This replica's term and voters. `None` if it knows none, or is empty and may have forgotten
-    /// a term.
+    /// This replica's vote and voters. `None` if it knows none, or is empty and may have forgotten
+    /// a vote.
     pub fn term_report(&self) -> Option<TermReport> {
         if !self.may_vote() {
             return None;
@@ -248,7 +260,14 @@ impl Group {
         let metrics = self.metrics();
         let sets = metrics.membership_config.membership().get_joint_config();
         let voters: Vec<Vec<NodeId>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
-        (!voters.is_empty()).then_some(TermReport { term: metrics.current_term, voters })
+        let leader = LeaderId { term: metrics.vote.leader_id.term, node: metrics.vote.leader_id.node_id };
+        (!voters.is_empty()).then_some(TermReport { leader, voters })
+    }
+
+    /// The leader whose entries precede those that this node appended as leader in `term`. Any
+    /// leader in between committed nothing. `None` if it is not known.
+    pub fn predecessor(&self, term: u64) -> Option<NodeId> {
+        self.applied.leader_before(LeaderId { term, node: self.node })
     }
 
     /// The error that stopped the replica permanently, after a storage failure.
@@ -333,6 +352,9 @@ impl Group {
         if request.is_for_election() && !self.may_vote() {
             return Response::Refused("this replica lost its data and is being filled again".to_owned());
         }
+        if self.restart_lease.blocks(&request, monotonic_ms()) {
+            return Response::Refused("this replica has just restarted, and its leader's lease may still be valid".to_owned());
+        }
         let chunk = matches!(request, Request::SnapshotChunk { .. });
         let term = match &request {
             Request::Append(append) => Some(append.vote.leader_id().term),
@@ -351,7 +373,7 @@ impl Group {
         let response = execute(&self.raft, &self.transfers, from, request).await;
         if !matches!(response, Response::Refused(_)) {
             let mut contact = self.contact.lock();
-            if let Some(term) = term.filter(|term| *term >= contact.term) {
+            if let Some(term) = term.filter(|term| (*term, Some(from)) >= (contact.term, contact.leader)) {
                 let is_new = contact.leader != Some(from) || contact.term != term;
                 *contact = LeaderContact { leader: Some(from), term, at_ms: monotonic_ms() };
                 if is_new {

@@ -17,6 +17,7 @@ use openraft::raft::{
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
+use crate::env::clock::monotonic_ms;
 use crate::env::random;
 use crate::protocol::ids::group_name;
 use crate::raft::rpc::{Request, Response};
@@ -25,6 +26,8 @@ use crate::raft::transfers::Progress;
 use crate::raft::type_config::{PeerNode, SnapshotMeta, TypeConfig, Vote};
 use crate::replica::NodeId;
 use crate::transport::{CallError, Transport};
+
+use super::restart_lease::RestartLease;
 
 /// Minimum timeout of an append with entries, which may wait for a busy disk. A broken link fails
 /// it at once.
@@ -48,6 +51,8 @@ pub struct Network {
     pub group: u16,
     /// See `Group::set_may_vote`.
     pub may_vote: Arc<AtomicBool>,
+    /// Set by `Group::start`.
+    pub restart_lease: RestartLease,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -58,7 +63,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             transport.ensure_peer(&node.name, &node.address);
         }
         let may_vote = Arc::clone(&self.may_vote);
-        Caller { transport: self.transport.clone(), node: self.node, group: self.group, target, may_vote }
+        Caller {
+            transport: self.transport.clone(),
+            node: self.node,
+            group: self.group,
+            target,
+            may_vote,
+            restart_lease: self.restart_lease,
+        }
     }
 }
 
@@ -69,12 +81,16 @@ pub struct Caller {
     group: u16,
     target: NodeId,
     may_vote: Arc<AtomicBool>,
+    restart_lease: RestartLease,
 }
 
 impl Caller {
     async fn call(&self, kind: RPCTypes, request: Request, timeout: Duration) -> Result<Response, RPCError<TypeConfig>> {
         if request.is_for_election() && !self.may_vote.load(Ordering::Relaxed) {
             return Err(Unreachable::from_string("an empty replica does not stand for election").into());
+        }
+        if self.restart_lease.blocks(&request, monotonic_ms()) {
+            return Err(Unreachable::from_string("the previous leader's lease may still be valid").into());
         }
         let Some(transport) = &self.transport else {
             return Err(Unreachable::from_string("no peer transport").into());

@@ -32,7 +32,12 @@ pub async fn run(node: Arc<ClusterState>) {
         if calm_since.get_or_insert_with(Instant::now).elapsed() < CALM {
             continue;
         }
-        if let Some((group, to)) = node.groups.iter().find_map(|group| Some((group, should_lead(&node, group)?))) {
+        // A transfer to a node that has just fallen silent would cost an election.
+        if let Some((group, to)) = node.groups.iter().find_map(|group| Some((group, should_lead(&node, group)?)))
+            && let Some(transport) = &node.transport
+            && transport.responds(to).await
+            && should_lead(&node, group) == Some(to)
+        {
             tracing::info!(group = group.name(), to = node.name_of(to), "transferring leadership to balance it");
             if let Err(error) = group.raft.trigger().transfer_leader(to).await {
                 tracing::debug!(%error, "leadership transfer failed");

@@ -14,6 +14,7 @@ use crate::replica::NodeId;
 use crate::replica::meta::MetaCommand;
 use crate::state::ClusterState;
 use crate::state::queries::propose_meta;
+use crate::transport::QUIET_MS;
 
 /// Interval of leadership checks. A transfer that did not complete is repeated.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -130,9 +131,17 @@ fn is_able(node: &ClusterState, peer: NodeId) -> bool {
     node.transport.as_ref().is_some_and(|transport| transport.connected(peer)) && !is_draining(node, peer)
 }
 
-/// Skips draining peers. Otherwise nodes that all drain would pass leadership around forever.
-fn successor(node: &ClusterState, group: &Group) -> Option<NodeId> {
-    group.successor(|peer| is_able(node, peer))
+/// Whether a peer has not missed a ping.
+pub fn is_responsive(node: &ClusterState, peer: NodeId) -> bool {
+    node.transport.as_ref().and_then(|transport| transport.silent_ms(peer)).is_some_and(|silent| silent <= QUIET_MS)
+}
+
+/// Skips draining peers. Otherwise nodes that all drain would pass leadership around forever. A
+/// silent peer is the last choice.
+pub fn successor(node: &ClusterState, group: &Group) -> Option<NodeId> {
+    group
+        .successor(|peer| is_able(node, peer) && is_responsive(node, peer))
+        .or_else(|| group.successor(|peer| is_able(node, peer)))
 }
 
 /// Proposes the end of this node's incarnation, so that peers need not detect it. Returns when that

@@ -1,4 +1,7 @@
 //! Transfers leadership at an operator's request.
+//!
+//! A leader that hands over takes no writes until some node has won an election. So a target must
+//! have just responded, and a transfer that ends with another leader is not repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::group::Group;
-use crate::protocol::control::{Control, FEATURES};
+use crate::protocol::control::{Control, FEATURES, LeaderId};
 use crate::protocol::ids::{group_name, node_id};
 use crate::replica::NodeId;
 use crate::state::ClusterState;
@@ -15,6 +18,7 @@ use crate::state::queries::{leaderless, names, reachability};
 use super::drain;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Transfers the named group, or all groups that this node leads, to `to` or to the most up-to-date
@@ -35,33 +39,93 @@ pub async fn transfer(
     if let Some(to) = to {
         groups.iter().try_for_each(|group| check_voter(node, group, to))?;
     }
-    let mut left: Vec<(&Arc<Group>, Option<NodeId>)> =
-        groups.iter().map(|group| (group, group.view().reachable_leader())).collect();
+    let mut left: Vec<Pending<'_>> =
+        groups.iter().map(|group| Pending { group, before: leadership(group), asked: None }).collect();
     let until = Instant::now() + TIMEOUT;
     loop {
-        left.retain(|(group, before)| {
-            let leader = group.view().reachable_leader();
-            match to {
-                Some(to) => leader != Some(to),
-                None => leader.is_none() || leader == *before,
-            }
-        });
-        let names = names(&left.iter().map(|(group, _)| *group).collect::<Vec<_>>());
+        left.retain(|pending| !pending.is_done(to));
         if left.is_empty() {
             return Ok(led(node, &groups));
         }
+        if let Some(to) = to
+            && let Some(failed) = left.iter().find(|pending| pending.has_failed(to))
+        {
+            return Err(format!(
+                "{} did not take over group {}; {}; check that node, then repeat the command",
+                node.name_of(to),
+                failed.group.name(),
+                led(node, &groups)
+            ));
+        }
+        let names = names(&left.iter().map(|pending| pending.group).collect::<Vec<_>>());
         if Instant::now() >= until {
             return Err(format!("timed out transferring leadership of {names}: {}; repeat the command", reachability(node)));
         }
         report(format!("transferring leadership of {names}"));
-        for (group, _) in &left {
-            match group.view().reachable_leader() {
-                Some(leader) if leader == node.id => hand_over(node, group, to).await?,
-                Some(leader) => ask(node, leader, group, to)?,
-                None => report(format!("waiting for a leader of group {}: {}", group_name(group.index), reachability(node))),
+        if left.iter().any(Pending::is_due) {
+            if let Some(to) = to {
+                check_responds(node, to).await?;
+            }
+            for pending in left.iter_mut().filter(|pending| pending.is_due()) {
+                pending.request(node, to, &report).await?;
             }
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// A group whose leadership has not arrived yet.
+struct Pending<'a> {
+    group: &'a Arc<Group>,
+    before: Option<LeaderId>,
+    /// The leader that was asked to hand over, and when it was asked last.
+    asked: Option<(LeaderId, Instant)>,
+}
+
+impl Pending<'_> {
+    fn is_done(&self, to: Option<NodeId>) -> bool {
+        leadership(self.group).is_some_and(|now| match to {
+            Some(to) => now.node == to,
+            None => self.before.is_none_or(|before| before.node != now.node),
+        })
+    }
+
+    /// Whether an election followed the request, and a node other than `to` won it.
+    fn has_failed(&self, to: NodeId) -> bool {
+        self.asked.zip(leadership(self.group)).is_some_and(|((asked, _), now)| now != asked && now.node != to)
+    }
+
+    /// Whether to send the request, or to repeat it in case it was lost.
+    fn is_due(&self) -> bool {
+        self.asked.is_none_or(|(_, at)| at.elapsed() >= RETRY_INTERVAL)
+    }
+
+    async fn request(&mut self, node: &ClusterState, to: Option<NodeId>, report: impl Fn(String)) -> Result<(), String> {
+        let Some(leader) = leadership(self.group) else {
+            report(format!("waiting for a leader of group {}: {}", self.group.name(), reachability(node)));
+            return Ok(());
+        };
+        // The leader may have changed while the target was checked.
+        if self.is_done(to) || to.is_some_and(|to| self.has_failed(to)) {
+            return Ok(());
+        }
+        self.asked = Some((leader, Instant::now()));
+        if leader.node == node.id { hand_over(node, self.group, to).await } else { ask(node, leader.node, self.group, to) }
+    }
+}
+
+/// The group's leader, if it is reachable.
+fn leadership(group: &Group) -> Option<LeaderId> {
+    let view = group.view();
+    view.reachable_leader().map(|node| LeaderId { term: view.term, node })
+}
+
+async fn check_responds(node: &ClusterState, to: NodeId) -> Result<(), String> {
+    match &node.transport {
+        Some(transport) if to != node.id && !transport.responds(to).await => {
+            Err(format!("{} does not respond and cannot lead; check that node, then repeat the command", node.name_of(to)))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -101,7 +165,7 @@ fn check_voter(node: &ClusterState, group: &Group, to: NodeId) -> Result<(), Str
 /// Runs on the group's leader.
 async fn hand_over(node: &ClusterState, group: &Group, to: Option<NodeId>) -> Result<(), String> {
     let Some(transport) = &node.transport else { return Err("this is the only node, so no other can lead".to_owned()) };
-    let successor = to.or_else(|| group.successor(|peer| transport.connected(peer) && !drain::is_draining(node, peer)));
+    let successor = to.or_else(|| drain::successor(node, group));
     let Some(successor) = successor else {
         return Err(format!(
             "group {} has no other reachable voter that is not draining: {}",
@@ -109,6 +173,12 @@ async fn hand_over(node: &ClusterState, group: &Group, to: Option<NodeId>) -> Re
             reachability(node)
         ));
     };
+    if to.is_none() {
+        check_responds(node, successor).await?;
+    } else if !drain::is_responsive(node, successor) {
+        // The node that runs the command has checked the target, but only over its own links.
+        return Err(format!("{} does not respond to the leader of group {}", node.name_of(successor), group.name()));
+    }
     if transport.version(successor) >= FEATURES {
         transport.send_control(successor, Control::KeepLeading { group: group.index });
     }
@@ -144,7 +214,10 @@ pub fn on_request(node: &Arc<ClusterState>, group: u16, to: Option<NodeId>) {
 
 fn led(node: &ClusterState, groups: &[Arc<Group>]) -> String {
     if groups.is_empty() {
-        return format!("{} leads no group", node.settings.node_name);
+        return format!(
+            "{} leads no group, so nothing was transferred; to move a group that another node leads, add --group GROUP",
+            node.settings.node_name
+        );
     }
     let leader = |group: &Arc<Group>| group.view().reachable_leader().map_or_else(|| "none".to_owned(), |id| node.name_of(id));
     let lines: Vec<String> = groups.iter().map(|group| format!("group {}: {}", group_name(group.index), leader(group))).collect();

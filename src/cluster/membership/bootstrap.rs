@@ -8,7 +8,8 @@
 //! learns of any other cluster joins it as an empty replica, and its bootstrap vote is void.
 //!
 //! A node does not bootstrap if it has state, knows of a cluster, or has no expected node count. A
-//! node that may bootstrap alone first looks for a cluster among its configured peers.
+//! node that may bootstrap alone first looks for a cluster among its configured peers. The
+//! bootstrap policy can also demand all expected nodes, or an operator (`state::bootstrap_policy`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +32,10 @@ use super::join;
 
 /// Interval of the warning that expected nodes are missing.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval of the warning that the bootstrap policy keeps this node waiting.
+const OBSTACLE_WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// Nodes that are started together need this long to meet, so there is no warning before.
+const WARNING_DELAY: Duration = Duration::from_secs(3);
 /// Interval of peer checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a majority waits for the remaining nodes. A missing node may hold data that the others
@@ -72,6 +77,8 @@ async fn bootstrap_or_join(node: &ClusterState) -> Result<(), ClusterError> {
         if node.cluster_id().is_some() {
             return Ok(());
         }
+        // Checked before the peers are listed, so that the list includes every peer that it counted.
+        let obstacle = node.bootstrap_obstacle();
         let peers: Vec<_> = transport.peers().into_iter().filter(|peer| peer.connected).collect();
         let known = peers.iter().find_map(|peer| Some((peer.id, peer.cluster_id.as_deref()?)));
         if let Some((from, id)) = known {
@@ -82,7 +89,7 @@ async fn bootstrap_or_join(node: &ClusterState) -> Result<(), ClusterError> {
         let is_alone = !node.has_discovery()
             || alone_since.is_some_and(|since| since.elapsed() >= DNS_ALONE_WAIT)
             || begun.elapsed() >= ALONE_WAIT;
-        if known.is_none() && node.expected_nodes() == Some(1) && is_alone {
+        if known.is_none() && obstacle.is_none() && node.expected_nodes() == Some(1) && is_alone {
             return finish_alone(node).await;
         }
         if join_sent.is_none_or(|at| at.elapsed() >= JOIN_INTERVAL) {
@@ -90,6 +97,14 @@ async fn bootstrap_or_join(node: &ClusterState) -> Result<(), ClusterError> {
             transport.broadcast(|version| Some(join(node, version)));
         }
         if known.is_some() {
+            continue;
+        }
+        if let Some(waiting_for) = obstacle {
+            if begun.elapsed() >= WARNING_DELAY && warned.is_none_or(|at| at.elapsed() >= OBSTACLE_WARNING_INTERVAL) {
+                warned = Some(Instant::now());
+                tracing::warn!(waiting_for, "this node has no data and does not bootstrap a new cluster");
+            }
+            majority_since = None;
             continue;
         }
         let mut visible: BTreeMap<NodeId, PeerNode> =
@@ -101,8 +116,8 @@ async fn bootstrap_or_join(node: &ClusterState) -> Result<(), ClusterError> {
             continue;
         }
         let since = *majority_since.get_or_insert_with(Instant::now);
-        if visible.len() < expected && since.elapsed() < COMPLETE_WAIT {
-            if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+        if visible.len() < expected && since.elapsed() < COMPLETE_WAIT && !node.is_bootstrap_approved() {
+            if since.elapsed() >= WARNING_DELAY && warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
                 warned = Some(Instant::now());
                 let names: Vec<_> = visible.values().map(|peer| peer.name.as_str()).collect();
                 let seconds = COMPLETE_WAIT.saturating_sub(since.elapsed()).as_secs();

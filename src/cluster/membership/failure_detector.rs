@@ -28,7 +28,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub async fn run(node: Arc<ClusterState>) {
     // The term in which this node leads, and when it started to.
     let mut led: Option<(u64, u64)> = None;
-    let mut before = None;
     let mut declared: BTreeMap<(NodeId, Incarnation), Instant> = BTreeMap::new();
     loop {
         tokio::select! {
@@ -37,16 +36,13 @@ pub async fn run(node: Arc<ClusterState>) {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         let view = node.meta_group().view();
-        if let Some(leader) = view.leader.filter(|leader| *leader != node.id) {
-            before = Some((leader, view.term));
-        }
         if !view.leads {
             led = None;
             continue;
         }
-        // No other node led in between, so the predecessor's only lease was its own leadership,
-        // which has ended.
-        let predecessor = before.filter(|(_, term)| term + 1 == view.term).map(|(leader, _)| leader);
+        // A leader grants leases only after it has committed an entry. So the last leader in the log
+        // holds no lease but its own leadership, which has ended.
+        let predecessor = node.meta_group().predecessor(view.term);
         let since_ms = match led {
             Some((term, since_ms)) if term == view.term => since_ms,
             // Another node may have led briefly between two polls.
@@ -62,7 +58,10 @@ pub async fn run(node: Arc<ClusterState>) {
         let dead: Vec<MetaCommand> = dead_incarnations(&node, led_ms, predecessor)
             .into_iter()
             .filter(|incarnation| declared.insert(*incarnation, Instant::now()).is_none())
-            .map(|(node, incarnation)| MetaCommand::NodeDown { node, incarnation })
+            .map(|(id, incarnation)| {
+                tracing::warn!(node = node.name_of(id), incarnation, "a node has crashed or is unreachable; declaring it dead");
+                MetaCommand::NodeDown { node: id, incarnation }
+            })
             .collect();
         if !dead.is_empty() {
             propose_meta(&node, dead).await;

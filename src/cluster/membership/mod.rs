@@ -9,10 +9,10 @@
 //! votes nor stands for election. It stores that fact before it joins (`Storage::is_empty_replica`), and
 //! then recovers in three steps:
 //!
-//! 1. It asks for the other voters' terms (`Control::JoinEmpty`, answered by `Control::Terms`). It
-//!    acknowledges no entries or snapshots until a majority of them have replied, and none from a
-//!    leader with a lower term (`group::empty_replica`). So it cannot help a deposed leader. The
-//!    first append stores its term again.
+//! 1. It asks for the other voters' votes (`Control::JoinEmpty`, answered by `Control::LeaderIds`).
+//!    It acknowledges no entries or snapshots until a majority of them have replied, and none from
+//!    a leader with a lower leader id (`group::empty_replica`). So it cannot help a deposed leader.
+//!    The first append stores its term again.
 //! 2. The same message tells each group's leader that the replica is empty. The leader makes it a
 //!    learner with a committed membership change. The empty replica acknowledges that change only
 //!    when it holds all earlier entries, so from then on a majority holds everything that was
@@ -31,7 +31,9 @@
 //! accept the loss (`Cluster::accept_loss`). With in-memory persistence, restarting a majority is
 //! an accepted loss, and replicas vote after `VOTELESS_MS_MAX`.
 
+pub mod addresses;
 pub mod bootstrap;
+pub mod dead_voters;
 pub mod failure_detector;
 pub mod leave;
 pub mod liveness;
@@ -50,7 +52,7 @@ use crate::env::blocking::blocking;
 use crate::env::clock::monotonic_ms;
 use crate::group::placement::placement;
 use crate::group::{Group, empty_replica};
-use crate::protocol::control::{Control, FEATURES};
+use crate::protocol::control::{Control, FEATURES, LEADER_IDS, LeaderId};
 use crate::protocol::ids::node_id;
 use crate::raft::PeerNode;
 use crate::replica::NodeId;
@@ -289,25 +291,31 @@ pub fn counted(node: &ClusterState, from: NodeId, group: u16, index: u64, proces
     }
 }
 
-/// Sends an empty peer this node's terms and voters for these groups.
+/// Sends an empty peer this node's leader ids and voters for these groups.
 pub fn send_terms(node: &ClusterState, to: NodeId, process: u64, groups: &[u16]) {
     let term_report = |index: &u16| {
         let term_report = node.groups.get(usize::from(*index))?.term_report()?;
-        Some((*index, term_report.term, term_report.voters))
+        Some((*index, term_report.leader, term_report.voters))
     };
     let groups: Vec<_> = groups.iter().filter_map(term_report).collect();
     if let Some(transport) = node.transport.as_ref().filter(|_| !groups.is_empty()) {
-        transport.send_control(to, Control::Terms { process, groups });
+        let report = if transport.version(to) >= LEADER_IDS {
+            Control::LeaderIds { process, groups }
+        } else {
+            let groups = groups.into_iter().map(|(group, leader, voters)| (group, leader.term, voters)).collect();
+            Control::Terms { process, groups }
+        };
+        transport.send_control(to, report);
     }
 }
 
-pub fn record_terms(node: &ClusterState, from: NodeId, process: u64, groups: Vec<(u16, u64, Vec<Vec<NodeId>>)>) {
+pub fn record_terms(node: &ClusterState, from: NodeId, process: u64, groups: Vec<(u16, LeaderId, Vec<Vec<NodeId>>)>) {
     if node.transport.as_ref().is_none_or(|transport| transport.process() != process) {
         return;
     }
-    for (index, term, voters) in groups {
+    for (index, leader, voters) in groups {
         if let Some(group) = node.groups.get(usize::from(index)) {
-            group.term_reports().record(from, empty_replica::TermReport { term, voters });
+            group.term_reports().record(from, empty_replica::TermReport { leader, voters });
         }
     }
 }

@@ -57,7 +57,8 @@ pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
     }
 }
 
-/// Warnings for operators: settings that differ between members, and unencrypted links.
+/// Warnings for operators: dead members, settings that differ between members, and unencrypted
+/// links.
 pub fn warnings(node: &ClusterState) -> Vec<String> {
     let own = NodeInfo::of(node);
     let peer_info = node.operator.peer_info.lock();
@@ -79,5 +80,17 @@ pub fn warnings(node: &ClusterState) -> Vec<String> {
             node.settings.node_name
         )
     });
-    sent.chain(plain).collect()
+    dead_members(node).into_iter().chain(sent).chain(plain).collect()
+}
+
+fn dead_members(node: &ClusterState) -> Option<String> {
+    let dead = node.meta.members().into_iter().filter(|(id, member)| !member.alive && !node.is_connected_to(*id));
+    let mut names: Vec<String> = dead.map(|(_, member)| member.name).collect();
+    names.sort_unstable();
+    (!names.is_empty()).then(|| {
+        format!(
+            "dead members: {}; start them or, for each that will not return, run `troupemq cluster forget NODE`",
+            names.join(", ")
+        )
+    })
 }

@@ -44,6 +44,7 @@ pub async fn remove(node: &Arc<ClusterState>, id: NodeId, report: impl Fn(String
         Some(member) if member.alive && node.is_connected_to(id) => return Err(RemoveError::Alive),
         // It is silent, but there is no leader to declare it dead.
         Some(member) if member.alive => return Err(RemoveError::Timeout(obstacle(node, id))),
+        _ if node.is_minority() => return Err(RemoveError::Timeout(obstacle(node, id))),
         _ => {}
     }
     let until = Instant::now() + TIMEOUT;

@@ -2,14 +2,17 @@
 //! progress.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::replica::meta::MetaCommand;
 use crate::replica::{Incarnation, NodeId, ShardId};
 
-/// The first protocol version that has all of these messages.
+/// The first protocol version that has the messages from `About` to `Founded`.
 pub const FEATURES: u16 = 3;
+/// The first protocol version that has `LeaderIds` and the messages after it.
+pub const LEADER_IDS: u16 = 5;
 
 /// A control message. The sender repeats it until it sees the effect, so there are no
 /// acknowledgements.
@@ -27,7 +30,7 @@ pub enum Control {
     PromiseRequest { bootstrap_node: String },
     /// Names the node that holds the sender's bootstrap vote.
     PromiseReply { promised_to: String },
-    /// Needs protocol `FEATURES`, like all later variants. The sender's `NodeInfo`, as JSON so that
+    /// Needs protocol `FEATURES`, like the variants up to `Founded`. The sender's `NodeInfo`, as JSON so that
     /// fields can be added without a new variant.
     About(String),
     /// Like `Join`, from a node with empty replicas of `groups`. It does not vote in them until it
@@ -59,6 +62,12 @@ pub enum Control {
     /// Like `Cluster`, from the node that bootstrapped it. A receiver that gave its bootstrap vote
     /// to the sender may vote in this cluster.
     Founded { id: String, members: Vec<(String, String)> },
+    /// Replaces `Terms` from protocol `LEADER_IDS` on: (group, leader id, voter sets).
+    LeaderIds { process: u64, groups: Vec<(u16, LeaderId, Vec<Vec<NodeId>>)> },
+    /// The IP addresses at which the sender reaches nodes that advertise a host name.
+    Addresses(Vec<PeerAddress>),
+    /// An operator lets the connected nodes bootstrap, whatever their bootstrap policy. Sent once.
+    BootstrapApproved,
 }
 
 impl Control {
@@ -83,7 +92,33 @@ impl Control {
             | Self::Gone { .. }
             | Self::Terms { .. }
             | Self::Founded { .. } => FEATURES,
+            Self::LeaderIds { .. } | Self::Addresses(_) | Self::BootstrapApproved => LEADER_IDS,
         }
+    }
+}
+
+/// A node, and an address at which it has passed the handshake.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerAddress {
+    pub name: String,
+    /// The `host:port` that it advertises.
+    pub advertised: String,
+    pub reached_at: SocketAddr,
+}
+
+/// Identifies one leadership. A term can have several leaders, elected in the order of their node
+/// ids, so a term alone does not tell which leader is newer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub struct LeaderId {
+    pub term: u64,
+    pub node: NodeId,
+}
+
+impl LeaderId {
+    /// The id that is not above any leader of the term. Stands in for the report of a peer that
+    /// sends only terms.
+    pub fn lowest_of(term: u64) -> Self {
+        Self { term, node: NodeId::MIN }
     }
 }
 

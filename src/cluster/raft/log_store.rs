@@ -72,6 +72,17 @@ impl RaftLog {
         self.store.purged().map_err(io::Error::other)?.map(|bytes| decode(&bytes)).transpose()
     }
 
+    /// Removes entries at and after `applied` that an earlier leader wrote. They remain if the log
+    /// lost its tail, and with it the truncation that replaced them. openraft refuses such a log.
+    pub async fn remove_superseded(&self, applied: LogId) -> io::Result<()> {
+        let last = self.clone().get_log_state().await?.last_log_id;
+        if last.is_some_and(|last| last < applied && last.index() >= applied.index()) {
+            self.cache.lock().truncate_from(applied.index());
+            self.blocking(move |store| store.truncate_from(applied.index())).await?;
+        }
+        Ok(())
+    }
+
     /// Bytes appended since the process started. `shard_tick` uses this to trigger snapshots.
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Ordering::Relaxed)
@@ -329,6 +340,15 @@ mod tests {
         assert_eq!(state.last_log_id, Some(entry(8).log_id()));
         assert_eq!(state.last_purged_log_id, Some(entry(8).log_id()));
         assert_eq!(streamed(&mut log, 9, 9).await, Vec::<u64>::new());
+    }
+
+    #[tokio::test]
+    async fn only_entries_that_the_applied_state_supersedes_are_removed() {
+        for (term, applied, last) in [(1, 6, 10), (2, 11, 10), (2, 10, 9), (2, 6, 5)] {
+            let mut log = log_of(10).await;
+            log.remove_superseded(LogId::new(LeaderIdOf::<TypeConfig>::new(term, 1).to_committed(), applied)).await.unwrap();
+            assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(entry(last).log_id()), "{term} {applied}");
+        }
     }
 
     #[test]

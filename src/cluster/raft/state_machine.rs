@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::env::blocking::blocking;
 use crate::protocol::codec::{decode, encode};
-use crate::replica::Unwritten;
+use crate::protocol::control::LeaderId;
+use crate::replica::{NodeId, Unwritten};
 use crate::storage::state::{Changes, Incoming};
 use crate::storage::{LogStore, StateStore, StorageError};
 
@@ -83,6 +84,8 @@ pub struct AppliedState {
     store: Arc<dyn StateStore>,
     log: Arc<dyn LogStore>,
     progress: Mutex<Progress>,
+    /// The last change of leader among the applied entries, as (earlier, later).
+    succession: Mutex<Option<(LeaderId, LeaderId)>>,
 }
 
 #[derive(Default)]
@@ -127,8 +130,22 @@ impl AppliedState {
                 progress.applied.membership = StoredMembership::new(Some(log_id), membership.clone());
             }
         }
-        progress.applied.log_id = Some(log_id);
+        let leader = |id: LogId| LeaderId { term: id.leader_id.term, node: id.leader_id.node_id };
+        if let Some(previous) = progress.applied.log_id.replace(log_id).filter(|previous| previous.leader_id != log_id.leader_id)
+        {
+            *self.succession.lock() = Some((leader(previous), leader(log_id)));
+        }
         progress.is_ahead = true;
+    }
+
+    pub fn last_applied(&self) -> Option<LogId> {
+        self.progress.lock().applied.log_id
+    }
+
+    /// The node whose entries directly precede those of `leader`, if that was the last change of
+    /// leader that this process applied.
+    pub fn leader_before(&self, leader: LeaderId) -> Option<NodeId> {
+        self.succession.lock().filter(|(_, later)| *later == leader).map(|(earlier, _)| earlier.node)
     }
 
     /// Publishes the applied results. Writes the state first if too much is unwritten.
@@ -190,7 +207,7 @@ impl StateMachine {
         let flushed = Arc::clone(&store);
         blocking(move || flushed.flush()).await?.map_err(io::Error::other)?;
         let progress = Mutex::new(Progress { applied, ..Progress::default() });
-        Ok(Self { state: Arc::new(AppliedState { machine, store, log, progress }), serving })
+        Ok(Self { state: Arc::new(AppliedState { machine, store, log, progress, succession: Mutex::default() }), serving })
     }
 
     /// A handle for periodic writes. openraft owns the state machine itself.
@@ -278,5 +295,51 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             SnapshotData::MetaOnly
         };
         Ok(Some(openraft::Snapshot { meta, snapshot }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::type_config::alias::LeaderIdOf;
+    use openraft::vote::RaftLeaderId;
+
+    use super::*;
+    use crate::storage::{Mode, Storage};
+
+    /// A machine without state, for blank entries.
+    struct Stateless;
+
+    impl Machine for Stateless {
+        fn apply(&self, _: u64, _: &Payload) {}
+        fn unwritten(&self) -> Unwritten {
+            Unwritten { records: 0, passed: 0 }
+        }
+        fn publish(&self) -> io::Result<()> {
+            Ok(())
+        }
+        fn take_changes(&self) -> io::Result<Changes> {
+            Ok(Changes::default())
+        }
+        fn written(&self) {}
+        fn install(&self, _: &mut dyn Incoming, _: Vec<u8>) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[tokio::test]
+    async fn the_predecessor_is_the_last_leader_in_the_log_even_within_one_term() {
+        let storage = Storage::open(std::path::Path::new(""), Mode::InMemory, "a", 1, 0).unwrap();
+        let machine = StateMachine::new(Arc::new(Stateless), storage.state(0).unwrap(), storage.log(0).unwrap(), Arc::default());
+        let state = machine.await.unwrap().applied();
+        let apply = |term, node, index| {
+            state.apply(&Entry::new_blank(LogId::new(LeaderIdOf::<TypeConfig>::new(term, node).to_committed(), index)));
+            state.leader_before(LeaderId { term, node })
+        };
+        assert_eq!(apply(7, 1, 1), None);
+        assert_eq!(apply(8, 2, 2), Some(1));
+        assert_eq!(apply(8, 3, 3), Some(2), "not node 1, although it led in the previous term");
+        state.write().unwrap();
+        assert_eq!(apply(8, 3, 4), Some(2));
+        assert_eq!(state.leader_before(LeaderId { term: 9, node: 3 }), None);
     }
 }

@@ -1,5 +1,6 @@
 //! `ClusterState`: the groups, shards, transport and readiness that all cluster tasks share.
 
+mod bootstrap_policy;
 pub mod operator;
 pub mod peers;
 pub mod queries;
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::config::settings::MembershipPolicy;
 use crate::env::blocking::blocking;
 use crate::env::clock::wall_ms;
 use crate::error::ClusterError;
@@ -40,6 +42,7 @@ const UNREACHABLE_MS: u64 = 2_000;
 pub struct ClusterState {
     pub id: NodeId,
     pub settings: ClusterSettings,
+    pub policy: MembershipPolicy,
     pub storage: Arc<Storage>,
     pub hooks: Arc<dyn Hooks>,
     /// `None` in a cluster of one.
@@ -91,6 +94,7 @@ pub struct ClusterState {
 pub struct Parts {
     pub id: NodeId,
     pub settings: ClusterSettings,
+    pub policy: MembershipPolicy,
     pub storage: Arc<Storage>,
     pub hooks: Arc<dyn Hooks>,
     pub transport: Option<Arc<Transport>>,
@@ -105,11 +109,25 @@ pub struct Parts {
 
 impl ClusterState {
     pub fn new(parts: Parts) -> Self {
-        let Parts { id, settings, storage, hooks, transport, identity, groups, shards, proposers, meta, visibility, controls } =
-            parts;
+        let Parts {
+            id,
+            settings,
+            policy,
+            storage,
+            hooks,
+            transport,
+            identity,
+            groups,
+            shards,
+            proposers,
+            meta,
+            visibility,
+            controls,
+        } = parts;
         Self {
             id,
             settings,
+            policy,
             storage,
             hooks,
             transport,
@@ -326,7 +344,7 @@ impl ClusterState {
                 _ if self.settings.expected_nodes.is_none() => {
                     "a cluster to join: without <expected-nodes> this node does not bootstrap one".to_owned()
                 }
-                _ => "the cluster to be bootstrapped or discovered".to_owned(),
+                _ => self.bootstrap_obstacle().unwrap_or_else(|| "the cluster to be bootstrapped or discovered".to_owned()),
             });
         }
         // Checked first, because a drain cannot complete without a majority.

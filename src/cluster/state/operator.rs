@@ -28,6 +28,8 @@ pub struct Operator {
     pub peer_info: Mutex<BTreeMap<NodeId, NodeInfo>>,
     /// Groups in which an operator has accepted data loss.
     pub loss_accepted: Mutex<BTreeSet<u16>>,
+    /// When an operator last approved a bootstrap.
+    pub bootstrap_approved: Mutex<Option<Instant>>,
 }
 
 impl Operator {

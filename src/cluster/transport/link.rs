@@ -24,7 +24,7 @@ use super::frame::{Class, Inbound, Outbound, frame, read_frame};
 use super::handshake::{self, HandshakeError, Introduction};
 use super::peer::Peer;
 use super::relay::{self, Connection};
-use super::{CallError, Transport, tls};
+use super::{CallError, Transport, hints, tls};
 
 /// Maximum frames queued on one link.
 const QUEUE_FRAMES_MAX: usize = 8192;
@@ -239,36 +239,57 @@ pub(super) async fn keep(transport: Arc<Transport>, peer: Arc<Peer>, class: Clas
     peer.link(class).down();
 }
 
+/// The failed attempts since the link was last stable.
+struct Redial {
+    attempt: usize,
+    backoff: Duration,
+}
+
+impl Redial {
+    const FIRST: Self = Self { attempt: 0, backoff: BACKOFF_MIN };
+
+    async fn pause(&mut self) {
+        self.attempt += 1;
+        tokio::time::sleep(self.backoff.mul_f64(0.75 + random::random::<f64>() / 2.0)).await;
+        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+    }
+}
+
 async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
-    let mut attempt = 0;
-    let mut backoff = BACKOFF_MIN;
-    let mut next = None;
+    let mut redial = Redial::FIRST;
     loop {
-        let (address, worked_last) = peer.address(attempt);
-        let (connected, is_dialed) = match next.take() {
-            // The connection is already established, and did not use `address`.
-            Some(connection) => (Ok(connection), false),
-            None => (connect(transport, &address, class).await.map(Connection::direct), true),
-        };
-        match connected {
-            Ok(connection) if connection.who.name == peer.name => {
-                if is_dialed {
-                    peer.address_worked(&address);
-                }
-                let up = Instant::now();
-                next = serve_link(transport, peer, class, connection).await;
-                if next.is_some() {
-                    continue;
-                }
-                if up.elapsed() >= BACKOFF_MAX {
-                    // Redial at once: a refusal then distinguishes a crash from a broken
-                    // connection.
-                    backoff = BACKOFF_MIN;
-                    attempt = 0;
-                    continue;
-                }
+        let mut next = Some(tokio::select! {
+            biased;
+            connection = dial(transport, peer, class, &mut redial) => connection,
+            (connection, address) = hints::dial(transport, peer, class) => {
+                peer.hint_worked(address);
+                connection
             }
-            Ok(Connection { who, .. }) => tracing::debug!(expected = peer.name, found = who.name, "another peer answered"),
+        });
+        let mut up = Instant::now();
+        while let Some(connection) = next {
+            up = Instant::now();
+            next = serve_link(transport, peer, class, connection).await;
+        }
+        if up.elapsed() >= BACKOFF_MAX {
+            // Redial at once: a refusal then distinguishes a crash from a broken connection.
+            redial = Redial::FIRST;
+        } else {
+            redial.pause().await;
+        }
+    }
+}
+
+/// Tries the peer's known addresses in turn, and relays, until one works.
+async fn dial(transport: &Transport, peer: &Peer, class: Class, redial: &mut Redial) -> Connection {
+    loop {
+        let (address, worked_last) = peer.address(redial.attempt);
+        match connect(transport, &address, class).await {
+            Ok(direct) if direct.1.name == peer.name => {
+                peer.address_worked(&address);
+                return Connection::direct(direct);
+            }
+            Ok((_, who)) => tracing::debug!(expected = peer.name, found = who.name, "another peer answered"),
             Err(error) => {
                 // A refusal from a stale address says nothing about the peer.
                 if worked_last {
@@ -284,17 +305,16 @@ async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
                 // has ended is unreachable for relays too. Skip the first attempt and unknown
                 // peers: a starting peer answers soon, and a node with a relayed link cannot relay
                 // for others.
-                if matches!(error, HandshakeError::Io(_)) && attempt > 0 && peer.silent_ms().is_some() {
-                    next = relay::find(transport, peer, class).await;
-                    if next.is_some() {
-                        continue;
-                    }
+                if matches!(error, HandshakeError::Io(_))
+                    && redial.attempt > 0
+                    && peer.silent_ms().is_some()
+                    && let Some(relayed) = relay::find(transport, peer, class).await
+                {
+                    return relayed;
                 }
             }
         }
-        attempt += 1;
-        tokio::time::sleep(backoff.mul_f64(0.75 + random::random::<f64>() / 2.0)).await;
-        backoff = (backoff * 2).min(BACKOFF_MAX);
+        redial.pause().await;
     }
 }
 

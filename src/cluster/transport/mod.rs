@@ -2,13 +2,14 @@
 //! direction.
 //!
 //! Peers are identified by name. Their addresses come from the seeds, the handshake and the Raft
-//! membership, and are resolved on each connect. A lost connection is redialed at once, then with
-//! backoff.
+//! membership, and are resolved on each connect. `hints` covers names that resolve wrongly. A lost
+//! connection is redialed at once, then with backoff.
 
 mod bulk;
 mod discovery;
 pub mod frame;
 pub mod handshake;
+mod hints;
 mod link;
 mod peer;
 mod relay;
@@ -30,7 +31,7 @@ use tracing::Instrument;
 
 use crate::env::random;
 use crate::env::socket::{Listener, Stream};
-use crate::protocol::control::{Control, Progress};
+use crate::protocol::control::{Control, PeerAddress, Progress};
 use crate::protocol::ids::node_id;
 use crate::protocol::peer_message::PeerMessage;
 use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
@@ -47,7 +48,10 @@ pub use tls::Tls;
 /// How long a non-member is remembered after the last contact.
 const NON_MEMBER_MS_MAX: u64 = 60_000;
 /// Pings keep a working link from being silent for this long.
-const QUIET_MS: u64 = 700;
+pub const QUIET_MS: u64 = 700;
+/// How long `responds` waits: four pings.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Minimum time between two identical warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// Distinct warnings that are tracked. Unauthenticated peers can cause them, so this is bounded.
@@ -235,6 +239,38 @@ impl Transport {
         }
     }
 
+    /// The directly connected peers that advertise a host name but were dialed by IP address.
+    pub fn ip_addresses(&self) -> Vec<PeerAddress> {
+        let address = |peer: &Arc<Peer>| {
+            let advertised = peer.who().map(|who| who.address).filter(|address| address.parse::<SocketAddr>().is_err())?;
+            Some(PeerAddress { name: peer.name.clone(), advertised, reached_at: peer.address(0).0.parse().ok()? })
+        };
+        self.peers.read().values().filter(|peer| peer.consensus.is_direct()).filter_map(address).collect()
+    }
+
+    /// Registers a peer that another node reaches, and tries that address too.
+    pub fn add_hint(self: &Arc<Self>, address: &PeerAddress) {
+        self.ensure_peer(&address.name, &address.advertised);
+        if let Some(peer) = self.peer(node_id(&address.name)) {
+            peer.hints.send_if_modified(|hints| hints.reported.replace(address.reached_at) != Some(address.reached_at));
+        }
+    }
+
+    /// Meets the node to which a load balancer forwards this connection. That node dials back, and
+    /// so reveals its own address.
+    pub async fn meet_behind(self: &Arc<Self>, balancer: &str) {
+        match link::connect(self, balancer, Class::Messages).await {
+            Ok((_, who)) => self.ensure_peer(&who.name, &who.address),
+            Err(HandshakeError::RefusedByPeer(Refusal::Itself)) => {}
+            Err(error) => self.log_refusal(balancer, None, &error),
+        }
+    }
+
+    /// Whether the consensus link to a peer is up and not relayed.
+    pub fn reaches_directly(&self, node: NodeId) -> bool {
+        self.peer(node).is_some_and(|peer| peer.consensus.is_direct())
+    }
+
     /// Calls a peer's replica. The future may be dropped at any time: a late answer is discarded by
     /// its id.
     pub async fn call(&self, node: NodeId, group: u16, request: Request, timeout: Duration) -> Result<Response, CallError> {
@@ -294,6 +330,27 @@ impl Transport {
 
     pub fn connected(&self, node: NodeId) -> bool {
         self.peer(node).is_some_and(|peer| peer.messages.is_up())
+    }
+
+    /// Time since anything was received from a peer. `None` if nothing ever was.
+    pub fn silent_ms(&self, node: NodeId) -> Option<u64> {
+        self.peer(node)?.silent_ms()
+    }
+
+    /// Waits for new traffic from a peer. Returns false if none arrives. A link to a paused or cut
+    /// off peer stays up for seconds, so `connected` does not prove that the peer is running.
+    pub async fn responds(&self, node: NodeId) -> bool {
+        let begun = tokio::time::Instant::now();
+        // Frames that were sent before the call may still be in flight.
+        tokio::time::sleep(RESPONSE_POLL_INTERVAL).await;
+        let since = tokio::time::Instant::now();
+        while self.connected(node) && begun.elapsed() < RESPONSE_TIMEOUT {
+            tokio::time::sleep(RESPONSE_POLL_INTERVAL).await;
+            if self.silent_ms(node).is_some_and(|silent| Duration::from_millis(silent) < since.elapsed()) {
+                return true;
+            }
+        }
+        false
     }
 
     pub fn peers(&self) -> Vec<PeerView> {

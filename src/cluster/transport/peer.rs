@@ -1,8 +1,10 @@
 //! The state of one peer, and the two outgoing links to it.
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::env::clock::monotonic_ms;
@@ -11,6 +13,7 @@ use crate::replica::NodeId;
 use super::PeerView;
 use super::frame::Class;
 use super::handshake::Introduction;
+use super::hints::Hints;
 use super::link::Link;
 
 /// Maximum addresses per peer. The oldest is evicted, unless it is the one that worked last.
@@ -24,6 +27,9 @@ pub(super) struct Peer {
     pub name: String,
     /// The one that worked last comes first.
     addresses: Mutex<Vec<String>>,
+    /// The entry of `addresses` that came from a hint.
+    hinted: Mutex<Option<String>>,
+    pub hints: watch::Sender<Hints>,
     who: Mutex<Option<Introduction>>,
     contact_ms: AtomicU64,
     known_since_ms: u64,
@@ -43,6 +49,8 @@ impl Peer {
             id,
             name: name.to_owned(),
             addresses: Mutex::new(vec![address.to_owned()]),
+            hinted: Mutex::default(),
+            hints: watch::Sender::default(),
             who: Mutex::default(),
             contact_ms: AtomicU64::new(0),
             known_since_ms: monotonic_ms(),
@@ -76,6 +84,19 @@ impl Peer {
         if let Some(at) = addresses.iter().position(|known| known == address) {
             addresses[..=at].rotate_right(1);
         }
+    }
+
+    /// Makes a hint the first address. It replaces the previous hint, which would only delay dialing.
+    pub fn hint_worked(&self, address: SocketAddr) {
+        let address = address.to_string();
+        let mut hinted = self.hinted.lock();
+        if !self.addresses.lock().contains(&address) {
+            if let Some(stale) = hinted.replace(address.clone()) {
+                self.addresses.lock().iter_mut().filter(|known| **known == stale).for_each(|known| known.clone_from(&address));
+            }
+            self.add_address(&address);
+        }
+        self.address_worked(&address);
     }
 
     pub fn link(&self, class: Class) -> &Link {
@@ -172,6 +193,15 @@ mod tests {
         assert_eq!(peer.addresses.lock().len(), ADDRESSES_MAX);
         assert_eq!(peer.address(0).0, "a:2");
         assert_eq!(peer.address(ADDRESSES_MAX - 1).0, "a:8");
+    }
+
+    #[test]
+    fn a_working_hint_replaces_the_previous_one() {
+        let peer = Peer::new(1, "a", "a:0");
+        for address in ["10.0.0.1:7", "10.0.0.2:7", "10.0.0.2:7"] {
+            peer.hint_worked(address.parse().unwrap());
+            assert_eq!(*peer.addresses.lock(), [address, "a:0"]);
+        }
     }
 
     #[test]

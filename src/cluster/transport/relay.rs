@@ -20,11 +20,11 @@ use crate::env::socket::Stream;
 use crate::protocol::control::FEATURES;
 use crate::protocol::ids::node_id;
 
-use super::Transport;
 use super::frame::{Class, read_handshake_frame, write_frame};
 use super::handshake::{HandshakeError, Introduction};
 use super::link::{HANDSHAKE_TIMEOUT, connect, introduce};
 use super::peer::Peer;
+use super::{Transport, hints};
 
 /// Maximum connections that this node relays at once. Each has two sockets and two small buffers.
 pub(super) const RELAYED_MAX: usize = 64;
@@ -135,6 +135,10 @@ pub(super) async fn better(transport: &Transport, peer: &Peer, class: Class, rel
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
         if relayed && (is_silent() || tried_back.elapsed() >= BACK) {
+            if let Some((direct, address)) = hints::dial_once(transport, peer, class).await {
+                peer.hint_worked(address);
+                return direct;
+            }
             if let Some(direct) = back(transport, peer, class, attempt).await {
                 return direct;
             }

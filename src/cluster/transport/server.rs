@@ -24,7 +24,7 @@ use super::frame::{Class, Inbound, Outbound, frame, read_frame};
 use super::handshake::{self, HandshakeError, Introduction, Refusal};
 use super::link::HANDSHAKE_TIMEOUT;
 use super::peer::Peer;
-use super::{Receiver, Transport, relay, tls};
+use super::{Receiver, Transport, hints, relay, tls};
 
 /// Maximum unauthenticated connections, including TLS handshakes. One more evicts the oldest. A
 /// real peer needs two round trips, or up to four with TLS, so idle connections cannot lock it out.
@@ -129,6 +129,8 @@ async fn serve_peer(transport: &Arc<Transport>, stream: Stream, address: SocketA
     transport.ensure_peer(&who.name, &who.address);
     let (Some(peer), Some(receiver)) = (transport.peer(node_id(&who.name)), transport.receiver.get()) else { return };
     let process = who.process;
+    let source = hints::from_source(&who.address, address);
+    peer.hints.send_if_modified(|hints| std::mem::replace(&mut hints.source, source) != source);
     peer.met(who);
     peer.dialed_in.fetch_add(1, Ordering::Relaxed);
     let span = tracing::debug_span!("peer_link", peer = peer.name, ?class, direction = "in");

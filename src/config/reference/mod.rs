@@ -151,7 +151,7 @@ fn errors(schema: &Schema, mistake: &str) -> Vec<String> {
 fn variables(out: &mut String) {
     _ = writeln!(
         out,
-        "\n## {VARIABLES_TITLE}\n\nThe broker reads the variables of HiveMQ's container images, inside or outside a container. `config.xml` \
+        "\n## {VARIABLES_TITLE}\n\nThe broker reads the variables of HiveMQ's container images and its own, in or outside a container. `config.xml` \
          takes precedence over a variable, with a warning if the two differ. Cluster variables apply only if `cluster/enabled` is on. An empty \
          variable counts as unset. Any other variable takes effect only through a placeholder.\n"
     );

@@ -1,5 +1,7 @@
 //! `<cluster>`: node identity, Raft timing and transport. See also `discovery` and `node_tls`.
 
+pub(crate) mod membership_policy;
+
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
@@ -239,6 +241,7 @@ pub(super) fn read(cluster: &View<'_>) -> ClusterSettings {
     check_raft(&cluster.at("raft"), &settings);
     if enabled {
         check_env_transport(cluster);
+        membership_policy::check(cluster);
         discovery::check_bootstrap(cluster, &settings);
         discovery::check_reachable(cluster, &transport, &settings);
         settings.tls = node_tls::read(&transport.at("tls"), &settings);

@@ -59,6 +59,24 @@ pub(super) const REST_API_ENABLED: Variable = sets(
     "rest-api",
     "`true` opens the REST API port on all interfaces, with a warning. It serves metrics and health only.",
 );
+pub(super) const BOOTSTRAP: Variable = sets(
+    "TROUPEMQ_BOOTSTRAP",
+    "cluster/expected-nodes",
+    "When empty nodes create a cluster: with a `majority` of the expected nodes (default), with `all` of them, or only on an \
+     operator's command (`manual`). See [operations.md](operations.md#bootstrap-policy).",
+);
+pub(super) const DEMOTE_DEAD_VOTERS_AFTER: Variable = sets(
+    "TROUPEMQ_DEMOTE_DEAD_VOTERS_AFTER",
+    "cluster",
+    "Seconds after which a dead voter becomes a learner, as long as three voters remain. 0 (default) means never. See \
+     [operations.md](operations.md#quorum-margin).",
+);
+pub(super) const SEED_SERVICE: Variable = sets(
+    "TROUPEMQ_SEED_SERVICE",
+    "cluster/discovery/extension",
+    "The `host:port` of a load balancer in front of the nodes' cluster ports. A node connects to it while it misses a peer. See \
+     [operations.md](operations.md#stale-dns-answers).",
+);
 
 const NO_CONTROL_CENTER: &str = "has no effect: there is no control center in this version, and the status page has no login";
 
@@ -75,6 +93,9 @@ pub(crate) const VARIABLES: &[Variable] = &[
     EXTENSION_FOLDER,
     LOG_FOLDER,
     REST_API_ENABLED,
+    BOOTSTRAP,
+    DEMOTE_DEAD_VOTERS_AFTER,
+    SEED_SERVICE,
     ignored("HIVEMQ_LICENSE", Level::Info, "has no effect: this broker needs no license"),
     ignored("HIVEMQ_CONTROL_CENTER_USER", Level::Warning, NO_CONTROL_CENTER),
     ignored("HIVEMQ_CONTROL_CENTER_PASSWORD", Level::Warning, NO_CONTROL_CENTER),

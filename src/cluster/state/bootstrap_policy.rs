@@ -1,0 +1,70 @@
+//! Whether a node without a cluster may bootstrap one, under `MembershipPolicy::bootstrap`.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::config::settings::Bootstrap;
+use crate::protocol::control::Control;
+
+use super::ClusterState;
+
+/// An operator's approval concerns the nodes that are present now, so it expires.
+const APPROVAL_VALID: Duration = Duration::from_secs(30);
+
+impl ClusterState {
+    /// What keeps this node from bootstrapping, and what the operator can do. `None` if the policy
+    /// is no obstacle.
+    pub fn bootstrap_obstacle(&self) -> Option<String> {
+        if self.policy.bootstrap == Bootstrap::Majority || self.is_bootstrap_approved() {
+            return None;
+        }
+        let (expected, present) = (self.expected_nodes()?, self.present_nodes());
+        let what = match self.policy.bootstrap {
+            Bootstrap::All if present.len() >= expected => return None,
+            Bootstrap::All => format!("all {expected} expected nodes, because a missing one may hold the cluster's data"),
+            _ => "a node with the cluster's data, because TROUPEMQ_BOOTSTRAP is manual".to_owned(),
+        };
+        Some(format!(
+            "{what} (present and empty: {}); start the missing nodes or, to create a new, empty cluster, connect {} of \
+             {expected} nodes and run `troupemq cluster accept-loss --yes` on one of them",
+            present.join(", "),
+            expected / 2 + 1
+        ))
+    }
+
+    /// Lets the connected nodes bootstrap, if they are a majority and only the policy prevents it.
+    /// Returns whether it did.
+    pub fn approve_bootstrap(&self) -> bool {
+        let Some((transport, expected)) = self.transport.as_ref().zip(self.expected_nodes()) else { return false };
+        let approves = self.policy.bootstrap != Bootstrap::Majority
+            && self.cluster_id().is_none()
+            && self.present_nodes().len() > expected / 2
+            && !transport.peers().iter().any(|peer| peer.connected && peer.cluster_id.is_some());
+        if approves {
+            self.record_bootstrap_approval();
+            // The node with the smallest name collects the votes, and that may be a peer.
+            transport.broadcast_control(&Control::BootstrapApproved);
+        }
+        approves
+    }
+
+    pub fn record_bootstrap_approval(&self) {
+        if self.cluster_id().is_none() {
+            tracing::warn!("an operator accepted data loss; the connected nodes may bootstrap a new, empty cluster");
+            *self.operator.bootstrap_approved.lock() = Some(Instant::now());
+        }
+    }
+
+    pub fn is_bootstrap_approved(&self) -> bool {
+        self.operator.bootstrap_approved.lock().is_some_and(|at| at.elapsed() < APPROVAL_VALID)
+    }
+
+    /// The sorted names of this node and its connected peers.
+    fn present_nodes(&self) -> Vec<String> {
+        let peers = self.transport.iter().flat_map(|transport| transport.peers()).filter(|peer| peer.connected);
+        let mut names: Vec<String> = peers.map(|peer| peer.name).chain([self.settings.node_name.clone()]).collect();
+        names.sort_unstable();
+        names
+    }
+}
