@@ -106,7 +106,7 @@ impl SkippedFrames {
 
 fn describe_foreign(start: &[u8]) -> String {
     let hint = match start {
-        [] => return "the file is empty".to_owned(),
+        [] => return "the file is empty; tcpdump writes it only when it ends, unless it runs with -U".to_owned(),
         [b'P', b'K', 3, 4, ..] => "it is a ZIP archive; extract it first",
         [0x28, 0xB5, 0x2F, 0xFD, ..] => "it is compressed with zstd; decompress it first",
         [0xFD, b'7', b'z', b'X', ..] => "it is compressed with xz; decompress it first",
@@ -117,6 +117,7 @@ fn describe_foreign(start: &[u8]) -> String {
         [b'\r', b'\n', b'\r', ..] | [b'\n', b'\r', b'\n', ..] | [b'\n', b'\n', b'\n', ..] => {
             "it looks like pcapng with converted line ends; transfer it in binary mode"
         }
+        [b'{' | b'[', ..] => "it looks like JSON, but a recording has one event per line, as `lab proxy --record FILE` writes it",
         _ if start.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace()) => {
             "it is text; save a capture with `tcpdump -w FILE`, or a recording with `lab proxy --record FILE`"
         }

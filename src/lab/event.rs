@@ -11,6 +11,8 @@ use crate::wire::Packet;
 pub(crate) type Micros = i64;
 
 pub(crate) const SECOND: Micros = 1_000_000;
+/// The year 9999. It keeps differences of times far from overflow.
+pub(crate) const TIME_US_MAX: Micros = 253_402_300_799_000_000;
 
 /// Converts to seconds, for reports.
 pub(crate) fn seconds(micros: Micros) -> f64 {

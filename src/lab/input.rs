@@ -20,6 +20,15 @@ impl Damage {
     pub(crate) fn new(offset: u64, cause: impl Into<String>) -> Self {
         Self { offset, cause: cause.into() }
     }
+
+    /// Bytes that the writer of the format cannot have written.
+    pub(crate) fn corrupt(offset: u64, cause: &str) -> Self {
+        Self::new(offset, format!("{cause}; the file is damaged, so copy it again in binary mode"))
+    }
+
+    pub(crate) fn truncated(offset: u64, cause: &str) -> Self {
+        Self::new(offset, format!("{cause}; if the file is still being written or copied, try again when that is done"))
+    }
 }
 
 pub(crate) struct Input<'a> {
@@ -66,9 +75,9 @@ impl<'a> Input<'a> {
         let offset = self.offset;
         match self.peek(len)? {
             bytes if bytes.len() == len => Ok(bytes),
-            bytes => Err(Damage::new(
+            bytes => Err(Damage::truncated(
                 offset,
-                format!("the file is truncated: it ends {} bytes into a {what} of {len} bytes", bytes.len()),
+                &format!("the file is truncated: it has only {} of the {len} bytes of a {what}", bytes.len()),
             )),
         }
     }
@@ -83,7 +92,7 @@ impl<'a> Input<'a> {
             }
             searched = available.len();
             if searched > len_max {
-                return Err(Damage::new(self.offset, format!("the line is longer than {len_max} bytes")));
+                return Err(Damage::corrupt(self.offset, &format!("the line is longer than {len_max} bytes")));
             }
             if !self.fill()? {
                 break searched;
@@ -113,12 +122,12 @@ impl<'a> Input<'a> {
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    let cause = match (self.compressed, error.kind()) {
-                        (true, io::ErrorKind::UnexpectedEof) => "the gzip stream is truncated".to_owned(),
-                        (true, _) => format!("the gzip stream is damaged: {error}"),
-                        (false, _) => format!("cannot read: {error}"),
-                    };
-                    return Err(Damage::new(self.offset + (self.end - self.start) as u64, cause));
+                    let offset = self.offset + (self.end - self.start) as u64;
+                    return Err(match (self.compressed, error.kind()) {
+                        (true, io::ErrorKind::UnexpectedEof) => Damage::truncated(offset, "the gzip stream is truncated"),
+                        (true, _) => Damage::corrupt(offset, &format!("cannot decompress: {error}")),
+                        (false, _) => Damage::new(offset, format!("cannot read: {error}")),
+                    });
                 }
             }
         }

@@ -10,6 +10,8 @@
 use troupemq_mqtt as mqtt;
 
 mod analyze;
+#[cfg(test)]
+mod analyze_test;
 mod capture;
 mod cli;
 mod client;

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::capture::file::TIME_US_MAX;
 use crate::diagnosis::{Connection, Limits, Sink};
-use crate::event::{Event, Kind};
+use crate::event::{Event, Kind, TIME_US_MAX};
 use crate::input::{Damage, Input};
 
 const VERSION: u32 = 1;
@@ -63,7 +62,9 @@ fn read_lines(input: &mut Input<'_>, open: &mut Open, events: &mut u64, sink: &m
                 *events += 1;
                 open.push(record, sink);
             }
-            Ok(_) => return Err(Damage::new(offset, format!("line {number} has an impossible time"))),
+            Ok(_) => {
+                return Err(Damage::new(offset, format!("line {number} has an impossible time; correct or delete that line")));
+            }
             Err(_) if json.is_empty() => {}
             Err(error) => match serde_json::from_slice(json) {
                 // A second header starts another run of the proxy, which numbers its connections anew.
@@ -71,10 +72,25 @@ fn read_lines(input: &mut Input<'_>, open: &mut Open, events: &mut u64, sink: &m
                 Ok(Header { troupemq_lab_recording: version }) => {
                     return Err(Damage::new(offset, format!("recording version {version} needs a newer troupemq")));
                 }
-                Err(_) if error.is_eof() => return Err(Damage::new(offset, format!("line {number} is truncated"))),
+                Err(_) if json.windows(HEADER_KEY.len()).any(|window| window == HEADER_KEY.as_bytes()) => {
+                    let expected = header_line();
+                    return Err(Damage::new(
+                        offset,
+                        format!("line {number} is not a valid header; it must be {}", expected.trim_end()),
+                    ));
+                }
+                Err(_) if error.is_eof() => {
+                    return Err(Damage::new(
+                        offset,
+                        format!("line {number} ends inside an event; a recording needs one whole event per line"),
+                    ));
+                }
                 Err(_) => {
                     let cause = error.to_string().replace("at line 1 column", "at column");
-                    return Err(Damage::new(offset, format!("line {number} is not a valid event: {cause}")));
+                    return Err(Damage::new(
+                        offset,
+                        format!("line {number} is not a valid event: {cause}; correct or delete that line"),
+                    ));
                 }
             },
         }

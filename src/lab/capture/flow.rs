@@ -1,15 +1,18 @@
-//! One TCP connection of a capture: which end is the client, and whether it carries MQTT.
+//! One TCP connection of a capture: from the segments of both directions to ordered events.
 
 use std::net::SocketAddr;
 
+use super::content::{Content, Decoded};
 use super::link::{ACK, FIN, RST, SYN, Segment};
 use super::tcp::{Chunk, Reassembler, Stamp};
 use crate::diagnosis::{Connection, Limits};
 use crate::event::{Direction, Event, Kind, Micros, Transport};
-use crate::wire::{Decoder, PacketType, Piece};
+use crate::wire::Decoder;
 
 /// Events wait while the roles are unknown or a hole may still be filled, but not more than these.
 const HELD_EVENTS_MAX: usize = 512;
+/// Enough for the packets of one segment, so that the next one needs no allocation.
+const HELD_CAPACITY_KEPT: usize = 64;
 /// A repeat within this time is the same frame, captured on a second interface.
 const DUPLICATE_WINDOW: Micros = 2_000;
 /// The lowest ephemeral port on Linux. Other systems start higher.
@@ -19,14 +22,6 @@ const ALPN_HTTP2: &[u8] = b"\x02h2\x08http/1.1";
 
 /// Receives each event once its direction is known.
 pub(super) type Observe<'a> = &'a mut dyn FnMut(&Connection, &Event);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Content {
-    Undecided,
-    /// MQTT, or TLS that may carry it.
-    Reportable,
-    Other,
-}
 
 #[derive(Debug)]
 struct Half {
@@ -46,40 +41,11 @@ pub(super) struct Flow {
     known_broker: Option<usize>,
     fin: [bool; 2],
     reset: bool,
-    facts: Facts,
-}
-
-/// What decoding has found out so far.
-#[derive(Debug)]
-struct Facts {
-    client: Option<usize>,
-    content: Content,
-    on_mqtt_port: bool,
-    saw_syn: bool,
-    /// The capture lacks bytes of the stream.
-    saw_gap: bool,
-    /// A decoder lost the packet boundary, so its next packet has passed the strict checks of recovery.
-    saw_missing: bool,
-    saw_payload: bool,
-    level: Option<u8>,
-    transport: Option<Transport>,
-    held: Vec<(usize, Stamp, Kind)>,
+    decoded: Decoded,
 }
 
 impl Flow {
     pub(super) fn new(number: u64, first: &Segment<'_>, time_us: Micros, known_broker: Option<usize>, limits: Limits) -> Self {
-        let facts = Facts {
-            client: None,
-            content: Content::Undecided,
-            on_mqtt_port: known_broker.is_some(),
-            saw_syn: false,
-            saw_gap: false,
-            saw_missing: false,
-            saw_payload: false,
-            level: None,
-            transport: None,
-            held: Vec::new(),
-        };
         Self {
             connection: Connection::new(number, time_us, limits),
             last_us: time_us,
@@ -88,7 +54,7 @@ impl Flow {
             known_broker,
             fin: [false; 2],
             reset: false,
-            facts,
+            decoded: Decoded { on_mqtt_port: known_broker.is_some(), ..Decoded::default() },
         }
     }
 
@@ -101,37 +67,44 @@ impl Flow {
     }
 
     pub(super) fn is_reportable(&self) -> bool {
-        // A short snapshot length can hide all content. The port then is the only evidence.
-        let undecided = self.facts.content == Content::Undecided;
-        self.facts.content == Content::Reportable || undecided && self.facts.saw_payload && self.known_broker.is_some()
+        // A short snapshot length or a late start can hide all content. The port then is the only evidence.
+        let undecided = self.decoded.content == Content::Undecided;
+        let saw_activity = self.decoded.saw_payload || !self.decoded.saw_syn;
+        self.decoded.content == Content::Reportable || undecided && saw_activity && self.known_broker.is_some()
     }
 
     /// The client's and the broker's address, once the roles are known.
     pub(super) fn roles(&self) -> Option<(SocketAddr, SocketAddr)> {
-        self.facts.client.map(|client| (self.ends[client], self.ends[1 - client]))
+        self.decoded.client.map(|client| (self.ends[client], self.ends[1 - client]))
     }
 
-    /// Whether `segment` opens a new connection between the same two ports.
-    pub(super) fn is_replaced_by(&self, segment: &Segment<'_>) -> bool {
-        let half = self.halves[self.side(segment)].as_ref();
-        segment.has(SYN) && half.is_some_and(|half| half.tcp.first_seq() != segment.seq.wrapping_add(1))
+    /// Whether `syn` opens a new connection between the same two ports.
+    pub(super) fn is_replaced_by(&self, syn: &Segment<'_>, time_us: Micros) -> bool {
+        let opens = !syn.has(ACK);
+        // A copy from a second interface can come later in the file, but has the time of its original.
+        let follows_close = self.is_closed() && self.decoded.saw_payload && time_us >= self.last_us;
+        match &self.halves[self.side(syn)] {
+            // Small TCP stacks start each connection at the same sequence number.
+            Some(half) => half.tcp.first_seq() != syn.seq.wrapping_add(1) || opens && follows_close,
+            None => opens,
+        }
     }
 
     pub(super) fn push(&mut self, segment: &Segment<'_>, stamp: Stamp, observe: Observe<'_>) {
         let side = self.side(segment);
         self.last_us = self.last_us.max(stamp.time_us);
-        if self.facts.content != Content::Other {
+        if self.decoded.content != Content::Other {
             self.decode(side, segment, stamp);
         }
         for (flag, seen, kind) in [(FIN, &mut self.fin[side], Kind::Fin), (RST, &mut self.reset, Kind::Reset)] {
             if segment.has(flag) && !std::mem::replace(seen, true) {
-                self.facts.held.push((side, stamp, kind));
+                self.decoded.held.push((side, stamp, kind));
             }
         }
-        let settled = self.facts.client.is_some()
-            && self.facts.content == Content::Reportable
+        let settled = self.decoded.client.is_some()
+            && self.decoded.content == Content::Reportable
             && !self.halves.iter().flatten().any(|half| half.tcp.has_hole());
-        if settled || self.facts.held.len() > HELD_EVENTS_MAX {
+        if settled || self.decoded.held.len() > HELD_EVENTS_MAX {
             self.release(observe);
         }
     }
@@ -140,7 +113,7 @@ impl Flow {
     pub(super) fn finish(&mut self, observe: Observe<'_>) {
         for (side, half) in self.halves.iter_mut().enumerate() {
             if let Some(Half { tcp, decoder, .. }) = half {
-                tcp.flush(&mut |chunk| self.facts.decode(side, decoder, &chunk));
+                tcp.flush(&mut |chunk| self.decoded.decode(side, decoder, &chunk));
             }
         }
         self.release(observe);
@@ -154,9 +127,9 @@ impl Flow {
         let seq = segment.seq.wrapping_add(segment.has(SYN).into());
         if segment.has(SYN) {
             let client = if segment.has(ACK) { 1 - side } else { side };
-            self.facts.client.get_or_insert(client);
-            if !std::mem::replace(&mut self.facts.saw_syn, true) {
-                self.facts.held.push((side, stamp, Kind::Syn));
+            self.decoded.client.get_or_insert(client);
+            if !std::mem::replace(&mut self.decoded.saw_syn, true) {
+                self.decoded.held.push((side, stamp, Kind::Syn));
             }
         }
         if segment.has(SYN) || segment.len() > 0 {
@@ -167,13 +140,13 @@ impl Flow {
         }
         for (side, half) in self.halves.iter_mut().enumerate() {
             if let Some(Half { tcp, decoder, .. }) = half {
-                tcp.expire(stamp.time_us, &mut |chunk| self.facts.decode(side, decoder, &chunk));
+                tcp.expire(stamp.time_us, &mut |chunk| self.decoded.decode(side, decoder, &chunk));
             }
         }
         if segment.has(ACK)
             && let Some(peer) = &mut self.halves[1 - side]
             && peer.tcp.acknowledge(segment.ack, stamp)
-            && let Some(client) = self.facts.client
+            && let Some(client) = self.decoded.client
         {
             self.connection.acknowledge(direction(1 - side, client), stamp.time_us);
         }
@@ -196,46 +169,46 @@ impl Flow {
 
     fn payload(&mut self, side: usize, seq: u32, segment: &Segment<'_>, stamp: Stamp) {
         let Some(Half { tcp, decoder, last_new_us }) = &mut self.halves[side] else { return };
-        let facts = &mut self.facts;
-        let is_first = segment.len() > 0 && !std::mem::replace(&mut facts.saw_payload, true);
+        let decoded = &mut self.decoded;
+        let is_first = segment.len() > 0 && !std::mem::replace(&mut decoded.saw_payload, true);
         let chunk = Chunk { stamp, bytes: segment.payload, missing: segment.missing };
-        if tcp.push(seq, chunk, &mut |chunk| facts.decode(side, decoder, &chunk)) {
+        if tcp.push(seq, chunk, &mut |chunk| decoded.decode(side, decoder, &chunk)) {
             *last_new_us = stamp.time_us;
         } else if segment.len() > 1 && stamp.time_us - *last_new_us > DUPLICATE_WINDOW {
             // A repeat of one byte is a TCP keepalive probe.
-            facts.held.push((side, stamp, Kind::Retransmission { bytes: segment.len() as u64 }));
+            decoded.held.push((side, stamp, Kind::Retransmission { bytes: segment.len() as u64 }));
         }
         if let Some(masked) = decoder.masked() {
-            facts.client.get_or_insert(if masked { side } else { 1 - side });
+            decoded.client.get_or_insert(if masked { side } else { 1 - side });
         }
         if is_first
-            && facts.transport == Some(Transport::Tls)
+            && decoded.transport == Some(Transport::Tls)
             && self.known_broker.is_none()
             && segment.payload.windows(ALPN_HTTP2.len()).any(|window| window == ALPN_HTTP2)
         {
-            facts.content = Content::Other;
+            decoded.content = Content::Other;
         }
     }
 
     /// Passes the held events to the connection, in the order of their times.
     fn release(&mut self, observe: Observe<'_>) {
         if !self.is_reportable() {
-            self.facts.held.clear();
+            self.decoded.held.clear();
             return;
         }
-        let client = self.facts.client.unwrap_or_else(|| self.guess_client());
-        self.facts.client = Some(client);
+        let client = self.decoded.client.unwrap_or_else(|| self.guess_client());
+        self.decoded.client = Some(client);
         if !self.connection.has_addresses() {
             self.connection.set_addresses(self.ends[client].to_string(), self.ends[1 - client].to_string());
         }
-        self.facts.held.sort_by_key(|(_, stamp, _)| stamp.time_us);
-        for (side, stamp, kind) in self.facts.held.drain(..) {
+        self.decoded.held.sort_by_key(|(_, stamp, _)| stamp.time_us);
+        for (side, stamp, kind) in self.decoded.held.drain(..) {
             let direction = (!matches!(kind, Kind::Transport { .. })).then(|| direction(side, client));
             let event = Event { time_us: stamp.time_us, frame: Some(stamp.frame), leg: None, direction, kind };
             observe(&self.connection, &event);
             self.connection.push(event);
         }
-        self.facts.held.shrink_to(8);
+        self.decoded.held.shrink_to(HELD_CAPACITY_KEPT);
     }
 
     /// Picks the client by port, for a capture that shows neither the handshake nor a one-sided packet.
@@ -247,67 +220,6 @@ impl Flow {
             }
             usize::from(second > first)
         })
-    }
-}
-
-impl Facts {
-    fn decode(&mut self, side: usize, decoder: &mut Decoder, chunk: &Chunk<'_>) {
-        decoder.set_level(self.level);
-        self.saw_gap |= chunk.missing > 0;
-        if self.content == Content::Reportable {
-            decoder.expect_mqtt();
-        }
-        decoder.push(chunk.bytes, chunk.missing, &mut |piece| {
-            if let Some(kind) = self.classify(side, piece) {
-                self.held.push((side, chunk.stamp, kind));
-            }
-        });
-    }
-
-    fn classify(&mut self, side: usize, piece: Piece<'_>) -> Option<Kind> {
-        match piece {
-            Piece::Mqtt { ends, .. } => {
-                let packet = ends?;
-                self.level = self.level.or(packet.protocol_level);
-                if let Some(direction) = packet.kind.direction() {
-                    self.client.get_or_insert(if direction == Direction::Up { side } else { 1 - side });
-                }
-                if self.content == Content::Undecided {
-                    // Without a gap before it, the first packet of an MQTT connection is a CONNECT.
-                    let after_gap = !self.saw_syn || self.saw_gap && self.saw_missing;
-                    let is_connack = packet.kind == PacketType::Connack && self.client == Some(1 - side) && packet.bytes >= 4;
-                    if packet.protocol_level.is_some() || !packet.malformed && (after_gap || is_connack) {
-                        self.content = Content::Reportable;
-                    } else if !self.on_mqtt_port && !packet.truncated {
-                        self.content = Content::Other;
-                    }
-                }
-                Some(Kind::Packet(packet))
-            }
-            Piece::Transport(transport) => {
-                if transport == Transport::Tls && self.content == Content::Undecided {
-                    self.content = Content::Reportable;
-                }
-                self.transport.replace(transport).is_none().then_some(Kind::Transport { transport })
-            }
-            Piece::Opaque(bytes) => {
-                if self.content == Content::Undecided {
-                    self.content = Content::Other;
-                }
-                Some(Kind::Opaque { bytes: bytes.len() as u64 })
-            }
-            // The stream is complete so far, and starts with something else than a packet.
-            Piece::Missing(_) if self.content == Content::Undecided && self.saw_syn && !self.saw_gap && !self.on_mqtt_port => {
-                self.content = Content::Other;
-                None
-            }
-            Piece::Missing(bytes) => {
-                self.saw_missing = true;
-                Some(Kind::Missing { bytes })
-            }
-            Piece::WebsocketClose => Some(Kind::WebsocketClose),
-            Piece::Carrier(_) => None,
-        }
     }
 }
 

@@ -14,8 +14,11 @@ use crate::wire::PacketType;
 
 /// The registered ports of MQTT and of MQTT over TLS.
 const MQTT_PORTS: [u16; 2] = [1883, 8883];
-/// So many closed connections stay in the table, so that late segments do not look like new connections.
-const CLOSED_MAX: usize = 256;
+/// Closed connections stay in the table, so that late segments do not look like new connections.
+const CLOSED_MIN: usize = 256;
+const CLOSED_MAX: usize = 4096;
+/// dumpcap writes the frames of several interfaces in batches, so a copy can be this far behind.
+const CLOSED_LINGER: Micros = SECOND;
 /// A half-closed or unidentified connection is forgotten after this much silence.
 const IDLE_MAX: Micros = 600 * SECOND;
 const SWEEP_EVERY_FRAMES: u64 = 65_536;
@@ -27,7 +30,8 @@ type Key = (SocketAddr, SocketAddr);
 #[derive(Debug)]
 pub(crate) struct Flows {
     open: AHashMap<Key, Box<Flow>>,
-    closed: VecDeque<(Key, u64)>,
+    /// Each with its number and the time of its close.
+    closed: VecDeque<(Key, u64, Micros)>,
     /// The broker ports that the user asked for. Empty means all.
     ports: Vec<u16>,
     /// Addresses that have received a CONNECT.
@@ -36,6 +40,8 @@ pub(crate) struct Flows {
     connecting: AHashMap<u64, Key>,
     limits: Limits,
     count: u64,
+    has_removed: bool,
+    start_us: Option<Micros>,
     now_us: Micros,
     next_sweep: u64,
     /// TCP connections without MQTT.
@@ -52,6 +58,8 @@ impl Flows {
             connecting: AHashMap::new(),
             limits,
             count: 0,
+            has_removed: false,
+            start_us: None,
             now_us: 0,
             next_sweep: SWEEP_EVERY_FRAMES,
             ignored: 0,
@@ -60,6 +68,7 @@ impl Flows {
 
     /// Notes that the capture ran until `time_us`.
     pub(crate) fn advance(&mut self, time_us: Micros) {
+        self.start_us.get_or_insert(time_us);
         self.now_us = self.now_us.max(time_us);
     }
 
@@ -70,18 +79,19 @@ impl Flows {
             return;
         }
         let key = (ends[0].min(ends[1]), ends[0].max(ends[1]));
-        if segment.has(SYN) && self.open.get(&key).is_some_and(|flow| flow.is_replaced_by(segment)) {
+        if segment.has(SYN) && self.open.get(&key).is_some_and(|flow| flow.is_replaced_by(segment, time_us)) {
             self.remove(&key, sink);
         }
         let flow = match self.open.get_mut(&key) {
             Some(flow) => flow,
-            // A bare acknowledgement says nothing, and a bare close is usually the tail of a finished connection.
-            None if !segment.has(SYN) && (segment.len() == 0 || segment.has(RST) || segment.len() == 1 && !segment.has(FIN)) => {
-                return;
-            }
             None => {
                 let ports = if self.ports.is_empty() { &MQTT_PORTS[..] } else { &self.ports };
                 let broker = ends.iter().rposition(|end| ports.contains(&end.port()) || self.brokers.contains(end));
+                // One byte is a TCP keepalive probe, and the payload of a reset is no part of the stream.
+                let has_data = !segment.has(RST) && segment.len() > usize::from(!segment.has(FIN));
+                if !(segment.has(SYN) || has_data || broker == Some(0) && self.is_first_close(segment, time_us)) {
+                    return;
+                }
                 self.count += 1;
                 self.open.entry(key).or_insert(Box::new(Flow::new(self.count, segment, time_us, broker, self.limits)))
             }
@@ -93,7 +103,7 @@ impl Flows {
             sink.event(connection, event);
         });
         if flow.is_closed() && !was_closed {
-            self.closed.push_back((key, flow.connection.number()));
+            self.closed.push_back((key, flow.connection.number(), time_us));
         }
         if let Some(kind) = handshake {
             self.track_handshake(key, kind);
@@ -109,6 +119,12 @@ impl Flows {
     #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn len(&self) -> usize {
         self.open.len()
+    }
+
+    /// Whether a broker's bare FIN closes a connection that has been silent since the capture began.
+    /// Early in the capture, or once connections have left the table, it may only follow another close.
+    fn is_first_close(&self, segment: &Segment<'_>, time_us: Micros) -> bool {
+        segment.has(FIN) && !self.has_removed && self.start_us.is_some_and(|start_us| time_us - start_us > SECOND)
     }
 
     /// Pairs the two legs of a proxy: the same CONNECT goes on to another address before the first is answered.
@@ -138,11 +154,13 @@ impl Flows {
     }
 
     fn evict(&mut self, frame: u64, sink: &mut dyn Sink) {
-        if self.closed.len() > CLOSED_MAX
-            && let Some((key, number)) = self.closed.pop_front()
-            && self.open.get(&key).is_some_and(|flow| flow.connection.number() == number)
+        while let Some(&(key, number, closed_us)) = self.closed.front()
+            && self.closed.len() > if self.now_us - closed_us > CLOSED_LINGER { CLOSED_MIN } else { CLOSED_MAX }
         {
-            self.remove(&key, sink);
+            self.closed.pop_front();
+            if self.open.get(&key).is_some_and(|flow| flow.connection.number() == number) {
+                self.remove(&key, sink);
+            }
         }
         if frame >= self.next_sweep {
             self.next_sweep = frame + SWEEP_EVERY_FRAMES.max(self.open.len() as u64);
@@ -162,6 +180,7 @@ impl Flows {
 
     fn remove(&mut self, key: &Key, sink: &mut dyn Sink) {
         let Some(mut flow) = self.open.remove(key) else { return };
+        self.has_removed = true;
         flow.finish(&mut |connection, event| sink.event(connection, event));
         if flow.is_reportable() {
             sink.report(flow.connection.finish(self.now_us));

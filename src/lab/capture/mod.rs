@@ -1,9 +1,10 @@
 //! Reading pcap and pcapng files, and reassembling their TCP connections.
 //!
 //! `file` yields frames, `link` turns a frame into a TCP segment, `tcp` orders the segments of one
-//! direction, `flow` decodes both directions, and `flows` holds the open connections. Only `file`
-//! does I/O.
+//! direction, `flow` decodes both directions, `content` recognises MQTT, and `flows` holds the open
+//! connections. Only `file` does I/O.
 
+mod content;
 pub(crate) mod file;
 mod flow;
 mod flows;

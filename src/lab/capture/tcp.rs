@@ -148,6 +148,8 @@ impl Reassembler {
             let bytes = chunk.bytes.get(known..).unwrap_or_default();
             deliver(Chunk { stamp: chunk.stamp, bytes, missing: new_len - bytes.len() });
             self.next += i64::try_from(new_len).unwrap_or(0);
+            // A hole behind these bytes cannot be older than they are.
+            self.overtaken = self.overtaken.map(|since| if since.time_us < chunk.stamp.time_us { chunk.stamp } else { since });
         }
         new_len > 0
     }

@@ -41,6 +41,9 @@ fn timeline_len(text: &str) -> Result<usize, &'static str> {
 
 pub(super) fn run(args: &AnalyzeArgs) -> Result<ExitCode, String> {
     let name = args.file.display();
+    if args.file.is_dir() {
+        return Err(format!("{name} is a directory; name one capture or recording"));
+    }
     let source: Box<dyn Read> = if args.file == Path::new("-") {
         Box::new(io::stdin().lock())
     } else {
@@ -54,7 +57,8 @@ pub(super) fn run(args: &AnalyzeArgs) -> Result<ExitCode, String> {
         _ => summary.warnings.iter().for_each(|warning| say(&format!("warning: {warning}"))),
     }
     let decompressed = if summary.gzip { " (decompressed)" } else { "" };
-    summary.error.map_or(Ok(ExitCode::SUCCESS), |damage| Err(format!("{name}{decompressed}: {damage}")))
+    let partial = if summary.records > 0 { ". The report covers everything before this offset." } else { "" };
+    summary.error.map_or(Ok(ExitCode::SUCCESS), |damage| Err(format!("{name}{decompressed}: {damage}{partial}")))
 }
 
 struct Output<'a> {

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use super::client::ConnectionArgs;
+use super::connection::ConnectionArgs;
 use super::say;
 use crate::experiment::{self, Setup, html};
 
@@ -41,7 +41,9 @@ pub(super) async fn run(args: &KeepaliveArgs) -> Result<ExitCode, String> {
     let _ = io::stdout().write_all(if json_to_stdout { &json } else { &table }.as_bytes());
     for (path, content) in [(&args.json, json), (&args.html, html::render(&outcome))].into_iter().skip(json_to_stdout.into()) {
         std::fs::write(path, content).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-        say(&format!("wrote {}", path.display()));
+        if !args.quiet {
+            say(&format!("wrote {}", path.display()));
+        }
     }
     Ok(if outcome.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -2,8 +2,10 @@
 
 mod analyze;
 mod client;
+mod connection;
 mod keepalive;
 mod proxy;
+mod toxic;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -29,7 +31,7 @@ enum Command {
     /// Run an MQTT-aware proxy that injects faults and traces both legs
     Proxy(proxy::ProxyArgs),
     /// Change the toxics of a running proxy
-    Toxic(proxy::ToxicArgs),
+    Toxic(toxic::ToxicArgs),
     /// Run a client with a chosen Keep Alive behaviour, and report why it ended
     Client(client::ClientArgs),
     /// Explain why each connection in a capture or recording ended
@@ -42,7 +44,7 @@ enum Command {
 pub fn run(args: &LabArgs) -> ExitCode {
     let result = match &args.command {
         Command::Proxy(args) => block_on(proxy::run(args)),
-        Command::Toxic(args) => block_on(proxy::change(args)),
+        Command::Toxic(args) => block_on(toxic::run(args)),
         Command::Client(args) => block_on(client::run(args)),
         Command::Analyze(args) => analyze::run(args),
         Command::Keepalive(args) => block_on(keepalive::run(args)),

@@ -1,40 +1,32 @@
-//! `lab proxy` and `lab toxic`.
+//! `lab proxy`.
 
-use std::io::{self, Write};
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpSocket};
 
+use super::toxic::TOXIC_HELP;
 use super::{say, stop_signal};
+use crate::net::Endpoint;
 use crate::net::tls::{self, TlsArgs};
-use crate::net::{Endpoint, within_timeout};
 use crate::proxy::trace::Writer;
 use crate::proxy::{Proxy, Toxic, control};
 use crate::recording::Record;
-use crate::text::printable;
 
-const TOXIC_HELP: &str = "\
-A toxic is [up:|down:|both:]ACTION[,OPTION]... where up is from the client to the broker.
-
-Actions: drop_pingreq, drop_pingresp, drop_<type>, drop, delay=TIME, bandwidth=BYTES (per second),
-         blackhole, reset, duplicate, disconnect[=CODE]
-Options: type=publish+puback, client=ID (* matches any text), probability=0.5, count=N,
-         after=TIME, for=TIME, every=TIME, jitter=TIME (with delay)
-
-While the proxy runs, type `add TOXIC`, `remove NUMBER`, `clear` or `list`, or use `lab toxic`.";
+const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = TOXIC_HELP)]
 pub(super) struct ProxyArgs {
-    /// Address for clients. WebSocket is detected; tls:// and wss:// terminate TLS
+    /// Address for clients, optionally with tls://, ws:// or wss://
     #[arg(long, value_name = "HOST:PORT")]
     listen: Endpoint,
-    /// The broker, optionally with tcp://, tls://, ws:// or wss://
+    /// The broker, optionally with tls://, ws:// or wss://
     #[arg(long, value_name = "HOST:PORT")]
     upstream: Endpoint,
     /// A fault, such as up:drop_pingreq; can be repeated
@@ -62,18 +54,6 @@ pub(super) struct ProxyArgs {
     tls: TlsArgs,
 }
 
-#[derive(Debug, Clone, clap::Args)]
-#[command(after_help = TOXIC_HELP)]
-pub(super) struct ToxicArgs {
-    /// The proxy's --control address
-    #[arg(long, value_name = "IP:PORT")]
-    control: SocketAddr,
-    #[arg(value_parser = ["add", "remove", "clear", "list"])]
-    command: String,
-    /// The toxic to add, or the number or text of the toxic to remove
-    toxic: Option<String>,
-}
-
 pub(super) async fn run(args: &ProxyArgs) -> Result<ExitCode, String> {
     let stop = stop_signal()?;
     let dialer = args.tls.dialer(&args.upstream)?;
@@ -81,9 +61,6 @@ pub(super) async fn run(args: &ProxyArgs) -> Result<ExitCode, String> {
         args.listen_cert.as_deref().zip(args.listen_key.as_deref()).map(|(cert, key)| tls::acceptor(cert, key)).transpose()?;
     if args.listen.tls && acceptor.is_none() {
         return Err("a TLS listener needs --listen-cert and --listen-key".to_owned());
-    }
-    if args.listen.authority() == args.upstream.authority() {
-        return Err("--listen and --upstream are the same address".to_owned());
     }
     let control = match args.control {
         Some(address) if !address.ip().is_loopback() => {
@@ -93,6 +70,9 @@ pub(super) async fn run(args: &ProxyArgs) -> Result<ExitCode, String> {
         None => None,
     };
     let (listener, address) = listen(&args.listen.authority()).await?;
+    if is_own_address(address, &args.upstream).await {
+        return Err(format!("--upstream {} is the proxy itself; give --listen another port", args.upstream));
+    }
     // If this fails, the trace reports each connection that the lower limit refuses.
     let maximum = getrlimit(Resource::Nofile).maximum;
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
@@ -111,7 +91,7 @@ pub(super) async fn run(args: &ProxyArgs) -> Result<ExitCode, String> {
     });
     let mut proxy = Proxy::new(dialer, args.seed, observer);
     proxy.acceptor = acceptor;
-    proxy.unwraps_websocket = args.listen.websocket.is_some() && args.upstream.has_scheme && args.upstream.websocket.is_none();
+    proxy.unwraps_websocket = args.listen.websocket.is_some() && args.upstream.websocket.is_none();
     let proxy = Arc::new(proxy);
     for toxic in &args.toxic {
         proxy.add(toxic.clone())?;
@@ -127,9 +107,23 @@ pub(super) async fn run(args: &ProxyArgs) -> Result<ExitCode, String> {
         () = stop => proxy.note("the proxy stopped".to_owned()),
     }
     let recorded = recording.map_or(Ok(()), |(writer, thread)| writer.finish(thread));
-    // A closed pipe is no error of the trace.
-    let _ = trace.map(|(writer, thread)| writer.finish(thread));
+    if let Some((writer, thread)) = trace {
+        // A pipe that is closed or full must not keep the proxy from ending.
+        let _ = tokio::time::timeout(TRACE_FLUSH_TIMEOUT, tokio::task::spawn_blocking(|| writer.finish(thread))).await;
+    }
     recorded.map(|()| ExitCode::SUCCESS).map_err(|error| format!("the recording is incomplete: {error}"))
+}
+
+/// A proxy that forwards to itself would open connections until it runs out of files.
+async fn is_own_address(own: SocketAddr, upstream: &Endpoint) -> bool {
+    let is_own = |address: SocketAddr| {
+        // Only an address of this machine can be bound.
+        let is_local = || std::net::UdpSocket::bind((address.ip(), 0)).is_ok();
+        address.ip() == own.ip()
+            || address.ip().is_unspecified()
+            || own.ip().is_unspecified() && (own.is_ipv6() || address.is_ipv4()) && is_local()
+    };
+    own.port() == upstream.port && tokio::net::lookup_host(upstream.authority()).await.is_ok_and(|mut found| found.any(is_own))
 }
 
 async fn listen(authority: &str) -> Result<(TcpListener, SocketAddr), String> {
@@ -141,23 +135,5 @@ async fn listen(authority: &str) -> Result<(TcpListener, SocketAddr), String> {
         let address = socket.local_addr()?;
         io::Result::Ok((socket.listen(8192)?, address))
     };
-    bind.await.map_err(|error| format!("cannot listen on {authority}: {error}"))
-}
-
-pub(super) async fn change(args: &ToxicArgs) -> Result<ExitCode, String> {
-    let exchange = async {
-        let mut stream = TcpStream::connect(args.control).await?;
-        stream.write_all(format!("{} {}\n", args.command, args.toxic.as_deref().unwrap_or_default()).as_bytes()).await?;
-        let mut reply = String::new();
-        stream.take(2 * 1024 * 1024).read_to_string(&mut reply).await?;
-        Ok(reply)
-    };
-    let reply = within_timeout(exchange)
-        .await
-        .map_err(|error| format!("cannot reach a proxy's --control at {}: {error}", args.control))?;
-    if let Some(error) = reply.strip_prefix(control::ERROR_PREFIX) {
-        return Err(error.trim_end().to_owned());
-    }
-    let _ = writeln!(io::stdout(), "{}", printable(reply.trim_end()));
-    Ok(ExitCode::SUCCESS)
+    bind.await.map_err(|error| format!("cannot listen on {authority}: {error}; choose a free port on an address of this machine"))
 }

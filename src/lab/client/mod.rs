@@ -1,6 +1,8 @@
 //! An MQTT client whose Keep Alive behaviour can be set.
 
 mod timers;
+#[cfg(test)]
+mod timers_test;
 
 use std::num::NonZeroU16;
 
@@ -62,7 +64,7 @@ impl<'a> Client<'a> {
     pub(crate) fn new(stream: Stream, options: &'a Options, observe: &'a (dyn Fn(Event) + Sync)) -> Self {
         let mut decoder = Decoder::default();
         decoder.set_level(Some(level(options.version)));
-        let timers = Timers::new(options.behaviour, 0, now());
+        let timers = Timers::new(options.behaviour, now());
         Self { stream, options, decoder, timers, last_id: NonZeroU16::MAX, observe, connack: None, heartbeats: 0 }
     }
 
@@ -90,9 +92,16 @@ impl<'a> Client<'a> {
             if now() >= deadline_us {
                 return Err(Ending::new("connack_timeout", "no CONNACK within 20 s"));
             }
-            self.receive(Some(deadline_us)).await?;
+            self.receive(Some(deadline_us)).await.map_err(|mut ending| {
+                if ending.reason.starts_with("tcp_") {
+                    ending
+                        .detail
+                        .push_str(", before CONNACK; check the port, the scheme (tls://, ws://) and any client certificate");
+                }
+                ending
+            })?;
         }
-        self.timers = Timers::new(options.behaviour, self.keep_alive(), now());
+        self.timers.set_keep_alive(self.keep_alive());
         for filter in &options.subscribe {
             let options = packet::SubscriptionOptions {
                 qos: options.qos,
@@ -132,6 +141,7 @@ impl<'a> Client<'a> {
             packet::Disconnect { reason_code: ReasonCode::Success, properties: packet::DisconnectProperties::default() };
         // The connection ends either way.
         let _ = self.send(&Packet::Disconnect(Box::new(disconnect))).await;
+        let _ = within_timeout(self.stream.shutdown()).await;
     }
 
     /// Encodes a PUBLISH to the client's topic.

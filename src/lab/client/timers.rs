@@ -45,9 +45,20 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    pub(super) fn new(behaviour: Behaviour, keep_alive: u16, now_us: Micros) -> Self {
-        let keep_alive_us = Micros::from(keep_alive) * SECOND;
-        Self { behaviour, keep_alive_us, last_sent_us: now_us, last_ping_us: now_us, unanswered_since_us: None, publish_us: None }
+    pub(super) fn new(behaviour: Behaviour, now_us: Micros) -> Self {
+        Self {
+            behaviour,
+            keep_alive_us: 0,
+            last_sent_us: now_us,
+            last_ping_us: now_us,
+            unanswered_since_us: None,
+            publish_us: None,
+        }
+    }
+
+    /// Starts the pings. The first interval runs from CONNECT, however late CONNACK comes.
+    pub(super) fn set_keep_alive(&mut self, seconds: u16) {
+        self.keep_alive_us = Micros::from(seconds) * SECOND;
     }
 
     pub(super) fn publish_every(&mut self, interval_us: Micros, now_us: Micros) {

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::connection::{Facts, Signal};
-use super::report::{Answers, Loss};
+use super::facts::{Facts, Signal};
+use super::loss::{losses, packet_loss};
+use super::report::Answers;
 use super::timeline::Timeline;
 use super::verdict::{Finding, KEEP_ALIVE_TIMEOUT};
 use super::{ClosedBy, Report, Verdict, timeout_window};
-use crate::event::{Direction, Leg, Micros, Transport, seconds};
+use crate::event::{Direction, Micros, SECOND, Transport, seconds};
 use crate::text::{connack_code, counted, disconnect_code, timestamp};
 use crate::wire::{Packet, PacketType};
 
-const ENCRYPTED: &str = "unknown: the packets are encrypted";
+pub(super) const ENCRYPTED: &str = "unknown: the packets are encrypted";
 
 pub(super) fn report(facts: &Facts, finding: &Finding, timeline: Timeline) -> Report {
     let (connect, connack) = (facts.connect.as_ref(), facts.connack.as_ref());
@@ -95,7 +96,9 @@ fn summary(facts: &Facts, finding: &Finding) -> String {
         (Verdict::ClientDisconnect, _) => format!("The client sent DISCONNECT{code}."),
         (Verdict::ClientClosed, _) => "The client closed without DISCONNECT. The cause is unknown.".to_owned(),
         (Verdict::BrokerDisconnect, _) => format!("The broker sent DISCONNECT{code}."),
-        (Verdict::BrokerClosed, _) => format!("The broker closed without DISCONNECT{idle}. The cause is unknown."),
+        (Verdict::BrokerClosed, _) => {
+            format!("The broker closed without DISCONNECT{idle}. The cause is unknown.{}", timeout_hint(facts, finding))
+        }
         (Verdict::ConnectRefused, Some(Signal::Refusal(code))) => {
             let hint = if *code == 2 { " Mosquitto also sends this code for a Keep Alive outside max_keepalive." } else { "" };
             format!("The broker refused the connection with CONNACK {}.{hint}", connack_code(*code))
@@ -107,6 +110,19 @@ fn summary(facts: &Facts, finding: &Finding) -> String {
         }
         _ if facts.roles_in_doubt => "The capture does not show which end is the broker. Name its port with --port.".to_owned(),
         _ => "Unreadable bytes just before the close may have held a DISCONNECT.".to_owned(),
+    }
+}
+
+/// Without the CONNECT, the interval of the pings is the only sign of the Keep Alive.
+fn timeout_hint(facts: &Facts, finding: &Finding) -> String {
+    let interval = facts.pings.interval_us.filter(|_| facts.keep_alive().is_none());
+    let assumed =
+        interval.and_then(|interval| u16::try_from((interval + SECOND / 2) / SECOND).ok()).filter(|seconds| *seconds > 0);
+    match assumed.zip(idle_us(finding)) {
+        Some((assumed, idle)) if timeout_window(assumed).contains(&idle) => {
+            format!(" The timing fits a timeout if the Keep Alive is {assumed} s, the interval of the last PINGREQs.")
+        }
+        _ => String::new(),
     }
 }
 
@@ -152,71 +168,6 @@ fn closed_first(facts: &Facts, finding: &Finding) -> String {
         ClosedBy::Unknown if facts.roles_in_doubt => format!("unknown: the roles are unknown; the first sign was {signal}"),
         ClosedBy::Unknown => format!("unknown: the {sender} sent {signal} first, but just after unreadable bytes from its peer"),
         _ => format!("the {sender}, with {signal} at +{at:.3} s"),
-    }
-}
-
-fn losses(facts: &Facts) -> Vec<Loss> {
-    let legs = facts.pair.as_ref().map(|pair| *pair.counts.lock());
-    let mut lost = Vec::new();
-    for direction in Direction::BOTH {
-        for (kind, name) in PacketType::ALL {
-            let on = |leg: Leg| legs.map_or(0, |legs| legs[leg as usize][direction.index()][kind.index()]);
-            let between_legs = on(direction.inbound_leg()).saturating_sub(on(direction.outbound_leg()));
-            let count = facts.dropped[direction.index()][kind.index()] + between_legs;
-            if count > 0 {
-                lost.push(Loss { direction, kind: name, count });
-            }
-        }
-    }
-    lost
-}
-
-fn packet_loss(facts: &Facts, finding: &Finding, lost: &[Loss]) -> String {
-    if !lost.is_empty() {
-        let describe = |loss: &Loss| {
-            format!(
-                "{} {} from the {} did not go on to the {}",
-                loss.count,
-                loss.kind,
-                loss.direction.sender(),
-                loss.direction.receiver()
-            )
-        };
-        let other = facts.pair.as_ref().map(|pair| format!(" (its other leg is connection {})", pair.other)).unwrap_or_default();
-        return format!("in the proxy{other}: {}", lost.iter().map(describe).collect::<Vec<_>>().join("; "));
-    }
-    if facts.transport == Transport::Tls {
-        return ENCRYPTED.to_owned();
-    }
-    for direction in Direction::BOTH {
-        if let count @ 1.. = facts.unacknowledged_retransmissions[direction.index()] {
-            let (repeats, receiver) = (counted(count, "retransmission"), direction.receiver());
-            return format!(
-                "between the capture point and the {receiver}: its TCP did not acknowledge the last bytes, despite {repeats}"
-            );
-        }
-    }
-    let up = Direction::Up.index();
-    let unanswered = facts.pings.unanswered;
-    let timed_out = finding.verdict == Verdict::BrokerKeepAliveTimeout;
-    if timed_out && finding.last_accepted.is_some() && finding.last_accepted != facts.last[up] {
-        "between the capture point and the broker: the client's last packets passed here, but did not restart the broker's timer"
-            .to_owned()
-    } else if finding.ping_wait_us.is_some() && facts.proxied {
-        format!(
-            "not in the proxy: {unanswered} PINGREQ got no PINGRESP in time; the broker did not answer, or a toxic delayed a packet"
-        )
-    } else if finding.ping_wait_us.is_some() {
-        format!(
-            "unknown: {unanswered} PINGREQ passed the capture point and no PINGRESP came back; a capture at the broker would show which was lost"
-        )
-    } else if timed_out && finding.last_accepted.is_some() {
-        let point = if facts.proxied { "proxy" } else { "capture point" };
-        format!("before the {point}, if anywhere: the client sent no PINGREQ in time, or it was lost on the way here")
-    } else if facts.missing_bytes > 0 {
-        format!("unknown: {} bytes are missing from the capture or not decodable", facts.missing_bytes)
-    } else {
-        "no loss was observed".to_owned()
     }
 }
 

@@ -1,102 +1,18 @@
-//! Folds the events of a connection into the facts that a verdict needs.
+//! A connection under analysis: its facts and its timeline.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::facts::{Facts, Legs, Pair};
 use super::timeline::{Limits, Timeline};
 use super::{Report, answers, verdict};
-use crate::event::{Direction, Event, Kind, Leg, Micros, Transport};
-use crate::wire::{Packet, PacketType};
-
-/// Packets by direction and type.
-pub(super) type Counts = [[u64; 16]; 2];
+use crate::event::{Direction, Event, Leg, Micros};
 
 #[derive(Debug)]
 pub(crate) struct Connection {
     facts: Facts,
     timeline: Timeline,
-}
-
-/// Arrays of two are indexed by direction. Times and pings stop changing at the first close.
-#[derive(Debug, Default)]
-pub(super) struct Facts {
-    pub(super) number: u64,
-    pub(super) addresses: Option<(String, String)>,
-    pub(super) transport: Transport,
-    pub(super) start_us: Micros,
-    pub(super) saw_start: bool,
-    /// The events come from the proxy, which sees both legs.
-    pub(super) proxied: bool,
-    /// Nothing but the order of the port numbers says which end is the client.
-    pub(super) roles_in_doubt: bool,
-    pub(super) connect: Option<Packet>,
-    pub(super) connack: Option<Packet>,
-    pub(super) sent: Counts,
-    pub(super) dropped: Counts,
-    /// The last packet that was seen going to its receiver.
-    pub(super) last: [Option<Mark>; 2],
-    /// The last client packet, not counting PINGREQs that got no answer.
-    pub(super) last_answered: Option<Mark>,
-    /// The last packet that the receiver's TCP acknowledged.
-    pub(super) last_acknowledged: [Option<Mark>; 2],
-    pub(super) retransmissions: [u64; 2],
-    /// Retransmissions since the receiver's TCP last acknowledged everything.
-    pub(super) unacknowledged_retransmissions: [u64; 2],
-    /// When bytes passed that could not be read, if no packet came after them.
-    pub(super) unreadable_us: [Option<Micros>; 2],
-    pub(super) missing_bytes: u64,
-    pub(super) pings: Pings,
-    pub(super) close: Option<Close>,
-    /// The first DISCONNECT of each side.
-    pub(super) disconnect: [Option<Packet>; 2],
-    pub(super) pair: Option<Pair>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Mark {
-    pub(super) time_us: Micros,
-    pub(super) kind: PacketType,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Pings {
-    /// PINGREQs that got their PINGRESP.
-    pub(super) heartbeats: u64,
-    /// The time of the oldest PINGREQ since the last PINGRESP.
-    pub(super) unanswered_since_us: Option<Micros>,
-    pub(super) unanswered: u64,
-    pub(super) last_us: Option<Micros>,
-    /// The time between the last two PINGREQs.
-    pub(super) interval_us: Option<Micros>,
-}
-
-/// The first sign that the connection is ending.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Close {
-    pub(super) time_us: Micros,
-    /// `None` if the proxy closed.
-    pub(super) direction: Option<Direction>,
-    pub(super) signal: Signal,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Signal {
-    Disconnect,
-    Refusal(u8),
-    WebsocketClose,
-    Fin,
-    Reset,
-    Proxy(String),
-}
-
-/// Links two connections of a capture that are the two legs of a proxy.
-#[derive(Debug)]
-pub(super) struct Pair {
-    pub(super) leg: Leg,
-    pub(super) other: u64,
-    /// The packets on the client leg and on the broker leg.
-    pub(super) counts: Arc<Mutex<[Counts; 2]>>,
 }
 
 impl Connection {
@@ -127,9 +43,9 @@ impl Connection {
     /// Marks two connections as the client leg and the broker leg of one proxy.
     pub(crate) fn pair(front: &mut Self, back: &mut Self) {
         if front.facts.pair.is_none() && front.facts.connect == back.facts.connect {
-            let counts = Arc::new(Mutex::new([front.facts.sent, back.facts.sent]));
-            front.facts.pair = Some(Pair { leg: Leg::Client, other: back.number(), counts: Arc::clone(&counts) });
-            back.facts.pair = Some(Pair { leg: Leg::Broker, other: front.number(), counts });
+            let legs = Arc::new(Mutex::new(Legs { counts: [front.facts.sent, back.facts.sent], has_gap: false }));
+            front.facts.pair = Some(Pair { leg: Leg::Client, other: back.number(), legs: Arc::clone(&legs) });
+            back.facts.pair = Some(Pair { leg: Leg::Broker, other: front.number(), legs });
         }
     }
 
@@ -148,127 +64,9 @@ impl Connection {
     }
 
     /// `end_us` is the end of the observation.
-    pub(crate) fn finish(self, end_us: Micros) -> Report {
+    pub(crate) fn finish(mut self, end_us: Micros) -> Report {
+        self.facts.find_injected_disconnect();
         let finding = verdict::decide(&self.facts, end_us);
         answers::report(&self.facts, &finding, self.timeline)
-    }
-}
-
-impl Facts {
-    /// The Keep Alive in force, if the events prove it.
-    pub(super) fn keep_alive(&self) -> Option<u16> {
-        let connack = self.connack.as_ref();
-        if connack.is_some_and(|connack| connack.reason_code.is_some_and(|code| code != 0)) {
-            return None;
-        }
-        connack.and_then(|connack| connack.keep_alive).or_else(|| {
-            let connect = self.connect.as_ref()?;
-            // In MQTT 5, only a whole CONNACK shows that there is no Server Keep Alive.
-            let is_final =
-                connect.protocol_level != Some(5) || connack.is_some_and(|packet| !packet.truncated && !packet.malformed);
-            connect.keep_alive.filter(|_| is_final)
-        })
-    }
-
-    fn add(&mut self, event: &Event) {
-        self.proxied |= event.leg.is_some();
-        match (&event.kind, event.direction) {
-            (Kind::Open { client, broker }, _) => {
-                self.addresses = Some((client.clone(), broker.clone()));
-                (self.saw_start, self.proxied) = (true, true);
-            }
-            (Kind::Syn, _) => self.saw_start = true,
-            (Kind::Transport { transport }, _) => self.transport = *transport,
-            (Kind::ProxyClose { reason }, _) => self.close(event.time_us, None, Signal::Proxy(reason.clone())),
-            (_, Some(direction)) => {
-                if !event.is_outbound() {
-                    self.add_sent(event.time_us, direction, &event.kind);
-                }
-                if let Kind::Packet(packet) | Kind::Injected(packet) = &event.kind
-                    && (event.leg.is_none() || event.is_outbound())
-                {
-                    self.add_delivered(event.time_us, direction, packet.kind);
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// Adds an event as it came from the client or the broker.
-    fn add_sent(&mut self, time_us: Micros, direction: Direction, kind: &Kind) {
-        let index = direction.index();
-        match kind {
-            Kind::Packet(packet) => self.add_packet(time_us, direction, packet),
-            Kind::Dropped(packet) => self.dropped[index][packet.kind.index()] += 1,
-            Kind::Opaque { bytes } | Kind::Missing { bytes } => {
-                if matches!(kind, Kind::Missing { .. }) {
-                    self.missing_bytes = self.missing_bytes.saturating_add(*bytes);
-                }
-                if self.close.is_none() {
-                    self.unreadable_us[index] = Some(time_us);
-                }
-            }
-            Kind::Retransmission { .. } => {
-                self.retransmissions[index] += 1;
-                self.unacknowledged_retransmissions[index] += u64::from(self.close.is_none());
-            }
-            Kind::WebsocketClose => self.close(time_us, Some(direction), Signal::WebsocketClose),
-            Kind::Fin => self.close(time_us, Some(direction), Signal::Fin),
-            Kind::Reset => self.close(time_us, Some(direction), Signal::Reset),
-            _ => {}
-        }
-    }
-
-    fn add_packet(&mut self, time_us: Micros, direction: Direction, packet: &Packet) {
-        self.sent[direction.index()][packet.kind.index()] += 1;
-        if let Some(pair) = &self.pair {
-            pair.counts.lock()[pair.leg as usize] = self.sent;
-        }
-        if self.close.is_none() && packet.kind != PacketType::Disconnect {
-            self.unreadable_us[direction.index()] = None;
-        }
-        match (packet.kind, direction) {
-            (PacketType::Connect, Direction::Up) => _ = self.connect.get_or_insert_with(|| packet.clone()),
-            (PacketType::Connack, Direction::Down) if self.connack.is_none() => {
-                self.connack = Some(packet.clone());
-                if let Some(code @ 1..) = packet.reason_code {
-                    self.close(time_us, Some(direction), Signal::Refusal(code));
-                }
-            }
-            (PacketType::Disconnect, _) => {
-                self.disconnect[direction.index()].get_or_insert_with(|| packet.clone());
-                self.close(time_us, Some(direction), Signal::Disconnect);
-            }
-            (PacketType::Pingreq, Direction::Up) if self.close.is_none() => {
-                self.pings.interval_us = self.pings.last_us.replace(time_us).map(|last| time_us - last);
-                self.pings.unanswered_since_us.get_or_insert(time_us);
-                self.pings.unanswered += 1;
-            }
-            _ => {}
-        }
-    }
-
-    /// Adds a packet that went on to its receiver.
-    fn add_delivered(&mut self, time_us: Micros, direction: Direction, kind: PacketType) {
-        if self.close.is_some() {
-            return;
-        }
-        self.last[direction.index()] = Some(Mark { time_us, kind });
-        match (direction, kind) {
-            (Direction::Up, PacketType::Pingreq) => {}
-            (Direction::Up, _) => self.last_answered = self.last[Direction::Up.index()],
-            (Direction::Down, PacketType::Pingresp) => {
-                self.pings.heartbeats += u64::from(self.pings.unanswered_since_us.take().is_some());
-                self.pings.unanswered = 0;
-                self.last_answered = self.last[Direction::Up.index()];
-            }
-            (Direction::Down, _) => {}
-        }
-    }
-
-    fn close(&mut self, time_us: Micros, direction: Option<Direction>, signal: Signal) {
-        if self.close.as_ref().is_none_or(|close| time_us < close.time_us) {
-            self.close = Some(Close { time_us, direction, signal });
-        }
     }
 }

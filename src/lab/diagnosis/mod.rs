@@ -1,10 +1,12 @@
 //! Pure diagnosis of one connection from its events.
 //!
-//! `connection` folds events into bounded state, `verdict` decides why the connection ended, and
+//! `facts` folds events into bounded state, `verdict` decides why the connection ended, and
 //! `answers` words the five questions of a [`Report`].
 
 mod answers;
 mod connection;
+mod facts;
+mod loss;
 mod report;
 mod timeline;
 mod verdict;

@@ -36,6 +36,10 @@ impl Timeline {
                 return;
             }
         }
+        if self.recent.len() == self.recent.capacity() {
+            // Double the capacity, but not beyond the limit.
+            self.recent.reserve_exact(self.recent.len().clamp(1, self.len_max - self.first.len() - self.recent.len()));
+        }
         self.recent.push_back(event);
     }
 

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use serde::Serialize;
 
 use super::ClosedBy;
-use super::connection::{Close, Facts, Mark, Signal};
+use super::facts::{Close, Facts, Mark, Signal};
 use crate::event::{Direction, Micros, SECOND, Transport};
 use crate::wire::PacketType;
 

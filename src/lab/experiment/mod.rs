@@ -1,21 +1,27 @@
 //! The whole Keep Alive experiment against one broker.
 
+mod figure;
 pub(crate) mod html;
+mod judge;
+mod outcome;
 mod policy;
+#[cfg(test)]
+mod policy_test;
 mod probe;
 mod scenario;
 
 use std::io::Write;
 
 use futures_util::future::{join_all, try_join_all};
-use serde::Serialize;
 
 use crate::client::Options;
 use crate::clock::{now, sleep_until};
+use crate::diagnosis::Verdict;
 use crate::event::{Micros, SECOND, seconds};
 use crate::mqtt::ProtocolVersion;
 use crate::net::Dialer;
-use crate::text::{printable, table, timestamp};
+use crate::text::{printable, timestamp};
+use outcome::Outcome;
 use scenario::Name;
 
 pub(crate) struct Setup {
@@ -38,25 +44,17 @@ impl Setup {
     }
 }
 
-#[derive(Debug, Serialize)]
-pub(crate) struct Outcome {
-    broker: String,
-    start: String,
-    keep_alive: u16,
-    pub(crate) passed: bool,
-    /// The one known policy that matches.
-    policy: Option<&'static str>,
-    candidates: Vec<policy::Candidate>,
-    behaviour: policy::Traits,
-    scenarios: Vec<scenario::Scenario>,
-    probes: Vec<probe::Probe>,
-}
-
 pub(crate) async fn run(setup: &Setup) -> Result<Outcome, String> {
     let (broker, keep_alive) = (setup.dialer.endpoint.to_string(), setup.client.keep_alive);
     let first = probe::connect(setup, setup.client.version, keep_alive).await;
     if first.connack_code != Some(0) {
-        return Err(format!("cannot connect to {broker}: {}", first.result));
+        let advice = match first.connack_code {
+            Some(4 | 5 | 0x86 | 0x87) => "; check --user and --password",
+            Some(1 | 0x84) => "; choose another version with --mqtt",
+            Some(2 | 0x85) => "; try another --client-id or a shorter --keep-alive",
+            _ => "",
+        };
+        return Err(format!("cannot connect to {broker}: {}{advice}", first.result));
     }
     let effective = first.server_keep_alive.unwrap_or(keep_alive);
     if effective == 0 {
@@ -89,49 +87,20 @@ pub(crate) async fn run(setup: &Setup) -> Result<Outcome, String> {
     };
     let mut scenarios: Vec<_> = scenarios?.into_iter().flatten().collect();
     scenarios.sort_by_key(|scenario| scenario.name as u8);
+    let upstream_loss = scenarios.iter().find(|scenario| scenario.name == Name::UpstreamLoss);
     let timeout =
-        scenarios.iter().find(|scenario| scenario.name == Name::UpstreamLoss && scenario.passed && setup.client.version.is_v5());
+        upstream_loss.map(|scenario| &scenario.connection).filter(|report| report.verdict == Verdict::BrokerKeepAliveTimeout);
+    let timeout_s = timeout.and_then(|report| report.idle_seconds);
     let behaviour = policy::Traits {
-        timeout_sends_disconnect: timeout.map(|scenario| scenario.connection.disconnect_reason_code.is_some()),
-        small_partial_packet_counts: small,
-        large_partial_packet_counts: large,
+        timeout_sends_disconnect: timeout
+            .filter(|_| setup.client.version.is_v5())
+            .map(|report| report.disconnect_reason_code.is_some()),
+        small_partial_packet_counts: small.and_then(|trickle| trickle.counts_as_activity(timeout_s)),
+        large_partial_packet_counts: large.and_then(|trickle| trickle.counts_as_activity(timeout_s)),
     };
     let candidates = policy::compare(&probes, behaviour);
     let passed = scenarios.iter().all(|scenario| scenario.passed);
     let mut matching = candidates.iter().filter(|candidate| candidate.differences.is_empty());
     let policy = matching.next().filter(|_| matching.next().is_none()).map(|candidate| candidate.policy);
     Ok(Outcome { broker, start: timestamp(setup.start_us), keep_alive, passed, policy, candidates, behaviour, scenarios, probes })
-}
-
-impl Outcome {
-    fn conclusion(&self) -> String {
-        self.policy.map_or("The behaviour matches no single known policy.".to_owned(), |policy| {
-            format!("The behaviour matches the {policy} policy.")
-        })
-    }
-
-    /// Each table starts with its header row.
-    fn tables(&self) -> [Vec<Vec<String>>; 4] {
-        let row = |cells: &[&str]| cells.iter().map(|cell| printable(cell).to_string()).collect::<Vec<_>>();
-        let with = |header: &[&str], rows: Vec<Vec<String>>| [vec![row(header)], rows].concat();
-        let scenarios =
-            self.scenarios.iter().map(|it| row(&[it.name.describe().0, if it.passed { "ok" } else { "FAILED" }, &it.result]));
-        let probes = self.probes.iter().map(|it| row(&[it.mqtt_version, &format!("{} s", it.requested), &it.result]));
-        let traits = self
-            .behaviour
-            .described()
-            .map(|(text, seen)| row(&[text, seen.map_or("unknown", |seen| if seen { "yes" } else { "no" })]));
-        let candidates =
-            self.candidates.iter().map(|it| row(&[it.policy, it.differences.first().map_or("matches", String::as_str)]));
-        [
-            with(&["Scenario", "Status", "Result"], scenarios.collect()),
-            with(&["MQTT", "Requested", "CONNACK"], probes.collect()),
-            with(&["Behaviour", "Observed"], traits.into()),
-            with(&["Known policy", "Comparison"], candidates.collect()),
-        ]
-    }
-
-    pub(crate) fn text(&self) -> String {
-        format!("{}\n{}\n", self.tables().map(|rows| table(&rows)).join("\n"), self.conclusion())
-    }
 }

@@ -6,7 +6,8 @@ use serde::Serialize;
 use super::Setup;
 use crate::client::{Client, Ping};
 use crate::clock::now;
-use crate::event::{Micros, SECOND};
+use crate::diagnosis::timeout_window;
+use crate::event::{Micros, SECOND, seconds};
 use crate::mqtt::{ProtocolVersion, codec};
 use crate::text::connack_code;
 
@@ -45,8 +46,29 @@ pub(super) async fn connect(setup: &Setup, version: ProtocolVersion, requested: 
     probe
 }
 
-/// Sends an unfinished PUBLISH byte by byte. Returns whether that kept the connection open, if the probe could run.
-pub(super) async fn trickle(setup: &Setup, payload_bytes: usize) -> Option<bool> {
+/// The fate of a connection that received nothing but single bytes of one packet.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Trickle {
+    pub(super) keep_alive: u16,
+    pub(super) open_us: Micros,
+    pub(super) closed: bool,
+}
+
+impl Trickle {
+    /// `timeout_s` is the time after which the broker closed an idle connection. A close before any
+    /// timeout has another cause, and a connection that did not outlast `timeout_s` proves nothing.
+    pub(super) fn counts_as_activity(self, timeout_s: Option<f64>) -> Option<bool> {
+        if self.closed {
+            (self.open_us >= *timeout_window(self.keep_alive).start()).then_some(false)
+        } else {
+            (seconds(self.open_us) > timeout_s?).then_some(true)
+        }
+    }
+}
+
+/// Sends an unfinished PUBLISH byte by byte. Returns `None` if it cannot connect.
+pub(super) async fn trickle(setup: &Setup, payload_bytes: usize) -> Option<Trickle> {
+    let start_us = now();
     let mut options = setup.options(&format!("t{payload_bytes}"));
     options.behaviour.ping = Ping::Never;
     let mut client = Client::new(setup.dialer.connect(None).await.ok()?, &options, &|_| {});
@@ -57,10 +79,12 @@ pub(super) async fn trickle(setup: &Setup, payload_bytes: usize) -> Option<bool>
     let (head, payload) = packet.split_at(packet.len() - payload_bytes);
     client.write(head).await.ok()?;
     let end_us = now() + interval_us * 5 / 2 + 6 * SECOND;
+    let mut closed = false;
     for byte in payload.chunks(1).take(100).take_while(|_| now() < end_us) {
-        if client.run(Some(now() + interval_us / 4), |_| false).await.is_err() || client.write(byte).await.is_err() {
-            return Some(false);
+        closed = client.run(Some(now() + interval_us / 4), |_| false).await.is_err() || client.write(byte).await.is_err();
+        if closed {
+            break;
         }
     }
-    Some(true)
+    Some(Trickle { keep_alive: client.keep_alive(), open_us: now() - start_us, closed })
 }

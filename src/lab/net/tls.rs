@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio::net::TcpStream;
-use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::crypto::{self, CryptoProvider};
+use tokio_rustls::rustls::crypto;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::{Dialer, Endpoint, Socket, Stream};
+use super::verify::Verifier;
+use super::{Dialer, Endpoint, Socket, Stream, with_advice};
 
 const SYSTEM_ROOTS: [&str; 3] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
@@ -48,17 +48,14 @@ impl TlsArgs {
         let provider = Arc::new(crypto::ring::default_provider());
         let builder =
             ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions().map_err(failed)?;
-        let builder = if self.insecure {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAny(provider)))
-        } else {
-            let system = SYSTEM_ROOTS.into_iter().map(Path::new).find(|path| path.is_file());
-            let file = self.ca_file.as_deref().or(system).ok_or("this system has no CA bundle: pass --ca-file")?;
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(certificates(file)?);
-            builder.with_root_certificates(roots)
-        };
+        let system = SYSTEM_ROOTS.into_iter().map(Path::new).find(|path| path.is_file());
+        let trusted = || certificates(self.ca_file.as_deref().or(system).ok_or("this system has no CA bundle; pass --ca-file")?);
+        let verifier = Verifier::new(provider, (!self.insecure).then(trusted).transpose()?);
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let config = match self.cert.as_deref().zip(self.key.as_deref()) {
-            Some((cert, key)) => builder.with_client_auth_cert(certificates(cert)?, private_key(key)?).map_err(failed)?,
+            Some((cert, key)) => {
+                builder.with_client_auth_cert(certificates(cert)?, private_key(key)?).map_err(unusable(cert, key))?
+            }
             None => builder.with_no_client_auth(),
         };
         let name = self.server_name.as_deref().unwrap_or(host);
@@ -75,14 +72,28 @@ pub(crate) struct Client {
 
 impl Client {
     pub(super) async fn connect(&self, tcp: TcpStream) -> io::Result<Stream> {
-        Ok(Box::new(TlsStream::from(Box::pin(self.connector.connect(self.name.clone(), tcp)).await?)))
+        Ok(Box::new(TlsStream::from(Box::pin(self.connector.connect(self.name.clone(), tcp)).await.map_err(explain)?)))
     }
+}
+
+fn explain(error: io::Error) -> io::Error {
+    let advice = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(Error::InvalidCertificate(CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. })) => {
+            "pass a name from the certificate with --server-name, or skip the check with --insecure"
+        }
+        Some(Error::InvalidCertificate(_)) => {
+            "pass the broker's CA certificate with --ca-file, or skip the check with --insecure"
+        }
+        Some(Error::AlertReceived(_)) => "if the broker requires a client certificate, pass --cert and --key",
+        _ => "check that this port uses TLS",
+    };
+    with_advice(&error, advice)
 }
 
 pub(crate) fn acceptor(cert: &Path, key: &Path) -> Result<TlsAcceptor, String> {
     let builder = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(failed)?.with_no_client_auth();
-    Ok(Arc::new(builder.with_single_cert(certificates(cert)?, private_key(key)?).map_err(failed)?).into())
+    Ok(Arc::new(builder.with_single_cert(certificates(cert)?, private_key(key)?).map_err(unusable(cert, key))?).into())
 }
 
 pub(crate) async fn accept(acceptor: &TlsAcceptor, tcp: TcpStream) -> io::Result<Stream> {
@@ -99,52 +110,20 @@ fn failed(error: Error) -> String {
     format!("cannot set up TLS: {error}")
 }
 
+fn unusable(cert: &Path, key: &Path) -> impl FnOnce(Error) -> String {
+    move |error| format!("cannot use {} with {}: {error}; check that the key is the certificate's", cert.display(), key.display())
+}
+
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     match CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
-        Ok(certificates) if certificates.is_empty() => Err(format!("{} holds no PEM certificate", file.display())),
+        Ok(certificates) if certificates.is_empty() => {
+            Err(format!("{} holds no PEM certificate; convert a DER file with `openssl x509 -inform der`", file.display()))
+        }
         other => other.map_err(|error| format!("cannot read certificates from {}: {error}", file.display())),
     }
 }
 
 fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
-    PrivateKeyDer::from_pem_file(file).map_err(|error| format!("cannot read a private key from {}: {error}", file.display()))
-}
-
-/// The verifier of `--insecure`.
-#[derive(Debug)]
-struct AcceptAny(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AcceptAny {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
+    PrivateKeyDer::from_pem_file(file)
+        .map_err(|error| format!("cannot read an unencrypted PEM private key from {}: {error}", file.display()))
 }

@@ -13,17 +13,31 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::handshake::server::{Request, Response};
 use tokio_tungstenite::tungstenite::http::HeaderValue;
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::{Endpoint, Socket, Stream, within_timeout};
+use super::{Endpoint, Socket, Stream, with_advice, within_timeout};
 
 const SUBPROTOCOL: &str = "sec-websocket-protocol";
+/// The largest MQTT packet.
+const MESSAGE_BYTES_MAX: usize = 268_435_460;
+/// The library's default of 128 KiB is too much for thousands of connections.
+const READ_BYTES: usize = 4096;
+
+fn config() -> WebSocketConfig {
+    WebSocketConfig::default()
+        .read_buffer_size(READ_BYTES)
+        .max_frame_size(Some(MESSAGE_BYTES_MAX))
+        .max_message_size(Some(MESSAGE_BYTES_MAX))
+}
 
 pub(crate) async fn connect(stream: Stream, endpoint: &Endpoint) -> io::Result<Stream> {
     let mut request = endpoint.to_string().into_client_request().map_err(io_error)?;
     request.headers_mut().insert(SUBPROTOCOL, HeaderValue::from_static("mqtt"));
-    let handshake = async { tokio_tungstenite::client_async(request, stream).await.map_err(io_error) };
-    let (socket, _) = within_timeout(Box::pin(handshake)).await?;
+    let handshake =
+        async { tokio_tungstenite::client_async_with_config(request, stream, Some(config())).await.map_err(io_error) };
+    let advise = |error| with_advice(&error, "check that this port and path serve MQTT over WebSocket");
+    let (socket, _) = within_timeout(Box::pin(handshake)).await.map_err(advise)?;
     Ok(Box::new(Adapter { socket, unread: Bytes::new() }))
 }
 
@@ -38,7 +52,9 @@ pub(crate) async fn accept(stream: Stream) -> io::Result<Stream> {
         }
         Ok(response)
     };
-    let handshake = async { tokio_tungstenite::accept_hdr_async(stream, select_subprotocol).await.map_err(io_error) };
+    let handshake = async {
+        tokio_tungstenite::accept_hdr_async_with_config(stream, select_subprotocol, Some(config())).await.map_err(io_error)
+    };
     Ok(Box::new(Adapter { socket: within_timeout(Box::pin(handshake)).await?, unread: Bytes::new() }))
 }
 

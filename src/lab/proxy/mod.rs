@@ -78,7 +78,7 @@ impl Proxy {
     /// Adds a toxic, also to open connections. Returns its number.
     pub(crate) fn add(&self, toxic: Toxic) -> Result<u64, String> {
         if self.rules.borrow().len() >= TOXICS_MAX {
-            return Err(format!("the proxy already has {TOXICS_MAX} toxics"));
+            return Err(format!("the proxy already has {TOXICS_MAX} toxics; remove some first"));
         }
         let id = self.last_rule_id.fetch_add(1, Ordering::Relaxed) + 1;
         self.note(format!("toxic {id} added: {}", toxic.text));

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use super::Proxy;
 use super::shaper::{Abort, Identity, Shaper};
 use crate::clock::{now, sleep_until};
-use crate::event::{Direction, Event, Kind, Micros};
+use crate::event::{Direction, Event, Kind, Micros, Transport};
 use crate::net::{self, Stream};
 
 /// A direction stops reading while this much waits for a delay or a bandwidth limit.
@@ -64,6 +64,36 @@ impl Relay<'_> {
         (self.proxy.observer)(self.number, event, notable);
     }
 
+    fn record_inbound(&self, event: Event) {
+        let is_tls = event.kind == Kind::Transport { transport: Transport::Tls };
+        self.record(event, true);
+        let upstream = &self.proxy.upstream.endpoint;
+        if is_tls && (upstream.tls || upstream.websocket.is_some()) {
+            let text = "the client uses TLS; pass --listen-cert and --listen-key, or an --upstream without a scheme".to_owned();
+            self.note(Kind::Note { text });
+        }
+    }
+
+    /// Records the end of the input of `direction`, and returns how to pass it on.
+    fn record_close(&self, direction: Direction, error: Option<io::Error>) -> Kind {
+        let (kind, seen) = match error {
+            Some(error) if matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) => {
+                (Kind::Reset, true)
+            }
+            // TLS reports a FIN without close_notify as an unexpected end.
+            Some(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
+                self.note(Kind::ProxyClose { reason: format!("cannot read from the {}: {error}", direction.sender()) });
+                (Kind::Reset, false)
+            }
+            _ => (Kind::Fin, true),
+        };
+        if seen {
+            self.record(Event::inbound(now(), direction, kind.clone()), true);
+        }
+        self.sender_closed[direction.index()].store(true, Relaxed);
+        kind
+    }
+
     /// Returns both streams, and the bytes already read from the client.
     async fn connect(&self, tcp: TcpStream) -> Result<(Stream, Stream, Vec<u8>), String> {
         let upstream = &self.proxy.upstream;
@@ -76,6 +106,7 @@ impl Relay<'_> {
         };
         if self.proxy.unwraps_websocket {
             client = net::accept_websocket(client).await.map_err(from_client)?;
+            self.note(Kind::Transport { transport: Transport::Websocket });
         }
         let mut broker = upstream.connect_socket().await.map_err(to_broker)?;
         let mut first = Vec::new();
@@ -140,7 +171,7 @@ impl Relay<'_> {
                 buffer.clear();
             }
             let tick_us = shaper.tick(&rules, now());
-            shaper.events.drain(..).for_each(|event| self.record(event, true));
+            shaper.events.drain(..).for_each(|event| self.record_inbound(event));
             while let Some(write) = shaper.pop_due(now()) {
                 sink_failed = sink_failed || sink.write_all(&write.bytes).await.is_err() || sink.flush().await.is_err();
                 for kind in write.events.into_iter().filter(|_| !sink_failed) {
@@ -165,15 +196,9 @@ impl Relay<'_> {
             let has_capacity = shaper.queued_bytes < QUEUED_BYTES_MAX && shaper.queue.len() < QUEUED_WRITES_MAX;
             tokio::select! {
                 read = source.read_buf(&mut buffer), if close.is_none() && shaper.abort.is_none() && has_capacity => {
-                    let kind = match read {
-                        Ok(1..) => continue,
-                        // TLS reports a FIN without close_notify as an unexpected end.
-                        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Kind::Reset,
-                        _ => Kind::Fin,
-                    };
-                    self.record(Event::inbound(now(), direction, kind.clone()), true);
-                    self.sender_closed[own].store(true, Relaxed);
-                    close = Some(kind);
+                    if !matches!(read, Ok(1..)) {
+                        close = Some(self.record_close(direction, read.err()));
+                    }
                 }
                 () = sleep_until(wake_us) => {}
                 _ = changes.changed() => {}

@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::toxic::{Action, Toxic};
-use crate::event::{Direction, Event, Kind, Micros, SECOND};
+use crate::event::{Direction, Event, Kind, Micros, SECOND, Transport};
 use crate::wire::{Decoder, PacketType, Piece, summarize, websocket};
 
 /// A larger packet is not duplicated.
@@ -157,7 +157,7 @@ impl Shaper {
                 return self.enqueue(bytes, now_us, false);
             }
             Piece::Transport(transport) => {
-                self.in_websocket = transport == crate::event::Transport::Websocket;
+                self.in_websocket = transport == Transport::Websocket;
                 return self
                     .events
                     .extend((self.direction == Direction::Up).then(|| Event::lifecycle(now_us, Kind::Transport { transport })));
@@ -178,8 +178,13 @@ impl Shaper {
             self.fate = self.decide(packet_type, rules, now_us);
         }
         if self.fate.drop {
-            if let Some(Kind::Packet(packet)) = kind {
-                self.events.push(Event::inbound(now_us, self.direction, Kind::Dropped(packet)));
+            match kind {
+                Some(Kind::Packet(packet)) => self.events.push(Event::inbound(now_us, self.direction, Kind::Dropped(packet))),
+                Some(Kind::Opaque { bytes }) => {
+                    let text = format!("a toxic dropped {bytes} bytes from the {}", self.direction.sender());
+                    self.events.push(Event::lifecycle(now_us, Kind::Note { text }));
+                }
+                _ => {}
             }
             return;
         }

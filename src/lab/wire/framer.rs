@@ -3,6 +3,8 @@
 use super::parse::{Header, has_valid_flags, header, useful_len};
 use super::{PacketType, Piece, resync, summarize};
 
+const HEAD_CAPACITY_KEPT: usize = 4096;
+
 #[derive(Debug, Default)]
 pub(super) struct Framer {
     /// The first bytes of the current packet, if it spans several inputs.
@@ -112,7 +114,10 @@ impl Framer {
     }
 
     fn finish(&mut self) -> super::Packet {
-        let mut packet = summarize(&std::mem::take(&mut self.head), self.level);
+        let mut packet = summarize(&self.head, self.level);
+        // The next packet reuses the buffer, unless a large CONNECT has grown it.
+        self.head.clear();
+        self.head.shrink_to(HEAD_CAPACITY_KEPT);
         packet.truncated = std::mem::take(&mut self.truncated);
         packet.malformed |= self.lost;
         self.remaining = None;

@@ -9,6 +9,7 @@ mod framer;
 mod packet;
 mod parse;
 mod resync;
+mod topic;
 pub(crate) mod websocket;
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::topic::Topic;
 use crate::event::Direction;
 use crate::text::{connack_code, disconnect_code, printable, reason_code};
 
@@ -89,7 +90,7 @@ pub(crate) struct Packet {
     pub(crate) qos: Option<u8>,
     /// The Topic Name, or the first Topic Filter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) topic: Option<Box<str>>,
+    pub(crate) topic: Option<Topic>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason_code: Option<u8>,
     /// The protocol level of a CONNECT: 3, 4 or 5.
@@ -145,8 +146,13 @@ impl fmt::Display for Packet {
         if let Some(seconds) = self.keep_alive {
             write!(f, " {}keep_alive={seconds}", if self.kind == PacketType::Connack { "server_" } else { "" })?;
         }
-        let texts =
-            [("client_id", &self.client_id), ("user", &self.username), ("topic", &self.topic), ("reason", &self.reason_string)];
+        let topic = self.topic.as_ref().map(Topic::text);
+        let texts = [
+            ("client_id", self.client_id.as_deref()),
+            ("user", self.username.as_deref()),
+            ("topic", topic.as_deref()),
+            ("reason", self.reason_string.as_deref()),
+        ];
         for (name, text) in texts {
             if let Some(text) = text {
                 write!(f, " {name}=\"{}\"", printable(&text.replace('\\', "\\\\").replace('"', "\\\"")))?;

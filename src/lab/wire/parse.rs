@@ -1,5 +1,6 @@
 //! Reads as many fields as the first bytes of a packet contain.
 
+use super::topic::Topic;
 use super::{Packet, PacketType};
 use crate::mqtt::property::id;
 
@@ -111,12 +112,12 @@ fn read_body(packet: &mut Packet, first_byte: u8, body_len: usize, body: &mut Cu
 
 fn read_topic(packet: &mut Packet, body: &mut Cursor<'_>) -> Option<()> {
     let len = usize::from(body.u16()?);
-    if let Some(topic) = body.take(len) {
-        packet.topic = Some(text(topic));
-        return Some(());
-    }
-    packet.topic = (!body.0.is_empty()).then(|| shortened(body.0));
-    None
+    let whole = body.take(len);
+    packet.topic = match whole {
+        Some(topic) if len <= TEXT_BYTES_MAX => Some(Topic::new(topic)),
+        _ => Some(whole.unwrap_or(body.0)).filter(|start| !start.is_empty()).map(|start| Topic::new(shortened(start).as_bytes())),
+    };
+    whole.map(drop)
 }
 
 fn read_connect(packet: &mut Packet, body: &mut Cursor<'_>) -> Option<()> {

@@ -1,10 +1,14 @@
 //! WebSocket frames (RFC 6455) for an observer, which sees partial frames and gaps.
 
 use flate2::{Decompress, FlushDecompress};
+use smallvec::SmallVec;
 use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 
 use super::resync;
+
+/// Unmasked payload. That of an Ethernet frame needs no allocation.
+type Plain = SmallVec<[u8; 1536]>;
 
 /// Wraps `payload` in one binary frame. A client must pass a mask.
 pub(crate) fn binary_frame(payload: &[u8], mask: Option<[u8; 4]>) -> Vec<u8> {
@@ -93,7 +97,7 @@ impl Frames {
             sink(Part::Data(payload));
             return true;
         }
-        let mut plain: Vec<u8> = unmasked(payload, frame.mask, frame.done).collect();
+        let mut plain: Plain = unmasked(payload, frame.mask, frame.done).collect();
         if !self.compressed {
             sink(Part::Data(&plain));
             return true;
@@ -178,7 +182,7 @@ pub(super) fn sniff(bytes: &[u8], missing: usize, known: bool) -> Option<bool> {
     let rest = &bytes[header_len..];
     let payload = rest.get(..len).unwrap_or(rest);
     let is_mqtt = || {
-        let plain: Vec<u8> = unmasked(payload, frame.mask, 0).collect();
+        let plain: Plain = unmasked(payload, frame.mask, 0).collect();
         resync::packet_start(&plain, len - payload.len(), false).is_some()
     };
     let fills_segment = len == rest.len() + missing;

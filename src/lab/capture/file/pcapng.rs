@@ -1,93 +1,14 @@
-//! The pcap and pcapng containers, read as a stream.
+//! The pcapng format: sections of blocks that describe interfaces and hold frames.
 
 use pcap_parser::pcapng::{self, Block, OptionCode};
-use pcap_parser::{PcapHeader, parse_pcap_frame, parse_pcap_frame_be, parse_pcap_frame_modified, parse_pcap_header};
 
-use crate::event::Micros;
+use super::{BLOCK_BYTES_MAX, Frame, Visit, link_type, word};
+use crate::event::{Micros, TIME_US_MAX};
 use crate::input::{Damage, Input};
 
-/// The largest record or block. Wireshark has the same limit for pcapng blocks.
-const BLOCK_BYTES_MAX: usize = 16 * 1024 * 1024;
 const INTERFACES_MAX: usize = 65_536;
-/// The year 9999. It keeps differences of times far from overflow.
-pub(crate) const TIME_US_MAX: Micros = 253_402_300_799_000_000;
-
 pub(crate) const PCAPNG_MAGIC: [u8; 4] = [0x0A, 0x0D, 0x0D, 0x0A];
 const OBSOLETE_PACKET_BLOCK: u32 = 2;
-
-/// One captured link-layer frame.
-pub(crate) struct Frame<'a> {
-    /// The offset of its record in the file.
-    pub(crate) offset: u64,
-    pub(crate) time_us: Micros,
-    pub(crate) link_type: u16,
-    pub(crate) data: &'a [u8],
-    /// The bytes that the snapshot length cut off.
-    pub(crate) cut: usize,
-}
-
-/// Receives each frame. It returns false to stop reading.
-pub(crate) type Visit<'a> = &'a mut dyn FnMut(Frame<'_>) -> bool;
-
-pub(crate) fn is_pcap(start: &[u8]) -> bool {
-    let magic = start.first_chunk().map(|magic| u32::from_le_bytes(*magic));
-    matches!(magic, Some(0xA1B2_C3D4 | 0xA1B2_3C4D | 0xA1B2_CD34 | 0xD4C3_B2A1 | 0x4D3C_B2A1))
-}
-
-/// # Errors
-/// The first damaged record. All frames before it have been visited.
-pub(crate) fn read_pcap(input: &mut Input<'_>, visit: Visit<'_>) -> Result<(), Damage> {
-    let mut header = read_pcap_header(input)?;
-    while !input.at_end()? {
-        let offset = input.offset();
-        // `cat a.pcap b.pcap`. As a time, these magic numbers would be far from today.
-        if is_pcap(input.peek(4)?)
-            && input.peek(8)?.get(4..).is_some_and(|version| matches!(version, [2, 0, 4, 0] | [0, 2, 0, 4]))
-        {
-            header = read_pcap_header(input)?;
-            continue;
-        }
-        let header_len = if header.is_modified_format() { 24 } else { 16 };
-        let len = word(input.need(header_len, "record header")?, 8, header.is_bigendian()) as usize;
-        if len > BLOCK_BYTES_MAX.min((header.snaplen as usize).max(262_144)) {
-            return Err(Damage::new(offset, format!("the record claims an impossible length of {len} bytes")));
-        }
-        let record = input.need(header_len + len, "record")?;
-        let parsed = match (header.is_modified_format(), header.is_bigendian()) {
-            (true, _) => parse_pcap_frame_modified(record),
-            (_, true) => parse_pcap_frame_be(record),
-            _ => parse_pcap_frame(record),
-        };
-        let (_, record) = parsed.map_err(|_| Damage::new(offset, "the record is invalid"))?;
-        let micros = if header.is_nanosecond_precision() { record.ts_usec / 1000 } else { record.ts_usec };
-        if micros > 1_000_000 || record.origlen == 0 {
-            return Err(Damage::new(offset, "the record header has an impossible time or length"));
-        }
-        let frame = Frame {
-            offset,
-            time_us: Micros::from(record.ts_sec) * 1_000_000 + Micros::from(micros),
-            link_type: link_type(header.network.0),
-            data: record.data,
-            cut: record.origlen.saturating_sub(record.caplen) as usize,
-        };
-        if !visit(frame) {
-            break;
-        }
-        input.consume(header_len + len);
-    }
-    Ok(())
-}
-
-fn read_pcap_header(input: &mut Input<'_>) -> Result<PcapHeader, Damage> {
-    let offset = input.offset();
-    let (_, header) =
-        parse_pcap_header(input.need(24, "file header")?).map_err(|_| Damage::new(offset, "the pcap header is invalid"))?;
-    if header.version_major != 2 {
-        return Err(Damage::new(offset + 4, format!("pcap version {} is not supported", header.version_major)));
-    }
-    input.consume(24);
-    Ok(header)
-}
 
 struct Interface {
     link_type: u16,
@@ -104,7 +25,7 @@ pub(crate) fn read_pcapng(input: &mut Input<'_>, visit: Visit<'_>) -> Result<(),
     let mut time_us = 0;
     while !input.at_end()? {
         let offset = input.offset();
-        let damage = |cause: &str| Damage::new(offset, cause);
+        let damage = |cause: &str| Damage::corrupt(offset, cause);
         let start = input.need(12, "block header")?;
         if start.starts_with(&PCAPNG_MAGIC) {
             big_endian = match word(start, 8, false) {
@@ -182,14 +103,4 @@ impl Interface {
         let micros = Micros::try_from(u128::from(ticks) * 1_000_000 / self.ticks_per_second).unwrap_or(Micros::MAX);
         micros.saturating_add(self.offset_s.saturating_mul(1_000_000)).clamp(0, TIME_US_MAX)
     }
-}
-
-/// The upper bits describe the frame check sequence.
-fn link_type(field: i32) -> u16 {
-    u16::try_from(field & 0xFFFF).unwrap_or(u16::MAX)
-}
-
-fn word(bytes: &[u8], at: usize, big_endian: bool) -> u32 {
-    let word = bytes.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
-    if big_endian { u32::from_be_bytes(word) } else { u32::from_le_bytes(word) }
 }

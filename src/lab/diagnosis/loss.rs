@@ -1,0 +1,76 @@
+//! Finds where packets disappeared.
+
+use super::Verdict;
+use super::answers::ENCRYPTED;
+use super::facts::Facts;
+use super::report::Loss;
+use super::verdict::Finding;
+use crate::event::{Direction, Leg, Transport};
+use crate::text::counted;
+use crate::wire::PacketType;
+
+/// The packets that entered a proxy and did not leave it.
+pub(super) fn losses(facts: &Facts) -> Vec<Loss> {
+    let legs = facts.leg_counts();
+    let mut lost = Vec::new();
+    for direction in Direction::BOTH {
+        for (kind, name) in PacketType::ALL {
+            let on = |leg: Leg| legs.map_or(0, |legs| legs[leg as usize][direction.index()][kind.index()]);
+            let between_legs = on(direction.inbound_leg()).saturating_sub(on(direction.outbound_leg()));
+            let count = facts.dropped[direction.index()][kind.index()] + between_legs;
+            if count > 0 {
+                lost.push(Loss { direction, kind: name, count });
+            }
+        }
+    }
+    lost
+}
+
+pub(super) fn packet_loss(facts: &Facts, finding: &Finding, lost: &[Loss]) -> String {
+    if !lost.is_empty() {
+        let describe = |loss: &Loss| {
+            format!(
+                "{} {} from the {} did not go on to the {}",
+                loss.count,
+                loss.kind,
+                loss.direction.sender(),
+                loss.direction.receiver()
+            )
+        };
+        let other = facts.pair.as_ref().map(|pair| format!(" (its other leg is connection {})", pair.other)).unwrap_or_default();
+        return format!("in the proxy{other}: {}", lost.iter().map(describe).collect::<Vec<_>>().join("; "));
+    }
+    if facts.transport == Transport::Tls {
+        return ENCRYPTED.to_owned();
+    }
+    for direction in Direction::BOTH {
+        if let count @ 1.. = facts.unacknowledged_retransmissions[direction.index()] {
+            let (repeats, receiver) = (counted(count, "retransmission"), direction.receiver());
+            return format!(
+                "between the capture point and the {receiver}: its TCP did not acknowledge the last bytes, despite {repeats}"
+            );
+        }
+    }
+    let up = Direction::Up.index();
+    let unanswered = facts.pings.unanswered;
+    let timed_out = finding.verdict == Verdict::BrokerKeepAliveTimeout;
+    if timed_out && finding.last_accepted.is_some() && finding.last_accepted != facts.last[up] {
+        "between the capture point and the broker: the client's last packets passed here, but did not restart the broker's timer"
+            .to_owned()
+    } else if finding.ping_wait_us.is_some() && facts.proxied {
+        format!(
+            "not in the proxy: {unanswered} PINGREQ got no PINGRESP in time; the broker did not answer, or a toxic delayed a packet"
+        )
+    } else if finding.ping_wait_us.is_some() {
+        format!(
+            "unknown: {unanswered} PINGREQ passed the capture point and no PINGRESP came back; a capture at the broker would show which was lost"
+        )
+    } else if timed_out && finding.last_accepted.is_some() {
+        let point = if facts.proxied { "proxy" } else { "capture point" };
+        format!("before the {point}, if anywhere: the client sent no PINGREQ in time, or it was lost on the way here")
+    } else if facts.missing_bytes > 0 {
+        format!("unknown: {} bytes are missing from the capture or not decodable", facts.missing_bytes)
+    } else {
+        "no loss was observed".to_owned()
+    }
+}
