@@ -1,38 +1,24 @@
 //! Tests of `troupemq lab`, against this broker and Mosquitto.
 
 mod captures;
+mod client;
 mod experiment;
+mod process;
+mod proxy;
+mod transports;
 mod walk_through;
 
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::harness::config::Config;
 use crate::harness::node::Node;
-use crate::harness::script::{self, Finished};
+use crate::harness::script::{self, Finished, Running};
 use crate::harness::{SOON, ports, program, wait};
-
-/// A process that ends with the test.
-struct Background(Child);
-
-impl Background {
-    fn listening(command: &mut Command, port: u16) -> Self {
-        let process = Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-        wait::until("the port is open", SOON, || TcpStream::connect(("127.0.0.1", port)).ok());
-        process
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 fn command(folder: &Path, arguments: &str) -> Command {
     let mut command = Command::new(program());
@@ -41,20 +27,39 @@ fn command(folder: &Path, arguments: &str) -> Command {
 }
 
 fn lab(folder: &Path, arguments: &str) -> Finished {
-    script::run(&mut command(folder, arguments), Duration::from_secs(90))
+    script::run(&mut command(folder, arguments), Duration::from_secs(110))
 }
 
 fn json(finished: &Finished) -> Value {
     serde_json::from_str(&finished.stdout).unwrap_or_else(|error| panic!("{error}: {}{}", finished.stdout, finished.stderr))
 }
 
+/// The `connections` of an undamaged file.
+fn analyze(folder: &Path, file: &str) -> Vec<Value> {
+    let run = lab(folder, &format!("analyze {file} --json"));
+    assert_eq!(run.code, Some(0), "{file}: {}", run.stderr);
+    json(&run)["connections"].as_array().unwrap().clone()
+}
+
+/// The values of some fields of an object, as an array.
+fn fields(object: &Value, names: &str) -> Value {
+    names.split(' ').map(|name| object.get(name).unwrap_or_else(|| panic!("no {name} in {object}")).clone()).collect()
+}
+
+#[track_caller]
+fn assert_error(run: &Finished, expected: &str) {
+    assert!(run.code == Some(2) && run.stderr.contains(expected), "expected {expected:?}: {run:?}");
+}
+
 fn node(keep_alive: &str) -> Node {
     Node::ready(Config { mqtt: format!("<keep-alive>{keep_alive}</keep-alive>"), ..Config::default() })
 }
 
-fn mosquitto(folder: &Path) -> (Background, u16) {
+fn mosquitto(folder: &Path) -> (Running, u16) {
     let (port, config) = (ports::reserve(), folder.join("mosquitto.conf"));
-    std::fs::write(&config, format!("listener {port} 127.0.0.1\nallow_anonymous true\n")).unwrap();
+    std::fs::write(&config, format!("listener {port} 127.0.0.1\nallow_anonymous true\nlog_dest none\n")).unwrap();
     let program = if Path::new("/usr/sbin/mosquitto").exists() { "/usr/sbin/mosquitto" } else { "mosquitto" };
-    (Background::listening(Command::new(program).arg("-c").arg(config), port), port)
+    let broker = script::start(Command::new(program).arg("-c").arg(config));
+    wait::until("Mosquitto listens", SOON, || TcpStream::connect(("127.0.0.1", port)).ok());
+    (broker, port)
 }

@@ -1,38 +1,69 @@
-//! Runs the commands of docs/lab.md, and compares the outcomes with those that the page shows.
+//! Runs the commands of docs/lab.md, and compares their output with the page.
 
-use super::{Background, command, lab, node};
+use std::fs;
+use std::path::Path;
+
+use super::process::Proxy;
+use super::{captures, lab, node};
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::{ports, repository};
+use crate::harness::{SOON, repository, wait};
 
-/// Times and ports differ between runs, so only three words from each of these markers are compared.
-fn outcomes(text: &str) -> Vec<String> {
-    let after = |marker| {
-        text.match_indices(marker).map(move |(at, _)| text[at..].split([' ', '\n']).take(3).collect::<Vec<_>>().join(" "))
-    };
-    ["ended with ", "Verdict: ", "added toxic ", "matches the "].into_iter().flat_map(after).collect()
+/// The arguments of each command, with the output that the page shows.
+fn steps(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.split("\n$ troupemq lab ")
+        .skip(1)
+        .map(|step| step.split("\n```").next().unwrap())
+        .map(|step| step.split_once('\n').unwrap_or((step, "")))
 }
 
-#[test]
-fn the_documented_commands_give_the_documented_outcomes() {
-    let _permit = acquire(Weight::Node);
-    let (node, folder) = (node("<max-keep-alive>2</max-keep-alive>"), tempfile::tempdir().unwrap());
-    let (proxy, control) = (ports::reserve(), ports::reserve());
-    let page = std::fs::read_to_string(repository().join("docs/lab.md")).unwrap();
-    let page = page
-        .replace("127.0.0.1:1883", &node.mqtt().to_string())
-        .replace(":25883 ", &format!(":{proxy} "))
-        .replace(":25884 ", &format!(":{control} "));
-    let (mut background, mut compared) = (Vec::new(), 0);
-    for step in page.split("\n$ troupemq lab ").skip(1) {
-        let (arguments, shown) = step.split_once('\n').unwrap_or((step, ""));
-        if let Some(arguments) = arguments.strip_suffix(" &") {
-            background.push(Background::listening(&mut command(folder.path(), arguments), proxy));
-            continue;
-        }
-        let (run, expected) = (lab(folder.path(), arguments), outcomes(shown.split("```").next().unwrap()));
-        assert_ne!(run.code, Some(2), "{arguments}: {}", run.stderr);
-        assert_eq!(outcomes(&run.stdout), expected, "{arguments}: {}", run.stdout);
-        compared += expected.len();
+/// Masks times, addresses and the counts that differ between runs, and merges repeated lines.
+fn comparable(output: &str) -> Vec<String> {
+    let mask = |line: &str| {
+        let words: Vec<&str> = [""].into_iter().chain(line.split_whitespace()).chain([""]).collect();
+        let word = |around: &[&'_ str]| {
+            let varies = around[1].contains(['.', ':']) || around[0] == "toxic" || ["PUBLISH", "records"].contains(&around[2]);
+            if varies && around[1].contains(|c: char| c.is_ascii_digit()) && !around[1].starts_with("mqtt=") {
+                "#".to_owned()
+            } else {
+                around[1].to_owned()
+            }
+        };
+        words.windows(3).map(word).collect::<Vec<_>>().join(" ")
+    };
+    let mut lines: Vec<String> = output.lines().map(mask).collect();
+    lines.dedup();
+    lines
+}
+
+fn check(folder: &Path, arguments: &str, shown: &str) {
+    if arguments.starts_with("analyze lab.jsonl") {
+        // The proxy writes its recording on another thread.
+        wait::until("the recording has the close", SOON, || {
+            let run = lab(folder, arguments);
+            (run.code == Some(0) && !run.stdout.contains("still_open")).then_some(())
+        });
     }
-    assert!(compared >= 8, "{compared}");
+    let run = lab(folder, arguments);
+    assert_eq!(comparable(&run.stdout), comparable(shown), "{arguments}\n{}{}", run.stdout, run.stderr);
+}
+
+/// Each toxic selects one client id, so the sections of the page can run in parallel.
+#[test]
+fn the_documented_commands_give_the_documented_output() {
+    let _permit = acquire(Weight::Node);
+    let node = node("<max-keep-alive>4</max-keep-alive>");
+    let page = fs::read_to_string(repository().join("docs/lab.md")).unwrap().replace("127.0.0.1:1883", &node.mqtt().to_string());
+    let (start, _) = steps(&page).next().unwrap();
+    let proxy = Proxy::start(&start.strip_suffix(" &").unwrap().replace(":25883", ":0").replace(":25884", ":0"));
+    let page =
+        page.replace("127.0.0.1:25883", &proxy.address().to_string()).replace("127.0.0.1:25884", &proxy.control().to_string());
+    let folder = proxy.folder();
+    fs::copy(captures::files().join("ethernet.pcap"), folder.join("capture.pcap")).unwrap();
+    assert!(steps(&page).count() >= 12);
+    std::thread::scope(|scope| {
+        for section in page.split("\n##") {
+            let steps = move || steps(section).filter(|(arguments, _)| !arguments.ends_with(" &"));
+            scope.spawn(move || steps().for_each(|(arguments, shown)| check(folder, arguments, shown)));
+        }
+    });
 }
