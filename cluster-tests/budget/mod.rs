@@ -2,3 +2,4 @@
 
 mod cgroup;
 mod queues;
+mod retained;

@@ -72,7 +72,7 @@ pub(super) async fn run(
     let verdict = Records::verify(parts);
     verdict.report(rules, outcome);
     if pool.failures.is_empty() && rates.subscribed {
-        verdict.add_faults(rules, outcome);
+        verdict.add_retained_faults(rules, outcome);
         // A stored retained message must arrive even on a QoS 0 subscription.
         if plan.qos == QoS::AtMostOnce {
             outcome.fault_if(verdict.lost, "retained messages lost");

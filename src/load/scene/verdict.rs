@@ -40,6 +40,10 @@ impl Rules {
 const FULL_QUEUES: &str = "servers drop messages when a subscriber's queue is full, often at 1,000 messages; raise that limit \
     (max-queue-size, max_queued_messages) or keep fewer messages in flight";
 
+/// A note on the usual cause of lost retained messages.
+const RETAINED_LIMITS: &str = "some servers queue all retained messages for a new subscription at once and drop those above a \
+    limit (max_queued_messages in Mosquitto); raise it, or allow the subscribers more time with --drain";
+
 /// The totals of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Verdict {
@@ -129,9 +133,18 @@ impl Verdict {
     /// Adds the violations to the outcome as faults. Callers skip this if the scene failed, because
     /// the totals then mean little.
     pub(super) fn add_faults(&self, rules: Rules, outcome: &mut Outcome) {
+        self.add_faults_with(rules, FULL_QUEUES, outcome);
+    }
+
+    /// Like `add_faults`, for retained messages that were sent to new subscriptions.
+    pub(super) fn add_retained_faults(&self, rules: Rules, outcome: &mut Outcome) {
+        self.add_faults_with(rules, RETAINED_LIMITS, outcome);
+    }
+
+    fn add_faults_with(&self, rules: Rules, advice_on_loss: &str, outcome: &mut Outcome) {
         outcome.fault_if(self.lost, rules.lost());
         if self.lost > 0 {
-            outcome.notes.push(FULL_QUEUES.to_owned());
+            outcome.notes.push(advice_on_loss.to_owned());
         }
         if rules.qos == QoS::AtLeastOnce {
             if self.duplicates > 0 {

@@ -1,224 +1,117 @@
-//! Finds and delivers the retained messages for a new subscription, from the local replicas.
+//! Answers a SUBSCRIBE, and starts the delivery of its retained messages (`worker::retained`).
 
-use std::collections::HashMap;
-use std::rc::Rc;
+mod eager;
+
 use std::sync::Arc;
-use std::time::Duration;
 
+use super::Client;
 use crate::actor::context::ServerContext;
-use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::Identity;
-use crate::actor::publish;
-use crate::actor::worker::hub::Local;
 use crate::actor::worker::queue::QueueItem;
-use crate::cluster::SubmitError;
+pub(super) use crate::actor::worker::retained::Watch;
+use crate::actor::worker::retained::{Page, RetainedFeed, Wanted, store};
 use crate::mqtt::packet::RetainHandling;
-use crate::mqtt::{Delivery, Message, QoS, SubscriptionIds, topic_filter};
-use crate::replica::{Command, ConnectionRef, Position, ShardId, State, Target};
-use crate::session::Subscription;
-use crate::signal::{DropReason, Receiver};
-use crate::telemetry::RateLimited;
+use crate::mqtt::{QoS, ReasonCode};
+use crate::replica::{ConnectionRef, State};
+use crate::session::{Subscription, Ticket};
 
-/// Limits on the retained messages that are submitted to a replicated queue at a time.
-const WINDOW_BYTES: usize = 4 * 1024 * 1024;
-const WINDOW_MESSAGES: usize = 256;
-/// Retry delay when the shard is overloaded.
-const RETRY: Duration = Duration::from_millis(20);
-/// Retry delay when the shard has no reachable leader.
-const UNAVAILABLE_RETRY: Duration = Duration::from_millis(500);
+pub use eager::{Queued, Replicated, Retained, enqueue, enqueue_all, find, push};
 
-static NOT_QUEUED: RateLimited = RateLimited::new(Duration::from_secs(10));
-
-/// The retained messages for new subscriptions.
-pub struct Retained {
-    /// Messages for the connection's in-memory queue.
-    pub own: Vec<Delivery>,
-    /// Messages for the session's replicated queue.
-    pub replicated: Replicated,
-}
-
-/// Messages for a replicated queue, in order.
-pub struct Replicated(std::vec::IntoIter<Queued>);
-
-/// A retained message for one subscription.
-pub struct Queued {
-    message: Arc<Message>,
-    qos: QoS,
-    subscription_ids: SubscriptionIds,
-}
-
-impl Replicated {
-    /// The next window of messages to submit, or `None` at the end.
-    pub fn next_window(&mut self) -> Option<Vec<Queued>> {
-        let (mut bytes, mut window) = (0, Vec::new());
-        while bytes < WINDOW_BYTES
-            && window.len() < WINDOW_MESSAGES
-            && let Some(next) = self.0.next()
-        {
-            bytes += next.message.size_bytes();
-            window.push(next);
-        }
-        (!window.is_empty()).then_some(window)
+impl Client {
+    /// Call this before a SUBSCRIBE is submitted, and pass the result to `subscribed`.
+    pub(super) fn watch_retained(&self, identity: &Identity) -> Watch {
+        let next_seq = |state: &State| state.session(identity.client()).map(|session| session.queue_head.next_seq);
+        let cluster = self.local.node().cluster().filter(|_| identity.persistent);
+        let live_from_seq = cluster.and_then(|cluster| cluster.read(identity.shard, next_seq)).flatten().unwrap_or(u64::MAX);
+        Watch::start(&self.local, self.connection.connection, live_from_seq)
     }
-}
 
-/// Finds the retained messages for new subscriptions.
-pub fn find(local: &Rc<Local>, identity: &Identity, subscriptions: &[Subscription], existed: &[bool]) -> Retained {
-    let (mut own, mut replicated) = (Vec::new(), Vec::new());
-    for (subscription, existed) in subscriptions.iter().zip(existed) {
-        let wanted = match subscription.options.retain_handling {
-            RetainHandling::Send => true,           // [MQTT-3.3.1-9]
-            RetainHandling::SendIfNew => !*existed, // [MQTT-3.3.1-10]
-            RetainHandling::DoNotSend => false,     // [MQTT-3.3.1-11]
-        };
-        // A shared subscription gets no retained messages (MQTT 5 section 4.8.2).
-        if !wanted || subscription.filter.share.is_some() {
-            continue;
+    /// Sends SUBACK and the matching retained messages. For a persistent session, the first page and
+    /// the cursors are stored before SUBACK, so a client that has its SUBACK gets all pages.
+    pub(super) fn subscribed(
+        &mut self,
+        (ticket, watch): (Ticket, Watch),
+        subscriptions: &[Subscription],
+        existed: &[bool],
+        identity: &Identity,
+    ) {
+        let codes: Vec<ReasonCode> = subscriptions.iter().map(|subscription| granted(subscription.options.qos)).collect();
+        let connection = self.connection.connection;
+        let (mut feed, page) = self.first_page(&watch, subscriptions, existed, identity);
+        let page = page.for_shard(identity.client(), self.connection);
+        if page.is_some() {
+            feed.begin_storing(true);
         }
-        for message in matching(local.node(), subscription) {
-            let qos = message.qos.min(subscription.options.qos);
-            let subscription_ids: SubscriptionIds = subscription.identifier.into_iter().collect();
-            if qos != QoS::AtMostOnce && identity.persistent {
-                replicated.push(Queued { message, qos, subscription_ids });
-            } else {
-                own.push(publish::delivery(&message, qos, true, subscription_ids));
+        // Most subscriptions match no retained message, and need no queue actor yet.
+        if !feed.is_finished() {
+            self.local.post(connection, QueueItem::Queued);
+            if let Some(queue) = self.local.queue(connection) {
+                queue.retained.replace(Some(feed));
             }
         }
-    }
-    Retained { own, replicated: Replicated(replicated.into_iter()) }
-}
-
-/// Puts retained messages into the connection's in-memory queue.
-pub fn push(local: &Rc<Local>, connection: ConnectionRef, own: Vec<Delivery>) {
-    for delivery in own {
-        local.post(connection.connection, QueueItem::Push { delivery: Box::new(delivery), retained: true });
-    }
-}
-
-/// The retained messages that match a subscription: those in the shards, updated with those still
-/// in outboxes. The shards are read first, so a message that is consumed in between is not missed.
-fn matching(node: &ServerContext, subscription: &Subscription) -> Vec<Arc<Message>> {
-    let Some(cluster) = node.cluster() else { return Vec::new() };
-    let filter = &subscription.filter;
-    let now_ms = clock::wall_ms();
-    let shards: Vec<ShardId> =
-        if filter.has_wildcard() { (0..cluster.shards()).map(ShardId).collect() } else { vec![node.shard_of(&filter.filter)] };
-    let mut messages = Vec::new();
-    let mut taken = HashMap::new();
-    for shard in shards {
-        let read = |state: &State| {
-            messages.append(&mut state.retained_matching(&filter.filter, now_ms));
-            (0..cluster.shards()).map(|source| state.taken(ShardId(source))).collect::<Vec<_>>()
+        let Some(page) = page else {
+            return self.machine.handle_subscribed(ticket, &codes, self.now, &mut self.effects);
         };
-        taken.insert(shard, cluster.read(shard, read).unwrap_or_default());
-    }
-    for source in 0..cluster.shards() {
-        let of = |taken: &Vec<Position>| taken.get(usize::from(source)).copied().unwrap_or_default();
-        let first = taken.values().map(of).min().unwrap_or_default();
-        let untaken = cluster.read(ShardId(source), |state| state.to_retain_after(first)).unwrap_or_default();
-        for (position, message) in untaken {
-            let is_untaken = taken.get(&node.shard_of(&message.topic)).is_some_and(|taken| position > of(taken));
-            if is_untaken && topic_filter::matches(&filter.filter, &message.topic) {
-                put(&mut messages, message, now_ms);
-            }
-        }
-    }
-    messages
-}
-
-/// Applies an outbox message to the result, as the topic's shard will.
-fn put(messages: &mut Vec<Arc<Message>>, message: Arc<Message>, now_ms: u64) {
-    messages.retain(|known| known.topic != message.topic);
-    if !message.payload.is_empty() && !message.is_expired(now_ms) {
-        messages.push(message);
-    }
-}
-
-/// Queues all messages in order, one window at a time, so that one subscriber does not use up the
-/// shard's capacity. Retries while the connection lasts. Any that remain are only sent at the next
-/// SUBSCRIBE.
-pub fn enqueue_all(node: Arc<ServerContext>, connection: ConnectionRef, identity: Identity, mut messages: Replicated) {
-    let Some(first) = messages.next_window() else { return };
-    actix_rt::spawn(async move {
-        let mut window = Some(first);
-        while let Some(queued) = window {
-            let mut failed = propose(&node, connection, &identity, commands(&identity, queued)).await;
-            while !failed.is_empty() {
-                let again = still_to_queue(&node, &identity, failed);
-                actix_rt::time::sleep(UNAVAILABLE_RETRY).await;
-                if !is_current(&node, connection, &identity) {
-                    return;
+        self.subscribing += 1;
+        let stored = store(Arc::clone(self.local.node()), identity.shard, page, false);
+        let identity = identity.clone();
+        self.defer_first(stored, move |is_stored, client, ctx| {
+            client.subscribing -= 1;
+            if is_stored {
+                client.machine.handle_subscribed(ticket, &codes, client.now, &mut client.effects);
+                if let Some(queue) = client.local.queue(connection) {
+                    queue.retained.borrow_mut().iter_mut().for_each(|feed| feed.end_storing(true));
+                    queue.post(QueueItem::Queued);
                 }
-                failed = propose(&node, connection, &identity, again).await;
+            } else if is_current(client.local.node(), client.connection, &identity) {
+                // A connection that was taken over is closed by its shard instead.
+                client.unavailable();
             }
-            if !is_current(&node, connection, &identity) {
-                return;
+            client.run_effects(ctx);
+        });
+    }
+
+    /// Takes the connection's feed from its queue actor, and adds the new subscriptions.
+    fn first_page(
+        &self,
+        watch: &Watch,
+        subscriptions: &[Subscription],
+        existed: &[bool],
+        identity: &Identity,
+    ) -> (Box<RetainedFeed>, Page) {
+        let running = self.local.queue(self.connection.connection).and_then(|queue| queue.retained.take());
+        let mut feed = running.unwrap_or_else(|| Box::new(RetainedFeed::new(watch.live_from_seq)));
+        let (mut page, seen) = (Page::default(), watch.seen());
+        // A shared subscription gets no retained messages (MQTT 5 section 4.8.2).
+        for (subscription, existed) in subscriptions.iter().zip(existed).filter(|(new, _)| new.filter.share.is_none()) {
+            let filter = subscription.filter.filter.clone();
+            if wants_retained(subscription, *existed) {
+                let (qos, identifier) = (subscription.options.qos, subscription.identifier);
+                let wanted = Wanted { filter, qos, identifier, is_durable: identity.persistent };
+                feed.subscribe(wanted, &seen, &mut page, &**self.local.node());
+            } else if !existed {
+                // An earlier subscription with this filter may have left a scan.
+                feed.cancel(&filter);
             }
-            window = messages.next_window();
         }
-    });
-}
-
-/// Queues one window in order. Returns false if the connection has ended or the shard is
-/// unreachable.
-pub async fn enqueue(node: Arc<ServerContext>, connection: ConnectionRef, identity: Identity, window: Vec<Queued>) -> bool {
-    is_current(&node, connection, &identity)
-        && propose(&node, connection, &identity, commands(&identity, window)).await.is_empty()
-}
-
-/// Selects the commands to retry. A message with an unknown outcome is signalled as dropped
-/// instead, because a retry could duplicate it.
-fn still_to_queue(node: &ServerContext, identity: &Identity, failed: Vec<(Command, SubmitError)>) -> Vec<Command> {
-    crate::warn_limited!(
-        NOT_QUEUED,
-        client = %identity.client(),
-        messages = failed.len(),
-        "retained messages for a SUBSCRIBE are delayed: the session's shard has no reachable leader"
-    );
-    let (unknown, again): (Vec<_>, Vec<_>) = failed.into_iter().partition(|(_, error)| *error == SubmitError::Unknown);
-    for (command, _) in unknown {
-        if let Command::Enqueue { message, .. } = command {
-            let lost = publish::delivery(&message, message.qos, true, SubscriptionIds::new());
-            let receiver = Receiver::Client(identity.client().clone());
-            node.signals.dropped(&lost, receiver, DropReason::InternalError, clock::wall_ms());
-        }
+        (feed, page)
     }
-    again.into_iter().map(|(command, _)| command).collect()
 }
 
-/// Submits commands in order, and returns those that failed.
-async fn propose(
-    node: &Arc<ServerContext>,
-    connection: ConnectionRef,
-    identity: &Identity,
-    commands: Vec<Command>,
-) -> Vec<(Command, SubmitError)> {
-    let Some(cluster) = node.cluster() else {
-        return commands.into_iter().map(|command| (command, SubmitError::Unavailable)).collect();
-    };
-    let submit = |command: Command| (command.clone(), cluster.submit(identity.shard, command));
-    let proposed: Vec<_> = commands.into_iter().map(submit).collect();
-    let mut failed = Vec::new();
-    for (command, outcome) in proposed {
-        let mut outcome = outcome.await;
-        while matches!(outcome, Err(SubmitError::Overloaded)) && is_current(node, connection, identity) {
-            actix_rt::time::sleep(RETRY).await;
-            outcome = cluster.submit(identity.shard, command.clone()).await;
-        }
-        if let Err(error) = outcome {
-            failed.push((command, error));
-        }
+fn wants_retained(subscription: &Subscription, existed: bool) -> bool {
+    match subscription.options.retain_handling {
+        RetainHandling::Send => true,          // [MQTT-3.3.1-9]
+        RetainHandling::SendIfNew => !existed, // [MQTT-3.3.1-10]
+        RetainHandling::DoNotSend => false,    // [MQTT-3.3.1-11]
     }
-    failed
 }
 
-fn commands(identity: &Identity, window: Vec<Queued>) -> Vec<Command> {
-    let command = |Queued { message, qos, subscription_ids }| {
-        let client = identity.client().clone();
-        let target = Target::Session { client, qos, retain: true, subscription_ids, retained_origin: true };
-        Command::Enqueue { message, targets: vec![target] }
-    };
-    window.into_iter().map(command).collect()
+fn granted(qos: QoS) -> ReasonCode {
+    match qos {
+        QoS::AtMostOnce => ReasonCode::Success,
+        QoS::AtLeastOnce => ReasonCode::GrantedQoS1,
+        QoS::ExactlyOnce => ReasonCode::GrantedQoS2,
+    }
 }
 
 /// Whether the connection owns its session, according to the local routing table.

@@ -25,6 +25,7 @@ use super::close_pacer::ClosePacer;
 use super::ledger::Ledger;
 use super::paused_reads::PausedReads;
 use super::queue::{Queue, QueueItem, QueueMailbox};
+use super::retained::Watches;
 use super::timers::{self, Timers};
 
 /// The hub's entry for a connection. To stay small, it stores only the parts of the `Grant` that
@@ -65,6 +66,7 @@ pub struct Local {
     /// Connections whose queues hold messages that may expire, or have a backlog.
     ticking: RefCell<Vec<u64>>,
     pub(super) ledger: Ledger,
+    pub(super) retained_watches: Watches,
     pub(crate) paused_reads: PausedReads,
     pub(crate) close_pacer: Rc<ClosePacer>,
 }
@@ -79,6 +81,7 @@ impl Local {
             timers: RefCell::default(),
             ticking: RefCell::default(),
             ledger: Ledger::default(),
+            retained_watches: Watches::default(),
             paused_reads: PausedReads::default(),
             close_pacer: Rc::default(),
         })
@@ -124,7 +127,10 @@ impl Local {
     }
 
     fn has_entries(&self, grant: &Grant) -> bool {
-        let read = |state: &State| state.session(grant.client()).is_some_and(|session| !session.queue.entries.is_empty());
+        let read = |state: &State| {
+            state.session(grant.client()).is_some_and(|session| !session.queue.entries.is_empty())
+                || state.retained_cursors(grant.client()).next().is_some()
+        };
         self.node.cluster().and_then(|cluster| cluster.read(grant.shard, read)).unwrap_or(true)
     }
 
@@ -150,6 +156,7 @@ impl Local {
     /// Passes a message to the connection's queue actor, or directly to the client if the queue is
     /// idle.
     fn deliver(self: &Rc<Self>, connection: u64, delivery: Box<Delivery>) {
+        self.retained_watches.note(connection, &delivery.message);
         if let Some(LocalClient { mailbox, queue: Some(queue), .. }) = self.clients.borrow().get(&connection)
             && queue.fast_path.pass(delivery.qos, delivery.message.size_bytes(), mailbox.len())
         {
@@ -165,6 +172,11 @@ impl Local {
             Some(queue) => queue.post(QueueItem::Completed(count)),
             None => {}
         }
+    }
+
+    /// The connection's queue actor, if it has been started.
+    pub(crate) fn queue(&self, connection: u64) -> Option<Rc<QueueMailbox>> {
+        self.clients.borrow().get(&connection)?.queue.clone()
     }
 
     /// Posts to the queue actor only if it has been started.

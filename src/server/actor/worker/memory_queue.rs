@@ -234,6 +234,14 @@ impl MemoryQueue {
         memory.limits.percent_used(self.weight, self.waiting_bytes, memory.queued_bytes())
     }
 
+    /// Whether the queue has reached a quarter of any of its limits.
+    pub(super) fn is_filling(&self, local: &Local) -> bool {
+        let limits = &local.node().settings.queue;
+        self.queue.counted_len() * 4 >= limits.max_queue_size as usize
+            || self.queue.qos0_bytes() * 4 >= limits.qos0_bytes_max
+            || self.percent_of_bytes(local) >= 25
+    }
+
     /// Updates the queue's entry in the node's list, and warns when the queue becomes nearly full.
     pub(super) fn list(&mut self, local: &Local, connection: u64, client: &ByteString, in_flight: usize) {
         if !self.needs_tick() {

@@ -8,4 +8,5 @@ mod ledger;
 mod memory_queue;
 pub mod paused_reads;
 pub mod queue;
+pub(crate) mod retained;
 pub mod timers;

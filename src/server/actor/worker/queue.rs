@@ -4,6 +4,9 @@
 //! It runs on the client's arbiter. A delivery therefore needs no round trip to the shard's leader,
 //! and a leader change does not interrupt it.
 
+mod retained;
+
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +29,8 @@ use super::fast_path::FastPath;
 use super::fetch::{self, Fetched};
 use super::hub::Local;
 use super::memory_queue::{MemoryQueue, Receiving};
+use super::retained::RetainedFeed;
+use retained::EntryStep;
 
 /// Entries read from the replica at a time.
 const READ_MAX: usize = 64;
@@ -68,6 +73,8 @@ pub enum QueueItem {
 pub(crate) struct QueueMailbox {
     mailbox: Mailbox<QueueItem>,
     pub(crate) fast_path: FastPath,
+    /// The retained messages left to send. The client actor adds subscriptions to it.
+    pub(crate) retained: RefCell<Option<Box<RetainedFeed>>>,
 }
 
 impl QueueMailbox {
@@ -111,6 +118,8 @@ pub struct Queue {
     batch: Vec<QueueItem>,
     grant: Option<Grant>,
     waiting: MemoryQueue,
+    /// The size of the retained feed, as last counted in the node's memory.
+    retained_bytes: usize,
     /// The position in the replicated queue up to which entries were passed to the client actor.
     cursor: u64,
     /// Entries up to this position were sent on an earlier connection.
@@ -136,7 +145,11 @@ impl Queue {
     pub(crate) fn start_for(local: Rc<Local>, connection: u64, client: ClientMailbox, grant: Option<Grant>) -> Rc<QueueMailbox> {
         tracing::trace!(connection, "queue starts");
         let inbox = Arc::new(Inbox::default());
-        let mailbox = Rc::new(QueueMailbox { mailbox: Mailbox::new(Arc::clone(&inbox)), fast_path: FastPath::default() });
+        let mailbox = Rc::new(QueueMailbox {
+            mailbox: Mailbox::new(Arc::clone(&inbox)),
+            fast_path: FastPath::default(),
+            retained: RefCell::default(),
+        });
         let queue = Self {
             local,
             client,
@@ -144,6 +157,7 @@ impl Queue {
             batch: Vec::new(),
             grant: None,
             waiting: MemoryQueue::default(),
+            retained_bytes: 0,
             cursor: 0,
             sent_seq: 0,
             may_have_entries: false,
@@ -199,6 +213,7 @@ impl Queue {
             cluster.read(grant.shard, |state| state.session(grant.client()).map(|s| s.queue_head.sent_seq)).flatten()
         });
         self.sent_seq = sent.unwrap_or(0);
+        self.resume_retained(&grant);
         self.grant = Some(grant);
     }
 
@@ -208,7 +223,16 @@ impl Queue {
             in_flight: self.own.fast_path.in_flight(),
             window: self.grant.as_ref().map_or(0, |grant| grant.window.into()),
         };
-        self.waiting.push(&self.local, (delivery, retained), receiving, raise_dropped(&self.local, self.grant.as_ref()));
+        let dropped = raise_dropped(&self.local, self.grant.as_ref());
+        if self.is_retained_feed_full() {
+            return dropped(&delivery, DropReason::ClientMessageQueueFull);
+        }
+        let live = (!retained && self.has_retained()).then(|| Arc::clone(&delivery.message));
+        if self.waiting.push(&self.local, (delivery, retained), receiving, dropped)
+            && let Some(live) = live
+        {
+            self.on_live(&live);
+        }
     }
 
     /// Reports congestion above half of the queue's limit in messages or bytes, and its end at three
@@ -230,7 +254,7 @@ impl Queue {
             && !self.may_have_entries
             && self.waiting.queue().is_empty()
             && self.inbox.is_empty();
-        if let Some(grant) = self.grant.as_ref().filter(|_| is_idle) {
+        if let Some(grant) = self.grant.as_ref().filter(|_| is_idle && !self.has_retained()) {
             // As in HiveMQ, messages in flight count against the queue's limit.
             self.own.fast_path.open(usize::from(grant.window).min(self.local.node().settings.queue.max_queue_size as usize));
         }
@@ -254,6 +278,7 @@ impl Queue {
         }
         let window = usize::from(grant.window);
         let mut batch = Batch::default();
+        self.sync_retained();
         if self.may_have_entries && self.own.fast_path.in_flight() < window {
             self.deliver_entries(window - self.own.fast_path.in_flight(), &mut batch, ctx);
         }
@@ -261,8 +286,9 @@ impl Queue {
         while !batch.is_full() {
             // Entries that remain from a persistent session are older than those in memory, so they
             // go first [MQTT-4.6.0-5].
-            let capacity = if self.may_have_entries { 0 } else { window.saturating_sub(self.own.fast_path.in_flight()) };
-            match self.waiting.pop(&self.local, capacity, now_ms, |_, _| true) {
+            let quota = window.saturating_sub(self.own.fast_path.in_flight());
+            let live_quota = if self.may_have_entries { 0 } else { quota };
+            match self.pop_with_retained(quota, live_quota, now_ms, ctx) {
                 Pop::Deliver(delivery) => {
                     if delivery.qos != QoS::AtMostOnce {
                         self.own.fast_path.handed_out();
@@ -313,6 +339,19 @@ impl Queue {
                 }
                 break;
             };
+            match self.order_entry(&grant, &entry, batch) {
+                EntryStep::Send => {}
+                EntryStep::Skip => {
+                    self.cursor = entry.seq;
+                    // No acknowledgement will wake the actor for the entries behind it.
+                    self.own.post(QueueItem::Queued);
+                    continue;
+                }
+                EntryStep::Wait => {
+                    self.may_have_entries = true;
+                    break;
+                }
+            }
             batch.add(entry.message.as_deref());
             if let Some(message) = &entry.message {
                 self.waiting.handed_out(&self.local, message);
@@ -423,6 +462,8 @@ impl Actor for Queue {
     fn stopped(&mut self, _: &mut Self::Context) {
         // As in HiveMQ, messages in memory end with the connection and are not counted as dropped.
         self.waiting.clear(&self.local, self.connection);
+        self.own.retained.take();
+        self.sync_retained();
         self.local.ledger.report(self.local.node().memory());
         if self.congested {
             self.local.node().congestion.set(self.connection, false);
@@ -440,6 +481,7 @@ impl InboxHandler for Queue {
     fn on_mail(&mut self, ctx: &mut Self::Context) {
         let mut batch = std::mem::take(&mut self.batch);
         self.inbox.take(&mut batch);
+        self.sync_retained();
         let mut delivered = false;
         for item in batch.drain(..) {
             self.handle_item(item, ctx);
@@ -452,13 +494,14 @@ impl InboxHandler for Queue {
         }
         self.batch = batch;
         self.deliver(ctx);
+        self.sync_retained();
         self.report_congestion();
         self.open_fast_path_if_idle();
         self.local.ledger.report(self.local.node().memory());
         if let Some(grant) = &self.grant {
             self.waiting.list(&self.local, self.connection, grant.client(), self.own.fast_path.in_flight());
         }
-        let needs_tick = self.may_have_entries || self.waiting.needs_tick();
+        let needs_tick = self.may_have_entries || self.waiting.needs_tick() || self.has_retained();
         if needs_tick && !std::mem::replace(&mut self.ticking, true) {
             self.local.ask_for_tick(self.connection);
         }

@@ -1,0 +1,174 @@
+//! The queue actor's part in sending retained messages. See `worker::retained`.
+
+use std::sync::Arc;
+
+use actix::fut::ActorFutureExt;
+use actix::{AsyncContext, Context, WrapFuture};
+use bytestring::ByteString;
+
+use super::{Batch, Queue};
+use crate::actor::mailbox::messages::{ClientItem, Grant};
+use crate::actor::worker::retained::{Page, RetainedFeed, Wanted, store};
+use crate::mqtt::{Delivery, Message, QoS, ReasonCode, SubscriptionFilter};
+use crate::queue::Pop;
+use crate::replica::command::QueueStep;
+use crate::replica::session::{QueueEntry, Session};
+use crate::replica::{Command, State};
+
+/// No page is added to a replicated queue that holds more retained messages than this, which earlier
+/// connections may have left.
+const STORED_RETAINED_MAX: u32 = 512;
+/// A feed may always use this much memory, however low the queue's limit is.
+const FEED_BYTES_MIN: usize = 1024 * 1024;
+
+/// How to go on with an entry of the replicated queue.
+pub(super) enum EntryStep {
+    Send,
+    Skip,
+    /// Try again later.
+    Wait,
+}
+
+/// The QoS and identifier of a session's subscription, if it still has it.
+fn options_of(session: &Session, filter: &ByteString) -> Option<(QoS, Option<u32>)> {
+    let record = session.subscriptions.get(&SubscriptionFilter { share: None, filter: filter.clone() })?;
+    Some((record.options.qos, record.identifier))
+}
+
+impl Queue {
+    /// Continues the scans that the session's earlier connections left incomplete.
+    pub(super) fn resume_retained(&self, grant: &Grant) {
+        let read = |state: &State| {
+            let session = state.session(grant.client())?;
+            let cursors = state.retained_cursors(grant.client()).filter_map(|(filter, cursor)| {
+                let (qos, identifier) = options_of(session, filter)?;
+                Some((Wanted { filter: filter.clone(), qos, identifier, is_durable: true }, cursor.clone()))
+            });
+            Some(cursors.collect::<Vec<_>>())
+        };
+        let node = &**self.local.node();
+        for (wanted, cursor) in node.cluster().and_then(|cluster| cluster.read(grant.shard, read)).flatten().unwrap_or_default() {
+            self.own.retained.borrow_mut().get_or_insert_with(|| Box::new(RetainedFeed::new(0))).resume(wanted, cursor, node);
+        }
+    }
+
+    pub(super) fn has_retained(&self) -> bool {
+        self.own.retained.borrow().is_some()
+    }
+
+    /// Whether ordering more live messages would take too much memory.
+    pub(super) fn is_retained_feed_full(&self) -> bool {
+        self.retained_bytes > self.local.node().memory().limits.queue.max(FEED_BYTES_MIN)
+    }
+
+    /// Notes a live message that the in-memory queue has accepted.
+    pub(super) fn on_live(&self, message: &Message) {
+        if let Some(feed) = self.own.retained.borrow_mut().as_mut() {
+            feed.on_live(message, &**self.local.node());
+        }
+    }
+
+    /// Brings the feed up to date with the queues, counts its memory, and ends it when it is done.
+    pub(super) fn sync_retained(&mut self) {
+        let mut slot = self.own.retained.borrow_mut();
+        if let Some(feed) = slot.as_mut() {
+            feed.live_from.get_or_insert(self.waiting.queue().next_number());
+            self.may_have_entries = feed.may_have_entries(self.may_have_entries);
+        }
+        slot.take_if(|feed| feed.is_finished());
+        let bytes = slot.as_ref().map_or(0, |feed| feed.size_bytes());
+        if bytes != self.retained_bytes {
+            self.local.ledger.change(self.local.node().memory(), bytes.cast_signed() - self.retained_bytes.cast_signed());
+            self.retained_bytes = bytes;
+        }
+    }
+
+    /// Takes the next message from memory, retained or live. QoS 1 and 2 need `quota` if they are
+    /// retained, and `live_quota` otherwise.
+    pub(super) fn pop_with_retained(&mut self, quota: usize, live_quota: usize, now_ms: u64, ctx: &mut Context<Self>) -> Pop {
+        let mut slot = self.own.retained.borrow_mut();
+        let Some(feed) = slot.as_mut() else { return self.waiting.pop(&self.local, live_quota, now_ms, |_, _| true) };
+        self.read_page(feed, ctx);
+        let live_from = feed.live_from.unwrap_or(0);
+        let is_live_turn = feed.take_live_turn(self.waiting.is_filling(&self.local));
+        let goes_first =
+            |number: u64, live: &Delivery| number < live_from || (is_live_turn && !feed.holds_back(&live.message.topic));
+        let live = self.waiting.pop(&self.local, live_quota, now_ms, goes_first);
+        if !matches!(live, Pop::Empty) {
+            return live;
+        }
+        if let Some(retained) = feed.pop(quota) {
+            self.waiting.handed_out(&self.local, &retained.message);
+            return Pop::Deliver(Box::new(retained));
+        }
+        self.waiting.pop(&self.local, live_quota, now_ms, |_, live| !feed.holds_back(&live.message.topic))
+    }
+
+    /// Reads the next page if it is due, and submits the part for the replicated queue.
+    fn read_page(&self, feed: &mut RetainedFeed, ctx: &mut Context<Self>) {
+        let node = self.local.node();
+        let (Some(grant), Some(cluster)) = (&self.grant, node.cluster()) else { return };
+        let mut page = Page::default();
+        while let Some(filter) = feed.due().cloned() {
+            let read = |state: &State| {
+                let session = state.session(grant.client()).filter(|session| session.connection == Some(grant.connection))?;
+                (session.queue.retained_count <= STORED_RETAINED_MAX).then(|| options_of(session, &filter))
+            };
+            let goes_on = match cluster.read(grant.shard, read).flatten() {
+                Some(Some(options)) => feed.fill(&mut page, options, &**node),
+                // The client has unsubscribed.
+                Some(None) => feed.cancel(&filter),
+                None => false,
+            };
+            if !goes_on {
+                break;
+            }
+        }
+        let Some(page) = page.for_shard(grant.client(), grant.connection) else { return };
+        feed.begin_storing(false);
+        let stored = store(Arc::clone(node), grant.shard, page, true);
+        ctx.spawn(stored.into_actor(self).map(|is_stored, queue, _| {
+            if !is_stored {
+                // The page stays marked as pending, so that no later page moves the cursor past it.
+                return queue.client.post(ClientItem::Close { reason_code: ReasonCode::ServerBusy, tell_shard: true });
+            }
+            if let Some(feed) = queue.own.retained.borrow_mut().as_mut() {
+                feed.end_storing(false);
+            }
+            queue.own.post(super::QueueItem::Queued);
+        }));
+    }
+
+    /// Orders an entry of the replicated queue against the retained messages. It may first hand some
+    /// of those to the client actor.
+    pub(super) fn order_entry(&mut self, grant: &Grant, entry: &QueueEntry, batch: &mut Batch) -> EntryStep {
+        let Some(message) = &entry.message else { return EntryStep::Send };
+        if !entry.retained_origin {
+            self.local.retained_watches.note(self.connection, message);
+        }
+        let mut slot = self.own.retained.borrow_mut();
+        let Some(feed) = slot.as_mut() else { return EntryStep::Send };
+        let node = &**self.local.node();
+        if !entry.retained_origin {
+            for delivery in feed.on_live_entry(entry.seq, message, node) {
+                if delivery.qos != QoS::AtMostOnce {
+                    self.own.fast_path.handed_out();
+                }
+                batch.add(Some(&delivery.message));
+                self.waiting.handed_out(&self.local, &delivery.message);
+                self.client.post(ClientItem::Deliver(Box::new(delivery)));
+            }
+            return EntryStep::Send;
+        }
+        let is_skipped = entry.seq > self.sent_seq && feed.is_superseded(&message.topic);
+        if is_skipped {
+            let steps = vec![(entry.seq, QueueStep::Completed)];
+            let command = Command::Acknowledge { client: grant.client().clone(), connection: grant.connection, steps };
+            if node.cluster().is_none_or(|cluster| cluster.submit_nowait(grant.shard, command).is_err()) {
+                return EntryStep::Wait;
+            }
+        }
+        feed.on_retained_entry(&message.topic);
+        if is_skipped { EntryStep::Skip } else { EntryStep::Send }
+    }
+}

@@ -1,0 +1,391 @@
+//! The retained messages that one connection has yet to receive, and their order against live
+//! messages.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ahash::{AHashSet, RandomState};
+use bytestring::ByteString;
+
+use super::source::RetainedSource;
+use crate::actor::publish;
+use crate::cluster::random;
+use crate::mqtt::{Delivery, Message, QoS, topic_filter};
+use crate::replica::retained_cursor::{RetainedCursor, RetainedEntry, RetainedPage};
+use crate::replica::{ConnectionRef, ShardId};
+
+/// Limits of one page. The message that reaches the byte limit is included.
+const PAGE_MESSAGES: usize = 256;
+const PAGE_BYTES: usize = 1024 * 1024;
+/// The next page is read when at most this many messages, and half a page's bytes, are unsent.
+const REFILL_MESSAGES: usize = PAGE_MESSAGES / 2;
+/// Above this many unsent messages, a SUBSCRIBE gets no page at once, and every live message waits
+/// instead of being compared with them.
+const UNSENT_MAX: usize = 4 * PAGE_MESSAGES;
+/// Once live messages no longer wait for all retained ones, they get this many turns for each.
+const LIVE_TURNS: u8 = 7;
+/// Approximate memory for an unsent delivery, whose message is in the retained store anyway, and
+/// for a topic that a cursor skips.
+const DELIVERY_BYTES: usize = 96;
+const SKIPPED_BYTES: usize = 16;
+
+/// A subscription whose retained messages are to be sent.
+#[derive(Debug, Clone)]
+pub(crate) struct Wanted {
+    pub(crate) filter: ByteString,
+    pub(crate) qos: QoS,
+    pub(crate) identifier: Option<u32>,
+    /// QoS 1 and 2 go through the replicated queue, and the shard stores the cursor.
+    pub(crate) is_durable: bool,
+}
+
+impl Wanted {
+    fn delivery(&self, message: &Arc<Message>) -> Delivery {
+        publish::delivery(message, message.qos.min(self.qos), true, self.identifier.into_iter().collect())
+    }
+}
+
+/// The progress of one subscription.
+#[derive(Debug)]
+struct Scan {
+    wanted: Wanted,
+    cursor: RetainedCursor,
+    /// The shard at which the scan is complete.
+    end: u16,
+    /// Hashes of the topics ahead of the cursor that have been handled out of turn.
+    skipped: AHashSet<u64>,
+    /// The shard may hold a cursor for this subscription.
+    is_stored: bool,
+}
+
+impl Scan {
+    fn new(wanted: Wanted, cursor: Option<RetainedCursor>, source: &impl RetainedSource) -> Self {
+        let (first, end) = if wanted.filter.contains(['+', '#']) {
+            (ShardId(0), source.shards())
+        } else {
+            let only = source.shard_of(&wanted.filter);
+            (only, only.0 + 1)
+        };
+        let is_stored = cursor.is_some();
+        Self { wanted, cursor: cursor.unwrap_or(RetainedCursor::start_of(first)), end, skipped: AHashSet::new(), is_stored }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.cursor.shard.0 >= self.end
+    }
+
+    fn is_before(&self, topic: &str, source: &impl RetainedSource) -> bool {
+        topic_filter::matches(&self.wanted.filter, topic) && self.cursor.is_before(source.shard_of(topic), topic)
+    }
+}
+
+/// The part of a page that the session's shard must store.
+#[derive(Debug, Default)]
+pub(crate) struct Page {
+    entries: Vec<RetainedEntry>,
+    cursors: Vec<(ByteString, Option<RetainedCursor>)>,
+    /// The size of the whole page, including the messages that stay in memory.
+    messages: usize,
+    bytes: usize,
+}
+
+impl Page {
+    fn is_full(&self) -> bool {
+        self.messages >= PAGE_MESSAGES || self.bytes >= PAGE_BYTES
+    }
+
+    /// `None` if there is nothing to store.
+    pub(crate) fn for_shard(self, client: &ByteString, connection: ConnectionRef) -> Option<RetainedPage> {
+        let Self { entries, cursors, .. } = self;
+        (!entries.is_empty() || !cursors.is_empty()).then(|| RetainedPage {
+            client: client.clone(),
+            connection,
+            entries,
+            cursors,
+        })
+    }
+}
+
+/// The unsent retained messages of one connection.
+#[derive(Debug)]
+pub(crate) struct RetainedFeed {
+    /// Incomplete scans, in the order of their subscriptions.
+    scans: VecDeque<Scan>,
+    /// The filters of `scans`.
+    filters: AHashSet<ByteString>,
+    /// Messages that are sent from memory.
+    ready: VecDeque<Delivery>,
+    /// Messages that were submitted to the replicated queue and not handed out yet.
+    stored: VecDeque<Delivery>,
+    /// Topics whose message in the replicated queue must not be sent, because a live one came first.
+    superseded: Vec<ByteString>,
+    hasher: RandomState,
+    /// Pages that are being stored, and SUBACKs that wait for one.
+    storing: usize,
+    subacks: usize,
+    /// A page was stored since the replicated queue was last read.
+    has_new_entries: bool,
+    /// The first arrival number of the in-memory queue that is newer than the feed.
+    pub(crate) live_from: Option<u64>,
+    /// Likewise for positions in the replicated queue.
+    live_from_seq: u64,
+    /// The turns that live messages have left. `None` while they wait for all retained messages.
+    live_turns: Option<u8>,
+}
+
+impl RetainedFeed {
+    pub(crate) fn new(live_from_seq: u64) -> Self {
+        Self {
+            scans: VecDeque::new(),
+            filters: AHashSet::new(),
+            ready: VecDeque::new(),
+            stored: VecDeque::new(),
+            superseded: Vec::new(),
+            hasher: random::hasher(),
+            storing: 0,
+            subacks: 0,
+            has_new_entries: false,
+            live_from: None,
+            live_from_seq,
+            live_turns: None,
+        }
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.scans.is_empty()
+            && self.ready.is_empty()
+            && self.stored.is_empty()
+            && self.superseded.is_empty()
+            && self.storing == 0
+    }
+
+    /// Approximate bytes in memory.
+    pub(crate) fn size_bytes(&self) -> usize {
+        let skipped: usize = self.scans.iter().map(|scan| scan.skipped.len()).sum();
+        (self.scans.len() + self.ready.len() + self.stored.len()) * DELIVERY_BYTES + skipped * SKIPPED_BYTES
+    }
+
+    /// Starts a subscription, and adds its first messages to `page` if there is room. `seen` has the
+    /// retained messages that the connection received live meanwhile, newest first.
+    pub(crate) fn subscribe(&mut self, wanted: Wanted, seen: &[Arc<Message>], page: &mut Page, source: &impl RetainedSource) {
+        let restarted = self.cancel(&wanted.filter);
+        let mut scan = Scan { is_stored: restarted, ..Scan::new(wanted, None, source) };
+        for live in seen.iter().filter(|live| topic_filter::matches(&scan.wanted.filter, &live.topic)) {
+            if scan.skipped.insert(self.hasher.hash_one(&*live.topic))
+                && let Some(stored) = source.get(&live.topic)
+            {
+                let newest = if stored.received_at_ms > live.received_at_ms { &stored } else { live };
+                if !newest.payload.is_empty() {
+                    self.add(&scan.wanted, newest, page);
+                }
+            }
+        }
+        if self.ready.len() + self.stored.len() <= UNSENT_MAX {
+            self.advance(&mut scan, page, source);
+        }
+        self.keep(scan, page);
+    }
+
+    /// Continues from a cursor that an earlier connection left.
+    pub(crate) fn resume(&mut self, wanted: Wanted, cursor: RetainedCursor, source: &impl RetainedSource) {
+        if self.filters.insert(wanted.filter.clone()) {
+            self.scans.push_back(Scan::new(wanted, Some(cursor), source));
+            self.live_from_seq = 0;
+        }
+    }
+
+    /// Ends the scan of a subscription. Returns whether there was one.
+    pub(crate) fn cancel(&mut self, filter: &str) -> bool {
+        let at = self.filters.take(filter).and_then(|filter| self.scans.iter().position(|scan| scan.wanted.filter == filter));
+        at.and_then(|at| self.scans.remove(at)).is_some()
+    }
+
+    /// The filter whose scan would fill the next page, if it is time for one.
+    pub(crate) fn due(&self) -> Option<&ByteString> {
+        let unsent = || self.ready.iter().chain(&self.stored).map(|delivery| delivery.message.size_bytes());
+        let scan = self.scans.front().filter(|_| self.storing == 0 && self.ready.len() + self.stored.len() <= REFILL_MESSAGES)?;
+        (unsent().sum::<usize>() <= PAGE_BYTES / 2).then_some(&scan.wanted.filter)
+    }
+
+    /// Adds to `page` from the scan that is due, with its subscription's current QoS and identifier.
+    /// Returns whether the scan is complete and the page has room for another.
+    pub(crate) fn fill(&mut self, page: &mut Page, (qos, identifier): (QoS, Option<u32>), source: &impl RetainedSource) -> bool {
+        let Some(mut scan) = self.scans.pop_front() else { return false };
+        (scan.wanted.qos, scan.wanted.identifier) = (qos, identifier);
+        self.advance(&mut scan, page, source);
+        let is_complete = scan.is_complete();
+        self.keep(scan, page);
+        if !is_complete {
+            self.scans.rotate_right(1);
+        }
+        is_complete && !page.is_full()
+    }
+
+    fn advance(&mut self, scan: &mut Scan, page: &mut Page, source: &impl RetainedSource) {
+        while !scan.is_complete()
+            && !page.is_full()
+            && let Some(range) = source.read(&scan.wanted.filter, &scan.cursor, PAGE_MESSAGES - page.messages)
+        {
+            let mut through = range.through;
+            let mut messages = range.messages.iter().peekable();
+            while let Some(message) = messages.next() {
+                if scan.skipped.is_empty() || !scan.skipped.remove(&self.hasher.hash_one(&*message.topic)) {
+                    self.add(&scan.wanted, message, page);
+                }
+                if page.is_full() && messages.peek().is_some() {
+                    through = Some(ByteString::from(&*message.topic));
+                    break;
+                }
+            }
+            scan.cursor = match through {
+                Some(after) => RetainedCursor { shard: scan.cursor.shard, after: Some(after) },
+                None => RetainedCursor::start_of(ShardId(scan.cursor.shard.0 + 1)),
+            };
+        }
+    }
+
+    fn add(&mut self, wanted: &Wanted, message: &Arc<Message>, page: &mut Page) {
+        let delivery = wanted.delivery(message);
+        page.messages += 1;
+        page.bytes += message.size_bytes();
+        if wanted.is_durable && delivery.qos != QoS::AtMostOnce {
+            let (message, qos, subscription_ids) = (Arc::clone(message), delivery.qos, delivery.subscription_ids.clone());
+            page.entries.push(RetainedEntry { message, qos, subscription_ids });
+            self.stored.push_back(delivery);
+        } else {
+            self.ready.push_back(delivery);
+        }
+    }
+
+    /// Puts an incomplete scan at the end of the list, and records its progress in the page.
+    fn keep(&mut self, mut scan: Scan, page: &mut Page) {
+        let cursor = (!scan.is_complete()).then(|| scan.cursor.clone());
+        if scan.wanted.is_durable && (cursor.is_some() || scan.is_stored) {
+            page.cursors.push((scan.wanted.filter.clone(), cursor));
+            scan.is_stored = true;
+        }
+        if scan.is_complete() {
+            self.filters.remove(&scan.wanted.filter);
+        } else {
+            self.filters.insert(scan.wanted.filter.clone());
+            self.scans.push_back(scan);
+        }
+    }
+
+    /// Records that a page is being stored. Nothing is sent from memory while a SUBACK waits.
+    pub(crate) fn begin_storing(&mut self, delays_suback: bool) {
+        self.storing += 1;
+        self.subacks += usize::from(delays_suback);
+    }
+
+    pub(crate) fn end_storing(&mut self, delayed_suback: bool) {
+        self.storing -= 1;
+        self.subacks -= usize::from(delayed_suback);
+        self.has_new_entries = true;
+    }
+
+    /// Takes whether the replicated queue may have unread entries, and returns it updated.
+    pub(crate) fn may_have_entries(&mut self, may_have_entries: bool) -> bool {
+        let may_have_entries = std::mem::take(&mut self.has_new_entries) || may_have_entries;
+        if !may_have_entries && self.storing == 0 {
+            // The shard has expired the rest.
+            self.stored.clear();
+            self.superseded.clear();
+        }
+        may_have_entries
+    }
+
+    /// Takes the next message that is sent from memory. QoS 1 and 2 need `quota`.
+    pub(crate) fn pop(&mut self, quota: usize) -> Option<Delivery> {
+        let next = self.ready.pop_front_if(|next| self.subacks == 0 && (quota > 0 || next.qos == QoS::AtMostOnce))?;
+        self.live_turns = self.live_turns.map(|_| LIVE_TURNS);
+        Some(next)
+    }
+
+    /// Whether a live message goes before the next retained one. Live messages wait for all retained
+    /// ones, unless their queue `is_filling` before the scans are complete.
+    pub(crate) fn take_live_turn(&mut self, is_filling: bool) -> bool {
+        if is_filling && !self.scans.is_empty() {
+            self.live_turns.get_or_insert(LIVE_TURNS);
+        }
+        let Some(turns) = self.live_turns.as_mut().filter(|turns| **turns > 0) else { return false };
+        *turns -= 1;
+        true
+    }
+
+    /// Whether a live message in memory must wait for a retained message of its topic.
+    pub(crate) fn holds_back(&self, topic: &str) -> bool {
+        self.ready.len() > UNSENT_MAX || self.ready.iter().chain(&self.stored).any(|unsent| unsent.message.topic == topic)
+    }
+
+    /// Handles a live message's topic now in every scan that has not reached it.
+    pub(crate) fn on_live(&mut self, live: &Message, source: &impl RetainedSource) {
+        let mut stored = None;
+        for scan in self.scans.iter_mut().filter(|scan| scan.is_before(&live.topic, source)) {
+            let hash = self.hasher.hash_one(&*live.topic);
+            if scan.skipped.contains(&hash) {
+                continue;
+            }
+            let stored = stored.get_or_insert_with(|| source.get(&live.topic));
+            if stored.is_some() || live.retain {
+                scan.skipped.insert(hash);
+            }
+            let delivery = stored.as_ref().map(|stored| scan.wanted.delivery(stored));
+            self.ready.extend(delivery.and_then(|delivery| ahead_of(live, delivery, scan.wanted.is_durable)));
+        }
+    }
+
+    /// Like `on_live`, for the entry at `seq` of the replicated queue, which cannot wait. Returns the
+    /// messages to send before it.
+    pub(crate) fn on_live_entry(&mut self, seq: u64, live: &Message, source: &impl RetainedSource) -> Vec<Delivery> {
+        if seq < self.live_from_seq {
+            return Vec::new();
+        }
+        self.on_live(live, source);
+        let mut ahead = take_topic(&mut self.ready, &live.topic);
+        for behind in take_topic(&mut self.stored, &live.topic) {
+            self.superseded.push(behind.message.topic.clone());
+            ahead.extend(ahead_of(live, behind, true));
+        }
+        ahead
+    }
+
+    /// Whether the next retained message of this topic in the replicated queue must be skipped.
+    pub(crate) fn is_superseded(&self, topic: &str) -> bool {
+        self.superseded.iter().any(|superseded| superseded == topic)
+    }
+
+    /// Records that a retained message has left the replicated queue, sent or skipped.
+    pub(crate) fn on_retained_entry(&mut self, topic: &str) {
+        if let Some(at) = self.superseded.iter().position(|superseded| superseded == topic) {
+            self.superseded.swap_remove(at);
+        } else if let Some(at) = self.stored.iter().position(|stored| stored.message.topic == topic) {
+            self.stored.remove(at);
+        }
+    }
+}
+
+/// The delivery to send from memory before `live`, if any.
+fn ahead_of(live: &Message, delivery: Delivery, is_durable: bool) -> Option<Delivery> {
+    // A retained message that is no older than `live` arrives as a live message itself.
+    if live.retain && delivery.message.received_at_ms >= live.received_at_ms {
+        return None;
+    }
+    // A QoS 2 exchange from memory could not be completed on the session's next connection.
+    if is_durable && delivery.qos == QoS::ExactlyOnce {
+        return (!live.retain).then_some(Delivery { qos: QoS::AtLeastOnce, ..delivery });
+    }
+    Some(delivery)
+}
+
+fn take_topic(deliveries: &mut VecDeque<Delivery>, topic: &str) -> Vec<Delivery> {
+    let mut taken = Vec::new();
+    while let Some(at) = deliveries.iter().position(|delivery| delivery.message.topic == topic) {
+        taken.extend(deliveries.remove(at));
+    }
+    taken
+}
+
+#[cfg(test)]
+#[path = "feed_test.rs"]
+mod tests;

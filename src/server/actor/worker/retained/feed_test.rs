@@ -1,0 +1,180 @@
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::actor::fixture;
+use crate::replica::retained::RetainedTree;
+use crate::replica::retained_cursor::RetainedRange;
+
+const SHARDS: u16 = 3;
+const QOS1: QoS = QoS::AtLeastOnce;
+
+struct Store(Vec<RetainedTree>);
+
+impl Store {
+    /// Retains `t/0` and the following topics, all received at time 1.
+    fn of(count: usize, qos: QoS) -> Self {
+        let mut store = Self(vec![RetainedTree::new(); SHARDS.into()]);
+        (0..count).for_each(|number| store.put(message(&format!("t/{number}"), qos, 1, true)));
+        store
+    }
+
+    fn put(&mut self, message: Arc<Message>) {
+        let shard = self.shard_of(&message.topic);
+        self.0[usize::from(shard.0)].insert(message);
+    }
+
+    /// A topic that a scan reaches last.
+    fn last_topic(&self) -> String {
+        self.0[2].iter().last().unwrap().topic.to_string()
+    }
+}
+
+impl RetainedSource for Store {
+    fn shards(&self) -> u16 {
+        SHARDS
+    }
+
+    fn shard_of(&self, topic: &str) -> ShardId {
+        ShardId::of(topic, SHARDS)
+    }
+
+    fn read(&self, filter: &str, cursor: &RetainedCursor, max: usize) -> Option<RetainedRange> {
+        let mut matching = self.0[usize::from(cursor.shard.0)].matching_after(filter, cursor.after.as_deref());
+        let messages: Vec<_> = matching.by_ref().take(max).cloned().collect();
+        let through = matching.next().and(messages.last()).map(|last| last.topic.clone());
+        Some(RetainedRange { messages, through })
+    }
+}
+
+fn message(topic: &str, qos: QoS, received_at_ms: u64, retain: bool) -> Arc<Message> {
+    Arc::new(Message { topic: topic.into(), qos, received_at_ms, retain, ..Message::clone(&fixture::message(8)) })
+}
+
+fn wanted(qos: QoS, is_durable: bool) -> Wanted {
+    Wanted { filter: "t/+".into(), qos, identifier: None, is_durable }
+}
+
+fn subscribed(store: &Store, wanted: Wanted, seen: &[Arc<Message>]) -> (RetainedFeed, Page) {
+    let (mut feed, mut page) = (RetainedFeed::new(0), Page::default());
+    feed.subscribe(wanted, seen, &mut page, store);
+    (feed, page)
+}
+
+/// Everything that the feed still sends from memory, as (topic, arrival time).
+fn drain(feed: &mut RetainedFeed, store: &Store) -> Vec<(String, u64)> {
+    let mut sent = Vec::new();
+    while !feed.is_finished() {
+        if feed.due().is_some() {
+            feed.fill(&mut Page::default(), (QOS1, None), store);
+        }
+        assert!(feed.ready.len() <= PAGE_MESSAGES + REFILL_MESSAGES);
+        sent.extend(feed.pop(1).map(|next| (next.message.topic.to_string(), next.message.received_at_ms)));
+    }
+    sent
+}
+
+fn times_of(sent: &[(String, u64)], topic: &str) -> Vec<u64> {
+    sent.iter().filter(|(of, _)| of == topic).map(|(_, at_ms)| *at_ms).collect()
+}
+
+#[test]
+fn every_message_is_sent_once_from_at_most_a_page_and_a_half() {
+    for count in [0, 1, PAGE_MESSAGES, PAGE_MESSAGES + 1, 3000] {
+        let store = Store::of(count, QOS1);
+        let sent = drain(&mut subscribed(&store, wanted(QOS1, false), &[]).0, &store);
+        assert_eq!((sent.len(), sent.iter().collect::<BTreeSet<_>>().len()), (count, count));
+    }
+}
+
+#[test]
+fn a_page_of_large_messages_ends_at_its_byte_limit() {
+    let mut store = Store::of(0, QOS1);
+    for number in 0..20 {
+        store.put(Arc::new(Message { topic: format!("t/{number}").into(), ..Message::clone(&fixture::message(400_000)) }));
+    }
+    let (mut feed, page) = subscribed(&store, wanted(QOS1, false), &[]);
+    assert_eq!((page.messages, feed.due()), (3, None));
+    assert_eq!(drain(&mut feed, &store).len(), 20);
+}
+
+#[test]
+fn a_live_message_waits_for_the_retained_one_which_is_then_skipped() {
+    for retain in [false, true] {
+        let mut store = Store::of(1000, QOS1);
+        let (topic, (mut feed, _)) = (store.last_topic(), subscribed(&store, wanted(QOS1, false), &[]));
+        assert!(!feed.holds_back(&topic));
+        for at_ms in [2, 3] {
+            let live = message(&topic, QOS1, at_ms, retain);
+            feed.on_live(&live, &store);
+            if retain {
+                store.put(live);
+            }
+        }
+        assert!(feed.holds_back(&topic));
+        let sent = drain(&mut feed, &store);
+        assert_eq!((sent.len(), times_of(&sent, &topic)), (1000, vec![1]));
+    }
+}
+
+#[test]
+fn a_message_that_is_delivered_live_is_not_sent_again_as_retained() {
+    let mut store = Store::of(1000, QOS1);
+    let (topic, (mut feed, _)) = (store.last_topic(), subscribed(&store, wanted(QOS1, false), &[]));
+    let (replacing, new) = (message(&topic, QOS1, 2, true), message("t/~new", QOS1, 2, true));
+    store.put(Arc::clone(&replacing));
+    feed.on_live(&replacing, &store);
+    feed.on_live(&new, &store);
+    store.put(new);
+    let sent = drain(&mut feed, &store);
+    assert_eq!((sent.len(), times_of(&sent, &topic), times_of(&sent, "t/~new")), (999, vec![], vec![]));
+}
+
+#[test]
+fn a_message_that_came_during_the_subscribe_replaces_an_older_stored_one() {
+    let store = Store::of(2, QOS1);
+    let seen = [message("t/0", QOS1, 3, true), message("t/0", QOS1, 2, true), message("other", QOS1, 2, true)];
+    let sent = drain(&mut subscribed(&store, wanted(QOS1, false), &seen).0, &store);
+    assert_eq!(sent, [("t/0".to_owned(), 3), ("t/1".to_owned(), 1)]);
+}
+
+#[test]
+fn a_new_feed_continues_at_the_stored_cursor_and_removes_it_at_the_end() {
+    let store = Store::of(1000, QOS1);
+    let (_, mut page) = subscribed(&store, wanted(QOS1, true), &[]);
+    let mut topics = Vec::new();
+    loop {
+        topics.extend(page.entries.iter().map(|entry| entry.message.topic.clone()));
+        let [(_, cursor)] = &page.cursors[..] else { panic!("{:?}", page.cursors) };
+        let Some(cursor) = cursor.clone() else { break };
+        let mut feed = RetainedFeed::new(0);
+        feed.resume(wanted(QOS1, true), cursor, &store);
+        page = Page::default();
+        feed.fill(&mut page, (QOS1, None), &store);
+    }
+    assert_eq!((topics.len(), topics.iter().collect::<BTreeSet<_>>().len()), (1000, 1000));
+    assert!(subscribed(&Store::of(5, QOS1), wanted(QOS1, true), &[]).1.cursors.is_empty(), "one page needs no cursor");
+}
+
+#[test]
+fn a_stored_page_behind_a_live_entry_is_skipped_and_sent_from_memory_below_qos_2() {
+    for (retain, expected) in [(false, vec![QOS1]), (true, vec![])] {
+        let store = Store::of(2, QoS::ExactlyOnce);
+        let (mut feed, _) = subscribed(&store, wanted(QoS::ExactlyOnce, true), &[]);
+        let ahead = feed.on_live_entry(1, &message("t/1", QOS1, 2, retain), &store);
+        assert_eq!(ahead.iter().map(|delivery| delivery.qos).collect::<Vec<_>>(), expected);
+        assert!(feed.is_superseded("t/1") && !feed.is_superseded("t/0"));
+        ["t/0", "t/1"].into_iter().for_each(|topic| feed.on_retained_entry(topic));
+        assert!(feed.is_finished());
+    }
+}
+
+#[test]
+fn live_messages_get_turns_only_once_their_queue_fills_during_a_long_scan() {
+    let (mut short, _) = subscribed(&Store::of(5, QOS1), wanted(QOS1, false), &[]);
+    assert!(!short.take_live_turn(true));
+    let (mut long, _) = subscribed(&Store::of(1000, QOS1), wanted(QOS1, false), &[]);
+    assert!(!long.take_live_turn(false) && long.take_live_turn(true));
+    assert_eq!((0..20).filter(|_| long.take_live_turn(false)).count(), usize::from(LIVE_TURNS) - 1);
+    long.pop(1).unwrap();
+    assert!(long.take_live_turn(false));
+}

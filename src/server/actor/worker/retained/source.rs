@@ -1,0 +1,74 @@
+//! Reads retained messages from the local replicas.
+
+use std::sync::Arc;
+
+use crate::actor::context::ServerContext;
+use crate::actor::mailbox::clock;
+use crate::mqtt::{Message, topic_filter};
+use crate::replica::retained_cursor::{RetainedCursor, RetainedRange, topic_order};
+use crate::replica::{ShardId, State};
+
+/// The retained messages of all shards.
+pub(crate) trait RetainedSource {
+    fn shards(&self) -> u16;
+
+    fn shard_of(&self, topic: &str) -> ShardId;
+
+    /// About `max` matching messages after the cursor, from the cursor's shard only. `None` if the
+    /// shard cannot be read now.
+    fn read(&self, filter: &str, cursor: &RetainedCursor, max: usize) -> Option<RetainedRange>;
+
+    /// The message that is retained for a topic.
+    fn get(&self, topic: &str) -> Option<Arc<Message>> {
+        self.read(topic, &RetainedCursor::start_of(self.shard_of(topic)), 1)?.messages.pop()
+    }
+}
+
+impl RetainedSource for ServerContext {
+    fn shards(&self) -> u16 {
+        self.cluster().map_or(0, crate::cluster::Cluster::shards)
+    }
+
+    fn shard_of(&self, topic: &str) -> ShardId {
+        Self::shard_of(self, topic)
+    }
+
+    /// Reads the shard, and then applies the messages that are still in outboxes. In this order, a
+    /// message that is consumed in between is not missed.
+    fn read(&self, filter: &str, cursor: &RetainedCursor, max: usize) -> Option<RetainedRange> {
+        let (cluster, shard, now_ms) = (self.cluster()?, cursor.shard, clock::wall_ms());
+        let sources = || (0..cluster.shards()).map(ShardId);
+        let read = |state: &State| {
+            let taken: Vec<_> = sources().map(|source| state.taken(source)).collect();
+            (state.retained_range(filter, cursor.after.as_deref(), max, now_ms), taken)
+        };
+        let (mut range, taken) = cluster.read(shard, read)?;
+        for (source, taken) in sources().zip(taken) {
+            for (_, message) in cluster.read(source, |state| state.to_retain_after(taken))? {
+                let topic = &*message.topic;
+                let is_in_range = topic_filter::matches(filter, topic)
+                    && Self::shard_of(self, topic) == shard
+                    && cursor.is_before(shard, topic)
+                    && range.through.as_ref().is_none_or(|through| topic_order(topic, through).is_le());
+                if is_in_range {
+                    put(&mut range.messages, message, now_ms);
+                }
+            }
+        }
+        Some(range)
+    }
+}
+
+/// Applies an outbox message to messages in topic order, as the topic's shard will.
+fn put(messages: &mut Vec<Arc<Message>>, message: Arc<Message>, now_ms: u64) {
+    let at = match messages.binary_search_by(|known| topic_order(&known.topic, &message.topic)) {
+        Ok(at) => {
+            messages.remove(at);
+            at
+        }
+        Err(at) => at,
+    };
+    if !message.payload.is_empty() && !message.is_expired(now_ms) {
+        messages.insert(at, message);
+    }
+}
