@@ -130,13 +130,22 @@ impl Queue {
         ctx.spawn(stored.into_actor(self).map(|is_stored, queue, _| {
             if !is_stored {
                 // The page stays marked as pending, so that no later page moves the cursor past it.
-                return queue.client.post(ClientItem::Close { reason_code: ReasonCode::ServerBusy, tell_shard: true });
+                return queue.close_unless_taken_over();
             }
             if let Some(feed) = queue.own.retained.borrow_mut().as_mut() {
                 feed.end_storing(false);
             }
             queue.own.post(super::QueueItem::Queued);
         }));
+    }
+
+    /// A connection that was taken over is closed by its shard instead.
+    fn close_unless_taken_over(&self) {
+        let (Some(grant), Some(cluster)) = (&self.grant, self.local.node().cluster()) else { return };
+        let owner = |state: &State| state.session(grant.client()).and_then(|session| session.connection);
+        if cluster.read(grant.shard, owner).is_none_or(|owner| owner == Some(grant.connection)) {
+            self.client.post(ClientItem::Close { reason_code: ReasonCode::ServerBusy, tell_shard: true });
+        }
     }
 
     /// Orders an entry of the replicated queue against the retained messages. It may first hand some
