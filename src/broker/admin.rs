@@ -217,11 +217,20 @@ impl Handler for NodeAdmin {
         let mut list = QueueList::new(top.clamp(1, QUEUES_LISTED_MAX));
         for shard in (0..self.cluster.shards()).map(ShardId) {
             self.cluster.read(shard, |state| {
+                let bytes_max = state.limits().map_or(u64::MAX, |limits| limits.queue_bytes_max);
                 for session in state.sessions_to_count().filter(|session| !session.queue.entries.is_empty()) {
-                    list.add_stored(&session.client, session.queue.entries.len(), session.queue_head.limit);
+                    list.add_stored(
+                        &session.client,
+                        (session.queue.entries.len(), session.queue_head.limit),
+                        (session.queue.bytes(), bytes_max),
+                    );
                 }
                 for (id, group) in state.groups().filter(|(_, group)| !group.queue.entries.is_empty()) {
-                    list.add_stored(&id.full(), group.queue.entries.len(), group.queue_head.limit);
+                    list.add_stored(
+                        &id.full(),
+                        (group.queue.entries.len(), group.queue_head.limit),
+                        (group.queue.bytes(), bytes_max),
+                    );
                 }
             });
         }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::replica::session::{Queue, QueueHead};
 use crate::replica::{ShardId, State};
 use crate::telemetry::Histogram;
 use crate::telemetry::histogram::MESSAGES;
@@ -37,17 +38,19 @@ impl SessionCounts {
     #[expect(clippy::cast_precision_loss, reason = "lengths of queues, far below 2^53")]
     pub(super) fn of(state: &State) -> Self {
         let mut counted = Self::default();
+        let nearly_bytes = state.limits().map_or(u64::MAX, |limits| limits.queue_bytes_max / 5 * 4);
+        let is_nearly_full = |queue: &Queue, head: &QueueHead| queue.is_nearly_full(head) || queue.bytes() >= nearly_bytes;
         for session in state.sessions_to_count() {
             counted.wills += usize::from(session.will.is_some());
             if session.is_persistent() {
                 counted.persistent += 1;
                 counted.sessions.observe(session.queue.entries.len() as f64);
             }
-            counted.nearly_full += usize::from(session.queue.is_nearly_full(&session.queue_head));
+            counted.nearly_full += usize::from(is_nearly_full(&session.queue, &session.queue_head));
         }
         for (_, group) in state.groups() {
             counted.groups.observe(group.queue.entries.len() as f64);
-            counted.nearly_full += usize::from(group.queue.is_nearly_full(&group.queue_head));
+            counted.nearly_full += usize::from(is_nearly_full(&group.queue, &group.queue_head));
         }
         counted
     }

@@ -10,8 +10,8 @@ struct Line {
     messages: usize,
     limit: u32,
     owner: String,
-    /// Set for an in-memory queue.
-    memory_bytes: Option<usize>,
+    /// The size and its place. A stored queue has it only if its byte limit is the nearer one.
+    bytes: Option<(u64, &'static str)>,
 }
 
 /// Keeps the fullest of the queues that it is given.
@@ -26,15 +26,18 @@ impl QueueList {
         Self { lines: Vec::new(), top }
     }
 
-    pub(super) fn add_stored(&mut self, owner: &str, messages: usize, limit: u32) {
-        let share = messages as u128 * 1_000_000 / u128::from(limit.max(1));
-        self.add(Line { share, messages, limit, owner: owner.to_owned(), memory_bytes: None });
+    /// `messages` and `bytes` are the queue's size and limit.
+    pub(super) fn add_stored(&mut self, owner: &str, (messages, limit): (usize, u32), (bytes, bytes_max): (u64, u64)) {
+        let of_messages = messages as u128 * 1_000_000 / u128::from(limit.max(1));
+        let of_bytes = u128::from(bytes) * 1_000_000 / u128::from(bytes_max.max(1));
+        let bytes = (of_bytes > of_messages).then_some((bytes, "stored"));
+        self.add(Line { share: of_messages.max(of_bytes), messages, limit, owner: owner.to_owned(), bytes });
     }
 
     /// `limit` is the limit in messages.
     pub(super) fn add_in_memory(&mut self, queue: &QueueSummary, limit: u32) {
         let (share, owner) = (queue.percent as u128 * 10_000, queue.client.to_string());
-        self.add(Line { share, messages: queue.messages, limit, owner, memory_bytes: Some(queue.bytes) });
+        self.add(Line { share, messages: queue.messages, limit, owner, bytes: Some((queue.bytes as u64, "in memory")) });
     }
 
     pub(super) fn into_text(mut self) -> String {
@@ -42,9 +45,9 @@ impl QueueList {
         if self.lines.is_empty() {
             return "all queues are empty".to_owned();
         }
-        let text = |Line { share, messages, limit, owner, memory_bytes }: &Line| {
-            let memory = memory_bytes.map(|bytes| format!("  ({bytes} bytes in memory)")).unwrap_or_default();
-            format!("{:>4} %  {messages} of {limit}  {}{memory}", share / 10_000, owner.escape_debug())
+        let text = |Line { share, messages, limit, owner, bytes }: &Line| {
+            let bytes = bytes.map(|(bytes, place)| format!("  ({bytes} bytes {place})")).unwrap_or_default();
+            format!("{:>4} %  {messages} of {limit}  {}{bytes}", share / 10_000, owner.escape_debug())
         };
         self.lines.iter().map(text).collect::<Vec<_>>().join("\n")
     }
@@ -69,9 +72,9 @@ mod tests {
     #[test]
     fn the_fullest_queues_come_first() {
         let mut list = QueueList::new(2);
-        (1..=20).for_each(|messages| list.add_stored(&format!("c{messages}"), messages, 100));
-        list.add_stored("line\nbreak", 3, 10);
-        assert_eq!(list.into_text(), "  30 %  3 of 10  line\\nbreak\n  20 %  20 of 100  c20");
+        (1..=20).for_each(|messages| list.add_stored(&format!("c{messages}"), (messages, 100), (1, 1000)));
+        list.add_stored("line\nbreak", (3, 10), (900, 1000));
+        assert_eq!(list.into_text(), "  90 %  3 of 10  line\\nbreak  (900 bytes stored)\n  20 %  20 of 100  c20");
         assert_eq!(QueueList::new(2).into_text(), "all queues are empty");
     }
 }

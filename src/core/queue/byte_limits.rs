@@ -65,9 +65,10 @@ impl ByteLimits {
     }
 
     /// How full a queue is, in percent of the nearer of its own limit and the node's free memory.
-    pub fn percent_used(&self, weight: usize, waiting: usize, node: usize) -> usize {
+    pub fn percent_used(&self, weight: usize, usage: &Usage) -> usize {
         let percent = |used: usize, max: usize| used.saturating_mul(100) / max.max(1);
-        let of_node = if node < self.node / 2 { 0 } else { percent(waiting, self.free(node).max(GUARANTEED_BYTES)) };
+        let room = if usage.is_stalled && self.is_short(usage.node) { usage.waiting } else { self.free(usage.node) };
+        let of_node = if usage.node < self.node / 2 { 0 } else { percent(usage.waiting, room.max(GUARANTEED_BYTES)) };
         percent(weight, self.queue).max(of_node)
     }
 
@@ -135,7 +136,10 @@ mod tests {
 
     #[test]
     fn fullness_refers_to_the_nearer_limit() {
-        assert_eq!(LIMITS.percent_used(12 * MIB, 12 * MIB, 12 * MIB), 50);
-        assert_eq!(LIMITS.percent_used(6 * MIB, 6 * MIB, 120 * MIB), 75);
+        let percent =
+            |waiting, node, is_stalled| LIMITS.percent_used(waiting, &Usage { waiting, node, is_stalled, ..Usage::default() });
+        assert_eq!(percent(12 * MIB, 12 * MIB, true), 50);
+        assert_eq!(percent(6 * MIB, 120 * MIB, false), 75);
+        assert_eq!(percent(6 * MIB, 90 * MIB, true), 100, "it takes no more");
     }
 }

@@ -11,11 +11,12 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Scope, superseded};
+use super::command::Target;
 use super::event::Outcome;
 use super::ids::{ConnectionRef, ShardId};
 use super::record_key::RecordKey;
-use super::session::QueueEntry;
 use super::state::State;
+use super::time::shift;
 use crate::mqtt::{Message, QoS, SubscriptionFilter, SubscriptionIds};
 
 /// A position in the retained messages, which are ordered by shard and then by topic.
@@ -88,12 +89,13 @@ impl State {
     /// The unexpired messages among the next `max` retained messages that match `filter`. `after`
     /// must match the filter.
     pub fn retained_range(&self, filter: &str, after: Option<&str>, max: usize, now_ms: u64) -> RetainedRange {
+        let now_ms = shift(now_ms, self.local_skew_ms());
         let mut matching = self.retained.matching_after(filter, after);
         let (mut messages, mut last) = (Vec::new(), None);
         for message in matching.by_ref().take(max) {
             last = Some(message);
             if !message.is_expired(now_ms) {
-                messages.push(Arc::clone(message));
+                messages.push(self.in_local_time(message));
             }
         }
         // A copy, because the topic may share its allocation with a large payload.
@@ -112,15 +114,9 @@ impl State {
             return superseded();
         }
         for RetainedEntry { message, qos, subscription_ids } in &page.entries {
-            let entry = QueueEntry {
-                seq: 0,
-                qos: *qos,
-                retain: true,
-                retained_origin: true,
-                subscription_ids: subscription_ids.clone(),
-                message: Some(Arc::clone(message)),
-            };
-            self.enqueue_for_session(scope, client, message, entry);
+            let (client, subscription_ids) = (client.clone(), subscription_ids.clone());
+            let target = Target::Session { client, qos: *qos, retain: true, subscription_ids, retained_origin: true };
+            self.enqueue(scope, message, &[target], self.bounds());
         }
         for (filter, cursor) in &page.cursors {
             let subscription = SubscriptionFilter { share: None, filter: filter.clone() };

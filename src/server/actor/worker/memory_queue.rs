@@ -231,7 +231,9 @@ impl MemoryQueue {
             return 0;
         }
         let memory = local.node().memory();
-        memory.limits.percent_used(self.weight, self.waiting_bytes, memory.queued_bytes())
+        let usage =
+            Usage { waiting: self.waiting_bytes, node: memory.queued_bytes(), is_stalled: self.is_stalled(), ..Usage::default() };
+        memory.limits.percent_used(self.weight, &usage)
     }
 
     /// Whether the queue has reached a quarter of any of its limits.
