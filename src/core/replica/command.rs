@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::event::Position;
 use super::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 use super::limits::StoredLimits;
+use super::retained_cursor::RetainedPage;
 use super::stored_queue::IN_FLIGHT_MAX;
 use crate::mqtt::packet::{PacketId, SubscriptionOptions};
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionFilter, SubscriptionIds, UserProperties};
@@ -141,6 +142,9 @@ pub enum Command {
     /// `Expire` while reports of expired messages have no subscribers. The messages are only
     /// counted, so their payloads are not read. Outcome: `Done`.
     ExpireUnheard { limit: u32 },
+    /// Queues retained messages for a session's new subscriptions, and stores where the next page
+    /// begins. Outcome: `Done`, or `Refused` if the connection is not the session's current one.
+    QueueRetained(Box<RetainedPage>),
 }
 
 /// The content of `Command::Declare`.
@@ -179,6 +183,7 @@ impl Command {
     pub fn since(&self) -> u16 {
         match self {
             Self::Whole { command, .. } => command.since(),
+            Self::QueueRetained(_) => RetainedPage::SINCE,
             Self::Enqueue { targets, .. } => newest(targets.iter()),
             Self::Take(take) => newest(take.enqueue.iter().flat_map(|(_, targets)| targets)),
             Self::Declare(_) | Self::AssignSharedFrom { .. } => 3,
@@ -268,6 +273,7 @@ impl Command {
             | Self::Disconnect { .. }
             | Self::NodeDown { .. }
             | Self::Enqueue { .. }
+            | Self::QueueRetained(_)
             | Self::Release { .. }
             | Self::Acknowledge { .. }
             | Self::AcknowledgeShared { .. }

@@ -128,6 +128,7 @@ fn payload_to_upload(messages: &[&mut Arc<Message>]) -> Option<Bytes> {
 pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
     match command {
         Command::Enqueue { message, .. } | Command::Receive { message, .. } | Command::Retain { message } => vec![message],
+        Command::QueueRetained(page) => page.entries.iter_mut().map(|entry| &mut entry.message).collect(),
         Command::Take(take) => {
             let enqueued = take.enqueue.iter_mut().map(|(message, _)| message);
             enqueued.chain(&mut take.retain).chain(&mut take.republish).collect()

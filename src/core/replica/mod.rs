@@ -34,6 +34,7 @@ mod record_key;
 mod report;
 mod retain;
 pub mod retained;
+pub mod retained_cursor;
 pub mod session;
 mod sessions;
 mod sharing;

@@ -199,6 +199,11 @@ impl State {
         let assigned = self.assigned.iter().flat_map(|(client, groups)| {
             groups.iter().map(|(seq, group)| (RecordKey::Assigned(client.clone(), *seq).encode(), encode(group)))
         });
+        let cursors = self.retained_cursors.iter().flat_map(|(client, cursors)| {
+            cursors
+                .iter()
+                .map(|(filter, cursor)| (RecordKey::RetainedCursor(client.clone(), filter.clone()).encode(), encode(cursor)))
+        });
         let windows =
             sessions().filter(|s| s.window != 0).map(|s| (RecordKey::Window(s.client.clone()).encode(), encode(&s.window)));
         let declared = self.declared.iter().map(|(id, nodes)| (RecordKey::Declared(id.clone()).encode(), encode(nodes)));
@@ -221,6 +226,7 @@ impl State {
                 .chain(entries)
                 .chain(assigned)
                 .chain(windows)
+                .chain(cursors)
                 .chain(groups)
                 .chain(group_entries)
                 .chain(declared)
@@ -279,6 +285,10 @@ impl State {
                 self.assigned.entry(client).or_default().insert(seq, group);
             }
             RecordKey::Window(client) => self.owner(key, &client)?.window = decode(key, value)?,
+            RecordKey::RetainedCursor(client, filter) => {
+                self.owner(key, &client)?;
+                self.retained_cursors.entry(client).or_default().insert(filter, decode(key, value)?);
+            }
             RecordKey::Declared(id) => {
                 self.declared.insert(id, decode(key, value)?);
             }
@@ -374,6 +384,7 @@ impl State {
                 let window = self.sessions.get(client)?.window;
                 (window != 0).then(|| encode(&window))
             }
+            RecordKey::RetainedCursor(client, filter) => self.retained_cursors.get(client)?.get(filter).map(encode),
             RecordKey::Declared(id) => self.declared.get(id).map(encode),
             RecordKey::Group(id) => self.groups.get(id).map(encode),
             RecordKey::Entry(owner, seq) => {

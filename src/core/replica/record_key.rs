@@ -35,6 +35,8 @@ pub(super) enum RecordKey {
     Assigned(ByteString, u64),
     /// A client's send window, if it is below `IN_FLIGHT_MAX`.
     Window(ByteString),
+    /// Where the retained messages for a client's subscription to a Topic Filter continue.
+    RetainedCursor(ByteString, ByteString),
     Group(GroupId),
     Entry(QueueOwner, u64),
     /// The nodes that declare a shared subscription.
@@ -54,6 +56,7 @@ const RECEIVED: u8 = 0x13;
 const SESSION_ENTRY: u8 = 0x14;
 const ASSIGNED: u8 = 0x15;
 const WINDOW: u8 = 0x16;
+const RETAINED_CURSOR: u8 = 0x17;
 const GROUP: u8 = 0x20;
 const GROUP_ENTRY: u8 = 0x21;
 const DECLARED: u8 = 0x22;
@@ -86,6 +89,7 @@ impl RecordKey {
             Self::Entry(QueueOwner::Session(client), seq) => joined(SESSION_ENTRY, &[client.as_ref(), &seq.to_be_bytes()]),
             Self::Assigned(client, seq) => joined(ASSIGNED, &[client.as_ref(), &seq.to_be_bytes()]),
             Self::Window(client) => joined(WINDOW, &[client.as_ref()]),
+            Self::RetainedCursor(client, filter) => joined(RETAINED_CURSOR, &[&length(client), client.as_ref(), filter.as_ref()]),
             Self::Group(GroupId { share, filter }) => joined(GROUP, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Declared(GroupId { share, filter }) => joined(DECLARED, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Entry(QueueOwner::Group(GroupId { share, filter }), seq) => {
@@ -130,6 +134,10 @@ impl RecordKey {
                 Self::Assigned(name(client)?, u64::from_be_bytes(*seq))
             }
             WINDOW => Self::Window(name(rest)?),
+            RETAINED_CURSOR => {
+                let (client, filter) = counted_name(rest)?;
+                Self::RetainedCursor(client, name(filter)?)
+            }
             GROUP => Self::Group(group(rest)?),
             DECLARED => Self::Declared(group(rest)?),
             GROUP_ENTRY => {

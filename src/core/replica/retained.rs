@@ -54,6 +54,13 @@ impl RetainedTree {
         Matching { messages: &self.messages, range: self.from(&start), levels, is_over: false }
     }
 
+    /// Like [`Self::matching`], but continues after a topic that matches the filter.
+    pub fn matching_after<'a>(&'a self, filter: &'a str, after: Option<&str>) -> Matching<'a> {
+        let Some(after) = after else { return self.matching(filter) };
+        let range = self.messages.range::<dyn Topic, _>((Bound::Excluded(&after as &dyn Topic), Bound::Unbounded));
+        Matching { messages: &self.messages, range, levels: filter.split('/').collect(), is_over: false }
+    }
+
     /// All messages in order of their topics.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Message>> {
         self.messages.iter().map(|entry| &entry.0)

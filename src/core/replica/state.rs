@@ -18,6 +18,7 @@ use super::payload_store::PayloadStore;
 use super::record::DirtyRecords;
 use super::record_key::QueueOwner;
 use super::retained::RetainedTree;
+use super::retained_cursor::RetainedCursor;
 use super::session::{Group, Session};
 use super::sessions::Sessions;
 use super::time::{shift, shifted_event};
@@ -38,6 +39,8 @@ pub struct State {
     /// Entries of sessions' queues that came from shared subscriptions and were not received yet,
     /// by client and `seq`.
     pub(super) assigned: BTreeMap<ByteString, BTreeMap<u64, GroupId>>,
+    /// Subscriptions with retained messages left to queue, by client and Topic Filter.
+    pub(super) retained_cursors: BTreeMap<ByteString, BTreeMap<ByteString, RetainedCursor>>,
     pub(super) retained: RetainedTree,
     pub(super) outbox: VecDeque<(Position, Arc<OutboxEvent>)>,
     /// Payloads that are stored apart from the messages above.
@@ -113,6 +116,7 @@ impl State {
             groups: BTreeMap::new(),
             declared: BTreeMap::new(),
             assigned: BTreeMap::new(),
+            retained_cursors: BTreeMap::new(),
             retained: RetainedTree::default(),
             outbox: VecDeque::new(),
             payloads: PayloadStore::default(),

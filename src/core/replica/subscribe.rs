@@ -57,6 +57,7 @@ impl State {
                 scope.emit(Event::Unsubscribed { client: client.clone(), filter: filter.clone() });
             }
         }
+        filters.iter().for_each(|filter| self.forget_retained_cursor(client, filter));
         Outcome::Unsubscribed(existed)
     }
 }

@@ -57,11 +57,13 @@ impl Client {
 
     /// Whether a QoS 0 message must wait for the socket to become writable. Retained messages
     /// arrive in a burst, so even a fast reader would otherwise lose some. Later QoS 0 messages
-    /// must not overtake them. At most one batch from the queue waits.
+    /// must not overtake them, or a retained message of their topic at any QoS. At most one batch
+    /// from the queue waits.
     fn waits_for_the_socket(&self, delivery: &Delivery) -> bool {
-        let holds_qos0 =
-            || self.delayed.get().is_some_and(|delayed| delayed.iter().any(|delivery| delivery.qos == QoS::AtMostOnce));
-        (!self.flags.writable && delivery.retain) || holds_qos0()
+        let goes_first = |earlier: &Delivery| {
+            earlier.qos == QoS::AtMostOnce || (earlier.retain && earlier.message.topic == delivery.message.topic)
+        };
+        (!self.flags.writable && delivery.retain) || self.delayed.iter().any(goes_first)
     }
 
     /// Reserves space for a QoS 0 message on an unwritable socket.

@@ -24,7 +24,6 @@ use crate::signal::{ConnectionFacts, DropReason, Initiator, Receiver, TlsNames};
 use crate::telemetry::RateLimited;
 
 use super::deregister::{self, Claim, NotRegistered, Registering};
-use super::retained::{self, Retained};
 use super::state::Lifecycle;
 use super::{Client, buffers, reauthorize, takeover};
 
@@ -395,10 +394,11 @@ impl Client {
             .collect();
         let command =
             Command::Subscribe { client: identity.client().clone(), connection: self.connection, subscriptions: records };
+        let watch = self.watch_retained(&identity);
         let submitted = cluster.submit_everywhere(identity.shard, command);
         self.defer(submitted, move |outcome, client, ctx| {
             match outcome {
-                Ok(Outcome::Subscribed(existed)) => client.subscribed(ticket, &subscriptions, &existed, &identity, ctx),
+                Ok(Outcome::Subscribed(existed)) => client.subscribed((ticket, watch), &subscriptions, &existed, &identity),
                 Ok(Outcome::Refused(code)) if code != ReasonCode::SessionTakenOver => {
                     let codes = vec![code; subscriptions.len()];
                     client.machine.handle_subscribed(ticket, &codes, client.now, &mut client.effects);
@@ -407,46 +407,6 @@ impl Client {
                 Err(_) => client.unavailable(),
             }
             client.run_effects(ctx);
-        });
-    }
-
-    /// Sends SUBACK and the matching retained messages. The first window of those for the
-    /// replicated queue is stored before SUBACK, so that later publishes come after it
-    /// [MQTT-4.6.0-5].
-    fn subscribed(
-        &mut self,
-        ticket: Ticket,
-        subscriptions: &[Subscription],
-        existed: &[bool],
-        identity: &Identity,
-        ctx: &mut Context<Self>,
-    ) {
-        let codes: Vec<ReasonCode> = subscriptions.iter().map(|s| granted(s.options.qos)).collect();
-        let Retained { own, mut replicated } = retained::find(&self.local, identity, subscriptions, existed);
-        let Some(first) = replicated.next_window() else {
-            self.machine.handle_subscribed(ticket, &codes, self.now, &mut self.effects);
-            self.run_effects(ctx);
-            retained::push(&self.local, self.connection, own);
-            return;
-        };
-        self.subscribing += 1;
-        let queued = retained::enqueue(Arc::clone(self.local.node()), self.connection, identity.clone(), first);
-        let identity = identity.clone();
-        self.defer_first(queued, move |queued, client, ctx| {
-            client.subscribing -= 1;
-            if !queued {
-                // The retained messages are not queued, so SUBACK must not be sent. A connection
-                // that was taken over is closed by its shard instead.
-                if retained::is_current(client.local.node(), client.connection, &identity) {
-                    client.unavailable();
-                    client.run_effects(ctx);
-                }
-                return;
-            }
-            client.machine.handle_subscribed(ticket, &codes, client.now, &mut client.effects);
-            client.run_effects(ctx);
-            retained::push(&client.local, client.connection, own);
-            retained::enqueue_all(Arc::clone(client.local.node()), client.connection, identity, replicated);
         });
     }
 
@@ -621,13 +581,5 @@ impl Client {
             sent_seq: self.sent_seq,
         };
         deregister::propose(Arc::clone(self.local.node()), identity, command, self.connection);
-    }
-}
-
-fn granted(qos: QoS) -> ReasonCode {
-    match qos {
-        QoS::AtMostOnce => ReasonCode::Success,
-        QoS::AtLeastOnce => ReasonCode::GrantedQoS1,
-        QoS::ExactlyOnce => ReasonCode::GrantedQoS2,
     }
 }
