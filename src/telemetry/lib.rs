@@ -16,6 +16,7 @@ mod distribution;
 pub mod event_log;
 pub mod histogram;
 pub mod hivemq;
+mod log_escape;
 mod log_targets;
 pub mod logging;
 pub mod memory_metrics;

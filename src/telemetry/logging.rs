@@ -3,8 +3,11 @@
 use std::io::IsTerminal;
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use crate::log_escape::EscapedFields;
+pub use crate::log_escape::escaped;
 use crate::log_targets::translate;
 
 /// Why log output could not be set up.
@@ -24,8 +27,13 @@ pub enum LoggingError {
 ///
 /// `filter` is a level such as `info`, or directives such as `info,troupemq::cluster=debug`.
 pub fn init(filter: &str) -> Result<(), LoggingError> {
+    // An error must quote the filter as it was given.
+    parse(filter)?;
     let parsed = parse(&with_quiet_libraries(filter))?;
     tracing_subscriber::fmt()
+        .fmt_fields(EscapedFields)
+        // Reporting a failed write would panic, for example on a full disk or a closed terminal.
+        .log_internal_errors(false)
         .with_env_filter(parsed)
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
@@ -34,20 +42,32 @@ pub fn init(filter: &str) -> Result<(), LoggingError> {
         .map_err(LoggingError::AlreadySet)
 }
 
-/// A bare level applies to the broker, and verbose libraries stay quieter. Other filters are unchanged.
+/// A bare level applies to the broker, and verbose libraries stay quieter unless the filter names them.
 fn with_quiet_libraries(filter: &str) -> String {
-    match filter {
+    let mut quieter = match filter {
         "info" => format!("{filter},{QUIET}"),
         "warn" => format!("{filter},{QUIET_RAFT}"),
         _ => filter.to_owned(),
+    };
+    let directives = || filter.split(',').map(str::trim);
+    if directives().any(|directive| directive.parse().is_ok_and(|level: LevelFilter| level > LevelFilter::WARN)) {
+        for library in LOG_LIBRARIES {
+            if !directives().any(|directive| directive.split('=').next() == Some(library)) {
+                quieter.push_str(&format!(",{library}=warn"));
+            }
+        }
     }
+    quieter
 }
 
 /// openraft warns about every failed call and refused vote, many times a second during a restart and
 /// without naming the node or group. It also logs an error for a request to a group that has shut
 /// down. The cluster crate logs unreachable peers, leader changes and failed groups itself.
 const QUIET_RAFT: &str = "openraft=error,openraft::raft::raft_inner=off";
-const QUIET: &str = "openraft=error,openraft::raft::raft_inner=off,actix_server=warn,fjall=warn,lsm_tree=warn";
+const QUIET: &str = "openraft=error,openraft::raft::raft_inner=off,actix_server=warn";
+/// Libraries that log through the `log` crate. Below `warn` they report routine file operations and
+/// the contents of frames.
+const LOG_LIBRARIES: [&str; 6] = ["fjall", "lsm_tree", "sfa", "mio", "tungstenite", "tokio_tungstenite"];
 
 fn parse(filter: &str) -> Result<EnvFilter, LoggingError> {
     EnvFilter::builder().parse(translate(filter)).map_err(|source| LoggingError::Filter { filter: filter.to_owned(), source })
@@ -62,6 +82,13 @@ mod tests {
         for filter in ["info", "warn,troupemq=debug", "troupemq::cluster=trace", "off", ""] {
             assert!(parse(filter).is_ok(), "{filter}");
         }
+    }
+
+    #[test]
+    fn the_storage_engine_logs_warnings_unless_the_filter_names_it_or_is_stricter() {
+        let is_limited = |filter| with_quiet_libraries(filter).split(',').any(|directive| directive == "fjall=warn");
+        assert!(["info", "debug", "trace", "info,troupemq::cluster=debug"].into_iter().all(is_limited));
+        assert!(!["warn", "error", "off", "", "troupemq=debug", "info,fjall=debug"].into_iter().any(is_limited));
     }
 
     #[test]
