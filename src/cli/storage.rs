@@ -22,7 +22,7 @@ pub enum StorageCommand {
     ///
     /// Verifies the checksum of every journal, log entry and record, and that the log reaches the
     /// last flushed position. Changes nothing. Needs space for a copy of the journals, next to the
-    /// data directory or in the system's temporary directory.
+    /// data directory, in $TMPDIR or in /dev/shm, so it also works on a full volume.
     #[command(after_long_help = CHECK_EXAMPLES)]
     Check(DataArgs),
     /// Set a stopped node's data aside, so that its peers refill it
@@ -76,6 +76,7 @@ Exit status: 0 success, 1 nothing was done (--yes is missing, or --lose-all is m
 
 /// Runs the command and returns the exit status.
 pub fn run(command: &StorageCommand) -> ExitCode {
+    crate::storage::access::restrict_new_files();
     let (mut out, mut err) = (io::stdout(), io::stderr());
     ExitCode::from(match command {
         StorageCommand::Check(arguments) => check(&arguments.data, &mut out, &mut err),
@@ -85,7 +86,7 @@ pub fn run(command: &StorageCommand) -> ExitCode {
 
 fn check(data: &Path, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let beside = data.canonicalize().ok().and_then(|data| Some(data.parent()?.to_owned()));
-    let places: Vec<PathBuf> = beside.into_iter().chain([std::env::temp_dir()]).collect();
+    let places: Vec<PathBuf> = beside.into_iter().chain([std::env::temp_dir(), PathBuf::from("/dev/shm")]).collect();
     match check::run(data, &places) {
         Ok(report) => {
             print_report(&report, out);

@@ -1,10 +1,11 @@
 //! Reads all data of a stopped node and reports damage, without modifying the data.
 //!
-//! The engine writes to any directory that it opens, so it opens a scratch copy. Tables are
-//! immutable and are hard-linked where the file system allows. All other files are copied.
+//! The engine writes to any directory that it opens, so it opens a scratch copy. Tables, blob
+//! files and log segments are never modified by that, and are linked. All other files are copied.
 
-use std::fs;
-use std::io;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read};
+use std::os::unix::fs::{DirBuilderExt, FileExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,14 +14,18 @@ use super::error::DAMAGE_ADVICE;
 use super::file_log::{self, FileLogs};
 use super::file_state::FileStates;
 use super::identity::{FILE_NAME, IdentityFile};
+use super::space::fits;
 use super::stats::Health;
 use super::store::read_mark;
-use super::{Identity, StorageError};
+use super::{Identity, StorageError, journal_reset, log_segments};
 
 /// Findings listed per log or state. Further ones are only counted.
 const FINDINGS_MAX: usize = 20;
 /// Entries read at a time.
 const ENTRIES: u64 = 64;
+/// Space for the files of the scratch copy other than the journals.
+const SCRATCH_EXTRA_BYTES: u64 = 2 * 1024 * 1024;
+const COPY_BYTES: usize = 64 * 1024;
 
 /// The result of a check.
 #[derive(Debug, Clone, Default)]
@@ -48,7 +53,7 @@ pub struct GroupReport {
 }
 
 /// Checks the directory. Damage goes into the report, and an error means that the check could not
-/// run. The scratch copy is made in the first writable directory of `scratch`.
+/// run. The scratch copy is made in the first directory of `scratch` that has space for it.
 pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
     let _directory = Directory::inspect_node(path)?;
     let mut report = Report::default();
@@ -83,7 +88,7 @@ pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
         }
     };
     let health = Arc::<Health>::default();
-    match FileLogs::open(&copy.path, groups, true, stored.closed_at.map(|at| at.log), marked, Arc::clone(&health)) {
+    match FileLogs::open(&copy.path, groups, true, stored.closed_at.map(|at| at.log), marked, Arc::clone(&health), Err) {
         Ok(logs) => (0..groups).for_each(|group| check_log(&logs, group, &mut found)),
         Err(error) => found.add(&error),
     }
@@ -172,22 +177,30 @@ struct ScratchCopy {
 impl ScratchCopy {
     fn make(of: &Path, candidates: &[PathBuf]) -> Result<Self, StorageError> {
         let name = format!(".troupemq-check-{}", std::process::id());
-        let mut failed = io::Error::from(io::ErrorKind::NotFound);
+        let parts = [file_log::DIRECTORY, "state"];
+        let journal_bytes: u64 = parts.iter().map(|part| journal_reset::journal_bytes(&of.join(part))).sum();
+        let needed_bytes = journal_bytes + SCRATCH_EXTRA_BYTES;
+        let original = std::path::absolute(of).map_err(|error| StorageError::io(of, error))?;
+        let copy_to = |place: &Path| {
+            if !fits(place, needed_bytes) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            DirBuilder::new().mode(0o700).create(place.join(&name))?;
+            let copy = Self { path: place.join(&name) };
+            parts.iter().try_for_each(|part| copy_folder(&original.join(part), &copy.path.join(part), true))?;
+            Ok::<_, io::Error>(copy)
+        };
+        let mut failures = String::new();
         for place in candidates {
-            let path = place.join(&name);
-            match fs::create_dir(&path) {
-                Ok(()) => {
-                    let copy = Self { path };
-                    for part in [file_log::DIRECTORY, "state"] {
-                        let to = copy.path.join(part);
-                        copy_folder(&of.join(part), &to).map_err(|error| StorageError::io(&to, error))?;
-                    }
-                    return Ok(copy);
-                }
-                Err(error) => failed = error,
+            match copy_to(place) {
+                Ok(copy) => return Ok(copy),
+                Err(error) => failures.push_str(&format!("{}: {error}; ", place.display())),
             }
         }
-        Err(StorageError::io(candidates.last().map_or(of, PathBuf::as_path), failed))
+        let needed_mib = needed_bytes.div_ceil(1024 * 1024) + 1;
+        Err(StorageError::Engine(format!(
+            "cannot make a scratch copy of the journals: {failures}set TMPDIR to a directory with {needed_mib} MiB free"
+        )))
     }
 }
 
@@ -199,25 +212,43 @@ impl Drop for ScratchCopy {
     }
 }
 
-/// Copies a folder. A missing source is left for the check to report.
-fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
+/// Copies a folder, and links its immutable files if `may_link`. A missing source is left for the
+/// check to report.
+fn copy_folder(from: &Path, to: &Path, may_link: bool) -> io::Result<()> {
     fs::create_dir(to)?;
     let entries = match fs::read_dir(from) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     };
-    let are_tables = from.file_name().is_some_and(|name| name == "tables");
+    let links = may_link && ["tables", "blobs", log_segments::DIRECTORY].iter().any(|name| from.ends_with(name));
     for entry in entries {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
         if entry.file_type()?.is_dir() {
-            copy_folder(&from, &to)?;
-        } else if !are_tables || fs::hard_link(&from, &to).is_err() {
-            fs::copy(&from, &to)?;
+            copy_folder(&from, &to, may_link)?;
+        } else if !links || symlink(&from, &to).is_err() {
+            copy_sparse(&from, &to)?;
         }
     }
     Ok(())
+}
+
+/// Copies a file without writing runs of zeros, which make up most of a preallocated journal.
+fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
+    static ZEROS: [u8; COPY_BYTES] = [0; COPY_BYTES];
+    let (mut from, to) = (File::open(from)?, File::create_new(to)?);
+    let (mut chunk, mut offset) = (vec![0; COPY_BYTES], 0);
+    loop {
+        let len = from.read(&mut chunk)?;
+        if len == 0 {
+            return to.set_len(offset);
+        }
+        if chunk[..len] != ZEROS[..len] {
+            to.write_all_at(&chunk[..len], offset)?;
+        }
+        offset += len as u64;
+    }
 }
 
 #[cfg(test)]

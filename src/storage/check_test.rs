@@ -26,7 +26,7 @@ fn filled(path: &Path, in_tables: bool) {
             db.keyspace(name, Default::default).unwrap().rotate_memtable_and_wait().unwrap();
         }
     }
-    copy_folder(running.path(), path).unwrap();
+    copy_folder(running.path(), path, false).unwrap();
 }
 
 fn check(path: &Path) -> Report {
@@ -55,8 +55,6 @@ fn flip(path: &Path, pattern: &[u8]) {
     let mut bytes = fs::read(path).unwrap();
     let at = bytes.windows(pattern.len()).position(|window| window == pattern).unwrap();
     bytes[at] ^= 0x20;
-    // Write a new file, because the old one may be hard-linked.
-    fs::remove_file(path).unwrap();
     fs::write(path, bytes).unwrap();
 }
 

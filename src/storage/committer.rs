@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -22,10 +22,12 @@ use smallvec::SmallVec;
 
 use super::StorageError;
 use super::flushed_mark::FlushedMark;
+use super::journal_reset::Handles;
 use super::log::{Flushed, SOON};
 use super::log_index::LogIndex;
+use super::log_segments::{self, Segments};
 use super::pacing::Pacing;
-use super::record::seal;
+use super::record::{seal, seal_reference};
 use super::stats::Health;
 
 /// Memory for recent entries that are already written: the total, shared evenly by the groups, and
@@ -100,6 +102,18 @@ pub(super) fn done() -> (Done, Receiver<Result<(), StorageError>>) {
 pub(super) struct LogEngine {
     pub(super) db: Database,
     pub(super) keyspace: Keyspace,
+    /// Declared last, so that it is dropped after the handles.
+    pub(super) users: Arc<()>,
+}
+
+impl Handles for LogEngine {
+    fn db(&self) -> &Database {
+        &self.db
+    }
+
+    fn users(&self) -> &Arc<()> {
+        &self.users
+    }
 }
 
 /// When a change must be written.
@@ -143,6 +157,9 @@ pub(super) struct Shared {
     /// `None` after closing, so that handles that outlive the storage do not keep the database
     /// open.
     pub(super) engine: RwLock<Option<LogEngine>>,
+    /// Whether large entries may be written to segments, which older releases cannot read.
+    pub(super) uses_segments: AtomicBool,
+    pub(super) segment_bytes: AtomicU64,
     tail_bytes_max: usize,
     pending: Mutex<Pending>,
     wake: Condvar,
@@ -150,7 +167,7 @@ pub(super) struct Shared {
     soon: AtomicU64,
     soon_flushed: AtomicU64,
     #[cfg(test)]
-    pub(super) fail_next_write: std::sync::atomic::AtomicBool,
+    pub(super) fail_next_write: AtomicBool,
 }
 
 impl Shared {
@@ -159,6 +176,8 @@ impl Shared {
             dir,
             health,
             engine: RwLock::new(Some(engine)),
+            uses_segments: AtomicBool::new(false),
+            segment_bytes: AtomicU64::new(0),
             tail_bytes_max: (TAILS_BYTES_MAX / groups.max(1)).min(TAIL_BYTES_MAX),
             pending: Mutex::default(),
             wake: Condvar::new(),
@@ -257,7 +276,7 @@ pub(super) fn closed() -> StorageError {
 
 /// The committer thread. Once it is stopped and nothing is pending, it closes the database and
 /// returns the number of the last batch.
-pub(super) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark) -> u64 {
+pub(super) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark, mut segments: Segments) -> u64 {
     let _close = CloseOnExit(shared);
     let mut pacing = Pacing::default();
     let mut began = Instant::now();
@@ -281,7 +300,8 @@ pub(super) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark)
         }
         wake_delay.into_iter().for_each(|wake_delay| pacing.observe_wake_delay(wake_delay));
         began = Instant::now();
-        let result = shared.engine().and_then(|engine| write(shared, &engine, &changes, &mut batch_number, &mut mark));
+        let result =
+            shared.engine().and_then(|engine| write(shared, &engine, &changes, &mut batch_number, &mut mark, &mut segments));
         pacing.flushed(began.elapsed());
         if let Err(error) = &result {
             shared.health.poison(error);
@@ -319,16 +339,20 @@ fn write(
     changes: &[(Arc<Group>, Change)],
     batch_number: &mut u64,
     mark: &mut FlushedMark,
+    segments: &mut Segments,
 ) -> Result<(), StorageError> {
-    let mut batch = Batch { shared, engine, batch_number, mark, staged: BTreeMap::new() };
+    let mut batch = Batch { shared, engine, batch_number, mark, segments, staged: BTreeMap::new() };
     for (group, change) in changes {
         match change {
             Change::Append { entries, .. } => {
                 for (index, entry) in entries {
-                    batch.put(entry_key(group.id, *index), entry);
+                    batch.put_entry(group.id, *index, entry)?;
                 }
             }
             Change::Truncate { removed, .. } => {
+                if !removed.is_empty() {
+                    batch.segments.truncate(group.id, removed.start);
+                }
                 for index in removed.clone().rev() {
                     batch.remove(entry_key(group.id, index))?;
                 }
@@ -345,7 +369,14 @@ fn write(
             Change::Number { .. } => {}
         }
     }
-    batch.flush()
+    batch.flush()?;
+    for (group, change) in changes {
+        if let Change::Purge { through, marker, .. } = change {
+            segments.purge(group.id, *through, &purged_value(*through, marker));
+        }
+    }
+    shared.segment_bytes.store(segments.bytes(), Ordering::Relaxed);
+    Ok(())
 }
 
 fn finish(group: &Group, change: Change, result: Result<(), StorageError>, tail_bytes_max: usize) {
@@ -372,6 +403,7 @@ struct Batch<'a> {
     engine: &'a LogEngine,
     batch_number: &'a mut u64,
     mark: &'a mut FlushedMark,
+    segments: &'a mut Segments,
     staged: BTreeMap<Key, Option<Vec<u8>>>,
 }
 
@@ -379,6 +411,18 @@ impl Batch<'_> {
     fn put(&mut self, key: Key, value: &[u8]) {
         let value = seal(&key, value);
         self.staged.insert(key, Some(value));
+    }
+
+    fn put_entry(&mut self, group: u16, index: u64, entry: &[u8]) -> Result<(), StorageError> {
+        let key = entry_key(group, index);
+        if entry.len() < log_segments::ENTRY_BYTES_MIN || !self.shared.uses_segments.load(Ordering::Relaxed) {
+            self.put(key, entry);
+            return Ok(());
+        }
+        let location = self.segments.append(group, index, entry).map_err(|error| StorageError::io(&self.shared.dir, error))?;
+        let reference = seal_reference(&key, &location.encode());
+        self.staged.insert(key, Some(reference));
+        Ok(())
     }
 
     fn remove(&mut self, key: Key) -> Result<(), StorageError> {
@@ -393,7 +437,8 @@ impl Batch<'_> {
         }
         let next = *self.batch_number + 1;
         let started = Instant::now();
-        let LogEngine { db, keyspace } = self.engine;
+        self.segments.flush().map_err(|error| StorageError::io(&self.shared.dir, error))?;
+        let LogEngine { db, keyspace, .. } = self.engine;
         let mut batch = db.batch().durability(Some(PersistMode::SyncData));
         for (key, value) in std::mem::take(&mut self.staged) {
             match value {

@@ -4,9 +4,9 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use super::{StorageError, file_log, flushed_mark, identity};
+use super::{StorageError, ballast, file_log, flushed_mark, identity};
 
-const LOCK_FILE: &str = "lock";
+pub(super) const LOCK_FILE: &str = "lock";
 
 /// A directory locked by this process. The lock belongs to the open file, so the kernel releases it
 /// however the process ends.
@@ -32,6 +32,7 @@ impl Directory {
         let lock_path = path.join(LOCK_FILE);
         let lock = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&lock_path).map_err(io)?;
         let mut claimed = Self::lock(path, lock_path, lock)?;
+        ballast::release_for_start(path);
         write_pid(&mut claimed.lock).map_err(io)?;
         Ok(claimed)
     }

@@ -7,10 +7,11 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions};
+use fjall::{AbstractTree, AnyTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, PersistMode};
 
 use super::StorageError;
 use super::journal_check::{self, Proof};
+use super::space::{Usage, fits};
 
 const MIB: u64 = 1024 * 1024;
 
@@ -23,20 +24,30 @@ pub(super) struct Sizes {
     /// memtables.
     pub(super) memtable_bytes: u64,
     pub(super) open_files_max: usize,
+    /// Whether new keyspaces keep large values in blob files, which compaction does not rewrite.
+    pub(super) separates_values: bool,
 }
 
 impl Sizes {
-    pub(super) const RAFT: Self = Self { block_cache_bytes: 4 * MIB, memtable_bytes: 8 * MIB, open_files_max: 64 };
+    pub(super) const RAFT: Self =
+        Self { block_cache_bytes: 4 * MIB, memtable_bytes: 8 * MIB, open_files_max: 64, separates_values: false };
 
     /// Memtables dominate the engine's memory, so all shards share about 18 MiB of them. The block
     /// cache is small because the kernel's page cache covers most misses.
     pub(super) fn state(shards: u16) -> Self {
         let memtable_bytes = (18 * MIB / u64::from(shards.max(1))).clamp(2 * MIB, 8 * MIB);
-        Self { block_cache_bytes: 8 * MIB, memtable_bytes, open_files_max: 512 }
+        Self { block_cache_bytes: 8 * MIB, memtable_bytes, open_files_max: 512, separates_values: true }
     }
 
     fn keyspace(self) -> KeyspaceCreateOptions {
-        KeyspaceCreateOptions::default().max_memtable_size(self.memtable_bytes)
+        // A blob file is rewritten once half of it is stale. `space` sets aside the space for that.
+        let blobs = KvSeparationOptions::default()
+            .separation_threshold(BLOB_BYTES_MIN)
+            .file_target_size(self.memtable_bytes)
+            .staleness_threshold(0.5)
+            .age_cutoff(1.0);
+        let options = KeyspaceCreateOptions::default().max_memtable_size(self.memtable_bytes);
+        options.with_kv_separation(self.separates_values.then_some(blobs))
     }
 }
 
@@ -44,17 +55,32 @@ impl Sizes {
 /// keyspaces that still need them. This is the smallest value it accepts.
 const CLOSED_JOURNALS_BYTES: u64 = 64 * MIB;
 
+/// Values of at least this size go to blob files.
+pub(super) const BLOB_BYTES_MIN: u32 = 4096;
+
 /// Smaller memtables are not worth a table.
 const MEMTABLE_BYTES_MIN: u64 = 64 * 1024;
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
-const POLL: Duration = Duration::from_millis(5);
+/// How long maintenance waits for a flush that it depends on.
+const REQUIRED_FLUSH_WAIT_MAX: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(2);
+/// Polls between two checks of the worker, which take the journal lock.
+const WORKER_CHECK_POLLS: u32 = 50;
 
 /// Opens or creates the database at `dir`. If `initialised`, it was complete before and nothing may
-/// be missing. `closed` means that it was closed cleanly.
-pub(super) fn open(dir: &Path, sizes: Sizes, proof: Proof, initialised: bool, closed: bool) -> Result<Database, StorageError> {
+/// be missing. `closed` means that it was closed cleanly. Also returns the number of the last
+/// numbered batch in the journals.
+pub(super) fn open(
+    dir: &Path,
+    sizes: Sizes,
+    proof: Proof,
+    initialised: bool,
+    closed: bool,
+) -> Result<(Database, Option<u64>), StorageError> {
+    let mut last_batch = None;
     if initialised {
         check_complete(dir)?;
-        journal_check::check(dir, proof, closed)?;
+        last_batch = journal_check::check(dir, proof, closed)?;
     } else if dir.exists() {
         // The first start was interrupted. Nothing here was acknowledged, and the engine cannot
         // open a half-created database.
@@ -68,7 +94,7 @@ pub(super) fn open(dir: &Path, sizes: Sizes, proof: Proof, initialised: bool, cl
         .worker_threads(1);
     // The engine panics on some kinds of damage.
     match catch_unwind(AssertUnwindSafe(|| builder.open())) {
-        Ok(opened) => opened.map_err(|error| StorageError::engine(dir, "open", error)),
+        Ok(opened) => opened.map(|db| (db, last_batch)).map_err(|error| StorageError::engine(dir, "open", error)),
         Err(_) => Err(StorageError::damaged(dir, "open", "the storage engine panicked while reading it, see the log")),
     }
 }
@@ -81,28 +107,98 @@ pub(super) fn keyspace(db: &Database, dir: &Path, name: &str, sizes: Sizes, may_
     db.keyspace(name, || sizes.keyspace()).map_err(|error| StorageError::engine(dir, name, error))
 }
 
-/// Flushes the memtable and merges all tables, dropping deleted and replaced records. The engine
-/// compacts only after further writes, so an idle database would keep deleted data on disk. The old
-/// files remain until `release_obsolete`.
-pub(super) fn compact(keyspace: &Keyspace) -> Result<(), fjall::Error> {
-    keyspace.rotate_memtable_and_wait()?;
-    keyspace.major_compact()
+/// Fails if the engine's worker has stopped after an error, which it has logged.
+pub(super) fn check_worker(db: &Database) -> Result<(), fjall::Error> {
+    db.persist(PersistMode::Buffer)
 }
 
-/// Flushes the memtables of `keyspaces` that hold at least `MEMTABLE_BYTES_MIN`. Waits at most
-/// `FLUSH_WAIT_MAX`, after which the engine continues in the background. Flushed memtables stay in
-/// memory until `release_obsolete`.
-pub(super) fn flush_memtables<'a>(keyspaces: impl Iterator<Item = &'a Keyspace> + Clone) -> Result<(), fjall::Error> {
-    for keyspace in keyspaces.clone() {
-        if keyspace.tree.active_memtable().size() >= MEMTABLE_BYTES_MIN {
-            keyspace.rotate_memtable()?;
+pub(super) fn usage(keyspace: &Keyspace) -> Usage {
+    let table_bytes = match &keyspace.tree {
+        AnyTree::Standard(tree) => tree.disk_space(),
+        AnyTree::Blob(tree) => tree.index.disk_space(),
+    };
+    let sealed_bytes = keyspace.sealed_memtable_count() as u64 * Sizes::RAFT.memtable_bytes;
+    let memtable_bytes = keyspace.tree.active_memtable().size() + sealed_bytes.min(keyspace.tree.version_memtable_size_sum());
+    Usage { memtable_bytes, table_bytes, blob_bytes: keyspace.disk_space().saturating_sub(table_bytes) }
+}
+
+/// Flushes the memtable and merges all tables, dropping deleted and replaced records. The engine
+/// compacts only after further writes, so an idle database would keep deleted data on disk. The old
+/// files remain until `release_obsolete`. Returns false if the result might not fit on the disk.
+pub(super) fn compact(db: &Database, dir: &Path, keyspace: &Keyspace) -> Result<bool, fjall::Error> {
+    if !fits(dir, usage(keyspace).memtable_bytes) {
+        return Ok(false);
+    }
+    flush(db, keyspace)?;
+    if !fits(dir, compacted_bytes(keyspace)) {
+        return Ok(false);
+    }
+    keyspace.major_compact().map(|()| true)
+}
+
+/// A generous estimate of the bytes that a major compaction writes.
+fn compacted_bytes(keyspace: &Keyspace) -> u64 {
+    let Usage { table_bytes, blob_bytes, .. } = usage(keyspace);
+    let tombstones = keyspace.tree.tombstone_count();
+    let values = (keyspace.approximate_len() as u64).saturating_sub(tombstones).max(1);
+    // Twice the mean size, because the live records may be the larger ones.
+    let live_bytes = (2 * table_bytes.div_ceil(values)).saturating_mul(values.saturating_sub(tombstones));
+    let stale_bytes = keyspace.fragmented_blob_bytes();
+    live_bytes.min(table_bytes) + stale_bytes.min(blob_bytes.saturating_sub(stale_bytes))
+}
+
+/// Flushes the memtables of `keyspaces` that hold at least `MEMTABLE_BYTES_MIN`, if they fit on the
+/// disk. Waits at most `FLUSH_WAIT_MAX`, after which the engine continues in the background. Flushed
+/// memtables stay in memory until `release_obsolete`.
+pub(super) fn flush_memtables<'a>(
+    db: &Database,
+    dir: &Path,
+    keyspaces: impl Iterator<Item = &'a Keyspace>,
+) -> Result<(), fjall::Error> {
+    let large = keyspaces.filter(|keyspace| usage(keyspace).memtable_bytes >= MEMTABLE_BYTES_MIN);
+    flush_if_it_fits(db, dir, &large.cloned().collect::<Vec<_>>()).map(drop)
+}
+
+/// Flushes all memtables of a database. Returns false if they do not fit on the disk, or are not
+/// written within `FLUSH_WAIT_MAX`.
+pub(super) fn flush_all(db: &Database, dir: &Path) -> Result<bool, fjall::Error> {
+    let all: Vec<Keyspace> = db.supervisor.keyspaces.read().map_err(|_| fjall::Error::Poisoned)?.values().cloned().collect();
+    flush_if_it_fits(db, dir, &all)
+}
+
+fn flush_if_it_fits(db: &Database, dir: &Path, keyspaces: &[Keyspace]) -> Result<bool, fjall::Error> {
+    if !fits(dir, keyspaces.iter().map(|keyspace| usage(keyspace).memtable_bytes).sum()) {
+        return Ok(false);
+    }
+    flush_within(db, keyspaces, FLUSH_WAIT_MAX)
+}
+
+fn flush(db: &Database, keyspace: &Keyspace) -> Result<(), fjall::Error> {
+    if flush_within(db, std::slice::from_ref(keyspace), REQUIRED_FLUSH_WAIT_MAX)? {
+        return Ok(());
+    }
+    Err(std::io::Error::new(std::io::ErrorKind::TimedOut, "the storage engine did not flush a memtable in time").into())
+}
+
+/// Returns false on timeout. The engine's `rotate_memtable_and_wait` would wait forever once its
+/// worker has stopped.
+fn flush_within(db: &Database, keyspaces: &[Keyspace], timeout: Duration) -> Result<bool, fjall::Error> {
+    check_worker(db)?;
+    for keyspace in keyspaces {
+        keyspace.rotate_memtable()?;
+    }
+    let (began, mut polls) = (Instant::now(), 0_u32);
+    while keyspaces.iter().any(|keyspace| keyspace.sealed_memtable_count() > 0) {
+        if began.elapsed() >= timeout {
+            return Ok(false);
+        }
+        poll();
+        polls += 1;
+        if polls.is_multiple_of(WORKER_CHECK_POLLS) {
+            check_worker(db)?;
         }
     }
-    let began = Instant::now();
-    while keyspaces.clone().any(|keyspace| keyspace.sealed_memtable_count() > 0) && began.elapsed() < FLUSH_WAIT_MAX {
-        poll();
-    }
-    Ok(())
+    Ok(true)
 }
 
 /// Bytes in the keyspace's memtables, including flushed ones that are not yet released.
@@ -112,15 +208,15 @@ pub(super) fn memtable_bytes(keyspace: &Keyspace) -> u64 {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the engine has no notification for a finished memtable flush")]
-fn poll() {
+pub(super) fn poll() {
     thread::sleep(POLL);
 }
 
 /// Releases compacted tables and flushed memtables in all keyspaces of the database. The engine
 /// keeps old versions for readers and collects them only when a memtable is flushed, which never
 /// happens in an idle database. `keyspace` must have been written to since they became obsolete.
-pub(super) fn release_obsolete(keyspace: &Keyspace) -> Result<(), fjall::Error> {
-    keyspace.rotate_memtable_and_wait()
+pub(super) fn release_obsolete(db: &Database, keyspace: &Keyspace) -> Result<(), fjall::Error> {
+    flush(db, keyspace)
 }
 
 /// Checks for missing files. The engine treats a directory without `version` as new, and deletes a

@@ -6,10 +6,13 @@ use std::path::{Path, PathBuf};
 pub(super) const DAMAGE_ADVICE: &str =
     " (run `troupemq storage check` to list all damage, and `troupemq storage recover` to refill this node from its peers)";
 
+/// The advice appended to every report of a full disk.
+pub(super) const FULL_ADVICE: &str = " (free space on the volume or enlarge it, then start the node again)";
+
 /// A storage error. The message names the file or directory and, where possible, the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    #[error("cannot use data directory {path}: {source}")]
+    #[error("cannot use data directory {path}: {source}{}", io_advice(.source))]
     Io {
         path: PathBuf,
         #[source]
@@ -55,7 +58,7 @@ impl StorageError {
             Error::Io(source) | Error::Storage(LsmError::Io(source)) => Self::io(dir, source),
             Error::Locked => Self::Locked { path: dir.to_owned(), lock: dir.join("lock"), pid: "unknown".into() },
             Error::Poisoned => Self::Poisoned(format!(
-                "{}: {doing}: an earlier write failed in the background (the disk may be full: {})",
+                "{}: {doing}: an earlier write failed in the background (the disk may be full: {}){FULL_ADVICE}",
                 dir.display(),
                 free(dir)
             )),
@@ -68,6 +71,11 @@ impl StorageError {
             other => Self::Engine(format!("{}: {doing}: {other:?}", dir.display())),
         }
     }
+}
+
+fn io_advice(error: &std::io::Error) -> &'static str {
+    use std::io::ErrorKind::{QuotaExceeded, StorageFull};
+    if matches!(error.kind(), StorageFull | QuotaExceeded) { FULL_ADVICE } else { "" }
 }
 
 /// Describes the free space at `dir`, because the engine does not say why a write failed.

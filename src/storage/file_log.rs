@@ -3,6 +3,7 @@
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
@@ -15,9 +16,12 @@ use super::engine::{self, Sizes};
 use super::flushed_mark::FlushedMark;
 use super::idle::IdleDetector;
 use super::journal_check::Proof;
+use super::journal_reset;
 use super::log::{Flushed, LogStore};
 use super::log_index::LogIndex;
-use super::record::{VALUE_LEN_MAX, unseal};
+use super::log_segments::{self, Location, Segments};
+use super::record::{VALUE_LEN_MAX, seal, unseal, unseal_reference};
+use super::space::Usage;
 use super::stats::{self, Health};
 
 /// The database's folder in the data directory.
@@ -32,11 +36,18 @@ pub(super) struct FileLogs {
     groups: Vec<Arc<Group>>,
     committer: Mutex<Option<JoinHandle<u64>>>,
     idle: Mutex<IdleDetector>,
+    /// Held during a compaction, an idle flush or a journal reset.
+    maintenance: Mutex<()>,
+    /// The journal lost batches that the tables have, so the next batch would not follow its last.
+    has_journal_gap: bool,
 }
 
 impl FileLogs {
     /// Opens or creates the logs of groups `0..groups` in `data`. `closed_at` is the last batch
     /// number at the last clean close, and `marked` is the last one known to be flushed.
+    ///
+    /// If flushed batches are missing, `on_lost_tail` gets the error before anything is written. The
+    /// logs open without those batches unless it fails.
     pub(super) fn open(
         data: &Path,
         groups: u16,
@@ -44,31 +55,82 @@ impl FileLogs {
         closed_at: Option<u64>,
         marked: Option<u64>,
         health: Arc<Health>,
+        on_lost_tail: impl FnOnce(StorageError) -> Result<(), StorageError>,
     ) -> Result<Self, StorageError> {
         let dir = data.join(DIRECTORY);
-        let proof = Proof::Numbered(BATCH_NUMBER_KEY);
-        let db = engine::open(&dir, Sizes::RAFT, proof, initialised, closed_at.is_some())?;
-        let keyspace = engine::keyspace(&db, &dir, KEYSPACE, Sizes::RAFT, !initialised)?;
-        let engine = LogEngine { db, keyspace };
+        let (engine, last_in_journal) = open_engine(&dir, initialised, closed_at.is_some())?;
         let batch_number = match get(&engine.keyspace, &dir, BATCH_NUMBER_KEY, "batch number")? {
             None => 0,
             Some(number) => u64_in(&dir, "batch number", &number)?.0,
         };
         if let Some(flushed) = closed_at.max(marked).filter(|flushed| *flushed > batch_number) {
             let what = format!("the end of the log is missing: it was flushed up to batch {flushed}");
-            return Err(StorageError::damaged(&dir, format!("batch {batch_number}"), what));
+            on_lost_tail(StorageError::damaged(&dir, format!("batch {batch_number}"), what))?;
         }
         let mark = FlushedMark::create(data, batch_number)?;
         let groups = (0..groups)
             .map(|id| Ok(Arc::new(Group { id, index: RwLock::new(load_index(&engine, &dir, id)?) })))
             .collect::<Result<Vec<_>, StorageError>>()?;
+        let last_index = |group: u16| groups.get(usize::from(group))?.index.read().bounds().next_back();
+        let segments = Segments::load(&dir, last_index).map_err(|error| StorageError::io(&dir, error))?;
         let shared = Arc::new(Shared::new(dir.clone(), groups.len(), health, engine));
+        shared.segment_bytes.store(segments.bytes(), Ordering::Relaxed);
         let committer = {
             let shared = shared.clone();
             let thread = std::thread::Builder::new().name("raft-log".into());
-            thread.spawn(move || committer::run(&shared, batch_number, mark)).map_err(|error| StorageError::io(&dir, error))?
+            thread
+                .spawn(move || committer::run(&shared, batch_number, mark, segments))
+                .map_err(|error| StorageError::io(&dir, error))?
         };
-        Ok(Self { shared, groups, committer: Mutex::new(Some(committer)), idle: Mutex::default() })
+        Ok(Self {
+            shared,
+            groups,
+            committer: Mutex::new(Some(committer)),
+            idle: Mutex::default(),
+            maintenance: Mutex::default(),
+            has_journal_gap: last_in_journal.is_some_and(|last| last != batch_number),
+        })
+    }
+
+    /// Starts a new journal if appending to the old one would look like damage at the next start.
+    pub(super) fn close_journal_gap(&self) -> Result<(), StorageError> {
+        if self.has_journal_gap && !self.reset_journal()? {
+            let dir = self.shared.dir.display();
+            return Err(StorageError::Engine(format!("cannot replace the truncated journal in {dir}; the disk is full or slow")));
+        }
+        Ok(())
+    }
+
+    pub(super) fn allow_segments(&self) {
+        self.shared.uses_segments.store(true, Ordering::Relaxed);
+    }
+
+    /// The sizes of the logs. Segments count as blobs.
+    pub(super) fn usage(&self) -> Usage {
+        let usage = self.shared.engine().map_or_else(|_| Usage::default(), |engine| engine::usage(&engine.keyspace));
+        Usage { blob_bytes: self.shared.segment_bytes.load(Ordering::Relaxed), ..usage }
+    }
+
+    /// Resets the journal if it has at least `bytes_max`.
+    pub(super) fn limit_journal(&self, bytes_max: u64) -> Result<(), StorageError> {
+        if journal_reset::journal_bytes(&self.shared.dir) >= bytes_max {
+            self.reset_journal()?;
+        }
+        Ok(())
+    }
+
+    fn reset_journal(&self) -> Result<bool, StorageError> {
+        let (_maintenance, shared) = (self.maintenance.lock(), &self.shared);
+        shared.health.check()?;
+        journal_reset::reset(&shared.engine, &shared.dir, &shared.health, || Ok(open_engine(&shared.dir, true, true)?.0))
+    }
+
+    /// Poisons the storage if a background write of the engine has failed.
+    pub(super) fn check_worker(&self) -> Result<(), StorageError> {
+        let checked = engine::check_worker(&self.shared.engine()?.db);
+        checked
+            .map_err(|error| StorageError::engine(&self.shared.dir, "flush", error))
+            .inspect_err(|error| self.shared.health.poison(error))
     }
 
     /// The indexes of a group's first and last entries.
@@ -93,20 +155,24 @@ impl FileLogs {
     /// Reclaims the disk space of purged entries.
     pub(super) fn compact(&self) -> Result<(), StorageError> {
         let failed = |error| StorageError::engine(&self.shared.dir, "compaction", error);
-        let keyspace = self.shared.engine()?.keyspace;
-        engine::compact(&keyspace).map_err(failed)?;
-        self.release_obsolete(&keyspace)
+        let _maintenance = self.maintenance.lock();
+        let engine = self.shared.engine()?;
+        if !engine::compact(&engine.db, &self.shared.dir, &engine.keyspace).map_err(failed)? {
+            return Err(StorageError::Engine("there is not enough free disk space to compact the logs".to_owned()));
+        }
+        self.release_obsolete(&engine)
     }
 
     /// Flushes the memtables once the database is idle. Call it periodically.
     pub(super) fn flush_idle_memtables(&self) -> Result<(), StorageError> {
+        let Some(_maintenance) = self.maintenance.try_lock() else { return Ok(()) };
         let engine = self.shared.engine()?;
         if !self.idle.lock().poll(engine.db.write_buffer_size()) {
             return Ok(());
         }
-        let flushed = engine::flush_memtables(std::iter::once(&engine.keyspace));
+        let flushed = engine::flush_memtables(&engine.db, &self.shared.dir, std::iter::once(&engine.keyspace));
         flushed.map_err(|error| StorageError::engine(&self.shared.dir, "memtables", error))?;
-        self.release_obsolete(&engine.keyspace)
+        self.release_obsolete(&engine)
     }
 
     #[cfg(test)]
@@ -114,12 +180,13 @@ impl FileLogs {
         self.shared.engine().map_or(0, |engine| engine::memtable_bytes(&engine.keyspace))
     }
 
-    fn release_obsolete(&self, keyspace: &Keyspace) -> Result<(), StorageError> {
+    fn release_obsolete(&self, engine: &LogEngine) -> Result<(), StorageError> {
         // `release_obsolete` needs a newer write. The committer makes it, to keep batches in
         // sequence.
         let Some(group) = self.groups.first() else { return Ok(()) };
         self.shared.write_now(group)?;
-        engine::release_obsolete(keyspace).map_err(|error| StorageError::engine(&self.shared.dir, "memtables", error))
+        engine::release_obsolete(&engine.db, &engine.keyspace)
+            .map_err(|error| StorageError::engine(&self.shared.dir, "memtables", error))
     }
 
     /// Writes pending changes and closes the database. Returns the last batch number, or `None` if
@@ -137,7 +204,7 @@ impl FileLogs {
 
     #[cfg(test)]
     pub(super) fn fail_next_write(&self) {
-        self.shared.fail_next_write.store(true, std::sync::atomic::Ordering::SeqCst);
+        self.shared.fail_next_write.store(true, Ordering::SeqCst);
     }
 }
 
@@ -260,15 +327,33 @@ impl FileLog {
     }
 }
 
+/// Opens the database. Also returns the number of the last batch in its journals.
+fn open_engine(dir: &Path, initialised: bool, closed: bool) -> Result<(LogEngine, Option<u64>), StorageError> {
+    let (db, last_batch) = engine::open(dir, Sizes::RAFT, Proof::Numbered(BATCH_NUMBER_KEY), initialised, closed)?;
+    let keyspace = engine::keyspace(&db, dir, KEYSPACE, Sizes::RAFT, !initialised)?;
+    Ok((LogEngine { db, keyspace, users: Arc::default() }, last_batch))
+}
+
+/// Loads the last purged index and its marker, and restores them if only the segments' copy has them.
+fn load_purge_mark(engine: &LogEngine, dir: &Path, group: u16) -> Result<Option<(u64, Bytes)>, StorageError> {
+    let (key, place) = (purged_key(group), format!("group {group} purge mark"));
+    let stored = get(&engine.keyspace, dir, &key, &place)?.map(|value| u64_in(dir, &place, &value)).transpose()?;
+    let Some(copy) = log_segments::purge_mark(dir, group) else { return Ok(stored) };
+    let (through, marker) = u64_in(dir, &place, &copy)?;
+    if stored.as_ref().is_some_and(|(stored, _)| *stored >= through) {
+        return Ok(stored);
+    }
+    let mut batch = engine.db.batch().durability(Some(PersistMode::SyncData));
+    batch.insert(&engine.keyspace, key.as_slice(), seal(&key, &copy));
+    batch.commit().map_err(|error| StorageError::engine(dir, &place, error))?;
+    Ok(Some((through, marker)))
+}
+
 /// Loads the bounds, vote and purge mark of a group's log, and finishes an interrupted purge.
 fn load_index(engine: &LogEngine, dir: &Path, group: u16) -> Result<LogIndex, StorageError> {
     let keyspace = &engine.keyspace;
     let vote = get(keyspace, dir, &vote_key(group), &format!("group {group} vote"))?;
-    let place = format!("group {group} purge mark");
-    let purged = match get(keyspace, dir, &purged_key(group), &place)? {
-        None => None,
-        Some(value) => Some(u64_in(dir, &place, &value)?),
-    };
+    let purged = load_purge_mark(engine, dir, group)?;
     let start = purged.as_ref().map_or(0, |(through, _)| through + 1);
     remove_leftovers(engine, dir, group, 0..start)?;
 
@@ -321,8 +406,15 @@ fn read(keyspace: &Keyspace, dir: &Path, group: u16, range: Range<u64>) -> Resul
         if index_of(dir, group, &key)? != index {
             return Err(missing(dir, group, index));
         }
-        let value = unseal(&key, &value).map_err(|what| StorageError::damaged(dir, place, what))?;
-        entries.push((index, Bytes::copy_from_slice(value)));
+        let damaged = |what: String| StorageError::damaged(dir, &place, what);
+        let entry = match unseal_reference(&key, &value) {
+            None => Bytes::copy_from_slice(unseal(&key, &value).map_err(damaged)?),
+            Some(location) => {
+                let location = Location::decode(location.map_err(damaged)?);
+                location.ok_or_else(|| damaged("the entry's location is invalid".to_owned()))?.read(dir, group, &place)?
+            }
+        };
+        entries.push((index, entry));
     }
     expected.next().map_or(Ok(entries), |index| Err(missing(dir, group, index)))
 }

@@ -10,6 +10,8 @@
 
 mod check;
 mod incoming;
+mod migrate;
+mod reclaim;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,23 +25,24 @@ use super::committer::closed;
 use super::engine::{self, Sizes};
 use super::idle::IdleDetector;
 use super::journal_check::Proof;
+use super::journal_reset::Handles;
 use super::long_key;
 use super::record::{KEY_LEN_MAX, VALUE_LEN_MAX, seal, unseal};
 use super::state::{Changes, Incoming, Reads, StateStore};
 use super::stats::{self, Health};
 
+use reclaim::{Garbage, Pressure};
+
 const CONTROL: &str = "control";
 /// Written after each flush. If it appears after damage in a journal, the damaged bytes had been
 /// flushed.
 const FLUSHED_KEY: &[u8] = b"troupemq: flushed before this";
+/// Written before the journal is reset.
+const RESET_KEY: &[u8] = b"troupemq: journal reset";
 const RESERVED: &[u8] = &[0xFF; 8];
 const APPLIED_KEY: &[u8] = b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFapplied";
 /// Bytes of a key that error messages show.
 const KEY_LEN_SHOWN: usize = 64;
-/// A compaction needs at least this many deleted records, or `DELETED_BYTES_MIN` of them as
-/// estimated from the mean record size.
-const DELETED_MIN: u64 = 64;
-const DELETED_BYTES_MIN: u64 = 1024 * 1024;
 
 /// The states of all groups.
 pub(super) struct FileStates {
@@ -61,8 +64,12 @@ struct Shared {
     receiving: Mutex<()>,
     #[cfg(test)]
     fail_next_sync: std::sync::atomic::AtomicBool,
-    /// Records deleted since the last compaction, by group.
-    deleted: Vec<AtomicU64>,
+    /// By group.
+    garbage: Vec<Garbage>,
+    /// Held during a compaction, an idle flush or a journal reset.
+    maintenance: Mutex<()>,
+    /// Read-locked during each scan of a whole keyspace.
+    scans: RwLock<()>,
 }
 
 struct Flushed {
@@ -77,6 +84,40 @@ struct Engine {
     db: Database,
     control: Keyspace,
     groups: Arc<Vec<Generation>>,
+    /// Declared last, so that it is dropped after the handles.
+    users: Arc<()>,
+}
+
+impl Engine {
+    fn open(dir: &Path, sizes: Sizes, groups: u16, initialised: bool, closed: bool) -> Result<Self, StorageError> {
+        let (db, _) = engine::open(dir, sizes, Proof::Key(FLUSHED_KEY), initialised, closed)?;
+        let control = engine::keyspace(&db, dir, CONTROL, Sizes { separates_values: false, ..sizes }, !initialised)?;
+        let groups = (0..groups)
+            .map(|group| {
+                let place = format!("group {group} generation");
+                let number = number(&control, dir, &group.to_be_bytes(), &place)?.unwrap_or(0);
+                let name = keyspace_name(group, number);
+                Ok(Generation::new(number, engine::keyspace(&db, dir, &name, sizes, !initialised)?))
+            })
+            .collect::<Result<Vec<_>, StorageError>>()?;
+        Ok(Self { db, control, groups: Arc::new(groups), users: Arc::default() })
+    }
+}
+
+impl Handles for Engine {
+    fn db(&self) -> &Database {
+        &self.db
+    }
+
+    fn users(&self) -> &Arc<()> {
+        &self.users
+    }
+
+    /// The engine resumes after the highest sequence number of a record. That must not be below
+    /// the numbers that it used to create and delete keyspaces.
+    fn before_reset(&self) -> Result<(), fjall::Error> {
+        self.control.insert(RESET_KEY, seal(RESET_KEY, &[]))
+    }
 }
 
 #[derive(Clone)]
@@ -109,27 +150,20 @@ impl FileStates {
         health: Arc<Health>,
     ) -> Result<Self, StorageError> {
         let sizes = Sizes::state(groups.saturating_sub(1));
-        let db = engine::open(&dir, sizes, Proof::Key(FLUSHED_KEY), initialised, closed_at.is_some())?;
-        let control = engine::keyspace(&db, &dir, CONTROL, sizes, !initialised)?;
-        let flushes = number(&control, &dir, FLUSHED_KEY, "number of the last flush")?.unwrap_or(0);
+        let engine = Engine::open(&dir, sizes, groups, initialised, closed_at.is_some())?;
+        let flushes = number(&engine.control, &dir, FLUSHED_KEY, "number of the last flush")?.unwrap_or(0);
         if let Some(closed_at) = closed_at.filter(|closed_at| *closed_at > flushes) {
             let what = format!("later data is missing: the state was flushed up to {closed_at}");
             return Err(StorageError::damaged(&dir, format!("flush {flushes}"), what));
         }
-        let groups = (0..groups)
-            .map(|group| {
-                let place = format!("group {group} generation");
-                let number = number(&control, &dir, &group.to_be_bytes(), &place)?.unwrap_or(0);
-                let name = keyspace_name(group, number);
-                Ok(Generation::new(number, engine::keyspace(&db, &dir, &name, sizes, !initialised)?))
-            })
-            .collect::<Result<Vec<_>, StorageError>>()?;
         let shared = Shared {
-            deleted: groups.iter().map(|_| AtomicU64::new(0)).collect(),
+            garbage: engine.groups.iter().map(|group| Garbage::new(&group.keyspace)).collect(),
             dir,
             sizes,
             health,
-            engine: RwLock::new(Some(Engine { db, control, groups: Arc::new(groups) })),
+            engine: RwLock::new(Some(engine)),
+            maintenance: Mutex::default(),
+            scans: RwLock::default(),
             written: AtomicU64::new(0),
             flushed: Mutex::new(Flushed { written: 0, number: flushes }),
             idle: Mutex::default(),
@@ -163,13 +197,20 @@ impl FileStates {
     /// Flushes the memtables once the database is idle. Call it periodically.
     pub(super) fn flush_idle_memtables(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
+        let Some(_maintenance) = shared.maintenance.try_lock() else { return Ok(()) };
         let engine = shared.engine()?;
         if !shared.idle.lock().poll(engine.db.write_buffer_size()) {
             return Ok(());
         }
         let failed = |error| shared.engine_error("memtables", error);
-        engine::flush_memtables(engine.groups.iter().map(|group| &group.keyspace)).map_err(failed)?;
+        engine::flush_memtables(&engine.db, &shared.dir, engine.groups.iter().map(|group| &group.keyspace)).map_err(failed)?;
         shared.release_obsolete(&engine)
+    }
+
+    /// Poisons the storage if a background write of the engine has failed.
+    pub(super) fn check_worker(&self) -> Result<(), StorageError> {
+        let checked = engine::check_worker(&self.shared.engine()?.db);
+        self.shared.stop_on_error(checked.map_err(|error| self.shared.engine_error("flush", error)))
     }
 
     #[cfg(test)]
@@ -204,12 +245,12 @@ struct FileState {
 
 impl Reads for FileState {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let (_, generation) = self.engine()?;
+        let (_engine, generation) = self.engine()?;
         self.shared.get(self.group, &generation.keyspace, key)
     }
 
     fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
-        let (_, generation) = self.engine()?;
+        let (_engine, generation) = self.engine()?;
         self.shared.range(self.group, &generation.keyspace, (first, last), visit)
     }
 }
@@ -222,23 +263,21 @@ impl StateStore for FileState {
         }
         let records = last_of_each(changes);
         let mut batch = engine.db.batch();
-        let mut deleted = 0;
+        let garbage = self.shared.garbage.get(usize::from(self.group)).ok_or_else(closed)?;
         for (key, value) in records {
+            let stored = long_key::stored(&key).0;
+            garbage.count(&generation.keyspace, &stored, value.as_ref().map(Vec::len));
             match value {
                 Some(value) => put(&mut batch, &generation.keyspace, &key, &value),
-                None => {
-                    deleted += 1;
-                    batch.remove(&generation.keyspace, &*long_key::stored(&key).0);
-                }
+                None => batch.remove(&generation.keyspace, &*stored),
             }
         }
-        self.deleted().fetch_add(deleted, Ordering::Relaxed);
         put(&mut batch, &generation.keyspace, APPLIED_KEY, &applied);
         self.shared.commit(batch, &self.place("write"))
     }
 
     fn applied(&self) -> Result<Option<Vec<u8>>, StorageError> {
-        let (_, generation) = self.engine()?;
+        let (_engine, generation) = self.engine()?;
         let place = self.place("applied");
         let stored = generation.keyspace.get(APPLIED_KEY).map_err(|error| self.shared.engine_error(&place, error))?;
         stored.map(|stored| self.unseal(APPLIED_KEY, &stored)).transpose()
@@ -259,31 +298,12 @@ impl StateStore for FileState {
     }
 
     fn compact(&self) -> Result<(), StorageError> {
-        let (engine, generation) = self.engine()?;
-        let deleted = self.deleted().load(Ordering::Relaxed);
-        // Compare with the count after the last compaction. The current count includes every
-        // version of a record, and each write adds a version of `applied`. So a compaction rewrites
-        // at most four times the deleted records, plus those written since the last one.
-        let kept = generation.kept.load(Ordering::Relaxed);
-        let is_worthwhile =
-            deleted >= DELETED_MIN || generation.keyspace.disk_space() / kept.max(1) * deleted >= DELETED_BYTES_MIN;
-        if !is_worthwhile || deleted < kept.div_ceil(4).max(1) {
-            return Ok(());
-        }
-        let failed = |error| self.shared.engine_error(&self.place("compaction"), error);
-        engine::compact(&generation.keyspace).map_err(failed)?;
-        self.deleted().fetch_sub(deleted, Ordering::Relaxed);
-        generation.kept.store(generation.keyspace.approximate_len() as u64, Ordering::Relaxed);
-        self.shared.release_obsolete(&engine)
+        self.shared.compact(self.group, Pressure::Idle)
     }
 }
 
 impl FileState {
-    fn deleted(&self) -> &AtomicU64 {
-        static NONE: AtomicU64 = AtomicU64::new(0);
-        self.shared.deleted.get(usize::from(self.group)).unwrap_or(&NONE)
-    }
-
+    /// The caller must keep the engine for as long as the generation (`Handles::users`).
     fn engine(&self) -> Result<(Engine, Generation), StorageError> {
         let engine = self.shared.engine()?;
         let generation = engine.groups.get(usize::from(self.group)).cloned().ok_or_else(closed)?;
@@ -342,7 +362,7 @@ impl Shared {
         // Force a flush mark, which is the newer write that the engine needs.
         self.written.fetch_add(1, Ordering::Release);
         self.flush()?;
-        engine::release_obsolete(&engine.control).map_err(|error| self.engine_error("memtables", error))
+        engine::release_obsolete(&engine.db, &engine.control).map_err(|error| self.engine_error("memtables", error))
     }
 
     fn sync(&self) -> Result<(), StorageError> {
@@ -414,6 +434,7 @@ impl Shared {
         keyspace: &Keyspace,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
+        let _scan = self.scans.read();
         let mut last_key = None;
         for record in db.snapshot().iter(keyspace) {
             let (key, stored) = record.into_inner().map_err(|error| {

@@ -53,8 +53,8 @@ pub(super) enum Proof {
 }
 
 /// Checks all journals of the database at `dir`, and truncates a torn tail. `closed` means that the
-/// database was closed cleanly.
-pub(super) fn check(dir: &Path, proof: Proof, closed: bool) -> Result<(), StorageError> {
+/// database was closed cleanly. Returns the number of the last numbered batch.
+pub(super) fn check(dir: &Path, proof: Proof, closed: bool) -> Result<Option<u64>, StorageError> {
     let journals = journals(dir).map_err(|error| StorageError::io(dir, error))?;
     let Some((active, sealed)) = journals.split_last() else {
         return Err(StorageError::damaged(dir, "journal", "no journal file exists"));
@@ -68,10 +68,12 @@ pub(super) fn check(dir: &Path, proof: Proof, closed: bool) -> Result<(), Storag
             return Err(StorageError::damaged(&next, "byte 0", "it is missing"));
         }
     }
-    check_one(&active.1, proof, closed, &mut last_seqno)
+    check_one(&active.1, proof, closed, &mut last_seqno)?;
+    Ok(last_seqno.number)
 }
 
-fn journals(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+/// The numbers and paths of the journals in `dir`, oldest first.
+pub(super) fn journals(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut numbered = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();

@@ -5,9 +5,11 @@
 //!
 //! ```text
 //! <data>/lock       pid of the owning process; the lock is released when the process ends
+//! <data>/ballast    space that the node frees when another program has filled the volume
 //! <data>/flushed    number of the last flushed log batch
 //! <data>/identity   owner, format version, incarnation, database positions at a clean close
 //! <data>/raft/      log entries and votes, flushed before they are acknowledged (`committer`)
+//! <data>/raft/segments/  large log entries (`log_segments`)
 //! <data>/state/     records, each batch atomic with its `applied`; flushed by `StateStore::flush`
 //! ```
 //!
@@ -22,7 +24,7 @@
 //!
 //! | Damage | fjall alone | This crate |
 //! |---|---|---|
-//! | Log journal truncated, after a crash | silently loses batches | `Damaged` if an acknowledged batch is gone |
+//! | Log journal truncated, after a crash | silently loses batches | if an acknowledged batch is gone: `Damaged`, or an empty replica (`Storage::open_clustered`) |
 //! | State journal truncated, after a crash | silently loses batches | replays the log; `Damaged` if that is purged |
 //! | Journal truncated, after a clean close | silently loses batches | `Damaged`, by the positions in `identity` |
 //! | Last batch torn, after a crash | refuses to open | truncates with a warning, if unacknowledged |
@@ -32,6 +34,7 @@
 //! | Sequence number flipped | accepts it | `Damaged`, with file and offset |
 //! | Journal removed | silently uses the rest | `Damaged`, except the last of several after a crash |
 //! | Byte flipped in a table | - | `Damaged`, with group and index or key |
+//! | Byte flipped in a blob file or log segment | - | `Damaged`, when the value is read |
 //! | A keyspace's `current` removed | silently deletes the keyspace | `Damaged`, with the file |
 //! | `version` removed | refuses to open, for another reason | `Damaged`, with the file |
 //! | Entry missing between purged and last | - | `Damaged`, with group and index |
@@ -55,6 +58,8 @@
 
 use troupemq_telemetry as telemetry;
 
+pub mod access;
+mod ballast;
 pub mod check;
 mod committer;
 mod compat;
@@ -69,13 +74,16 @@ pub mod fuzz;
 pub mod identity;
 mod idle;
 mod journal_check;
+mod journal_reset;
 pub mod log;
 mod log_index;
+mod log_segments;
 mod long_key;
 mod memory;
 mod pacing;
 mod record;
 pub mod recover;
+pub mod space;
 pub mod state;
 pub mod stats;
 pub mod store;
@@ -83,6 +91,7 @@ pub mod store;
 pub use error::StorageError;
 pub use identity::Identity;
 pub use log::LogStore;
+pub use space::{DiskSpace, Volume};
 pub use state::StateStore;
 pub use stats::StorageStats;
 pub use store::{Mode, ShardCount, Storage};

@@ -6,6 +6,8 @@
 
 /// The version that this release writes.
 const VERSION: u8 = 1;
+/// The version of a record that holds the location of its value (`log_segments`).
+const REFERENCE: u8 = 2;
 const HEADER_LEN: usize = 5;
 
 /// Maximum key length in bytes, far above what a record's names need.
@@ -15,21 +17,39 @@ pub(super) const VALUE_LEN_MAX: usize = u32::MAX as usize - HEADER_LEN;
 
 /// Wraps `value` as it is stored under `key`.
 pub(super) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
+    seal_as(VERSION, key, value)
+}
+
+/// Wraps the location of a value that is stored elsewhere.
+pub(super) fn seal_reference(key: &[u8], location: &[u8]) -> Vec<u8> {
+    seal_as(REFERENCE, key, location)
+}
+
+fn seal_as(version: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut stored = Vec::with_capacity(HEADER_LEN + value.len());
-    stored.push(VERSION);
-    stored.extend_from_slice(&checksum(key, VERSION, value).to_be_bytes());
+    stored.push(version);
+    stored.extend_from_slice(&checksum(key, version, value).to_be_bytes());
     stored.extend_from_slice(value);
     stored
 }
 
 /// Unwraps the value stored under `key`. The error is the description for a `Damaged` error.
 pub(super) fn unseal<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], String> {
+    unseal_as(VERSION, key, stored)
+}
+
+/// Unwraps a location. Returns `None` if the record holds a value instead.
+pub(super) fn unseal_reference<'a>(key: &[u8], stored: &'a [u8]) -> Option<Result<&'a [u8], String>> {
+    (stored.first() == Some(&REFERENCE)).then(|| unseal_as(REFERENCE, key, stored))
+}
+
+fn unseal_as<'a>(known: u8, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], String> {
     let Some((header, value)) = stored.split_first_chunk::<HEADER_LEN>() else {
         return Err(format!("record of {} bytes is too short", stored.len()));
     };
     let [version, crc @ ..] = *header;
-    if version != VERSION {
-        return Err(format!("record has format version {version}, this program reads {VERSION}"));
+    if version != known {
+        return Err(format!("record has format version {version}, this program reads {known}"));
     }
     let (expected, found) = (u32::from_be_bytes(crc), checksum(key, version, value));
     if expected != found {

@@ -15,6 +15,9 @@ use super::{Identity, StorageError, flushed_mark};
 #[doc(hidden)]
 pub use crate::compat::Who;
 
+/// The start of the name of a folder with data that was set aside.
+pub(super) const ASIDE_PREFIX: &str = "set-aside-";
+
 /// The plan or result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovery {
@@ -112,7 +115,7 @@ fn planned(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<(Recovery
     let moved = names.into_iter().filter(|name| path.join(name).exists()).map(str::to_owned).collect();
     let identity = stored.as_ref().map(|stored| stored.identity.clone());
     let others = stored.as_ref().and_then(|stored| stored.others.clone());
-    Ok((Recovery { aside: path.join(format!("set-aside-{now_ms}")), moved, identity, identity_fault, others }, stored))
+    Ok((Recovery { aside: path.join(format!("{ASIDE_PREFIX}{now_ms}")), moved, identity, identity_fault, others }, stored))
 }
 
 #[cfg(test)]

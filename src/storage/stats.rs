@@ -40,7 +40,7 @@ pub(super) fn disk_bytes(folder: &Path) -> u64 {
 }
 
 /// The unit of `MetadataExt::blocks`.
-const BLOCK_BYTES: u64 = 512;
+pub(super) const BLOCK_BYTES: u64 = 512;
 
 /// Shared by the log, the state and their handles.
 #[derive(Debug)]
@@ -85,6 +85,11 @@ impl Health {
         if self.poison.set(reason.to_string()).is_ok() {
             tracing::error!(%reason, "storage stopped: cannot read or write the data directory");
         }
+    }
+
+    /// Why the storage was poisoned.
+    pub(super) fn failure(&self) -> Option<&str> {
+        self.poison.get().map(String::as_str)
     }
 
     pub(super) fn check(&self) -> Result<(), StorageError> {

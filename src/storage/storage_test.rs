@@ -12,7 +12,9 @@ use super::*;
 
 mod damage;
 mod engine_alone;
+mod large;
 mod log;
+mod lost_tail;
 mod reclaim;
 mod state;
 

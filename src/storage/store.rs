@@ -1,18 +1,20 @@
 //! `Storage`, the handle to a whole data directory.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::directory::Directory;
+use super::error::{DAMAGE_ADVICE, FULL_ADVICE};
 use super::file_log::FileLogs;
 use super::file_state::FileStates;
 use super::flushed_mark::{self, FlushedMark};
 use super::identity::{ClosedAt, IdentityFile, Stored};
 use super::memory::Memory;
+use super::space::{DiskSpace, Volume};
 use super::stats::{Health, StorageStats};
-use super::{Identity, LogStore, StateStore, StorageError};
+use super::{Identity, LogStore, StateStore, StorageError, access, ballast};
 use crate::telemetry::Histogram;
 
 /// `persistence/mode`.
@@ -31,6 +33,10 @@ pub trait SimulatedDisk: Send + Sync {
     fn write_identity(&self, identity: Vec<u8>) -> Result<(), StorageError>;
     fn log(&self, group: u16) -> Option<Arc<dyn LogStore>>;
     fn state(&self, group: u16) -> Option<Arc<dyn StateStore>>;
+    /// The size and free space of the disk. `None` for a disk that never fills.
+    fn volume(&self) -> Option<Volume> {
+        None
+    }
 }
 
 /// An open data directory. Dropping it writes pending changes, ends its threads and unlocks the
@@ -39,6 +45,15 @@ pub struct Storage {
     identity: Mutex<Stored>,
     health: Arc<Health>,
     backend: Backend,
+    /// The configured disk reserve in bytes.
+    reserve: Mutex<Option<u64>>,
+}
+
+/// The response to a log that lost flushed entries in a crash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OnLostTail {
+    Refuse,
+    CatchUp,
 }
 
 enum Backend {
@@ -75,6 +90,7 @@ struct Files {
     logs: FileLogs,
     states: FileStates,
     identity: IdentityFile,
+    path: PathBuf,
     /// Declared last, so that the lock is released after everything else is closed.
     _directory: Directory,
 }
@@ -90,7 +106,30 @@ impl Storage {
         shards: impl Into<ShardCount>,
         now_ms: u64,
     ) -> Result<Self, StorageError> {
-        let shards = shards.into();
+        Self::open_with(path, mode, node_name, shards.into(), now_ms, OnLostTail::Refuse)
+    }
+
+    /// Like `open`, for a node that can reach its peers. If the log lost its tail in a crash and the
+    /// cluster has other members, the node keeps its remaining data and becomes an empty replica:
+    /// it does not vote until a leader has brought it up to date.
+    pub fn open_clustered(
+        path: &Path,
+        mode: Mode,
+        node_name: &str,
+        shards: impl Into<ShardCount>,
+        now_ms: u64,
+    ) -> Result<Self, StorageError> {
+        Self::open_with(path, mode, node_name, shards.into(), now_ms, OnLostTail::CatchUp)
+    }
+
+    fn open_with(
+        path: &Path,
+        mode: Mode,
+        node_name: &str,
+        shards: ShardCount,
+        now_ms: u64,
+        on_lost_tail: OnLostTail,
+    ) -> Result<Self, StorageError> {
         if shards.of_new_data() >= u16::MAX - 1 {
             return Err(StorageError::Engine(format!("{} shards are too many", shards.of_new_data())));
         }
@@ -101,11 +140,11 @@ impl Storage {
                 (Backend::Memory(Memory::new(shards + 1, &health)), new_identity(node_name, shards, now_ms))
             }
             Mode::File => {
-                let (files, identity) = Files::open(path, node_name, shards, now_ms, &health)?;
+                let (files, identity) = Files::open(path, node_name, shards, now_ms, &health, on_lost_tail)?;
                 (Backend::File(files), identity)
             }
         };
-        Ok(Self { identity: Mutex::new(identity), health, backend })
+        Ok(Self { identity: Mutex::new(identity), health, backend, reserve: Mutex::default() })
     }
 
     /// Opens the disk of a simulated node, which may be empty.
@@ -115,7 +154,12 @@ impl Storage {
         let mut stored = stored.unwrap_or_else(|| new_identity(node_name, shards, 0));
         stored.identity.incarnation = next_incarnation(&stored.identity, now_ms);
         write_simulated(disk.as_ref(), &stored)?;
-        Ok(Self { identity: Mutex::new(stored), health: Arc::default(), backend: Backend::Simulated(disk) })
+        Ok(Self {
+            identity: Mutex::new(stored),
+            health: Arc::default(),
+            backend: Backend::Simulated(disk),
+            reserve: Mutex::default(),
+        })
     }
 
     pub fn identity(&self) -> Identity {
@@ -243,14 +287,67 @@ impl Storage {
         }
     }
 
-    /// Flushes the memtables of idle databases to free memory. Call it twice per second. May block
-    /// on the disk.
+    /// Sets the disk reserve, where `None` is the default for the volume's size, and creates the
+    /// ballast file.
+    pub fn set_disk_reserve(&self, bytes: Option<u64>) {
+        *self.reserve.lock() = bytes;
+        if let (Backend::File(files), Some(space)) = (&self.backend, self.disk_space()) {
+            ballast::adjust(&files.path, space.reserve_bytes);
+        }
+    }
+
+    /// Samples the volume. `None` without a disk, or if its size is unknown. May block on the disk.
+    pub fn disk_space(&self) -> Option<DiskSpace> {
+        let reserve = *self.reserve.lock();
+        match &self.backend {
+            Backend::Memory(_) => None,
+            #[cfg(feature = "sim")]
+            Backend::Simulated(disk) => Some(DiskSpace::new(disk.volume()?, reserve, Default::default(), &[])),
+            Backend::File(files) => {
+                // Memtables are read first, so that one that is being flushed is not missed.
+                let (log, states) = (files.logs.usage(), files.states.usage());
+                Some(DiskSpace::new(Volume::of(&files.path)?, reserve, log, &states))
+            }
+        }
+    }
+
+    /// Reclaims the space of journals and deleted records, as far as `space` makes it necessary.
+    /// Call it several times per second, also under load. Blocks on the disk.
+    pub fn reclaim(&self, space: &DiskSpace) -> Result<(), StorageError> {
+        let Backend::File(files) = &self.backend else { return Ok(()) };
+        ballast::adjust(&files.path, space.reserve_bytes);
+        let garbage_bytes_max = space.garbage_bytes_max();
+        let logs = garbage_bytes_max.map_or(Ok(()), |bytes_max| files.logs.limit_journal(bytes_max));
+        files.states.reclaim(garbage_bytes_max).and(logs)
+    }
+
+    /// Lets the log store large entries in segment files. Commit 5cd2421 cannot read those, so call
+    /// this only once the cluster can no longer be rolled back to it.
+    pub fn allow_log_segments(&self) {
+        if let Backend::File(files) = &self.backend {
+            files.logs.allow_segments();
+        }
+    }
+
+    /// Why the storage has stopped, and what the operator should do. `None` while it works.
+    pub fn failure(&self) -> Option<String> {
+        let reason = self.health.failure()?;
+        let has_advice = reason.contains(FULL_ADVICE) || reason.contains(DAMAGE_ADVICE);
+        let advice = if has_advice { "" } else { " (check the disk, run `troupemq storage check`, then start the node again)" };
+        Some(format!("{reason}{advice}"))
+    }
+
+    /// Flushes the memtables of idle databases to free memory, and poisons the storage if a
+    /// background write has failed. Call it twice per second. May block on the disk.
     pub fn flush_idle_memtables(&self) -> Result<(), StorageError> {
         match &self.backend {
             Backend::Memory(_) => Ok(()),
             #[cfg(feature = "sim")]
             Backend::Simulated(_) => Ok(()),
-            Backend::File(files) => files.states.flush_idle_memtables().and_then(|()| files.logs.flush_idle_memtables()),
+            Backend::File(files) => {
+                files.states.check_worker().and_then(|()| files.logs.check_worker())?;
+                files.states.flush_idle_memtables().and_then(|()| files.logs.flush_idle_memtables())
+            }
         }
     }
 
@@ -350,6 +447,7 @@ impl Files {
         shards: ShardCount,
         now_ms: u64,
         health: &Arc<Health>,
+        on_lost_tail: OnLostTail,
     ) -> Result<(Self, Stored), StorageError> {
         let directory = Directory::claim(path)?;
         let file = IdentityFile::in_directory(path);
@@ -375,13 +473,17 @@ impl Files {
         let (initialised, closed_at) = (stored.initialised, stored.closed_at);
         let marked = if stored.marked { read_mark(path)? } else { None };
         let groups = stored.identity.shards.saturating_add(1);
-        let logs = FileLogs::open(path, groups, initialised, closed_at.map(|at| at.log), marked, health.clone())?;
+        let lost_tail = |error| accept_lost_tail(error, on_lost_tail, &mut stored, &file);
+        let logs = FileLogs::open(path, groups, initialised, closed_at.map(|at| at.log), marked, health.clone(), lost_tail)?;
         let states = FileStates::open(directory.state(), groups, initialised, closed_at.map(|at| at.state), health.clone())?;
         stored.identity.incarnation = next_incarnation(&stored.identity, now_ms);
         stored = Stored { initialised: true, closed_at: None, marked: true, ..stored };
         file.write(&stored)?;
+        access::restrict(path);
+        logs.close_journal_gap()?;
         states.delete_abandoned()?;
-        Ok((Self { logs, states, identity: file, _directory: directory }, stored))
+        states.migrate()?;
+        Ok((Self { logs, states, identity: file, path: path.to_owned(), _directory: directory }, stored))
     }
 }
 
@@ -404,6 +506,34 @@ impl Storage {
             tracing::warn!(%error, "cannot record the clean close; the next start will treat it as a crash");
         }
     }
+}
+
+/// Makes a member whose log lost its tail an empty replica, or returns `error` with the remedy.
+///
+/// The node may have acknowledged the lost entries or cast a lost vote, which is the position of a
+/// node that lost its disk. Its remaining data is kept, because it may be the best copy left.
+fn accept_lost_tail(
+    error: StorageError,
+    policy: OnLostTail,
+    stored: &mut Stored,
+    file: &IdentityFile,
+) -> Result<(), StorageError> {
+    let StorageError::Damaged { file: log, offset, mut what } = error else { return Err(error) };
+    let has_peers = stored.identity.cluster_id.is_some() && stored.others.as_ref().is_some_and(|others| !others.is_empty());
+    // After a clean close, a crash cannot explain the loss.
+    if policy == OnLostTail::Refuse || !has_peers || stored.closed_at.is_some() {
+        if stored.others.as_ref().is_some_and(Vec::is_empty) {
+            what.push_str("; this node has no peers, so restore a backup or run `troupemq storage recover --lose-all`");
+        }
+        return Err(StorageError::Damaged { file: log, offset, what });
+    }
+    tracing::warn!(
+        log = %log.display(),
+        ends_at = offset,
+        "{what}; this node keeps its other data, and will not vote until it has caught up with a majority of its peers"
+    );
+    (stored.empty_replica, stored.voting, stored.identity.promised_to) = (true, Vec::new(), None);
+    file.write(stored)
 }
 
 /// Reads the file `flushed`, which must exist.

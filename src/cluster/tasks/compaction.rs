@@ -8,6 +8,8 @@
 //! and have the entries. While a member is away, the log is kept up to its limits, to avoid sending
 //! a snapshot. When the node is quiet, the task compacts purged logs and states with many
 //! deletions.
+//!
+//! If disk space is short, it waits neither for a quiet node nor for a member that is away.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +17,13 @@ use std::time::Duration;
 use crate::env::blocking::blocking;
 use crate::group::Group;
 use crate::state::ClusterState;
+use crate::storage::DiskSpace;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Interval of checks of the free disk space.
+const SPACE_INTERVAL: Duration = Duration::from_millis(250);
+/// The first cluster version whose members can all read log segments.
+const SEGMENTS_VERSION: u16 = 5;
 /// A log is purged again only after it has grown by this much.
 const CUT_BYTES: u64 = 1024 * 1024;
 /// A group is quiet if it appends less than this in one interval.
@@ -58,6 +65,10 @@ impl Seen {
 }
 
 pub async fn run(node: Arc<ClusterState>) {
+    tokio::join!(biased; reclaim_when_idle(&node), reclaim_for_space(&node));
+}
+
+async fn reclaim_when_idle(node: &ClusterState) {
     // Purged bytes at the last compaction. Entries from earlier processes are purged and compacted
     // once.
     let mut compacted_bytes = (node.storage.log_table_bytes() < COMPACT_BYTES).then_some(0);
@@ -65,7 +76,7 @@ pub async fn run(node: Arc<ClusterState>) {
     let mut seen: Vec<Seen> = node.groups.iter().map(|_| at_start).collect();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let all_here = all_here(&node);
+        let all_here = all_here(node);
         let mut quiet = true;
         for (group, seen) in node.groups.iter().zip(&mut seen) {
             let (bytes, last) = (group.appended_bytes(), group.last_index());
@@ -82,7 +93,7 @@ pub async fn run(node: Arc<ClusterState>) {
             continue;
         }
         for group in &node.groups {
-            compact_state(&node, group).await;
+            compact_state(node, group).await;
         }
         // Only purged bytes count, because later entries are still needed.
         let Some(cut_bytes) = seen.iter().map(|seen| seen.cut_bytes).sum::<Option<u64>>() else { continue };
@@ -92,6 +103,59 @@ pub async fn run(node: Arc<ClusterState>) {
                 compacted_bytes = Some(cut_bytes);
             }
         }
+    }
+}
+
+/// Reclaims the garbage that the volume has no space for, also under load.
+async fn reclaim_for_space(node: &ClusterState) {
+    let purged = || node.groups.iter().map(|group| group.metrics().purged.map_or(0, |id| id.index())).sum::<u64>();
+    // The sum of the purge marks at the last compaction.
+    let mut compacted = None;
+    let mut applied = vec![0; node.groups.len()];
+    loop {
+        tokio::time::sleep(SPACE_INTERVAL).await;
+        if node.cluster_version() >= SEGMENTS_VERSION {
+            node.storage.allow_log_segments();
+        }
+        let storage = Arc::clone(&node.storage);
+        let Ok(Some(space)) = blocking(move || storage.disk_space()).await else { continue };
+        if space.garbage_bytes_max().is_some_and(|bytes_max| space.log_bytes >= bytes_max) {
+            purge_logs(node, &space, &applied).await;
+            let (now_purged, storage) = (Some(purged()), Arc::clone(&node.storage));
+            if compacted != now_purged && matches!(blocking(move || storage.compact_logs()).await, Ok(Ok(()))) {
+                compacted = now_purged;
+            }
+        }
+        applied = node.groups.iter().map(|group| group.applied_index()).collect();
+        let storage = Arc::clone(&node.storage);
+        if let Ok(Err(error)) = blocking(move || storage.reclaim(&space)).await {
+            tracing::debug!(%error, "cannot reclaim disk space");
+        }
+    }
+}
+
+/// Purges each log up to its index in `through`. Entries that a member lacks are kept until the logs
+/// take more space than is left for messages. That member then needs a snapshot.
+async fn purge_logs(node: &ClusterState, space: &DiskSpace, through: &[u64]) {
+    let is_urgent = space.log_bytes >= space.available_bytes.max(space.reserve_bytes / 4);
+    if !is_urgent && !all_here(node) {
+        return;
+    }
+    let mut purges = Vec::new();
+    for (group, &through) in node.groups.iter().zip(through) {
+        if through > 0 {
+            purges.push(purge_log(group, through, is_urgent));
+        }
+    }
+    futures_util::future::join_all(purges).await;
+}
+
+async fn purge_log(group: &Group, through: u64, is_urgent: bool) {
+    if !group.purge_log(through).await && is_urgent {
+        // A purge stops at the last snapshot, so this can take two rounds. An error means that the
+        // group has stopped.
+        let trigger = group.raft.trigger();
+        let _ = (trigger.snapshot().await, trigger.purge_log(through).await);
     }
 }
 

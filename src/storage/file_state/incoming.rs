@@ -11,7 +11,11 @@ use super::{APPLIED_KEY, Engine, Generation, Shared, check_record, keyspace_name
 use crate::StorageError;
 use crate::committer::closed;
 use crate::engine;
+use crate::space::fits;
 use crate::state::{Incoming, Reads};
+
+/// Free space that a snapshot leaves for the other groups.
+const SPARE_BYTES: u64 = 2 * 1024 * 1024;
 
 pub(super) struct FileIncoming {
     shared: Arc<Shared>,
@@ -39,6 +43,24 @@ impl FileIncoming {
     fn engine(&self) -> Result<(Engine, fjall::Keyspace), StorageError> {
         generation(&self.shared, self.group, self.number)
     }
+
+    /// Fails if `bytes` of records do not fit on the disk. A failed write would stop the node, but
+    /// a refused snapshot is sent again.
+    fn check_space(&self, bytes: u64) -> Result<(), StorageError> {
+        let has_space = || {
+            let (engine, keyspace) = self.engine()?;
+            let keyspaces = engine.groups.iter().map(|group| &group.keyspace).chain([&keyspace]);
+            let unflushed: u64 = keyspaces.map(|keyspace| engine::usage(keyspace).memtable_bytes).sum();
+            Ok::<_, StorageError>(fits(&self.shared.dir, unflushed + 2 * bytes + SPARE_BYTES))
+        };
+        if !has_space()? {
+            self.shared.reset_journal()?;
+            if !has_space()? {
+                return Err(StorageError::io(&self.shared.dir, std::io::ErrorKind::StorageFull.into()));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The records of one generation.
@@ -50,12 +72,12 @@ struct FileReads {
 
 impl Reads for FileReads {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let (_, keyspace) = generation(&self.shared, self.group, self.number)?;
+        let (_engine, keyspace) = generation(&self.shared, self.group, self.number)?;
         self.shared.get(self.group, &keyspace, key)
     }
 
     fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
-        let (_, keyspace) = generation(&self.shared, self.group, self.number)?;
+        let (_engine, keyspace) = generation(&self.shared, self.group, self.number)?;
         self.shared.range(self.group, &keyspace, (first, last), visit)
     }
 }
@@ -69,6 +91,7 @@ fn generation(shared: &Shared, group: u16, number: u64) -> Result<(Engine, fjall
 
 impl Incoming for FileIncoming {
     fn write(&mut self, records: Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), StorageError> {
+        self.check_space(records.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum())?;
         let (engine, keyspace) = self.engine()?;
         let mut batch = engine.db.batch();
         for (key, value) in records {
@@ -99,8 +122,9 @@ impl Incoming for FileIncoming {
         put(&mut batch, &keyspace, APPLIED_KEY, &applied);
         put(&mut batch, &engine.control, &self.group.to_be_bytes(), &self.number.to_be_bytes());
         self.shared.commit(batch, &place(self.group, "change of generation"))?;
-        let mut engine = self.shared.engine.write();
-        let groups = Arc::make_mut(&mut engine.as_mut().ok_or_else(closed)?.groups);
+        self.shared.garbage.get(usize::from(self.group)).ok_or_else(closed)?.replaced(&keyspace);
+        let mut slot = self.shared.engine.write();
+        let groups = Arc::make_mut(&mut slot.as_mut().ok_or_else(closed)?.groups);
         *groups.get_mut(usize::from(self.group)).ok_or_else(closed)? = Generation::new(self.number, keyspace);
         self.obsolete = old;
         Ok(())

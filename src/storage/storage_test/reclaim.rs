@@ -8,7 +8,7 @@ const VALUE_BYTES: usize = 32 * 1024;
 const EMPTY_MAX: u64 = 256 * 1024;
 
 /// Incompressible bytes.
-fn noise(seed: u64) -> Vec<u8> {
+pub(super) fn noise(seed: u64) -> Vec<u8> {
     let mut state = seed;
     let mut next = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

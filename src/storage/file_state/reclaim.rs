@@ -1,0 +1,172 @@
+//! Reclaims the disk space of deleted records and of the journal.
+//!
+//! The engine compacts by table size. Tables hold only references to large values, so they grow too
+//! slowly to trigger it. This module therefore counts the deleted bytes itself.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use fjall::{AbstractTree, Keyspace};
+
+use super::{Engine, FileStates, Generation, Shared, place};
+use crate::committer::closed;
+use crate::engine::{self, BLOB_BYTES_MIN};
+use crate::space::Usage;
+use crate::{StorageError, journal_reset};
+
+const MIB: u64 = 1024 * 1024;
+/// An idle compaction needs at least this many deleted records, or `DELETED_BYTES_MIN` of them.
+const DELETED_MIN: u64 = 64;
+const DELETED_BYTES_MIN: u64 = MIB;
+/// A busy node with enough space compacts a group after this many bytes of blobs were deleted.
+const BUSY_BYTES_MIN: u64 = 256 * MIB;
+
+/// The situation of the node, which decides how much garbage is worth a compaction.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Pressure {
+    Idle,
+    Busy,
+    /// Space is short, and all groups together may keep this much garbage.
+    Tight {
+        garbage_bytes_max: u64,
+    },
+}
+
+/// The garbage of one group since its last compaction.
+#[derive(Debug)]
+pub(super) struct Garbage {
+    records: AtomicU64,
+    /// Bytes of deleted and replaced blobs.
+    blob_bytes: AtomicU64,
+    /// There may be more than the counters say: after a start, or an unfinished compaction.
+    is_unknown: AtomicBool,
+    /// Whether deletions must look up the size of the old value.
+    has_blobs: AtomicBool,
+}
+
+impl Garbage {
+    pub(super) fn new(keyspace: &Keyspace) -> Self {
+        // The memtable was replayed from the journal, and may hold large values.
+        let has_blobs = keyspace.blob_file_count() > 0 || keyspace.tree.active_memtable().size() >= DELETED_BYTES_MIN;
+        Self { records: 0.into(), blob_bytes: 0.into(), is_unknown: true.into(), has_blobs: has_blobs.into() }
+    }
+
+    /// Records that a snapshot replaced the group's records.
+    pub(super) fn replaced(&self, keyspace: &Keyspace) {
+        self.has_blobs.store(Self::new(keyspace).has_blobs.into_inner(), Ordering::Relaxed);
+    }
+
+    /// Counts a change before it is written. `len` is the length of the new value, or `None` for a
+    /// deletion.
+    pub(super) fn count(&self, keyspace: &Keyspace, key: &[u8], len: Option<usize>) {
+        match len {
+            None => _ = self.records.fetch_add(1, Ordering::Relaxed),
+            Some(len) if len >= BLOB_BYTES_MIN as usize => self.has_blobs.store(true, Ordering::Relaxed),
+            Some(_) => return,
+        }
+        // A read error is reported when the record itself is read.
+        if self.has_blobs.load(Ordering::Relaxed)
+            && let Ok(Some(old @ BLOB_BYTES_MIN..)) = keyspace.size_of(key)
+        {
+            self.blob_bytes.fetch_add(u64::from(old), Ordering::Relaxed);
+        }
+    }
+}
+
+impl FileStates {
+    /// The sizes of each group's keyspace.
+    pub(crate) fn usage(&self) -> Vec<Usage> {
+        let Ok(engine) = self.shared.engine() else { return Vec::new() };
+        engine.groups.iter().map(|group| engine::usage(&group.keyspace)).collect()
+    }
+
+    /// Reclaims space without waiting for the node to be idle. `garbage_bytes_max` is set if space
+    /// is short.
+    pub(crate) fn reclaim(&self, garbage_bytes_max: Option<u64>) -> Result<(), StorageError> {
+        let shared = &self.shared;
+        if garbage_bytes_max.is_some_and(|max| journal_reset::journal_bytes(&shared.dir) >= max) {
+            shared.reset_journal()?;
+        }
+        let pressure = garbage_bytes_max.map_or(Pressure::Busy, |garbage_bytes_max| Pressure::Tight { garbage_bytes_max });
+        (0..shared.groups()).try_for_each(|group| shared.compact(group, pressure))
+    }
+}
+
+impl Shared {
+    pub(super) fn groups(&self) -> u16 {
+        u16::try_from(self.garbage.len()).unwrap_or(u16::MAX)
+    }
+
+    pub(super) fn reset_journal(&self) -> Result<(), StorageError> {
+        let _maintenance = self.maintenance.lock();
+        self.health.check()?;
+        if self.is_scanning() {
+            return Ok(());
+        }
+        let reopen = || Engine::open(&self.dir, self.sizes, self.groups(), true, true);
+        journal_reset::reset(&self.engine, &self.dir, &self.health, reopen).map(drop)
+    }
+
+    /// Whether a snapshot is being read, which keeps all old versions alive.
+    fn is_scanning(&self) -> bool {
+        self.scans.is_locked()
+    }
+
+    /// Compacts a group if it has enough garbage and the result fits on the disk.
+    pub(super) fn compact(&self, group: u16, pressure: Pressure) -> Result<(), StorageError> {
+        let _maintenance = self.maintenance.lock();
+        let engine = self.engine()?;
+        let (generation, garbage) =
+            engine.groups.get(usize::from(group)).zip(self.garbage.get(usize::from(group))).ok_or_else(closed)?;
+        if self.is_scanning() || !self.is_due(generation, garbage, pressure) {
+            return Ok(());
+        }
+        let failed = |error| self.engine_error(&place(group, "compaction"), error);
+        let keyspace = &generation.keyspace;
+        let counted = [&garbage.records, &garbage.blob_bytes].map(|counter| (counter, counter.load(Ordering::Relaxed)));
+        let stale_before = if garbage.is_unknown.load(Ordering::Relaxed) { 0 } else { keyspace.fragmented_blob_bytes() };
+        if !engine::compact(&engine.db, &self.dir, keyspace).map_err(failed)? {
+            return Ok(());
+        }
+        for (counter, count) in counted {
+            counter.fetch_sub(count, Ordering::Relaxed);
+        }
+        generation.kept.store(keyspace.approximate_len() as u64, Ordering::Relaxed);
+        self.release_obsolete(&engine)?;
+        // The first compaction only marks blobs as stale. The next one deletes or rewrites their
+        // files.
+        let mut is_finished = true;
+        if keyspace.fragmented_blob_bytes() > stale_before {
+            is_finished = engine::compact(&engine.db, &self.dir, keyspace).map_err(failed)?;
+            self.release_obsolete(&engine)?;
+        }
+        garbage.is_unknown.store(!is_finished, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// A compaction rewrites all tables of the group, so the garbage must be in proportion to them.
+    fn is_due(&self, generation: &Generation, garbage: &Garbage, pressure: Pressure) -> bool {
+        let (deleted, blob_bytes) = (garbage.records.load(Ordering::Relaxed), garbage.blob_bytes.load(Ordering::Relaxed));
+        let is_unknown = garbage.is_unknown.load(Ordering::Relaxed);
+        let usage = engine::usage(&generation.keyspace);
+        match pressure {
+            Pressure::Busy => blob_bytes >= BUSY_BYTES_MIN.max(usage.table_bytes),
+            Pressure::Idle => {
+                // Compare with the count after the last compaction. The current count includes
+                // every version of a record, and each write adds a version of `applied`. So a
+                // compaction rewrites at most four times the deleted records, plus those written
+                // since the last one.
+                let kept = generation.kept.load(Ordering::Relaxed).max(1);
+                let is_worthwhile = deleted >= DELETED_MIN || usage.table_bytes / kept * deleted >= DELETED_BYTES_MIN;
+                (is_worthwhile && deleted >= kept.div_ceil(4))
+                    || blob_bytes >= DELETED_BYTES_MIN.max(usage.table_bytes / 4)
+                    || (is_unknown && usage.blob_bytes >= DELETED_BYTES_MIN.max(usage.table_bytes))
+            }
+            Pressure::Tight { garbage_bytes_max } => {
+                let least = garbage_bytes_max / u64::from(self.groups());
+                let mean = (usage.table_bytes + usage.memtable_bytes) / (generation.keyspace.approximate_len() as u64).max(1);
+                mean * deleted + blob_bytes >= least.max(usage.table_bytes / 16)
+                    || (is_unknown && usage.memtable_bytes + usage.table_bytes + usage.blob_bytes >= least)
+            }
+        }
+    }
+}

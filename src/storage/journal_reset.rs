@@ -1,0 +1,84 @@
+//! Replaces the journals of an open database with an empty one.
+//!
+//! The engine keeps a journal until it has 64 MB, and has no setting for that. On a small or nearly
+//! full volume the two databases cannot afford it. So this module flushes all memtables, closes the
+//! database, replaces the journals and opens it again. Other threads wait meanwhile.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use fjall::Database;
+use parking_lot::RwLock;
+
+use super::journal_check::journals;
+use super::stats::{BLOCK_BYTES, Health};
+use super::{StorageError, engine};
+
+/// How long other threads are blocked while the current users finish.
+const USERS_WAIT_MAX: Duration = Duration::from_millis(250);
+
+/// The engine handles of one database.
+pub(super) trait Handles: Clone {
+    fn db(&self) -> &Database;
+    /// Shared by all clones. A keyspace handle must not outlive the clone that it came from.
+    fn users(&self) -> &Arc<()>;
+    /// Makes the last write before the database closes.
+    fn before_reset(&self) -> Result<(), fjall::Error> {
+        Ok(())
+    }
+}
+
+/// The disk space that the journals in `dir` take.
+pub(super) fn journal_bytes(dir: &Path) -> u64 {
+    let journals = journals(dir).unwrap_or_default();
+    journals.iter().filter_map(|(_, path)| fs::metadata(path).ok()).map(|file| file.blocks() * BLOCK_BYTES).sum()
+}
+
+/// Resets the journals of the database in `slot`. Returns false and keeps them if the database is
+/// busy or its memtables do not fit on the disk. A failure to reopen it poisons the storage.
+pub(super) fn reset<H: Handles>(
+    slot: &RwLock<Option<H>>,
+    dir: &Path,
+    health: &Health,
+    reopen: impl FnOnce() -> Result<H, StorageError>,
+) -> Result<bool, StorageError> {
+    let failed = |error| StorageError::engine(dir, "journal reset", error);
+    // Flush most of the data while other threads can still work.
+    let Some(handles) = slot.read().clone() else { return Ok(false) };
+    if !engine::flush_all(handles.db(), dir).map_err(failed)? {
+        return Ok(false);
+    }
+    drop(handles);
+    let mut slot = slot.write();
+    let Some(handles) = slot.as_ref() else { return Ok(false) };
+    let began = Instant::now();
+    while Arc::strong_count(handles.users()) > 1 {
+        if began.elapsed() >= USERS_WAIT_MAX {
+            return Ok(false);
+        }
+        engine::poll();
+    }
+    if !handles.before_reset().and_then(|()| engine::flush_all(handles.db(), dir)).map_err(failed)? {
+        return Ok(false);
+    }
+    *slot = None;
+    let reopened = replace_journals(dir).map_err(|error| StorageError::io(dir, error)).and_then(|()| reopen());
+    *slot = Some(reopened.inspect_err(|error| health.poison(error))?);
+    tracing::debug!(dir = %dir.display(), blocked = ?began.elapsed(), "reset the journal");
+    Ok(true)
+}
+
+/// Creates the next journal, then removes the others from the oldest on. The database is valid
+/// after each step.
+fn replace_journals(dir: &Path) -> io::Result<()> {
+    let old = journals(dir)?;
+    let next = old.last().map_or(0, |(number, _)| number + 1);
+    File::create_new(dir.join(format!("{next}.jnl")))?.sync_all()?;
+    let folder = File::open(dir)?;
+    folder.sync_all()?;
+    old.iter().try_for_each(|(_, path)| fs::remove_file(path).and_then(|()| folder.sync_all()))
+}
