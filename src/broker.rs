@@ -218,8 +218,8 @@ impl Broker {
 
     /// The fatal error that requires the broker to stop, such as a disk failure.
     pub fn failure(&self) -> Option<String> {
-        let poisoned = || self.storage.stats().poisoned.then(|| "the data directory is no longer writable".to_owned());
-        self.cluster.failure().or_else(poisoned)
+        // A storage failure also stops the Raft groups, whose errors name no remedy.
+        self.storage.failure().or_else(|| self.cluster.failure())
     }
 }
 
@@ -249,7 +249,8 @@ fn open_storage(settings: &Settings, data: &Path) -> Result<Storage, StorageErro
         PersistenceMode::InMemory => Mode::InMemory,
     };
     let shards = settings.cluster.shards.map_or(ShardCount::StoredOr(SHARDS), ShardCount::Exactly);
-    Storage::open(data, mode, &settings.cluster.node_name, shards, clock::wall_ms())
+    let open = if settings.cluster.enabled { Storage::open_clustered } else { Storage::open };
+    open(data, mode, &settings.cluster.node_name, shards, clock::wall_ms())
 }
 
 fn arbiter_count() -> usize {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use troupemq::actor::context::resources::Resources;
 use troupemq::broker::{Broker, reachable};
@@ -56,6 +56,7 @@ fn start(arguments: &StartArgs) -> ExitCode {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
+    troupemq::storage::access::restrict_new_files();
     if let Err(error) = open_files::raise_limit() {
         tracing::warn!(%error, "cannot raise the open file limit; make sure `ulimit -n` allows one file per client");
     }
@@ -64,9 +65,12 @@ fn start(arguments: &StartArgs) -> ExitCode {
 
 async fn run(loaded: &Loaded, resources: Resources, data: &Path) -> ExitCode {
     let began = Instant::now();
-    let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt())) else {
+    let [Ok(mut terminate), Ok(mut interrupt), Ok(hangup)] =
+        [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()].map(signal)
+    else {
         return fail("cannot install signal handlers");
     };
+    actix_rt::spawn(ignore_hangups(hangup));
     let broker = match Broker::start_with(&loaded.settings, resources, data).await {
         Ok(broker) => broker,
         Err(error) => return fail(&error.to_string()),
@@ -88,7 +92,8 @@ async fn run(loaded: &Loaded, resources: Resources, data: &Path) -> ExitCode {
             _ = watch.tick() => {
                 if let Some(failure) = broker.failure() {
                     tracing::error!("stopping: {failure}");
-                    return ExitCode::FAILURE;
+                    // Dropping the broker could block on the disk, or log further errors after the remedy.
+                    std::process::exit(1);
                 }
                 if let Some(misplaced) = broker.cluster().cluster_mismatch() {
                     broker.stop(CancellationToken::new()).await;
@@ -112,6 +117,15 @@ async fn run(loaded: &Loaded, resources: Resources, data: &Path) -> ExitCode {
     }
     tracing::info!("stopped");
     ExitCode::SUCCESS
+}
+
+/// Operators send SIGHUP to reload a server, and by default it would end the process.
+async fn ignore_hangups(mut hangup: Signal) {
+    while hangup.recv().await.is_some() {
+        tracing::info!(
+            "ignored SIGHUP: credentials, keys and certificates are reloaded automatically, and config.xml needs a restart"
+        );
+    }
 }
 
 #[expect(clippy::print_stdout, reason = "the start banner is for the terminal, not the log")]
@@ -140,6 +154,6 @@ fn announce(broker: &Broker, settings: &Settings, began: Instant) {
 
 #[expect(clippy::print_stderr, reason = "logging may not be set up yet")]
 fn fail(message: &str) -> ExitCode {
-    eprintln!("troupemq: {message}");
+    eprintln!("troupemq: {}", logging::escaped(message));
     ExitCode::from(EXIT_CONFIG)
 }

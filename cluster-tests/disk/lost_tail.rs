@@ -1,0 +1,122 @@
+//! Tests of nodes whose Raft log lost acknowledged entries in a crash.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::ops::Range;
+
+use troupemq_mqtt::QoS;
+
+use super::{create_session, drain, payload};
+use crate::harness::client::{Client, Options};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::trio::Trio;
+use crate::harness::{SOON, wait};
+
+const LEN: usize = 100;
+
+async fn queue(address: SocketAddr, numbers: Range<usize>) {
+    let mut publisher = Client::connect(address, &Options::v5("publisher")).await;
+    for number in numbers {
+        assert!(!publisher.publish("queue", &payload(number, LEN), QoS::AtLeastOnce).await.is_error());
+    }
+    publisher.disconnect().await;
+}
+
+/// Cuts a killed node's log in the middle of the entry with this message.
+fn cut_log_at(node: &Node, number: usize) {
+    let path = node.data().join("raft/0.jnl");
+    let at = memchr::memmem::find(&fs::read(&path).unwrap(), &payload(number, LEN)).expect("the message is in the journal");
+    fs::File::options().write(true).open(path).unwrap().set_len(at as u64).unwrap();
+}
+
+/// Waits until `asked` sees three voters in every group.
+fn wait_for_three_voters(asked: &Node) {
+    wait::until("all nodes are voters", 3 * SOON, || {
+        let is_whole =
+            |group: &serde_json::Value| group["voters"].as_array().is_some_and(|all| all.len() == 3) && group["changing"] != true;
+        asked.status()?["groups"].as_array()?.iter().all(is_whole).then_some(())
+    });
+}
+
+async fn trio_with_a_queue() -> Trio {
+    let trio = Trio::ready(Weight::Cluster);
+    trio.nodes.iter().for_each(wait_for_three_voters);
+    create_session(trio.mqtt(0), "queue").await;
+    trio
+}
+
+/// Waits until the node has been without a leader for longer than several elections take.
+fn assert_stays_unready(node: &Node) {
+    wait::until("the node answers", SOON, || node.status());
+    let began = std::time::Instant::now();
+    wait::until("several election timeouts pass", SOON, || {
+        assert!(!node.is_up(), "{} serves without the acknowledged entries", node.name);
+        (began.elapsed().as_secs() >= 5).then_some(())
+    });
+}
+
+#[tokio::test]
+async fn a_member_catches_up_by_itself_and_forms_no_majority_before_that() {
+    let mut trio = trio_with_a_queue().await;
+    queue(trio.mqtt(0), 0..20).await;
+    // Only the first and the third node have the next messages, and the third loses them.
+    assert!(trio.nodes[1].stop().success());
+    queue(trio.mqtt(2), 20..40).await;
+    trio.nodes[2].kill();
+    trio.nodes[0].kill();
+    cut_log_at(&trio.nodes[2], 25);
+    trio.nodes[1].launch();
+    trio.nodes[2].launch();
+    assert_stays_unready(&trio.nodes[2]);
+    assert!(!trio.nodes[1].is_up());
+
+    trio.nodes[0].launch();
+    trio.wait_ready();
+    wait::until("the node has caught up", SOON, || trio.nodes[2].stderr().contains("may vote in all groups").then_some(()));
+    trio.nodes.iter().for_each(wait_for_three_voters);
+    trio.nodes[0].kill();
+    wait::until("two nodes serve", SOON, || trio.nodes[1..].iter().all(Node::is_up).then_some(()));
+    drain(trio.mqtt(2), "queue", 0..40, LEN).await;
+}
+
+#[tokio::test]
+async fn when_all_members_lose_their_tails_they_keep_their_data_and_wait_for_the_operator() {
+    let mut trio = trio_with_a_queue().await;
+    queue(trio.mqtt(0), 0..40).await;
+    for node in &trio.nodes {
+        let has_it = || memchr::memmem::find(&fs::read(node.data().join("raft/0.jnl")).unwrap(), &payload(39, LEN));
+        wait::until("the node has the last message", SOON, has_it);
+    }
+    trio.nodes.iter_mut().for_each(Node::kill);
+    for node in &mut trio.nodes {
+        cut_log_at(node, 39);
+        node.launch();
+    }
+    assert_stays_unready(&trio.nodes[0]);
+    for node in &trio.nodes {
+        let accepted = node.admin(&["accept-loss", "--yes"]);
+        println!("{accepted:?}");
+    }
+    trio.wait_ready();
+    let mut client = Client::connect(trio.mqtt(0), &super::consumer("queue")).await;
+    for number in 0..39 {
+        assert!(client.message().await.payload == payload(number, LEN), "message {number}");
+    }
+}
+
+#[tokio::test]
+async fn a_single_node_refuses_to_start_and_names_the_command() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::ready(Config::default());
+    create_session(node.mqtt(), "queue").await;
+    queue(node.mqtt(), 0..10).await;
+    wait::until("the node has stored its member list", SOON, || {
+        fs::read_to_string(node.data().join("identity")).unwrap().contains("\"others\": []").then_some(())
+    });
+    node.kill();
+    cut_log_at(&node, 5);
+    let refusal = node.refused();
+    assert!(refusal.status.code() == Some(2) && refusal.stderr.contains("storage recover --lose-all"), "{refusal:?}");
+}
