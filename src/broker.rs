@@ -2,6 +2,7 @@
 
 mod admin;
 mod authentication;
+pub(crate) mod disk;
 mod health;
 mod sample;
 mod session_stats;
@@ -113,6 +114,7 @@ impl Broker {
     pub async fn start_with(settings: &Settings, resources: Resources, data: &Path) -> Result<Self, BrokerError> {
         let files = FileBudget::of_this_process(arbiter_count(), settings.http.len())?;
         let storage = Arc::new(open_storage(settings, data)?);
+        storage.set_disk_reserve(resources.disk_reserve_bytes);
         let shards = storage.identity().shards;
         let metrics = Arc::new(Metrics::new()?);
         let events = settings::event_log(&settings.event_log, data, &metrics).map_err(BrokerError::Runtime)?;
@@ -146,7 +148,11 @@ impl Broker {
             hooks.leadership(shard, cluster.leads(shard));
         }
 
-        let health = Arc::new(health::NodeHealth::new(Arc::clone(&node), cluster.clone()));
+        let disk = disk::DiskMonitor::new(Arc::clone(&node), Arc::clone(&storage));
+        // The first sample precedes the first message. The task ends with the runtime.
+        disk.sample().await;
+        drop(runtime.spawn(Arc::clone(&disk).run()));
+        let health = Arc::new(health::NodeHealth::new(Arc::clone(&node), cluster.clone(), disk));
         let sampler = Arc::new(sample::Sampler::new(Arc::clone(&node), Arc::clone(&storage)));
         let (left_sender, left) = tokio::sync::watch::channel(false);
         watch_loops(&node, &handles, &runtime);

@@ -9,7 +9,6 @@ use troupemq_core::replica::ShardId;
 use troupemq_mqtt::QoS;
 use troupemq_storage::{Mode, Storage};
 
-use super::disks::payload;
 use super::upgrade::{storage, votes_again};
 use crate::harness::client::{Client, Options};
 use crate::harness::config::{Config, SHARDS};
@@ -20,13 +19,20 @@ use crate::harness::{QUIET, SOON, wait};
 
 /// The node that is damaged.
 const VICTIM: usize = 2;
-/// Messages of 200 kB.
+/// The number of bulk messages.
 const BULK: usize = 100;
 /// How often the bulk data is republished, at most, to create a table.
 const GROWS_MAX: usize = 5;
 
 fn holder() -> Options {
     Options::v5("holder").persistent()
+}
+
+/// A bulk payload. The sizes put data into log segments, log tables, blob files and state tables.
+fn payload(number: usize) -> Vec<u8> {
+    let mut payload = super::disks::payload(number);
+    payload.truncate([200_000, 90_000, 90_000, 3_000][number % 4]);
+    payload
 }
 
 /// Queues the numbered messages for the holder session.
@@ -210,6 +216,13 @@ async fn a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_p
 
         let checked = storage(&["check"], node);
         assert!(checked.code == Some(1) && checked.stdout.contains("damaged: "), "{}: {checked:?}", fault.what);
+        if fault.what == "tail of the log's journal" {
+            // The node catches up without an operator.
+            node.launch();
+            trio.wait_ready_one(VICTIM);
+            assert!(trio.nodes[VICTIM].stderr().contains("the end of the log is missing"));
+            continue;
+        }
         // Only the check finds damage in files that a start does not read.
         if !fault.what.contains("table of the log") {
             let refusal = node.refused();

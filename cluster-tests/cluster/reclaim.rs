@@ -131,6 +131,9 @@ fn disk(path: &Path) -> Disk {
     // A file that is removed meanwhile counts as empty.
     for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
         let Ok(metadata) = entry.metadata() else { continue };
+        if entry.file_name() == "ballast" {
+            continue;
+        }
         if metadata.is_dir() {
             let below = self::disk(&entry.path());
             disk.tables += below.tables;

@@ -2,7 +2,9 @@
 
 mod lost_tail;
 mod process;
+mod reserve;
 mod volume;
+mod writes;
 
 use std::fs;
 use std::net::SocketAddr;

@@ -5,16 +5,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
+use super::disk::DiskMonitor;
 use crate::actor::ServerContext;
 use crate::actor::flow::load::{Overload, Resource};
 use crate::actor::mailbox::clock;
 use crate::cluster::Cluster;
-use crate::edge::{ClusterHealth, GroupHealth, HealthSource, ListenerHealth, LoadHealth, MqttHealth, Waiting};
+use crate::edge::{ClusterHealth, DiskHealth, GroupHealth, HealthSource, ListenerHealth, LoadHealth, MqttHealth, Waiting};
 use crate::listener::Bound;
 
 pub(super) struct NodeHealth {
     node: Arc<ServerContext>,
     cluster: Cluster,
+    disk: Arc<DiskMonitor>,
     listeners: RwLock<Vec<Bound>>,
     draining: AtomicBool,
     /// Wall-clock time at which a drain or shutdown began, or 0 if none has.
@@ -23,10 +25,11 @@ pub(super) struct NodeHealth {
 }
 
 impl NodeHealth {
-    pub(super) fn new(node: Arc<ServerContext>, cluster: Cluster) -> Self {
+    pub(super) fn new(node: Arc<ServerContext>, cluster: Cluster, disk: Arc<DiskMonitor>) -> Self {
         Self {
             node,
             cluster,
+            disk,
             listeners: RwLock::default(),
             draining: AtomicBool::new(false),
             draining_since_ms: AtomicU64::new(0),
@@ -122,6 +125,10 @@ impl HealthSource for NodeHealth {
 
     fn draining_since_ms(&self) -> Option<u64> {
         self.is_draining().then(|| self.draining_since_ms.load(Ordering::Relaxed))
+    }
+
+    fn disk(&self) -> Option<DiskHealth> {
+        self.disk.health()
     }
 
     fn load(&self) -> LoadHealth {

@@ -11,6 +11,36 @@ pub trait HealthSource: Send + Sync + 'static {
     /// should get no new ones. `None` in normal operation.
     fn draining_since_ms(&self) -> Option<u64>;
     fn load(&self) -> LoadHealth;
+    /// `None` if the node has no data volume.
+    fn disk(&self) -> Option<DiskHealth> {
+        None
+    }
+}
+
+/// The space on the data volume. It does not affect readiness, because consumers must be able to
+/// connect in order to free space.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct DiskHealth {
+    pub state: DiskState,
+    pub size_bytes: u64,
+    pub free_bytes: u64,
+    pub reserve_bytes: u64,
+    /// Free space above the reserve and the working space of compaction.
+    pub available_bytes: u64,
+    /// The names of the live nodes that have reached their reserve. While there is one, this node
+    /// refuses stored messages.
+    pub full_nodes: Vec<String>,
+}
+
+/// How full this node's data volume is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DiskState {
+    Ok,
+    Low,
+    /// The disk reserve is reached.
+    Full,
 }
 
 /// The health of the MQTT listeners.

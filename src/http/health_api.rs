@@ -11,7 +11,7 @@ use actix_web::web::{Data, Path, ServiceConfig};
 use actix_web::{HttpResponse, Responder};
 use serde::Serialize;
 
-use super::health::{self, ClusterHealth, HealthSource, LoadHealth, MqttHealth, Status, Waiting};
+use super::health::{self, ClusterHealth, DiskHealth, DiskState, HealthSource, LoadHealth, MqttHealth, Status, Waiting};
 use super::http::{App, read_only};
 
 /// Adds the routes.
@@ -26,6 +26,7 @@ pub(super) fn configure(routes: &mut ServiceConfig) {
 
 /// The name of the overload component.
 const OVERLOAD: &str = "overload-protection";
+const DISK: &str = "disk";
 
 /// A component, or the node as a whole.
 #[derive(Serialize)]
@@ -110,10 +111,11 @@ async fn overall(app: Data<App>) -> impl Responder {
         ("mqtt", mqtt_component(&source.mqtt())),
         (OVERLOAD, load_component(&source.load())),
     ];
+    let disk = source.disk().map(|disk| (DISK, disk_component(Some(&disk))));
     let whole = Component {
         status: readiness(source),
         details: Some(NodeDetails { draining: draining_since_ms.is_some(), draining_since_ms }),
-        components: Some(parts.into_iter().map(|(name, part)| (name.to_owned(), part)).collect()),
+        components: Some(parts.into_iter().chain(disk).map(|(name, part)| (name.to_owned(), part)).collect()),
     };
     answer(whole.status, &whole)
 }
@@ -135,6 +137,7 @@ async fn component(app: Data<App>, name: Path<String>) -> impl Responder {
             answer(health::mqtt_status(&mqtt), &mqtt_component(&mqtt))
         }
         OVERLOAD => answer(Status::Up, &load_component(&app.health.load())),
+        DISK => answer(Status::Up, &disk_component(app.health.disk().as_ref())),
         _ => HttpResponse::NotFound().finish(),
     }
 }
@@ -180,6 +183,17 @@ fn mqtt_component(mqtt: &MqttHealth) -> serde_json::Value {
 fn load_component(load: &LoadHealth) -> serde_json::Value {
     let LoadHealth { level, cause, since_ms } = load.clone();
     value(&Component { status: Status::Up, details: Some(LoadDetails { level, cause, since_ms }), components: None })
+}
+
+/// DEGRADED, with HTTP status 200, if space is low or stored messages are refused. See
+/// [`DiskHealth`].
+fn disk_component(disk: Option<&DiskHealth>) -> serde_json::Value {
+    match disk {
+        Some(disk) if disk.state != DiskState::Ok || !disk.full_nodes.is_empty() => {
+            serde_json::json!({ "status": "DEGRADED", "details": disk })
+        }
+        details => value(&Component { status: Status::Up, details, components: None }),
+    }
 }
 
 /// Serializing these types cannot fail. If it did, the result would be null.

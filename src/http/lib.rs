@@ -12,7 +12,10 @@ mod health_api;
 pub mod http;
 mod status_page;
 
-pub use health::{ClusterHealth, GroupHealth, HealthSource, ListenerHealth, LoadHealth, MqttHealth, NodeHealth, Status, Waiting};
+pub use health::{
+    ClusterHealth, DiskHealth, DiskState, GroupHealth, HealthSource, ListenerHealth, LoadHealth, MqttHealth, NodeHealth, Status,
+    Waiting,
+};
 pub use http::{HttpError, HttpHandle, Surface, serve};
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::fmt::{self, Display, Formatter, Write};
 
-use super::health::{ClusterHealth, HealthSource, ListenerHealth, Status};
+use super::health::{ClusterHealth, DiskState, HealthSource, ListenerHealth, Status};
 use super::health_api;
 use crate::telemetry::utc::Utc;
 use crate::telemetry::{AddonCounter, IncomingPacket, Metrics, OutgoingPacket};
@@ -55,6 +55,16 @@ fn write_readiness(page: &mut String, cluster: &ClusterHealth, health: &dyn Heal
     let load = health.load();
     if let Some(cause) = load.cause {
         write!(page, "<p>Overload level {}: {}, since {}</p>", load.level, Escaped(cause), utc(load.since_ms))?;
+    }
+    match health.disk() {
+        Some(disk) if !disk.full_nodes.is_empty() => {
+            let nodes = disk.full_nodes.join(", ");
+            write!(page, "<p>Stored messages are refused: the disk reserve is reached on {}</p>", Escaped(&nodes))?;
+        }
+        Some(disk) if disk.state != DiskState::Ok => {
+            write!(page, "<p>Disk space is low: {} MiB are available</p>", disk.available_bytes >> 20)?;
+        }
+        Some(_) | None => {}
     }
     Ok(())
 }

@@ -20,9 +20,10 @@ impl InternalClient {
     }
 
     /// Publishes to the whole cluster. If a future is returned, it resolves when the message is
-    /// stored as durably as its QoS requires.
+    /// stored as durably as its QoS requires, or with the reason code of its refusal.
     pub fn publish(&self, message: &Arc<Message>) -> Option<Stored> {
         match publish::publish(&self.node, message, false, None) {
+            Published::Done(code) if code.is_error() => Some(Box::pin(std::future::ready(Ok(code)))),
             Published::Done(_) => None,
             Published::Stored(stored) => Some(stored),
         }

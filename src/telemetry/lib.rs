@@ -12,6 +12,7 @@ use troupemq_mqtt as mqtt;
 
 pub mod addon_counter;
 mod compat;
+pub mod disk_metrics;
 mod distribution;
 pub mod event_log;
 pub mod histogram;

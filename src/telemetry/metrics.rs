@@ -4,6 +4,7 @@ use parking_lot::Mutex;
 use prometheus::{IntGauge, Registry, TextEncoder};
 
 use super::addon_counter::AddonCounter;
+use super::disk_metrics::DiskMetrics;
 use super::histogram::Histogram;
 use super::hivemq::HiveMqMetrics;
 use super::memory_metrics::MemoryMetrics;
@@ -30,6 +31,8 @@ pub struct Metrics {
     pub vitals: NodeMetrics,
     /// `troupemq_memory_*` metrics.
     pub memory: MemoryMetrics,
+    /// `troupemq_disk_*` metrics.
+    pub disk: DiskMetrics,
     packets: PacketCounts,
     /// Client traffic in bytes, indexed by `READ` and `WRITTEN`.
     transferred: PerThread<2>,
@@ -66,6 +69,7 @@ impl Metrics {
             own: NativeMetrics::register(&registry)?,
             vitals: NodeMetrics::register(&registry)?,
             memory: MemoryMetrics::register(&registry)?,
+            disk: DiskMetrics::register(&registry)?,
             packets: PacketCounts::register(&registry)?,
             transferred: PerThread::default(),
             summing: Mutex::default(),

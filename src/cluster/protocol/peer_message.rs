@@ -82,6 +82,12 @@ pub enum PeerMessage {
     Load {
         level: u8,
     },
+    /// The bytes that the cluster may still write to the sender's disk, for stored messages and for
+    /// messages that only pass through the log. The first is 0 below the sender's disk reserve.
+    DiskAllowance {
+        stored_bytes: u64,
+        transient_bytes: u64,
+    },
 }
 
 impl PeerMessage {
@@ -118,6 +124,7 @@ impl PeerMessage {
             | Self::Settled { .. } => 2,
             Self::DispatchRefused { .. } => 3,
             Self::Load { .. } => 4,
+            Self::DiskAllowance { .. } => 5,
         }
     }
 
@@ -133,6 +140,7 @@ impl PeerMessage {
             | Self::Settle { .. }
             | Self::Settled { .. }
             | Self::DispatchRefused { .. }
+            | Self::DiskAllowance { .. }
             | Self::Load { .. } => None,
         }
     }
@@ -146,6 +154,7 @@ impl PeerMessage {
             | Self::Settle { .. }
             | Self::Settled { .. }
             | Self::DispatchRefused { .. }
+            | Self::DiskAllowance { .. }
             | Self::Load { .. } => None,
         }
     }

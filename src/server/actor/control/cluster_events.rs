@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::actor::client::takeover;
 use crate::actor::context::ServerContext;
 use crate::actor::context::signal_bus::BusItem;
+use crate::actor::flow::disk_budget::Allowance;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ConsumerItem, GroupItem, HubItem};
 use crate::actor::{publish, shared};
@@ -121,6 +122,9 @@ impl Hooks for NodeHooks {
             }
             PeerMessage::Settled { ticket } => self.0.settling.remove(ticket),
             PeerMessage::Load { level } => self.0.load.credits.set_peer_level(from, level, clock::now().mono_ms),
+            PeerMessage::DiskAllowance { stored_bytes, transient_bytes } => {
+                self.0.disk.set_peer_allowance(from, Allowance { stored_bytes, transient_bytes }, clock::now().mono_ms);
+            }
             PeerMessage::DispatchRefused { group, seq, connection } => {
                 shared::refused(&self.0, &group, seq, connection);
             }

@@ -1,6 +1,7 @@
 //! Routes a message to local connections, peers and shards: steps 3 to 5 of the PUBLISH path in
 //! ARCHITECTURE.md.
 
+mod disk_reserve;
 pub mod outbox_consumer;
 pub mod retained_limits;
 mod stored_limits;
@@ -28,6 +29,7 @@ use crate::replica::{Command, ConnectionRef, NodeId, ShardId, Target};
 use crate::routing::{ClientMatch, GroupMatch, Matches, Member};
 use crate::signal::{DropReason, Receiver};
 
+use disk_reserve::Admission;
 use retained_limits::Capacity;
 
 /// Resolves when a message is stored as durably as its QoS requires.
@@ -45,7 +47,8 @@ pub enum Published {
 
 /// Publishes a message to local clients, peers, replicated queues and the retained store.
 ///
-/// If `can_reject` is set, a message that exceeds the retained limits is rejected and not routed.
+/// If `can_reject` is set, a message that exceeds the retained limits is rejected and not routed. So
+/// is any QoS 1 or 2 message of a client that would be stored below the disk reserve.
 /// `lane` is the publish sequence of the sending connection. The caller must close that connection
 /// as soon as the sequence breaks, because the result may be waiting behind other commands.
 pub fn publish(
@@ -60,7 +63,13 @@ pub fn publish(
     }
     let code = code_of(&matches);
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
+    let (charge, may_store) = match disk_reserve::admit(node, cluster, message, &matches, false) {
+        Admission::Admitted(charge) => (charge, true),
+        Admission::Refused => return Published::Done(ReasonCode::QuotaExceeded),
+        Admission::NotStored => (None, false),
+    };
     let retained = match reserve_retained(node, cluster, message) {
+        Some(Some(_)) if !may_store => None,
         None if can_reject => return Published::Done(ReasonCode::QuotaExceeded),
         retained => retained,
     };
@@ -76,7 +85,7 @@ pub fn publish(
         Some(None) => {}
         None => retained_limits::raise_not_retained(node, message),
     }
-    for (shard, targets) in plan.shards.drain(..) {
+    for (shard, targets) in plan.shards.drain(..).filter(|_| may_store) {
         let command = Command::Enqueue { message: Arc::clone(message), targets };
         stored.push(Box::pin(cluster.submit_in_sequence(shard, command, sequence)));
     }
@@ -94,6 +103,7 @@ pub fn publish(
     }
     Published::Stored(Box::pin(async move {
         let code = worst(try_join_all(stored).await?, code);
+        disk_reserve::settle(charge).await;
         if let Some(delayed) = delayed {
             // Boxed because it is rare and large. Otherwise every stored message would carry its
             // timers.
@@ -173,10 +183,15 @@ pub fn receive(
     let dead = !matches.any;
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
     let shard = node.shard_of(client);
+    // A resend of a message that was already accepted succeeds at any limit.
+    let is_resend = || {
+        cluster.read(shard, |state| state.session(client).is_some_and(|s| s.received.contains(&packet_id.get()))) == Some(true)
+    };
+    let Admission::Admitted(charge) = disk_reserve::admit(node, cluster, message, &matches, true) else {
+        return Published::Done(if is_resend() { ReasonCode::Success } else { ReasonCode::QuotaExceeded });
+    };
     let Some(reserved) = reserve_retained(node, cluster, message) else {
-        // A resend of a message that was already accepted succeeds.
-        let received = cluster.read(shard, |state| state.session(client).is_some_and(|s| s.received.contains(&packet_id.get())));
-        if received == Some(true) {
+        if is_resend() {
             return Published::Done(ReasonCode::Success);
         }
         if can_reject {
@@ -215,6 +230,7 @@ pub fn receive(
             Outcome::Received { duplicate: false } if dead => node.signals.dead(&message, clock::wall_ms()),
             _ => {}
         }
+        disk_reserve::settle(charge).await;
         Ok(code)
     }))
 }
