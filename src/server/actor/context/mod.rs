@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 
 use crate::actor::auth::AuthService;
 use crate::actor::flow::congestion::{Congestion, Transit};
+use crate::actor::flow::disk_budget::DiskBudget;
 use crate::actor::flow::load::Load;
 use crate::actor::flow::read_budget::ReadBudget;
 use crate::actor::flow::throttle::Throttle;
@@ -83,6 +84,8 @@ pub struct ServerContext {
     pub qos0_bytes: AtomicUsize,
     /// The budget for incomplete packets.
     pub incomplete: Arc<ReadBudget>,
+    /// Admits the messages that are written to disk.
+    pub disk: DiskBudget,
     /// QoS 0 messages that are buffered on unwritable sockets.
     pub stuffed: AtomicUsize,
     /// Permits for reading queued messages from disk.
@@ -128,6 +131,7 @@ impl ServerContext {
             detours: RetainOrder::default(),
             load: Load::default(),
             qos0_bytes: AtomicUsize::new(0),
+            disk: DiskBudget::default(),
             stuffed: AtomicUsize::new(0),
             fetches: Arc::new(Semaphore::new(FETCHES_MAX)),
             connections: AtomicU64::new(0),

@@ -2,6 +2,7 @@
 
 pub mod congestion;
 pub mod credits;
+pub mod disk_budget;
 pub mod load;
 pub mod loop_lag;
 pub(crate) mod payloads;
