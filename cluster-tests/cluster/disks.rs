@@ -100,6 +100,30 @@ async fn fill(node: &mut Node) -> usize {
     acknowledged
 }
 
+/// Turns off the disk reserve, and with it the ballast file.
+const NO_RESERVE: &str = "<resources><disk-reserve>0</disk-reserve></resources>";
+/// Messages that are queued before the disk fills.
+const QUEUED: usize = 12;
+
+async fn queue(address: std::net::SocketAddr, numbers: std::ops::Range<usize>) {
+    let mut publisher = Client::connect(address, &Options::v5("publisher")).await;
+    for number in numbers {
+        let is_stored = async || (!publisher.publish("held", &payload(number), QoS::AtLeastOnce).await.is_error()).then_some(());
+        wait::until_async("the message is stored", SOON, is_stored).await;
+    }
+}
+
+/// Takes all free space, as another program would, and causes writes until the node exits.
+async fn exhaust(node: &mut Node) {
+    let mut filler = fs::File::create(node.data().join("filler")).unwrap();
+    wait::until_async("the node exits", FILLS, async || {
+        std::io::Write::write_all(&mut filler, &vec![1; 48 * MIB]).unwrap_err();
+        _ = Client::try_connect(node.mqtt(), &Options::v5("writer").will("will", &"x".repeat(20_000), 0)).await;
+        node.has_ended().then_some(())
+    })
+    .await;
+}
+
 async fn holds(address: std::net::SocketAddr, count: usize) {
     let mut client = Client::connect(address, &holder()).await;
     assert!(client.session_present());
@@ -117,52 +141,42 @@ fn tells_of_a_full_disk(said: &str) -> bool {
 #[tokio::test]
 async fn a_full_disk_ends_the_node_with_the_reason_and_with_room_it_has_all_it_acknowledged() {
     let _permit = acquire(Weight::Cluster);
-    let mut node = Node::new(Config::default());
-    let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=24m", "tmpfs"], &node.data()) else { return };
+    let mut node = Node::new(Config { more: NO_RESERVE.to_owned(), ..Config::default() });
+    let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=48m", "tmpfs"], &node.data()) else { return };
     node.start();
     hold(node.mqtt()).await;
-    let acknowledged = fill(&mut node).await;
+    queue(node.mqtt(), 0..QUEUED).await;
+    exhaust(&mut node).await;
     let status = node.wait_ended();
     assert_eq!(status.code(), Some(1), "{}", node.stderr());
     assert!(tells_of_a_full_disk(&node.stderr()), "{}", node.stderr());
-    assert!(acknowledged > 10, "{acknowledged}");
-    // A start on the full disk reports it. If the last blocks are enough to start, the node becomes
-    // ready and exits at the next write.
-    fs::write(node.data().join("filler"), vec![1; 24 * MIB]).unwrap_err();
+    assert!(node.stderr().lines().last().unwrap().contains("free space on the volume or enlarge it"), "{}", node.stderr());
+    // Without a ballast file, a start on the full disk fails and reports it.
+    fs::write(node.data().join("filler"), vec![1; 48 * MIB]).unwrap_err();
     let refusal = node.refused();
     assert!(!refusal.status.success() && tells_of_a_full_disk(&refusal.stderr), "{}", refusal.stderr);
     fs::remove_file(node.data().join("filler")).unwrap();
     disk.resize("200m");
     node.start();
-    println!("{acknowledged} messages of 200 kB were acknowledged before the disk was full");
-    holds(node.mqtt(), acknowledged).await;
+    holds(node.mqtt(), QUEUED).await;
     node.kill();
 }
 
 #[tokio::test]
 async fn a_full_disk_of_one_node_of_three_costs_nothing_acknowledged_and_the_others_go_on() {
-    let mut trio = Trio::new(Weight::Cluster, |_| {});
-    let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=24m", "tmpfs"], &trio.nodes[2].data()) else { return };
+    let mut trio = Trio::new(Weight::Cluster, |config| config.more = NO_RESERVE.to_owned());
+    let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=48m", "tmpfs"], &trio.nodes[2].data()) else { return };
     trio.start_all();
     hold(trio.mqtt(0)).await;
-    let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
-    let began = Instant::now();
-    let mut acknowledged = 0;
-    while !trio.nodes[2].has_ended() {
-        publisher.publish("held", &payload(acknowledged), QoS::AtLeastOnce).await;
-        acknowledged += 1;
-        assert!(began.elapsed() < FILLS, "{acknowledged} messages and the disk is not full");
-    }
+    queue(trio.mqtt(0), 0..QUEUED).await;
+    exhaust(&mut trio.nodes[2]).await;
     assert_eq!(trio.nodes[2].wait_ended().code(), Some(1));
     assert!(tells_of_a_full_disk(&trio.nodes[2].stderr()), "{}", trio.nodes[2].stderr());
-    for _ in 0..10 {
-        publisher.publish("held", &payload(acknowledged), QoS::AtLeastOnce).await;
-        acknowledged += 1;
-    }
+    queue(trio.mqtt(0), QUEUED..QUEUED + 10).await;
     disk.resize("400m");
     trio.nodes[2].launch();
     trio.wait_ready_one(2);
-    holds(trio.mqtt(2), acknowledged).await;
+    holds(trio.mqtt(2), QUEUED + 10).await;
     trio.nodes[2].kill();
 }
 
