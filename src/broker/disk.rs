@@ -104,9 +104,11 @@ impl DiskMonitor {
 
 fn next_state(before: DiskState, space: &DiskSpace) -> DiskState {
     let resume_bytes = if before == DiskState::Full { (space.reserve_bytes / 8).min(RESUME_BYTES_MAX) } else { 0 };
+    // Garbage comes and goes, so the thresholds are higher on the way up.
+    let low_bytes = space.low_bytes().saturating_add(if before == DiskState::Ok { 0 } else { space.low_bytes() / 2 });
     if space.available_bytes <= resume_bytes {
         DiskState::Full
-    } else if space.is_low() {
+    } else if space.available_bytes <= low_bytes {
         DiskState::Low
     } else {
         DiskState::Ok

@@ -123,17 +123,45 @@ pub(super) fn usage(keyspace: &Keyspace) -> Usage {
 }
 
 /// Flushes the memtable and merges all tables, dropping deleted and replaced records. The engine
-/// compacts only after further writes, so an idle database would keep deleted data on disk. The old
-/// files remain until `release_obsolete`. Returns false if the result might not fit on the disk.
-pub(super) fn compact(db: &Database, dir: &Path, keyspace: &Keyspace) -> Result<bool, fjall::Error> {
-    if !fits(dir, usage(keyspace).memtable_bytes) {
+/// compacts only after further writes, so an idle database would keep deleted data on disk. Returns
+/// false if the result might not fit on the disk. `release` must make a write and then call
+/// `release_obsolete`.
+pub(super) fn compact(
+    db: &Database,
+    dir: &Path,
+    keyspace: &Keyspace,
+    release: impl Fn() -> Result<(), StorageError>,
+) -> Result<bool, StorageError> {
+    let failed = |error| StorageError::engine(dir, &format!("compaction of {}", &**keyspace.name()), error);
+    if !memtables_fit(dir, std::slice::from_ref(keyspace)) {
         return Ok(false);
     }
-    flush(db, keyspace)?;
+    flush(db, keyspace).map_err(failed)?;
+    // The flush may start a background compaction, and there may be no space for both results. The
+    // worker takes its jobs in order, and each release is one. So that compaction is queued by the
+    // end of the first release, is done by the end of the second, and the third frees its inputs.
+    for _ in 0..3 {
+        release()?;
+    }
     if !fits(dir, compacted_bytes(keyspace)) {
         return Ok(false);
     }
-    keyspace.major_compact().map(|()| true)
+    keyspace.major_compact().map_err(failed)?;
+    release().map(|()| true)
+}
+
+fn memtables_fit(dir: &Path, keyspaces: &[Keyspace]) -> bool {
+    let bytes: u64 = keyspaces.iter().map(|keyspace| usage(keyspace).memtable_bytes).sum();
+    fits(dir, bytes) || fits(dir, bytes.saturating_sub(keyspaces.iter().map(superseded_bytes).sum()))
+}
+
+/// Bytes of deleted and replaced values in the active memtable, which a flush does not write.
+fn superseded_bytes(keyspace: &Keyspace) -> u64 {
+    let (memtable, mut last_key) = (keyspace.tree.active_memtable(), None);
+    // The versions of a key come newest first.
+    let superseded =
+        memtable.iter().filter(|item| last_key.replace(item.key.user_key.clone()).as_ref() == Some(&item.key.user_key));
+    superseded.map(|item| item.value.len() as u64).sum()
 }
 
 /// A generous estimate of the bytes that a major compaction writes.
@@ -167,7 +195,7 @@ pub(super) fn flush_all(db: &Database, dir: &Path) -> Result<bool, fjall::Error>
 }
 
 fn flush_if_it_fits(db: &Database, dir: &Path, keyspaces: &[Keyspace]) -> Result<bool, fjall::Error> {
-    if !fits(dir, keyspaces.iter().map(|keyspace| usage(keyspace).memtable_bytes).sum()) {
+    if !memtables_fit(dir, keyspaces) {
         return Ok(false);
     }
     flush_within(db, keyspaces, FLUSH_WAIT_MAX)

@@ -154,13 +154,12 @@ impl FileLogs {
 
     /// Reclaims the disk space of purged entries.
     pub(super) fn compact(&self) -> Result<(), StorageError> {
-        let failed = |error| StorageError::engine(&self.shared.dir, "compaction", error);
         let _maintenance = self.maintenance.lock();
         let engine = self.shared.engine()?;
-        if !engine::compact(&engine.db, &self.shared.dir, &engine.keyspace).map_err(failed)? {
+        if !engine::compact(&engine.db, &self.shared.dir, &engine.keyspace, || self.release_obsolete(&engine))? {
             return Err(StorageError::Engine("there is not enough free disk space to compact the logs".to_owned()));
         }
-        self.release_obsolete(&engine)
+        Ok(())
     }
 
     /// Flushes the memtables once the database is idle. Call it periodically.

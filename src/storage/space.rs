@@ -89,10 +89,10 @@ impl DiskSpace {
         }
     }
 
-    /// Whether the operator should act: less than the reserve again is available, or the state has
-    /// used three quarters of the space that it can get.
-    pub fn is_low(&self) -> bool {
-        self.available_bytes <= self.reserve_bytes.max(self.state_bytes / 3)
+    /// The available space at which the operator should act: the reserve again, or a quarter of the
+    /// space that the state can get.
+    pub fn low_bytes(&self) -> u64 {
+        self.reserve_bytes.max(self.state_bytes / 3)
     }
 
     /// The size at which a journal or the Raft log should be reclaimed early. `None` if there is
@@ -116,7 +116,7 @@ mod tests {
         for (total_mib, reserve_mib) in [(24, 8), (128, 16), (4096, 512), (1_000_000, 1024)] {
             let space = DiskSpace::new(volume(total_mib, total_mib), None, Usage::default(), &[]);
             assert_eq!((space.reserve_bytes / MIB, space.available_bytes / MIB), (reserve_mib, total_mib - reserve_mib));
-            assert!(!space.is_low());
+            assert!(space.available_bytes > space.low_bytes());
         }
     }
 
@@ -125,7 +125,7 @@ mod tests {
         let usage = |blob_mib| Usage { memtable_bytes: MIB, table_bytes: 2 * MIB, blob_bytes: blob_mib * MIB };
         let space = |free_mib| DiskSpace::new(volume(256, free_mib), Some(10 * MIB), usage(50), &[usage(20), usage(40)]);
         assert_eq!(space(100).available_bytes, (100 - 10 - 3 - 6 - 20) * MIB);
-        assert_eq!([100, 55, 30].map(|free_mib| space(free_mib).is_low()), [false, true, true]);
+        assert_eq!(space(100).low_bytes(), 64 * MIB / 3);
         assert_eq!(space(30).available_bytes, 0);
     }
 }

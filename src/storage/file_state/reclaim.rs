@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use fjall::{AbstractTree, Keyspace};
 
-use super::{Engine, FileStates, Generation, Shared, place};
+use super::{Engine, FileStates, Generation, Shared};
 use crate::committer::closed;
 use crate::engine::{self, BLOB_BYTES_MIN};
 use crate::space::Usage;
@@ -120,25 +120,20 @@ impl Shared {
         if self.is_scanning() || !self.is_due(generation, garbage, pressure) {
             return Ok(());
         }
-        let failed = |error| self.engine_error(&place(group, "compaction"), error);
         let keyspace = &generation.keyspace;
         let counted = [&garbage.records, &garbage.blob_bytes].map(|counter| (counter, counter.load(Ordering::Relaxed)));
         let stale_before = if garbage.is_unknown.load(Ordering::Relaxed) { 0 } else { keyspace.fragmented_blob_bytes() };
-        if !engine::compact(&engine.db, &self.dir, keyspace).map_err(failed)? {
+        let compact = || engine::compact(&engine.db, &self.dir, keyspace, || self.release_obsolete(&engine));
+        if !compact()? {
             return Ok(());
         }
         for (counter, count) in counted {
             counter.fetch_sub(count, Ordering::Relaxed);
         }
         generation.kept.store(keyspace.approximate_len() as u64, Ordering::Relaxed);
-        self.release_obsolete(&engine)?;
         // The first compaction only marks blobs as stale. The next one deletes or rewrites their
         // files.
-        let mut is_finished = true;
-        if keyspace.fragmented_blob_bytes() > stale_before {
-            is_finished = engine::compact(&engine.db, &self.dir, keyspace).map_err(failed)?;
-            self.release_obsolete(&engine)?;
-        }
+        let is_finished = keyspace.fragmented_blob_bytes() <= stale_before || compact()?;
         garbage.is_unknown.store(!is_finished, Ordering::Relaxed);
         Ok(())
     }
