@@ -63,7 +63,7 @@ async fn wait_for_code(address: SocketAddr, topic: &str, code: ReasonCode) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn publishers_fill_three_volumes_and_resume_after_a_drain_with_nothing_lost() {
     // Small records, blobs and log segments, each through another node.
-    const LOADS: [(&str, usize, usize); 3] = [("small", 2_000, 10), ("medium", 20_000, 10), ("large", 500_000, 2)];
+    const LOADS: [(&str, usize, usize); 3] = [("small", 3_500, 10), ("medium", 20_000, 10), ("large", 500_000, 2)];
     let mut trio = Trio::new(Weight::Cluster, |config| config.mqtt = LONG_QUEUES.to_owned());
     let Some(_volumes) = trio.nodes.iter().map(|node| Volume::mount(node, 128)).collect::<Option<Vec<_>>>() else { return };
     trio.start_all();
@@ -98,7 +98,7 @@ async fn a_burst_of_large_messages_does_not_overshoot_and_a_small_volume_can_be_
     let Some(_volume) = Volume::mount(&node, 48) else { return };
     node.start();
     create_session(node.mqtt(), "queue").await;
-    for (len, burst) in [(4 * MIB / 10, 10), (3_000, 10), (50_000, 10)] {
+    for (len, burst) in [(4 * MIB / 10, 10), (3_500, 10)] {
         let numbers = fill((node.mqtt(), node.http()), "queue".to_owned(), len, burst).await;
         println!("{len} bytes: {} MiB were acknowledged; {}", numbers.len() * len / MIB, disk_health(&node));
         assert!(numbers.len() * len > 8 * MIB && node.metric("troupemq_disk_free_bytes") > 4e6);

@@ -11,7 +11,7 @@ use fjall::{AbstractTree, AnyTree, Database, Keyspace, KeyspaceCreateOptions, Kv
 
 use super::StorageError;
 use super::journal_check::{self, Proof};
-use super::space::{Usage, fits};
+use super::space::{Usage, fits, usable_bytes};
 
 const MIB: u64 = 1024 * 1024;
 
@@ -57,6 +57,9 @@ const CLOSED_JOURNALS_BYTES: u64 = 64 * MIB;
 
 /// Values of at least this size go to blob files.
 pub(super) const BLOB_BYTES_MIN: u32 = 4096;
+
+/// A record's header, index entry and filter bits in a table.
+const RECORD_OVERHEAD_BYTES: u64 = 32;
 
 /// Smaller memtables are not worth a table.
 const MEMTABLE_BYTES_MIN: u64 = 64 * 1024;
@@ -143,7 +146,7 @@ pub(super) fn compact(
     for _ in 0..3 {
         release()?;
     }
-    if !fits(dir, compacted_bytes(keyspace)) {
+    if !compaction_fits(dir, keyspace).map_err(failed)? {
         return Ok(false);
     }
     keyspace.major_compact().map_err(failed)?;
@@ -164,15 +167,27 @@ fn superseded_bytes(keyspace: &Keyspace) -> u64 {
     superseded.map(|item| item.value.len() as u64).sum()
 }
 
-/// A generous estimate of the bytes that a major compaction writes.
-fn compacted_bytes(keyspace: &Keyspace) -> u64 {
-    let Usage { table_bytes, blob_bytes, .. } = usage(keyspace);
-    let tombstones = keyspace.tree.tombstone_count();
-    let values = (keyspace.approximate_len() as u64).saturating_sub(tombstones).max(1);
-    // Twice the mean size, because the live records may be the larger ones.
-    let live_bytes = (2 * table_bytes.div_ceil(values)).saturating_mul(values.saturating_sub(tombstones));
+/// Whether the output of a major compaction fits on the disk: the live records, and the live blobs
+/// of the files that are at least half stale.
+fn compaction_fits(dir: &Path, keyspace: &Keyspace) -> Result<bool, fjall::Error> {
     let stale_bytes = keyspace.fragmented_blob_bytes();
-    live_bytes.min(table_bytes) + stale_bytes.min(blob_bytes.saturating_sub(stale_bytes))
+    if fits(dir, usage(keyspace).table_bytes + stale_bytes) {
+        return Ok(true);
+    }
+    // Measure what is live. This does not read the blobs.
+    let usable_bytes = usable_bytes(dir);
+    let (mut table_bytes, mut blob_bytes) = (0, 0);
+    for record in keyspace.iter() {
+        let key = record.key()?;
+        let size = keyspace.size_of(&key)?.unwrap_or(0);
+        let is_blob = size >= BLOB_BYTES_MIN && keyspace.is_kv_separated();
+        *(if is_blob { &mut blob_bytes } else { &mut table_bytes }) += u64::from(size);
+        table_bytes += key.len() as u64 + RECORD_OVERHEAD_BYTES;
+        if table_bytes + stale_bytes.min(blob_bytes) > usable_bytes {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Flushes the memtables of `keyspaces` that hold at least `MEMTABLE_BYTES_MIN`, if they fit on the

@@ -42,7 +42,12 @@ pub(super) fn free_bytes(path: &Path) -> u64 {
 
 /// Whether maintenance may write this many bytes at `path`.
 pub(super) fn fits(path: &Path, bytes: u64) -> bool {
-    free_bytes(path) >= bytes.saturating_add(MARGIN_BYTES)
+    bytes < usable_bytes(path)
+}
+
+/// The bytes that maintenance may write at `path`.
+pub(super) fn usable_bytes(path: &Path) -> u64 {
+    free_bytes(path).saturating_sub(MARGIN_BYTES)
 }
 
 /// The sizes of one keyspace.

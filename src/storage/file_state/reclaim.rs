@@ -4,8 +4,10 @@
 //! slowly to trigger it. This module therefore counts the deleted bytes itself.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use fjall::{AbstractTree, Keyspace};
+use parking_lot::Mutex;
 
 use super::{Engine, FileStates, Generation, Shared};
 use crate::committer::closed;
@@ -19,6 +21,8 @@ const DELETED_MIN: u64 = 64;
 const DELETED_BYTES_MIN: u64 = MIB;
 /// A busy node with enough space compacts a group after this many bytes of blobs were deleted.
 const BUSY_BYTES_MIN: u64 = 256 * MIB;
+/// The pause after a compaction that did not fit on the disk.
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// The situation of the node, which decides how much garbage is worth a compaction.
 #[derive(Debug, Clone, Copy)]
@@ -41,13 +45,21 @@ pub(super) struct Garbage {
     is_unknown: AtomicBool,
     /// Whether deletions must look up the size of the old value.
     has_blobs: AtomicBool,
+    /// When a compaction last did not fit on the disk.
+    postponed: Mutex<Option<Instant>>,
 }
 
 impl Garbage {
     pub(super) fn new(keyspace: &Keyspace) -> Self {
         // The memtable was replayed from the journal, and may hold large values.
         let has_blobs = keyspace.blob_file_count() > 0 || keyspace.tree.active_memtable().size() >= DELETED_BYTES_MIN;
-        Self { records: 0.into(), blob_bytes: 0.into(), is_unknown: true.into(), has_blobs: has_blobs.into() }
+        Self {
+            records: 0.into(),
+            blob_bytes: 0.into(),
+            is_unknown: true.into(),
+            has_blobs: has_blobs.into(),
+            postponed: Mutex::default(),
+        }
     }
 
     /// Records that a snapshot replaced the group's records.
@@ -117,13 +129,18 @@ impl Shared {
         let engine = self.engine()?;
         let (generation, garbage) =
             engine.groups.get(usize::from(group)).zip(self.garbage.get(usize::from(group))).ok_or_else(closed)?;
-        if self.is_scanning() || !self.is_due(generation, garbage, pressure) {
+        let is_paused = garbage.postponed.lock().is_some_and(|at| at.elapsed() < RETRY_PAUSE);
+        if is_paused || self.is_scanning() || !self.is_due(generation, garbage, pressure) {
             return Ok(());
         }
         let keyspace = &generation.keyspace;
         let counted = [&garbage.records, &garbage.blob_bytes].map(|counter| (counter, counter.load(Ordering::Relaxed)));
         let stale_before = if garbage.is_unknown.load(Ordering::Relaxed) { 0 } else { keyspace.fragmented_blob_bytes() };
-        let compact = || engine::compact(&engine.db, &self.dir, keyspace, || self.release_obsolete(&engine));
+        let compact = || {
+            let is_done = engine::compact(&engine.db, &self.dir, keyspace, || self.release_obsolete(&engine))?;
+            *garbage.postponed.lock() = (!is_done).then(Instant::now);
+            Ok::<_, StorageError>(is_done)
+        };
         if !compact()? {
             return Ok(());
         }
