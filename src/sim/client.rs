@@ -492,7 +492,7 @@ impl SimClient {
             }
         }
         if self.profile.large_one_in.is_some_and(|one_in| rng.random_ratio(1, one_in)) {
-            message.padding_bytes = payload::large_padding_bytes(rng);
+            message.padding_bytes = payload::large_padding_bytes(rng).min(self.profile.padding_bytes_max);
         }
         let qos = message.qos;
         let message = oracle.message_created(message);
@@ -500,6 +500,13 @@ impl SimClient {
             Some(connection) if qos == QoS::AtMostOnce => connection.publish(message, 0, now_ms, oracle),
             _ => self.queue(message),
         }
+    }
+
+    /// Queues one QoS 1 message on its first topic, and returns its number.
+    pub fn publish_once(&mut self, oracle: &mut Oracle) -> Option<usize> {
+        let message = oracle.message_created(self.message(self.profile.topics.first()?.clone(), QoS::AtLeastOnce));
+        self.queue(message);
+        Some(message)
     }
 
     /// A small message that does not expire.

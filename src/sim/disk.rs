@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::storage::StorageError;
 use crate::storage::log::{Flushed, LogStore};
 use crate::storage::state::{Changes, Incoming, Reads, StateStore};
 use crate::storage::store::SimulatedDisk;
+use crate::storage::{StorageError, Volume};
 use troupemq_core::fault_injection::{InjectedFault, is_injected};
 
 /// Beyond this many unsynced state writes, the oldest is written back, as an operating system
@@ -23,6 +23,8 @@ const STATE_WRITES_UNSYNCED_MAX: usize = 64;
 /// A node's identity, and the log and state of each Raft group. A handle is valid until the node's
 /// process ends.
 pub struct Disk {
+    /// `None` if it never fills.
+    total_bytes: Option<u64>,
     identity: Mutex<Option<Vec<u8>>>,
     logs: Vec<Arc<Mutex<Log>>>,
     states: Vec<Arc<Mutex<State>>>,
@@ -146,8 +148,9 @@ impl State {
 }
 
 impl Disk {
-    pub fn new(groups: u16) -> Arc<Self> {
+    pub fn new(groups: u16, total_bytes: Option<u64>) -> Arc<Self> {
         Arc::new(Self {
+            total_bytes,
             identity: Mutex::default(),
             logs: (0..groups).map(|_| Arc::default()).collect(),
             states: (0..groups).map(|_| Arc::default()).collect(),
@@ -211,6 +214,15 @@ impl Disk {
 }
 
 impl SimulatedDisk for Disk {
+    fn volume(&self) -> Option<Volume> {
+        let total_bytes = self.total_bytes?;
+        let logs = self.logs.iter().map(|log| log.lock().now.entries.values().map(Bytes::len).sum::<usize>());
+        let record_bytes = |records: &Records| records.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+        let states = self.states.iter().map(|state| record_bytes(&state.lock().now.records));
+        let used_bytes: usize = logs.chain(states).sum();
+        Some(Volume { total_bytes, free_bytes: total_bytes.saturating_sub(used_bytes as u64) })
+    }
+
     fn identity(&self) -> Option<Vec<u8>> {
         self.identity.lock().clone()
     }

@@ -52,6 +52,9 @@ fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
         Scenario::Takeovers => (&[World::lag, World::transfer_leadership], 3_000),
         Scenario::ShortCuts => (&[World::isolate_briefly, World::reset_links, World::cut_pair, World::blip], 3_000),
         Scenario::ClockSteps => (&[World::clock_ahead_and_back, World::transfer_leadership], 4_000),
+        // A crash would leave the watcher of `$dropped` offline, and its queue is small too.
+        Scenario::SmallBudgets => (&[World::transfer_leadership, World::blip], 3_000),
+        Scenario::FullDisk => (&[World::transfer_leadership, |world| world.kill(true)], 4_000),
         Scenario::LargePayloads => (&[|world| world.kill(true), World::lose_disk, World::transfer_leadership], 4_000),
     }
 }

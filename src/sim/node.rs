@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::actor::ServerContext;
 use crate::actor::client::Client;
+use crate::actor::context::resources::Resources;
 use crate::actor::control::cluster_events::NodeHooks;
 use crate::actor::control::drain::{self, Selection};
 use crate::actor::mailbox::messages::HubItem;
@@ -21,6 +22,7 @@ use crate::actor::publish::outbox_consumer::OutboxConsumer;
 use crate::actor::worker::hub::{Hub, Local};
 use crate::addon::AddonSettings;
 use crate::addon::supervisor::{AddonRenderer, Supervisor, SupervisorMailbox};
+use crate::broker::disk::DiskMonitor;
 use crate::broker::settings as broker_settings;
 use crate::cluster::simulated::{self, Net, Turn};
 use crate::cluster::{Cluster, ClusterSettings, Hooks};
@@ -31,6 +33,7 @@ use crate::replica::{NodeId, ShardId, State};
 use crate::storage::Storage;
 use crate::telemetry::Metrics;
 
+use super::Scenario;
 use super::disk::Disk;
 use super::network::{self, Network};
 use super::pipe::{NodeEnd, Pipe};
@@ -45,6 +48,7 @@ const STOP_MAX: Duration = Duration::from_secs(12);
 pub struct SimNode {
     pub index: usize,
     pub name: String,
+    scenario: Scenario,
     pub disk: Arc<Disk>,
     process: Option<Process>,
     /// How fast its clocks run ahead, in parts per million.
@@ -78,11 +82,12 @@ struct Process {
 }
 
 impl SimNode {
-    pub fn new(index: usize) -> Self {
+    pub fn new(index: usize, scenario: Scenario) -> Self {
         Self {
             index,
             name: format!("node-{index}"),
-            disk: Disk::new(SHARDS + 1),
+            scenario,
+            disk: Disk::new(SHARDS + 1, scenario.volume_bytes()),
             process: None,
             drift_ppm: 0,
             drift_carry: 0,
@@ -143,11 +148,12 @@ impl SimNode {
         simulated::swap(Some(turn));
         let settings = settings_of(self.index, &self.name, nodes, settings);
         let disk = Arc::clone(&self.disk);
+        let resources = self.scenario.resources();
         let started = system.block_on(async move {
             let name = settings.0.node_name.clone();
             let storage = Storage::simulated(disk, &name, SHARDS, crate::cluster::clock::wall_ms()).map_err(|e| e.to_string())?;
             let storage = Arc::new(storage);
-            assemble(settings, Arc::clone(&storage), arbiter).await.map(|parts| (parts, storage))
+            assemble(settings, resources, Arc::clone(&storage), arbiter).await.map(|parts| (parts, storage))
         });
         let turn = simulated::swap(None);
         match started {
@@ -242,7 +248,7 @@ impl SimNode {
 
     /// Replaces the disk with an empty one.
     pub fn lose_disk(&mut self) {
-        self.disk = Disk::new(SHARDS + 1);
+        self.disk = Disk::new(SHARDS + 1, self.scenario.volume_bytes());
         self.stored_terms = [0; GROUPS];
     }
 
@@ -403,6 +409,7 @@ async fn stop_gracefully(cluster: Cluster, node: Arc<ServerContext>) {
 /// Assembles a node as `broker` does, but on one arbiter.
 async fn assemble(
     settings: (ClusterSettings, Settings),
+    resources: Resources,
     storage: Arc<Storage>,
     arbiter: actix_rt::ArbiterHandle,
 ) -> Result<(Rc<Local>, Cluster, Arc<ServerContext>), String> {
@@ -410,7 +417,9 @@ async fn assemble(
     let metrics = Arc::new(Metrics::new().map_err(|e| e.to_string())?);
     let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
     let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)));
-    let node = Arc::new(ServerContext::new(broker_settings::node(&settings), metrics, renderer.clone()));
+    storage.set_disk_reserve(resources.disk_reserve_bytes);
+    let node = ServerContext::new(broker_settings::node_within(&settings, &resources), metrics, renderer.clone());
+    let node = Arc::new(node.with_resources(resources));
     node.connect_arbiters(vec![arbiter]);
     let local = Local::new(Arc::clone(&node), 0);
     node.connect_hubs(vec![Hub::start(Rc::clone(&local))]);
@@ -419,10 +428,13 @@ async fn assemble(
     let supervisor = Supervisor::start_for(InternalClient::new(Arc::clone(&node)), renderer);
     node.signals.connect(Box::<SupervisorMailbox>::new(supervisor));
     let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(&node)));
+    let disk = DiskMonitor::new(Arc::clone(&node), Arc::clone(&storage));
     let cluster = Cluster::start(cluster_settings, storage, Arc::clone(&hooks)).await.map_err(|e| e.to_string())?;
     node.connect_cluster(cluster.clone());
     for shard in (0..SHARDS).map(ShardId) {
         hooks.leadership(shard, cluster.leads(shard));
     }
+    disk.sample().await;
+    tokio::spawn(disk.run());
     Ok((local, cluster, node))
 }

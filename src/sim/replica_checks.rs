@@ -59,6 +59,17 @@ impl World {
         }
     }
 
+    /// Checks that each node stores exactly the payloads that its records refer to.
+    pub(super) fn check_payloads(&mut self) {
+        for node in &self.nodes {
+            for shard in (0..SHARDS).map(ShardId) {
+                if let Some(Err(what)) = node.read(shard, State::check_payloads) {
+                    self.oracle.fail(format!("node {}, shard {}: {what}", node.index, shard.0));
+                }
+            }
+        }
+    }
+
     fn digests(&self, shard: ShardId) -> Vec<u64> {
         self.nodes.iter().filter_map(|node| node.read(shard, State::digest)).collect()
     }

@@ -2,6 +2,14 @@
 
 use clap::ValueEnum;
 
+use crate::actor::context::resources::Resources;
+use crate::config::ResourceSettings;
+
+const KIB: u64 = 1024;
+const MIB: u64 = 1024 * KIB;
+/// The memory of a simulated machine. A run must not depend on that of the real one.
+const MEMORY_BYTES: u64 = 1024 * MIB;
+
 /// The clients and faults of a run. `Mixed` explores combinations of all faults. The others repeat
 /// a few faults, so that nearly every seed exercises one mechanism.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -28,12 +36,33 @@ pub enum Scenario {
     ClockSteps,
     /// Payloads of up to 1.2 MB, with crashes and lost disks.
     LargePayloads,
+    /// Offline and slow subscribers reach the byte limits of their queues.
+    SmallBudgets,
+    /// Large messages fill small disks, until the subscribers drain them.
+    FullDisk,
 }
 
 impl Scenario {
     /// The name that `--scenario` accepts.
     pub fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// The byte limits of each node.
+    pub(super) fn resources(self) -> Resources {
+        let mut limits = ResourceSettings::default();
+        if self == Self::SmallBudgets {
+            limits.memory_budget = Some(16 * MIB);
+            limits.queue_max_bytes = 512 * KIB;
+            limits.memory_queue_max_bytes = Some(128 * KIB);
+        }
+        limits.disk_reserve = self.volume_bytes().map(|bytes| bytes / 3);
+        Resources::for_memory_limit(&limits, MEMORY_BYTES)
+    }
+
+    /// The size of each disk. `None` if disks never fill.
+    pub(super) fn volume_bytes(self) -> Option<u64> {
+        (self == Self::FullDisk).then_some(12 * MIB)
     }
 
     /// Whether it includes the clients and checks that `other` is aimed at.

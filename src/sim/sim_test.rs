@@ -110,3 +110,13 @@ fn every_planted_fault_has_a_test() {
 fn large_payloads_arrive_intact_and_are_deleted_afterwards() {
     assert!(passes(Scenario::LargePayloads, 1).count("large payloads delivered") > 50);
 }
+
+#[test]
+fn messages_over_a_byte_limit_are_reported_as_dropped() {
+    assert!(passes(Scenario::SmallBudgets, 1).count("messages reported as dropped") > 20);
+}
+
+#[test]
+fn a_full_disk_refuses_messages_until_it_is_drained() {
+    assert!(passes(Scenario::FullDisk, 1).count("messages refused") > 0);
+}

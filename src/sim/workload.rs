@@ -47,6 +47,7 @@ pub struct Profile {
     pub expiry_one_in: u32,
     /// One in this many messages has a large payload.
     pub large_one_in: Option<u32>,
+    pub padding_bytes_max: usize,
     /// After one in this many messages, it reconnects without waiting for the acknowledgement.
     pub abandon_one_in: Option<u32>,
     /// The Will Delay Intervals to choose from. Empty if it has no will.
@@ -77,6 +78,7 @@ fn persistent(id: &str, filters: &[(&str, QoS)]) -> Profile {
         retain: false,
         expiry_one_in: 12,
         large_one_in: None,
+        padding_bytes_max: usize::MAX,
         abandon_one_in: None,
         will_delays_s: &[],
         period_ms: 0..=0,
@@ -126,6 +128,10 @@ pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profi
     if scenario.includes(Scenario::Takeovers) {
         all.extend(devices(scenario));
     }
+    if scenario == Scenario::SmallBudgets {
+        all.push(Profile { role: Role::Sleeper, period_ms: sleep_ms, ..persistent("sleeper-3", &[("t/#", AtLeastOnce)]) });
+        all.push(Profile { ack_delay_ms: 6_000, ..clean("slow", &[("t/#", AtLeastOnce)]) });
+    }
     if scenario == Scenario::Mixed {
         all.extend(further_clients());
     }
@@ -138,10 +144,13 @@ fn publishers(scenario: Scenario, rng: &mut StdRng) -> Vec<Profile> {
         rate: if scenario == Scenario::Mixed { rng.random_range(1.0..4.0) } else { 6.0 },
         expiry_one_in: if matches!(scenario, Scenario::ClockSteps | Scenario::Snapshots) { 3 } else { 12 },
         large_one_in: match scenario {
+            Scenario::SmallBudgets | Scenario::FullDisk => Some(1),
             Scenario::LargePayloads => Some(3),
             Scenario::Mixed => Some(40),
             _ => None,
         },
+        // Reports on `$dropped` carry the payload, and must fit into the watcher's queue.
+        padding_bytes_max: if scenario == Scenario::SmallBudgets { 30_000 } else { usize::MAX },
         abandon_one_in: Some(if scenario == Scenario::LaggingNode { 4 } else { 25 }),
         ..persistent(id, &[])
     };

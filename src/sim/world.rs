@@ -8,6 +8,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::config::Settings;
 use crate::replica::ShardId;
+use crate::storage::store::SimulatedDisk;
 use troupemq_core::fault_injection::{self, InjectedFault};
 
 use super::client::SimClient;
@@ -26,6 +27,8 @@ const READY_MS_MAX: u64 = 60_000;
 const REST_MS_MAX: u64 = 180_000;
 /// The system counts as idle after this long without a delivery.
 const REST_MS: u64 = 8_000;
+/// An idle cluster must acknowledge a message within this time.
+const ACCEPT_MS_MAX: u64 = 5_000;
 
 pub struct World {
     pub scenario: Scenario,
@@ -72,7 +75,7 @@ impl World {
         let mut rng = StdRng::seed_from_u64(seed);
         let profiles = workload::profiles(scenario, options.nodes, &mut rng);
         let net = Rc::new(Network::new(options.nodes, StdRng::seed_from_u64(rng.random())));
-        let mut nodes: Vec<SimNode> = (0..options.nodes).map(SimNode::new).collect();
+        let mut nodes: Vec<SimNode> = (0..options.nodes).map(|index| SimNode::new(index, scenario)).collect();
         for node in &mut nodes {
             node.drift_ppm = rng.random_range(-20_000..=20_000);
             node.wall_ahead_ms = rng.random_range(-2_000..=2_000);
@@ -201,6 +204,16 @@ impl World {
         if self.oracle.failure.is_none() {
             self.check_rest();
         }
+        self.check_publishing();
+    }
+
+    /// Checks that the drained cluster accepts messages, whatever limits it had reached.
+    fn check_publishing(&mut self) {
+        let publishers = self.clients.iter_mut().filter(|client| client.is_publisher());
+        let messages: Vec<usize> = publishers.filter_map(|client| client.publish_once(&mut self.oracle)).collect();
+        self.until("the drained cluster to accept messages", ACCEPT_MS_MAX, |world| {
+            messages.iter().all(|message| world.oracle.messages[*message].acked_ms.is_some())
+        });
     }
 
     fn check_rest(&mut self) {
@@ -268,6 +281,7 @@ impl World {
         }
         if now_ms.is_multiple_of(1_000) {
             self.compare_replicas();
+            self.check_payloads();
         }
     }
 
@@ -306,6 +320,9 @@ impl World {
                     self.oracle.coverage.add("terms", term - self.terms[group]);
                     self.terms[group] = term;
                 }
+            }
+            if node.disk.volume().is_some_and(|volume| volume.free_bytes == 0) {
+                self.oracle.fail(format!("the disk of node {} is full in spite of its reserve", node.index));
             }
             if let Some(failure) = node.failure().filter(|_| !node.is_stopping()) {
                 self.oracle.fail(format!("node {} has stopped: {failure}", node.index));

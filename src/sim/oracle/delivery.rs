@@ -143,7 +143,14 @@ impl Deliveries {
         Ok(false)
     }
 
-    pub(super) fn at_rest(&self, messages: &[Published], profiles: &[Profile], expiries: &Expiries) -> Result<(), String> {
+    /// Checks that persistent sessions missed nothing. With `may_drop`, a reported drop is accepted.
+    pub(super) fn at_rest(
+        &self,
+        messages: &[Published],
+        profiles: &[Profile],
+        expiries: &Expiries,
+        may_drop: bool,
+    ) -> Result<(), String> {
         for (message, published) in messages.iter().enumerate() {
             for (client, profile) in profiles.iter().enumerate().filter(|(_, profile)| profile.persistent) {
                 let session = &self.sessions[client];
@@ -154,13 +161,13 @@ impl Deliveries {
                     Some(share) => self.shared_seen.get(share).is_some_and(|seen| seen.contains_key(&message)),
                     None => session.seen.contains_key(&message),
                 };
-                // A shared message that moved to a member's queue is still reported as expired for
-                // the shared subscription.
-                let reported = || match &self.shares[client] {
-                    Some(_) => profile.filters.iter().any(|(filter, _)| expiries.is_reported(message, filter)),
-                    None => expiries.is_reported(message, &profile.id),
+                // A shared message that moved to a member's queue is still reported for the shared
+                // subscription.
+                let receiver = if self.shares[client].is_some() { &profile.filters[0].0 } else { &profile.id };
+                let is_reported = || {
+                    expiries.is_reported(message, receiver) || (may_drop && self.dropped.contains(&(message, receiver.clone())))
                 };
-                if !had && (published.expiry_s.is_none() || !reported()) {
+                if !had && !is_reported() {
                     return Err(never_delivered(message, published, profiles, client));
                 }
             }

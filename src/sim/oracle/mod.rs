@@ -12,6 +12,8 @@ mod lifetime;
 mod retained;
 mod will;
 
+use std::collections::BTreeSet;
+
 use crate::mqtt::packet::Publish;
 use crate::mqtt::{QoS, ReasonCode};
 
@@ -69,6 +71,10 @@ pub struct Oracle {
     /// The number of probe topics for which the collector has a SUBACK.
     pub probe_topics: usize,
     scenario: Scenario,
+    /// Messages that were sent once and refused with 0x97. They must reach nobody.
+    refused: BTreeSet<usize>,
+    /// Messages that reached somebody.
+    arrived: BTreeSet<usize>,
     availability: Availability,
     lifetimes: Lifetimes,
     deliveries: Deliveries,
@@ -87,6 +93,8 @@ impl Oracle {
             messages: Vec::new(),
             probe_topics: 0,
             scenario,
+            refused: BTreeSet::new(),
+            arrived: BTreeSet::new(),
             availability: Availability::new(profiles.len()),
             lifetimes: Lifetimes::default(),
             deliveries: Deliveries::new(&profiles),
@@ -136,6 +144,10 @@ impl Oracle {
     pub fn acknowledged(&mut self, message: usize, code: ReasonCode, now_ms: u64) {
         if code.is_error() {
             self.coverage.hit("messages refused");
+            if code == ReasonCode::QuotaExceeded && self.messages[message].sends == 1 {
+                self.refused.insert(message);
+                self.check_refusal(message);
+            }
             return;
         }
         self.coverage.hit("messages acknowledged");
@@ -145,6 +157,12 @@ impl Oracle {
             self.availability.birth_acknowledged(&published.topic, connection);
         } else if published.retain {
             self.retained.acknowledged(&self.messages, message);
+        }
+    }
+
+    fn check_refusal(&mut self, message: usize) {
+        if self.refused.contains(&message) && self.arrived.contains(&message) {
+            self.fail(format!("m{message} was refused with 0x97, but delivered"));
         }
     }
 
@@ -230,6 +248,8 @@ impl Oracle {
                     self.dropped(publish, message, now_ms);
                     Ok(())
                 } else {
+                    self.arrived.insert(message);
+                    self.check_refusal(message);
                     self.message_delivered(client, node, publish, message, packet_id, now_ms)
                 }
             }
@@ -330,7 +350,7 @@ impl Oracle {
     pub fn at_rest(&mut self, online: &[usize]) {
         let missing = self
             .deliveries
-            .at_rest(&self.messages, &self.profiles, &self.expiries)
+            .at_rest(&self.messages, &self.profiles, &self.expiries, self.scenario == Scenario::SmallBudgets)
             .and_then(|()| {
                 if !self.scenario.includes(Scenario::ShortCuts) {
                     return Ok(());
