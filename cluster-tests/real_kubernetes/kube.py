@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import TypeVar
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-LOCAL = "LOCAL_CLUSTER" in os.environ
+LOCAL = "TROUPEMQ_LOCAL_STATE" in os.environ
 # KUBECONFIG and ~/.kube/config are never used, because they may point at a cluster that nobody meant to test.
-KUBECONFIG = f"{os.environ['LOCAL_CLUSTER']}/kubeconfig" if LOCAL else os.environ.get("TROUPEMQ_KUBECONFIG", "")
+KUBECONFIG = f"{os.environ['TROUPEMQ_LOCAL_STATE']}/kubeconfig" if LOCAL else os.environ.get("TROUPEMQ_KUBECONFIG", "")
 IMAGE = "troupemq:under-test" if LOCAL else os.environ.get("TROUPEMQ_IMAGE", "")
 PROGRAM = Path(os.environ.get("TROUPEMQ_BIN", REPOSITORY / "target/release/troupemq")).resolve()
 CONTROL = REPOSITORY / "cluster-tests/real_kubernetes/local/control.sh"

@@ -41,7 +41,7 @@ def main() -> int:
     if not KUBECONFIG or ":" not in IMAGE.rpartition("/")[2]:
         sys.exit("run.py: name a cluster and an image with a tag: make test-kubernetes KUBECONFIG=FILE IMAGE=REPOSITORY:TAG")
     if LOCAL:
-        os.environ["PATH"] = f"{os.environ['LOCAL_CLUSTER_PACKAGES']}/conda/bin:{os.environ['PATH']}"
+        os.environ["PATH"] = f"{os.environ['TROUPEMQ_LOCAL_PACKAGES']}/conda/bin:{os.environ['PATH']}"
         run(CONTROL, "image", PROGRAM, IMAGE)
     print(f"Context {run('kubectl', 'config', 'current-context').strip()}, helm {run('helm', 'version', '--short').strip()}")
     loader = unittest.TestLoader()

@@ -7,8 +7,8 @@
 #
 # The command gets KUBECONFIG, reaches pods and Services directly, and can call control.sh.
 #
-#   LOCAL_CLUSTER_PACKAGES   where the programs are kept between runs (default .cache/kubernetes)
-#   LOCAL_CLUSTER_LOGS       where the logs go (default target/kubernetes-logs)
+#   TROUPEMQ_LOCAL_PACKAGES   where the programs are kept between runs (default .cache/kubernetes)
+#   TROUPEMQ_LOCAL_LOGS       where the logs go (default target/kubernetes-logs)
 #
 # Exits with the command's status, or with 77 if this host cannot run the cluster.
 set -euo pipefail
@@ -40,15 +40,15 @@ for hierarchy in "${hierarchies[@]}"; do
   cgroups+=("/sys/fs/cgroup/${hierarchy#name=}${own%/}/troupemq-kubernetes-$$")
 done
 
-LOCAL_CLUSTER_PACKAGES=$(readlink -m "${LOCAL_CLUSTER_PACKAGES:-$repository/.cache/kubernetes}")
-LOCAL_CLUSTER_LOGS=$(readlink -m "${LOCAL_CLUSTER_LOGS:-$repository/target/kubernetes-logs}")
-"$here/packages.sh" "$LOCAL_CLUSTER_PACKAGES"
-mkdir -p "$LOCAL_CLUSTER_LOGS"
-rm -f "$LOCAL_CLUSTER_LOGS"/*.log
-LOCAL_CLUSTER=$(mktemp -d -t troupemq-kubernetes.XXXXXX)
-export LOCAL_CLUSTER LOCAL_CLUSTER_PACKAGES LOCAL_CLUSTER_LOGS
-printf '%s\n' "${hierarchies[@]}" >"$LOCAL_CLUSTER/hierarchies"
-printf '%s\n' "${cgroups[@]}" >"$LOCAL_CLUSTER/cgroups"
+TROUPEMQ_LOCAL_PACKAGES=$(readlink -m "${TROUPEMQ_LOCAL_PACKAGES:-$repository/.cache/kubernetes}")
+TROUPEMQ_LOCAL_LOGS=$(readlink -m "${TROUPEMQ_LOCAL_LOGS:-$repository/target/kubernetes-logs}")
+"$here/packages.sh" "$TROUPEMQ_LOCAL_PACKAGES"
+mkdir -p "$TROUPEMQ_LOCAL_LOGS"
+rm -f "$TROUPEMQ_LOCAL_LOGS"/*.log
+TROUPEMQ_LOCAL_STATE=$(mktemp -d -t troupemq-kubernetes.XXXXXX)
+export TROUPEMQ_LOCAL_STATE TROUPEMQ_LOCAL_PACKAGES TROUPEMQ_LOCAL_LOGS
+printf '%s\n' "${hierarchies[@]}" >"$TROUPEMQ_LOCAL_STATE/hierarchies"
+printf '%s\n' "${cgroups[@]}" >"$TROUPEMQ_LOCAL_STATE/cgroups"
 
 # Processes, mounts and networks end with the namespaces. Cgroups and files remain.
 # shellcheck disable=SC2329 # The trap calls it.
@@ -61,7 +61,7 @@ clean_up() {
     done
     [ ! -d "$cgroup" ] || echo "cluster.sh: could not remove $cgroup" >&2
   done
-  rm -rf --one-file-system "$LOCAL_CLUSTER"
+  rm -rf --one-file-system "$TROUPEMQ_LOCAL_STATE"
 }
 trap clean_up EXIT
 trap 'exit 130' INT TERM HUP

@@ -1,11 +1,11 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2034 # The scripts that source this file use its variables.
-# Addresses, paths and helpers of the local cluster. cluster.sh exports the LOCAL_CLUSTER variables.
+# Addresses, paths and helpers of the local cluster. cluster.sh exports the TROUPEMQ_LOCAL_* variables.
 
 scripts=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
-state=${LOCAL_CLUSTER:?run this inside cluster.sh}
-packages=${LOCAL_CLUSTER_PACKAGES:?}
-logs=${LOCAL_CLUSTER_LOGS:?}
+state=${TROUPEMQ_LOCAL_STATE:?run this inside cluster.sh}
+packages=${TROUPEMQ_LOCAL_PACKAGES:?}
+logs=${TROUPEMQ_LOCAL_LOGS:?}
 PATH=$packages/conda/bin:$packages/debian/usr/bin:$packages/debian/usr/sbin:$PATH:/usr/sbin:/sbin
 export KUBECONFIG=$state/kubeconfig KUBECACHEDIR=$state/kubectl-cache
 
