@@ -69,6 +69,19 @@ spec:
           annotations:
             summary: "{{ $labels.pod }} cannot write to its data directory"
             description: "The node has stopped acknowledging writes. Its log gives the file and the cause, such as a full or failing disk."
+        - alert: TroupeMQDiskLow
+          expr: troupemq_disk_low{namespace="mqtt",service="troupemq-peers"} > 0
+          for: 1m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ $labels.pod }} is running out of disk space"
+            description: "troupemq_disk_available_bytes is the space left for stored messages. Drain the queues or enlarge the volume."
+        - alert: TroupeMQDiskFull
+          expr: troupemq_disk_full{namespace="mqtt",service="troupemq-peers"} > 0
+          labels: {severity: critical}
+          annotations:
+            summary: "{{ $labels.pod }} has reached its disk reserve"
+            description: "All nodes refuse new queued and retained messages with 0x97. They resume once consumers have drained their queues or the volume is larger."
         - alert: TroupeMQFlushSlow
           expr: rate(troupemq_storage_flush_seconds_total{namespace="mqtt",service="troupemq-peers"}[5m]) / rate(troupemq_storage_flushes_total{namespace="mqtt",service="troupemq-peers"}[5m]) > 0.05
           for: 5m
