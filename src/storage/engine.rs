@@ -102,6 +102,27 @@ pub(super) fn open(
     }
 }
 
+/// Flushes the memtables of the closed database at `dir`, without a worker that could start a
+/// compaction. Returns false if they do not fit on the disk.
+pub(super) fn flush_closed(dir: &Path, proof: Proof, closed: bool) -> Result<bool, StorageError> {
+    check_complete(dir)?;
+    journal_check::check(dir, proof, closed)?;
+    let flush = || {
+        let db = Database::builder(dir).cache_size(MIB).worker_threads_unchecked(0).open()?;
+        let all = all_keyspaces(&db)?;
+        if !memtables_fit(dir, &all) {
+            return Ok(false);
+        }
+        for keyspace in all {
+            keyspace.tree.rotate_memtable();
+            keyspace.tree.flush(&keyspace.tree.get_flush_lock(), db.seqno())?;
+        }
+        Ok(true)
+    };
+    let flushed = catch_unwind(AssertUnwindSafe(flush)).unwrap_or(Err(fjall::Error::Unrecoverable));
+    flushed.map_err(|error| StorageError::engine(dir, "flush", error))
+}
+
 /// Opens a keyspace, or creates it if `may_be_new`.
 pub(super) fn keyspace(db: &Database, dir: &Path, name: &str, sizes: Sizes, may_be_new: bool) -> Result<Keyspace, StorageError> {
     if !may_be_new && !db.keyspace_exists(name) {
@@ -205,8 +226,11 @@ pub(super) fn flush_memtables<'a>(
 /// Flushes all memtables of a database. Returns false if they do not fit on the disk, or are not
 /// written within `FLUSH_WAIT_MAX`.
 pub(super) fn flush_all(db: &Database, dir: &Path) -> Result<bool, fjall::Error> {
-    let all: Vec<Keyspace> = db.supervisor.keyspaces.read().map_err(|_| fjall::Error::Poisoned)?.values().cloned().collect();
-    flush_if_it_fits(db, dir, &all)
+    flush_if_it_fits(db, dir, &all_keyspaces(db)?)
+}
+
+fn all_keyspaces(db: &Database) -> Result<Vec<Keyspace>, fjall::Error> {
+    Ok(db.supervisor.keyspaces.read().map_err(|_| fjall::Error::Poisoned)?.values().cloned().collect())
 }
 
 fn flush_if_it_fits(db: &Database, dir: &Path, keyspaces: &[Keyspace]) -> Result<bool, fjall::Error> {

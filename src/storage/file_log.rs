@@ -26,6 +26,7 @@ use super::stats::{self, Health};
 
 /// The database's folder in the data directory.
 pub(super) const DIRECTORY: &str = "raft";
+pub(super) const PROOF: Proof = Proof::Numbered(BATCH_NUMBER_KEY);
 const KEYSPACE: &str = "log";
 /// Keys removed per batch when finishing an interrupted purge.
 const LEFTOVER_KEYS_MAX: usize = 16_384;
@@ -328,7 +329,7 @@ impl FileLog {
 
 /// Opens the database. Also returns the number of the last batch in its journals.
 fn open_engine(dir: &Path, initialised: bool, closed: bool) -> Result<(LogEngine, Option<u64>), StorageError> {
-    let (db, last_batch) = engine::open(dir, Sizes::RAFT, Proof::Numbered(BATCH_NUMBER_KEY), initialised, closed)?;
+    let (db, last_batch) = engine::open(dir, Sizes::RAFT, PROOF, initialised, closed)?;
     let keyspace = engine::keyspace(&db, dir, KEYSPACE, Sizes::RAFT, !initialised)?;
     Ok((LogEngine { db, keyspace, users: Arc::default() }, last_batch))
 }

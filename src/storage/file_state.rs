@@ -37,6 +37,7 @@ const CONTROL: &str = "control";
 /// Written after each flush. If it appears after damage in a journal, the damaged bytes had been
 /// flushed.
 const FLUSHED_KEY: &[u8] = b"troupemq: flushed before this";
+pub(super) const PROOF: Proof = Proof::Key(FLUSHED_KEY);
 /// Written before the journal is reset.
 const RESET_KEY: &[u8] = b"troupemq: journal reset";
 const RESERVED: &[u8] = &[0xFF; 8];
@@ -90,7 +91,7 @@ struct Engine {
 
 impl Engine {
     fn open(dir: &Path, sizes: Sizes, groups: u16, initialised: bool, closed: bool) -> Result<Self, StorageError> {
-        let (db, _) = engine::open(dir, sizes, Proof::Key(FLUSHED_KEY), initialised, closed)?;
+        let (db, _) = engine::open(dir, sizes, PROOF, initialised, closed)?;
         let control = engine::keyspace(&db, dir, CONTROL, Sizes { separates_values: false, ..sizes }, !initialised)?;
         let groups = (0..groups)
             .map(|group| {

@@ -1,4 +1,4 @@
-//! Replaces the journals of an open database with an empty one.
+//! Replaces the journals of a database with an empty one.
 //!
 //! The engine keeps a journal until it has 64 MB, and has no setting for that. On a small or nearly
 //! full volume the two databases cannot afford it. So this module flushes all memtables, closes the
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use fjall::Database;
 use parking_lot::RwLock;
 
-use super::journal_check::journals;
+use super::journal_check::{Proof, journals};
 use super::stats::{BLOCK_BYTES, Health};
 use super::{StorageError, engine};
 
@@ -70,6 +70,21 @@ pub(super) fn reset<H: Handles>(
     *slot = Some(reopened.inspect_err(|error| health.poison(error))?);
     tracing::debug!(dir = %dir.display(), blocked = ?began.elapsed(), "reset the journal");
     Ok(true)
+}
+
+/// Resets the journals of a database before it is opened, if they take more space than is free. The
+/// engine resumes its compactions at once, and they would fail on a full volume. This is best effort,
+/// because opening the database reports any fault.
+pub(super) fn reset_if_full(dir: &Path, proof: Proof, closed: bool, free_bytes: u64) {
+    if journal_bytes(dir) <= free_bytes {
+        return;
+    }
+    let replace = || replace_journals(dir).map_err(|error| StorageError::io(dir, error));
+    match engine::flush_closed(dir, proof, closed).and_then(|is_flushed| is_flushed.then(replace).transpose()) {
+        Ok(Some(())) => tracing::info!(dir = %dir.display(), "the volume is nearly full; reset the journal before opening it"),
+        Ok(None) => {}
+        Err(error) => tracing::debug!(%error, "cannot reset the journal before opening it"),
+    }
 }
 
 /// Creates the next journal, then removes the others from the oldest on. The database is valid

@@ -12,9 +12,9 @@ use super::file_state::FileStates;
 use super::flushed_mark::{self, FlushedMark};
 use super::identity::{ClosedAt, IdentityFile, Stored};
 use super::memory::Memory;
-use super::space::{DiskSpace, Volume};
+use super::space::{DiskSpace, Volume, free_bytes};
 use super::stats::{Health, StorageStats};
-use super::{Identity, LogStore, StateStore, StorageError, access, ballast};
+use super::{Identity, LogStore, StateStore, StorageError, access, ballast, file_log, file_state, journal_reset};
 use crate::telemetry::Histogram;
 
 /// `persistence/mode`.
@@ -473,6 +473,14 @@ impl Files {
         let (initialised, closed_at) = (stored.initialised, stored.closed_at);
         let marked = if stored.marked { read_mark(path)? } else { None };
         let groups = stored.identity.shards.saturating_add(1);
+        if initialised {
+            let free_bytes = free_bytes(path);
+            let (log, state) = ((directory.raft(), file_log::PROOF), (directory.state(), file_state::PROOF));
+            // The log comes twice, because its memtable may fit only after the state has made space.
+            for (dir, proof) in [&log, &state, &log] {
+                journal_reset::reset_if_full(dir, *proof, closed_at.is_some(), free_bytes);
+            }
+        }
         let lost_tail = |error| accept_lost_tail(error, on_lost_tail, &mut stored, &file);
         let logs = FileLogs::open(path, groups, initialised, closed_at.map(|at| at.log), marked, health.clone(), lost_tail)?;
         let states = FileStates::open(directory.state(), groups, initialised, closed_at.map(|at| at.state), health.clone())?;

@@ -153,6 +153,26 @@ fn journal_resets_free_the_space_and_lose_nothing_that_is_written_meanwhile() {
 }
 
 #[test]
+fn the_journals_of_a_crashed_node_are_reset_before_a_start_on_a_full_volume() {
+    let (running, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let storage = open(running.path());
+    append(&storage.log(1).unwrap(), entries(0..50)).unwrap();
+    let state = storage.state(1).unwrap();
+    state.write(vec![(key(0), Some(noise(0))), (key(1), Some(noise(1)))], vec![1]).unwrap();
+    state.write(vec![(key(0), None)], vec![2]).unwrap();
+    copy_directory(running.path(), dir.path());
+    for (database, proof) in [("raft", file_log::PROOF), ("state", file_state::PROOF)] {
+        let database = dir.path().join(database);
+        journal_reset::reset_if_full(&database, proof, false, 0);
+        assert_eq!(journal_reset::journal_bytes(&database), 0);
+    }
+    let storage = open(dir.path());
+    let state = storage.state(1).unwrap();
+    assert!(records(&state) == [(key(1), noise(1))] && state.applied().unwrap() == Some(vec![2]));
+    assert_eq!(all(&storage.log(1).unwrap()), entries(0..50));
+}
+
+#[test]
 fn a_failed_background_write_ends_the_wait_and_stops_the_storage() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
