@@ -17,6 +17,7 @@ pub mod message;
 pub mod packet;
 pub mod property;
 pub mod reason_code;
+pub mod refusal;
 pub mod topic_filter;
 pub mod topic_name;
 
@@ -25,4 +26,5 @@ pub use message::{Message, Origin};
 pub use packet::{Packet, ProtocolVersion, QoS};
 pub use property::UserProperties;
 pub use reason_code::ReasonCode;
+pub use refusal::PublishRefusal;
 pub use topic_filter::{ShareName, SubscriptionFilter};

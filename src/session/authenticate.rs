@@ -73,6 +73,16 @@ pub(super) enum Turn {
     Client,
 }
 
+impl Turn {
+    /// The violation if the time runs out in this turn. A client is not at fault for a slow verdict.
+    fn timeout(self) -> Violation {
+        match self {
+            Self::Server => Violation::AuthenticationOverload,
+            Self::Client => Violation::AuthenticationTimeout,
+        }
+    }
+}
+
 /// A CONNECT that is not answered yet.
 #[derive(Debug)]
 pub(super) struct Authentication {
@@ -123,6 +133,11 @@ impl Authentication {
     /// Whether a verdict is awaited.
     pub(super) fn awaits_verdict(&self) -> bool {
         self.turn == Turn::Server
+    }
+
+    /// The violation to report at the deadline.
+    pub(super) fn timeout(&self) -> Violation {
+        self.turn.timeout()
     }
 
     /// Handles a packet during enhanced authentication, before CONNACK.
@@ -203,6 +218,11 @@ impl Enhanced {
     /// The deadline of the current re-authentication, monotonic ms.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
         self.again.as_ref().map(|again| again.deadline_ms)
+    }
+
+    /// The violation to report if the current re-authentication has passed its deadline.
+    pub(super) fn timeout(&self, now: Now) -> Option<Violation> {
+        self.again.as_ref().filter(|again| again.deadline_ms <= now.mono_ms).map(|again| again.turn.timeout())
     }
 }
 

@@ -263,7 +263,9 @@ fn an_authentication_has_its_time_and_no_more() {
         }
         assert!(rig.run(super::Machine::handle_timeout).is_empty());
         rig.advance(1);
-        assert_eq!(briefs(&rig.run(super::Machine::handle_timeout)), ["CONNACK 87", "close"], "v5: {v5}");
+        // The client failed only if it was its turn.
+        let connack = if exchange { "CONNACK 87" } else { "CONNACK 89" };
+        assert_eq!(briefs(&rig.run(super::Machine::handle_timeout)), [connack, "close"], "v5: {v5}");
         assert!(rig.authenticated(accept("u", "")).is_empty());
     }
 }

@@ -227,7 +227,10 @@ fn a_will_that_may_not_be_published_refuses_the_connect() {
             let (mut will, mut settings) = (will(), settings());
             change(&mut will, &mut settings);
             let wanted = Connect { will: Some(will), ..connect(version) };
-            assert_eq!(refusal(settings, wanted), [format!("CONNACK {:02x}", code.byte()), "close".into()], "{name}");
+            // In MQTT 3, an invalid topic name makes the CONNECT malformed [MQTT-3.1.4-1].
+            let is_answered = version.is_v5() || !["wildcard", "empty"].contains(name);
+            let connack = is_answered.then(|| format!("CONNACK {:02x}", code.byte()));
+            assert_eq!(refusal(settings, wanted), connack.into_iter().chain(["close".into()]).collect::<Vec<_>>(), "{name}");
         }
     }
 }

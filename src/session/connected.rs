@@ -92,9 +92,15 @@ impl Connected {
         }
     }
 
-    /// Whether few enough requests are pending to accept more packets.
+    /// Whether more packets are accepted: few enough requests are pending, and no refusal is about
+    /// to end the connection.
     pub(super) fn has_capacity(&self) -> bool {
-        self.inbound.awaited_len() + self.pending.len() < PENDING_REQUESTS_MAX
+        self.inbound.awaited_len() + self.pending.len() < PENDING_REQUESTS_MAX && !self.inbound.has_fatal_verdict
+    }
+
+    /// Whether the client still waits for the acknowledgement of a packet that was processed.
+    pub(super) fn owes_acknowledgements(&self) -> bool {
+        self.inbound.awaited_len() > 0 || !self.pending.is_empty()
     }
 
     /// Whether a PUBLISH must wait. A client's message must see its earlier SUBSCRIBE or
@@ -111,9 +117,9 @@ impl Connected {
         match packet {
             Packet::Publish(publish) => self.published(*publish, now, out)?,
             Packet::Pubrel(ack) => self.pubrel(ack.packet_id, out),
-            Packet::Puback(ack) => self.outbound.puback(&ack, out),
-            Packet::Pubrec(ack) => self.outbound.pubrec(&ack, &self.peer, out),
-            Packet::Pubcomp(ack) => self.outbound.pubcomp(&ack, out),
+            Packet::Puback(ack) => self.outbound.puback(&ack, out)?,
+            Packet::Pubrec(ack) => self.outbound.pubrec(&ack, &self.peer, out)?,
+            Packet::Pubcomp(ack) => self.outbound.pubcomp(&ack, out)?,
             Packet::Subscribe(subscribe) => self.subscribe(*subscribe, out)?,
             Packet::Unsubscribe(unsubscribe) => self.unsubscribe(&unsubscribe, out)?,
             // [MQTT-3.12.4-1]

@@ -1,6 +1,6 @@
 //! The errors that end a connection, and the Reason Code for each.
 
-use crate::mqtt::ReasonCode;
+use crate::mqtt::{PublishRefusal, ReasonCode};
 
 /// A protocol violation or a refusal that ends the connection. MQTT 5 clients get the text as the
 /// Reason String.
@@ -36,6 +36,9 @@ pub(super) enum Violation {
     PacketBeforeConnack,
     #[error("authentication took too long")]
     AuthenticationTimeout,
+    /// The time ran out while the client was waiting for the verdict.
+    #[error("too many clients log in at this moment")]
+    AuthenticationOverload,
     #[error("authentication as another user")]
     AnotherUser,
     #[error("AUTH exceeds the client's maximum packet size")]
@@ -77,6 +80,8 @@ pub(super) enum Violation {
     PayloadFormatInvalid,
     #[error("receive maximum exceeded")]
     ReceiveMaximumExceeded,
+    #[error("the acknowledgement does not match the QoS or the state of the message")]
+    WrongAcknowledgement,
     #[error("topic filter is not valid")]
     FilterInvalid,
     #[error("topic filter is too long")]
@@ -106,6 +111,15 @@ pub(super) enum Violation {
 }
 
 impl Violation {
+    /// The refusal to count if a PUBLISH caused the violation.
+    pub(super) fn refusal(self) -> PublishRefusal {
+        match self {
+            Self::TopicReserved => PublishRefusal::TopicReserved,
+            Self::TopicAliasUnknown => PublishRefusal::TopicAliasInvalid,
+            _ => PublishRefusal::of(self.reason_code()),
+        }
+    }
+
     /// The code of the DISCONNECT or CONNACK.
     pub(super) fn reason_code(self) -> ReasonCode {
         match self {
@@ -124,6 +138,7 @@ impl Violation {
             Self::WillPayloadFormatInvalid | Self::PayloadFormatInvalid => ReasonCode::PayloadFormatInvalid,
             Self::AuthenticationMethodChanged => ReasonCode::BadAuthenticationMethod,
             Self::AuthenticationTimeout | Self::AnotherUser | Self::WillNotAuthorized => ReasonCode::NotAuthorized,
+            Self::AuthenticationOverload => ReasonCode::ServerBusy,
             Self::AuthTooLarge => ReasonCode::PacketTooLarge,
             Self::NotAuthenticated(code) => code,
             Self::SecondConnect
@@ -132,12 +147,14 @@ impl Violation {
             | Self::PacketBeforeConnack
             | Self::TopicReserved
             | Self::TopicMissing
-            | Self::TopicAliasZero
+            | Self::TopicAliasUnknown
+            | Self::WrongAcknowledgement
             | Self::SubscriptionIdentifierInPublish
             | Self::NoLocalShared
             | Self::SessionExpiryRaised
             | Self::DisconnectCode => ReasonCode::ProtocolError,
-            Self::TopicAliasTooLarge | Self::TopicAliasUnknown => ReasonCode::TopicAliasInvalid,
+            // MQTT 5 section 3.3.4
+            Self::TopicAliasZero | Self::TopicAliasTooLarge => ReasonCode::TopicAliasInvalid,
             Self::ReceiveMaximumExceeded => ReasonCode::ReceiveMaximumExceeded,
             Self::FilterInvalid | Self::FilterTooLong => ReasonCode::TopicFilterInvalid,
             Self::WildcardSubscription => ReasonCode::WildcardSubscriptionsNotSupported,

@@ -20,7 +20,7 @@ use super::peer::ack;
 use super::settings::SessionSettings;
 use super::topic_alias::TopicAliases;
 use crate::mqtt::packet::{PacketId, Publish};
-use crate::mqtt::{Message, Origin, Packet, QoS, ReasonCode, topic_name};
+use crate::mqtt::{Message, Origin, Packet, PublishRefusal, QoS, ReasonCode, topic_name};
 
 /// Capacity that an empty acknowledgement queue may keep allocated.
 const IDLE_ACKS_CAPACITY: usize = 16;
@@ -33,7 +33,11 @@ pub(super) struct Inbound {
     exchanges: LazyBox<BTreeMap<PacketId, Exchange>>,
     aliases: TopicAliases,
     /// Messages that count against the server's Receive Maximum.
-    unacknowledged: usize,
+    unacknowledged: u32,
+    /// A verdict that ends the connection waits behind earlier acknowledgements.
+    pub(super) has_fatal_verdict: bool,
+    /// Why the last PUBLISH was refused before routing.
+    pub(super) refusal: Option<PublishRefusal>,
 }
 
 /// An acknowledgement that has not been sent yet.
@@ -124,11 +128,11 @@ impl Inbound {
         let Some(index) = self.acks.iter().position(|p| p.verdict == Verdict::Awaited(ticket)) else {
             return false;
         };
-        let mut finish_authentication = self.acks.get_mut().iter_mut().skip(index);
-        if let Some(pending) = finish_authentication.next() {
+        let mut from_it = self.acks.get_mut().iter_mut().skip(index);
+        if let Some(pending) = from_it.next() {
             pending.verdict = Verdict::Known(code);
             let packet_id = pending.packet_id;
-            for again in finish_authentication.filter(|p| p.packet_id == packet_id && p.verdict == Verdict::AsTheFirst) {
+            for again in from_it.filter(|p| p.packet_id == packet_id && p.verdict == Verdict::AsTheFirst) {
                 again.verdict = Verdict::Known(code);
             }
         }
@@ -151,6 +155,16 @@ impl Inbound {
 impl Connected {
     /// PUBLISH from the client.
     pub(super) fn published(&mut self, publish: Publish, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
+        let handled = self.accept_publish(publish, now, out);
+        match handled {
+            // The refusal was noted with the verdict.
+            Ok(()) | Err(Violation::Refused(_)) => {}
+            Err(violation) => self.inbound.refusal = Some(violation.refusal()),
+        }
+        handled
+    }
+
+    fn accept_publish(&mut self, publish: Publish, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
         let Publish { qos, packet_id, .. } = publish;
         let message = self.check(publish, now)?;
         match (qos, packet_id) {
@@ -160,6 +174,7 @@ impl Connected {
                 }
                 // QoS 0 has no acknowledgement to carry the refusal.
                 if !self.may_publish(&message) {
+                    self.inbound.refusal = Some(PublishRefusal::NotAuthorized);
                     return Err(Violation::Refused(ReasonCode::NotAuthorized));
                 }
                 let ticket = self.next_ticket();
@@ -202,20 +217,32 @@ impl Connected {
     /// Requests routing of the message, unless it is refused here.
     fn route(&mut self, message: Message, receive: Option<PacketId>, out: &mut Vec<Effect>) -> Verdict {
         if self.breaks_payload_format(&message) {
-            return Verdict::Known(ReasonCode::PayloadFormatInvalid);
+            return self.refuse_publish(ReasonCode::PayloadFormatInvalid);
         }
         if !self.may_publish(&message) {
-            return Verdict::Known(ReasonCode::NotAuthorized);
+            return self.refuse_publish(ReasonCode::NotAuthorized);
         }
         let ticket = self.next_ticket();
         out.push(Effect::Publish { ticket, message: Arc::new(message), receive });
         Verdict::Awaited(ticket)
     }
 
+    fn refuse_publish(&mut self, code: ReasonCode) -> Verdict {
+        self.inbound.refusal = Some(PublishRefusal::of(code));
+        self.note_verdict(code);
+        Verdict::Known(code)
+    }
+
+    /// Stops input after a verdict that will end the connection, so that no later message is routed.
+    fn note_verdict(&mut self, code: ReasonCode) {
+        self.inbound.has_fatal_verdict |= code == ReasonCode::NotAuthorized || (code.is_error() && !self.peer.protocol.is_v5());
+    }
+
     /// Handles the routing result of a PUBLISH. For QoS 0 it is optional, and only a refusal has an
     /// effect.
     pub(super) fn publish_answered(&mut self, ticket: Ticket, code: ReasonCode, out: &mut Vec<Effect>) -> Result<(), Violation> {
         if self.inbound.set_verdict(ticket, code) {
+            self.note_verdict(code);
             return self.send_ready_acks(out);
         }
         // QoS 0 has no acknowledgement to carry the refusal.
@@ -225,11 +252,19 @@ impl Connected {
         Ok(())
     }
 
+    /// Like `send_ready_acks`, on a connection that is closing anyway, so it continues after a
+    /// refusal.
+    pub(super) fn send_last_acks(&mut self, out: &mut Vec<Effect>) {
+        // Each error has removed an acknowledgement from the queue.
+        while self.send_ready_acks(out).is_err() {}
+    }
+
     /// Sends the acknowledgements that are ready, in order [MQTT-4.6.0-2] [MQTT-4.6.0-3].
     fn send_ready_acks(&mut self, out: &mut Vec<Effect>) -> Result<(), Violation> {
         while let Some((packet_id, kind, code)) = self.inbound.pop() {
             if code.is_error() && !self.peer.protocol.is_v5() {
-                // MQTT 3 has no negative acknowledgement.
+                // MQTT 3 has no negative acknowledgement, and later ones must not overtake this one.
+                self.inbound.acks.clear();
                 return Err(Violation::Refused(code));
             }
             match kind {
@@ -309,7 +344,7 @@ impl Connected {
     /// Counts a message against the server's Receive Maximum, which does not apply to MQTT 3
     /// [MQTT-3.3.4-7].
     fn count_one(&mut self) -> Result<(), Violation> {
-        let full = self.inbound.unacknowledged >= usize::from(self.settings.server_receive_maximum);
+        let full = self.inbound.unacknowledged >= u32::from(self.settings.server_receive_maximum);
         if full && self.peer.protocol.is_v5() {
             return Err(Violation::ReceiveMaximumExceeded);
         }

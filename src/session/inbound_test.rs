@@ -94,9 +94,9 @@ fn properties_that_break_a_rule_end_an_mqtt_5_connection() {
     type Change = fn(&mut Publish);
     let table: &[(Change, ReasonCode)] = &[
         (|p| p.properties.subscription_identifiers.push(1), ReasonCode::ProtocolError),
-        (|p| p.properties.topic_alias = Some(0), ReasonCode::ProtocolError),
+        (|p| p.properties.topic_alias = Some(0), ReasonCode::TopicAliasInvalid),
         (|p| p.properties.topic_alias = Some(6), ReasonCode::TopicAliasInvalid),
-        (|p| (p.topic, p.properties.topic_alias) = ("".into(), Some(5)), ReasonCode::TopicAliasInvalid),
+        (|p| (p.topic, p.properties.topic_alias) = ("".into(), Some(5)), ReasonCode::ProtocolError),
     ];
     for (change, code) in table {
         let mut packet = publish("t", Q1, 1);

@@ -25,6 +25,7 @@ use troupemq_mqtt as mqtt;
 mod alias_memory;
 pub mod auth;
 pub mod authenticate;
+mod closing;
 mod compat;
 mod connect;
 mod connected;
@@ -49,6 +50,8 @@ mod test_kit;
 
 #[cfg(test)]
 mod authenticate_test;
+#[cfg(test)]
+mod closing_test;
 #[cfg(test)]
 mod connect_test;
 #[cfg(test)]

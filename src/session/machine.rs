@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::authenticate::{Authentication, Exchanged};
+use super::closing::{Cause, Closing};
 use super::connect::{self, Negotiated};
 use super::connected::{Connected, Next};
 use super::effect::{Effect, End, Registered, Ticket};
@@ -13,10 +14,10 @@ use super::lazy_box::LazyBox;
 use super::lifetime::Lifetime;
 use super::peer::Peer;
 use super::settings::SessionSettings;
-use crate::auth::{Refusal, Verdict};
+use crate::auth::{Principal, Refusal, Verdict};
 use crate::mqtt::codec::DecodeError;
 use crate::mqtt::packet::Connect;
-use crate::mqtt::{Delivery, Packet, ProtocolVersion, ReasonCode, Source};
+use crate::mqtt::{Delivery, Packet, ProtocolVersion, PublishRefusal, ReasonCode, Source};
 
 /// Limit on inputs that wait for the registration, or behind a PUBLISH that waits for a SUBSCRIBE.
 /// A caller that obeys `wants_input` never reaches it.
@@ -45,6 +46,8 @@ pub struct Machine {
     state: State,
     /// Inputs that cannot be processed yet, in order.
     backlog: LazyBox<VecDeque<Input>>,
+    acknowledges_before_close: bool,
+    refusal: Option<PublishRefusal>,
 }
 
 #[derive(Debug)]
@@ -57,6 +60,7 @@ enum State {
     Authenticating(Box<Authentication>),
     AwaitRegistration(Box<Negotiated>),
     Connected(Box<Connected>),
+    Closing(Box<Closing>),
     Closed,
 }
 
@@ -73,7 +77,48 @@ impl Machine {
     pub fn new(settings: Arc<SessionSettings>, now: Now) -> Self {
         let timeout_ms = settings.no_connect_idle_timeout_ms;
         let deadline_ms = (timeout_ms > 0).then(|| now.mono_ms.saturating_add(timeout_ms));
-        Self { settings, protocol: None, state: State::AwaitConnect { deadline_ms }, backlog: LazyBox::default() }
+        Self {
+            settings,
+            protocol: None,
+            state: State::AwaitConnect { deadline_ms },
+            backlog: LazyBox::default(),
+            acknowledges_before_close: false,
+            refusal: None,
+        }
+    }
+
+    /// Makes the machine send the acknowledgements that it owes before it ends a connection. While
+    /// it waits for the answers, `closing_code` is set. The caller must limit that time with
+    /// `close_now`.
+    #[must_use]
+    pub fn acknowledging_before_close(self) -> Self {
+        Self { acknowledges_before_close: true, ..self }
+    }
+
+    /// The code that the connection will end with once the owed acknowledgements are sent.
+    pub fn closing_code(&self) -> Option<ReasonCode> {
+        if let State::Closing(closing) = &self.state { Some(closing.cause.code) } else { None }
+    }
+
+    /// Stops waiting for owed acknowledgements. It does nothing unless `closing_code` is set.
+    pub fn close_now(&mut self, out: &mut Vec<Effect>) {
+        if let State::Closing(closing) = &self.state {
+            closing.cause.close(&closing.connected, out);
+            self.state = State::Closed;
+        }
+    }
+
+    /// Why the machine refused a PUBLISH since the last call. Refusals that the caller passes to
+    /// `handle_published` are not included.
+    pub fn take_refusal(&mut self) -> Option<PublishRefusal> {
+        self.refusal.take()
+    }
+
+    /// Replaces the permissions of a connected client, for the packets that follow.
+    pub fn set_principal(&mut self, principal: Arc<Principal>) {
+        if let State::Connected(connected) = &mut self.state {
+            connected.principal = principal;
+        }
     }
 
     /// The protocol version, known from CONNECT on. It stays available after the close.
@@ -103,7 +148,7 @@ impl Machine {
             // Keep reading, to detect packets that are not allowed before CONNACK [MQTT-3.1.2-30].
             State::Authenticating(authentication) => authentication.is_exchange(),
             State::AwaitRegistration(negotiated) => negotiated.method.is_some() && self.backlog.is_empty(),
-            State::Closed => false,
+            State::Closing(_) | State::Closed => false,
             State::Connected(connected) => self.backlog.is_empty() && connected.has_capacity(),
         }
     }
@@ -167,6 +212,8 @@ impl Machine {
             return self.handle_input(Input::Broken(error.clone()), now, out);
         }
         match (connect::version_to_refuse_in(error, connect_version), error.reason_code()) {
+            // MQTT 3 has no return code for an invalid Will topic [MQTT-3.1.4-1].
+            (Some(version), Some(ReasonCode::TopicNameInvalid)) if !version.is_v5() => self.close(out),
             (Some(version), Some(code)) => {
                 self.protocol = Some(version);
                 self.state = State::Closed;
@@ -185,8 +232,9 @@ impl Machine {
         }
     }
 
-    /// Ends the connection at once, for example on takeover (0x8E), administrative action (0x98),
-    /// shutdown (0x8B) or an unavailable shard (0x88).
+    /// Ends the connection, for example on takeover (0x8E), administrative action (0x98), shutdown
+    /// (0x8B) or an unavailable shard (0x88). It ends at once, unless `acknowledging_before_close`
+    /// delays it. Then a second call does not change the cause.
     ///
     /// Pass `notify_shard = false` if the shard already knows, as after a takeover or a lost
     /// incarnation. Then no `Effect::End` is emitted, and none is for an unauthenticated client.
@@ -195,6 +243,7 @@ impl Machine {
         self.backlog.clear();
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Closed => {}
+            closing @ State::Closing(_) => self.state = closing,
             State::AwaitConnect { .. } => out.push(Effect::Close),
             State::Authenticating(authentication) => self.refuse(&authentication.negotiated.peer, code, reason, out),
             State::AwaitRegistration(negotiated) => {
@@ -205,11 +254,7 @@ impl Machine {
                 connect::refuse_with_reference(&negotiated.peer, self.settings.redirect_connect(code), reason, out);
             }
             State::Connected(connected) => {
-                end::send_disconnect(&connected.peer, self.settings.redirect_disconnect(code), reason, out);
-                if notify_shard {
-                    out.push(Effect::End(end::by_server(code)));
-                }
-                out.push(Effect::Close);
+                self.begin_close(connected, Cause { code, reason: Some(reason.to_owned()), notify_shard }, out);
             }
         }
     }
@@ -220,6 +265,7 @@ impl Machine {
             State::Authenticating(authentication) if authentication.awaits_verdict() => {
                 self.finish_authentication(*authentication, verdict, now, out);
             }
+            closing @ State::Closing(_) => self.state = closing,
             other => {
                 self.state = other;
                 self.answer(now, out, |connected, out| connected.authenticated(verdict, now, out));
@@ -306,7 +352,11 @@ impl Machine {
     pub fn send_quota(&self) -> usize {
         match &self.state {
             State::Connected(connected) => connected.outbound.send_quota(),
-            State::AwaitConnect { .. } | State::Authenticating(_) | State::AwaitRegistration(_) | State::Closed => 0,
+            State::AwaitConnect { .. }
+            | State::Authenticating(_)
+            | State::AwaitRegistration(_)
+            | State::Closing(_)
+            | State::Closed => 0,
         }
     }
 
@@ -317,7 +367,11 @@ impl Machine {
     pub fn deliver(&mut self, delivery: Delivery, now: Now, out: &mut Vec<Effect>) -> bool {
         match &mut self.state {
             State::Connected(connected) => connected.outbound.deliver(delivery, &connected.peer, now, out),
-            State::AwaitConnect { .. } | State::Authenticating(_) | State::AwaitRegistration(_) | State::Closed => false,
+            State::AwaitConnect { .. }
+            | State::Authenticating(_)
+            | State::AwaitRegistration(_)
+            | State::Closing(_)
+            | State::Closed => false,
         }
     }
 
@@ -340,7 +394,7 @@ impl Machine {
                 let lifetime = connected.lifetime.as_deref().copied().map(Lifetime::deadline_ms);
                 keep_alive.into_iter().chain(authentication).chain(lifetime).min()
             }
-            State::AwaitRegistration(_) | State::Closed => None,
+            State::AwaitRegistration(_) | State::Closing(_) | State::Closed => None,
         }
     }
 
@@ -352,12 +406,15 @@ impl Machine {
         }
         let is_reading = self.wants_input();
         match &mut self.state {
-            State::Authenticating(_) => self.fail(Violation::AuthenticationTimeout, now, out),
+            State::Authenticating(authentication) => {
+                let violation = authentication.timeout();
+                self.fail(violation, now, out);
+            }
             State::Connected(connected) => {
-                let authentication = connected.enhanced.as_ref().and_then(|enhanced| enhanced.deadline_ms());
+                let authentication = connected.enhanced.as_ref().and_then(|enhanced| enhanced.timeout(now));
                 let is_due = |due: Option<u64>| due.is_some_and(|due| due <= now.mono_ms);
-                let violation = if is_due(authentication) {
-                    Violation::AuthenticationTimeout
+                let violation = if let Some(violation) = authentication {
+                    violation
                 } else if is_reading && is_due(connected.keep_alive.deadline_ms()) {
                     Violation::KeepAliveTimeout
                 } else if connected.lifetime.as_ref().is_some_and(|lifetime| lifetime.is_over(now)) {
@@ -368,13 +425,14 @@ impl Machine {
                     }
                     return;
                 };
-                let is_silent = violation == Violation::KeepAliveTimeout && !connected.keep_alive.sends_disconnect();
-                let mut effects = Vec::new();
-                self.fail(violation, now, &mut effects);
-                effects.retain(|effect| !(is_silent && matches!(effect, Effect::Send(Packet::Disconnect(_)))));
-                out.append(&mut effects);
+                if violation == Violation::KeepAliveTimeout && !connected.keep_alive.sends_disconnect() {
+                    self.fail_silently(violation.reason_code(), out);
+                } else {
+                    self.fail(violation, now, out);
+                }
             }
-            State::AwaitConnect { .. } | State::AwaitRegistration(_) | State::Closed => self.close(out),
+            State::AwaitConnect { .. } => self.close(out),
+            State::AwaitRegistration(_) | State::Closing(_) | State::Closed => {}
         }
     }
 
@@ -387,6 +445,8 @@ impl Machine {
                 let authentication = Authentication::begin(negotiated, registration, password, data, now, out);
                 self.state = State::Authenticating(Box::new(authentication));
             }
+            // MQTT 3 has no return code for a malformed CONNECT [MQTT-3.1.4-1].
+            Err(Violation::WillTopicInvalid) if !peer.protocol.is_v5() => self.close(out),
             Err(violation) => {
                 self.state = State::Closed;
                 let refusal = self.settings.redirect_connect(violation.reason_code());
@@ -445,7 +505,7 @@ impl Machine {
     /// Processes input after CONNECT, or adds it to the backlog.
     fn handle_input(&mut self, input: Input, now: Now, out: &mut Vec<Effect>) {
         let waits = match &self.state {
-            State::AwaitConnect { .. } | State::Closed => return,
+            State::AwaitConnect { .. } | State::Closing(_) | State::Closed => return,
             State::Authenticating(authentication) if authentication.is_exchange() => {
                 return self.handle_exchange(input, now, out);
             }
@@ -495,19 +555,22 @@ impl Machine {
     fn process(&mut self, input: Input, now: Now, out: &mut Vec<Effect>) {
         let State::Connected(connected) = &mut self.state else { return };
         match input {
-            Input::Packet(packet) => match connected.handle(packet, now, out) {
-                Ok(Next::Continue) => {}
-                Ok(Next::End(end)) => self.finish(end, out),
-                Err(violation) => self.fail(violation, now, out),
-            },
+            Input::Packet(packet) => {
+                let next = connected.handle(packet, now, out);
+                self.refusal = connected.inbound.refusal.take().or(self.refusal);
+                match next {
+                    Ok(Next::Continue) => {}
+                    Ok(Next::End(end)) => self.finish(end, out),
+                    Err(violation) => self.fail(violation, now, out),
+                }
+            }
             Input::StreamEnded => self.finish(end::lost(), out),
             // This is a second CONNECT [MQTT-3.1.0-2], and DISCONNECT has no code for an
             // unsupported version.
             Input::Broken(DecodeError::UnsupportedProtocolVersion { .. }) => self.fail(Violation::SecondConnect, now, out),
             Input::Broken(error) => match error.reason_code() {
                 Some(code) => self.disconnect(code, &error.to_string(), true, now, out),
-                // Close without DISCONNECT, but still record the reason.
-                None => self.finish(end::by_server(ReasonCode::MalformedPacket), out),
+                None => self.fail_silently(ReasonCode::MalformedPacket, out),
             },
         }
     }
@@ -519,6 +582,11 @@ impl Machine {
         out: &mut Vec<Effect>,
         take: impl FnOnce(&mut Connected, &mut Vec<Effect>) -> Result<(), Violation>,
     ) {
+        if let State::Closing(closing) = &mut self.state {
+            // A further violation does not change the cause.
+            _ = take(&mut closing.connected, out);
+            return self.continue_close(out);
+        }
         let wanted_input = self.wants_input();
         let State::Connected(connected) = &mut self.state else { return };
         match take(connected, out) {
@@ -533,6 +601,34 @@ impl Machine {
 
     fn fail(&mut self, violation: Violation, now: Now, out: &mut Vec<Effect>) {
         self.disconnect(violation.reason_code(), &violation.to_string(), true, now, out);
+    }
+
+    /// Ends an established connection without a DISCONNECT, but still records the code.
+    fn fail_silently(&mut self, code: ReasonCode, out: &mut Vec<Effect>) {
+        self.backlog.clear();
+        match std::mem::replace(&mut self.state, State::Closed) {
+            State::Connected(connected) => self.begin_close(connected, Cause { code, reason: None, notify_shard: true }, out),
+            other => self.state = other,
+        }
+    }
+
+    /// Ends a connection that the caller has taken out of `state`.
+    fn begin_close(&mut self, connected: Box<Connected>, cause: Cause, out: &mut Vec<Effect>) {
+        if self.acknowledges_before_close && connected.owes_acknowledgements() {
+            self.state = State::Closing(Box::new(Closing { connected, cause }));
+            self.continue_close(out);
+        } else {
+            cause.close(&connected, out);
+        }
+    }
+
+    /// Sends the acknowledgements that are ready, and closes after the last one.
+    fn continue_close(&mut self, out: &mut Vec<Effect>) {
+        let State::Closing(closing) = &mut self.state else { return };
+        closing.connected.send_last_acks(out);
+        if !closing.connected.owes_acknowledgements() {
+            self.close_now(out);
+        }
     }
 
     fn finish(&mut self, end: End, out: &mut Vec<Effect>) {

@@ -4,12 +4,16 @@
 //! An entry of the session's replicated queue gets a Packet Identifier derived from its position.
 //! Other messages get identifiers from the upper half of the range, round robin. No message is sent
 //! twice on one connection.
+//!
+//! An acknowledgement of the wrong kind for a message in flight is a protocol error. Ignoring it
+//! would leave the message in the send window for as long as the connection lasts.
 
 use std::num::NonZeroU16;
 
 use bytestring::ByteString;
 
 use super::effect::{AckOutcome, Effect};
+use super::error::Violation;
 use super::in_flight::InFlightMap;
 use super::machine::Now;
 use super::peer::{Peer, ack};
@@ -125,13 +129,11 @@ impl Outbound {
         send_pubrel(packet_id, ReasonCode::Success, peer, out);
     }
 
-    pub(super) fn puback(&mut self, ack: &PublishAck, out: &mut Vec<Effect>) {
-        if self.step(ack.packet_id) == Some(Step::AwaitPuback) {
-            self.complete(ack, out);
-        }
+    pub(super) fn puback(&mut self, ack: &PublishAck, out: &mut Vec<Effect>) -> Result<(), Violation> {
+        self.complete_at(Step::AwaitPuback, ack, out)
     }
 
-    pub(super) fn pubrec(&mut self, ack: &PublishAck, peer: &Peer, out: &mut Vec<Effect>) {
+    pub(super) fn pubrec(&mut self, ack: &PublishAck, peer: &Peer, out: &mut Vec<Effect>) -> Result<(), Violation> {
         let packet_id = ack.packet_id;
         let failed = ack.reason_code.is_error();
         let Some(in_flight) = self.in_flight.get_mut(packet_id) else {
@@ -140,7 +142,7 @@ impl Outbound {
             if !failed {
                 send_pubrel(packet_id, ReasonCode::PacketIdentifierNotFound, peer, out);
             }
-            return;
+            return Ok(());
         };
         match in_flight.step {
             // [MQTT-4.4.0-2], and the quota is free again [MQTT-4.9.0-2]
@@ -156,14 +158,14 @@ impl Outbound {
                 }
             }
             Step::AwaitPubcomp if !failed => send_pubrel(packet_id, ReasonCode::Success, peer, out),
-            Step::AwaitPuback | Step::StoringPubrec | Step::AwaitPubcomp => {}
+            Step::StoringPubrec | Step::AwaitPubcomp => {}
+            Step::AwaitPuback => return Err(Violation::WrongAcknowledgement),
         }
+        Ok(())
     }
 
-    pub(super) fn pubcomp(&mut self, ack: &PublishAck, out: &mut Vec<Effect>) {
-        if self.step(ack.packet_id) == Some(Step::AwaitPubcomp) {
-            self.complete(ack, out);
-        }
+    pub(super) fn pubcomp(&mut self, ack: &PublishAck, out: &mut Vec<Effect>) -> Result<(), Violation> {
+        self.complete_at(Step::AwaitPubcomp, ack, out)
     }
 
     /// PUBREC of this source is stored.
@@ -177,8 +179,14 @@ impl Outbound {
         }
     }
 
-    fn step(&self, packet_id: PacketId) -> Option<Step> {
-        self.in_flight.get(packet_id).map(|m| m.step)
+    /// Completes a message that has reached `step`. An unknown identifier is ignored.
+    fn complete_at(&mut self, step: Step, ack: &PublishAck, out: &mut Vec<Effect>) -> Result<(), Violation> {
+        match self.in_flight.get(ack.packet_id) {
+            Some(message) if message.step == step => self.complete(ack, out),
+            Some(_) => return Err(Violation::WrongAcknowledgement),
+            None => {}
+        }
+        Ok(())
     }
 
     fn complete(&mut self, ack: &PublishAck, out: &mut Vec<Effect>) {

@@ -174,7 +174,6 @@ fn pubrel_of_a_queue_entry_waits_until_pubrec_is_stored() {
         sent(&mut rig, delivery(Q2, queue(4)));
         assert_eq!(rig.packet(pubrec(4)), [acked(queue(4), AckOutcome::Received)]);
         assert!(rig.packet(pubrec(4)).is_empty(), "being stored");
-        assert!(rig.packet(pubcomp(4)).is_empty(), "before PUBREL");
         let stored = |rig: &mut Rig, source| rig.run(|m, now, out| m.handle_acknowledged(&source, now, out));
         assert!(stored(&mut rig, queue(32_771)).is_empty(), "another entry with that identifier");
         assert!(stored(&mut rig, share(4)).is_empty());
@@ -222,15 +221,18 @@ fn acknowledgements_of_nothing_are_let_pass() {
 }
 
 #[test]
-fn an_acknowledgement_of_the_wrong_kind_changes_nothing() {
-    let mut rig = Rig::of(V5);
-    sent(&mut rig, delivery(Q1, queue(1)));
-    sent(&mut rig, delivery(Q2, queue(2)));
-    for packet in [pubrec(1), pubcomp(1), puback(2), pubcomp(2)] {
-        assert!(rig.packet(packet).is_empty());
+fn an_acknowledgement_of_the_wrong_kind_is_a_protocol_error() {
+    for version in VERSIONS {
+        for packet in [pubrec(1), pubcomp(1), puback(2), pubcomp(2), puback(3), pubcomp(3)] {
+            let mut rig = Rig::of(version);
+            sent(&mut rig, delivery(Q1, queue(1)));
+            sent(&mut rig, delivery(Q2, queue(2)));
+            // Its PUBREC is being stored, so PUBREL is not sent yet.
+            sent(&mut rig, delivery(Q2, queue(3)));
+            rig.packet(pubrec(3));
+            assert_eq!(briefs(&rig.packet(packet)), ended_by_server(version, ReasonCode::ProtocolError));
+        }
     }
-    assert_eq!(rig.packet(puback(1)), [completed(queue(1))]);
-    assert_eq!(rig.packet(pubrec(2)), [acked(queue(2), AckOutcome::Received)]);
 }
 
 #[test]

@@ -81,8 +81,8 @@ fn check_connect(rows: &[(Row, fn(&mut Connect))]) {
 #[test]
 fn a_connect_that_is_refused_says_why() {
     let rows: &[(Row, fn(&mut Connect))] = &[
-        (row("will topic empty", |_| (), Some(0x90), Some(5)), |c| will_of(c, |w| w.topic = ByteString::new())),
-        (row("will topic with wildcard", |_| (), Some(0x90), Some(5)), |c| will_of(c, |w| w.topic = "a/+".into())),
+        (row("will topic empty", |_| (), Some(0x90), None), |c| will_of(c, |w| w.topic = ByteString::new())),
+        (row("will topic with wildcard", |_| (), Some(0x90), None), |c| will_of(c, |w| w.topic = "a/+".into())),
         (row("will topic too long", |s| s.max_topic_length = 3, Some(0x90), Some(5)), |_| ()),
         (row("will topic reserved", |_| (), Some(0x90), Some(5)), |c| will_of(c, |w| w.topic = "$dropped/x".into())),
         (row("will QoS", |s| s.max_qos = Q0, Some(0x9B), Some(5)), |_| ()),
@@ -233,8 +233,8 @@ fn what_only_mqtt_5_can_do_wrong() {
         ("response topic empty", |_| (), publish_row(|p| p.properties.response_topic = Some("".into())), 0x90),
         ("response topic, control", |_| (), publish_row(|p| p.properties.response_topic = Some("\n".into())), 0x81),
         ("alias above the maximum", |_| (), publish_row(|p| p.properties.topic_alias = Some(6)), 0x94),
-        ("alias never set", |_| (), publish_row(|p| (p.topic, p.properties.topic_alias) = (ByteString::new(), Some(1))), 0x94),
-        ("alias 0", |_| (), publish_row(|p| p.properties.topic_alias = Some(0)), 0x82),
+        ("alias never set", |_| (), publish_row(|p| (p.topic, p.properties.topic_alias) = (ByteString::new(), Some(1))), 0x82),
+        ("alias 0", |_| (), publish_row(|p| p.properties.topic_alias = Some(0)), 0x94),
         ("no topic", |_| (), publish_row(|p| p.topic = ByteString::new()), 0x82),
         ("identifier", |_| (), publish_row(|p| p.properties.subscription_identifiers.push(1)), 0x82),
         (

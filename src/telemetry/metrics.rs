@@ -180,6 +180,8 @@ impl Metrics {
     pub fn dropped_because(&self, reason: DropReason) {
         if let Some(counter) = self.hivemq.drop_reason(reason) {
             counter.inc();
+        } else if reason == DropReason::ExtensionPreventedOutbound {
+            self.own.deliveries_prevented_total.inc();
         }
     }
 

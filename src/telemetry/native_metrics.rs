@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::{Counter, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 
-use crate::mqtt::ReasonCode;
+use crate::mqtt::{PublishRefusal, ReasonCode};
 
 /// The `cause` label of a failed shard command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +37,7 @@ pub enum LoginFailure {
     BadAuthenticationMethod,
     ClientIdentifierNotValid,
     TooManyFailures,
+    /// Overload is not a failed login. It counts in `troupemq_logins_overloaded_total`.
     Busy,
     Timeout,
     Banned,
@@ -152,6 +153,10 @@ pub struct NativeMetrics {
     pub queue_memory_bytes: IntGauge,
     /// Bytes of retained messages in the shards that this node leads.
     pub retained_bytes: IntGauge,
+    /// Messages withheld from a subscriber by a rule or for lack of permission.
+    pub(super) deliveries_prevented_total: IntCounter,
+    logins_overloaded_total: IntCounter,
+    publishes_refused_total: IntCounterVec,
     submit_failures_total: IntCounterVec,
     login_failures_total: IntCounterVec,
     unstable_clients_total: IntCounterVec,
@@ -179,7 +184,19 @@ impl NativeMetrics {
             "troupemq_unstable_clients_total",
             "Flapping clients detected, by cause: reconnects (flapping) or takeovers (fight).",
         );
+        let refused = Opts::new("troupemq_publishes_refused_total", "Messages from clients that were refused, by reason.");
         let metrics = Self {
+            publishes_refused_total: added(registry, IntCounterVec::new(refused, &["reason"])?)?,
+            deliveries_prevented_total: counter(
+                registry,
+                "deliveries_prevented_total",
+                "Messages withheld from a subscriber by a prevented-messages rule or for lack of permission.",
+            )?,
+            logins_overloaded_total: counter(
+                registry,
+                "logins_overloaded_total",
+                "Logins refused with 0x89 because the node could not check them in time.",
+            )?,
             unstable_clients_total: added(registry, IntCounterVec::new(unstable, &["cause"])?)?,
             login_failures_total: added(registry, IntCounterVec::new(logins, &["cause"])?)?,
             storage_flushes_total: counter(registry, "storage_flushes_total", "Flushes of the Raft log to disk.")?,
@@ -285,6 +302,9 @@ impl NativeMetrics {
         for failure in LoginFailure::ALL {
             metrics.login_failures_total.with_label_values(&[failure.label()]);
         }
+        for refusal in PublishRefusal::ALL {
+            metrics.publishes_refused_total.with_label_values(&[refusal.label()]);
+        }
         for cause in UNSTABLE {
             metrics.unstable_clients_total.with_label_values(&[cause]);
         }
@@ -299,7 +319,15 @@ impl NativeMetrics {
 
     /// Counts a client that authentication refused.
     pub fn login_failed(&self, failure: LoginFailure) {
-        self.login_failures_total.with_label_values(&[failure.label()]).inc();
+        match failure {
+            LoginFailure::Busy => self.logins_overloaded_total.inc(),
+            _ => self.login_failures_total.with_label_values(&[failure.label()]).inc(),
+        }
+    }
+
+    /// Counts a PUBLISH that the broker did not accept.
+    pub fn publish_refused(&self, refusal: PublishRefusal) {
+        self.publishes_refused_total.with_label_values(&[refusal.label()]).inc();
     }
 
     /// Raises the flush counters to the storage's totals.

@@ -6,6 +6,7 @@ use bytestring::ByteString;
 use parking_lot::RwLock;
 use ring::hmac;
 
+use super::principal::Refreshed;
 use super::scram::{self, Directory, Mechanism};
 use super::{Answer, Authenticator, Exchange, Principal, Refusal, Request, Verdict, password};
 use crate::config::rbac::{Credentials, FileRbacSettings, Password, Role, ScramVerifier};
@@ -18,7 +19,7 @@ pub struct FileRbac(Arc<Inner>);
 struct Inner {
     settings: FileRbacSettings,
     users: RwLock<Arc<Users>>,
-    /// A per-process key that derives decoy salts for unknown users.
+    /// The key that derives decoy salts for unknown users.
     secret: hmac::Key,
 }
 
@@ -55,14 +56,20 @@ impl Users {
 }
 
 impl FileRbac {
-    /// Creates the authenticator. `secret` must be random. If `credentials` is `None` because the
+    /// Creates the authenticator. `secret` must be hard to guess, and the same on all nodes and after a
+    /// restart. If `credentials` is `None` because the
     /// file is invalid, there are no users until `replace` is called.
     pub fn new(settings: FileRbacSettings, credentials: Option<Credentials>, secret: &[u8; 32]) -> Self {
         let users = RwLock::new(Arc::new(Users::new(credentials.unwrap_or_default())));
         Self(Arc::new(Inner { settings, users, secret: hmac::Key::new(hmac::HMAC_SHA512, secret) }))
     }
 
-    /// Replaces the users. Connected clients keep their permissions.
+    /// Compares a client's permissions with the current users and roles.
+    pub fn refresh(&self, principal: &Principal) -> Refreshed {
+        principal.refresh(&self.users().credentials)
+    }
+
+    /// Replaces the users. Call `refresh` for the connected clients afterwards.
     pub fn replace(&self, credentials: Credentials) {
         *self.0.users.write() = Arc::new(Users::new(credentials));
     }
@@ -97,7 +104,7 @@ impl FileRbac {
 
     fn admit(&self, user: &ByteString, client_id: &ByteString) -> Option<Principal> {
         let roles = self.roles_of(user)?;
-        Some(Principal::with_roles(user.clone(), client_id.clone(), roles))
+        Some(Principal::with_roles(user.clone(), client_id.clone(), roles).following_user())
     }
 
     fn failed(&self, refusal: Refusal) -> Answer {

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use crate::config::rbac::{Activity, Permission, Retain, Role, Share, Substitutes};
+use crate::config::rbac::{Activity, Credentials, Permission, Retain, Role, Share, Substitutes};
 use crate::mqtt::{QoS, SubscriptionFilter, topic_filter};
 
-/// An authenticated client. It keeps its permissions until it authenticates again, even if the
-/// files change.
-#[derive(Debug, PartialEq, Eq, Default)]
+/// An authenticated client. `FileRbac::refresh` gives its permissions after the file has changed.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Principal {
     user_name: Option<ByteString>,
     client_id: ByteString,
@@ -18,6 +17,16 @@ pub struct Principal {
     /// Wall clock, ms since the epoch; `None` if the credentials never expire.
     expires_at_ms: Option<u64>,
     hides_claimed_name: bool,
+    /// The roles are those of the user in the credentials file, not a list from a token.
+    follows_user: bool,
+}
+
+/// What a change of the credentials file means for a connected client.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Refreshed {
+    Unchanged,
+    Changed(Principal),
+    UserRemoved,
 }
 
 impl Principal {
@@ -61,6 +70,29 @@ impl Principal {
     /// Whether the user name in CONNECT is a secret.
     pub fn hides_claimed_name(&self) -> bool {
         self.hides_claimed_name
+    }
+
+    /// Marks the roles as those of the user in the credentials file.
+    #[must_use]
+    pub(super) fn following_user(self) -> Self {
+        Self { follows_user: true, ..self }
+    }
+
+    /// The same client with the roles that it has under `credentials`.
+    pub(super) fn refresh(&self, credentials: &Credentials) -> Refreshed {
+        let Some(before) = &self.roles else { return Refreshed::Unchanged };
+        let roles: Arc<[Arc<Role>]> = if self.follows_user {
+            let Some(user) = self.user_name.as_ref().and_then(|name| credentials.users.get(name)) else {
+                return Refreshed::UserRemoved;
+            };
+            Arc::clone(&user.roles)
+        } else {
+            // The permissions that a token carries itself form a role without an id.
+            let current =
+                |role: &Arc<Role>| if role.id.is_empty() { Some(role) } else { credentials.roles.get(&role.id) }.cloned();
+            before.iter().filter_map(current).collect()
+        };
+        if roles == *before { Refreshed::Unchanged } else { Refreshed::Changed(Self { roles: Some(roles), ..self.clone() }) }
     }
 
     /// The authenticated user name, if any.

@@ -16,6 +16,10 @@ pub(super) fn read(flags: u8, reader: &mut Reader) -> Result<Publish, DecodeErro
     }
     let packet_id = if qos == QoS::AtMostOnce { None } else { Some(reader.packet_id()?) };
     let properties: PublishProperties = properties::read(reader)?;
+    // MQTT 5 section 3.3.4.
+    if properties.topic_alias == Some(0) {
+        return Err(DecodeError::Code(ReasonCode::TopicAliasInvalid, "topic alias 0"));
+    }
     // MQTT 5 section 3.3.2.1.
     if topic.is_empty() && properties.topic_alias.is_none() {
         return Err(DecodeError::Protocol("empty topic name without topic alias"));
@@ -34,7 +38,7 @@ impl ReadProperties for PublishProperties {
             id::PAYLOAD_FORMAT_INDICATOR => values.flag(&mut self.payload_format_indicator),
             id::MESSAGE_EXPIRY_INTERVAL => values.u32(&mut self.message_expiry_interval),
             // [MQTT-3.3.2-8]
-            id::TOPIC_ALIAS => values.non_zero_u16(&mut self.topic_alias),
+            id::TOPIC_ALIAS => values.u16(&mut self.topic_alias),
             id::RESPONSE_TOPIC => values.response_topic(&mut self.response_topic),
             id::CORRELATION_DATA => values.binary(&mut self.correlation_data),
             id::USER_PROPERTY => values.user_property(&mut self.user_properties),

@@ -112,6 +112,10 @@ impl Jwt {
         let accepted = claims::check(claims, settings, request)?;
         let roles = self.roles(claims, accepted.user_name.as_ref())?;
         let principal = Principal::new(accepted.user_name, request.client_id.clone(), roles).until(accepted.expires_at_ms);
+        let follows_user = settings.without_permissions == WithoutPermissions::FileRbac
+            && self.0.rbac.is_some()
+            && [&settings.permissions_claim, &settings.roles_claim].iter().all(|name| claims::find(claims, name).is_none());
+        let principal = if follows_user { principal.following_user() } else { principal };
         Ok(if settings.token_from == TokenFrom::UserName { principal.hiding_the_claimed_name() } else { principal })
     }
 
