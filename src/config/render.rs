@@ -11,6 +11,10 @@ const NAME_WIDTH: usize = 48;
 /// Printed in place of a secret.
 pub(crate) const MASK: &str = "***";
 
+/// Settings whose default has changed, and the names under which nodes compare them. An older node
+/// does not know these names, so an upgrade with an unchanged file reports no difference.
+const CHANGED_DEFAULTS: &[(&str, &str)] = &[("mqtt/receive-maximum/server-receive-maximum", "mqtt/receive-maximum")];
+
 /// Formats the settings, one per line, with the names of `config.xml`. Secrets appear as `***`.
 pub fn render(settings: &Settings) -> String {
     let mut out = Summary::default();
@@ -36,6 +40,11 @@ pub fn must_agree(settings: &Settings) -> Vec<(String, String)> {
     let mut out = Summary::default();
     for section in Schema::builtin().sections().iter().filter(|section| section.cluster_wide) {
         section.rules.iter().filter(|rule| !rule.per_node).for_each(|rule| out.rule(section, rule, settings));
+    }
+    for (name, _) in &mut out.pairs {
+        if let Some((_, renamed)) = CHANGED_DEFAULTS.iter().find(|(printed, _)| printed == name) {
+            (*renamed).clone_into(name);
+        }
     }
     out.pairs
 }

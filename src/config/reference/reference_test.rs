@@ -95,7 +95,7 @@ fn replacements_for_out_of_range_numbers_are_shown() {
     for expected in [
         "| `packets/max-packet-size` | 15 to 268,435,460 bytes; below 1: 268,435,460; 1 to 14: 15; above 268,435,460: 268,435,460 |",
         "| `quality-of-service/max-qos` | 0 to 2; otherwise: 2 |",
-        "| `receive-maximum/server-receive-maximum` | 1 to 65,535; below 1: 10; above 65,535: 65,535 |",
+        "| `receive-maximum/server-receive-maximum` | 1 to 65,535; below 1: 1,024; above 65,535: 65,535 |",
         "| `shards` | 1 to 64 |",
     ] {
         assert!(text.contains(expected), "no {expected} in\n{text}");

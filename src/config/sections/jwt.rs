@@ -65,8 +65,9 @@ fn claim_rules() -> Vec<Rule> {
             .prints_with(detail(|jwt| list(jwt.issuers.iter().map(String::as_str), "any"))),
         Rule::text("audience", "An accepted value of `aud`, or of one of its elements.")
             .repeated()
-            .if_absent("any")
+            .if_absent("any, with a warning")
             .prints_with(detail(|jwt| list(jwt.audiences.iter().map(String::as_str), "any"))),
+        Rule::flag("allow-any-audience", false, "Confirms that tokens for any audience are accepted if `audience` is absent."),
         Rule::text("user-name-claim", "The claim with the client's user name.")
             .format(CLAIM)
             .default("sub")
@@ -118,6 +119,8 @@ pub(super) fn read(jwt: &View<'_>, file_rbac: bool) -> Option<JwtSettings> {
         jwt.at("roles-claim").warning("has no effect: File RBAC, which defines the roles, is off");
     }
     let texts = |name: &str| -> Vec<String> { jwt.all(name).iter().filter_map(View::content).map(str::to_owned).collect() };
+    let audiences = texts("audience");
+    check_audience(jwt, &audiences);
     Some(JwtSettings {
         token_from: jwt.choice("token-from", TOKEN_FROM),
         method: method(jwt),
@@ -127,13 +130,26 @@ pub(super) fn read(jwt: &View<'_>, file_rbac: bool) -> Option<JwtSettings> {
         leeway_s: jwt.get("leeway"),
         expiry_required: jwt.flag("expiry-required"),
         issuers: texts("issuer"),
-        audiences: texts("audience"),
+        audiences,
         user_name_claim: jwt.get("user-name-claim"),
         verify: jwt.all("verify-claim").iter().filter_map(verify).collect(),
         permissions_claim: jwt.get("permissions-claim"),
         roles_claim: jwt.get("roles-claim"),
         without_permissions,
     })
+}
+
+/// RFC 7519 section 4.1.3 requires a receiver to refuse a token that is meant for others. A missing
+/// audience is only a warning, so that existing configurations keep working.
+fn check_audience(jwt: &View<'_>, audiences: &[String]) {
+    match (audiences.is_empty(), jwt.flag("allow-any-audience")) {
+        (true, false) => jwt.warning(
+            "no audience is configured, so tokens that were issued for other services are accepted; add <audience> with the \
+             `aud` of this broker's tokens, or <allow-any-audience>true</allow-any-audience> if that is intended",
+        ),
+        (false, true) => jwt.at("allow-any-audience").warning("has no effect: only the configured <audience> is accepted"),
+        (true, true) | (false, false) => {}
+    }
 }
 
 fn method(jwt: &View<'_>) -> Option<String> {

@@ -68,6 +68,9 @@ pub(crate) const REJECT: &str = "reject";
 
 /// One above the largest Message Expiry Interval.
 const MESSAGE_EXPIRY_UNLIMITED: i64 = U32_MAX + 1;
+/// Many clients ignore the Receive Maximum, so it is well above their own windows. It does not bound
+/// memory: the broker pauses reading from a client whose messages wait to be stored.
+const RECEIVE_MAXIMUM: i64 = 1024;
 const PACKET_SIZE_MIN: i64 = 15;
 const PACKET_SIZE_MAX: i64 = 268_435_460;
 /// Stands for the client id in a template, as in HiveMQ's permissions.
@@ -112,10 +115,10 @@ fn limit_rules() -> Vec<Rule> {
         Rule::number(
             "receive-maximum/server-receive-maximum",
             1..=U16_MAX,
-            "The number of unacknowledged QoS 1 and 2 messages that a client may send.",
+            "The number of unacknowledged QoS 1 and 2 messages that an MQTT 5 client may send. The default in HiveMQ is 10.",
         )
-        .default(10)
-        .clamped(|value| if value < 1 { 10 } else { U16_MAX })
+        .default(RECEIVE_MAXIMUM)
+        .clamped(|value| if value < 1 { RECEIVE_MAXIMUM } else { U16_MAX })
         .prints(|s| s.mqtt.server_receive_maximum),
     ]
 }

@@ -64,7 +64,7 @@ fn defaults_are_those_of_the_tables() {
     let s = settings("");
     let mqtt = &s.mqtt;
     assert_eq!((mqtt.session_expiry_max_s, mqtt.message_expiry_max_s, mqtt.max_packet_size_bytes), (u32::MAX, None, 268_435_460));
-    assert_eq!(mqtt.server_receive_maximum, 10);
+    assert_eq!(mqtt.server_receive_maximum, 1024);
     let hivemq = KeepAlivePolicy::HiveMq { max_s: 65_535, allow_unlimited: true };
     assert_eq!(mqtt.keep_alive, KeepAliveSettings { policy: hivemq, multiplier_milli: 1500 });
     assert_eq!((mqtt.topic_alias_to_clients_enabled, mqtt.topic_alias_to_clients_max), (true, 16));
@@ -113,7 +113,7 @@ fn values_arrive_in_the_settings() {
         ("mqtt/packets/max-packet-size", "0", "packets/max-packet-size 268435460 bytes"),
         ("mqtt/packets/max-packet-size", "268435461", "packets/max-packet-size 268435460 bytes"),
         ("mqtt/receive-maximum/server-receive-maximum", "100", "receive-maximum/server-receive-maximum 100"),
-        ("mqtt/receive-maximum/server-receive-maximum", "0", "receive-maximum/server-receive-maximum 10"),
+        ("mqtt/receive-maximum/server-receive-maximum", "0", "receive-maximum/server-receive-maximum 1024"),
         ("mqtt/receive-maximum/server-receive-maximum", "65536", "receive-maximum/server-receive-maximum 65535"),
         ("mqtt/keep-alive/max-keep-alive", "60", "keep-alive/max-keep-alive 60 s"),
         ("mqtt/keep-alive/max-keep-alive", "0", "keep-alive/max-keep-alive 65535 s"),

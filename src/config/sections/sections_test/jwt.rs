@@ -86,7 +86,7 @@ fn what_is_wrong_with_tokens_keys_is_reported_at_its_line_before_the_start() {
         assert!(error.starts_with("c.xml:3: <security/authentication/jwt") && error.contains(reported), "{reported}: {error}");
         assert!(!error.contains("hunter2"), "{error}");
     }
-    let warnings = |inside: &str| -> Vec<String> { check_text(&jwt(inside)).warnings.iter().map(ToString::to_string).collect() };
+    let warnings = |inside: &str| -> Vec<String> { warnings_of(&format!("{inside}<audience>a</audience>")) };
     let short = warnings("<secret>hunter2</secret>");
     assert!(short.len() == 1 && short[0].contains("jwt/secret>: has 7 bytes") && !short[0].contains("hunter2"), "{short:?}");
     let roles = warnings(&format!("{keys}<roles-claim>groups</roles-claim>"));
@@ -95,10 +95,28 @@ fn what_is_wrong_with_tokens_keys_is_reported_at_its_line_before_the_start() {
 
 #[test]
 fn tokens_alone_make_a_listener_that_others_reach_a_safe_one() {
-    let open = |more: &str| jwt(&format!("<jwks-file>FIXTURES/jwks.json</jwks-file>{more}")).replace("127.0.0.1", "0.0.0.0");
+    let open = |more: &str| {
+        jwt(&format!("<jwks-file>FIXTURES/jwks.json</jwks-file><audience>a</audience>{more}")).replace("127.0.0.1", "0.0.0.0")
+    };
     let outcome = check_text(&open(""));
     assert!(outcome.errors.is_empty() && outcome.warnings.is_empty(), "{:?} {:?}", outcome.errors, outcome.warnings);
     let anonymous = open("").replace("<security>", &format!("<security>{}", nest("allow-anonymous/enabled", "true")));
     assert!(check_text(&anonymous).warnings.is_empty(), "JWT decides about every client");
     assert!(!check_text(&open("<enabled>false</enabled>")).errors.is_empty());
+}
+
+fn warnings_of(inside: &str) -> Vec<String> {
+    let outcome = check_text(&jwt(inside));
+    assert!(outcome.errors.is_empty(), "{:?}", outcome.errors);
+    outcome.warnings.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn a_missing_audience_is_a_warning_unless_any_is_allowed() {
+    let warnings = |more: &str| warnings_of(&format!("<jwks-file>FIXTURES/jwks.json</jwks-file>{more}"));
+    let (audience, any) = ("<audience>mqtt</audience>", "<allow-any-audience>true</allow-any-audience>");
+    let missing = warnings("");
+    assert!(missing.len() == 1 && missing[0].contains("add <audience>") && missing[0].contains(any), "{missing:?}");
+    assert_eq!((warnings(audience), warnings(any)), (vec![], vec![]));
+    assert!(warnings(&format!("{audience}{any}"))[0].contains("has no effect"));
 }
