@@ -104,8 +104,8 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Starts the node. On return the listeners are bound, but they refuse clients until the node
-    /// is ready. Must be called inside an actix `System`.
+    /// Starts the node. On return the listeners are bound, but a CONNECT waits until the node is
+    /// ready. Must be called inside an actix `System`.
     pub async fn start(settings: &Settings, data: &Path) -> Result<Self, BrokerError> {
         Self::start_with(settings, Resources::default(), data).await
     }
@@ -120,7 +120,7 @@ impl Broker {
         let events = settings::event_log(&settings.event_log, data, &metrics).map_err(BrokerError::Runtime)?;
         let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
         let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)).with_events(events.clone()));
-        let authentication = authentication::build(&settings.security, &metrics, &events).map_err(BrokerError::Runtime)?;
+        let authentication = authentication::build(settings, data, &metrics, &events).map_err(BrokerError::Runtime)?;
         let node = ServerContext::new(settings::node_within(settings, &resources), Arc::clone(&metrics), renderer.clone());
         let node = Arc::new(
             node.with_resources(resources)

@@ -280,6 +280,11 @@ impl Cluster {
         self.inner.node.is_ready()
     }
 
+    /// Whether this node has been ready at any time since it started.
+    pub fn has_been_ready(&self) -> bool {
+        self.inner.node.has_been_ready()
+    }
+
     /// Whether to accept a CONNECT: the node is ready, or was so recently that a new leader is
     /// likely to appear.
     pub fn accepts_clients(&self) -> bool {

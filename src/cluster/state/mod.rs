@@ -390,6 +390,10 @@ impl ClusterState {
         self.ready.load(Ordering::Relaxed) && !self.is_minority()
     }
 
+    pub fn has_been_ready(&self) -> bool {
+        self.was_ready.load(Ordering::Relaxed)
+    }
+
     /// Whether the node is ready or was within `GRACE_MS`. During a leadership transfer, a CONNECT
     /// waits for the new leader instead of being refused.
     pub fn accepts_clients(&self) -> bool {

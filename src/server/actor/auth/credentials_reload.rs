@@ -5,8 +5,10 @@ use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::AuthService;
 use crate::actor::mailbox::clock;
 use crate::auth::FileRbac;
 use crate::config::rbac::{self, Credentials};
@@ -23,6 +25,8 @@ pub struct CredentialsReloader {
     seen: Option<FileState>,
     /// The content of the active file, to archive when it is replaced.
     in_force: Option<Vec<u8>>,
+    /// Notifies the connected clients of a reload.
+    service: Option<Arc<AuthService>>,
 }
 
 /// File metadata that changes when the content or the permissions do. Symbolic links are followed,
@@ -48,8 +52,8 @@ enum CheckResult {
 }
 
 impl CredentialsReloader {
-    /// Loads the file at startup. If it is invalid, all clients are refused. `secret` must be
-    /// random. Blocks.
+    /// Loads the file at startup. If it is invalid, all clients are refused. See `FileRbac::new`
+    /// for `secret`. Blocks.
     pub fn start(settings: rbac::FileRbacSettings, secret: &[u8; 32]) -> Self {
         let seen = FileState::at(&settings.credentials);
         let (credentials, in_force) = match rbac::load(&settings) {
@@ -57,7 +61,13 @@ impl CredentialsReloader {
             // The configuration check has just read the file and reported the error.
             Err(_) => (None, None),
         };
-        Self { rbac: FileRbac::new(settings, credentials, secret), seen, in_force }
+        Self { rbac: FileRbac::new(settings, credentials, secret), seen, in_force, service: None }
+    }
+
+    /// Makes each reload apply to the clients that this service has authenticated.
+    #[must_use]
+    pub fn notifying(self, service: Arc<AuthService>) -> Self {
+        Self { service: Some(service), ..self }
     }
 
     pub fn rbac(&self) -> &FileRbac {
@@ -93,7 +103,10 @@ impl CredentialsReloader {
     fn take(&mut self, credentials: Credentials, raw: Vec<u8>) {
         let users = credentials.users.len();
         self.rbac.replace(credentials);
-        tracing::info!(users, "reloaded credentials; they apply to new connections");
+        if let Some(service) = &self.service {
+            service.notify_watchers();
+        }
+        tracing::info!(users, "reloaded credentials");
         let replaced = self.in_force.replace(raw);
         let archive = self.rbac.settings().folder.join(ARCHIVE);
         if let Some(replaced) = replaced

@@ -4,6 +4,7 @@
 //! slows down clients that fail repeatedly.
 
 pub mod credentials_reload;
+pub mod decoy_key;
 pub mod jwt_reload;
 mod pool;
 
@@ -14,16 +15,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ahash::RandomState;
+use ahash::{AHashMap, RandomState};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::actor::mailbox::clock;
+use crate::actor::mailbox::messages::{ClientItem, ClientMailbox};
 use crate::auth::failures::Failures;
 use crate::auth::jwt::is_token;
-use crate::auth::{Answer, Chain, Exchange, Refusal, Request, Verdict};
+use crate::auth::principal::Refreshed;
+use crate::auth::{Answer, Chain, Exchange, FileRbac, Principal, Refusal, Request, Verdict};
 use crate::telemetry::RateLimited;
 use crate::telemetry::event_log::{ClientInfo, Event, EventLog};
 use crate::telemetry::metrics::Metrics;
@@ -79,6 +82,10 @@ pub struct AuthService {
     keys: RandomState,
     metrics: Arc<Metrics>,
     events: EventLog,
+    /// The source of roles that can change while a client is connected.
+    rbac: Option<FileRbac>,
+    /// The connections to notify after a reload of `rbac`.
+    watchers: Mutex<AHashMap<u64, ClientMailbox>>,
 }
 
 impl AuthService {
@@ -91,6 +98,8 @@ impl AuthService {
             keys: RandomState::new(),
             metrics,
             events: EventLog::default(),
+            rbac: None,
+            watchers: Mutex::default(),
         })
     }
 
@@ -99,6 +108,37 @@ impl AuthService {
     pub fn with_events(mut self, events: EventLog) -> Self {
         self.events = events;
         self
+    }
+
+    /// Makes the permissions of connected clients follow this authenticator's credentials.
+    #[must_use]
+    pub fn with_rbac(mut self, rbac: Option<FileRbac>) -> Self {
+        self.rbac = rbac;
+        self
+    }
+
+    /// Notifies a connection after each reload of the credentials, until `unwatch`.
+    pub(crate) fn watch(&self, connection: u64, mailbox: ClientMailbox) {
+        if self.rbac.is_some() {
+            self.watchers.lock().insert(connection, mailbox);
+        }
+    }
+
+    pub(crate) fn unwatch(&self, connection: u64) {
+        if self.rbac.is_some() {
+            self.watchers.lock().remove(&connection);
+        }
+    }
+
+    /// Makes all connections check their permissions, which they do whenever their timer fires.
+    fn notify_watchers(&self) {
+        let mailboxes: Vec<ClientMailbox> = self.watchers.lock().values().cloned().collect();
+        mailboxes.iter().for_each(|mailbox| mailbox.post(ClientItem::Timeout));
+    }
+
+    /// Compares a client's permissions with the current credentials.
+    pub(crate) fn refresh(&self, principal: &Principal) -> Refreshed {
+        self.rbac.as_ref().map_or(Refreshed::Unchanged, |rbac| rbac.refresh(principal))
     }
 
     /// Starts an authentication. Returns `None` if too many are in progress.
@@ -183,8 +223,11 @@ impl Login {
         self.exchange = Some(exchange);
     }
 
-    /// Records that the authentication timed out.
+    /// Records that the authentication timed out. It failed only if it was the client's turn.
     pub fn timed_out(&self) {
+        if self.exchange.is_none() {
+            return self.service.metrics.own.login_failed(LoginFailure::Busy);
+        }
         self.service.metrics.own.login_failed(LoginFailure::Timeout);
         self.service.record(&self.subject, "authentication took too long");
     }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::thread;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
@@ -12,10 +13,14 @@ use crate::auth::{Answer, Computation};
 
 /// The most computations that may wait.
 const QUEUED_MAX: usize = 1024;
+/// A computation that has waited this long is dropped. It is well below the time limit of a login,
+/// so that a queue that stays full does not spend its threads on answers that come too late.
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 struct Job {
     computation: Computation,
     answer: oneshot::Sender<Answer>,
+    expires: Instant,
 }
 
 #[derive(Default)]
@@ -43,8 +48,12 @@ impl Pool {
     }
 
     /// Queues a computation, or returns `None` if the queue is full. The sender is dropped if the
-    /// computation panics.
+    /// computation waits too long or panics.
     pub(super) fn run(&self, computation: Computation) -> Option<oneshot::Receiver<Answer>> {
+        self.run_before(Instant::now() + WAIT_MAX, computation)
+    }
+
+    fn run_before(&self, expires: Instant, computation: Computation) -> Option<oneshot::Receiver<Answer>> {
         let (queue, wake) = &*self.0;
         let (answer, receiver) = oneshot::channel();
         {
@@ -52,7 +61,7 @@ impl Pool {
             if queue.jobs.len() >= QUEUED_MAX {
                 return None;
             }
-            queue.jobs.push_back(Job { computation, answer });
+            queue.jobs.push_back(Job { computation, answer, expires });
         }
         wake.notify_one();
         Some(receiver)
@@ -80,8 +89,8 @@ fn work(shared: &Shared) {
                 }
             }
         };
-        // Skip the jobs of clients that have disconnected.
-        if job.answer.is_closed() {
+        // Skip the jobs of clients that have disconnected or waited too long.
+        if job.answer.is_closed() || Instant::now() >= job.expires {
             continue;
         }
         // A panic loses one answer, not the thread.
@@ -126,6 +135,12 @@ mod tests {
         for receiver in taken {
             assert!(matches!(receiver.blocking_recv(), Ok(Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS)))));
         }
+    }
+
+    #[test]
+    fn a_computation_that_waited_too_long_is_dropped() {
+        let pool = Pool::start().unwrap();
+        assert!(pool.run_before(Instant::now(), Box::new(refuse)).unwrap().blocking_recv().is_err());
     }
 
     #[test]

@@ -12,10 +12,9 @@ use actix::Context;
 
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
-use crate::actor::publish::{self, Published, retained_limits};
 use crate::actor::shared;
-use crate::cluster::{PublishSequence, SubmitError};
-use crate::mqtt::{Delivery, QoS, ReasonCode, Source, SubscriptionIds};
+use crate::cluster::SubmitError;
+use crate::mqtt::{Delivery, QoS, ReasonCode, Source};
 use crate::replica::command::{QueueStep, SubscriptionRecord, TakeOver, WillRecord};
 use crate::replica::event::Outcome;
 use crate::replica::{Command, ConnectCommand, ConnectionRef};
@@ -24,6 +23,7 @@ use crate::signal::{ConnectionFacts, DropReason, Initiator, Receiver, TlsNames};
 use crate::telemetry::RateLimited;
 
 use super::deregister::{self, Claim, NotRegistered, Registering};
+use super::publishes::PublishRequest;
 use super::state::Lifecycle;
 use super::{Client, buffers, reauthorize, takeover};
 
@@ -62,6 +62,9 @@ impl Client {
     /// Runs effects until none are left.
     pub(super) fn run_pending_effects(&mut self, ctx: &mut Context<Self>) {
         loop {
+            if let Some(refusal) = self.machine.take_refusal() {
+                self.count_refusal(refusal);
+            }
             while !self.effects.is_empty() {
                 let mut running = std::mem::replace(&mut self.effects, buffers::effects());
                 for effect in running.drain(..) {
@@ -134,8 +137,8 @@ impl Client {
         match effect {
             Effect::Send(packet) => self.write(&packet),
             Effect::Authenticate(input) => self.authenticate(*input),
-            Effect::Register(registration) => self.register(*registration),
-            Effect::Publish { ticket, message, receive } => self.publish(ticket, message, receive),
+            Effect::Register(registration) => self.register_when_started(*registration),
+            Effect::Publish { ticket, message, receive } => self.publish(PublishRequest { ticket, message, receive }),
             Effect::Release { ticket, packet_id } => self.release(ticket, packet_id),
             Effect::Subscribe { ticket, subscriptions } => self.subscribe(ticket, subscriptions),
             Effect::Unsubscribe { ticket, filters } => self.unsubscribe(ticket, filters),
@@ -155,7 +158,7 @@ impl Client {
         }
     }
 
-    fn register(&mut self, registration: Registration) {
+    pub(super) fn register(&mut self, registration: Registration) {
         let node = Arc::clone(self.local.node());
         if let Some(code) = self.refuse_at_limit() {
             self.machine.handle_registered(Err(code), self.now, &mut self.effects);
@@ -215,9 +218,9 @@ impl Client {
                     client.record_end();
                 }
             }
-            if client.disconnect_if_assigned() {
-                client.run_effects(ctx);
-            }
+            client.disconnect_if_assigned();
+            client.follow_credentials();
+            client.run_effects(ctx);
         });
     }
 
@@ -302,86 +305,6 @@ impl Client {
             };
             self.local.grant(self.connection.connection, grant, resumed);
         }
-    }
-
-    /// Disconnects at once if one of the client's messages was not stored, without waiting for
-    /// earlier requests. The client then sends the message again.
-    pub(super) fn close_if_broken(&mut self, ctx: &mut Context<Self>) {
-        if self.is_sequence_broken() && !self.lifecycle.is_closing() {
-            self.unavailable();
-            self.run_effects(ctx);
-        }
-    }
-
-    fn is_sequence_broken(&self) -> bool {
-        self.sequence.as_ref().is_some_and(|sequence| sequence.is_broken())
-    }
-
-    fn publish(&mut self, ticket: Ticket, message: Arc<crate::mqtt::Message>, receive: Option<crate::mqtt::packet::PacketId>) {
-        if self.is_sequence_broken() {
-            // This message would overtake an earlier one that the client must send again.
-            self.unavailable();
-            return;
-        }
-        let node = self.local.node();
-        if let Some(identity) = &self.identity
-            && node.settings.prevented.is_inbound(&message.topic, identity.client())
-        {
-            // As in HiveMQ, the message is acknowledged normally, and the dropped signal names the
-            // publisher because there is no receiver.
-            let kept_back = publish::delivery(&message, message.qos, message.retain, SubscriptionIds::new());
-            let (receiver, reason) = (Receiver::Client(identity.client().clone()), DropReason::ExtensionPreventedInbound);
-            node.signals.dropped(&kept_back, receiver, reason, clock::wall_ms());
-            self.machine.handle_published(ticket, ReasonCode::Success, self.now, &mut self.effects);
-            return;
-        }
-        let bytes = message.payload.len();
-        let can_reject =
-            self.identity.as_ref().is_some_and(|identity| retained_limits::can_reject(identity.facts.protocol, message.qos));
-        let sequence = &*self.sequence.get_or_insert_with(|| {
-            let sequence = Arc::new(PublishSequence::default());
-            if let Some(waker) = &self.waker {
-                sequence.register(waker);
-            }
-            sequence
-        });
-        let published = match (receive, &self.identity) {
-            (Some(packet_id), Some(identity)) => {
-                publish::receive(node, &message, (identity.client(), self.connection, packet_id), can_reject, sequence)
-            }
-            _ => publish::publish(node, &message, can_reject, Some(sequence)),
-        };
-        match published {
-            Published::Done(code) => self.machine.handle_published(ticket, code, self.now, &mut self.effects),
-            Published::Stored(stored) => {
-                self.storing_bytes += bytes;
-                let charge = self.local.node().memory().storing.charge(bytes);
-                self.defer(stored, move |stored, client, ctx| {
-                    client.storing_bytes -= bytes;
-                    drop(charge);
-                    match stored {
-                        Ok(code) => client.machine.handle_published(ticket, code, client.now, &mut client.effects),
-                        // Not acknowledged, so the client sends it again on its next connection.
-                        Err(_) => client.unavailable(),
-                    }
-                    client.run_effects(ctx);
-                });
-            }
-        }
-    }
-
-    fn release(&mut self, ticket: Ticket, packet_id: crate::mqtt::packet::PacketId) {
-        let Some(identity) = &self.identity else { return };
-        let command = Command::Release { client: identity.client().clone(), connection: self.connection, packet_id };
-        let Some(cluster) = self.local.node().cluster() else { return };
-        let submitted = cluster.submit(identity.shard, command);
-        self.defer(submitted, move |outcome, client, ctx| {
-            match outcome {
-                Ok(_) => client.machine.handle_released(ticket, client.now, &mut client.effects),
-                Err(_) => client.unavailable(),
-            }
-            client.run_effects(ctx);
-        });
     }
 
     fn subscribe(&mut self, ticket: Ticket, subscriptions: Vec<Subscription>) {
@@ -576,7 +499,7 @@ impl Client {
             connection: self.connection,
             initiator,
             reason_code,
-            will: end.will,
+            will: end.will && !self.flags.will_revoked,
             session_expiry_interval_s: end.session_expiry_interval_s,
             sent_seq: self.sent_seq,
         };

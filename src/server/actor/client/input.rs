@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use actix::Context;
 
-use crate::mqtt::{Packet, ReasonCode, codec};
+use crate::mqtt::{Packet, PublishRefusal, ReasonCode, codec};
 use crate::telemetry::RateLimited;
 
 use super::state::Lifecycle;
@@ -18,7 +18,7 @@ impl Client {
         self.local.node().metrics.transferred(bytes.len(), 0);
         self.machine.handle_bytes(self.now);
         let mut rest = bytes;
-        while !self.partial.is_empty() && !rest.is_empty() && !self.lifecycle.is_closing() {
+        while !self.partial.is_empty() && !rest.is_empty() && !self.has_ended() {
             // Copy only the bytes that complete the buffered packet.
             let wanted =
                 if self.takes_packets() { self.partial.missing(self.machine.max_packet_size_bytes()) } else { usize::MAX };
@@ -28,7 +28,7 @@ impl Client {
             self.on_partial(ctx);
         }
         let used = self.on_slice(rest, ctx);
-        if !self.lifecycle.is_closing() {
+        if !self.has_ended() {
             self.keep(rest.get(used..).unwrap_or_default(), ctx);
         }
         if self.partial.is_empty() {
@@ -44,9 +44,11 @@ impl Client {
 
     /// Buffers bytes of an incomplete packet, or disconnects if the node's read budget is used up.
     pub(super) fn keep(&mut self, bytes: &[u8], ctx: &mut Context<Self>) {
+        let first_byte = self.partial.bytes().first().or(bytes.first()).copied();
         if self.partial.append(bytes, self.machine.max_packet_size_bytes()) {
             return;
         }
+        self.count_if_publish(first_byte, PublishRefusal::IncompletePacketMemory);
         crate::warn_limited!(
             BUDGET_EXCEEDED,
             peer = ?self.accepted.peer(),
@@ -116,6 +118,7 @@ impl Client {
         self.lifecycle == Lifecycle::Open
             && self.turn_packets < TURN_PACKETS_MAX
             && self.machine.wants_input()
+            && !self.flags.awaits_will
             && !self.is_spent()
     }
 
@@ -123,9 +126,10 @@ impl Client {
         let size_bytes = packet.len();
         // If the first packet is malformed, its bytes give the protocol version for the response.
         let first = self.machine.protocol().is_none().then(|| packet.clone());
+        let first_byte = [frame.first_byte];
         match codec::decode(frame, packet, self.machine.protocol()) {
             Ok(decoded) => self.on_decoded(decoded, size_bytes, ctx),
-            Err(error) => self.on_decode_error(&error, first.as_deref().unwrap_or_default(), ctx),
+            Err(error) => self.on_decode_error(&error, first.as_deref().unwrap_or(&first_byte), ctx),
         }
     }
 
@@ -153,9 +157,18 @@ impl Client {
 
     pub(super) fn on_decode_error(&mut self, error: &codec::DecodeError, bytes: &[u8], ctx: &mut Context<Self>) {
         tracing::debug!(peer = ?self.accepted.peer(), %error, "received an invalid packet");
+        self.count_if_publish(bytes.first().copied(), error.reason_code().map_or(PublishRefusal::Malformed, PublishRefusal::of));
         let version = if self.machine.protocol().is_none() { codec::connect_version(bytes) } else { None };
         self.machine.handle_decode_error(error, version, self.now, &mut self.effects);
         self.run_effects(ctx);
+    }
+
+    /// Counts the refusal of a packet that was not decoded, if its first byte is that of a PUBLISH.
+    fn count_if_publish(&self, first_byte: Option<u8>, refusal: PublishRefusal) {
+        const PUBLISH: u8 = 3;
+        if self.admission.is_accepted() && first_byte.is_some_and(|byte| byte >> 4 == PUBLISH) {
+            self.count_refusal(refusal);
+        }
     }
 
     /// The peer closed the connection, or the socket failed.
@@ -169,6 +182,7 @@ impl Client {
         // `Effect::Close`.
         if !self.lifecycle.is_closing() {
             self.machine.handle_closed(self.now, &mut self.effects);
+            self.machine.close_now(&mut self.effects);
             self.run_effects(ctx);
         }
     }

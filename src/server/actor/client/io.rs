@@ -18,7 +18,7 @@ use crate::actor::mailbox::transport::BadFrame;
 
 use super::output::HIGH_WATER_BYTES;
 use super::state::Lifecycle;
-use super::{Client, TURN_PACKETS_MAX, TimedOut, buffers};
+use super::{Client, OWED_ACKS_MAX, TURN_PACKETS_MAX, TimedOut, buffers};
 
 /// Size of the thread's read buffer.
 const READ_BUFFER_BYTES: usize = 64 * 1024;
@@ -56,6 +56,8 @@ pub(super) struct IoLoop {
     owes_turn: bool,
     /// A write failed, and the timer that ends the connection is running.
     broken: bool,
+    /// The timer that ends the wait for owed acknowledgements is running.
+    owes_acks: bool,
     lingering: bool,
     shut: bool,
     /// The timer that sets `flush_due` is running.
@@ -70,6 +72,7 @@ impl IoLoop {
             has_yielded: false,
             owes_turn: false,
             broken: false,
+            owes_acks: false,
             lingering: false,
             shut: false,
             flush_timer_set: false,
@@ -143,6 +146,19 @@ impl IoLoop {
         }
     }
 
+    /// Ends a connection that waits for owed acknowledgements, once none can follow or in time.
+    fn limit_owed_acks(&mut self, client: &mut Client, ctx: &mut Context<Client>) {
+        if client.machine.closing_code().is_none() {
+            return;
+        }
+        if client.flags.peer_gone || client.deferred.is_empty() {
+            client.machine.close_now(&mut client.effects);
+            client.run_effects(ctx);
+        } else if !std::mem::replace(&mut self.owes_acks, true) {
+            Client::close_within(OWED_ACKS_MAX, ctx);
+        }
+    }
+
     /// Reads a few times. Returns true if more input may be waiting.
     fn read(client: &mut Client, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) -> bool {
         let local = Rc::clone(&client.local);
@@ -167,6 +183,10 @@ impl IoLoop {
     /// Ends the connection after a failed write. The peer may have sent DISCONNECT before it
     /// closed, which discards its will [MQTT-3.14.4-3], so the socket is read first.
     fn end_after_failed_write(client: &mut Client, ctx: &mut Context<Client>) {
+        if !client.has_ended() && (client.flags.awaits_will || client.has_packet_to_take()) {
+            ctx.run_later(TIMEOUT_DELAY, Self::end_after_failed_write);
+            return client.wake();
+        }
         if let Some(waker) = client.waker.clone().filter(|_| !client.local.node().is_stale()) {
             client.turn_packets = 0;
             let cx = &mut TaskContext::from_waker(&waker);
@@ -297,9 +317,14 @@ impl ActorFuture<Client> for IoLoop {
         }
         // A paused client will be read shortly.
         let will_read = more || (client.paused_since_ms.is_some() && !client.lifecycle.is_closing() && !client.flags.peer_gone);
-        self.finish_takeover_flush(client, ctx, will_read);
+        let is_unfinished = client.machine.closing_code().is_some() || (client.flags.awaits_will && !client.machine.is_closed());
+        self.finish_takeover_flush(client, ctx, will_read || is_unfinished);
         let could_read = client.may_read();
         client.poll_deferred(ctx, cx);
+        self.limit_owed_acks(client, ctx);
+        if is_unfinished && client.machine.is_closed() {
+            cx.waker().wake_by_ref(); // a takeover flush may be waiting
+        }
         if !could_read && client.may_read() {
             // A result that just arrived allows reading again. The socket was not polled, so it
             // would not wake the task.

@@ -48,7 +48,7 @@ fn a_client_that_may_be_read_again_at_the_end_of_its_turn_has_another() {
         let (told, read) = oneshot::channel();
         let mut client = Client::new(&local(), Box::new(Silent(Some(told))), accepted());
         // Deferred requests are polled at the start and at the end of a turn.
-        client.storing_bytes = STORING_BYTES_MAX + 1;
+        client.storing_bytes = publishes::STORING_BYTES_MAX + 1;
         let mut polls = 0;
         let answer = poll_fn(move |_| {
             polls += 1;

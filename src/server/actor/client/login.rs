@@ -168,12 +168,12 @@ impl Client {
     /// Whether the machine just ended the connection with this code, in an effect that has not run
     /// yet.
     fn refused_with(&self, code: ReasonCode) -> bool {
-        self.machine.is_closed()
-            && self.effects.iter().any(|effect| match effect {
-                Effect::Send(Packet::Connack(connack)) => connack.reason_code == code,
-                Effect::End(end) => end.reason_code == Some(code),
-                _ => false,
-            })
+        let carries_code = |effect: &Effect| match effect {
+            Effect::Send(Packet::Connack(connack)) => connack.reason_code == code,
+            Effect::End(end) => end.reason_code == Some(code),
+            _ => false,
+        };
+        self.machine.closing_code() == Some(code) || (self.machine.is_closed() && self.effects.iter().any(carries_code))
     }
 
     fn record_refusal(
@@ -205,7 +205,7 @@ impl Client {
     /// Counts an authentication timeout, if the timer that fired closed the connection during
     /// login.
     pub(super) fn count_login_timeout(&mut self) {
-        if self.machine.is_closed()
+        if self.has_ended()
             && let Some(login) = self.login.take()
         {
             login.timed_out();

@@ -5,8 +5,8 @@
 //! effects.
 //!
 //! This file has the actor's state and handles its inbox. `io` reads and writes, `input` decodes
-//! packets, `effects` runs the machine's effects, `deliver` passes messages to the machine, and
-//! `output` encodes packets.
+//! packets, `effects` runs the machine's effects, `publishes` routes the client's messages, `deliver`
+//! passes messages to the machine, and `output` encodes packets.
 
 mod buffers;
 mod deliver;
@@ -19,10 +19,13 @@ mod io;
 mod io_test;
 mod login;
 mod output;
+mod publishes;
 mod reauthorize;
 pub mod retained;
+mod startup;
 mod state;
 pub mod takeover;
+pub(crate) mod will_order;
 mod write_buffer;
 
 use std::cell::RefCell;
@@ -63,12 +66,6 @@ use write_buffer::WriteBuffer;
 pub use crate::actor::flow::read_budget::ReadBudget as Room;
 pub use crate::actor::mailbox::messages::{ClientItem, Identity};
 
-/// Limit on one client's payload bytes that wait to be stored. One message of the maximum size does
-/// not pause reading, but two do.
-const STORING_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// A client with no more than this waiting is read even if the node's budget for such bytes is used up.
-const STORING_BYTES_MIN: usize = 16 * 1024;
-
 /// Packets handled before the actor yields. One read can hold thousands of small packets.
 const TURN_PACKETS_MAX: u16 = 512;
 /// Effects that may accumulate before they are run.
@@ -76,6 +73,11 @@ const EFFECTS_MAX: usize = 32;
 
 /// How long a client that is being drained waits for the responses to its pending requests.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
+/// How long any other disconnect by the broker waits for the acknowledgements that are owed.
+const OWED_ACKS_MAX: Duration = Duration::from_secs(2);
+/// The same limit when all connections close at once, because the shutdown has run out of time or
+/// the node has lost its cluster.
+const OWED_ACKS_URGENT_MAX: Duration = Duration::from_millis(300);
 
 /// State of the machine's timer. The machine learns of a timeout after a short delay, because a
 /// packet that arrived in time may still be in the socket if the thread was stalled.
@@ -105,6 +107,8 @@ struct ClientExtras {
     given_reason: Option<Box<str>>,
     /// Credits used in the current tick, while credits are limited.
     spent: Spent,
+    /// Messages that wait for the Will of an earlier connection.
+    held: Vec<publishes::PublishRequest>,
 }
 
 /// The actor of one connection. Rarely used state is boxed lazily, because a few more bytes would
@@ -159,7 +163,7 @@ pub struct Client {
     /// Orders the client's publishes, and breaks if one is not stored. Created at the first
     /// PUBLISH.
     sequence: Option<Arc<PublishSequence>>,
-    /// Payload bytes of the client's messages that are not stored yet.
+    /// Bytes of the client's messages that are not stored yet.
     storing_bytes: usize,
     /// Pending asynchronous requests, oldest first.
     deferred: LazyBox<VecDeque<effects::Deferred>>,
@@ -181,7 +185,7 @@ impl Client {
         let node = Arc::clone(local.node());
         let connection = node.new_connection(local.arbiter());
         let now = clock::now();
-        let machine = Machine::new(Arc::clone(&node.settings.session), now);
+        let machine = Machine::new(Arc::clone(&node.settings.session), now).acknowledging_before_close();
         Self {
             local: Rc::clone(local),
             transport,
@@ -239,8 +243,12 @@ impl Client {
     fn disconnect_for_drain(&mut self) {
         let reason_code = ReasonCode::ServerShuttingDown;
         self.flags.node_stopping = true;
-        self.machine.registration_unknown(&mut self.effects);
+        if self.identity.is_some() {
+            self.machine.registration_unknown(&mut self.effects);
+        }
         self.machine.disconnect(reason_code, reason_code.name(), true, self.now, &mut self.effects);
+        // The drain has already waited for the owed acknowledgements.
+        self.machine.close_now(&mut self.effects);
     }
 
     fn handle_item(&mut self, item: ClientItem, ctx: &mut Context<Self>) {
@@ -270,21 +278,7 @@ impl Client {
             }
             // The end of the connection is already reported.
             ClientItem::Close { .. } if self.lifecycle.is_closing() => {}
-            ClientItem::Close { reason_code, tell_shard } => {
-                self.flags.node_stopping = reason_code == ReasonCode::ServerShuttingDown;
-                if reason_code == ReasonCode::SessionTakenOver {
-                    self.ended = (Initiator::SessionTakenOver, Some(reason_code));
-                } else if !tell_shard {
-                    self.ended = (Initiator::Server, Some(reason_code));
-                }
-                if !tell_shard {
-                    // A pending CONNECT may have taken effect, so it must not be refused.
-                    self.machine.registration_unknown(&mut self.effects);
-                }
-                self.machine.disconnect(reason_code, reason_code.name(), tell_shard, now, &mut self.effects);
-                // Run the effects now, so that the first cause is the one reported.
-                self.run_effects(ctx);
-            }
+            ClientItem::Close { reason_code, tell_shard } => self.close(reason_code, tell_shard, ctx),
             ClientItem::Banned { reason } if self.admission.is_accepted() => self.ban(&reason),
             // The CONNECT has taken effect and produced an event, so the client is accepted first
             // and then disconnected.
@@ -294,6 +288,8 @@ impl Client {
             }),
             ClientItem::Settle { done } => self.extras.get_mut().takeover_flushes.push(done),
             ClientItem::Timeout => {
+                // A reload of the credentials also sends this item.
+                self.refresh_permissions();
                 if self.is_store_backlogged() {
                     // The broker is not reading, so the silence does not count against Keep Alive.
                     self.machine.restart_keep_alive(now);
@@ -317,16 +313,47 @@ impl Client {
         }
     }
 
+    /// Ends the connection on the order of its shard or its node.
+    fn close(&mut self, reason_code: ReasonCode, tell_shard: bool, ctx: &mut Context<Self>) {
+        if !self.has_ended() {
+            self.flags.node_stopping = reason_code == ReasonCode::ServerShuttingDown;
+            if reason_code == ReasonCode::SessionTakenOver {
+                self.ended = (Initiator::SessionTakenOver, Some(reason_code));
+            } else if !tell_shard {
+                self.ended = (Initiator::Server, Some(reason_code));
+            }
+            if !tell_shard && self.identity.is_some() {
+                // A pending CONNECT may have taken effect, so it must not be refused.
+                self.machine.registration_unknown(&mut self.effects);
+            }
+            self.machine.disconnect(reason_code, reason_code.name(), tell_shard, self.now, &mut self.effects);
+        }
+        if self.machine.closing_code().is_some() && matches!(reason_code, ReasonCode::ServerShuttingDown | ReasonCode::ServerBusy)
+        {
+            Self::close_within(OWED_ACKS_URGENT_MAX, ctx);
+        }
+        // Run the effects now, so that the first cause is the one reported.
+        self.run_effects(ctx);
+    }
+
     /// Disconnects a banned client. Banned (0x8A) is valid only in CONNACK (MQTT 5 section
     /// 3.14.2.1).
     fn ban(&mut self, reason: &str) {
         self.machine.disconnect(ReasonCode::AdministrativeAction, reason, true, self.now, &mut self.effects);
     }
 
-    /// Whether reading must wait because too many of the client's messages are not stored yet.
-    fn is_store_backlogged(&self) -> bool {
-        self.storing_bytes > STORING_BYTES_MAX
-            || (self.storing_bytes > STORING_BYTES_MIN && self.local.node().memory().storing.is_exceeded())
+    /// Whether the end of the connection is decided, although acknowledgements may still be owed.
+    fn has_ended(&self) -> bool {
+        self.machine.is_closed() || self.machine.closing_code().is_some()
+    }
+
+    /// Limits the time for which a connection that is ending waits for owed acknowledgements.
+    fn close_within(limit: Duration, ctx: &mut Context<Self>) {
+        ctx.run_later(limit, |client, ctx| {
+            client.machine.close_now(&mut client.effects);
+            client.run_effects(ctx);
+            client.wake();
+        });
     }
 
     /// Whether the socket should be read now.
@@ -394,8 +421,11 @@ impl Client {
         self.paused_since_ms.is_some() && self.machine.protocol().is_some()
     }
 
-    /// Removes this client from the node's gauges and counters, however the actor ends.
+    /// Removes this client from the node's gauges, counters and lists, however the actor ends.
     fn release_gauges(&mut self) {
+        if let Some(service) = self.local.node().auth_service() {
+            service.unwatch(self.connection.connection);
+        }
         let hivemq = &self.local.node().metrics.hivemq;
         if !self.flags.writable {
             hivemq.not_writable_current.dec();

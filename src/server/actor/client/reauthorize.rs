@@ -1,9 +1,10 @@
 //! Removes subscriptions that a client is no longer permitted to have, and the messages they
 //! queued.
 //!
-//! Permissions are checked on connect and on re-authentication. Forbidden subscriptions are removed
-//! before anything else is delivered. Queued messages that match no remaining subscription are
-//! dropped, with the reason that HiveMQ gives when an extension prevents a message.
+//! Permissions are checked on connect, on re-authentication and after the credentials file is
+//! reloaded. Forbidden subscriptions are removed before anything else is delivered. Queued messages
+//! that match no remaining subscription are dropped, with the reason that HiveMQ gives when an
+//! extension prevents a message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +13,11 @@ use actix::Context;
 use bytestring::ByteString;
 
 use crate::actor::context::ServerContext;
+use crate::actor::mailbox::inbox::Mailbox;
 use crate::actor::mailbox::messages::Identity;
 use crate::actor::shared;
 use crate::auth::Principal;
+use crate::auth::principal::Refreshed;
 use crate::cluster::SubmitError;
 use crate::mqtt::{Delivery, GroupId, QoS, ReasonCode, Source, SubscriptionFilter, topic_filter};
 use crate::replica::command::QueueStep;
@@ -112,6 +115,43 @@ impl Client {
         if withdrawn.0.is_empty() {
             self.withdrawn = None;
         }
+    }
+
+    /// Subscribes an accepted client to reloads of the credentials, and applies any that happened
+    /// during its login.
+    pub(super) fn follow_credentials(&mut self) {
+        if let Some(service) = self.local.node().auth_service().filter(|_| self.admission.is_accepted()) {
+            service.watch(self.connection.connection, Mailbox::new(Arc::clone(&self.inbox)));
+            self.refresh_permissions();
+        }
+    }
+
+    /// Gives the client the permissions that it has under the current credentials. It is
+    /// disconnected if its user is gone or its Will is forbidden, because only the end of a
+    /// connection can discard a Will.
+    pub(super) fn refresh_permissions(&mut self) {
+        let Some(service) = self.local.node().auth_service() else { return };
+        if !self.admission.is_accepted() || self.has_ended() {
+            return;
+        }
+        let reason = match service.refresh(&self.principal) {
+            Refreshed::Unchanged => return,
+            Refreshed::Changed(principal) if self.is_will_allowed(&principal) => {
+                self.reauthorize(&principal);
+                self.principal = Arc::new(principal);
+                return self.machine.set_principal(Arc::clone(&self.principal));
+            }
+            Refreshed::Changed(_) => "the will may not be published any more",
+            Refreshed::UserRemoved => "the user was removed",
+        };
+        self.flags.will_revoked = true;
+        self.machine.disconnect(ReasonCode::NotAuthorized, reason, true, self.now, &mut self.effects);
+    }
+
+    fn is_will_allowed(&self, principal: &Principal) -> bool {
+        let (Some(cluster), Some(identity)) = (self.local.node().cluster(), &self.identity) else { return true };
+        let will = |state: &State| Some(Arc::clone(&state.session(identity.client())?.will.as_ref()?.message));
+        cluster.read(identity.shard, will).flatten().is_none_or(|will| principal.may_publish(&will.topic, will.qos, will.retain))
     }
 
     /// Checks the session's subscriptions against new permissions.

@@ -75,6 +75,10 @@ pub(super) struct Flags {
     pub(super) flush_due: bool,
     /// The node is stopping or draining, so the disconnect is reported as UNSPECIFIED.
     pub(super) node_stopping: bool,
+    /// The client's messages wait for the Will of an earlier connection, and no packets are taken.
+    pub(super) awaits_will: bool,
+    /// The client has lost the permission to publish its Will.
+    pub(super) will_revoked: bool,
     /// The actor stopped normally, so `Drop` has nothing to clean up.
     pub(super) stopped: bool,
 }

@@ -1,8 +1,10 @@
 //! `ServerContext`, the state that all actors of a node share.
 
 pub mod flapping;
+pub(crate) mod held_connects;
 pub mod memory;
 pub mod prevented;
+pub(crate) mod recent_wills;
 pub mod render;
 pub mod resources;
 pub mod retain_order;
@@ -33,8 +35,10 @@ use crate::telemetry::EventLog;
 use crate::telemetry::metrics::Metrics;
 
 use flapping::FlappingDetector;
+use held_connects::HeldConnects;
 use memory::Memory;
 use prevented::Prevented;
+use recent_wills::RecentWills;
 use render::Renderer;
 use resources::Resources;
 use retain_order::RetainOrder;
@@ -77,6 +81,8 @@ pub struct ServerContext {
     /// Capacity reserved for retained messages that are not stored yet.
     pub retaining: RetainedReservations,
     pub detours: RetainOrder,
+    pub(crate) wills: RecentWills,
+    pub(crate) held_connects: HeldConnects,
     pub load: Load,
     /// Whether this node's declared shared subscriptions are in effect.
     pub has_declared: AtomicBool,
@@ -129,6 +135,8 @@ impl ServerContext {
             settling: PendingTakeovers::default(),
             retaining: RetainedReservations::default(),
             detours: RetainOrder::default(),
+            wills: RecentWills::default(),
+            held_connects: HeldConnects::default(),
             load: Load::default(),
             qos0_bytes: AtomicUsize::new(0),
             disk: DiskBudget::default(),

@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::actor::client::takeover;
+use crate::actor::client::{takeover, will_order};
 use crate::actor::context::ServerContext;
-use crate::actor::context::signal_bus::BusItem;
 use crate::actor::flow::disk_budget::Allowance;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ConsumerItem, GroupItem, HubItem};
@@ -52,6 +51,7 @@ impl Hooks for NodeHooks {
                 routing.set_declared(group, false);
             }
         });
+        will_order::on_shard_loaded(&self.0, shard, state);
         // A snapshot skips events, so connections must compare themselves with the new state.
         for hub in self.0.hubs() {
             hub.post(HubItem::Reconcile { shard });
@@ -211,7 +211,7 @@ impl NodeHooks {
                 }
             }
             Event::Unheard { .. } => {} // see `applied`
-            Event::Outbox { event, .. } => node.signals.post(BusItem::Outbox { event: Arc::clone(event) }),
+            Event::Outbox { position, event } => will_order::on_outbox_event(node, shard, *position, event),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::actor::context::state::Reserved;
 use crate::actor::mailbox::clock;
 use crate::actor::publish;
 use crate::cluster::Cluster;
-use crate::mqtt::{Message, ProtocolVersion, QoS, SubscriptionIds};
+use crate::mqtt::{Message, ProtocolVersion, PublishRefusal, QoS, SubscriptionIds};
 use crate::replica::{Position, ShardId};
 use crate::signal::{DropReason, Receiver};
 use crate::telemetry::RateLimited;
@@ -64,14 +64,20 @@ pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Ca
     Capacity::There(reserved)
 }
 
+/// Whether the limits leave no room for this message now.
+pub(crate) fn refuses(node: &ServerContext, message: &Message) -> bool {
+    message.retain && node.cluster().is_some_and(|cluster| matches!(reserve(node, cluster, message), Capacity::Full))
+}
+
 /// Whether a refusal can be reported to the publisher. If not, the message is acknowledged and
 /// delivered to current subscribers, but not retained.
 pub fn can_reject(protocol: ProtocolVersion, qos: QoS) -> bool {
     protocol.is_v5() && qos != QoS::AtMostOnce
 }
 
-/// Signals that a message was not retained.
+/// Counts and signals that a message was not retained.
 pub fn raise_not_retained(node: &ServerContext, message: &Arc<Message>) {
+    node.metrics.own.publish_refused(PublishRefusal::RetainedLimit);
     let lost = publish::delivery(message, message.qos, true, SubscriptionIds::new());
     let receiver = Receiver::Consumer(Receiver::RETAINED.into());
     node.signals.dropped(&lost, receiver, DropReason::RetainedMessageLimitReached, clock::wall_ms());

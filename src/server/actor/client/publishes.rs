@@ -1,0 +1,193 @@
+//! Routes the client's messages, answers the session machine, and counts refusals.
+
+use std::sync::Arc;
+
+use actix::Context;
+
+use crate::actor::mailbox::clock;
+use crate::actor::publish::{self, Published, retained_limits};
+use crate::cluster::PublishSequence;
+use crate::mqtt::packet::PacketId;
+use crate::mqtt::{Message, PublishRefusal, ReasonCode, SubscriptionIds};
+use crate::replica::{Command, State};
+use crate::session::Ticket;
+use crate::signal::{DropReason, Receiver};
+
+use super::Client;
+use super::will_order::EarlierWills;
+
+/// Reading from a client pauses while more than this many bytes of its messages wait to be stored.
+pub(super) const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// A client with no more than this waiting is read even if the node's budget for such bytes is used up.
+pub(super) const STORING_BYTES_MIN: usize = 16 * 1024;
+/// A larger message counts as this size. One message of any size therefore does not pause reading,
+/// so the client's pings are answered, but two large ones do.
+const COUNTED_BYTES_MAX: usize = STORING_BYTES_MAX / 4 * 3;
+
+/// The fields of an `Effect::Publish`.
+#[derive(Debug)]
+pub(super) struct PublishRequest {
+    pub(super) ticket: Ticket,
+    pub(super) message: Arc<Message>,
+    pub(super) receive: Option<PacketId>,
+}
+
+impl Client {
+    /// Whether reading must wait for the client's earlier messages or Wills.
+    pub(super) fn is_store_backlogged(&self) -> bool {
+        self.storing_bytes > STORING_BYTES_MAX
+            || (self.storing_bytes > STORING_BYTES_MIN && self.local.node().memory().storing.is_exceeded())
+            || self.flags.awaits_will
+    }
+
+    /// Disconnects if one of the client's messages was not stored, although its result may be
+    /// waiting behind earlier requests. The client then sends the message again.
+    pub(super) fn close_if_broken(&mut self, ctx: &mut Context<Self>) {
+        if self.is_sequence_broken() && !self.has_ended() {
+            self.unavailable();
+            self.run_effects(ctx);
+        }
+    }
+
+    fn is_sequence_broken(&self) -> bool {
+        self.sequence.as_ref().is_some_and(|sequence| sequence.is_broken())
+    }
+
+    pub(super) fn count_refusal(&self, refusal: PublishRefusal) {
+        self.local.node().metrics.own.publish_refused(refusal);
+    }
+
+    pub(super) fn publish(&mut self, request: PublishRequest) {
+        if self.sequence.is_none() {
+            let sequence = self.sequence.insert(Arc::default());
+            if let Some(waker) = &self.waker {
+                sequence.register(waker);
+            }
+            self.await_earlier_wills();
+        }
+        if self.flags.awaits_will {
+            self.extras.get_mut().held.push(request);
+        } else {
+            self.route(request);
+        }
+    }
+
+    /// Holds back the client's messages if they could overtake the Will of an earlier connection.
+    fn await_earlier_wills(&mut self) {
+        let node = self.local.node();
+        let Some(earlier) = self.identity.as_ref().and_then(|identity| EarlierWills::pending(node, identity)) else { return };
+        self.flags.awaits_will = true;
+        self.defer(earlier.wait(Arc::clone(node), self.connection), |in_effect, client, ctx| {
+            client.flags.awaits_will = false;
+            // After the end of this connection, its messages would follow its own Will.
+            let may_route = in_effect && !client.has_ended();
+            for request in std::mem::take(&mut client.extras.get_mut().held) {
+                if may_route { client.route(request) } else { client.not_stored() }
+            }
+            client.run_effects(ctx);
+        });
+    }
+
+    fn route(&mut self, PublishRequest { ticket, message, receive }: PublishRequest) {
+        let Some(sequence) = self.sequence.as_ref().filter(|sequence| !sequence.is_broken()) else {
+            // This message would overtake an earlier one that the client must send again.
+            return self.not_stored();
+        };
+        let node = self.local.node();
+        if let Some(identity) = &self.identity
+            && node.settings.prevented.is_inbound(&message.topic, identity.client())
+        {
+            // As in HiveMQ, the message is acknowledged normally, and the dropped signal names the
+            // publisher because there is no receiver.
+            let kept_back = publish::delivery(&message, message.qos, message.retain, SubscriptionIds::new());
+            let (receiver, reason) = (Receiver::Client(identity.client().clone()), DropReason::ExtensionPreventedInbound);
+            node.signals.dropped(&kept_back, receiver, reason, clock::wall_ms());
+            self.count_refusal(PublishRefusal::Prevented);
+            return self.answer_publish(ticket, ReasonCode::Success);
+        }
+        let can_reject =
+            self.identity.as_ref().is_some_and(|identity| retained_limits::can_reject(identity.facts.protocol, message.qos));
+        match self.submit(&message, receive, can_reject, sequence) {
+            Published::Done(code @ ReasonCode::QuotaExceeded) if can_reject && retained_limits::refuses(node, &message) => {
+                self.count_refusal(PublishRefusal::RetainedLimit);
+                self.machine.handle_published(ticket, code, self.now, &mut self.effects);
+            }
+            Published::Done(code) => self.answer_publish(ticket, code),
+            Published::Stored(stored) => {
+                let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
+                self.storing_bytes += bytes;
+                let charge = self.local.node().memory().storing.charge(message.payload.len());
+                self.defer(stored, move |stored, client, ctx| {
+                    client.storing_bytes -= bytes;
+                    drop(charge);
+                    match stored {
+                        // No acknowledgement can carry this code. The shard closes the connection.
+                        Ok(ReasonCode::SessionTakenOver) => client.count_refusal(PublishRefusal::NotStored),
+                        Ok(code) => client.answer_publish(ticket, code),
+                        Err(_) => {
+                            client.not_stored();
+                            // Earlier results are handled, and later ones must not overtake this one.
+                            client.machine.close_now(&mut client.effects);
+                        }
+                    }
+                    client.run_effects(ctx);
+                });
+            }
+        }
+    }
+
+    fn submit(
+        &self,
+        message: &Arc<Message>,
+        receive: Option<PacketId>,
+        can_reject: bool,
+        sequence: &Arc<PublishSequence>,
+    ) -> Published {
+        let node = self.local.node();
+        match (receive, &self.identity) {
+            (Some(packet_id), Some(identity)) => {
+                publish::receive(node, message, (identity.client(), self.connection, packet_id), can_reject, sequence)
+            }
+            _ => publish::publish(node, message, can_reject, Some(sequence)),
+        }
+    }
+
+    fn answer_publish(&mut self, ticket: Ticket, code: ReasonCode) {
+        if code.is_error() {
+            self.count_refusal(PublishRefusal::of(code));
+        }
+        self.machine.handle_published(ticket, code, self.now, &mut self.effects);
+    }
+
+    /// Disconnects without an acknowledgement, so the client sends the message again.
+    fn not_stored(&mut self) {
+        self.count_refusal(PublishRefusal::NotStored);
+        self.unavailable();
+    }
+
+    pub(super) fn release(&mut self, ticket: Ticket, packet_id: PacketId) {
+        let Some(identity) = &self.identity else { return };
+        let command = Command::Release { client: identity.client().clone(), connection: self.connection, packet_id };
+        let Some(cluster) = self.local.node().cluster() else { return };
+        let submitted = cluster.submit(identity.shard, command);
+        self.defer(submitted, move |outcome, client, ctx| {
+            match outcome {
+                Ok(_) if client.is_released(packet_id) => client.machine.handle_released(ticket, client.now, &mut client.effects),
+                Ok(_) => {} // the connection was taken over, and `Close` will follow
+                Err(_) => client.unavailable(),
+            }
+            client.run_effects(ctx);
+        });
+    }
+
+    /// Whether an applied `Release` took effect. The shard ignores it after a takeover. A PUBCOMP
+    /// would then let the client reuse the identifier, and the shard would discard that message as a
+    /// resend.
+    fn is_released(&self, packet_id: PacketId) -> bool {
+        let (node, Some(identity)) = (self.local.node(), &self.identity) else { return false };
+        let own = (self.connection.node, self.connection.incarnation, self.connection.connection);
+        let is_gone = |state: &State| state.session(identity.client()).is_none_or(|s| !s.received.contains(&packet_id.get()));
+        node.routing.client(identity.client()).is_some_and(|route| route.state().connection == Some(own))
+            || node.cluster().and_then(|cluster| cluster.read(identity.shard, is_gone)) == Some(true)
+    }
+}

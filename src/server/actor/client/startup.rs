@@ -1,0 +1,73 @@
+//! Holds a CONNECT while the node starts.
+//!
+//! The listeners open before the node is ready. Scripts and containers wait for the port and then
+//! connect once, so a refusal would fail them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use actix_rt::time::{sleep, timeout};
+
+use crate::actor::context::ServerContext;
+use crate::session::{RefuseConnections, Registration};
+
+use super::Client;
+
+/// How long a CONNECT waits before it is refused with 0x88.
+const HOLD_MAX: Duration = Duration::from_secs(10);
+/// The interval between checks grows by a millisecond for each `HELD_PER_MS` waiting CONNECTs.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const HELD_PER_MS: usize = 50;
+
+impl Client {
+    /// Registers the connection, after waiting for a starting node if the limits allow it.
+    pub(super) fn register_when_started(&mut self, registration: Registration) {
+        let node = self.local.node();
+        // A client that is redirected gets in sooner on the other server.
+        let redirects =
+            || node.settings.session.server_reference.as_ref().is_some_and(|to| to.refuse != RefuseConnections::Never);
+        let held = (is_starting(node) && !redirects()).then(|| node.held_connects.hold(size_bytes(&registration)));
+        let Some(held) = held.flatten() else { return self.register(registration) };
+        self.defer(started(Arc::clone(node)), move |(), client, ctx| {
+            drop(held);
+            if client.transport.is_closed_by_peer() {
+                // The client gave up. This CONNECT must not take over the connection it has by now.
+                client.machine.registration_unknown(&mut client.effects);
+            }
+            if !client.machine.is_closed() {
+                // A node may get a new incarnation while it starts.
+                client.connection = client.local.node().connection_ref(client.connection.connection);
+                client.register(registration);
+            }
+            client.run_effects(ctx);
+        });
+    }
+}
+
+/// Whether the node has never served and still intends to.
+fn is_starting(node: &ServerContext) -> bool {
+    node.cluster().is_some_and(|cluster| {
+        let has_served = cluster.has_been_ready() && node.has_declared.load(Ordering::Acquire);
+        !has_served && !cluster.is_draining_or_stopping()
+    })
+}
+
+/// Resolves when the start is over, or after `HOLD_MAX`.
+async fn started(node: Arc<ServerContext>) {
+    let polled = async {
+        while is_starting(&node) {
+            sleep(POLL_INTERVAL + Duration::from_millis((node.held_connects.count() / HELD_PER_MS) as u64)).await;
+        }
+    };
+    _ = timeout(HOLD_MAX, polled).await;
+}
+
+/// The memory of the fields whose size the client chooses.
+fn size_bytes(registration: &Registration) -> usize {
+    let properties = registration.user_properties.iter().map(|pair| size_of_val(pair) + pair.0.len() + pair.1.len());
+    registration.client_id.len()
+        + registration.username.as_ref().map_or(0, |name| name.len())
+        + registration.will.as_ref().map_or(0, |will| will.message.size_bytes())
+        + properties.sum::<usize>()
+}

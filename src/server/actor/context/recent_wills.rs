@@ -1,0 +1,185 @@
+//! The Wills that shards have published recently, by client id.
+//!
+//! A client's next connection looks here before it publishes, so that it does not overtake the Will
+//! of an earlier one. Every node keeps the list, because the client may reconnect to any of them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytestring::ByteString;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::mqtt::{Message, QoS};
+use crate::replica::{Position, ShardId};
+
+/// A Will is remembered at least this long, because a node that lags may not have delivered it yet.
+const REMEMBERED: Duration = Duration::from_secs(30);
+/// Above this size, the oldest Wills are forgotten early. It is enough for more Wills than the
+/// outboxes hold before reads pause.
+const BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The memory of an entry, without its client id and topic.
+const ENTRY_BYTES: usize = 256;
+
+/// Client id and topic.
+type Key = (ByteString, ByteString);
+
+/// The latest Will of one client on one topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RecentWill {
+    pub(crate) topic: ByteString,
+    pub(crate) qos: QoS,
+    pub(crate) retain: bool,
+    /// Its position in the outbox of the client's shard.
+    pub(crate) position: Position,
+}
+
+#[derive(Default)]
+pub(crate) struct RecentWills(Mutex<Entries>);
+
+#[derive(Default)]
+struct Entries {
+    wills: BTreeMap<Key, RecentWill>,
+    /// All recorded Wills, oldest first, including those that a later one has replaced in `wills`.
+    history: VecDeque<Recorded>,
+    bytes: usize,
+}
+
+struct Recorded {
+    key: Key,
+    shard: ShardId,
+    position: Position,
+    at: Instant,
+}
+
+impl RecentWills {
+    /// Remembers a Will that is in the outbox of `shard`.
+    pub(crate) fn record(&self, shard: ShardId, position: Position, will: &Message) {
+        let Some(client) = will.publisher() else { return };
+        // Copies, because the originals may be slices of a large packet.
+        let key: Key = (ByteString::from(&**client), ByteString::from(&*will.topic));
+        let recent = RecentWill { topic: key.1.clone(), qos: will.qos, retain: will.retain, position };
+        let mut entries = self.0.lock();
+        entries.bytes += size_bytes(&key);
+        entries.history.push_back(Recorded { key: key.clone(), shard, position, at: Instant::now() });
+        let known = entries.wills.entry(key).or_insert_with(|| recent.clone());
+        // The entry also stands for the earlier Wills, which may have more receivers.
+        (known.qos, known.retain) = (known.qos.max(recent.qos), known.retain || recent.retain);
+        known.position = known.position.max(position);
+        while entries.bytes > BYTES_MAX {
+            entries.forget_oldest();
+        }
+    }
+
+    /// The recent Wills of a client.
+    pub(crate) fn of(&self, client: &ByteString) -> Vec<RecentWill> {
+        let entries = self.0.lock();
+        let from_client = entries.wills.range((client.clone(), ByteString::new())..);
+        from_client.take_while(|((of, _), _)| of == client).map(|(_, will)| will.clone()).collect()
+    }
+
+    /// Forgets Wills that are known to have taken effect everywhere.
+    pub(crate) fn forget(&self, client: &ByteString, wills: &[RecentWill]) {
+        let mut entries = self.0.lock();
+        for will in wills {
+            entries.remove(&(client.clone(), will.topic.clone()), will.position);
+        }
+    }
+
+    /// Forgets old Wills that have left their outbox. `trimmed` returns the last trimmed position of
+    /// each shard. It is called without the lock, because `record` can run under a shard's lock.
+    pub(crate) fn forget_old(&self, trimmed: impl FnOnce() -> Vec<Position>) {
+        let is_old = |recorded: &Recorded| recorded.at.elapsed() >= REMEMBERED;
+        if !self.0.lock().history.front().is_some_and(is_old) {
+            return;
+        }
+        let trimmed = trimmed();
+        let is_trimmed =
+            |recorded: &Recorded| trimmed.get(usize::from(recorded.shard.0)).is_some_and(|to| recorded.position <= *to);
+        let mut entries = self.0.lock();
+        while entries.history.front().is_some_and(|oldest| is_old(oldest) && is_trimmed(oldest)) {
+            entries.forget_oldest();
+        }
+        if entries.history.is_empty() {
+            entries.history = VecDeque::new();
+        }
+    }
+}
+
+impl Entries {
+    fn forget_oldest(&mut self) {
+        if let Some(oldest) = self.history.pop_front() {
+            self.bytes -= size_bytes(&oldest.key);
+            self.remove(&oldest.key, oldest.position);
+        }
+    }
+
+    /// Removes an entry, unless a later Will has replaced it.
+    fn remove(&mut self, key: &Key, position: Position) {
+        if self.wills.get(key).is_some_and(|will| will.position == position) {
+            self.wills.remove(key);
+        }
+    }
+}
+
+fn size_bytes((client, topic): &Key) -> usize {
+    ENTRY_BYTES + client.len() + topic.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actor::fixture::message;
+    use crate::mqtt::Origin;
+
+    fn at(index: u64) -> Position {
+        Position { index, ordinal: 1 }
+    }
+
+    fn record(wills: &RecentWills, index: u64, client: &str, topic: &str) {
+        let will = Message { topic: topic.into(), origin: Origin::Client(client.into()), ..Message::clone(&message(0)) };
+        wills.record(ShardId(0), at(index), &will);
+    }
+
+    fn indexes(wills: &RecentWills, client: &str) -> Vec<u64> {
+        wills.of(&client.into()).iter().map(|will| will.position.index).collect()
+    }
+
+    #[test]
+    fn a_client_has_the_latest_will_of_each_topic() {
+        let wills = RecentWills::default();
+        for (index, client, topic) in [(1, "a", "t"), (2, "a", "u"), (3, "ab", "t")] {
+            record(&wills, index, client, topic);
+        }
+        let before = wills.of(&"a".into());
+        record(&wills, 4, "a", "t");
+        assert_eq!((indexes(&wills, "a"), indexes(&wills, "ab"), indexes(&wills, "b")), (vec![4, 2], vec![3], vec![]));
+        wills.forget(&"a".into(), &before);
+        assert_eq!(indexes(&wills, "a"), [4], "a later Will stays");
+    }
+
+    #[test]
+    fn a_will_is_forgotten_once_it_is_old_and_has_left_the_outbox() {
+        let wills = RecentWills::default();
+        record(&wills, 1, "a", "t");
+        record(&wills, 2, "b", "t");
+        wills.forget_old(|| vec![at(2)]);
+        assert_eq!(indexes(&wills, "a"), [1]);
+        wills.0.lock().history.iter_mut().for_each(|recorded| recorded.at -= REMEMBERED);
+        wills.forget_old(|| vec![at(1)]);
+        assert_eq!((indexes(&wills, "a"), indexes(&wills, "b")), (vec![], vec![2]));
+        wills.forget_old(|| vec![at(2)]);
+        assert_eq!(wills.0.lock().bytes, 0);
+    }
+
+    #[test]
+    fn the_oldest_wills_are_forgotten_at_the_byte_limit() {
+        let wills = RecentWills::default();
+        let topic = "t".repeat(65_535);
+        for index in 1..=1_100 {
+            record(&wills, index, &index.to_string(), &topic);
+        }
+        assert!(wills.0.lock().bytes <= BYTES_MAX);
+        assert_eq!((indexes(&wills, "1"), indexes(&wills, "1100")), (vec![], vec![1_100]));
+    }
+}
