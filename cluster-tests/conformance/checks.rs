@@ -55,8 +55,7 @@ fn names(stdout: &str) -> Vec<String> {
     checks.filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
 }
 
-/// Runs checks, and reruns each failed one alone. Some checks allow only a few hundred milliseconds,
-/// which a busy machine can miss. `make test` reports each rerun.
+/// Runs each check once, and panics if any fails.
 pub fn run_checks(target: Target, which: Which<'_>) -> Outcome {
     let mut outcome = Outcome::default();
     match which {
@@ -82,22 +81,12 @@ fn take(outcome: &mut Outcome, target: Target, arguments: &[&str]) {
         match verdict {
             "PASS" => _ = outcome.passed.insert(name.to_owned()),
             "SKIP" => _ = outcome.skipped.insert(name.to_owned(), why.trim().to_owned()),
-            "FAIL" => {
-                println!("{line}");
-                failed.push(name.to_owned());
-            }
+            "FAIL" => failed.push(line),
             _ => {}
         }
     }
     println!("{}", finished.stdout.lines().last().unwrap_or_default());
-    assert!(finished.code == Some(0) || !failed.is_empty(), "{}\n{}", finished.stdout, finished.stderr);
-    for name in failed {
-        assert!(!name.ends_with("/observed"), "a packet of any check broke {name}:\n{}", finished.stdout);
-        report(&format!("rerun-{}-{}.txt", target.mqtt.port(), name.replace('/', "-")), &format!("rerun alone: {name}\n"));
-        let alone = normative(target, &["--only", &name, "--jobs", "1", "--quiet", "1.5"]);
-        assert_eq!(alone.code, Some(0), "{}\n{}", alone.stdout, alone.stderr);
-        outcome.passed.insert(name);
-    }
+    assert_eq!(finished.code, Some(0), "failed checks:\n{}\n{}", failed.join("\n"), finished.stderr);
 }
 
 fn normative(target: Target, arguments: &[&str]) -> Finished {
@@ -106,7 +95,7 @@ fn normative(target: Target, arguments: &[&str]) -> Finished {
     command.args(["--ws", &target.websocket.port().to_string()]).args(target.arguments).args(arguments);
     command.arg("--known").arg(repository().join("cluster-tests/conformance/known_failures.txt"));
     // Longer than the defaults, because other tests share the machine.
-    command.args(["--wait", "6", "--slack", "5"]);
+    command.args(["--wait", "10", "--slack", "5"]);
     run(&mut command, WITHIN)
 }
 

@@ -12,7 +12,7 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
 const MESSAGES: u16 = 200;
-/// Within the broker's default Receive Maximum of 10 unfinished messages.
+/// Within the broker's Receive Maximum.
 const AT_A_TIME: u16 = 9;
 
 /// Acknowledgements keep the order of the messages, even if some routes take longer than others
