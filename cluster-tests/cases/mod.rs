@@ -102,7 +102,7 @@ const CASES: &[(u16, &str)] = &[
     (100, "A connect storm with timeouts and retries converges."),
     (101, "A will needs permission for its topic."),
     (103, "A permission for a literal topic covers no other topic."),
-    (104, "A resumed session loses revoked permissions."),
+    (104, "A connected client and a resumed session lose revoked permissions."),
     (106, "A retained topic costs little more memory than its payload."),
     (107, "Subscribers to `#` do not copy the retained messages."),
     (108, "A slow QoS 0 subscriber uses bounded memory."),
@@ -237,7 +237,13 @@ const TESTS: &[(u16, Where)] = &[
     (99, Tests(&["node::authentication::those_who_try_again_and_again_are_held_off_and_nobody_else_is"])),
     (101, Tests(&["cases::permissions::a_will_that_its_client_may_not_publish_is_refused_with_its_connect"])),
     (103, Tests(&["cases::permissions::a_permission_for_a_literal_topic_is_for_no_other"])),
-    (104, Tests(&["cases::permissions::a_resumed_session_loses_what_its_client_may_not_have_any_more"])),
+    (
+        104,
+        Tests(&[
+            "cases::permissions::a_resumed_session_loses_what_its_client_may_not_have_any_more",
+            "defaults::logins::a_connected_client_loses_revoked_rights_at_the_reload",
+        ]),
+    ),
     (106, Tests(&["cases::memory::a_retained_topic_costs_little_more_than_its_bytes"])),
     (107, Tests(&["cases::memory::slow_subscribers_of_all_retained_messages_do_not_copy_them"])),
     (108, Tests(&["cases::memory::a_slow_qos_0_subscriber_is_bounded_and_its_drops_are_told"])),

@@ -77,9 +77,9 @@ async fn a_permission_for_a_literal_topic_is_for_no_other() {
     watcher.nothing().await;
 }
 
-/// Case 104: a connected client keeps the permissions it logged in with. When its session is
-/// resumed, subscriptions that are no longer allowed are removed. Messages that matched only those
-/// are dropped and reported.
+/// Case 104: a connected client loses a revoked subscription when the file is reloaded, and an
+/// offline session when it is resumed. Queued messages that matched only such a subscription are
+/// dropped and reported.
 #[tokio::test]
 async fn a_resumed_session_loses_what_its_client_may_not_have_any_more() {
     let _permit = acquire(Weight::Node);
@@ -116,8 +116,9 @@ async fn a_resumed_session_loses_what_its_client_may_not_have_any_more() {
         Client::try_connect(address, &changed(user(ProtocolVersion::V5, "u").named("probe"))).await.ok()
     })
     .await;
-    publisher.publish("t", b"kept", QoS::AtLeastOnce).await;
-    assert_eq!(stays.text().await, "kept", "who is connected keeps its rights");
+    super::kit::wait_metric(&node, "troupemq_subscriptions_withdrawn_total", |count| count == 1.0);
+    publisher.publish("t", b"revoked", QoS::AtLeastOnce).await;
+    stays.nothing().await;
     match Client::try_connect(address, &user(ProtocolVersion::V5, "u").named("stays")).await {
         Err(ConnectError::Refused(connack)) => assert_eq!(connack.reason_code, ReasonCode::NotAuthorized),
         other => panic!("the old password: {:?}", other.err()),
@@ -157,7 +158,8 @@ async fn a_resumed_session_loses_what_its_client_may_not_have_any_more() {
         let code = publisher.publish(topic, b"", QoS::AtLeastOnce).await;
         assert_eq!(code, ReasonCode::NoMatchingSubscribers, "{topic}");
     }
-    assert_eq!(node.metric("troupemq_subscriptions_withdrawn_total"), 6.0);
+    assert_eq!(node.metric("troupemq_subscriptions_withdrawn_total"), 7.0);
+    assert_eq!(node.metric("troupemq_deliveries_prevented_total"), 6.0);
     assert_eq!(node.metric("com_hivemq_messages_dropped_count"), 6.0);
     let log = std::fs::read_to_string(node.data().join("log/event.log")).expect("an event log");
     for version in versions {

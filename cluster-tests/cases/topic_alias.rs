@@ -59,5 +59,5 @@ async fn a_publishers_topic_alias_stays_with_its_connection() {
     let mut packet = publish("", b"", QoS::AtMostOnce);
     packet.properties.topic_alias = Some(5);
     again.start_publish(packet).await.expect("sent");
-    assert_eq!(again.closed().await, Some(troupemq_mqtt::ReasonCode::TopicAliasInvalid));
+    assert_eq!(again.closed().await, Some(troupemq_mqtt::ReasonCode::ProtocolError));
 }

@@ -15,7 +15,7 @@ use crate::harness::{SOON, wait};
 
 /// The minimum number of messages. Publishing continues for as long as nodes are killed.
 const MESSAGES_MIN: usize = 500;
-/// Unacknowledged messages at a time. The broker's Receive Maximum is 10.
+/// Unacknowledged messages at a time.
 const WINDOW: usize = 8;
 
 /// Case 11: nodes restart in turn under load.

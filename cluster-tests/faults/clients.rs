@@ -18,7 +18,7 @@ use crate::harness::client::{Client, Gone, Options, Session, publish};
 const PATIENCE: Duration = Duration::from_secs(4);
 /// An idle client pings after this long.
 const SILENCE: Duration = Duration::from_secs(1);
-/// Unacknowledged messages at a time. The broker's Receive Maximum is 10.
+/// Unacknowledged messages at a time.
 const WINDOW: usize = 8;
 
 /// How often, and for how long, a connection that was taken over is probed.

@@ -27,10 +27,15 @@ async fn watcher(trio: &Trio) -> Client {
 
 /// Counts each will. Waits for `count` of them, and then for duplicates.
 async fn wills(watcher: &mut Client, count: usize) -> BTreeMap<String, usize> {
+    wills_until(watcher, count, Instant::now()).await
+}
+
+/// Like `wills`, but listens at least until `until`.
+async fn wills_until(watcher: &mut Client, count: usize, until: Instant) -> BTreeMap<String, usize> {
     let mut wills = BTreeMap::new();
     let mut total = 0;
     loop {
-        let within = if total < count { 2 * SOON } else { REST };
+        let within = if total < count { 2 * SOON } else { REST + until.saturating_duration_since(Instant::now()) };
         match watcher.try_message(within).await {
             Ok(message) => *wills.entry(String::from_utf8_lossy(&message.payload).into_owned()).or_default() += 1,
             Err(Gone::Timeout) => return wills,
@@ -122,13 +127,15 @@ async fn wills_due_while_all_nodes_are_down_come_once_when_they_are_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_wills_of_a_node_that_is_killed_or_stopped_come_once() {
     const OF_NODE: usize = 100;
+    /// Longer than a failover and the reconnects.
+    const RETURN_DELAY_S: u32 = 12;
     let mut trio = Trio::ready(Weight::Cluster);
     let mut watcher = watcher(&trio).await;
     for kill in [true, false] {
         let options = |number: usize| {
             let id = format!("mourned-{kill}-{number}");
             // Clients whose number is divisible by 10 return in time.
-            let delay_s = if number.is_multiple_of(10) { 60 } else { u32::from(number.is_multiple_of(2)) };
+            let delay_s = if number.is_multiple_of(10) { RETURN_DELAY_S } else { u32::from(number.is_multiple_of(2)) };
             Options::v5(&id).persistent().will(&format!("wills/{id}"), &id, delay_s)
         };
         let mut clients = Vec::new();
@@ -137,17 +144,23 @@ async fn all_wills_of_a_node_that_is_killed_or_stopped_come_once() {
         }
         tokio::task::block_in_place(|| if kill { trio.nodes[1].kill() } else { assert!(trio.nodes[1].stop().success()) });
         drop(clients);
+        let mut returned = Vec::new();
         for number in (0..OF_NODE).step_by(10) {
             let back = resume(&trio, &[2, 0], &options(number), Session::default()).await;
             assert!(back.session_present(), "{number}");
-            back.disconnect().await;
+            returned.push(back);
         }
+        // Every old connection has ended by now, so a will that was not cancelled is due by then.
+        let all_due = Instant::now() + Duration::from_secs(RETURN_DELAY_S.into());
         let expected: Vec<String> = (0..OF_NODE)
             .filter(|number| !number.is_multiple_of(10))
             .map(|number| options(number).client_id().to_owned())
             .collect();
-        let came = wills(&mut watcher, expected.len()).await;
+        let came = wills_until(&mut watcher, expected.len(), all_due).await;
         assert_once(&came, &expected, if kill { "killed" } else { "stopped" });
+        for back in returned {
+            back.disconnect().await;
+        }
         tokio::task::block_in_place(|| {
             trio.nodes[1].launch();
             trio.wait_ready();

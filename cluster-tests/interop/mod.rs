@@ -1,5 +1,5 @@
 //! Interoperability tests with third-party MQTT clients.
 
-mod javascript;
+pub mod javascript;
 mod mosquitto;
 mod python;

@@ -418,7 +418,7 @@ async fn changed_credentials_hold_for_who_comes_next_and_bad_ones_change_nothing
     .await;
     assert_eq!(narrow.subscribe("dev/ann/#", QoS::AtMostOnce).await, ReasonCode::NotAuthorized);
     assert_eq!(refusal(&node, &old.named("another")).await.0, ReasonCode::NotAuthorized);
-    assert_eq!(connected.subscribe("dev/ann/#", QoS::AtMostOnce).await, ReasonCode::Success, "keeps what it had");
+    assert_eq!(connected.subscribe("dev/ann/#", QoS::AtMostOnce).await, ReasonCode::NotAuthorized, "a connected client too");
     let archived = wait::until("the old file is archived", SOON, || files.archived().pop());
     assert!(std::fs::read_to_string(archived).expect("a file").contains("carol"));
 }
@@ -443,8 +443,6 @@ async fn a_client_that_authenticates_again_loses_subscriptions_that_it_may_not_h
         Some(Client::connect(node.mqtt(), &root("publisher")).await)
     })
     .await;
-    publisher.publish("dev/carol/x", b"before", QoS::AtLeastOnce).await;
-    assert_eq!(client.text().await, "before", "until then it keeps what it had");
     client.send(&auth(ReasonCode::ReAuthenticate, method, &scram.first())).await.expect("sent");
     let data = challenge(&mut client, method, ReasonCode::ContinueAuthentication).await;
     client.send(&further(method, &scram.last(&data).0)).await.expect("sent");

@@ -171,7 +171,7 @@ async fn limits_are_announced_to_mqtt_5_clients() {
     let properties = client.connack.expect("CONNACK").properties;
     assert_eq!(properties.maximum_qos, Some(QoS::AtLeastOnce));
     assert_eq!(properties.maximum_packet_size, Some(PACKET_MAX as u32));
-    assert_eq!((properties.receive_maximum, properties.topic_alias_maximum), (Some(10), Some(2)));
+    assert_eq!((properties.receive_maximum, properties.topic_alias_maximum), (Some(1024), Some(2)));
     for available in [
         properties.retain_available,
         properties.wildcard_subscription_available,

@@ -130,7 +130,7 @@ async fn no_more_than_1000_messages_are_put_onto_sockets_that_are_not_writable()
     while node.metric(NOT_WRITABLE) == 0.0 {
         assert!(sent < 20_000, "{sent} messages are sent and none dropped");
         for _ in 0..20 {
-            // As many as the broker's Receive Maximum allows.
+            // In bursts of ten.
             for _ in 0..10 {
                 publisher.start_publish(publish("flood", &[b'x'; 3_000], QoS::AtLeastOnce)).await.expect("sent");
             }

@@ -1,0 +1,80 @@
+//! The Will of an ended connection takes effect before anything that the next connection publishes.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use tokio::task::JoinSet;
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{ProtocolVersion, QoS};
+
+use crate::harness::client::{Client, Options, publish};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::trio::Trio;
+use crate::harness::{SOON, wait};
+
+const VERSIONS: [ProtocolVersion; 3] = [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1, ProtocolVersion::V5];
+const LEVELS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
+/// Each combination of version, QoS, kind of session and kind of ending occurs three times.
+const DEVICES: usize = 3 * 3 * 2 * 2 * 3;
+
+#[tokio::test]
+async fn the_birth_message_follows_the_old_will_on_one_node() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config { addons: false, ..Config::default() });
+    check(&[node.mqtt()]).await;
+}
+
+#[tokio::test]
+async fn the_birth_message_follows_the_old_will_across_nodes() {
+    let trio = Trio::ready(Weight::Cluster);
+    check(&trio.all_mqtt()).await;
+}
+
+async fn check(nodes: &[SocketAddr]) {
+    let mut watchers = Vec::new();
+    for (index, node) in nodes.iter().enumerate() {
+        for options in [Options::v5(&format!("clean-{index}")), Options::v3(&format!("kept-{index}")).persistent()] {
+            let mut watcher = Client::connect(*node, &options).await;
+            watcher.subscribe("state/#", QoS::ExactlyOnce).await;
+            watchers.push((options.client_id().to_owned(), watcher));
+        }
+    }
+    let devices = (0..DEVICES).map(|number| reconnect(nodes.to_vec(), number)).collect::<JoinSet<_>>().join_all().await;
+    for (name, watcher) in &mut watchers {
+        let mut seen: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for _ in 0..2 * DEVICES {
+            let message = watcher.message().await;
+            seen.entry(message.topic.to_string()).or_default().push(String::from_utf8_lossy(&message.payload).into_owned());
+        }
+        seen.retain(|_, states| *states != ["Offline", "Online"]);
+        assert!(seen.is_empty(), "{name} saw {seen:?}");
+    }
+    // Nothing acknowledges a retained QoS 0 message, so it may still be on its way.
+    wait::until_async("all devices are retained as Online", SOON, async || {
+        let mut dashboard = Client::connect(nodes[0], &Options::v5("dashboard")).await;
+        dashboard.subscribe("state/#", QoS::AtMostOnce).await;
+        for _ in 0..DEVICES {
+            (&*dashboard.try_message(SOON / 10).await.ok()?.payload == b"Online").then_some(())?;
+        }
+        Some(())
+    })
+    .await;
+    drop(devices);
+}
+
+/// Connects twice with a retained Will, and publishes the birth message on the second connection.
+async fn reconnect(nodes: Vec<SocketAddr>, number: usize) -> Client {
+    let (version, qos, round) = (VERSIONS[number % 3], LEVELS[number / 3 % 3], number / 36);
+    let (is_persistent, is_taken_over) = ((number / 9).is_multiple_of(2), (number / 18).is_multiple_of(2));
+    let topic = format!("state/{number}");
+    let options = Options::of(version, &format!("plug-{number}")).will(&topic, "Offline", 0).retained_will();
+    let options = options.with(|connect| connect.will.as_mut().expect("a Will").qos = qos);
+    let options = if is_persistent { options.persistent() } else { options };
+    let old = Some(Client::connect(nodes[number % nodes.len()], &options).await).filter(|_| is_taken_over);
+    let mut new = Client::connect(nodes[(number + round) % nodes.len()], &options).await;
+    new.try_publish(Publish { retain: true, ..publish(&topic, b"Online", qos) }).await.expect("acknowledged");
+    drop(old);
+    new
+}
