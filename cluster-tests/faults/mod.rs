@@ -11,6 +11,7 @@ mod clients;
 mod clocks;
 mod exactly_once;
 mod expiry;
+mod forwarding;
 mod history;
 mod islands;
 mod kit;

@@ -1,1 +1,4 @@
 //! Backpressure, and delivery between nodes.
+
+mod backpressure;
+mod forwarding;

@@ -246,6 +246,22 @@ impl Cluster {
         self.inner.node.transport.as_ref().is_some_and(|transport| transport.send(node, message))
     }
 
+    /// The protocol version that this node speaks with a peer. 0 before the first handshake.
+    pub fn peer_protocol(&self, node: NodeId) -> u16 {
+        self.inner.node.transport.as_ref().map_or(0, |transport| transport.version(node))
+    }
+
+    /// Changes when the message link to a peer reconnects. Messages sent before that may be lost.
+    pub fn link_epoch(&self, node: NodeId) -> u64 {
+        self.inner.node.transport.as_ref().map_or(0, |transport| transport.link_epoch(node))
+    }
+
+    /// Whether this incarnation of a node has been declared dead or replaced, or the node has left.
+    pub fn has_ended(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        let meta = &self.inner.node.meta;
+        meta.is_dead(node, incarnation) || meta.member(node).is_none()
+    }
+
     /// Stops this node because its stored data is inconsistent. `failure` then reports that storage
     /// has stopped.
     pub fn stop_storage(&self, why: String) {

@@ -52,7 +52,7 @@ pub use hooks::Hooks;
 pub use membership::leave::LeaveError;
 pub use membership::removal::RemoveError;
 pub use protocol::ids::node_id;
-pub use protocol::peer_message::{self, PeerMessage};
+pub use protocol::peer_message::{self, PeerMessage, QueueReading, StreamPosition};
 pub use protocol::version::Protocol;
 pub use settings::{ClusterSettings, Dns};
 pub use shard::submit::PublishSequence;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
 use crate::replica::large_payload::{INLINE_BYTES_MAX, with_payload};
-use crate::replica::{Batch, ConnectionRef, ShardId};
+use crate::replica::{Batch, ConnectionRef, Incarnation, ShardId};
 
 /// One message to another node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -88,9 +88,57 @@ pub enum PeerMessage {
         stored_bytes: u64,
         transient_bytes: u64,
     },
+    /// Like `Publish`, for a QoS 1 or 2 message that is resent until `Received` covers it. Only this
+    /// `incarnation` of the receiver takes it.
+    Numbered {
+        position: StreamPosition,
+        incarnation: Incarnation,
+        message: Arc<Message>,
+    },
+    /// The sender has all `Numbered` messages of the stream up to `through`, and `others`.
+    Received {
+        stream: u64,
+        through: u64,
+        others: Vec<u64>,
+    },
+    /// Asks how full the in-memory queue of one of the receiver's connections is.
+    ReadQueue {
+        ticket: u64,
+        connection: u64,
+    },
+    QueueRead {
+        ticket: u64,
+        reading: QueueReading,
+    },
+}
+
+/// The place of a `Numbered` message in its stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamPosition {
+    /// Identifies the stream. It is never 0.
+    pub stream: u64,
+    /// Starts at 1.
+    pub number: u64,
+    /// The number of the publisher's previous message, or 0 if that was acknowledged.
+    pub after: u64,
+    /// The oldest message that the sender still has.
+    pub first: u64,
+}
+
+/// How full a receiver's queue is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct QueueReading {
+    /// The used part of the limit in messages or bytes, whichever is larger. A full queue is 2^20.
+    pub fill: u32,
+    pub messages: u32,
+    /// Advances by one for each message that the receiver finishes.
+    pub position: u64,
 }
 
 impl PeerMessage {
+    /// The protocol version that introduced `Numbered` and `ReadQueue`, with their responses.
+    pub const NUMBERED_SINCE: u16 = 5;
+
     /// Removes and returns a large payload, to be sent after the message. Returns no bytes if the
     /// payload is small.
     pub fn take_payload(&mut self) -> Bytes {
@@ -125,15 +173,19 @@ impl PeerMessage {
             Self::DispatchRefused { .. } => 3,
             Self::Load { .. } => 4,
             Self::DiskAllowance { .. } => 5,
+            Self::Numbered { .. } | Self::Received { .. } | Self::ReadQueue { .. } | Self::QueueRead { .. } => {
+                Self::NUMBERED_SINCE
+            }
         }
     }
 
     /// The publisher of the carried message, whose order must be kept.
     pub fn publisher(&self) -> Option<&ByteString> {
         match self {
-            Self::Publish { message } | Self::DeliverShared { message, .. } | Self::Dispatch { message, .. } => {
-                message.publisher()
-            }
+            Self::Publish { message }
+            | Self::Numbered { message, .. }
+            | Self::DeliverShared { message, .. }
+            | Self::Dispatch { message, .. } => message.publisher(),
             Self::Commands { .. }
             | Self::DispatchStored { .. }
             | Self::DispatchDone { .. }
@@ -141,13 +193,19 @@ impl PeerMessage {
             | Self::Settled { .. }
             | Self::DispatchRefused { .. }
             | Self::DiskAllowance { .. }
+            | Self::Received { .. }
+            | Self::ReadQueue { .. }
+            | Self::QueueRead { .. }
             | Self::Load { .. } => None,
         }
     }
 
     fn message_mut(&mut self) -> Option<&mut Arc<Message>> {
         match self {
-            Self::Publish { message } | Self::DeliverShared { message, .. } | Self::Dispatch { message, .. } => Some(message),
+            Self::Publish { message }
+            | Self::Numbered { message, .. }
+            | Self::DeliverShared { message, .. }
+            | Self::Dispatch { message, .. } => Some(message),
             Self::Commands { .. }
             | Self::DispatchStored { .. }
             | Self::DispatchDone { .. }
@@ -155,6 +213,9 @@ impl PeerMessage {
             | Self::Settled { .. }
             | Self::DispatchRefused { .. }
             | Self::DiskAllowance { .. }
+            | Self::Received { .. }
+            | Self::ReadQueue { .. }
+            | Self::QueueRead { .. }
             | Self::Load { .. } => None,
         }
     }

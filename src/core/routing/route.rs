@@ -2,6 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 use bytestring::ByteString;
 use parking_lot::Mutex;
@@ -24,6 +25,7 @@ pub struct ClientRoute {
     pub client: ByteString,
     pub shard: u16,
     state: Mutex<Packed>,
+    routed: AtomicU32,
 }
 
 /// A `RouteState` that is one word smaller, since there is one per client.
@@ -43,7 +45,12 @@ impl From<RouteState> for Packed {
 
 impl ClientRoute {
     pub fn new(client: ByteString, shard: u16, state: RouteState) -> Self {
-        Self { client, shard, state: Mutex::new(state.into()) }
+        Self { client, shard, state: Mutex::new(state.into()), routed: AtomicU32::new(0) }
+    }
+
+    /// A counter for this node's publishers, in which they record what they route to the client.
+    pub fn routed(&self) -> &AtomicU32 {
+        &self.routed
     }
 
     pub fn state(&self) -> RouteState {

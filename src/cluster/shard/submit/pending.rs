@@ -8,6 +8,9 @@
 //! Large payloads wait in a separate queue (`bulk`). Each batch takes one part from it, so other
 //! commands are not blocked. Later messages of the same publisher wait behind the payload, to keep
 //! their order [MQTT-4.6.0-6].
+//!
+//! Consumers' acknowledgements go ahead of all unsent commands. A consumer's window advances only
+//! when they are applied, so behind a backlog of publishes it would get less the more is published.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -94,6 +97,8 @@ pub struct Pending {
     /// The position of the first batch in `sent` that the current leader has not been sent.
     resend: usize,
     unsent: VecDeque<Unsent>,
+    /// This many commands at the front of `unsent` are acknowledgements.
+    ahead: usize,
     bulk: VecDeque<Bulk>,
     /// The number of commands in `bulk` per publisher.
     bulk_publishers: AHashMap<ByteString, usize>,
@@ -156,6 +161,7 @@ impl Pending {
             sent: VecDeque::new(),
             resend: 0,
             unsent: VecDeque::new(),
+            ahead: 0,
             bulk: VecDeque::new(),
             bulk_publishers: AHashMap::new(),
             commands: 0,
@@ -211,7 +217,7 @@ impl Pending {
         let full = self.commands >= PENDING_COMMANDS_MAX
             || self.bytes >= PENDING_BYTES_MAX
             || (!body.is_empty() && self.bulk_bytes >= PENDING_BULK_BYTES_MAX);
-        if full && !command.is_end() {
+        if full && !command.is_end() && !(is_acknowledgement(&command) && self.ahead < PENDING_COMMANDS_MAX) {
             return Err(SubmitError::Overloaded);
         }
         if let Some(connect) = command.connecting()
@@ -227,6 +233,11 @@ impl Pending {
         self.commands += 1;
         self.bytes += bytes;
         let unsent = Unsent { command, waiter, bytes, submitted_ms: now_ms };
+        if is_acknowledgement(&unsent.command) {
+            self.unsent.insert(self.ahead, unsent);
+            self.ahead += 1;
+            return Ok(());
+        }
         if body.is_empty() && publisher.as_ref().is_none_or(|publisher| !self.bulk_publishers.contains_key(publisher)) {
             self.unsent.push_back(unsent);
             return Ok(());
@@ -280,6 +291,7 @@ impl Pending {
                 break;
             }
             let Some(next) = self.unsent.pop_front() else { break };
+            self.ahead = self.ahead.saturating_sub(1);
             bytes += next.bytes;
             submitted_ms = submitted_ms.min(next.submitted_ms);
             commands.push(next.command);
@@ -398,7 +410,7 @@ impl Pending {
             let waiters = sent.waiters.iter_mut().filter_map(Option::take);
             replies.extend(waiters.map(|waiter| waiter.failed(SubmitError::Unknown)));
         }
-        let unsent_late = self.unsent.front().is_some_and(|oldest| late(oldest.submitted_ms));
+        let unsent_late = [0, self.ahead].iter().any(|at| self.unsent.get(*at).is_some_and(|oldest| late(oldest.submitted_ms)));
         if unsent_late {
             self.give_up_unsent(late, &mut replies);
         }
@@ -422,6 +434,7 @@ impl Pending {
                 waiter => self.unsent.push_back(Unsent { waiter, ..unsent }),
             }
         }
+        self.ahead = self.unsent.iter().take_while(|unsent| is_acknowledgement(&unsent.command)).count();
     }
 
     fn give_up_bulk(&mut self, late: impl Fn(u64) -> bool, replies: &mut Replies) {
@@ -472,6 +485,10 @@ impl Sent {
     fn last_seq(&self) -> u64 {
         self.batch.first_seq + self.waiters.len() as u64 - 1
     }
+}
+
+fn is_acknowledgement(command: &Command) -> bool {
+    matches!(command, Command::Acknowledge { .. } | Command::AcknowledgeShared { .. })
 }
 
 /// The publisher whose message order a command must keep.

@@ -375,3 +375,15 @@ fn few_batches_are_on_their_way_where_they_are_large() {
     let _waiting: Vec<_> = (0..WINDOW_BATCHES * COMMANDS_MAX).map(|_| push(&mut pending, 0)).collect();
     assert_eq!(std::iter::from_fn(|| send(&mut pending)).count(), WINDOW_LARGE_BATCHES);
 }
+
+#[test]
+fn acknowledgements_go_ahead_of_unsent_commands_even_when_the_queue_is_full() {
+    let connection = ConnectionRef { node: 1, incarnation: 100, connection: 1 };
+    let acknowledge = |client: &str| Command::Acknowledge { client: client.into(), connection, steps: Vec::new() };
+    let mut pending = pending();
+    while pending.push(Cut::Small(command()), None, 0).is_ok() {}
+    for client in ["a", "b"] {
+        pending.push(Cut::Small(acknowledge(client)), None, 0).unwrap();
+    }
+    assert_eq!(pending.next_batch().unwrap().commands[..3], [acknowledge("a"), acknowledge("b"), command()]);
+}

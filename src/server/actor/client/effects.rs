@@ -134,6 +134,9 @@ impl Client {
     }
 
     fn run(&mut self, effect: Effect, ctx: &mut Context<Self>) {
+        if matches!(effect, Effect::Subscribe { .. } | Effect::Unsubscribe { .. } | Effect::End(_)) {
+            self.route_held();
+        }
         match effect {
             Effect::Send(packet) => self.write(&packet),
             Effect::Authenticate(input) => self.authenticate(*input),

@@ -278,6 +278,7 @@ impl ActorFuture<Client> for IoLoop {
             client.on_mail(ctx);
         }
         client.turn_packets = 0;
+        client.poll_held(ctx, cx);
         client.poll_deferred(ctx, cx);
         client.close_if_broken(ctx);
         // Packets buffered while the machine accepted no input, or after the limit per turn.
@@ -318,8 +319,9 @@ impl ActorFuture<Client> for IoLoop {
         // A paused client will be read shortly.
         let will_read = more || (client.paused_since_ms.is_some() && !client.lifecycle.is_closing() && !client.flags.peer_gone);
         let is_unfinished = client.machine.closing_code().is_some() || (client.flags.awaits_will && !client.machine.is_closed());
-        self.finish_takeover_flush(client, ctx, will_read || is_unfinished);
         let could_read = client.may_read();
+        client.poll_held(ctx, cx);
+        self.finish_takeover_flush(client, ctx, will_read || is_unfinished);
         client.poll_deferred(ctx, cx);
         self.limit_owed_acks(client, ctx);
         if is_unfinished && client.machine.is_closed() {
@@ -330,7 +332,10 @@ impl ActorFuture<Client> for IoLoop {
             // would not wake the task.
             cx.waker().wake_by_ref();
         }
-        if client.lifecycle == Lifecycle::Draining && client.deferred.get().is_none_or(VecDeque::is_empty) {
+        if client.lifecycle == Lifecycle::Draining
+            && !client.holds_messages()
+            && client.deferred.get().is_none_or(VecDeque::is_empty)
+        {
             client.disconnect_for_drain();
             client.run_effects(ctx);
         }

@@ -13,6 +13,7 @@ mod deliver;
 pub mod deregister;
 mod effects;
 mod event_log;
+mod held;
 mod input;
 mod io;
 #[cfg(test)]
@@ -108,7 +109,9 @@ struct ClientExtras {
     /// Credits used in the current tick, while credits are limited.
     spent: Spent,
     /// Messages that wait for the Will of an earlier connection.
-    held: Vec<publishes::PublishRequest>,
+    behind_will: Vec<publishes::PublishRequest>,
+    /// Messages that wait until their receivers have room.
+    held: Option<Box<held::Held>>,
 }
 
 /// The actor of one connection. Rarely used state is boxed lazily, because a few more bytes would
@@ -431,6 +434,9 @@ impl Client {
             hivemq.not_writable_current.dec();
         }
         if self.paused_since_ms.take().is_some() {
+            hivemq.backpressure_active.dec();
+        }
+        if self.holds_messages() {
             hivemq.backpressure_active.dec();
         }
         self.release_unflushed();

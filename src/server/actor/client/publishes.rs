@@ -10,6 +10,7 @@ use crate::cluster::PublishSequence;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, PublishRefusal, ReasonCode, SubscriptionIds};
 use crate::replica::{Command, State};
+use crate::routing::Matches;
 use crate::session::Ticket;
 use crate::signal::{DropReason, Receiver};
 
@@ -38,6 +39,7 @@ impl Client {
         self.storing_bytes > STORING_BYTES_MAX
             || (self.storing_bytes > STORING_BYTES_MIN && self.local.node().memory().storing.is_exceeded())
             || self.flags.awaits_will
+            || self.holds_too_much()
     }
 
     /// Disconnects if one of the client's messages was not stored, although its result may be
@@ -66,9 +68,9 @@ impl Client {
             self.await_earlier_wills();
         }
         if self.flags.awaits_will {
-            self.extras.get_mut().held.push(request);
+            self.extras.get_mut().behind_will.push(request);
         } else {
-            self.route(request);
+            self.offer(request);
         }
     }
 
@@ -81,14 +83,14 @@ impl Client {
             client.flags.awaits_will = false;
             // After the end of this connection, its messages would follow its own Will.
             let may_route = in_effect && !client.has_ended();
-            for request in std::mem::take(&mut client.extras.get_mut().held) {
-                if may_route { client.route(request) } else { client.not_stored() }
+            for request in std::mem::take(&mut client.extras.get_mut().behind_will) {
+                if may_route { client.offer(request) } else { client.not_stored() }
             }
             client.run_effects(ctx);
         });
     }
 
-    fn route(&mut self, PublishRequest { ticket, message, receive }: PublishRequest) {
+    pub(super) fn route(&mut self, PublishRequest { ticket, message, receive }: PublishRequest, matches: &Matches) {
         let Some(sequence) = self.sequence.as_ref().filter(|sequence| !sequence.is_broken()) else {
             // This message would overtake an earlier one that the client must send again.
             return self.not_stored();
@@ -107,7 +109,7 @@ impl Client {
         }
         let can_reject =
             self.identity.as_ref().is_some_and(|identity| retained_limits::can_reject(identity.facts.protocol, message.qos));
-        match self.submit(&message, receive, can_reject, sequence) {
+        match self.submit(&message, matches, receive, can_reject, sequence) {
             Published::Done(code @ ReasonCode::QuotaExceeded) if can_reject && retained_limits::refuses(node, &message) => {
                 self.count_refusal(PublishRefusal::RetainedLimit);
                 self.machine.handle_published(ticket, code, self.now, &mut self.effects);
@@ -139,6 +141,7 @@ impl Client {
     fn submit(
         &self,
         message: &Arc<Message>,
+        matches: &Matches,
         receive: Option<PacketId>,
         can_reject: bool,
         sequence: &Arc<PublishSequence>,
@@ -148,7 +151,7 @@ impl Client {
             (Some(packet_id), Some(identity)) => {
                 publish::receive(node, message, (identity.client(), self.connection, packet_id), can_reject, sequence)
             }
-            _ => publish::publish(node, message, can_reject, Some(sequence)),
+            _ => publish::publish_to(node, message, matches, can_reject, Some(sequence)),
         }
     }
 

@@ -3,6 +3,7 @@
 pub mod flapping;
 pub(crate) mod held_connects;
 pub mod memory;
+pub(crate) mod peer_streams;
 pub mod prevented;
 pub(crate) mod recent_wills;
 pub mod render;
@@ -11,10 +12,12 @@ pub mod retain_order;
 pub mod signal_bus;
 pub mod state;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use actix_rt::ArbiterHandle;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::actor::auth::AuthService;
@@ -22,13 +25,14 @@ use crate::actor::flow::congestion::{Congestion, Transit};
 use crate::actor::flow::disk_budget::DiskBudget;
 use crate::actor::flow::load::Load;
 use crate::actor::flow::read_budget::ReadBudget;
+use crate::actor::flow::receiver_window::ReceiverWindows;
 use crate::actor::flow::throttle::Throttle;
 use crate::actor::mailbox::inbox::InboxPressure;
 use crate::actor::mailbox::messages::{ConsumerMailbox, HubMailbox};
 use crate::cluster::Cluster;
 use crate::mqtt::GroupId;
 use crate::queue::QueueLimits;
-use crate::replica::{Command, ConnectionRef, NodeId, ShardId};
+use crate::replica::{Command, ConnectionRef, NodeId, Position, ShardId};
 use crate::routing::Table;
 use crate::session::SessionSettings;
 use crate::telemetry::EventLog;
@@ -37,6 +41,7 @@ use crate::telemetry::metrics::Metrics;
 use flapping::FlappingDetector;
 use held_connects::HeldConnects;
 use memory::Memory;
+use peer_streams::PeerStreams;
 use prevented::Prevented;
 use recent_wills::RecentWills;
 use render::Renderer;
@@ -75,8 +80,14 @@ pub struct ServerContext {
     pub signals: SignalBus,
     pub renderer: Arc<dyn Renderer>,
     pub groups: Groups,
+    #[doc(hidden)]
     pub congestion: Arc<Congestion>,
+    #[doc(hidden)]
     pub transit: Transit,
+    pub(crate) windows: ReceiverWindows,
+    pub(crate) peer_streams: PeerStreams,
+    /// The last outbox event of each shard that this node has passed to its own clients.
+    pub(crate) outbox_handled: Mutex<BTreeMap<ShardId, Position>>,
     pub settling: PendingTakeovers,
     /// Capacity reserved for retained messages that are not stored yet.
     pub retaining: RetainedReservations,
@@ -132,6 +143,9 @@ impl ServerContext {
             renderer,
             groups: Groups::default(),
             congestion: Arc::default(),
+            windows: ReceiverWindows::default(),
+            peer_streams: PeerStreams::default(),
+            outbox_handled: Mutex::default(),
             settling: PendingTakeovers::default(),
             retaining: RetainedReservations::default(),
             detours: RetainOrder::default(),

@@ -8,6 +8,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::flow::disk_budget::Allowance;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ConsumerItem, GroupItem, HubItem};
+use crate::actor::publish::{backpressure, forward, probe};
 use crate::actor::{publish, shared};
 use crate::cluster::{Hooks, PeerMessage};
 use crate::mqtt::{Delivery, ReasonCode, Source};
@@ -16,7 +17,7 @@ use crate::routing::RouteState;
 use crate::signal::Lifecycle;
 use crate::telemetry::event_log::Event as Recorded;
 
-use super::drain;
+use super::{drain, skipped_events};
 
 /// The server's implementation of the cluster's hooks.
 pub struct NodeHooks(pub Arc<ServerContext>);
@@ -52,6 +53,7 @@ impl Hooks for NodeHooks {
             }
         });
         will_order::on_shard_loaded(&self.0, shard, state);
+        skipped_events::on_shard_loaded(&self.0, shard, state);
         // A snapshot skips events, so connections must compare themselves with the new state.
         for hub in self.0.hubs() {
             hub.post(HubItem::Reconcile { shard });
@@ -64,13 +66,16 @@ impl Hooks for NodeHooks {
     }
 
     fn applied(&self, shard: ShardId, events: &[Event], leads: bool) {
-        let mut outbox = false;
+        let mut outbox = None;
         for event in events {
-            outbox |= matches!(event, Event::Outbox { .. });
+            if let Event::Outbox { position, .. } = event {
+                outbox = Some(*position);
+            }
             self.event(shard, event, leads);
         }
         self.0.renderer.count_unheard_lifecycle(&mut events.iter().filter_map(|event| self.bypassed_lifecycle(event)));
-        if outbox {
+        if let Some(position) = outbox {
+            self.0.outbox_handled.lock().insert(shard, position);
             for consumer in self.0.outbox_consumers() {
                 consumer.post(ConsumerItem::Look);
             }
@@ -89,6 +94,12 @@ impl Hooks for NodeHooks {
             PeerMessage::Publish { message } => {
                 publish::deliver_local(&self.0, &message);
             }
+            PeerMessage::Numbered { position, incarnation, message } => {
+                forward::receive(&self.0, from, (position, incarnation), &message);
+            }
+            PeerMessage::Received { stream, through, others } => forward::acknowledged(&self.0, from, stream, through, &others),
+            PeerMessage::ReadQueue { ticket, connection } => probe::for_peer(&self.0, from, ticket, connection),
+            PeerMessage::QueueRead { ticket, reading } => probe::from_peer(&self.0, ticket, reading),
             PeerMessage::DeliverShared { message, group, client, qos, retain, subscription_ids } => {
                 let connection = self.0.routing.client(&client).and_then(|route| route.state().connection);
                 match connection.filter(|c| self.0.is_local(*c)) {
@@ -164,6 +175,9 @@ impl NodeHooks {
                 node.guard.connected(node, facts, *connection, *took_over, *at_ms, leads);
                 let state = RouteState { connection: Some(triple(*connection)), persistent: *persistent };
                 node.routing.set_state(shard.0, client, state);
+                if *persistent {
+                    backpressure::reconnected(node, client);
+                }
                 node.groups.member_changed(node, client);
             }
             Event::Disconnected { client, .. } => {
@@ -203,7 +217,10 @@ impl NodeHooks {
                     node.groups.ensure(node, group).post(GroupItem::Look);
                 }
             }
-            Event::GroupRemoved { group } => node.groups.remove(group),
+            Event::GroupRemoved { group } => {
+                node.groups.remove(group);
+                node.windows.remove_group(group);
+            }
             Event::GroupDeclared { group, declared } => {
                 node.routing.set_declared(group, *declared);
                 if leads {

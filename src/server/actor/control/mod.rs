@@ -3,3 +3,4 @@
 pub mod cluster_events;
 pub mod drain;
 pub mod overload;
+mod skipped_events;

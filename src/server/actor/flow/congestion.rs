@@ -1,14 +1,6 @@
-//! Tracks in-memory queues that are filling up, so that publishers slow down before messages are
-//! dropped.
+//! Delays acknowledgements while most receivers of a message are congested.
 //!
-//! The acknowledgement of a QoS 1 or 2 message is delayed if most of its receivers are congested. A
-//! publisher with a bounded window then runs at the receivers' pace, while one slow receiver among
-//! several has no effect. A receiver that does not recover within [`WAIT_MAX`] is ignored until its
-//! queue is short again, and may reach its limit.
-//!
-//! A queue can only report the messages it has seen, and a publisher can fill it in the few
-//! milliseconds that the receiver's thread is descheduled. So messages are also counted in transit
-//! to their hub. A message behind many others is acknowledged only after its queue has seen it.
+//! The broker uses `receiver_window` instead. These types remain because they are public API.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};

@@ -1,10 +1,13 @@
-//! Backpressure: congestion, credits, bandwidth throttling, event-loop lag and the read budget.
+//! Backpressure: receiver windows, peer streams, credits, bandwidth throttling, event-loop lag and the read budget.
 
+#[doc(hidden)]
 pub mod congestion;
 pub mod credits;
 pub mod disk_budget;
 pub mod load;
 pub mod loop_lag;
 pub(crate) mod payloads;
+pub(crate) mod peer_stream;
 pub mod read_budget;
+pub(crate) mod receiver_window;
 pub mod throttle;

@@ -2,7 +2,7 @@
 //!
 //! The actix mailbox would add a heap allocation and two scheduler passes per wake-up. An inbox
 //! never refuses an item. Its sources are limited instead, by `ServerContext::is_backpressured`,
-//! `congestion`, the connection's window and `signal_bus`. The next batch accumulates while the
+//! `receiver_window`, the connection's window and `signal_bus`. The next batch accumulates while the
 //! actor handles the current one, which is how fan-out gets batched.
 
 use std::pin::Pin;

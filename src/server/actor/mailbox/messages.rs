@@ -99,18 +99,12 @@ pub struct LocalTarget {
 /// A message's receivers on one arbiter. Most messages have one.
 pub type LocalTargets = SmallVec<[LocalTarget; 1]>;
 
-/// The receiver under which a message is counted in transit. It represents all receivers on its
-/// arbiter.
-pub(crate) fn counted_receiver(targets: &[LocalTarget]) -> Option<u64> {
-    targets.iter().find(|target| target.qos != QoS::AtMostOnce).map(|target| target.connection)
-}
-
 /// A message to a hub.
 #[derive(Debug)]
 pub enum HubItem {
-    /// One message for several connections of this arbiter, counted in `ServerContext::transit`.
+    /// One message for several connections of this arbiter.
     Publish { message: Arc<Message>, targets: LocalTargets },
-    /// `seen` is dropped once the connection's queue has handled all earlier items.
+    /// `seen` is dropped once the connection's queue has handled all earlier items and recorded how full it is.
     Barrier { connection: u64, seen: oneshot::Sender<()> },
     /// One delivery for one connection, through its queue.
     Enqueue { connection: u64, delivery: Box<Delivery> },

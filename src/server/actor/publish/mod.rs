@@ -1,8 +1,11 @@
 //! Routes a message to local connections, peers and shards: steps 3 to 5 of the PUBLISH path in
 //! ARCHITECTURE.md.
 
+pub(crate) mod backpressure;
 mod disk_reserve;
+pub(crate) mod forward;
 pub mod outbox_consumer;
+pub(crate) mod probe;
 pub mod retained_limits;
 mod stored_limits;
 
@@ -13,13 +16,11 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use futures_util::future::try_join_all;
 use smallvec::{SmallVec, smallvec};
-use tokio::sync::oneshot;
 
 use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
-use crate::actor::flow::congestion::DelayedAck;
 use crate::actor::mailbox::clock;
-use crate::actor::mailbox::messages::{HubItem, LocalTarget, LocalTargets, counted_receiver};
+use crate::actor::mailbox::messages::{HubItem, LocalTarget, LocalTargets};
 use crate::cluster::{Cluster, PeerMessage, PublishSequence, SubmitError};
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::packet::PacketId;
@@ -57,11 +58,21 @@ pub fn publish(
     can_reject: bool,
     sequence: Option<&Arc<PublishSequence>>,
 ) -> Published {
-    let matches = node.routing.matches(&message.topic, message.publisher());
-    if stored_limits::refuses(node, message, &matches, can_reject) {
+    publish_to(node, message, &node.routing.matches(&message.topic, message.publisher()), can_reject, sequence)
+}
+
+/// Like `publish`, for a message that has been matched.
+pub(crate) fn publish_to(
+    node: &ServerContext,
+    message: &Arc<Message>,
+    matches: &Matches,
+    can_reject: bool,
+    sequence: Option<&Arc<PublishSequence>>,
+) -> Published {
+    if stored_limits::refuses(node, message, matches, can_reject) {
         return Published::Done(ReasonCode::QuotaExceeded);
     }
-    let code = code_of(&matches);
+    let code = code_of(matches);
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
     let (charge, may_store) = match disk_reserve::admit(node, cluster, message, &matches, false) {
         Admission::Admitted(charge) => (charge, true),
@@ -89,26 +100,17 @@ pub fn publish(
         let command = Command::Enqueue { message: Arc::clone(message), targets };
         stored.push(Box::pin(cluster.submit_in_sequence(shard, command, sequence)));
     }
-    let delayed = hand_to_hubs(node, message, &mut plan.local, message.qos != QoS::AtMostOnce);
-    for peer in plan.nodes {
-        if !send_to_node(node, cluster, peer, PeerMessage::Publish { message: Arc::clone(message) }) {
-            raise_lost(node, message, &matches, peer);
-        }
-    }
+    hand_to_hubs(node, message, &mut plan.local);
+    stored.extend(plan.nodes.into_iter().filter_map(|peer| forward::send(node, cluster, peer, message, matches)));
     if !matches.any {
         node.signals.dead(message, clock::wall_ms());
     }
-    if (stored.is_empty() && delayed.is_none()) || is_injected(InjectedFault::PubackBeforeStored) {
+    if stored.is_empty() || is_injected(InjectedFault::PubackBeforeStored) {
         return Published::Done(code);
     }
     Published::Stored(Box::pin(async move {
         let code = worst(try_join_all(stored).await?, code);
         disk_reserve::settle(charge).await;
-        if let Some(delayed) = delayed {
-            // Boxed because it is rare and large. Otherwise every stored message would carry its
-            // timers.
-            Box::pin(delayed.wait()).await;
-        }
         Ok(code)
     }))
 }
@@ -244,7 +246,7 @@ pub fn deliver_local(node: &ServerContext, message: &Arc<Message>) -> usize {
         plan.add_client(node, message, found);
     }
     let receivers = plan.local.iter().map(|(_, targets)| targets.len()).sum();
-    hand_to_hubs(node, message, &mut plan.local, false);
+    hand_to_hubs(node, message, &mut plan.local);
     receivers
 }
 
@@ -266,7 +268,7 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
         enqueue_local(node, connection.2, Delivery { source, ..given });
     } else if let Some(cluster) = node.cluster() {
         let shared = PeerMessage::DeliverShared {
-            message: Arc::clone(message),
+            message: forward::in_peer_time(cluster, message, connection.0),
             group: found.group.clone(),
             client: member.route.client.clone(),
             qos: QoS::AtMostOnce,
@@ -363,38 +365,12 @@ impl Plan {
     }
 }
 
-/// Posts the message to the hubs. If this node is `to_acknowledge` it and its receivers are
-/// congested, returns the delay for the acknowledgement.
-fn hand_to_hubs(
-    node: &ServerContext,
-    message: &Arc<Message>,
-    local: &mut [(usize, LocalTargets)],
-    to_acknowledge: bool,
-) -> Option<DelayedAck> {
-    let mut behind = Vec::new();
-    for connection in local.iter().filter_map(|(_, targets)| counted_receiver(targets)) {
-        if node.transit.enter(connection) && to_acknowledge {
-            behind.push(connection);
-        }
-    }
-    let receivers = (to_acknowledge && (!behind.is_empty() || node.congestion.is_any()))
-        .then(|| local.iter().flat_map(|(_, targets)| targets).map(|target| target.connection).collect::<Vec<_>>());
+fn hand_to_hubs(node: &ServerContext, message: &Arc<Message>, local: &mut [(usize, LocalTargets)]) {
     for (arbiter, targets) in local {
         if let Some(hub) = node.hubs().get(*arbiter) {
             hub.post(HubItem::Publish { message: Arc::clone(message), targets: std::mem::take(targets) });
         }
     }
-    let receivers = receivers.filter(|receivers| !behind.is_empty() || node.congestion.delays_ack(receivers))?;
-    let barrier = |connection| {
-        let (seen, waiting) = oneshot::channel();
-        node.hub_of(connection)?.post(HubItem::Barrier { connection, seen });
-        Some(waiting)
-    };
-    Some(DelayedAck {
-        congestion: Arc::clone(&node.congestion),
-        receivers,
-        seen: behind.into_iter().filter_map(barrier).collect(),
-    })
 }
 
 /// Sends to a peer. Returns false and counts the loss if the link is down or full.
@@ -406,20 +382,6 @@ fn send_to_node(node: &ServerContext, cluster: &Cluster, peer: NodeId, message: 
     sent
 }
 
-/// Raises a dropped signal for each client of an unreachable peer that has no replicated queue for
-/// the message.
-fn raise_lost(node: &ServerContext, message: &Arc<Message>, matches: &Matches, peer: NodeId) {
-    let now_ms = clock::wall_ms();
-    for found in &matches.clients {
-        let there = found.route.state().connection.is_some_and(|connection| connection.0 == peer);
-        if there && session_target(message, found).is_none() {
-            let lost = delivery(message, message.qos.min(found.qos), false, SubscriptionIds::new());
-            let receiver = Receiver::Client(found.route.client.clone());
-            node.signals.dropped(&lost, receiver, DropReason::InternalError, now_ms);
-        }
-    }
-}
-
 fn code_of(matches: &Matches) -> ReasonCode {
     if matches.any { ReasonCode::Success } else { ReasonCode::NoMatchingSubscribers }
 }
@@ -429,7 +391,3 @@ fn worst(outcomes: Vec<Outcome>, code: ReasonCode) -> ReasonCode {
     let refused = |outcome| if let Outcome::Refused(refused) = outcome { Some(refused) } else { None };
     outcomes.into_iter().filter_map(refused).next_back().unwrap_or(code)
 }
-
-#[cfg(test)]
-#[path = "publish_test.rs"]
-mod publish_test;

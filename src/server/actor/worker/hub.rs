@@ -15,7 +15,8 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::critical::Critical;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
-use crate::actor::mailbox::messages::{ClientItem, ClientMailbox, Grant, HubItem, HubMailbox, LocalTargets, counted_receiver};
+use crate::actor::mailbox::messages::{ClientItem, ClientMailbox, Grant, HubItem, HubMailbox, LocalTargets};
+use crate::actor::publish::forward;
 use crate::cluster::random;
 use crate::mqtt::{Delivery, Message, ReasonCode, Source};
 use crate::replica::{ConnectionRef, ShardId, State};
@@ -309,9 +310,6 @@ impl Hub {
     }
 
     fn publish(&self, message: &Arc<Message>, targets: LocalTargets) {
-        if let Some(connection) = counted_receiver(&targets) {
-            self.local.node().transit.leave(connection);
-        }
         for target in targets {
             let delivery = Box::new(Delivery {
                 message: Arc::clone(message),
@@ -335,6 +333,9 @@ impl Actor for Hub {
             let now = clock::now();
             hub.local.fire_timers(now.mono_ms);
             hub.ticks += 1;
+            if hub.local.arbiter == 0 {
+                forward::tick(&hub.local.node);
+            }
             if hub.ticks.is_multiple_of(QUEUE_TICKS) {
                 for connection in hub.local.ticking.take() {
                     hub.local.post_existing(connection, QueueItem::Tick);

@@ -225,7 +225,7 @@ impl MemoryQueue {
     }
 
     /// How full the queue is, in percent of the byte limit that it is nearest to. The limit for QoS
-    /// 0 is left out, because delayed acknowledgements cannot slow those publishers.
+    /// 0 is left out, because those publishers are not held.
     pub(super) fn percent_of_bytes(&self, local: &Local) -> usize {
         if self.queue.counted_len() == 0 {
             return 0;

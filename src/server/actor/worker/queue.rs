@@ -15,9 +15,11 @@ use actix::fut::ActorFutureExt;
 use actix::{Actor, ActorContext, AsyncContext, Context, WrapFuture};
 use tokio::sync::oneshot;
 
+use crate::actor::flow::receiver_window::fraction;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox, Grant};
+use crate::cluster::QueueReading;
 use crate::mqtt::{Delivery, Message, QoS, Source};
 use crate::queue::Pop;
 use crate::replica::command::QueueStep;
@@ -62,7 +64,7 @@ pub enum QueueItem {
     Writable(bool),
     /// The client actor has handled the previous batch.
     HandMore,
-    /// Dropped once the queue has handled all earlier items and updated its congestion state.
+    /// Dropped once the queue has handled all earlier items and recorded how full it is.
     Barrier(oneshot::Sender<()>),
     /// Check for expired messages and a stalled receiver.
     Tick,
@@ -134,8 +136,10 @@ pub struct Queue {
     connection: u64,
     /// Another read of the replica is scheduled.
     poll_scheduled: bool,
-    /// The state last reported to `ServerContext::congestion`.
-    congested: bool,
+    /// QoS 1 and 2 messages taken from `waiting` so far.
+    handed_out: u64,
+    /// `ReceiverWindows::readings` has an entry for this connection.
+    has_reading: bool,
     /// A `Tick` has been requested.
     ticking: bool,
 }
@@ -167,7 +171,8 @@ impl Queue {
             batch_pending: false,
             connection,
             poll_scheduled: false,
-            congested: false,
+            handed_out: 0,
+            has_reading: false,
             ticking: false,
         };
         queue.start();
@@ -195,7 +200,7 @@ impl Queue {
                 self.waiting.written(&self.local);
             }
             QueueItem::Barrier(seen) => {
-                self.report_congestion();
+                self.record_reading();
                 drop(seen);
             }
             QueueItem::Tick => {
@@ -235,17 +240,14 @@ impl Queue {
         }
     }
 
-    /// Reports congestion above half of the queue's limit in messages or bytes, and its end at three
-    /// eighths.
-    fn report_congestion(&mut self) {
-        let limit = self.local.node().settings.queue.max_queue_size as usize;
-        let (waiting, percent) = (self.waiting.queue().counted_len(), self.waiting.percent_of_bytes(&self.local));
-        let congested =
-            if self.congested { waiting > limit * 3 / 8 || percent > 37 } else { waiting > limit / 2 || percent >= 50 };
-        if congested != self.congested {
-            self.congested = congested;
-            self.local.node().congestion.set(self.connection, congested);
-        }
+    /// Records how full the in-memory queue is, for the publishers' nodes.
+    fn record_reading(&mut self) {
+        let node = self.local.node();
+        let messages = u32::try_from(self.waiting.queue().counted_len() + self.own.fast_path.in_flight()).unwrap_or(u32::MAX);
+        let fill = fraction(messages.into(), node.settings.queue.max_queue_size.into());
+        let fill = fill.max(fraction(self.waiting.percent_of_bytes(&self.local) as u64, 100));
+        node.windows.readings.lock().insert(self.connection, QueueReading { fill, messages, position: self.handed_out });
+        self.has_reading = true;
     }
 
     fn open_fast_path_if_idle(&self) {
@@ -292,6 +294,7 @@ impl Queue {
                 Pop::Deliver(delivery) => {
                     if delivery.qos != QoS::AtMostOnce {
                         self.own.fast_path.handed_out();
+                        self.handed_out += 1;
                     }
                     batch.add(Some(&delivery.message));
                     self.client.post(ClientItem::Deliver(delivery));
@@ -465,8 +468,8 @@ impl Actor for Queue {
         self.own.retained.take();
         self.sync_retained();
         self.local.ledger.report(self.local.node().memory());
-        if self.congested {
-            self.local.node().congestion.set(self.connection, false);
+        if self.has_reading {
+            self.local.node().windows.readings.lock().remove(&self.connection);
         }
     }
 }
@@ -495,7 +498,6 @@ impl InboxHandler for Queue {
         self.batch = batch;
         self.deliver(ctx);
         self.sync_retained();
-        self.report_congestion();
         self.open_fast_path_if_idle();
         self.local.ledger.report(self.local.node().memory());
         if let Some(grant) = &self.grant {

@@ -1,0 +1,201 @@
+//! Reads how full a receiver's queue is: a replicated queue from the local replica, and an in-memory
+//! queue through its hub, on any node. A reading includes what this node routed before it asked.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::actor::context::ServerContext;
+use crate::actor::flow::receiver_window::{Usage, fraction};
+use crate::actor::mailbox::messages::HubItem;
+use crate::cluster::{Cluster, PeerMessage, QueueReading};
+use crate::mqtt::GroupId;
+use crate::replica::session::{Queue, QueueHead};
+use crate::replica::{Command, NodeId, OutboxEvent, Position, ShardId, State};
+use crate::routing::ClientRoute;
+
+use super::forward;
+
+/// How long to wait for a peer's reading before asking again.
+const PEER_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long to wait for a shard to consume the outboxes before starting again.
+const OUTBOX_WAIT_MAX: Duration = Duration::from_secs(1);
+/// With more waiting events than this, an outbox is not searched for a receiver's messages.
+const OUTBOX_SEARCH_MAX: usize = 4096;
+const OUTBOX_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// A receiver, with the counter of what this node routed to it.
+#[derive(Debug, Clone)]
+pub(super) enum Watched {
+    Client(Arc<ClientRoute>),
+    Group(GroupId, Arc<AtomicU32>),
+}
+
+impl Watched {
+    pub(super) fn usage(&self) -> Usage<'_> {
+        match self {
+            Self::Client(route) => Usage(route.routed()),
+            Self::Group(_, counter) => Usage(counter),
+        }
+    }
+
+    pub(super) fn is_connected(&self, node: &ServerContext) -> bool {
+        match self {
+            Self::Client(route) => route.state().connection.is_some(),
+            Self::Group(group, _) => has_connected_member(node, group),
+        }
+    }
+
+    /// The shard of the receiver's queue, if that is replicated.
+    fn shard(&self, node: &ServerContext) -> Option<ShardId> {
+        match self {
+            Self::Client(route) => route.state().persistent.then_some(ShardId(route.shard)),
+            Self::Group(group, _) => Some(node.shard_of(&group.full())),
+        }
+    }
+}
+
+pub(super) fn has_connected_member(node: &ServerContext, group: &GroupId) -> bool {
+    node.routing.members(group).iter().any(|member| member.route.state().connection.is_some())
+}
+
+pub(super) enum Probed {
+    Reading(QueueReading),
+    /// The receiver is not connected, or its node cannot report on it.
+    Gone,
+    /// The shard or the peer did not answer.
+    Failed,
+}
+
+/// Reads a receiver's queue. Without `catch_up`, a replicated queue is read without a round trip, so
+/// the reading may lack recent messages.
+pub(super) async fn read(node: &ServerContext, receiver: &Watched, catch_up: bool, via_outbox: bool) -> Probed {
+    let Some(cluster) = node.cluster().filter(|_| receiver.is_connected(node)) else { return Probed::Gone };
+    let shard = receiver.shard(node);
+    if catch_up && !reach_queue(node, cluster, receiver, via_outbox).await {
+        return Probed::Failed;
+    }
+    let connection = match receiver {
+        Watched::Client(route) if shard.is_none() => route.state().connection,
+        _ => return Probed::Reading(stored(node, receiver).unwrap_or_default()),
+    };
+    match connection {
+        Some(connection) if node.is_local(connection) => Probed::Reading(in_memory(node, connection.2).await),
+        Some((peer, _, connection)) if cluster.peer_protocol(peer) >= PeerMessage::NUMBERED_SINCE => {
+            on_peer(node, cluster, peer, connection).await.map_or(Probed::Failed, Probed::Reading)
+        }
+        _ => Probed::Gone,
+    }
+}
+
+/// Waits until this node's earlier commands have reached the receiver's queue, or its hub. Returns
+/// false if a shard is unavailable.
+async fn reach_queue(node: &ServerContext, cluster: &Cluster, receiver: &Watched, via_outbox: bool) -> bool {
+    let (shard, all) = (receiver.shard(node), || (0..cluster.shards()).map(ShardId));
+    // A no-op that is applied after this node's earlier commands.
+    let barrier = |shard| cluster.submit(shard, Command::TrimOutbox { through: Position::default() });
+    if try_join_all(all().filter(|other| via_outbox || shard == Some(*other)).map(barrier)).await.is_err() {
+        return false;
+    }
+    let Some(shard) = shard.filter(|_| via_outbox) else { return true };
+    let ends: Vec<_> = all().filter_map(|source| Some((source, last_event_for(node, receiver, source, shard)?))).collect();
+    let is_behind = |state: &State| ends.iter().any(|(source, end)| state.taken(*source) < *end);
+    let consumed = async {
+        while cluster.read(shard, is_behind) == Some(true) {
+            sleep(OUTBOX_POLL_INTERVAL).await;
+        }
+    };
+    timeout(OUTBOX_WAIT_MAX, consumed).await.is_ok()
+}
+
+/// The position of the last message for the receiver in the outbox of `source` that `shard` has not
+/// consumed. Waiting for other events could take a second, because a shard that matches none of them
+/// stores its position late.
+fn last_event_for(node: &ServerContext, receiver: &Watched, source: ShardId, shard: ShardId) -> Option<Position> {
+    let cluster = node.cluster()?;
+    let taken = cluster.read(shard, |state| state.taken(source))?;
+    let (events, (last, _)) =
+        cluster.read(source, |state| (state.outbox_after(taken, OUTBOX_SEARCH_MAX), state.outbox_bounds()))?;
+    if events.len() == OUTBOX_SEARCH_MAX {
+        return Some(last);
+    }
+    let is_for_receiver = |event: &OutboxEvent| {
+        let OutboxEvent::Publish { message, .. } = event else { return false };
+        let matches = node.routing.matches(&message.topic, message.publisher());
+        match receiver {
+            Watched::Client(route) => matches.clients.iter().any(|found| Arc::ptr_eq(&found.route, route)),
+            Watched::Group(group, _) => matches.groups.iter().any(|found| found.group == *group),
+        }
+    };
+    events.iter().rev().find(|(_, event)| is_for_receiver(event)).map(|(position, _)| *position)
+}
+
+/// Reads a replicated queue from the local replica. Returns `None` if the receiver has none.
+pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueReading> {
+    let bytes_max = node.resources().queue_max_bytes;
+    let reading = |queue: &Queue, head: &QueueHead, position| {
+        let messages = u32::try_from(queue.entries.len()).unwrap_or(u32::MAX).saturating_sub(queue.retained_count);
+        let fill = fraction(messages.into(), head.limit.into()).max(fraction(queue.bytes(), bytes_max));
+        QueueReading { fill, messages, position }
+    };
+    let removed = |queue: &Queue, head: &QueueHead| head.next_seq.saturating_sub(1 + queue.entries.len() as u64);
+    // The position must not advance when the shard discards or expires entries. Those that may be in
+    // flight are protected from both.
+    let read = |state: &State| match receiver {
+        Watched::Client(route) => state.session(&route.client).map(|session| {
+            let (queue, head, window) = (&session.queue, &session.queue_head, session.window());
+            let last = queue.entries.get(window.saturating_sub(1));
+            reading(queue, head, last.map_or(removed(queue, head) + window as u64, |last| last.seq()))
+        }),
+        Watched::Group(group, _) => state.group(group).map(|group| {
+            let (queue, head) = (&group.queue, &group.queue_head);
+            reading(queue, head, if head.discard_oldest { head.sent_seq } else { removed(queue, head) })
+        }),
+    };
+    node.cluster()?.read(receiver.shard(node)?, read)?
+}
+
+/// Reads a local connection's in-memory queue, after everything that was posted to its hub so far.
+fn in_memory(node: &ServerContext, connection: u64) -> impl Future<Output = QueueReading> {
+    let (seen, waiting) = oneshot::channel();
+    if let Some(hub) = node.hub_of(connection) {
+        hub.post(HubItem::Barrier { connection, seen });
+    }
+    async move {
+        let _ = waiting.await;
+        node.windows.readings.lock().get(&connection).copied().unwrap_or_default()
+    }
+}
+
+async fn on_peer(node: &ServerContext, cluster: &Cluster, peer: NodeId, connection: u64) -> Option<QueueReading> {
+    if !forward::is_flushed(node, cluster, peer) {
+        return None;
+    }
+    let (ticket, (sender, answer)) = (node.windows.next_probe.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+    node.windows.probes.lock().insert(ticket, sender);
+    let is_sent = cluster.send(peer, PeerMessage::ReadQueue { ticket, connection });
+    let reading = if is_sent { timeout(PEER_WAIT_MAX, answer).await.ok().and_then(Result::ok) } else { None };
+    node.windows.probes.lock().remove(&ticket);
+    reading
+}
+
+/// Answers a peer's request for a reading.
+pub(crate) fn for_peer(node: &Arc<ServerContext>, peer: NodeId, ticket: u64, connection: u64) {
+    let node = Arc::clone(node);
+    tokio::spawn(async move {
+        let reading = in_memory(&node, connection).await;
+        // If this is lost, the peer asks again.
+        let _ = node.cluster().map(|cluster| cluster.send(peer, PeerMessage::QueueRead { ticket, reading }));
+    });
+}
+
+/// Passes a peer's reading to the task that asked for it.
+pub(crate) fn from_peer(node: &ServerContext, ticket: u64, reading: QueueReading) {
+    if let Some(asked) = node.windows.probes.lock().remove(&ticket) {
+        let _ = asked.send(reading);
+    }
+}
