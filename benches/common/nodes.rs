@@ -52,6 +52,8 @@ const UNPROTECTED: &str = "<connect-overload-protection><enabled>false</enabled>
 
 pub struct Node {
     pub mqtt: SocketAddr,
+    /// The directory of a cgroup that the process joins before it starts.
+    pub cgroup: Option<PathBuf>,
     http: SocketAddr,
     program: PathBuf,
     home: PathBuf,
@@ -82,6 +84,7 @@ impl Trio {
             nodes.push(Node {
                 mqtt: SocketAddr::from((Ipv4Addr::LOCALHOST, ports[index])),
                 http: SocketAddr::from((Ipv4Addr::LOCALHOST, ports[shape.nodes + index])),
+                cgroup: None,
                 program: program.path.clone(),
                 home,
                 child: None,
@@ -202,11 +205,16 @@ impl Trio {
 impl Node {
     pub fn launch(&mut self) -> Result<(), Failure> {
         let log = File::options().create(true).append(true).open(self.home.join("log"))?;
-        let child = Command::new(&self.program)
+        let mut command = Command::new(&self.program);
+        if let Some(cgroup) = &self.cgroup {
+            command = Command::new("sh");
+            command.args(["-c", r#"echo $$ >"$0/cgroup.procs" && exec "$@""#]).arg(cgroup).arg(&self.program);
+        }
+        let child = command
             .args(["start", "--log", "info", "--config"])
             .arg(self.home.join("config.xml"))
             .arg("--data")
-            .arg(self.home.join("data"))
+            .arg(self.data())
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -238,6 +246,10 @@ impl Node {
         let pid = self.pid().ok_or("the node is not running")?;
         let status = Command::new("kill").arg(format!("-{name}")).arg(pid.to_string()).status()?;
         if status.success() { Ok(Instant::now()) } else { Err(format!("kill -{name} failed").into()) }
+    }
+
+    pub fn data(&self) -> PathBuf {
+        self.home.join("data")
     }
 
     pub fn pid(&self) -> Option<u32> {

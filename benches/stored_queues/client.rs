@@ -22,6 +22,8 @@ pub struct Client {
     in_flight: usize,
     /// PUBLISH packets that may be unacknowledged.
     pub window: usize,
+    /// The Message Expiry Interval of published messages.
+    pub expiry_s: Option<u32>,
     packet_id: u16,
 }
 
@@ -33,7 +35,7 @@ impl Client {
         let mut client = runtime.block_on(load::Client::open(&target(server), 0, id, &session)).expect("a connection");
         client.inbox.grow_to(INBOX_BYTES);
         let window = usize::from(client.receive_maximum);
-        Self { runtime, client, out: Vec::new(), in_flight: 0, window, packet_id: 0 }
+        Self { runtime, client, out: Vec::new(), in_flight: 0, window, expiry_s: None, packet_id: 0 }
     }
 
     /// Whether the server accepts a client.
@@ -54,9 +56,21 @@ impl Client {
         }
         self.packet_id = self.packet_id.checked_add(1).unwrap_or(1);
         let id = NonZeroU16::new(self.packet_id).expect("not 0");
-        let packet = load::publish(topic, QoS::AtLeastOnce, id, payload);
+        let mut packet = load::publish(topic, QoS::AtLeastOnce, id, payload);
+        if let Packet::Publish(publish) = &mut packet {
+            publish.properties.message_expiry_interval = self.expiry_s;
+        }
         self.out.extend_from_slice(&encode(&packet, self.client.version));
         self.in_flight += 1;
+    }
+
+    /// Publishes one message, and returns false if the broker refuses it.
+    #[allow(dead_code, reason = "shared with another benchmark")]
+    pub fn is_accepted(&mut self, topic: &str, payload: &[u8]) -> bool {
+        self.await_acknowledgements();
+        self.publish(topic, payload);
+        self.in_flight = 0;
+        matches!(self.next(), Packet::Puback(ack) if !ack.reason_code.is_error())
     }
 
     pub fn await_acknowledgements(&mut self) {

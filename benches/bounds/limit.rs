@@ -1,0 +1,83 @@
+//! The scene `limit`: the loads of the other scenes at once, with each node in a cgroup of 512 MiB.
+
+use std::fs;
+use std::path::PathBuf;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::Run;
+use crate::common::Failure;
+use crate::common::nodes::Node;
+use crate::loads::{self, SESSIONS};
+use crate::measure::{self, MIB};
+use crate::scenes::GIGABYTE;
+
+const LIMIT_BYTES: u64 = 512 * MIB;
+
+/// A memory cgroup below this process's own, until this is dropped.
+struct Cgroup(PathBuf);
+
+impl Cgroup {
+    fn create(number: usize) -> Result<Self, Failure> {
+        let own = fs::read_to_string("/proc/self/cgroup")?;
+        let path = |marker: &str| own.lines().find_map(|line| Some(line.split_once(marker)?.1.to_owned()));
+        let (parent, limit) = match (path(":memory:"), path("0::")) {
+            (Some(version_1), _) => (format!("/sys/fs/cgroup/memory{version_1}"), "memory.limit_in_bytes"),
+            (None, Some(version_2)) => (format!("/sys/fs/cgroup{version_2}"), "memory.max"),
+            (None, None) => return Err("this process has no memory cgroup".into()),
+        };
+        let group = Self(PathBuf::from(parent).join(format!("troupemq-bench-{}-{number}", std::process::id())));
+        let limited = fs::create_dir(&group.0).and_then(|()| fs::write(group.0.join(limit), LIMIT_BYTES.to_string()));
+        limited.map_err(|error| format!("cannot limit the memory of {}: {error}", group.0.display()))?;
+        Ok(group)
+    }
+}
+
+impl Drop for Cgroup {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir(&self.0);
+    }
+}
+
+pub fn run(run: &mut Run<'_>) -> Result<(), Failure> {
+    // Declared first, so that the nodes end before their groups are removed.
+    let groups = (0..run.nodes).map(Cgroup::create).collect::<Result<Vec<_>, _>>()?;
+    let mut trio = run.start("")?;
+    for (node, group) in trio.nodes.iter_mut().zip(&groups) {
+        node.reap();
+        node.cgroup = Some(group.0.clone());
+    }
+    trio.start_all()?;
+    trio.wait_ready()?;
+    let (nodes, scale, program) = (trio.mqtt(), run.scale, run.program);
+    let devices = 40_000 / scale;
+    loads::sessions(&nodes, "firmware", devices, true);
+    loads::sessions(&nodes, "expiry", SESSIONS, false);
+    loads::sessions(&nodes, "writes", SESSIONS, false);
+    let deadline = Instant::now() + Duration::from_secs(5 + 30 * run.nodes as u64 / scale as u64);
+    let (firmware, running) = measure::peak(&trio, || {
+        let firmware = thread::scope(|scope| {
+            scope.spawn(|| loads::queue(nodes[0], "expiry", GIGABYTE / scale, Some(deadline)));
+            scope.spawn(|| loads::queue(nodes[nodes.len() - 1], "writes", GIGABYTE / scale, None));
+            scope.spawn(|| drop(loads::stall(&nodes, 900 / scale)));
+            scope.spawn(|| loads::flood(program, &nodes, "fanin --session-expiry 60", 10).unwrap());
+            loads::publish_firmware(nodes[0], "firmware")
+        });
+        thread::sleep(deadline.saturating_duration_since(Instant::now()) + Duration::from_secs(2));
+        measure::settle(&trio);
+        Ok(firmware)
+    })?;
+    let has_survived = measure::all_serve(&trio);
+    trio.nodes.iter_mut().for_each(Node::reap);
+    trio.start_all()?;
+    let ((), restarted) = measure::peak(&trio, || {
+        trio.wait_ready()?;
+        loads::receive_firmware(&nodes, "firmware", devices / 100, &firmware);
+        measure::settle(&trio);
+        Ok(())
+    })?;
+    let value = format!("peak {} MiB, after a restart {} MiB", running / MIB, restarted / MIB);
+    let is_met = has_survived && measure::all_serve(&trio) && restarted <= running;
+    run.add("All loads under a limit of 512 MiB", value, "not killed, no more after a restart", is_met);
+    Ok(())
+}

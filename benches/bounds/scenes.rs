@@ -1,0 +1,124 @@
+//! The scenes that need no privileges.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::Run;
+use crate::client::Client;
+use crate::common::Failure;
+use crate::common::nodes::Node;
+use crate::loads::{self, QUEUED_BYTES, SESSIONS};
+use crate::measure::{self, MIB};
+
+pub const QUEUED: &str = "com_hivemq_messages_queued_count";
+/// 1 GB in messages of `QUEUED_BYTES`.
+pub const GIGABYTE: usize = 5_000;
+
+/// One message of 1 MB for many offline sessions.
+pub fn firmware(run: &mut Run<'_>) -> Result<(), Failure> {
+    for sessions in [4_000, 40_000].map(|sessions| sessions / run.scale) {
+        let trio = run.start("")?;
+        let nodes = trio.mqtt();
+        loads::sessions(&nodes, "firmware", sessions, true);
+        measure::settle(&trio);
+        let (idle, before) = (measure::memory(&trio), measure::disk(&trio));
+        let (disk, peak) = measure::peak(&trio, || {
+            let firmware = loads::publish_firmware(nodes[0], "firmware");
+            measure::settle(&trio);
+            let disk = measure::disk(&trio).saturating_sub(before);
+            loads::receive_firmware(&nodes, "firmware", sessions, &firmware);
+            Ok(disk)
+        })?;
+        let (above, disk_max) = (peak.saturating_sub(idle), 20 * MIB + 200 * sessions as u64);
+        let value = format!("{} MiB above idle, {} KiB of disk, all received", above / MIB, disk / 1024);
+        let goal = format!("100 MiB, {} KiB", disk_max / 1024);
+        run.add(&format!("1 MB for {sessions} offline sessions"), value, &goal, above <= 100 * MIB && disk <= disk_max);
+    }
+    Ok(())
+}
+
+/// 1 GB of queued messages expire in the same second.
+pub fn expiry(run: &mut Run<'_>) -> Result<(), Failure> {
+    let messages = GIGABYTE / run.scale;
+    for is_stopped in [false, true] {
+        let mut trio = run.start("")?;
+        loads::sessions(&trio.mqtt(), "expiry", SESSIONS, false);
+        let idle = measure::memory(&trio);
+        let deadline = Instant::now() + Duration::from_secs(5 + (10 + 15 * run.nodes as u64) / run.scale as u64);
+        loads::queue(trio.mqtt()[0], "expiry", messages, Some(deadline));
+        if Instant::now() >= deadline {
+            return Err("the messages began to expire before all were queued".into());
+        }
+        if is_stopped {
+            trio.nodes.iter_mut().for_each(Node::reap);
+            thread::sleep(deadline.saturating_duration_since(Instant::now()) + Duration::from_secs(2));
+            trio.start_all()?;
+        }
+        let ((), peak) = measure::peak(&trio, || {
+            trio.wait_ready()?;
+            trio.wait_leaders()?;
+            measure::until("all messages expire", || Instant::now() > deadline && trio.sum(QUEUED) == 0.0)?;
+            measure::settle(&trio);
+            Ok(())
+        })?;
+        let above = peak.saturating_sub(idle);
+        let what = format!("{} MB expire {}", messages / 5, if is_stopped { "while stopped" } else { "while running" });
+        run.add(&what, format!("{} MiB above idle", above / MIB), "200 MiB", above <= 200 * MIB);
+    }
+    Ok(())
+}
+
+/// Ten clean sessions stop reading. The budget is the default for a memory limit of 512 MiB.
+pub fn stalled(run: &mut Run<'_>) -> Result<(), Failure> {
+    let (trio, messages) = (run.start("<resources><memory-budget>384MiB</memory-budget></resources>")?, 900 / run.scale);
+    let mut watcher = Client::connect(trio.mqtt()[0], "watcher", false);
+    watcher.subscribe("$dropped/stalled/0");
+    let watching = thread::spawn(move || watcher.glance(|_, _| {}));
+    let ((), peak) = measure::peak(&trio, || {
+        drop(loads::stall(&trio.mqtt(), messages));
+        Ok(())
+    })?;
+    let (dropped, is_reported) = (trio.sum("com_hivemq_messages_dropped_count"), watching.join().is_ok());
+    let value = format!("{} MiB, {dropped} dropped", peak / MIB);
+    let what = format!("10 stalled subscribers, {messages} messages of 500 kB each");
+    run.add(&what, value, "384 MiB, drops on `$dropped`", peak <= 384 * MIB && is_reported);
+    Ok(())
+}
+
+/// Publishers at full speed, compared with publishers that wait for the consumer.
+pub fn backpressure(run: &mut Run<'_>) -> Result<(), Failure> {
+    let (trio, seconds) = (run.start("")?, if run.scale == 1 { 5 } else { 1 });
+    let consumers =
+        [("persistent consumer", "fanin --session-expiry 60"), ("shared group", "shared"), ("clean consumer", "fanin")];
+    for (consumer, scene) in consumers {
+        let (paced, _) = loads::flood(run.program, &trio.mqtt(), &format!("{scene} --until-received --in-flight 5"), seconds)?;
+        let (full, lost) = loads::flood(run.program, &trio.mqtt(), scene, seconds)?;
+        let value = format!("{full:.0}/s, {:.0} % of paced, {lost} lost", 100.0 * full / paced);
+        run.add(&format!("100 publishers to a {consumer}"), value, "80 %, 0 lost", full >= 0.8 * paced && lost == 0.0);
+    }
+    Ok(())
+}
+
+/// Bytes written per byte of payload, including the log and compaction.
+pub fn writes(run: &mut Run<'_>) -> Result<(), Failure> {
+    let mut factors = Vec::new();
+    let sizes = [GIGABYTE / 10, GIGABYTE].map(|messages| messages / run.scale);
+    for messages in sizes {
+        let trio = run.start("")?;
+        loads::sessions(&trio.mqtt(), "writes", SESSIONS, false);
+        measure::settle(&trio);
+        let before = measure::written(&trio);
+        loads::queue(trio.mqtt()[0], "writes", messages, None);
+        measure::settle(&trio);
+        factors.push((measure::written(&trio) - before) as f64 / (messages * QUEUED_BYTES) as f64);
+    }
+    let (small, large) = (factors[0], factors[1]);
+    let value = format!("{small:.1} times the payload at {} MB, {large:.1} at {} MB", sizes[0] / 5, sizes[1] / 5);
+    run.add(
+        "Bytes written for messages of 200 kB",
+        value,
+        "4, growing by at most a quarter",
+        large <= 4.0 && large <= 1.25 * small,
+    );
+    Ok(())
+}
