@@ -63,6 +63,7 @@ async fn dead_voters_are_demoted_and_vote_again_when_they_return() {
     nodes[2..].iter_mut().for_each(Node::launch);
     wait_voters(&nodes[0], 5);
     wait_quorum(&nodes[0], &json!({"voters": 5, "reachable": 5, "margin": 2, "unreachable": []}));
+    assert_eq!(nodes[0].metric("troupemq_cluster_quorum_margin"), 2.0);
 }
 
 #[tokio::test]
@@ -73,6 +74,8 @@ async fn dead_voters_are_shown_and_demoted_at_once_when_a_needed_voter_stops() {
         assert!(node.stop().success());
     }
     wait_quorum(&nodes[0], &json!({"voters": 5, "reachable": 3, "margin": 0, "unreachable": ["node4", "node5"]}));
+    let metrics = nodes[0].metrics();
+    assert_eq!((metrics["troupemq_cluster_quorum_margin"], metrics["troupemq_cluster_unreachable_voters"]), (0.0, 2.0));
     let table = wait::until("the status names the dead members", SOON, || {
         Some(nodes[0].admin(&["status"]).stdout).filter(|table| table.contains("warning  dead members: node4, node5;"))
     });

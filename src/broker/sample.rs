@@ -88,6 +88,9 @@ impl Sampler {
             })
             .collect();
         metrics.own.set_raft_groups(&samples);
+        // A node that knows no voters has no majority.
+        let (margin, unreachable) = cluster.quorum().map_or((-1, 0), |quorum| (quorum.margin, quorum.unreachable.len()));
+        metrics.vitals.set_quorum(margin, gauge(unreachable));
     }
 }
 

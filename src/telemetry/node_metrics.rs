@@ -45,6 +45,8 @@ pub struct NodeMetrics {
     log_bytes_appended_total: IntCounter,
     queues: Distribution,
     failovers: Distribution,
+    quorum_margin: IntGauge,
+    unreachable_voters: IntGauge,
     shard_clock_skew: GaugeVec,
     shard_stored_bytes: IntGaugeVec,
     shard_outbox_bytes: IntGaugeVec,
@@ -126,6 +128,20 @@ impl NodeMetrics {
                 "queue_full_refusals_total",
                 "Publishes refused for all receivers under the queue strategy reject.",
             )?,
+            quorum_margin: added(
+                registry,
+                IntGauge::new(
+                    "troupemq_cluster_quorum_margin",
+                    "Voters that may still fail before a Raft group loses its majority. Negative without a majority.",
+                )?,
+            )?,
+            unreachable_voters: added(
+                registry,
+                IntGauge::new(
+                    "troupemq_cluster_unreachable_voters",
+                    "Unreachable voters of the group with the smallest margin.",
+                )?,
+            )?,
             link_up: added(
                 registry,
                 IntGaugeVec::new(link("up", "Whether this node's connection to another node is up."), links)?,
@@ -159,6 +175,11 @@ impl NodeMetrics {
 
     pub fn set_failovers(&self, durations: Histogram) {
         self.failovers.set(durations);
+    }
+
+    pub fn set_quorum(&self, margin: i64, unreachable_voters: i64) {
+        self.quorum_margin.set(margin);
+        self.unreachable_voters.set(unreachable_voters);
     }
 
     /// Sets the queue lengths of sessions and of shared subscriptions.
