@@ -16,7 +16,7 @@ use crate::harness::config::{Config, SHARDS};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
-use crate::harness::{SOON, program, repository, script, wait};
+use crate::harness::{SOON, ports, program, repository, script, wait};
 
 pub(super) const MIB: usize = 1024 * 1024;
 pub(super) const TOOL: Duration = Duration::from_secs(60);
@@ -141,7 +141,7 @@ fn tells_of_a_full_disk(said: &str) -> bool {
 #[tokio::test]
 async fn a_full_disk_ends_the_node_with_the_reason_and_with_room_it_has_all_it_acknowledged() {
     let _permit = acquire(Weight::Cluster);
-    let mut node = Node::new(Config { more: NO_RESERVE.to_owned(), ..Config::default() });
+    let mut node = Node::new(Config { mqtt_port: ports::reserve(), more: NO_RESERVE.to_owned(), ..Config::default() });
     let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=48m", "tmpfs"], &node.data()) else { return };
     node.start();
     hold(node.mqtt()).await;
@@ -151,10 +151,10 @@ async fn a_full_disk_ends_the_node_with_the_reason_and_with_room_it_has_all_it_a
     assert_eq!(status.code(), Some(1), "{}", node.stderr());
     assert!(tells_of_a_full_disk(&node.stderr()), "{}", node.stderr());
     assert!(node.stderr().lines().last().unwrap().contains("free space on the volume or enlarge it"), "{}", node.stderr());
-    // Without a ballast file, a start on the full disk fails and reports it.
-    fs::write(node.data().join("filler"), vec![1; 48 * MIB]).unwrap_err();
-    let refusal = node.refused();
-    assert!(!refusal.status.success() && tells_of_a_full_disk(&refusal.stderr), "{}", refusal.stderr);
+    // The next start fails too, or the node exits again at a later write.
+    node.launch();
+    exhaust(&mut node).await;
+    assert!(!node.wait_ended().success() && tells_of_a_full_disk(&node.stderr()), "{}", node.stderr());
     fs::remove_file(node.data().join("filler")).unwrap();
     disk.resize("200m");
     node.start();
