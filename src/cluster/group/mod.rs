@@ -174,6 +174,7 @@ impl Group {
         let applied = machine.applied();
         if let Some(last_applied) = applied.last_applied().filter(|_| !may_vote.load(Ordering::Relaxed)) {
             log.remove_superseded(last_applied).await.map_err(failed)?;
+            log.restore_vote(last_applied).await.map_err(failed)?;
         }
         let vote = log.clone().read_vote().await.map_err(failed)?;
         let restart_lease = RestartLease::new(node, vote, monotonic_ms().saturating_add(lease_ms));

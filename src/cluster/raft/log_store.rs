@@ -83,6 +83,17 @@ impl RaftLog {
         Ok(())
     }
 
+    /// Raises the vote to the leader of the `applied` entry. It is lower if the log lost its tail,
+    /// and the replica could then be elected in a term that its own state has passed.
+    pub async fn restore_vote(&self, applied: LogId) -> io::Result<()> {
+        let leader = applied.committed_leader_id();
+        let mut log = self.clone();
+        if log.read_vote().await?.is_none_or(|vote| vote.leader_id < *leader) {
+            log.save_vote(&Vote::new(leader.term, leader.node_id)).await?;
+        }
+        Ok(())
+    }
+
     /// Bytes appended since the process started. `shard_tick` uses this to trigger snapshots.
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Ordering::Relaxed)
@@ -348,6 +359,15 @@ mod tests {
             let mut log = log_of(10).await;
             log.remove_superseded(LogId::new(LeaderIdOf::<TypeConfig>::new(term, 1).to_committed(), applied)).await.unwrap();
             assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(entry(last).log_id()), "{term} {applied}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_lost_vote_is_raised_to_the_leader_of_the_applied_entry() {
+        let mut log = log_of(0).await;
+        for (term, node, expected) in [(2, 5, (2, 5)), (2, 7, (2, 7)), (2, 1, (2, 7)), (3, 1, (3, 1))] {
+            log.restore_vote(LogId::new(LeaderIdOf::<TypeConfig>::new(term, node).to_committed(), 9)).await.unwrap();
+            assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(expected.0, expected.1)));
         }
     }
 
