@@ -24,6 +24,5 @@ mod lab;
 mod load;
 mod node;
 mod payloads;
-mod real_kubernetes;
 mod stories;
 mod transports;
