@@ -26,4 +26,5 @@ mod shared;
 mod storm;
 mod takeover;
 mod upgrade;
+mod upgrade_records;
 mod visible;

@@ -1,7 +1,7 @@
 //! Upgrades: data directories of released versions open, and a cluster upgrades node by node.
 //!
-//! `fixtures/format-2` was written by commit 2e829bd and `fixtures/protocol-4` by commit 5cd2421, both
-//! through `make_the_fixture`. Fixtures are never regenerated.
+//! Each folder of `fixtures/` was written through `make_the_fixture` by the commit that its README
+//! names. Fixtures are never regenerated.
 
 use std::collections::HashSet;
 use std::fs;
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use troupemq_mqtt::packet::{Publish, PublishAck};
 use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
+use super::upgrade_records;
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
@@ -185,7 +186,12 @@ async fn directories_of_commit_5cd2421_are_served() {
     fixture_is_served("protocol-4").await;
 }
 
-async fn fixture_is_served(name: &str) {
+#[tokio::test]
+async fn directories_of_protocol_5_are_served() {
+    upgrade_records::served(&fixture_is_served("protocol-5").await).await;
+}
+
+async fn fixture_is_served(name: &str) -> Trio {
     let mut trio = Trio::new(Weight::Cluster, |_| {});
     for node in &trio.nodes {
         unpack(name, node);
@@ -194,6 +200,7 @@ async fn fixture_is_served(name: &str) {
     }
     trio.start_all();
     served(&trio).await;
+    trio
 }
 
 fn unpack(name: &str, node: &Node) {
@@ -241,6 +248,7 @@ async fn make_the_fixture() {
     trio.nodes.iter_mut().for_each(|node| node.program = Some(old.clone()));
     trio.start_all();
     fill_first_half(&trio).await;
+    upgrade_records::fill(&trio).await;
     assert!(trio.nodes[2].stop().success());
     let (state, earlier) = (trio.nodes[2].data().join("state"), trio.nodes[2].data().join("../state-earlier"));
     tool(Command::new("cp").arg("-r").arg(&state).arg(&earlier));
