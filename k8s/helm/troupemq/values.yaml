@@ -266,8 +266,8 @@ persistence:
   # -- Volume policy when the StatefulSet is scaled down: Retain or Delete.
   whenScaled: Retain
 
-# -- No CPU limit, because a throttled node misses heartbeats. A node uses up to a quarter of its
-# memory for messages in transit.
+# -- No CPU limit, because a throttled node misses heartbeats. A node derives its memory budget
+# from the memory limit; see docs/limits.md.
 resources:
   requests:
     cpu: 500m
