@@ -260,7 +260,9 @@ async fn make_the_fixture() {
     fs::rename(&earlier, &state).unwrap();
     fs::create_dir_all(&folder).unwrap();
     for node in &trio.nodes {
-        fs::remove_file(node.data().join("lock")).unwrap();
+        for file in ["lock", "ballast"] {
+            fs::remove_file(node.data().join(file)).unwrap();
+        }
         let archive = folder.join(format!("{}.tar.gz", node.name));
         tool(Command::new("tar").arg("-I").arg("gzip -9n").arg("-cSf").arg(&archive).arg("-C").arg(node.data()).arg("."));
     }
