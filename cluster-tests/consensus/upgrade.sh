@@ -35,4 +35,5 @@ if [ ! -x "$program" ]; then
 fi
 
 TROUPEMQ_OLD_BIN=$program "$cargo" test --workspace --test cluster-tests -- --ignored --nocapture --exact \
-    cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load
+    cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load \
+    payloads::footprint::the_release_before_and_this_one_serve_each_others_data
