@@ -1,5 +1,5 @@
 //! Tests with clock skew between nodes. A time namespace shifts a process's monotonic clock. The
-//! wall clock cannot be shifted per process, so the simulator covers wall-clock steps.
+//! simulator and `payloads::wall_clock` cover the wall clock.
 
 use std::path::Path;
 use std::time::Duration;

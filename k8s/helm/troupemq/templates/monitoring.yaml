@@ -152,7 +152,7 @@ spec:
           labels: {severity: warning}
           annotations:
             summary: "{{ `{{ $labels.pod }}` }} is applying backpressure to publishers"
-            description: "The cluster is at capacity. Add nodes or reduce the message rate."
+            description: "A subscriber is slow, or the cluster is at capacity. Check troupemq queues, add nodes or reduce the message rate."
         - alert: TroupeMQPeerMessagesLost
           expr: increase(troupemq_peer_messages_lost_total{{ $of }}[10m]) > 0
           labels: {severity: warning}
