@@ -242,7 +242,8 @@ impl Cluster {
     /// Sends a message to a peer, in order. Returns false if the link is down or its buffer is
     /// full.
     #[must_use]
-    pub fn send(&self, node: NodeId, message: PeerMessage) -> bool {
+    pub fn send(&self, node: NodeId, mut message: PeerMessage) -> bool {
+        message.shift_time(|| self.inner.node.link_skew_ms(node));
         self.inner.node.transport.as_ref().is_some_and(|transport| transport.send(node, message))
     }
 

@@ -237,7 +237,10 @@ impl Receiver for Inbox {
                     proposer.offer(batch);
                 }
             }
-            message => node.hooks.peer_message(from, message),
+            mut message => {
+                message.shift_time(|| node.link_skew_ms(from).saturating_neg());
+                node.hooks.peer_message(from, message);
+            }
         }
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
 use crate::replica::large_payload::{INLINE_BYTES_MAX, with_payload};
-use crate::replica::{Batch, ConnectionRef, Incarnation, ShardId};
+use crate::replica::{Batch, ConnectionRef, Incarnation, ShardId, time};
 
 /// One message to another node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -156,6 +156,13 @@ impl PeerMessage {
     pub fn set_payload(&mut self, payload: Bytes) {
         if let Some(message) = self.message_mut() {
             *message = with_payload(message, payload);
+        }
+    }
+
+    /// Moves the carried message to a clock that is `by_ms` ahead, if it can expire.
+    pub(crate) fn shift_time(&mut self, by_ms: impl FnOnce() -> i64) {
+        if let Some(message) = self.message_mut().filter(|message| message.message_expiry_interval.is_some()) {
+            *message = time::shifted(message, by_ms());
         }
     }
 

@@ -12,7 +12,6 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
 use crate::hooks::Hooks;
-use crate::mqtt::Message;
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
 use crate::replica::event::Applied;
@@ -158,15 +157,6 @@ impl Shard {
     pub fn in_shard_time(&self, mut command: Command) -> Command {
         command.shift_messages(|| self.clock.skew_ms());
         command
-    }
-
-    /// Converts a message from this node's wall clock to that of a peer.
-    pub fn in_peer_time(&self, message: Arc<Message>, peer: NodeId) -> Arc<Message> {
-        if message.message_expiry_interval.is_none() {
-            return message;
-        }
-        let state = self.state.read();
-        time::shifted(&message, state.clock_skew_ms(self.node).saturating_sub(state.clock_skew_ms(peer)))
     }
 
     /// See `State::stored_bytes`.

@@ -56,15 +56,10 @@ pub(super) fn send(
         push(node, cluster, (peer, incarnation), Forwarded { message: Arc::clone(message), receivers, done });
         return Some(Box::pin(async { acknowledged.await.unwrap_or(Err(SubmitError::Unknown)).map(|()| Outcome::Done) }));
     }
-    if !send_to_node(node, cluster, peer, PeerMessage::Publish { message: in_peer_time(cluster, message, peer) }) {
+    if !send_to_node(node, cluster, peer, PeerMessage::Publish { message: Arc::clone(message) }) {
         raise_lost(node, message, &receivers_on(peer, message, matches).0);
     }
     None
-}
-
-/// The message on the peer's wall clock, by which the peer expires it.
-pub(super) fn in_peer_time(cluster: &Cluster, message: &Arc<Message>, peer: NodeId) -> Arc<Message> {
-    cluster.local_shards().first().map_or_else(|| Arc::clone(message), |shard| shard.in_peer_time(Arc::clone(message), peer))
 }
 
 /// The peer's clients that get the message directly, and the newest incarnation they belong to.
@@ -123,8 +118,7 @@ fn flush(cluster: &Cluster, peer: NodeId, stream: &mut ToPeer) {
     }
     let incarnation = stream.peer;
     stream.messages.send(|position, forwarded| {
-        cluster
-            .send(peer, PeerMessage::Numbered { position, incarnation, message: in_peer_time(cluster, &forwarded.message, peer) })
+        cluster.send(peer, PeerMessage::Numbered { position, incarnation, message: Arc::clone(&forwarded.message) })
     });
 }
 

@@ -268,7 +268,7 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
         enqueue_local(node, connection.2, Delivery { source, ..given });
     } else if let Some(cluster) = node.cluster() {
         let shared = PeerMessage::DeliverShared {
-            message: forward::in_peer_time(cluster, message, connection.0),
+            message: Arc::clone(message),
             group: found.group.clone(),
             client: member.route.client.clone(),
             qos: QoS::AtMostOnce,

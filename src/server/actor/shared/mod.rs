@@ -524,11 +524,10 @@ impl SharedSubscription {
             return self.node.cluster().is_some_and(|cluster| cluster.send(member.0, dispatch));
         }
         let Some(cluster) = self.node.cluster() else { return false };
-        let Some(shard) = cluster.local_shards().get(usize::from(self.shard.0)) else { return false };
         let dispatch = PeerMessage::Dispatch {
             group,
             seq,
-            message: shard.in_peer_time(delivery.message, member.0),
+            message: delivery.message,
             qos: delivery.qos,
             retain: delivery.retain,
             subscription_ids: delivery.subscription_ids,
