@@ -109,6 +109,9 @@ fn summary(facts: &Facts, finding: &Finding) -> String {
             "TLS hides the MQTT packets. Terminate TLS in `lab proxy` to see them.".to_owned()
         }
         _ if facts.roles_in_doubt => "The capture does not show which end is the broker. Name its port with --port.".to_owned(),
+        _ if facts.lacks_broker_side() => {
+            "The capture has nothing from the broker, which may have closed first. Capture both directions.".to_owned()
+        }
         _ => "Unreadable bytes just before the close may have held a DISCONNECT.".to_owned(),
     }
 }

@@ -22,6 +22,8 @@ pub(super) struct Facts {
     pub(super) proxied: bool,
     /// Nothing but the order of the port numbers says which end is the client.
     pub(super) roles_in_doubt: bool,
+    /// The events include something that the broker sent.
+    saw_broker: bool,
     pub(super) connect: Option<Packet>,
     pub(super) connack: Option<Packet>,
     pub(super) sent: Counts,
@@ -114,6 +116,12 @@ impl Facts {
         })
     }
 
+    /// Whether the capture has nothing from the broker, not even a TCP acknowledgement. It may then
+    /// have been filtered by direction.
+    pub(super) fn lacks_broker_side(&self) -> bool {
+        !self.proxied && !self.saw_broker && self.last_acknowledged[Direction::Up.index()].is_none()
+    }
+
     /// The packet counts of both legs of a proxy, if the capture has all of both.
     pub(super) fn leg_counts(&self) -> Option<[Counts; 2]> {
         let legs = *self.pair.as_ref()?.legs.lock();
@@ -133,6 +141,7 @@ impl Facts {
 
     pub(super) fn add(&mut self, event: &Event) {
         self.proxied |= event.leg.is_some();
+        self.saw_broker |= event.direction == Some(Direction::Down);
         match (&event.kind, event.direction) {
             (Kind::Open { client, broker }, _) => {
                 self.addresses = Some((client.clone(), broker.clone()));

@@ -103,7 +103,7 @@ fn closed(facts: &Facts, close: &Close, direction: Direction, finding: &mut Find
         |side: Direction| facts.unreadable_us[side.index()].is_some_and(|time_us| close.time_us - time_us < REACTION_TIME);
     let disconnect = facts.disconnect[direction.index()].as_ref();
     finding.reason_code = disconnect.and_then(|packet| packet.reason_code);
-    if facts.roles_in_doubt || disconnect.is_none() && may_hide_disconnect(direction.reverse()) {
+    if facts.roles_in_doubt || disconnect.is_none() && (may_hide_disconnect(direction.reverse()) || facts.lacks_broker_side()) {
         return Verdict::Unknown;
     }
     finding.closed_by = if direction == Direction::Up { ClosedBy::Client } else { ClosedBy::Broker };

@@ -38,3 +38,14 @@ fn each_ending_gets_its_verdict_and_no_invented_code() {
     );
     assert_eq!(after_a_heartbeat(&[]), (Verdict::StillOpen, ClosedBy::Unknown, None, Some(20.0)));
 }
+
+#[test]
+fn a_capture_of_the_clients_side_alone_does_not_tell_who_closed() {
+    let mut connection = Connection::new(1, 0, Limits { timeline_len: 0 });
+    for (at, bytes) in [(0, CONNECT), (10, PINGREQ)] {
+        connection.push(Event::seen(at * SECOND, Up, Kind::Packet(summarize(bytes, Some(5)))));
+    }
+    connection.push(Event::seen(15 * SECOND, Up, Kind::Fin));
+    let report = connection.finish(30 * SECOND);
+    assert_eq!((report.verdict, report.closed_by), (Verdict::Unknown, ClosedBy::Unknown));
+}
