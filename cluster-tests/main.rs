@@ -3,7 +3,14 @@
 //! `harness` starts nodes and waits for conditions. docs/testing.md describes the other modules.
 //! `make test` installs what they need, and `TROUPEMQ_BIN` names another binary to test.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::cast_possible_truncation, reason = "tests")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "tests"
+)]
 
 mod addons;
 mod budget;

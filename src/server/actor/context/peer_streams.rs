@@ -13,11 +13,14 @@ use crate::mqtt::{Message, QoS};
 use crate::replica::{Incarnation, NodeId};
 use crate::routing::ClientRoute;
 
+/// Clients, each with the QoS of its delivery.
+pub(crate) type Receivers = SmallVec<[(Arc<ClientRoute>, QoS); 1]>;
+
 /// A message that a peer has not acknowledged.
 pub(crate) struct Forwarded {
     pub(crate) message: Arc<Message>,
     /// The peer's clients that are to get it, for the report if it is lost.
-    pub(crate) receivers: SmallVec<[(Arc<ClientRoute>, QoS); 1]>,
+    pub(crate) receivers: Receivers,
     /// Releases the publisher's acknowledgement.
     pub(crate) done: oneshot::Sender<Result<(), SubmitError>>,
 }

@@ -7,11 +7,10 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use crate::actor::context::ServerContext;
-use crate::actor::context::peer_streams::{Forwarded, ToPeer};
+use crate::actor::context::peer_streams::{Forwarded, Receivers, ToPeer};
 use crate::actor::flow::peer_stream::Outgoing;
 use crate::actor::mailbox::clock;
 use crate::cluster::{Cluster, PeerMessage, StreamPosition, SubmitError, random};
@@ -63,8 +62,8 @@ pub(super) fn send(
 }
 
 /// The peer's clients that get the message directly, and the newest incarnation they belong to.
-fn receivers_on(peer: NodeId, message: &Message, matches: &Matches) -> (SmallVec<[(Arc<ClientRoute>, QoS); 1]>, Incarnation) {
-    let (mut receivers, mut newest) = (SmallVec::new(), 0);
+fn receivers_on(peer: NodeId, message: &Message, matches: &Matches) -> (Receivers, Incarnation) {
+    let (mut receivers, mut newest) = (Receivers::new(), 0);
     for found in &matches.clients {
         if let Some((_, incarnation, _)) = found.route.state().connection.filter(|connection| connection.0 == peer)
             && session_target(message, found).is_none()

@@ -74,7 +74,7 @@ pub(crate) fn publish_to(
     }
     let code = code_of(matches);
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
-    let (charge, may_store) = match disk_reserve::admit(node, cluster, message, &matches, false) {
+    let (charge, may_store) = match disk_reserve::admit(node, cluster, message, matches, false) {
         Admission::Admitted(charge) => (charge, true),
         Admission::Refused => return Published::Done(ReasonCode::QuotaExceeded),
         Admission::NotStored => (None, false),
