@@ -137,3 +137,18 @@ async fn a_slow_consumer_sets_the_pace() {
     }
     assert_eq!(node.metric(DROPPED), 0.0);
 }
+
+#[tokio::test]
+async fn a_client_that_floods_its_own_subscription_gets_everything() {
+    let node = Node::ready(Config::default());
+    for options in [Options::v3("clean"), Options::v3("stored").clean_start(false)] {
+        let (mut client, topic) = (Client::connect(node.mqtt(), &options).await, options.client_id());
+        client.subscribe(topic, QoS::AtLeastOnce).await;
+        for count in 0..1_500 {
+            client.start_publish(publish(topic, count.to_string().as_bytes(), QoS::AtLeastOnce)).await.unwrap();
+        }
+        for count in 0..1_500 {
+            assert_eq!(client.text().await, count.to_string());
+        }
+    }
+}

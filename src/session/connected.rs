@@ -94,8 +94,8 @@ impl Connected {
 
     /// Whether more packets are accepted: few enough requests are pending, and no refusal is about
     /// to end the connection.
-    pub(super) fn has_capacity(&self) -> bool {
-        self.inbound.awaited_len() + self.pending.len() < PENDING_REQUESTS_MAX && !self.inbound.has_fatal_verdict
+    pub(super) fn has_capacity(&self, held: usize) -> bool {
+        self.inbound.awaited_len() + self.pending.len() < PENDING_REQUESTS_MAX + held && !self.inbound.has_fatal_verdict
     }
 
     /// Whether the client still waits for the acknowledgement of a packet that was processed.

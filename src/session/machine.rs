@@ -143,13 +143,19 @@ impl Machine {
     /// while a PUBLISH waits for an earlier SUBACK, and after the close. Any packet or response can
     /// change it. The Keep Alive timer is suspended while it is false.
     pub fn wants_input(&self) -> bool {
+        self.wants_input_besides(0)
+    }
+
+    /// Like [`Self::wants_input`], if `held` of the pending publishes wait in the caller, which
+    /// limits them itself.
+    pub fn wants_input_besides(&self, held: usize) -> bool {
         match &self.state {
             State::AwaitConnect { .. } => true,
             // Keep reading, to detect packets that are not allowed before CONNACK [MQTT-3.1.2-30].
             State::Authenticating(authentication) => authentication.is_exchange(),
             State::AwaitRegistration(negotiated) => negotiated.method.is_some() && self.backlog.is_empty(),
             State::Closing(_) | State::Closed => false,
-            State::Connected(connected) => self.backlog.is_empty() && connected.has_capacity(),
+            State::Connected(connected) => self.backlog.is_empty() && connected.has_capacity(held),
         }
     }
 

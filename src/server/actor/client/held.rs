@@ -104,6 +104,13 @@ impl Client {
         }
     }
 
+    /// Whether the session machine takes another packet. Held messages do not count towards its limit
+    /// on pending requests: the acknowledgements that make room for them may be behind them in the socket.
+    pub(super) fn wants_input(&self) -> bool {
+        let held = self.extras.get().and_then(|extras| extras.held.as_ref()).map_or(0, |held| held.messages.len());
+        self.machine.wants_input_besides(held)
+    }
+
     pub(super) fn holds_messages(&self) -> bool {
         self.extras.get().is_some_and(|extras| extras.held.is_some())
     }

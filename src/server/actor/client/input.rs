@@ -117,7 +117,7 @@ impl Client {
     pub(super) fn takes_packets(&self) -> bool {
         self.lifecycle == Lifecycle::Open
             && self.turn_packets < TURN_PACKETS_MAX
-            && self.machine.wants_input()
+            && self.wants_input()
             && !self.flags.awaits_will
             && !self.is_spent()
     }

@@ -282,7 +282,7 @@ impl ActorFuture<Client> for IoLoop {
         client.poll_deferred(ctx, cx);
         client.close_if_broken(ctx);
         // Packets buffered while the machine accepted no input, or after the limit per turn.
-        if !client.partial.is_empty() && !client.flags.peer_gone && client.machine.wants_input() {
+        if !client.partial.is_empty() && !client.flags.peer_gone && client.wants_input() {
             client.on_partial(ctx);
         }
         let mut more = false;
