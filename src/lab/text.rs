@@ -17,6 +17,23 @@ pub(crate) fn printable(text: &str) -> impl fmt::Display {
     })
 }
 
+/// Encodes a value as JSON in which every character that `printable` would escape is an escape sequence.
+pub(crate) fn json(value: &impl serde::Serialize) -> serde_json::Result<String> {
+    let encoded = serde_json::to_string(value)?;
+    if encoded.bytes().all(|byte| byte < 0x7F) {
+        return Ok(encoded);
+    }
+    let mut escaped = String::with_capacity(encoded.len());
+    for c in encoded.chars() {
+        if c < '\x7F' || c.escape_debug().len() == 1 {
+            escaped.push(c);
+        } else {
+            c.encode_utf16(&mut [0; 2]).iter().for_each(|unit| _ = write!(escaped, "\\u{unit:04x}"));
+        }
+    }
+    Ok(escaped)
+}
+
 /// Formats a time as `HH:MM:SS.ffffff` in UTC.
 pub(crate) fn clock(time_us: Micros) -> impl fmt::Display {
     let of_day = time_us.rem_euclid(86_400_000_000);
@@ -80,5 +97,13 @@ mod tests {
     #[test]
     fn times_have_microseconds() {
         assert_eq!(timestamp(1_791_305_306_009_034), "2026-10-06T16:48:26.009034Z");
+    }
+
+    #[test]
+    fn json_escapes_what_a_terminal_would_interpret() {
+        let text = "ü\u{9b}\u{202e}\u{7f}\u{e0001}";
+        let encoded = json(&text).unwrap();
+        assert_eq!(encoded, r#""ü\u009b\u202e\u007f\udb40\udc01""#);
+        assert_eq!(serde_json::from_str::<String>(&encoded).unwrap(), text);
     }
 }

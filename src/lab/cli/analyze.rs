@@ -76,13 +76,12 @@ impl Output<'_> {
             return writeln!(self.out, "{report}");
         }
         self.out.write_all(if self.written == 1 { b"{\"connections\":[\n" } else { b",\n" })?;
-        Ok(serde_json::to_writer(&mut self.out, report)?)
+        self.out.write_all(crate::text::json(report)?.as_bytes())
     }
 
     fn write_packet(&mut self, connection: u64, event: &Event) -> io::Result<()> {
         if self.args.json {
-            serde_json::to_writer(&mut self.out, &crate::recording::Record { connection, event: event.clone() })?;
-            return writeln!(self.out);
+            return writeln!(self.out, "{}", crate::text::json(&crate::recording::Record { connection, event: event.clone() })?);
         }
         let frame = event.frame.map(|frame| frame.to_string()).unwrap_or_default();
         writeln!(self.out, "{frame:>7} {} #{connection:<3} {event}", clock(event.time_us))
