@@ -205,3 +205,16 @@ all
 {{- $_ := set $ports $port .name -}}
 {{- end -}}
 {{- end -}}
+
+{{/* The pod settings of the configuration check and the tests. They run the broker's image, so they need its machines. */}}
+{{- define "troupemq.hookPodBasics" -}}
+{{ include "troupemq.podBasics" . }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . }}
+{{- end }}
+{{- with (.Values.affinity | default dict).nodeAffinity }}
+affinity:
+  nodeAffinity:
+    {{- toYaml . | nindent 4 }}
+{{- end }}
+{{- end }}

@@ -53,9 +53,9 @@ spec:
     spec:
       restartPolicy: Never
       serviceAccountName: {{ include "troupemq.serviceAccount" . }}
-      {{- include "troupemq.podBasics" . | nindent 6 }}
+      {{- include "troupemq.hookPodBasics" . | nindent 6 }}
       containers:
-        - name: check
+        - name: troupemq
           {{- include "troupemq.containerBasics" . | nindent 10 }}
           args: ["config", "check", "/etc/troupemq/conf/config.xml"]
           env:

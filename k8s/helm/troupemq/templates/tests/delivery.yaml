@@ -21,13 +21,15 @@ metadata:
   labels:
     {{- include "troupemq.hookLabels" . | nindent 4 }}
   annotations:
+    sidecar.istio.io/inject: "false"
+    linkerd.io/inject: disabled
     helm.sh/hook: test
     helm.sh/hook-weight: "1"
 spec:
   restartPolicy: OnFailure
   activeDeadlineSeconds: 180
   serviceAccountName: {{ include "troupemq.serviceAccount" . }}
-  {{- include "troupemq.podBasics" . | nindent 2 }}
+  {{- include "troupemq.hookPodBasics" . | nindent 2 }}
   {{- range $pods }}
   {{ eq . (last $pods) | ternary "containers" "initContainers" }}:
     - name: pod-{{ . }}
@@ -46,13 +48,15 @@ metadata:
   labels:
     {{- include "troupemq.hookLabels" . | nindent 4 }}
   annotations:
+    sidecar.istio.io/inject: "false"
+    linkerd.io/inject: disabled
     helm.sh/hook: test
     helm.sh/hook-weight: "2"
 spec:
   restartPolicy: Never
   activeDeadlineSeconds: 120
   serviceAccountName: {{ include "troupemq.serviceAccount" . }}
-  {{- include "troupemq.podBasics" . | nindent 2 }}
+  {{- include "troupemq.hookPodBasics" . | nindent 2 }}
   containers:
     - name: delivery
       {{- include "troupemq.containerBasics" . | nindent 6 }}
