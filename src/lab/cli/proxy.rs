@@ -35,7 +35,7 @@ pub(super) struct ProxyArgs {
     /// Seed for probability and jitter
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Save the events of both legs for `lab analyze`
+    /// Save the events of both legs for `lab analyze`. An existing file is replaced
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
     /// Loopback address on which `lab toxic` can change the toxics

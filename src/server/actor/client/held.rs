@@ -1,6 +1,6 @@
 //! Holds a client's messages, in order, while a receiver has no room for the first of them. They are
-//! not acknowledged meanwhile, so a client with a bounded window stops sending. Any other client is
-//! not read once `HELD_BYTES_MAX` is reached.
+//! not acknowledged meanwhile, so a client with a bounded window stops sending. Reading continues up
+//! to `STORING_BYTES_MAX`, so that the client can ping and acknowledge its own deliveries.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -12,12 +12,11 @@ use crate::actor::mailbox::byte_budget::Charge;
 use crate::actor::publish::backpressure::{self, Offer, Turn};
 
 use super::Client;
-use super::publishes::{PublishRequest, STORING_BYTES_MIN};
+use super::publishes::{PublishRequest, STORING_BYTES_MAX, STORING_BYTES_MIN};
 
-/// Reading continues up to this size, so that a client that also subscribes can acknowledge.
-const HELD_BYTES_MAX: usize = 1024 * 1024;
-/// The memory that a held message takes beyond its content.
-const OVERHEAD_BYTES: usize = 256;
+/// The memory that a held message takes beyond its content. With it, no message is too small to count
+/// against the memory budget.
+const OVERHEAD_BYTES: usize = 512;
 
 fn bytes_of(request: &PublishRequest) -> usize {
     request.message.size_bytes() + OVERHEAD_BYTES
@@ -118,7 +117,7 @@ impl Client {
     /// Whether reading must wait until held messages are routed.
     pub(super) fn holds_too_much(&self) -> bool {
         self.extras.get().and_then(|extras| extras.held.as_ref()).is_some_and(|held| {
-            held.bytes > HELD_BYTES_MAX || (held.bytes > STORING_BYTES_MIN && self.local.node().memory().storing.is_exceeded())
+            held.bytes > STORING_BYTES_MAX || (held.bytes > STORING_BYTES_MIN && self.local.node().memory().storing.is_exceeded())
         })
     }
 }
