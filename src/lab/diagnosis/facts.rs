@@ -23,7 +23,7 @@ pub(super) struct Facts {
     /// Nothing but the order of the port numbers says which end is the client.
     pub(super) roles_in_doubt: bool,
     /// The events include something that the broker sent.
-    saw_broker: bool,
+    pub(super) saw_broker: bool,
     pub(super) connect: Option<Packet>,
     pub(super) connack: Option<Packet>,
     pub(super) sent: Counts,

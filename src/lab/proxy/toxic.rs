@@ -64,6 +64,9 @@ impl Toxic {
 
     fn set(&mut self, option: &str) -> Result<(), String> {
         match option.trim().split_once('=').unwrap_or((option, "")) {
+            ("type", _) if !self.types.is_empty() => {
+                return Err("the packet type is given twice; use drop,type=A+B for several".to_owned());
+            }
             ("type", names) => self.types = packet_types(names)?,
             ("client" | "client_id", pattern) => self.client = Some(pattern.to_owned()),
             ("jitter", time) if matches!(self.action, Action::Delay(_)) => self.jitter_us = parse_time(time)?,
