@@ -134,9 +134,6 @@ impl Client {
     }
 
     fn run(&mut self, effect: Effect, ctx: &mut Context<Self>) {
-        if matches!(effect, Effect::Subscribe { .. } | Effect::Unsubscribe { .. } | Effect::End(_)) {
-            self.route_held();
-        }
         match effect {
             Effect::Send(packet) => self.write(&packet),
             Effect::Authenticate(input) => self.authenticate(*input),
@@ -152,6 +149,7 @@ impl Client {
             Effect::End(end) => {
                 // Acknowledgements received before the disconnect still count.
                 self.report_progress(ctx);
+                self.route_held();
                 self.end(end);
             }
             Effect::Close => {

@@ -92,7 +92,7 @@ impl Client {
         self.local.node().metrics.hivemq.backpressure_active.dec();
     }
 
-    /// Routes all held messages without waiting, because a later packet or the end of the connection
+    /// Routes all held messages without waiting, because the client's Will or its next connection
     /// must not overtake them.
     pub(super) fn route_held(&mut self) {
         let Some(held) = self.extras.existing().and_then(|extras| extras.held.take()) else { return };
