@@ -65,10 +65,8 @@ impl Scenario {
         (self == Self::FullDisk).then_some(12 * MIB)
     }
 
-    /// Whether it includes the clients and checks that `other` is aimed at.
+    /// Whether it includes the clients that `other` is aimed at.
     pub(super) fn includes(self, other: Self) -> bool {
-        let is_open = [Self::Takeovers, Self::ShortCuts, Self::ClockSteps].contains(&other)
-            && !std::env::var("SIM_OPEN").is_ok_and(|v| v.contains(&other.name()));
-        self == other || (self == Self::Mixed && !is_open)
+        self == other || self == Self::Mixed
     }
 }

@@ -107,6 +107,21 @@ fn every_planted_fault_has_a_test() {
 }
 
 #[test]
+fn an_old_will_never_follows_the_next_birth_message() {
+    assert!(passes(Scenario::Takeovers, 1).count("wills compared with birth messages") > 20);
+}
+
+#[test]
+fn clean_sessions_miss_nothing_during_short_cuts() {
+    assert!(passes(Scenario::ShortCuts, 1).count("messages owed to clean sessions") > 100);
+}
+
+#[test]
+fn no_message_expires_early_after_a_clock_was_ahead() {
+    assert!(passes(Scenario::ClockSteps, 1).count("lifetimes checked") > 20);
+}
+
+#[test]
 fn large_payloads_arrive_intact_and_are_deleted_afterwards() {
     assert!(passes(Scenario::LargePayloads, 1).count("large payloads delivered") > 50);
 }

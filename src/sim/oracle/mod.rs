@@ -305,9 +305,7 @@ impl Oracle {
     }
 
     fn check_lifetime(&mut self, message: usize, left_s: u32, now_ms: u64) -> Result<(), String> {
-        if self.scenario.includes(Scenario::ClockSteps)
-            && self.lifetimes.check(message, &self.messages[message], left_s, now_ms)?
-        {
+        if self.lifetimes.check(message, &self.messages[message], left_s, now_ms)? {
             self.coverage.hit("lifetimes checked");
         }
         Ok(())
@@ -352,9 +350,6 @@ impl Oracle {
             .deliveries
             .at_rest(&self.messages, &self.profiles, &self.expiries, self.scenario == Scenario::SmallBudgets)
             .and_then(|()| {
-                if !self.scenario.includes(Scenario::ShortCuts) {
-                    return Ok(());
-                }
                 let owed = self.deliveries.clean_sessions_at_rest(&self.messages, &self.profiles, &self.expiries)?;
                 self.coverage.add("messages owed to clean sessions", owed);
                 Ok(())
