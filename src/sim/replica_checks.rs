@@ -6,7 +6,8 @@ use super::node::{SHARDS, SimNode};
 use super::payload;
 use super::world::World;
 
-/// Idle replicas must be equal at some point within this time.
+/// Idle replicas must be equal, and hold no commands, at some point within this time. They still
+/// balance leadership and store clock skews.
 const EQUAL_MS_MAX: u64 = 2_000;
 /// Idle nodes must have deleted all payloads within this time.
 const FREED_MS_MAX: u64 = 10_000;
@@ -79,7 +80,8 @@ impl World {
         for shard in (0..SHARDS).map(ShardId) {
             let differ = |digests: &[u64]| digests.windows(2).any(|pair| pair[0] != pair[1]);
             let by_ms = self.now_ms + EQUAL_MS_MAX;
-            while differ(&self.digests(shard)) && self.now_ms < by_ms {
+            let has_commands = |world: &Self| world.nodes.iter().any(|node| node.pending() > 0);
+            while (differ(&self.digests(shard)) || has_commands(self)) && self.now_ms < by_ms {
                 self.step();
             }
             let digests = self.digests(shard);
