@@ -159,7 +159,7 @@ impl Progress {
             *self = Self { last: self.last, ..Self::default() };
         } else if self.idle_ms >= STALLED_MS {
             self.pace = Pace::Stalled;
-        } else if self.period_ms >= SLOW_PERIOD_MS {
+        } else if self.period_ms >= SLOW_PERIOD_MS || self.pace == Pace::Stalled {
             (self.pace, self.period_ms, self.finished) = (Pace::Slow, 0, 0);
         }
         finished > 0
