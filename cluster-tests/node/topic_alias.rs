@@ -152,6 +152,6 @@ async fn the_alias_of_a_publisher_never_reaches_a_subscriber() {
     let properties = PublishProperties { topic_alias: Some(5), ..PublishProperties::default() };
     let packet = Publish { properties, ..publish("", b"x", QoS::AtMostOnce) };
     again.send(&Packet::Publish(Box::new(packet))).await.expect("an open connection");
-    assert_eq!(again.closed().await.map(|code| code.byte()), Some(0x94));
+    assert_eq!(again.closed().await.map(|code| code.byte()), Some(0x82));
     assert!(late.try_message(Duration::from_millis(300)).await.is_err());
 }

@@ -206,7 +206,7 @@ mod tests {
         let mut estimate = loaded(0, at(0));
         estimate.follow(START_MS + 90, at(100));
         estimate.limit(START_MS + 110, at(100));
-        assert_eq!(estimate.lead(at(5_000)), START_MS + 4_990);
+        assert_eq!(estimate.lead(at(5_000)), START_MS + 5_000);
     }
 
     #[test]

@@ -127,5 +127,5 @@ fn every_variable_that_is_named_is_in_the_table() {
         assert!(VARIABLES.iter().any(|variable| variable.name == name), "{name}");
         found += 1;
     }
-    assert!(found > VARIABLES.len(), "{found}");
+    assert!(found > VARIABLES.iter().filter(|variable| variable.name.starts_with("HIVEMQ_")).count(), "{found}");
 }

@@ -27,6 +27,7 @@ pub(super) fn class(result: &Result<Packet, DecodeError>) -> &'static str {
         Err(Malformed(_)) => "malformed",
         Err(Protocol(_)) => "protocol",
         Err(Code(ReasonCode::TopicNameInvalid, _)) => "topic name",
+        Err(Code(ReasonCode::TopicAliasInvalid, _)) => "topic alias",
         Err(DecodeError::UnsupportedProtocolVersion { .. }) => "version",
         Err(_) => "other",
     }

@@ -153,7 +153,7 @@ fn values_out_of_range_are_protocol_errors() {
         ("CONNACK", b"\x24\x02", "protocol"),
         ("CONNACK", b"\x25\x02", "protocol"),
         ("PUBLISH", b"\x01\x02", "protocol"),
-        ("PUBLISH", b"\x23\0\0", "protocol"),
+        ("PUBLISH", b"\x23\0\0", "topic alias"),
         ("PUBLISH", b"\x0B\0", "protocol"),
         ("PUBLISH", b"\x08\0\x01+", "topic name"),
         ("PUBLISH", b"\x08\0\0", "topic name"),
