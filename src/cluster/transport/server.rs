@@ -199,8 +199,10 @@ async fn serve_frames(
     let (answers, queue) = mpsc::channel(ANSWERS_MAX);
     tokio::select! {
         biased;
-        ended = read_frames(transport, peer, process, receiver, BufReader::with_capacity(64 * 1024, read), answers) => ended,
+        // First, because a reader that always has input uses up the task's budget. Pongs would then
+        // stop during a large transfer, and the peer would abandon the link as silent.
         ended = write_answers(queue, write) => ended,
+        ended = read_frames(transport, peer, process, receiver, BufReader::with_capacity(64 * 1024, read), answers) => ended,
     }
 }
 
