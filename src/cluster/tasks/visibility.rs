@@ -100,6 +100,10 @@ fn poll(node: &ClusterState) {
         tracing::warn!(stopped_ms, "this process was paused; pausing its clients until it catches up");
         visibility.caught_up.store(0, Ordering::Release);
     }
+    if !visibility.is_caught_up(node.incarnation()) {
+        // The mark of an earlier incarnation must go before the new one gets a lease.
+        visibility.caught_up.store(0, Ordering::Release);
+    }
     visibility.polled_ms.store(now_ms, Ordering::Release);
     let meta = node.meta_group();
     visibility.lease.lead(if meta.view().leads { meta.led_until_ms() } else { 0 });
