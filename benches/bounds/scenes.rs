@@ -14,6 +14,9 @@ pub const QUEUED: &str = "com_hivemq_messages_queued_count";
 /// 1 GB in messages of `QUEUED_BYTES`.
 pub const GIGABYTE: usize = 5_000;
 
+const BUDGET_AND_REPORTS: &str = "<resources><memory-budget>384MiB</memory-budget></resources>\
+    <mqtt-addons><dropped-messages-topic><enabled>true</enabled></dropped-messages-topic></mqtt-addons>";
+
 /// One message of 1 MB for many offline sessions.
 pub fn firmware(run: &mut Run<'_>) -> Result<(), Failure> {
     for sessions in [4_000, 40_000].map(|sessions| sessions / run.scale) {
@@ -70,7 +73,7 @@ pub fn expiry(run: &mut Run<'_>) -> Result<(), Failure> {
 
 /// Ten clean sessions stop reading. The budget is the default for a memory limit of 512 MiB.
 pub fn stalled(run: &mut Run<'_>) -> Result<(), Failure> {
-    let (trio, messages) = (run.start("<resources><memory-budget>384MiB</memory-budget></resources>")?, 900 / run.scale);
+    let (trio, messages) = (run.start(BUDGET_AND_REPORTS)?, 900 / run.scale);
     let mut watcher = Client::connect(trio.mqtt()[0], "watcher", false);
     watcher.subscribe("$dropped/stalled/0");
     let watching = thread::spawn(move || watcher.glance(|_, _| {}));
