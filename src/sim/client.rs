@@ -66,8 +66,8 @@ pub struct Connection {
     pipe: Rc<RefCell<Pipe>>,
     read: BytesMut,
     pub online: bool,
-    pub opened_ms: u64,
-    last_read_ms: u64,
+    /// When it last read anything, or was not waiting for a response.
+    waits_since_ms: u64,
     acks: VecDeque<(u64, Packet)>,
     subscribe_sent: bool,
     will: Option<usize>,
@@ -175,8 +175,7 @@ impl SimClient {
             pipe,
             read: BytesMut::new(),
             online: false,
-            opened_ms: now_ms,
-            last_read_ms: now_ms,
+            waits_since_ms: now_ms,
             acks: VecDeque::new(),
             subscribe_sent: false,
             will: will.map(|(id, _)| id),
@@ -226,7 +225,7 @@ impl SimClient {
             (pipe.take(), pipe.node_closed)
         };
         if !bytes.is_empty() {
-            connection.last_read_ms = now_ms;
+            connection.waits_since_ms = now_ms;
             connection.read.extend_from_slice(&bytes);
         }
         while let Some(packet) = self.next_packet(oracle) {
@@ -416,11 +415,12 @@ impl SimClient {
 
     fn act(&mut self, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
         let Some(connection) = &mut self.connection else { return };
-        let waits_since = connection.last_read_ms.max(connection.opened_ms);
         let waits = !connection.online
             || self.outgoing.iter().any(|out| out.sent && out.sent_ms != 0)
             || (connection.subscribe_sent && (!self.subscribed || self.profile.role == Role::Collector));
-        if waits && now_ms.saturating_sub(waits_since) > RESPONSE_TIMEOUT_MS {
+        if !waits {
+            connection.waits_since_ms = now_ms;
+        } else if now_ms - connection.waits_since_ms > RESPONSE_TIMEOUT_MS {
             self.leave(Ending::Abort, now_ms, oracle);
             self.next_connect_ms = now_ms + rng.random_range(20..=500);
             return;
