@@ -1,0 +1,1 @@
+//! Connectors between the broker and external systems.

@@ -1,0 +1,1 @@
+//! KubeMQ's messaging patterns and its gRPC service.
