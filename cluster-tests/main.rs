@@ -13,23 +13,35 @@
 )]
 
 mod addons;
+mod backup;
+mod bridge;
 mod budget;
 mod cases;
+mod channels;
 mod cluster;
 mod conformance;
 mod consensus;
+mod console;
 mod containers;
 mod defaults;
 mod disk;
 mod faults;
 mod flow;
 mod harness;
+mod http_auth;
 mod install;
 mod interop;
+mod kafka;
+mod kubemq;
 mod kubernetes;
 mod lab;
 mod load;
+mod migration;
+mod mongodb;
 mod node;
 mod payloads;
+mod rest;
+mod sse;
 mod stories;
 mod transports;
+mod webhook;

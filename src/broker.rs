@@ -5,6 +5,7 @@ mod authentication;
 pub(crate) mod disk;
 mod health;
 mod sample;
+mod services;
 mod session_stats;
 pub(crate) mod settings;
 mod stop;
@@ -14,7 +15,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix_rt::{Arbiter, ArbiterHandle};
@@ -34,13 +34,14 @@ use crate::addon::supervisor::{AddonRenderer, Supervisor};
 use crate::addon::{AddonSettings, supervisor::SupervisorMailbox};
 use crate::admin::AdminHandle;
 use crate::cluster::{Cluster, ClusterError, Hooks};
-use crate::config::Settings;
 use crate::config::settings::{PersistenceMode, SHARDS};
+use crate::config::{Config, Settings};
 use crate::edge::{HttpError, HttpHandle};
 use crate::internal_client::InternalClient;
 use crate::listener::open_files::{FileBudget, TooFewFiles};
 use crate::listener::{Bound, ListenerError};
 use crate::replica::ShardId;
+use crate::service::{ServiceContext, StartError};
 use crate::storage::{Mode, ShardCount, Storage, StorageError};
 use crate::telemetry::{Metrics, MetricsError};
 
@@ -63,10 +64,20 @@ pub enum BrokerError {
     Metrics(#[from] MetricsError),
     #[error("{0}")]
     OpenFiles(#[from] TooFewFiles),
-    #[error("cannot start threads: {0}")]
+    /// Threads or a configured service could not be started.
+    #[error("{}{}", if is_service_failure(.0) { "" } else { "cannot start threads: " }, .0)]
     Runtime(#[source] std::io::Error),
     #[error("a broker component stopped during startup")]
     Stopped,
+}
+
+/// Marks the error of a service inside `BrokerError::Runtime`. The released enum cannot gain a variant.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct ServiceFailure(String);
+
+fn is_service_failure(error: &std::io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<ServiceFailure>())
 }
 
 thread_local! {
@@ -101,6 +112,10 @@ pub struct Broker {
     declared: actix_rt::task::JoinHandle<()>,
     /// Measures the overload level.
     overload: actix_rt::task::JoinHandle<()>,
+    /// `None` if the broker was started from `Settings` alone.
+    services: Option<ServiceContext>,
+    /// Retires the consumers that are not configured any more.
+    orphans: Option<actix_rt::task::JoinHandle<()>>,
 }
 
 impl Broker {
@@ -112,6 +127,22 @@ impl Broker {
 
     /// Like [`Self::start`], with the byte limits of `<resources>` instead of their defaults.
     pub async fn start_with(settings: &Settings, resources: Resources, data: &Path) -> Result<Self, BrokerError> {
+        Box::pin(Self::start_node(settings, resources, data, None)).await
+    }
+
+    /// Like [`Self::start`], with all sections and the services that they configure. `file` is
+    /// where the configuration was read from.
+    pub async fn start_configured(config: Arc<Config>, file: Option<&Path>, data: &Path) -> Result<Self, BrokerError> {
+        let resources = config.section().map_or_else(Resources::default, Resources::new);
+        Box::pin(Self::start_node(&config.loaded.settings, resources, data, Some((&config, file)))).await
+    }
+
+    async fn start_node(
+        settings: &Settings,
+        resources: Resources,
+        data: &Path,
+        config: Option<(&Arc<Config>, Option<&Path>)>,
+    ) -> Result<Self, BrokerError> {
         let files = FileBudget::of_this_process(arbiter_count(), settings.http.len())?;
         let storage = Arc::new(open_storage(settings, data)?);
         storage.set_disk_reserve(resources.disk_reserve_bytes);
@@ -135,7 +166,8 @@ impl Broker {
         node.connect_hubs(start_hubs(&node, &handles).await?);
         node.connect_outbox_consumers(start_takers(&node, &handles, shards).await?);
         let client = InternalClient::new(Arc::clone(&node));
-        let supervisor = on_arbiter(&handles, 0, move || Supervisor::start_for(client, renderer)).await?;
+        let for_addons = client.clone();
+        let supervisor = on_arbiter(&handles, 0, move || Supervisor::start_for(for_addons, renderer)).await?;
         node.signals.connect(Box::<SupervisorMailbox>::new(supervisor));
 
         let runtime = cluster_runtime()?;
@@ -152,7 +184,7 @@ impl Broker {
         // The first sample precedes the first message. The task ends with the runtime.
         disk.sample().await;
         drop(runtime.spawn(Arc::clone(&disk).run()));
-        let health = Arc::new(health::NodeHealth::new(Arc::clone(&node), cluster.clone(), disk));
+        let health = Arc::new(health::NodeHealth::new(client.clone(), cluster.clone(), disk));
         let sampler = Arc::new(sample::Sampler::new(Arc::clone(&node), Arc::clone(&storage)));
         let (left_sender, left) = tokio::sync::watch::channel(false);
         watch_loops(&node, &handles, &runtime);
@@ -173,7 +205,21 @@ impl Broker {
             overload: actix_rt::spawn(overload::run(measured)),
             credentials: authentication.watch.map(|watch| actix_rt::spawn(credentials_reload::run(watch))),
             keys: authentication.keys.map(|keys| actix_rt::spawn(jwt_reload::run(keys))),
+            services: None,
+            orphans: None,
         };
+        let admin = admin::NodeAdmin::new(Arc::clone(&broker.node), broker.cluster.clone(), Arc::clone(&health), left_sender);
+        let admin = Arc::new(admin);
+        if let Some((config, file)) = config {
+            let context = ServiceContext::new(client.clone(), Arc::clone(config), file.map(Path::to_owned), data.to_owned());
+            let parts =
+                services::Parts { admin: Arc::clone(&admin), health: Arc::clone(&health), sampler: Arc::clone(&sampler), files };
+            services::start(&context, &parts)
+                .await
+                .map_err(|StartError(text)| BrokerError::Runtime(std::io::Error::other(ServiceFailure(text))))?;
+            broker.services = Some(context);
+        }
+        broker.orphans = Some(actix_rt::spawn(client.finish_start()));
         for http in &settings.http {
             let address = SocketAddr::new(http.bind_address, http.port);
             let (element, surface) = settings::surface(http);
@@ -187,14 +233,13 @@ impl Broker {
             broker.listeners.push(crate::listener::start(listener, &handles, local, timeout_ms, files)?);
         }
         health.set_listeners(broker.listeners.clone());
-        let admin = Arc::new(admin::NodeAdmin::new(Arc::clone(&broker.node), broker.cluster.clone(), health, left_sender));
         broker.admin = open_admin(&broker.runtime, data.to_owned(), admin).await?;
         Ok(broker)
     }
 
     /// Resolves when the node is ready for clients.
     pub async fn ready(&self) {
-        while !self.cluster.is_ready() || !self.node.has_declared.load(Ordering::Acquire) {
+        while !self.cluster.is_ready() || !self.node.has_declared_queues() {
             actix_rt::time::sleep(POLL).await;
         }
     }
@@ -207,6 +252,11 @@ impl Broker {
     /// The bound HTTP listeners.
     pub fn http(&self) -> &[HttpHandle] {
         &self.http
+    }
+
+    /// The configured services. `None` unless the node was started with [`Self::start_configured`].
+    pub fn services(&self) -> Option<&ServiceContext> {
+        self.services.as_ref()
     }
 
     pub fn cluster(&self) -> &Cluster {

@@ -3,9 +3,12 @@
 pub mod bench;
 pub mod cluster;
 pub mod health;
+pub mod import;
+pub mod mongodb;
 pub mod node;
 pub mod program;
 pub mod reference;
+pub mod remote;
 pub mod sections;
 pub mod storage;
 

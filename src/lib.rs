@@ -17,11 +17,13 @@
 
 pub use troupemq_cluster as cluster;
 pub use troupemq_config as config;
+pub use troupemq_connectors as connectors;
 pub use troupemq_core::{fault_injection, plant, queue, replica, routing, signal};
 pub use troupemq_http as edge;
+pub use troupemq_kubemq as kubemq;
 pub use troupemq_load as load;
 pub use troupemq_mqtt as mqtt;
-pub use troupemq_server::{actor, addon, internal_client, listener};
+pub use troupemq_server::{actor, addon, caller, consumer, internal_client, listener, service};
 pub use troupemq_session::{self as session, auth};
 pub use troupemq_storage as storage;
 pub use troupemq_telemetry::{self as telemetry, warn_limited};

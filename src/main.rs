@@ -1,18 +1,18 @@
 //! The `troupemq` binary: parses the command line, starts the broker and stops it on a signal.
 
-use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use troupemq::actor::context::resources::Resources;
 use troupemq::broker::{Broker, reachable};
 use troupemq::cli::program::{self, Invocation};
 use troupemq::cli::{self, Command, ConfigCommand, EXIT_CONFIG, PasswordCommand, StartArgs};
-use troupemq::config::{self, Loaded, Settings};
+use troupemq::config::{self, Config, Settings};
 use troupemq::edge::Surface;
 use troupemq::listener::open_files;
+use troupemq::service::ServiceContext;
 use troupemq::telemetry::logging;
 
 #[global_allocator]
@@ -46,32 +46,31 @@ fn start(arguments: &StartArgs) -> ExitCode {
         Some(file) => cli::sections::schema().load(file, config::process_env),
         None => cli::sections::schema().embedded_default(),
     };
-    let (resources, loaded) = match loaded {
-        Ok(config) => (config.section().map_or_else(Resources::default, Resources::new), config.loaded),
+    let config = match loaded {
+        Ok(config) => Arc::new(config),
         Err(errors) => return cli::report_config_errors(&errors),
     };
     if let Err(error) = logging::init(&arguments.log) {
         return fail(&error.to_string());
     }
-    for warning in &loaded.warnings {
+    for warning in &config.loaded.warnings {
         tracing::warn!("{warning}");
     }
     troupemq::storage::access::restrict_new_files();
     if let Err(error) = open_files::raise_limit() {
         tracing::warn!(%error, "cannot raise the open file limit; make sure `ulimit -n` allows one file per client");
     }
-    actix_rt::System::new().block_on(run(&loaded, resources, &arguments.data))
+    actix_rt::System::new().block_on(run(config, arguments))
 }
 
-async fn run(loaded: &Loaded, resources: Resources, data: &Path) -> ExitCode {
+async fn run(config: Arc<Config>, arguments: &StartArgs) -> ExitCode {
     let began = Instant::now();
-    let [Ok(mut terminate), Ok(mut interrupt), Ok(hangup)] =
+    let [Ok(mut terminate), Ok(mut interrupt), Ok(mut hangup)] =
         [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()].map(signal)
     else {
         return fail("cannot install signal handlers");
     };
-    actix_rt::spawn(ignore_hangups(hangup));
-    let broker = match Broker::start_with(&loaded.settings, resources, data).await {
+    let broker = match Broker::start_configured(Arc::clone(&config), arguments.config.as_deref(), &arguments.data).await {
         Ok(broker) => broker,
         Err(error) => return fail(&error.to_string()),
     };
@@ -81,10 +80,11 @@ async fn run(loaded: &Loaded, resources: Resources, data: &Path) -> ExitCode {
         tokio::select! {
             () = broker.ready(), if !ready => {
                 ready = true;
-                announce(&broker, &loaded.settings, began);
+                announce(&broker, &config.loaded.settings, began);
             }
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
+            _ = hangup.recv() => broker.services().into_iter().for_each(ServiceContext::request_reload),
             () = broker.left() => {
                 tracing::info!("left the cluster");
                 break;
@@ -119,15 +119,6 @@ async fn run(loaded: &Loaded, resources: Resources, data: &Path) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Operators send SIGHUP to reload a server, and by default it would end the process.
-async fn ignore_hangups(mut hangup: Signal) {
-    while hangup.recv().await.is_some() {
-        tracing::info!(
-            "ignored SIGHUP: credentials, keys and certificates are reloaded automatically, and config.xml needs a restart"
-        );
-    }
-}
-
 #[expect(clippy::print_stdout, reason = "the start banner is for the terminal, not the log")]
 fn announce(broker: &Broker, settings: &Settings, began: Instant) {
     let status = broker.cluster().status();
@@ -143,6 +134,9 @@ fn announce(broker: &Broker, settings: &Settings, began: Instant) {
             Surface::Metrics { path } => ("Metrics", path.as_str()),
         };
         println!("  {what:<20} http://{}{path}", reachable(http.local_addr));
+    }
+    for (what, address) in broker.services().map(ServiceContext::endpoints).unwrap_or_default() {
+        println!("  {what:<20} {address}");
     }
     if let Some(listener) = broker.listeners().iter().find(|listener| listener.kind == "TCP Listener") {
         let address = reachable(listener.address);

@@ -10,11 +10,14 @@ use crate::actor::ServerContext;
 use crate::actor::flow::load::{Overload, Resource};
 use crate::actor::mailbox::clock;
 use crate::cluster::Cluster;
+use crate::consumer::ConnectorStatus;
 use crate::edge::{ClusterHealth, DiskHealth, GroupHealth, HealthSource, ListenerHealth, LoadHealth, MqttHealth, Waiting};
+use crate::internal_client::InternalClient;
 use crate::listener::Bound;
 
 pub(super) struct NodeHealth {
     node: Arc<ServerContext>,
+    client: InternalClient,
     cluster: Cluster,
     disk: Arc<DiskMonitor>,
     listeners: RwLock<Vec<Bound>>,
@@ -25,9 +28,10 @@ pub(super) struct NodeHealth {
 }
 
 impl NodeHealth {
-    pub(super) fn new(node: Arc<ServerContext>, cluster: Cluster, disk: Arc<DiskMonitor>) -> Self {
+    pub(super) fn new(client: InternalClient, cluster: Cluster, disk: Arc<DiskMonitor>) -> Self {
         Self {
-            node,
+            node: Arc::clone(client.node()),
+            client,
             cluster,
             disk,
             listeners: RwLock::default(),
@@ -116,6 +120,8 @@ impl HealthSource for NodeHealth {
             Some("its listeners to be bound")
         } else if !self.node.has_declared.load(Ordering::Acquire) {
             Some("its declared shared subscriptions to take effect")
+        } else if !self.node.has_declared_queues() {
+            Some("the queues of its connectors to be created")
         } else {
             None
         };
@@ -129,6 +135,10 @@ impl HealthSource for NodeHealth {
 
     fn disk(&self) -> Option<DiskHealth> {
         self.disk.health()
+    }
+
+    fn connectors(&self) -> Vec<ConnectorStatus> {
+        self.client.connectors()
     }
 
     fn load(&self) -> LoadHealth {

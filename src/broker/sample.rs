@@ -69,7 +69,7 @@ impl Sampler {
         let status = cluster.status();
         let alive = status.members.iter().filter(|member| member.3).count();
         metrics.hivemq.cluster_nodes.set(gauge(alive));
-        metrics.own.ready.set(i64::from(status.ready && self.node.has_declared.load(Ordering::Acquire)));
+        metrics.own.ready.set(i64::from(status.ready && self.node.has_declared_queues()));
         metrics.own.draining.set(i64::from(cluster.is_draining_or_stopping()));
         let samples: Vec<RaftGroupSample> = status
             .groups

@@ -14,6 +14,7 @@ use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::handle::{ANNOUNCE_SHUTDOWN, HAND_OVER};
 use crate::mqtt::ReasonCode;
 use crate::replica::ShardId;
+use crate::service::ServiceContext;
 
 /// Time reserved for the stages after disconnecting clients, up to a third of the shutdown timeout.
 const RESERVE: Duration = Duration::from_secs(4);
@@ -25,6 +26,9 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const EVENT_LOG_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time allowed for storing the commands of closed connections.
 const PENDING_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time allowed for the tasks of services to end.
+const SERVICES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The shutdown stages in order, as named in the log.
 const STAGES: [&str; 7] = [
@@ -86,6 +90,7 @@ impl Broker {
         for listener in &self.listeners {
             listener.stop();
         }
+        self.services.iter().for_each(ServiceContext::begin_stop);
         begins(1);
         // Before disconnecting clients, so that no leader change interrupts their last commands.
         self.in_cluster(HAND_OVER.min(reserve), |cluster| async move { cluster.hand_over().await }).await;
@@ -105,6 +110,9 @@ impl Broker {
             self.wait(DISCONNECT_TIMEOUT, || self.node.connections.load(Ordering::Relaxed) == 0).await;
         }
         begins(3);
+        if let Some(services) = &self.services {
+            services.finish_stop(SERVICES_TIMEOUT.min(reserve)).await;
+        }
         self.wait(PENDING_TIMEOUT.min(reserve), || self.pending() == 0).await;
         begins(4);
         self.in_cluster(ANNOUNCE_SHUTDOWN.min(reserve), |cluster| async move { cluster.announce_shutdown().await }).await;
@@ -117,7 +125,7 @@ impl Broker {
         }
         self.declared.abort();
         self.overload.abort();
-        self.credentials.iter().chain(&self.keys).for_each(actix_rt::task::JoinHandle::abort);
+        self.credentials.iter().chain(&self.keys).chain(&self.orphans).for_each(actix_rt::task::JoinHandle::abort);
         for arbiter in &self.arbiters {
             arbiter.stop();
         }

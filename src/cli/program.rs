@@ -31,6 +31,8 @@ pub enum AddedCommand {
     },
     /// Diagnose Keep Alive: fault proxy, test client and capture analysis
     Lab(Box<troupemq_lab::LabArgs>),
+    #[command(flatten)]
+    Remote(Box<super::remote::RemoteCommand>),
 }
 
 const COMPLETIONS_EXAMPLES: &str = "\
@@ -60,6 +62,7 @@ impl AddedCommand {
         match self {
             Self::Completions { shell } => print_completions(shell),
             Self::Lab(args) => troupemq_lab::run(&args),
+            Self::Remote(command) => command.run(),
         }
     }
 }

@@ -1,12 +1,21 @@
 //! The list of configuration sections that other crates add to `config.xml`.
 
 use crate::config::{ResourceSettings, Schema};
+use crate::connectors::mongodb::MongoSettings;
+use crate::connectors::webhook::WebhookSettings;
+use crate::edge::sse::SseSettings;
+use crate::kubemq::settings::KubeMqSettings;
 
 /// Returns the schema that `start`, `config check` and `config reference` use.
 ///
 /// To add a crate's section, append `.with::<TheSettings>()`.
 pub fn schema() -> Schema {
-    Schema::new().with::<ResourceSettings>()
+    Schema::new()
+        .with::<ResourceSettings>()
+        .with::<MongoSettings>()
+        .with::<SseSettings>()
+        .with::<WebhookSettings>()
+        .with::<KubeMqSettings>()
 }
 
 #[cfg(test)]

@@ -87,6 +87,12 @@ impl Cluster {
         self.inner.node.cluster_version()
     }
 
+    /// Raises the cluster version as soon as all members support it, without the time in which a
+    /// node could be rolled back. Features that cannot work before then call this on every node.
+    pub fn raise_version_early(&self) {
+        self.inner.node.raises_early.store(true, Ordering::Release);
+    }
+
     pub fn shards(&self) -> u16 {
         self.inner.node.settings.shards
     }

@@ -1,1 +1,16 @@
 //! Connectors between the broker and external systems.
+//!
+//! The settings of Kafka and MongoDB are always compiled, so that a build without their features can
+//! refuse a configuration that asks for them.
+
+#![cfg_attr(
+    test,
+    allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::type_complexity, clippy::suspicious_map)
+)]
+
+pub mod bridge;
+pub mod http_auth;
+pub mod http_client;
+pub mod kafka;
+pub mod mongodb;
+pub mod webhook;

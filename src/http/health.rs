@@ -3,6 +3,8 @@
 
 use serde::Serialize;
 
+use crate::consumer::ConnectorStatus;
+
 /// Reports the node's health. It is called on every request, so it must be fast and not block.
 pub trait HealthSource: Send + Sync + 'static {
     fn cluster(&self) -> ClusterHealth;
@@ -14,6 +16,10 @@ pub trait HealthSource: Send + Sync + 'static {
     /// `None` if the node has no data volume.
     fn disk(&self) -> Option<DiskHealth> {
         None
+    }
+    /// The connectors. They do not affect readiness, because their messages are queued meanwhile.
+    fn connectors(&self) -> Vec<ConnectorStatus> {
+        Vec::new()
     }
 }
 

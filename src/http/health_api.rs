@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use super::health::{self, ClusterHealth, DiskHealth, DiskState, HealthSource, LoadHealth, MqttHealth, Status, Waiting};
 use super::http::{App, read_only};
+use crate::consumer::{ConnectorState, ConnectorStatus};
 
 /// Adds the routes.
 pub(super) fn configure(routes: &mut ServiceConfig) {
@@ -27,6 +28,7 @@ pub(super) fn configure(routes: &mut ServiceConfig) {
 /// The name of the overload component.
 const OVERLOAD: &str = "overload-protection";
 const DISK: &str = "disk";
+const CONNECTORS: &str = "connectors";
 
 /// A component, or the node as a whole.
 #[derive(Serialize)]
@@ -112,10 +114,11 @@ async fn overall(app: Data<App>) -> impl Responder {
         (OVERLOAD, load_component(&source.load())),
     ];
     let disk = source.disk().map(|disk| (DISK, disk_component(Some(&disk))));
+    let connectors = Some(source.connectors()).filter(|all| !all.is_empty()).map(|all| (CONNECTORS, connectors_component(&all)));
     let whole = Component {
         status: readiness(source),
         details: Some(NodeDetails { draining: draining_since_ms.is_some(), draining_since_ms }),
-        components: Some(parts.into_iter().chain(disk).map(|(name, part)| (name.to_owned(), part)).collect()),
+        components: Some(parts.into_iter().chain(disk).chain(connectors).map(|(name, part)| (name.to_owned(), part)).collect()),
     };
     answer(whole.status, &whole)
 }
@@ -138,6 +141,7 @@ async fn component(app: Data<App>, name: Path<String>) -> impl Responder {
         }
         OVERLOAD => answer(Status::Up, &load_component(&app.health.load())),
         DISK => answer(Status::Up, &disk_component(app.health.disk().as_ref())),
+        CONNECTORS => answer(Status::Up, &connectors_component(&app.health.connectors())),
         _ => HttpResponse::NotFound().finish(),
     }
 }
@@ -194,6 +198,15 @@ fn disk_component(disk: Option<&DiskHealth>) -> serde_json::Value {
         }
         details => value(&Component { status: Status::Up, details, components: None }),
     }
+}
+
+/// DEGRADED, with HTTP status 200, if a connector is failing or has no configuration.
+fn connectors_component(connectors: &[ConnectorStatus]) -> serde_json::Value {
+    let works = |connector: &ConnectorStatus| !matches!(connector.state, ConnectorState::Failing | ConnectorState::Unconfigured);
+    let status = |works| if works { "UP" } else { "DEGRADED" };
+    let part = |connector: &ConnectorStatus| serde_json::json!({ "status": status(works(connector)), "details": connector });
+    let parts: BTreeMap<_, _> = connectors.iter().map(|connector| (&connector.name, part(connector))).collect();
+    serde_json::json!({ "status": status(connectors.iter().all(works)), "components": parts })
 }
 
 /// Serializing these types cannot fail. If it did, the result would be null.

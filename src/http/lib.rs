@@ -1,15 +1,21 @@
-//! The HTTP server for metrics, health and the status page.
+//! The HTTP servers: metrics, health and the status page; SSE; the REST API and the web console.
 
 #![cfg_attr(
     test,
     allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::type_complexity, clippy::suspicious_map)
 )]
 
+use troupemq_server::consumer;
 use troupemq_telemetry as telemetry;
 
+pub mod admin;
+pub mod backup;
+pub mod console;
 pub mod health;
 mod health_api;
 pub mod http;
+pub mod rest;
+pub mod sse;
 mod status_page;
 
 pub use health::{

@@ -1,22 +1,29 @@
-//! The interface through which the rest of the process publishes. Its messages take the same path
-//! as a client's, so they cannot bypass the queues or their limits.
+//! The interface through which the rest of the process publishes and subscribes. Its messages take
+//! the same path as a client's, so they cannot bypass the queues or their limits. `consumer` has the
+//! methods for connectors.
 
 use std::sync::Arc;
 
 use crate::actor::context::ServerContext;
 use crate::actor::publish::{self, Published, Stored};
+use crate::consumer::Registry;
 use crate::mqtt::Message;
 use crate::signal::Signal;
 
-/// Publishes on behalf of the broker.
+/// Publishes and subscribes on behalf of the broker. A node has one, and clones of it.
 #[derive(Clone)]
 pub struct InternalClient {
     node: Arc<ServerContext>,
+    pub(crate) registry: Arc<Registry>,
 }
 
 impl InternalClient {
     pub fn new(node: Arc<ServerContext>) -> Self {
-        Self { node }
+        Self { node, registry: Arc::default() }
+    }
+
+    pub fn node(&self) -> &Arc<ServerContext> {
+        &self.node
     }
 
     /// Publishes to the whole cluster. If a future is returned, it resolves when the message is
@@ -31,6 +38,7 @@ impl InternalClient {
 
     /// Records that a local signal is handled and its message is stored.
     pub fn signal_handled(&self, signal: &Signal) {
+        self.node.observers.each(|observer| observer.local_signal(signal));
         self.node.signals.handled(signal);
     }
 

@@ -14,6 +14,9 @@ use troupemq_telemetry::{self as telemetry, warn_limited};
 
 pub mod actor;
 pub mod addon;
+pub mod caller;
+pub mod consumer;
 pub mod internal_client;
 pub mod listener;
+pub mod service;
 pub mod settings;

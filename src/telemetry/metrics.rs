@@ -197,6 +197,11 @@ impl Metrics {
         self.addon.get(counter as usize).map_or(0, IntGauge::get)
     }
 
+    /// Adds the metrics of an optional service.
+    pub fn register(&self, collector: Box<dyn prometheus::core::Collector>) -> Result<(), MetricsError> {
+        Ok(self.registry.register(collector)?)
+    }
+
     /// Samples and encodes the response to `/metrics`.
     pub fn scrape(&self, sampled: &dyn Sampled) -> String {
         sampled.sample(self);

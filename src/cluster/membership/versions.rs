@@ -9,7 +9,7 @@
 //! * The leader of `meta` raises the cluster version once all members have been connected with a
 //!   higher version for a while. Until then a node can still be rolled back. Every node runs that
 //!   timer, so a leader change does not restart it. The node that bootstraps a cluster raises the
-//!   version at once.
+//!   version at once, and so does a node with a configured feature that needs it.
 //! * Released encodings never change. A new kind is a new variant at the end, with its version in
 //!   `since`. Fields are never added.
 
@@ -35,7 +35,8 @@ pub async fn run(node: Arc<ClusterState>) {
         if let Some(transport) = &node.transport {
             transport.set_versions(current, node.settings.protocol.max);
         }
-        let wait = if node.bootstrapped.load(Ordering::Acquire) { 0 } else { node.settings.protocol.raise_after_ms };
+        let at_once = node.bootstrapped.load(Ordering::Acquire) || node.raises_early.load(Ordering::Acquire);
+        let wait = if at_once { 0 } else { node.settings.protocol.raise_after_ms };
         let due = timer.due(common_version(&node).filter(|all| *all > current), Instant::now(), Duration::from_millis(wait));
         if let Some(all) = due.filter(|_| node.meta_group().view().leads) {
             tracing::info!(from = current, to = all, "all members support a newer protocol; raising the cluster version");

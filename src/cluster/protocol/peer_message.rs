@@ -110,6 +110,18 @@ pub enum PeerMessage {
         ticket: u64,
         reading: QueueReading,
     },
+    /// A request to a service of the receiver. With ticket 0 it gets no response.
+    Call {
+        service: ByteString,
+        ticket: u64,
+        body: Bytes,
+    },
+    /// The response to a `Call`. The body of an error is text.
+    Response {
+        ticket: u64,
+        is_error: bool,
+        body: Bytes,
+    },
 }
 
 /// The place of a `Numbered` message in its stream.
@@ -138,10 +150,15 @@ pub struct QueueReading {
 impl PeerMessage {
     /// The protocol version that introduced `Numbered` and `ReadQueue`, with their responses.
     pub const NUMBERED_SINCE: u16 = 5;
+    /// The protocol version that introduced `Call` and `Response`.
+    pub const CALLS_SINCE: u16 = 6;
 
     /// Removes and returns a large payload, to be sent after the message. Returns no bytes if the
     /// payload is small.
     pub fn take_payload(&mut self) -> Bytes {
+        if let Self::Call { body, .. } | Self::Response { body, .. } = self {
+            return if body.len() > INLINE_BYTES_MAX { std::mem::take(body) } else { Bytes::new() };
+        }
         match self.message_mut() {
             Some(message) if message.payload.len() > INLINE_BYTES_MAX => {
                 let payload = message.payload.clone();
@@ -154,7 +171,9 @@ impl PeerMessage {
 
     /// Restores the payload that `take_payload` removed.
     pub fn set_payload(&mut self, payload: Bytes) {
-        if let Some(message) = self.message_mut() {
+        if let Self::Call { body, .. } | Self::Response { body, .. } = self {
+            *body = payload;
+        } else if let Some(message) = self.message_mut() {
             *message = with_payload(message, payload);
         }
     }
@@ -180,6 +199,7 @@ impl PeerMessage {
             Self::DispatchRefused { .. } => 3,
             Self::Load { .. } => 4,
             Self::DiskAllowance { .. } => 5,
+            Self::Call { .. } | Self::Response { .. } => Self::CALLS_SINCE,
             Self::Numbered { .. } | Self::Received { .. } | Self::ReadQueue { .. } | Self::QueueRead { .. } => {
                 Self::NUMBERED_SINCE
             }
@@ -203,6 +223,8 @@ impl PeerMessage {
             | Self::Received { .. }
             | Self::ReadQueue { .. }
             | Self::QueueRead { .. }
+            | Self::Call { .. }
+            | Self::Response { .. }
             | Self::Load { .. } => None,
         }
     }
@@ -223,6 +245,8 @@ impl PeerMessage {
             | Self::Received { .. }
             | Self::ReadQueue { .. }
             | Self::QueueRead { .. }
+            | Self::Call { .. }
+            | Self::Response { .. }
             | Self::Load { .. } => None,
         }
     }

@@ -6,9 +6,10 @@
 /// * 3: more `Control` messages, and the cluster version (`membership::versions`).
 /// * 4: `Command::Unheard` and `PeerMessage::Load`.
 /// * 5: acknowledged peer deliveries, shared payloads and byte limits.
+/// * 6: durable consumers, KubeMQ channels, and calls between nodes.
 pub const VERSION_MIN: u16 = 2;
 
-pub const VERSION_MAX: u16 = 5;
+pub const VERSION_MAX: u16 = 6;
 
 /// How long all members must run the new release before the cluster version is raised.
 const RAISE_AFTER_MS: u64 = 60_000;

@@ -31,6 +31,7 @@ pub fn command_bytes(command: &Command) -> usize {
             Command::Enqueue { message, targets } => message.size_bytes() + targets_bytes(targets),
             Command::Receive { client, message, .. } => client.len() + message.size_bytes(),
             Command::QueueRetained(page) => page.size_bytes(),
+            Command::Consumer(command) => command.size_bytes(),
             Command::Retain { message } => message.size_bytes(),
             Command::Acknowledge { client, steps, .. } => client.len() + steps.len() * 16,
             Command::AcknowledgeShared { group, steps } => group_bytes(group) + steps.len() * 16,

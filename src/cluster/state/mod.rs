@@ -57,6 +57,8 @@ pub struct ClusterState {
     pub visibility: Arc<Visibility>,
     /// This process bootstrapped the cluster, so no older release has used its data.
     pub bootstrapped: AtomicBool,
+    /// A configured feature waits for a higher cluster version.
+    pub(crate) raises_early: AtomicBool,
     cluster_id: watch::Sender<Option<String>>,
     /// Notified when a link to a peer breaks.
     pub link_notify: Notify,
@@ -138,6 +140,7 @@ impl ClusterState {
             meta,
             visibility,
             bootstrapped: AtomicBool::new(false),
+            raises_early: AtomicBool::new(false),
             cluster_id: watch::Sender::new(identity.cluster_id),
             link_notify: Notify::new(),
             failure_reports: FailureReports::default(),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
+use super::consumer::{ConsumerAction, ConsumerCommand};
 use super::event::Position;
 use super::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 use super::limits::StoredLimits;
@@ -145,6 +146,8 @@ pub enum Command {
     /// Queues retained messages for a session's new subscriptions, and stores where the next page
     /// begins. Outcome: `Done`, or `Refused` if the connection is not the session's current one.
     QueueRetained(Box<RetainedPage>),
+    /// Changes a durable consumer. Outcome: `Done` or `Stale`.
+    Consumer(Box<ConsumerCommand>),
 }
 
 /// The content of `Command::Declare`.
@@ -184,6 +187,7 @@ impl Command {
         match self {
             Self::Whole { command, .. } => command.since(),
             Self::QueueRetained(_) => RetainedPage::SINCE,
+            Self::Consumer(_) => ConsumerCommand::SINCE,
             Self::Enqueue { targets, .. } => newest(targets.iter()),
             Self::Take(take) => newest(take.enqueue.iter().flat_map(|(_, targets)| targets)),
             Self::Declare(_) | Self::AssignSharedFrom { .. } => 3,
@@ -264,6 +268,7 @@ impl Command {
     pub fn is_acknowledged_as_effective(&self) -> bool {
         match self {
             Self::Subscribe { .. } | Self::Unsubscribe { .. } | Self::Declare(_) => true,
+            Self::Consumer(command) => matches!(command.action, ConsumerAction::Declare(_)),
             // Clean Start removes the previous session's subscriptions.
             Self::Connect(connect) | Self::ConnectWithin { connect, .. } => connect.clean_start,
             Self::Retain { message } => message.qos != QoS::AtMostOnce,

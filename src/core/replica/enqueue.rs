@@ -59,6 +59,7 @@ impl State {
         entry: QueueEntry,
         bounds: Bounds,
     ) {
+        let bounds = self.bounds_for(client, bounds);
         let Some(session) = self.sessions.get_mut(client).filter(|session| !session.is_expired(scope.now_ms)) else { return };
         let qos = entry.qos;
         if message.is_expired(scope.now_ms) {

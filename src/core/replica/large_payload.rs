@@ -155,6 +155,7 @@ pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
         | Command::Unheard(_)
         | Command::ClockSkew { .. }
         | Command::SetLimits(_)
+        | Command::Consumer(_)
         | Command::ExpireUnheard { .. }
         | Command::Whole { .. } => Vec::new(),
     }

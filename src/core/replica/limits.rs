@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::record_key::RecordKey;
+use super::session::Session;
 use super::state::State;
 use crate::mqtt::{GroupId, Message, QoS};
 
@@ -69,7 +70,9 @@ impl State {
     /// Whether a session's queue would reject the message.
     pub fn would_reject(&self, client: &str, message: &Message) -> bool {
         let session = self.sessions.get(client).filter(|_| self.rejects());
-        session.is_some_and(|session| session.queue.is_full_for(&session.queue_head, message, self.bounds()))
+        let bounds = self.bounds_for(client, self.bounds());
+        let discards = |session: &Session| bounds.may_discard && session.queue_head.discard_oldest;
+        session.is_some_and(|session| !discards(session) && session.queue.is_full_for(&session.queue_head, message, bounds))
     }
 
     /// Like `would_reject`, for a shared subscription.

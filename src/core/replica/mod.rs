@@ -10,6 +10,7 @@ mod apply;
 mod assigned;
 pub mod command;
 mod connect;
+pub mod consumer;
 mod digest;
 mod ending;
 mod enqueue;

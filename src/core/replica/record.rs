@@ -206,6 +206,8 @@ impl State {
         });
         let windows =
             sessions().filter(|s| s.window != 0).map(|s| (RecordKey::Window(s.client.clone()).encode(), encode(&s.window)));
+        let consumers =
+            self.consumers.iter().map(|(client, bytes)| (RecordKey::Consumer(client.clone()).encode(), encode(bytes)));
         let declared = self.declared.iter().map(|(id, nodes)| (RecordKey::Declared(id.clone()).encode(), encode(nodes)));
         let retained = self.retained.iter().map(|message| {
             let key = RecordKey::Retained(message.topic.clone());
@@ -227,6 +229,7 @@ impl State {
                 .chain(assigned)
                 .chain(windows)
                 .chain(cursors)
+                .chain(consumers)
                 .chain(groups)
                 .chain(group_entries)
                 .chain(declared)
@@ -283,6 +286,10 @@ impl State {
                 self.owner(key, &client)?;
                 let group: GroupId = decode(key, value)?;
                 self.assigned.entry(client).or_default().insert(seq, group);
+            }
+            RecordKey::Consumer(client) => {
+                self.owner(key, &client)?;
+                self.consumers.insert(client, decode(key, value)?);
             }
             RecordKey::Window(client) => self.owner(key, &client)?.window = decode(key, value)?,
             RecordKey::RetainedCursor(client, filter) => {
@@ -341,6 +348,9 @@ impl State {
             session.queue.shield(usize::MAX);
             session.queue.set_begun(session.queue_head.sent_seq);
             session.queue.shield(if session.connection.is_some() { session.window() } else { 0 });
+            if self.consumers.contains_key(client) {
+                session.queue.reserve(session.queue_head.sent_seq);
+            }
             self.due.change(None, session.will_due_ms, || DueKey::Will(client.clone()));
             self.due.change(None, session.expires_at_ms, || DueKey::Session(client.clone()));
             let queue_due_ms = session.queue.next_expiry_ms();
@@ -385,6 +395,7 @@ impl State {
                 (window != 0).then(|| encode(&window))
             }
             RecordKey::RetainedCursor(client, filter) => self.retained_cursors.get(client)?.get(filter).map(encode),
+            RecordKey::Consumer(client) => self.consumers.get(client).map(encode),
             RecordKey::Declared(id) => self.declared.get(id).map(encode),
             RecordKey::Group(id) => self.groups.get(id).map(encode),
             RecordKey::Entry(owner, seq) => {

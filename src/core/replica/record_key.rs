@@ -37,6 +37,8 @@ pub(super) enum RecordKey {
     Window(ByteString),
     /// Where the retained messages for a client's subscription to a Topic Filter continue.
     RetainedCursor(ByteString, ByteString),
+    /// The byte limit of a durable consumer.
+    Consumer(ByteString),
     Group(GroupId),
     Entry(QueueOwner, u64),
     /// The nodes that declare a shared subscription.
@@ -57,6 +59,7 @@ const SESSION_ENTRY: u8 = 0x14;
 const ASSIGNED: u8 = 0x15;
 const WINDOW: u8 = 0x16;
 const RETAINED_CURSOR: u8 = 0x17;
+const CONSUMER: u8 = 0x18;
 const GROUP: u8 = 0x20;
 const GROUP_ENTRY: u8 = 0x21;
 const DECLARED: u8 = 0x22;
@@ -90,6 +93,7 @@ impl RecordKey {
             Self::Assigned(client, seq) => joined(ASSIGNED, &[client.as_ref(), &seq.to_be_bytes()]),
             Self::Window(client) => joined(WINDOW, &[client.as_ref()]),
             Self::RetainedCursor(client, filter) => joined(RETAINED_CURSOR, &[&length(client), client.as_ref(), filter.as_ref()]),
+            Self::Consumer(client) => joined(CONSUMER, &[client.as_ref()]),
             Self::Group(GroupId { share, filter }) => joined(GROUP, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Declared(GroupId { share, filter }) => joined(DECLARED, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Entry(QueueOwner::Group(GroupId { share, filter }), seq) => {
@@ -138,6 +142,7 @@ impl RecordKey {
                 let (client, filter) = counted_name(rest)?;
                 Self::RetainedCursor(client, name(filter)?)
             }
+            CONSUMER => Self::Consumer(name(rest)?),
             GROUP => Self::Group(group(rest)?),
             DECLARED => Self::Declared(group(rest)?),
             GROUP_ENTRY => {

@@ -75,6 +75,7 @@ impl State {
     ) {
         let message =
             if is_in_namespace(&message.topic, Namespace::Dropped) { Arc::new(without_content(&message)) } else { message };
+        let receiver = super::consumer::reported(receiver);
         let dropped = Dropped { message, qos, receiver, reason, at_ms: scope.now_ms, rendered: RenderedOnce::default() };
         self.append_outbox(scope, OutboxEvent::Dropped(dropped));
     }
@@ -99,6 +100,7 @@ impl State {
         receiver: Receiver,
     ) {
         if !is_injected(InjectedFault::ExpiryNotTold) {
+            let receiver = super::consumer::reported(receiver);
             let expired = Expired { message, qos, receiver, at_ms: scope.now_ms, rendered: RenderedOnce::default() };
             self.append_outbox(scope, kind(expired));
         }

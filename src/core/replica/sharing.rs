@@ -119,6 +119,7 @@ impl State {
                 | RecordKey::Received(..)
                 | RecordKey::Assigned(..)
                 | RecordKey::Window(_)
+                | RecordKey::Consumer(_)
                 | RecordKey::RetainedCursor(..)
                 | RecordKey::Declared(_)
                 | RecordKey::Group(_) => continue,

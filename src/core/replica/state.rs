@@ -41,6 +41,8 @@ pub struct State {
     pub(super) assigned: BTreeMap<ByteString, BTreeMap<u64, GroupId>>,
     /// Subscriptions with retained messages left to queue, by client and Topic Filter.
     pub(super) retained_cursors: BTreeMap<ByteString, BTreeMap<ByteString, RetainedCursor>>,
+    /// The byte limits of the sessions that are durable consumers.
+    pub(super) consumers: BTreeMap<ByteString, u64>,
     pub(super) retained: RetainedTree,
     pub(super) outbox: VecDeque<(Position, Arc<OutboxEvent>)>,
     /// Payloads that are stored apart from the messages above.
@@ -117,6 +119,7 @@ impl State {
             declared: BTreeMap::new(),
             assigned: BTreeMap::new(),
             retained_cursors: BTreeMap::new(),
+            consumers: BTreeMap::new(),
             retained: RetainedTree::default(),
             outbox: VecDeque::new(),
             payloads: PayloadStore::default(),

@@ -183,8 +183,8 @@ impl Queue {
         }
     }
 
-    /// Protects exactly the entries up to `through`, including future ones. Only for shared queues,
-    /// which do not use `shield`.
+    /// Protects exactly the entries up to `through`, including future ones. Only for the queues of
+    /// shared subscriptions and consumers, which do not use `shield`.
     pub(super) fn reserve(&mut self, through: u64) {
         debug_assert_eq!(self.shielded, 0, "a shared queue has no shielded entries");
         let before = std::mem::replace(&mut self.reserved_seq, through);

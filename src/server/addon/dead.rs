@@ -4,6 +4,7 @@ use super::counters;
 use super::render::{Count, Property, Rendered, rendered, republish, timestamp};
 use super::settings::AddonSettings;
 use crate::mqtt::Origin;
+use crate::replica::consumer;
 use crate::signal::Dead;
 use crate::signal::namespace::{Namespace, chain};
 use crate::telemetry::{AddonCounter, Metrics};
@@ -43,12 +44,12 @@ pub(super) fn record_without_subscribers(metrics: &Metrics, topic: &str, times: 
 fn properties(dead: &Dead) -> Vec<Property> {
     let mut properties = vec![("hmq-dead-timestamp", timestamp(dead.at_ms))];
     match &dead.message.origin {
-        Origin::Client(id) => {
+        Origin::Client(id) if !consumer::is_internal(id) => {
             properties.push(("hmq-dead-origin", "client".into()));
             properties.push(("hmq-dead-client", id.clone()));
         }
-        // A message from another add-on counts as coming from an extension.
-        Origin::Extension => properties.push(("hmq-dead-origin", "extension".into())),
+        // A message from a connector or another add-on counts as coming from an extension.
+        Origin::Client(_) | Origin::Extension => properties.push(("hmq-dead-origin", "extension".into())),
         Origin::Broker => properties.push(("hmq-dead-origin", "broker".into())),
     }
     properties

@@ -488,7 +488,7 @@ impl Sent {
 }
 
 fn is_acknowledgement(command: &Command) -> bool {
-    matches!(command, Command::Acknowledge { .. } | Command::AcknowledgeShared { .. })
+    matches!(command, Command::Acknowledge { .. } | Command::AcknowledgeShared { .. } | Command::Consumer(_))
 }
 
 /// The publisher whose message order a command must keep.

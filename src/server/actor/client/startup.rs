@@ -4,7 +4,6 @@
 //! connect once, so a refusal would fail them.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix_rt::time::{sleep, timeout};
@@ -48,7 +47,7 @@ impl Client {
 /// Whether the node has never served and still intends to.
 fn is_starting(node: &ServerContext) -> bool {
     node.cluster().is_some_and(|cluster| {
-        let has_served = cluster.has_been_ready() && node.has_declared.load(Ordering::Acquire);
+        let has_served = cluster.has_been_ready() && node.has_declared_queues();
         !has_served && !cluster.is_draining_or_stopping()
     })
 }

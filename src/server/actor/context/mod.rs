@@ -1,8 +1,11 @@
 //! `ServerContext`, the state that all actors of a node share.
 
+pub mod calls;
 pub mod flapping;
 pub(crate) mod held_connects;
+pub(crate) mod live;
 pub mod memory;
+pub mod observers;
 pub(crate) mod peer_streams;
 pub mod prevented;
 pub(crate) mod recent_wills;
@@ -38,9 +41,12 @@ use crate::session::SessionSettings;
 use crate::telemetry::EventLog;
 use crate::telemetry::metrics::Metrics;
 
+use calls::Calls;
 use flapping::FlappingDetector;
 use held_connects::HeldConnects;
+use live::LiveSubscribers;
 use memory::Memory;
+use observers::Observers;
 use peer_streams::PeerStreams;
 use prevented::Prevented;
 use recent_wills::RecentWills;
@@ -97,6 +103,11 @@ pub struct ServerContext {
     pub load: Load,
     /// Whether this node's declared shared subscriptions are in effect.
     pub has_declared: AtomicBool,
+    /// Durable consumers of the configuration whose queues do not exist yet.
+    pub(crate) undeclared_consumers: AtomicUsize,
+    pub observers: Observers,
+    pub(crate) calls: Calls,
+    pub(crate) live: LiveSubscribers,
     /// Bytes of QoS 0 messages waiting in all queues of the node.
     pub qos0_bytes: AtomicUsize,
     /// The budget for incomplete packets.
@@ -135,6 +146,10 @@ impl ServerContext {
             incomplete: Arc::new(ReadBudget::new(settings.incomplete_bytes_max)),
             transit: Transit::new(settings.queue.max_queue_size),
             has_declared: AtomicBool::new(settings.declared.is_empty()),
+            undeclared_consumers: AtomicUsize::new(0),
+            observers: Observers::default(),
+            calls: Calls::default(),
+            live: LiveSubscribers::default(),
             settings,
             routing: Table::new(),
             metrics,
@@ -287,7 +302,17 @@ impl ServerContext {
 
     /// Whether the node is ready to register connections.
     pub fn accepts_clients(&self) -> bool {
-        self.has_declared.load(Ordering::Acquire) && self.cluster().is_some_and(Cluster::accepts_clients)
+        self.has_declared_queues() && self.cluster().is_some_and(Cluster::accepts_clients)
+    }
+
+    /// Whether the node can route messages. Unlike `accepts_clients`, this holds while it drains.
+    pub fn accepts_messages(&self) -> bool {
+        self.has_declared_queues() && self.cluster().is_some_and(|cluster| cluster.has_been_ready() && cluster.reaches_majority())
+    }
+
+    /// Whether the configured shared subscriptions and durable consumers queue messages.
+    pub fn has_declared_queues(&self) -> bool {
+        self.has_declared.load(Ordering::Acquire) && self.undeclared_consumers.load(Ordering::Acquire) == 0
     }
 
     /// The hub of a connection of this node.

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::actor::flow::payloads::{PayloadHolders, PayloadKey};
 use crate::mqtt::{Delivery, Message};
-use crate::replica::OutboxEvent;
+use crate::replica::{OutboxEvent, consumer};
 use crate::signal::{Dead, DropReason, Dropped, Expired, Receiver, RenderedOnce, Signal};
 use crate::telemetry::{AddonCounter, Metrics, RateLimited};
 
@@ -140,7 +140,7 @@ impl SignalBus {
         self.post(BusItem::Local(Signal::Dropped(Dropped {
             message,
             qos: delivery.qos,
-            receiver,
+            receiver: consumer::reported(receiver),
             reason,
             at_ms,
             rendered: RenderedOnce::default(),
@@ -153,7 +153,7 @@ impl SignalBus {
         self.post(BusItem::Local(Signal::Expired(Expired {
             message,
             qos: delivery.qos,
-            receiver,
+            receiver: consumer::reported(receiver),
             at_ms,
             rendered: RenderedOnce::default(),
         })));

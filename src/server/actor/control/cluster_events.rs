@@ -12,7 +12,7 @@ use crate::actor::publish::{backpressure, forward, probe};
 use crate::actor::{publish, shared};
 use crate::cluster::{Hooks, PeerMessage};
 use crate::mqtt::{Delivery, ReasonCode, Source};
-use crate::replica::{ConnectionRef, Event, NodeId, ShardId, State, StoredLimits};
+use crate::replica::{ConnectionRef, Event, NodeId, ShardId, State, StoredLimits, consumer};
 use crate::routing::RouteState;
 use crate::signal::Lifecycle;
 use crate::telemetry::event_log::Event as Recorded;
@@ -59,6 +59,7 @@ impl Hooks for NodeHooks {
             hub.post(HubItem::Reconcile { shard });
         }
         self.0.groups.notify_all();
+        self.0.observers.each(|observer| observer.shard_loaded(shard, state));
     }
 
     fn pressed(&self) -> bool {
@@ -74,6 +75,7 @@ impl Hooks for NodeHooks {
             self.event(shard, event, leads);
         }
         self.0.renderer.count_unheard_lifecycle(&mut events.iter().filter_map(|event| self.bypassed_lifecycle(event)));
+        self.0.observers.each(|observer| observer.applied(shard, events, leads));
         if let Some(position) = outbox {
             self.0.outbox_handled.lock().insert(shard, position);
             for consumer in self.0.outbox_consumers() {
@@ -87,6 +89,7 @@ impl Hooks for NodeHooks {
             consumer.post(ConsumerItem::Leads(leads));
         }
         shared::leadership(&self.0, shard, leads);
+        self.0.observers.each(|observer| observer.leadership(shard, leads));
     }
 
     fn peer_message(&self, from: NodeId, message: PeerMessage) {
@@ -131,6 +134,8 @@ impl Hooks for NodeHooks {
             PeerMessage::Settle { ticket, shard, client, connection } => {
                 takeover::for_peer(&self.0, from, ticket, shard, client, connection);
             }
+            PeerMessage::Call { service, ticket, body } => self.0.on_call(from, &service, ticket, body),
+            PeerMessage::Response { ticket, is_error, body } => self.0.on_response(ticket, is_error, body),
             PeerMessage::Settled { ticket } => self.0.settling.remove(ticket),
             PeerMessage::Load { level } => self.0.load.credits.set_peer_level(from, level, clock::now().mono_ms),
             PeerMessage::DiskAllowance { stored_bytes, transient_bytes } => {
@@ -161,6 +166,7 @@ impl Hooks for NodeHooks {
     }
 
     fn incarnation_lost(&self) {
+        self.0.live.interrupt(None);
         for hub in self.0.hubs() {
             hub.post(HubItem::CloseAll { reason_code: ReasonCode::ServerBusy, tell_shard: false });
         }
@@ -172,7 +178,9 @@ impl NodeHooks {
         let node = &self.0;
         match event {
             Event::Connected { client, connection, persistent, took_over, facts, at_ms } => {
-                node.guard.connected(node, facts, *connection, *took_over, *at_ms, leads);
+                if !consumer::is_internal(client) {
+                    node.guard.connected(node, facts, *connection, *took_over, *at_ms, leads);
+                }
                 let state = RouteState { connection: Some(triple(*connection)), persistent: *persistent };
                 node.routing.set_state(shard.0, client, state);
                 if *persistent {
@@ -201,6 +209,9 @@ impl NodeHooks {
             }
             Event::Subscribed { client, subscription } => {
                 let record = subscription;
+                if consumer::name_of(client).is_some() {
+                    node.routing.set_state(shard.0, client, RouteState { connection: None, persistent: true });
+                }
                 node.routing.subscribe(shard.0, client, &record.filter, record.options, record.identifier);
                 if record.filter.share.is_some() {
                     node.groups.member_changed(node, client);

@@ -27,6 +27,7 @@ pub(super) fn on_shard_loaded(node: &ServerContext, shard: ShardId, state: &Stat
 
 /// Disconnects this node's non-persistent clients that have a subscription with QoS 1 or 2.
 fn disconnect_subscribers(node: &ServerContext, cluster: &Cluster) {
+    node.live.interrupt(None);
     let mut clients = 0;
     for shard in (0..cluster.shards()).map(ShardId) {
         for client in node.routing.clients_of(shard.0) {

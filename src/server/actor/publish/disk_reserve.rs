@@ -71,10 +71,7 @@ pub(super) async fn settle(charge: Option<Charge>) {
 
 /// The number of replicated queues that would get the message.
 fn count_queues(message: &Message, matches: &Matches) -> u64 {
-    if message.qos == QoS::AtMostOnce {
-        return 0;
-    }
-    let sessions = matches.clients.iter().filter(|found| found.qos != QoS::AtMostOnce && found.route.state().persistent);
-    let groups = matches.groups.iter().filter(|found| found.qos != QoS::AtMostOnce);
+    let sessions = matches.clients.iter().filter(|found| super::is_stored_for(message, found));
+    let groups = matches.groups.iter().filter(|found| message.qos.min(found.qos) != QoS::AtMostOnce);
     (sessions.count() + groups.count()) as u64
 }

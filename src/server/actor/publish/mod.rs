@@ -18,6 +18,7 @@ use futures_util::future::try_join_all;
 use smallvec::{SmallVec, smallvec};
 
 use crate::actor::context::ServerContext;
+use crate::actor::context::live::LIVE_ARBITER;
 use crate::actor::context::state::Reserved;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{HubItem, LocalTarget, LocalTargets};
@@ -26,7 +27,7 @@ use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Delivery, Message, Origin, QoS, ReasonCode, Source, SubscriptionIds, topic_name};
 use crate::replica::event::Outcome;
-use crate::replica::{Command, ConnectionRef, NodeId, ShardId, Target};
+use crate::replica::{Command, ConnectionRef, NodeId, ShardId, Target, consumer};
 use crate::routing::{ClientMatch, GroupMatch, Matches, Member};
 use crate::signal::{DropReason, Receiver};
 
@@ -289,6 +290,8 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
 pub fn enqueue_local(node: &ServerContext, connection: u64, delivery: Delivery) {
     if let Some(hub) = node.hub_of(connection) {
         hub.post(HubItem::Enqueue { connection, delivery: Box::new(delivery) });
+    } else if let Source::Member { group } = &delivery.source {
+        node.deliver_live(&delivery.message, Some(group));
     }
 }
 
@@ -297,16 +300,22 @@ pub fn delivery(message: &Arc<Message>, qos: QoS, retain: bool, subscription_ids
     Delivery { message: Arc::clone(message), qos, retain, subscription_ids, dup: false, source: Source::Local }
 }
 
-/// The replicated queue target for a matched subscription, if the message needs one.
+/// The replicated queue target for a matched subscription, if the message needs one. A durable
+/// consumer's queue takes QoS 0 too, which keeps a publisher's messages in order.
 pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> {
     let qos = message.qos.min(found.qos);
-    (qos != QoS::AtMostOnce && found.route.state().persistent).then(|| Target::Session {
+    is_stored_for(message, found).then(|| Target::Session {
         client: found.route.client.clone(),
         qos,
         retain: message.retain && found.retain_as_published,
         subscription_ids: found.subscription_ids.clone(),
         retained_origin: false,
     })
+}
+
+fn is_stored_for(message: &Message, found: &ClientMatch) -> bool {
+    (message.qos.min(found.qos) != QoS::AtMostOnce || consumer::is_internal(&found.route.client))
+        && found.route.state().persistent
 }
 
 /// The destinations of one message.
@@ -369,6 +378,8 @@ fn hand_to_hubs(node: &ServerContext, message: &Arc<Message>, local: &mut [(usiz
     for (arbiter, targets) in local {
         if let Some(hub) = node.hubs().get(*arbiter) {
             hub.post(HubItem::Publish { message: Arc::clone(message), targets: std::mem::take(targets) });
+        } else if *arbiter == LIVE_ARBITER {
+            node.deliver_live(message, None);
         }
     }
 }

@@ -426,7 +426,11 @@ impl OutboxConsumer {
             let (capacity, receiver, qos) = match target {
                 Target::Session { client, qos, .. } => {
                     let read = || cluster.read(self.shard, |state| state.free_capacity(client)).flatten();
-                    (capacities.sessions.entry(client.clone()).or_insert_with(read), Receiver::Client(client.clone()), *qos)
+                    (
+                        capacities.sessions.entry(client.clone()).or_insert_with(read),
+                        crate::replica::consumer::reported(Receiver::Client(client.clone())),
+                        *qos,
+                    )
                 }
                 Target::Group { group, .. } => {
                     let read = || cluster.read(self.shard, |state| state.group_free_capacity(group)).flatten();

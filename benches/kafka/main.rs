@@ -1,0 +1,3 @@
+//! The Kafka bridge against a subscriber that writes with confluent-kafka.
+
+fn main() {}

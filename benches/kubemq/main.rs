@@ -1,0 +1,3 @@
+//! KubeMQ's patterns against plain MQTT and NATS JetStream.
+
+fn main() {}

@@ -1,0 +1,3 @@
+//! The MongoDB sink against a subscriber that writes with pymongo.
+
+fn main() {}

@@ -1,0 +1,3 @@
+//! Memory per SSE stream, and the connect rate with HTTP authentication.
+
+fn main() {}

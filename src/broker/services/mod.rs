@@ -1,0 +1,38 @@
+//! Starts the optional services. Each does nothing unless the configuration asks for it.
+
+mod bridge;
+mod kafka;
+mod kubemq;
+mod mongodb;
+mod rest;
+mod sse;
+mod sys;
+mod webhook;
+
+use std::sync::Arc;
+
+use super::admin::NodeAdmin;
+use super::health::NodeHealth;
+use super::sample::Sampler;
+use crate::listener::open_files::FileBudget;
+use crate::service::{ServiceContext, StartError};
+
+/// The parts of the broker that the REST API uses.
+pub(super) struct Parts {
+    pub(super) admin: Arc<NodeAdmin>,
+    pub(super) health: Arc<NodeHealth>,
+    pub(super) sampler: Arc<Sampler>,
+    pub(super) files: FileBudget,
+}
+
+/// Runs on the main thread, inside the actix `System`.
+pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<(), StartError> {
+    kafka::start(context)?;
+    mongodb::start(context)?;
+    bridge::start(context)?;
+    webhook::start(context)?;
+    kubemq::start(context)?;
+    sse::start(context)?;
+    sys::start(context)?;
+    rest::start(context, parts).await
+}

@@ -1,0 +1,7 @@
+//! Starts the SSE server.
+
+use crate::service::{ServiceContext, StartError};
+
+pub(super) fn start(_context: &ServiceContext) -> Result<(), StartError> {
+    Ok(())
+}

@@ -1,0 +1,1 @@
+//! `troupemq mongodb`.

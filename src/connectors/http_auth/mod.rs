@@ -1,0 +1,1 @@
+//! Authentication by HTTP, and JSON Web Key Sets by URL.

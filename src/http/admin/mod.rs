@@ -1,0 +1,1 @@
+//! Queries and commands for the whole cluster.

@@ -1,0 +1,54 @@
+//! Lets services follow the events of the local replicas and of the signal bus.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::RwLock;
+
+use crate::replica::{Event, ShardId, State};
+use crate::signal::Signal;
+
+/// Receives a node's events. The methods run on the broker's own threads, some under a shard's
+/// lock, so they must be short, must not block, and must not read a shard.
+pub trait Observer: Send + Sync + 'static {
+    /// The local replica applied a log entry. Every node sees the same events, including replayed
+    /// ones after a restart. Lifecycle events and losses of replicated queues are `Event::Outbox`
+    /// or `Event::Unheard`.
+    fn applied(&self, _shard: ShardId, _events: &[Event], _leads: bool) {}
+
+    /// A snapshot replaced the local replica, so events were skipped.
+    fn shard_loaded(&self, _shard: ShardId, _state: &State) {}
+
+    /// This node gained or lost the leadership of a shard.
+    fn leadership(&self, _shard: ShardId, _leads: bool) {}
+
+    /// A signal that only this node knows: a dead message, or a loss of an in-memory queue.
+    fn local_signal(&self, _signal: &Signal) {}
+}
+
+/// A node's observers. Without any, an event costs one atomic load.
+#[derive(Default)]
+pub struct Observers {
+    any: AtomicBool,
+    list: RwLock<Vec<Arc<dyn Observer>>>,
+}
+
+impl Observers {
+    /// Adds an observer until the node stops. It gets no earlier events.
+    pub fn add(&self, observer: Arc<dyn Observer>) {
+        self.list.write().push(observer);
+        self.any.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn each(&self, notify: impl Fn(&dyn Observer)) {
+        if self.any.load(Ordering::Acquire) {
+            self.list.read_recursive().iter().for_each(|observer| notify(observer.as_ref()));
+        }
+    }
+
+    /// Drops the observers, which may hold the `ServerContext`.
+    pub(crate) fn clear(&self) {
+        let observers = std::mem::take(&mut *self.list.write());
+        drop(observers);
+    }
+}

@@ -1,0 +1,1 @@
+//! Authentication and topic permissions for callers that are not MQTT connections.

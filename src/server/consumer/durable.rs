@@ -1,0 +1,337 @@
+//! The life cycle of a durable consumer on one node: it declares the queue, and runs the sink while
+//! the node leads the queue's shard.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytestring::ByteString;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::runner::Runner;
+use super::sink::Sink;
+use super::status::{ConnectorState, Reporter};
+use crate::actor::context::ServerContext;
+use crate::cluster::{Cluster, SubmitError};
+use crate::internal_client::InternalClient;
+use crate::mqtt::topic_filter;
+use crate::replica::consumer::{self, ConsumerAction, ConsumerCommand, ConsumerState, Declaration};
+use crate::replica::{Command, Outcome, ShardId};
+
+const NAME_BYTES_MAX: usize = 512;
+/// The default byte limit of a queue, unless the limit for sessions is higher.
+const QUEUE_BYTES_MAX: u64 = 4 << 30;
+/// Interval between attempts to declare the queue.
+const SOON: Duration = Duration::from_millis(20);
+/// Interval between checks of the declaration and the leadership.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long a starting node waits for the cluster version to support consumers.
+const OLD_RELEASE_WAIT: Duration = Duration::from_secs(3);
+/// How long a stopping consumer waits for its current write.
+const STOP_WAIT: Duration = Duration::from_secs(5);
+
+/// Describes a durable consumer. Create it with [`Self::new`], then change the fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConsumerSpec {
+    /// Identifies the queue across restarts, and is the consumer id on `$dropped` and `$expired`.
+    pub name: String,
+    /// The kind of connector, such as `kafka`.
+    pub kind: &'static str,
+    /// A message that matches several filters is queued once.
+    pub filters: Vec<String>,
+    /// Skips the messages that have this consumer's [`super::origin`].
+    pub no_local: bool,
+    pub queue_messages_max: u32,
+    /// `None` is 4 GiB, or the limit of a session's queue if that is higher.
+    pub queue_bytes_max: Option<u64>,
+    /// A full queue discards its oldest message instead of the new one.
+    pub discard_oldest: bool,
+    pub batch_messages_max: usize,
+    /// A larger message is a batch of its own.
+    pub batch_bytes_max: usize,
+    /// How long the first message of a batch may wait for more.
+    pub linger: Duration,
+    /// The pause after a failure doubles from the first value to the second.
+    pub retry_pause: (Duration, Duration),
+}
+
+/// Why a [`ConsumerSpec`] is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SpecError {
+    #[error("the connector name {0:?} must have 1 to {NAME_BYTES_MAX} bytes and no control characters")]
+    Name(String),
+    #[error(
+        "{0:?} is not a topic filter for a connector; `+` must be a whole level, `#` the whole last level, and `$share` is not allowed"
+    )]
+    Filter(String),
+}
+
+impl ConsumerSpec {
+    pub fn new(name: impl Into<String>, kind: &'static str, filters: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self {
+            name: name.into(),
+            kind,
+            filters: filters.into_iter().map(Into::into).collect(),
+            no_local: false,
+            queue_messages_max: 1_000_000,
+            queue_bytes_max: None,
+            discard_oldest: false,
+            batch_messages_max: 2_000,
+            batch_bytes_max: 4 << 20,
+            linger: Duration::ZERO,
+            retry_pause: (Duration::from_millis(100), Duration::from_secs(5)),
+        }
+    }
+
+    fn declaration(&self, node: &ServerContext) -> Result<Declaration, SpecError> {
+        if self.name.is_empty() || self.name.len() > NAME_BYTES_MAX || self.name.contains(char::is_control) {
+            return Err(SpecError::Name(self.name.clone()));
+        }
+        if let Some(filter) = self.filters.iter().find(|text| !topic_filter::is_valid(text) || text.starts_with("$share/")) {
+            return Err(SpecError::Filter(filter.clone()));
+        }
+        let mut filters: Vec<ByteString> = self.filters.iter().map(|filter| filter.as_str().into()).collect();
+        filters.sort_unstable();
+        filters.dedup();
+        Ok(Declaration {
+            no_local: self.no_local && !filters.is_empty(),
+            filters,
+            messages_max: self.queue_messages_max.max(1),
+            bytes_max: self.queue_bytes_max.unwrap_or_else(|| QUEUE_BYTES_MAX.max(node.resources().queue_max_bytes)),
+            discard_oldest: self.discard_oldest,
+        })
+    }
+}
+
+/// The signals between a consumer's task, its handle and the replicas.
+#[derive(Default)]
+pub(super) struct Control {
+    pub(super) queued: Notify,
+    pub(super) leadership: Notify,
+    pub(super) stop: CancellationToken,
+    stopped: CancellationToken,
+    declared: CancellationToken,
+    is_retired: AtomicBool,
+}
+
+/// A durable consumer. Dropping the handle leaves it running until the node stops.
+pub struct Consumer {
+    control: Arc<Control>,
+    reporter: Reporter,
+}
+
+impl Consumer {
+    /// Resolves when every node queues messages for the consumer.
+    pub async fn declared(&self) {
+        self.control.declared.cancelled().await;
+    }
+
+    pub fn reporter(&self) -> &Reporter {
+        &self.reporter
+    }
+
+    /// Stops the sink after its current write. The queue stays, and keeps taking messages.
+    pub async fn stop(self) {
+        self.control.stop.cancel();
+        self.control.stopped.cancelled().await;
+    }
+
+    /// Takes no new messages, writes the queued ones, and then removes the queue.
+    pub fn retire(self) {
+        self.control.is_retired.store(true, Ordering::Release);
+    }
+}
+
+/// Keeps a starting node from serving until the consumer is declared.
+struct StartHold(Arc<ServerContext>);
+
+impl Drop for StartHold {
+    fn drop(&mut self) {
+        self.0.undeclared_consumers.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+impl InternalClient {
+    /// Starts a durable consumer on the current tokio runtime. Every node makes this call.
+    /// `make_sink` is called each time this node begins to run the consumer.
+    ///
+    /// A running consumer of the same name finishes its write and is replaced, without a loss. A
+    /// starting node serves clients only once its consumers are declared.
+    pub fn consume<S: Sink>(
+        &self,
+        spec: ConsumerSpec,
+        make_sink: impl FnMut() -> S + Send + 'static,
+    ) -> Result<Consumer, SpecError> {
+        let node = self.node();
+        let declaration = spec.declaration(node)?;
+        let (control, reporter) = (Arc::new(Control::default()), self.reporter(&spec.name, spec.kind));
+        let hold = (!self.registry.is_complete.load(Ordering::Acquire)).then(|| {
+            node.undeclared_consumers.fetch_add(1, Ordering::AcqRel);
+            StartHold(Arc::clone(node))
+        });
+        let former = self.registry.insert(node, &spec.name, Arc::clone(&control));
+        let task = Task { client: self.clone(), spec, declaration, control: Arc::clone(&control), reporter: reporter.clone() };
+        tokio::spawn(async move {
+            let _stopped = task.control.stopped.clone().drop_guard();
+            if let Some(former) = former {
+                former.stop.cancel();
+                former.stopped.cancelled().await;
+            }
+            let grace = async {
+                task.control.stop.cancelled().await;
+                sleep(STOP_WAIT).await;
+            };
+            tokio::select! {
+                () = Box::pin(task.run(hold, make_sink)) => {}
+                () = grace => {}
+            }
+            task.client.registry.remove(&task.spec.name, &task.control);
+        });
+        Ok(Consumer { control, reporter })
+    }
+
+    /// Discards the messages of a consumer's queue, reports them on `$dropped`, and returns their
+    /// number. `None` if there is no such consumer.
+    pub async fn purge_consumer(&self, name: &str) -> Result<Option<u64>, SubmitError> {
+        super::reader::purge(self.node().cluster().ok_or(SubmitError::Unavailable)?, name).await
+    }
+}
+
+struct Task {
+    client: InternalClient,
+    spec: ConsumerSpec,
+    declaration: Declaration,
+    control: Arc<Control>,
+    reporter: Reporter,
+}
+
+impl Task {
+    async fn run<S: Sink>(&self, hold: Option<StartHold>, mut make_sink: impl FnMut() -> S) {
+        let node = self.client.node();
+        let Some(cluster) = node.cluster() else { return };
+        if self.control.stop.run_until_cancelled(self.declare(cluster, hold)).await.is_none() {
+            return;
+        }
+        self.control.declared.cancel();
+        let shard = shard_of(cluster, &self.spec.name);
+        let should_run = || cluster.leads(shard) && !cluster.is_stale() && cluster.has_caught_up();
+        let running = async {
+            while !self.control.stop.is_cancelled() {
+                if !should_run() {
+                    self.reporter.enter(ConnectorState::Standby);
+                    self.control.stop.run_until_cancelled(timeout(INTERVAL, self.control.leadership.notified())).await;
+                    continue;
+                }
+                self.reporter.enter(ConnectorState::Starting);
+                let deposed = async {
+                    while cluster.leads(shard) && cluster.reaches_majority() {
+                        let _ = timeout(INTERVAL, self.control.leadership.notified()).await;
+                    }
+                };
+                let runner = Runner { node, cluster, spec: &self.spec, control: &self.control, reporter: &self.reporter };
+                tokio::select! {
+                    () = runner.run(make_sink()) => {}
+                    () = deposed => {}
+                }
+                sleep(SOON).await;
+            }
+        };
+        tokio::select! {
+            () = running => {}
+            () = self.maintain(cluster) => {}
+        }
+    }
+
+    async fn declare(&self, cluster: &Cluster, mut hold: Option<StartHold>) {
+        cluster.raise_version_early();
+        let (mut old_since, mut is_reported) = (None, false);
+        loop {
+            if cluster.is_ready() && cluster.cluster_version() >= ConsumerCommand::SINCE {
+                let is_known = read(cluster, &self.spec.name).is_some_and(|queue| queue.declaration == self.declaration);
+                if is_known || self.submit_declaration(cluster).await {
+                    return;
+                }
+            } else if cluster.is_ready()
+                && old_since.get_or_insert_with(Instant::now).elapsed() > OLD_RELEASE_WAIT
+                && !is_reported
+            {
+                // A node of an older release may stay for a long time, so serve clients meanwhile.
+                drop(hold.take());
+                self.reporter.failing("no messages are queued for the connector until all nodes are upgraded");
+                is_reported = true;
+            }
+            sleep(SOON).await;
+        }
+    }
+
+    async fn submit_declaration(&self, cluster: &Cluster) -> bool {
+        submit(cluster, &self.spec.name, ConsumerAction::Declare(self.declaration.clone())).await.is_ok()
+    }
+
+    /// Keeps the declaration in line with the configuration. Ends when a retired consumer is gone.
+    async fn maintain(&self, cluster: &Cluster) {
+        let name = self.spec.name.as_str();
+        let (mut has_removed_filters, mut differs) = (false, false);
+        loop {
+            sleep(INTERVAL).await;
+            if !cluster.is_ready() {
+                continue;
+            }
+            let queue = read(cluster, name);
+            if self.control.is_retired.load(Ordering::Acquire) {
+                let Some(queue) = queue else { return };
+                // Only once, because a node that has not reloaded yet declares the filters again.
+                has_removed_filters = has_removed_filters || remove_filters(cluster, name).await;
+                if queue.messages == 0 && queue.declaration.filters.is_empty() {
+                    let _ = submit(cluster, name, ConsumerAction::RemoveIfUnused).await;
+                }
+                continue;
+            }
+            match queue.map(|queue| queue.declaration) {
+                Some(declared) if declared == self.declaration => differs = false,
+                Some(declared) if !declared.filters.is_empty() => {
+                    if !std::mem::replace(&mut differs, true) {
+                        tracing::warn!(
+                            connector = name,
+                            in_effect = ?declared.filters,
+                            "another node's configuration of the connector has other topic filters or queue limits, and is \
+                             in effect; give all nodes the same configuration"
+                        );
+                    }
+                }
+                Some(_) | None => _ = self.submit_declaration(cluster).await,
+            }
+        }
+    }
+}
+
+pub(super) fn shard_of(cluster: &Cluster, name: &str) -> ShardId {
+    ShardId::of(&consumer::client_id(name), cluster.shards())
+}
+
+pub(super) fn read(cluster: &Cluster, name: &str) -> Option<ConsumerState> {
+    cluster.read(shard_of(cluster, name), |state| state.consumer(name))?
+}
+
+/// Submits at once. A declaration resolves when every node has applied it.
+pub(super) fn submit(
+    cluster: &Cluster,
+    name: &str,
+    action: ConsumerAction,
+) -> futures_util::future::BoxFuture<'static, Result<Outcome, SubmitError>> {
+    let (shard, command) = (shard_of(cluster, name), Command::Consumer(Box::new(ConsumerCommand { name: name.into(), action })));
+    if command.is_acknowledged_as_effective() {
+        Box::pin(cluster.submit_everywhere(shard, command))
+    } else {
+        Box::pin(cluster.submit(shard, command))
+    }
+}
+
+/// Returns whether the consumer now has no filters.
+pub(super) async fn remove_filters(cluster: &Cluster, name: &str) -> bool {
+    let Some(queue) = read(cluster, name).filter(|queue| !queue.declaration.filters.is_empty()) else { return true };
+    submit(cluster, name, ConsumerAction::Declare(Declaration { filters: Vec::new(), ..queue.declaration })).await.is_ok()
+}

@@ -1,0 +1,27 @@
+//! How messages leave and enter the broker other than through MQTT connections.
+//!
+//! * A *durable consumer* has a replicated queue, and passes it to a [`Sink`] on one node.
+//! * A *live subscriber* has a bounded queue in memory, until its handle is dropped.
+//! * A [`Publisher`] publishes in order and with backpressure, as a client does.
+//!
+//! All three are created through [`crate::internal_client::InternalClient`].
+
+mod durable;
+mod live;
+mod metrics;
+mod orphans;
+mod publisher;
+mod reader;
+mod registry;
+mod runner;
+mod sink;
+mod status;
+
+pub use durable::{Consumer, ConsumerSpec, SpecError};
+pub use live::{LiveSubscription, SubscribeError};
+pub use publisher::{PublishError, Publisher, Receipt, new_message, origin, source_of};
+pub(crate) use registry::Registry;
+pub use sink::{DeliveryId, Failure, Item, Sink, Verdict, Written};
+pub use status::{ConnectorState, ConnectorStatus, Reporter};
+
+pub use crate::actor::context::live::{LiveEnd, LiveLimits, Overflow};

@@ -1,0 +1,159 @@
+//! The connectors of this node, and their status in the whole cluster.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use super::durable::Control;
+use super::live::LiveSession;
+use super::metrics::ConnectorMetrics;
+use super::status::{ConnectorState, ConnectorStatus, Reported, Reporter};
+use crate::actor::context::ServerContext;
+use crate::actor::context::observers::Observer;
+use crate::actor::mailbox::clock;
+use crate::internal_client::InternalClient;
+use crate::replica::{Event, NodeId, ShardId, State, consumer};
+
+const STATUS_SERVICE: &str = "connectors";
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The state that the clones of an `InternalClient` share.
+#[derive(Default)]
+pub(crate) struct Registry {
+    reporters: Mutex<Vec<Weak<Mutex<Reported>>>>,
+    consumers: Mutex<BTreeMap<String, Arc<Control>>>,
+    is_observing: AtomicBool,
+    /// All configured connectors are registered.
+    pub(super) is_complete: AtomicBool,
+    pub(super) live: LiveSession,
+}
+
+impl Registry {
+    /// Registers a consumer, and returns the one of the same name that it replaces.
+    pub(super) fn insert(self: &Arc<Self>, node: &ServerContext, name: &str, control: Arc<Control>) -> Option<Arc<Control>> {
+        if !self.is_observing.swap(true, Ordering::AcqRel) {
+            node.observers.add(Arc::<Self>::clone(self));
+        }
+        self.consumers.lock().insert(name.to_owned(), control)
+    }
+
+    pub(super) fn remove(&self, name: &str, control: &Arc<Control>) {
+        let mut consumers = self.consumers.lock();
+        if consumers.get(name).is_some_and(|current| Arc::ptr_eq(current, control)) {
+            consumers.remove(name);
+        }
+    }
+
+    fn wake_all(&self) {
+        for control in self.consumers.lock().values() {
+            control.queued.notify_one();
+            control.leadership.notify_one();
+        }
+    }
+
+    fn statuses(&self, node: &ServerContext) -> Vec<ConnectorStatus> {
+        let mut reporters = self.reporters.lock();
+        reporters.retain(|reporter| reporter.strong_count() > 0);
+        let mut found = BTreeMap::new();
+        for reported in reporters.iter().filter_map(Weak::upgrade) {
+            let reported = reported.lock();
+            let oldest_age_ms = reported.oldest_ms.map(|at_ms| clock::wall_ms().saturating_sub(at_ms));
+            found.insert(reported.status.name.clone(), ConnectorStatus { oldest_age_ms, ..reported.status.clone() });
+        }
+        drop(reporters);
+        let Some(cluster) = node.cluster() else { return found.into_values().collect() };
+        let mut add_queues = |state: &State| {
+            for (name, queue) in state.consumer_names().filter_map(|name| Some((name, state.consumer(name)?))) {
+                let status = found.entry(name.to_owned());
+                let status = status.or_insert_with(|| ConnectorStatus::new(name, "", ConnectorState::Unconfigured));
+                (status.backlog, status.backlog_bytes) = (queue.messages as u64, queue.bytes);
+                status.backlog_max = queue.declaration.messages_max.into();
+                status.oldest_age_ms = status.oldest_age_ms.filter(|_| queue.messages > 0);
+            }
+        };
+        (0..cluster.shards()).for_each(|shard| _ = cluster.read(ShardId(shard), &mut add_queues));
+        let name = if found.is_empty() { String::new() } else { cluster.status().node_name };
+        found.into_values().map(|status| ConnectorStatus { node: name.clone(), ..status }).collect()
+    }
+}
+
+impl Observer for Registry {
+    fn applied(&self, _: ShardId, events: &[Event], leads: bool) {
+        for event in events.iter().filter(|_| leads) {
+            if let Event::Queued { client } = event
+                && let Some(name) = consumer::name_of(client)
+                && let Some(control) = self.consumers.lock().get(name)
+            {
+                control.queued.notify_one();
+            }
+        }
+    }
+
+    fn shard_loaded(&self, _: ShardId, _: &State) {
+        self.wake_all();
+    }
+
+    fn leadership(&self, _: ShardId, _: bool) {
+        self.wake_all();
+    }
+}
+
+impl InternalClient {
+    /// Lists a connector that has no queue, such as one that only publishes, in the status and the
+    /// metrics. A durable consumer has its own reporter.
+    pub fn reporter(&self, name: &str, kind: &str) -> Reporter {
+        let reporter = Reporter::new(name, kind);
+        self.registry.reporters.lock().push(Arc::downgrade(&reporter.0));
+        reporter
+    }
+
+    /// The connectors as this node sees them, by name.
+    pub fn connectors(&self) -> Vec<ConnectorStatus> {
+        self.registry.statuses(self.node())
+    }
+
+    /// One status per connector, from the node that runs it, with the counters of all reachable
+    /// nodes added up.
+    pub async fn cluster_connectors(&self) -> Vec<ConnectorStatus> {
+        let peers = self.node().cluster().map_or_else(Vec::new, |cluster| cluster.peers());
+        let of_peers = join_all(peers.into_iter().map(|peer| self.connectors_of(peer))).await;
+        let mut merged: BTreeMap<String, ConnectorStatus> = BTreeMap::new();
+        for mut status in self.connectors().into_iter().chain(of_peers.into_iter().flatten().flatten()) {
+            if let Some(mut known) = merged.remove(&status.name) {
+                if known.state >= status.state {
+                    std::mem::swap(&mut known, &mut status);
+                }
+                status.delivered += known.delivered;
+                status.rejected += known.rejected;
+                status.failures += known.failures;
+            }
+            merged.insert(status.name.clone(), status);
+        }
+        merged.into_values().collect()
+    }
+
+    /// `None` if the node did not answer.
+    pub(super) async fn connectors_of(&self, peer: NodeId) -> Option<Vec<ConnectorStatus>> {
+        serde_json::from_slice(&self.node().call(peer, STATUS_SERVICE, Bytes::new(), STATUS_TIMEOUT).await.ok()?).ok()
+    }
+
+    /// Call this once, when all configured connectors are started. The returned task removes the
+    /// consumers that no node has configured any more.
+    pub fn finish_start(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.registry.is_complete.store(true, Ordering::Release);
+        let (node, registry) = (Arc::downgrade(self.node()), Arc::clone(&self.registry));
+        let read = move || node.upgrade().map_or_else(Vec::new, |node| registry.statuses(&node));
+        if let Err(error) = self.node().metrics.register(Box::new(ConnectorMetrics::new(read.clone()))) {
+            tracing::error!(%error, "cannot export the metrics of connectors");
+        }
+        self.node().serve_calls(STATUS_SERVICE, move |_, _| {
+            std::future::ready(serde_json::to_vec(&read()).map(Bytes::from).map_err(|error| error.to_string()))
+        });
+        super::orphans::run(self.clone())
+    }
+}

@@ -1,0 +1,103 @@
+//! The interface between a durable consumer and an external system.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::mqtt::Message;
+use crate::signal::DropReason;
+
+/// Writes batches to an external system.
+///
+/// One instance exists in the cluster, on the leader of the consumer's shard. It is dropped, even
+/// during a call, when that node loses the leadership. The consumer retries with back-off, logs and
+/// reports failures, so a sink needs no loop of its own. It should bound the time of each call.
+pub trait Sink: Send + 'static {
+    /// Writes messages in order. `Done` must mean that the external system has made the message
+    /// durable. The batch is never empty.
+    fn write(&mut self, batch: &[Item]) -> impl Future<Output = Written> + Send;
+
+    /// Checks that the external system is usable. Called before the first write, after a failure
+    /// until it succeeds, and every few seconds while there is nothing to write.
+    ///
+    /// A sink that can only find out by writing keeps the default, which returns `None`.
+    fn check(&mut self) -> impl Future<Output = Option<Result<(), Failure>>> + Send {
+        std::future::ready(None)
+    }
+}
+
+/// A message of a batch.
+#[derive(Debug, Clone)]
+pub struct Item {
+    pub id: DeliveryId,
+    /// It has the publisher's QoS and RETAIN flag.
+    pub message: Arc<Message>,
+}
+
+/// Identifies one message of one consumer. It stays the same when the message is written again, on
+/// any node, and is never reused.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct DeliveryId {
+    /// `<cluster id>/<consumer name>/<creation time of the queue>`.
+    pub queue: Arc<str>,
+    /// The position in the queue. It starts at 1, and has gaps where messages expired or were
+    /// discarded.
+    pub position: u64,
+}
+
+impl fmt::Display for DeliveryId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}/{}", self.queue, self.position)
+    }
+}
+
+/// The result for one message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    Done,
+    /// The message stays queued and is written again.
+    Retry,
+    /// The message can never be written. It is reported on `$dropped` with `reason`, which is
+    /// `MaximumPacketSizeExceeded` or `InternalError`, and `detail` is logged.
+    Rejected {
+        reason: DropReason,
+        detail: String,
+    },
+}
+
+/// A failure that may pass.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// The cause and the remedy, without secrets. It is logged when it changes, so it should have no
+    /// part that differs between attempts.
+    pub text: String,
+    /// The earliest next attempt, if the external system names one.
+    pub retry_after: Option<Duration>,
+}
+
+impl Failure {
+    pub fn new(text: impl Into<String>) -> Self {
+        Self { text: text.into(), retry_after: None }
+    }
+}
+
+/// The result of a write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Written {
+    /// One verdict per message, in order. Missing ones count as `Retry`.
+    pub verdicts: Vec<Verdict>,
+    /// Why messages must be retried. Without it, they are written again at once if others of the
+    /// batch were finished.
+    pub failure: Option<Failure>,
+}
+
+impl Written {
+    pub fn all_done(batch: &[Item]) -> Self {
+        Self { verdicts: vec![Verdict::Done; batch.len()], failure: None }
+    }
+
+    /// The whole batch must be written again.
+    pub fn failed(failure: Failure) -> Self {
+        Self { verdicts: Vec::new(), failure: Some(failure) }
+    }
+}
