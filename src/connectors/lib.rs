@@ -9,6 +9,7 @@
 )]
 
 pub mod bridge;
+mod bridging;
 pub mod http_auth;
 pub mod http_client;
 pub mod kafka;

@@ -46,7 +46,7 @@ pub struct Table {
     wildcard_filters: AtomicUsize,
     groups: RwLock<BTreeSet<GroupId>>,
     subscriptions: AtomicUsize,
-    /// Number of subscriptions and declared groups whose filter starts with `$`.
+    /// Number of subscriptions and declared groups whose filter may match an add-on topic.
     dollar: AtomicUsize,
 }
 
@@ -104,7 +104,7 @@ impl Table {
         if new {
             entry.filters.insert(Box::new(key));
             self.subscriptions.fetch_add(1, Ordering::Relaxed);
-            self.dollar.fetch_add(usize::from(filter.filter.starts_with('$')), Ordering::AcqRel);
+            self.dollar.fetch_add(usize::from(may_match_addon_topics(&filter.filter)), Ordering::AcqRel);
         }
     }
 
@@ -183,8 +183,8 @@ impl Table {
         let set = |node: &mut FilterNode| {
             let was_declared = node.group(share).is_some_and(Group::is_declared);
             match (was_declared, declared) {
-                (false, true) => _ = self.dollar.fetch_add(usize::from(filter.starts_with('$')), Ordering::AcqRel),
-                (true, false) => _ = self.dollar.fetch_sub(usize::from(filter.starts_with('$')), Ordering::AcqRel),
+                (false, true) => _ = self.dollar.fetch_add(usize::from(may_match_addon_topics(filter)), Ordering::AcqRel),
+                (true, false) => _ = self.dollar.fetch_sub(usize::from(may_match_addon_topics(filter)), Ordering::AcqRel),
                 _ => {}
             }
             let exists = node.set_declared(share, filter, declared);
@@ -233,8 +233,8 @@ impl Table {
         groups.iter().for_each(visit);
     }
 
-    /// Whether any filter can match a `$` topic. A wildcard at the first level cannot
-    /// [MQTT-4.7.2-1].
+    /// Whether any filter may match an add-on topic, which starts with `$`. A wildcard at the first
+    /// level cannot [MQTT-4.7.2-1].
     pub fn has_dollar_filters(&self) -> bool {
         self.dollar.load(Ordering::Acquire) > 0
     }
@@ -288,7 +288,7 @@ impl Table {
             let Removed { existed, group_gone } = node.remove(key.share.as_deref(), route);
             if existed {
                 self.subscriptions.fetch_sub(1, Ordering::Relaxed);
-                self.dollar.fetch_sub(usize::from(key.filter.starts_with('$')), Ordering::AcqRel);
+                self.dollar.fetch_sub(usize::from(may_match_addon_topics(&key.filter)), Ordering::AcqRel);
             }
             if let Some(group) = group_gone {
                 self.groups.write().remove(&group);
@@ -412,6 +412,11 @@ fn shrink<K: Eq + Hash, V>(part: &mut Part<K, V>) {
 
 fn is_mostly_empty(capacity: usize, len: usize) -> bool {
     capacity > 1024 && capacity / 8 > len
+}
+
+/// Filters in the broker's other `$` namespaces do not make it render add-on messages.
+fn may_match_addon_topics(filter: &str) -> bool {
+    filter.starts_with('$') && !["$kubemq/", "$reply/", "$SYS/broker/"].iter().any(|other| filter.starts_with(other))
 }
 
 #[cfg(test)]

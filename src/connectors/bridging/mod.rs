@@ -1,0 +1,1 @@
+//! What the Kafka bridge and the MQTT bridge share.
