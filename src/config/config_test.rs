@@ -152,7 +152,8 @@ fn bytes_that_are_no_configuration_give_an_error_with_a_line() {
     assert_eq!(huge.to_string(), "c.xml: larger than 1048576 bytes; check that this is the right file");
     assert!(read([b"\xEF\xBB\xBF".as_slice(), EMBEDDED.as_bytes()].concat()).is_ok());
     assert!(read(EMBEDDED.replace('\n', "\r\n")).is_ok());
-    let declared = read(EMBEDDED.replace("UTF-8", "ISO-8859-1")).unwrap();
+    assert_eq!(read(EMBEDDED.replace("UTF-8", "ISO-8859-1")).unwrap().warnings, []);
+    let declared = read(EMBEDDED.replace("UTF-8", "ISO-8859-1") + "<!-- Süd -->").unwrap();
     assert_eq!(declared.warnings[0].to_string(), "c.xml:1: encoding \"ISO-8859-1\" is declared, but the file is read as UTF-8");
 }
 

@@ -60,12 +60,8 @@ pub(super) fn read(config: &Path, loaded: &mut Loaded) -> Result<(), ConfigError
 }
 
 fn parse(raw: &[u8], report: &Report) -> Vec<GroupId> {
-    let raw = raw.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(raw);
-    let Ok(text) = str::from_utf8(raw) else {
-        report.error(0, "", "not UTF-8 text; save the file as UTF-8");
-        return Vec::new();
-    };
-    let Some(root) = xml::parse_up_to(DECLARED_ELEMENTS_MAX, ROOT, &Expanded::verbatim(text), report) else {
+    let Some(text) = crate::text::decode_xml(raw, report) else { return Vec::new() };
+    let Some(root) = xml::parse_up_to(DECLARED_ELEMENTS_MAX, ROOT, &Expanded::verbatim(&text), report) else {
         return Vec::new();
     };
     if root.name != ROOT {

@@ -39,6 +39,13 @@ pub struct Diagnostic {
     pub message: String,
 }
 
+impl Diagnostic {
+    /// Creates a message about a file or line rather than an element.
+    pub fn new(level: Level, file: String, line: u32, message: &str) -> Self {
+        Self { level, file, line, path: String::new(), message: one_line(message) }
+    }
+}
+
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.file)?;
@@ -127,7 +134,7 @@ impl Report {
     /// Returns (errors, warnings and notes), each ordered by line, with other files last.
     pub(super) fn into_parts(self) -> (Vec<Diagnostic>, Vec<Diagnostic>) {
         let mut all = self.found.into_inner();
-        all.sort_by_key(|d| (d.file != self.file, d.line));
+        all.sort_by_cached_key(|d| (d.file != self.file, d.file.clone(), d.line));
         all.into_iter().partition(|d| d.level == Level::Error)
     }
 

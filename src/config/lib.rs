@@ -16,7 +16,10 @@ use troupemq_mqtt as mqtt;
 mod compat;
 mod declared;
 mod diagnostic;
+mod extension_file;
+mod extensions;
 mod file_element;
+mod home;
 pub mod jwt;
 mod limits;
 mod load;
@@ -28,12 +31,14 @@ mod render;
 mod schema;
 mod sections;
 pub mod settings;
+pub mod text;
 pub mod tls;
 mod xml;
 
 use std::path::Path;
 
 pub use diagnostic::{ConfigErrors, Diagnostic, Level};
+pub use extension_file::{ExtensionFile, ExtensionWatcher, LoadedExtension, parse_extension};
 use load::read_bounded;
 pub use load::{Config, Loaded};
 pub use reference::{AddedChapter, COMMAND as REFERENCE_COMMAND};

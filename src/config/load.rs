@@ -6,11 +6,15 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use crate::diagnostic::{ConfigErrors, Diagnostic, Level, Report};
+use crate::extension_file::ExtensionState;
+use crate::home::Home;
 use crate::limits::FILE_SIZE_MAX;
 use crate::render::{self, Summary};
 use crate::schema::{Context, CustomSection, Schema, View, shape};
 use crate::sections::mqtt::{REJECT, STRATEGY};
-use crate::{ResourceSettings, Settings, declared, placeholder, sections, xml};
+use crate::sections::{listener_options, listeners};
+use crate::settings::{ListenerOptions, TopicGrammar};
+use crate::{ResourceSettings, Settings, declared, extensions, placeholder, sections, text, xml};
 
 /// The file name of the built-in configuration in diagnostics.
 pub(crate) const EMBEDDED_NAME: &str = "built-in configuration";
@@ -31,6 +35,10 @@ pub struct Config {
     custom: Vec<Box<dyn Any + Send + Sync>>,
     /// The `config check` output for the custom sections.
     custom_summary: String,
+    /// In the order of [`Settings::listeners`].
+    listener_options: Vec<ListenerOptions>,
+    pub(crate) extensions: Vec<ExtensionState>,
+    pub(crate) home: Home,
 }
 
 impl Config {
@@ -39,13 +47,24 @@ impl Config {
         self.custom.iter().find_map(|section| section.downcast_ref())
     }
 
+    /// Returns the options of the MQTT listener with this name, or the defaults if there is none.
+    pub fn listener_options(&self, name: &str) -> ListenerOptions {
+        let mut listeners = self.loaded.settings.listeners.iter().zip(&self.listener_options);
+        listeners.find(|(listener, _)| listener.name == name).map(|(_, options)| options.clone()).unwrap_or_default()
+    }
+
+    /// Whether any MQTT listener has this topic grammar.
+    pub fn uses_topic_grammar(&self, grammar: TopicGrammar) -> bool {
+        self.listener_options.iter().any(|options| options.topic_grammar == grammar)
+    }
+
     /// Formats the effective settings of all sections for `troupemq config check`.
     pub fn render(&self) -> String {
         let mut text = render::render(&self.loaded.settings);
         if self.section::<ResourceSettings>().is_some_and(|resources| resources.reject_when_full) {
             text = text.replace(&render::line(STRATEGY, "discard"), &render::line(STRATEGY, REJECT));
         }
-        text + &self.custom_summary
+        self.extensions.iter().fold(text + &self.custom_summary, |text, extension| text + extension.summary())
     }
 }
 
@@ -71,27 +90,24 @@ impl Schema {
             return Err(file_error(file, format!("larger than {FILE_SIZE_MAX} bytes; check that this is the right file")));
         }
         let report = Report::new(file).with_secrets(self.secret_names());
-        let raw = raw.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(raw);
-        let text = match str::from_utf8(raw) {
-            Ok(text) => text,
-            Err(error) => {
-                let before = raw.get(..error.valid_up_to()).unwrap_or_default();
-                let line = before.iter().fold(1_u32, |line, byte| line.saturating_add(u32::from(*byte == b'\n')));
-                report.error(line, "", "not UTF-8 text; save the file as UTF-8");
-                return Err(report.into_errors());
-            }
-        };
-        let Some(expanded) = placeholder::expand(text, env, &report) else { return Err(report.into_errors()) };
+        let Some(text) = text::decode_xml(raw, &report) else { return Err(report.into_errors()) };
+        let Some(expanded) = placeholder::expand(&text, env, &report) else { return Err(report.into_errors()) };
         let Some(document) = xml::parse(&expanded, &report) else { return Err(report.into_errors()) };
-        let context = Context::new(self, &report, env);
+        let home = Home::of(file, env);
+        let context = Context::new(self, &report, env, &home);
         let root = View::root(&document, &context);
         if !shape::check(&document, &root) {
             return Err(report.into_errors());
         }
 
         // Sections are read even after an error, so that one run reports every error.
-        let settings = sections::read(&root);
+        let mut settings = sections::read(&root);
+        extensions::apply(&root, &mut settings);
         let (mut custom, mut summary) = (Vec::new(), Summary::default());
+        let elements = listeners::elements(&root);
+        let listeners = elements.iter().zip(&settings.listeners);
+        let listener_options =
+            listeners.map(|(view, listener)| listener_options::read(view, &listener.name, &mut summary)).collect();
         for (element, read) in self.custom_readers() {
             let view = root.at(element);
             if view.exists() {
@@ -107,12 +123,14 @@ impl Schema {
             }
         }
         sections::exposure::check(&root, &settings.security);
+        let extensions = self.extensions().iter().map(|extension| extension.load_into(&report, env, &home)).collect();
 
         let (errors, warnings) = report.into_parts();
         if !errors.is_empty() {
             return Err(ConfigErrors { errors, warnings });
         }
-        Ok(Config { loaded: Loaded { settings, warnings }, custom, custom_summary: summary.into_text() })
+        let loaded = Loaded { settings, warnings };
+        Ok(Config { loaded, custom, custom_summary: summary.into_text(), listener_options, extensions, home })
     }
 }
 

@@ -43,11 +43,21 @@ impl Expanded {
 
 /// Replaces all placeholders. Returns `None` after reporting those that cannot be replaced.
 pub(super) fn expand(raw: &str, env: &dyn Fn(&str) -> Option<String>, report: &Report) -> Option<Expanded> {
+    expand_except(raw, env, |_| false, report)
+}
+
+/// Like [`expand`], but leaves the placeholders whose name `keep` accepts.
+pub(super) fn expand_except(
+    raw: &str,
+    env: &dyn Fn(&str) -> Option<String>,
+    keep: fn(&str) -> bool,
+    report: &Report,
+) -> Option<Expanded> {
     let mut out = Builder { text: String::with_capacity(raw.len()), source_lines: vec![1], line: 1, substituted: Vec::new() };
     let mut tail = Tail::default();
     let mut complete = true;
     let mut rest = raw;
-    while let Some((before, name, after)) = next_placeholder(rest) {
+    while let Some((before, name, after)) = next_placeholder(rest, keep) {
         out.push_source(before);
         tail.push(before, report);
         let value = resolve(name, out.line, tail.place(after), env, report);
@@ -66,13 +76,13 @@ pub(super) fn expand(raw: &str, env: &dyn Fn(&str) -> Option<String>, report: &R
 
 /// Splits at the first `${...}` that closes on the same line, into (before, inside, after). Skips
 /// `${{...}}`, which is filled in per client.
-fn next_placeholder(text: &str) -> Option<(&str, &str, &str)> {
+fn next_placeholder(text: &str, keep: fn(&str) -> bool) -> Option<(&str, &str, &str)> {
     let mut from = 0;
     while let Some(found) = text.get(from..)?.find(OPEN) {
         let start = from + found;
         let inside = text.get(start + OPEN.len()..)?;
         match inside.find(['}', '\n']) {
-            Some(end) if inside.as_bytes().get(end) == Some(&b'}') && !inside.starts_with('{') => {
+            Some(end) if inside.as_bytes().get(end) == Some(&b'}') && !inside.starts_with('{') && !keep(inside.get(..end)?) => {
                 return Some((text.get(..start)?, inside.get(..end)?, inside.get(end + 1..)?));
             }
             _ => from = start + OPEN.len(),

@@ -123,6 +123,29 @@ impl Summary {
         }
     }
 
+    /// Prints an extension's file under one heading, without the groups that it does not contain.
+    pub(crate) fn extension_file(&mut self, folder: &str, root: &View<'_>) {
+        self.heading(folder);
+        self.line("file", root.report().file());
+        self.present_elements(root);
+    }
+
+    fn present_elements(&mut self, group: &View<'_>) {
+        for rule in group.schema().children_of(group.path()) {
+            let name = path::name(&rule.path);
+            for element in if rule.repeated { group.all(name) } else { vec![group.at(name)] } {
+                (self.name, self.unit) = (rule.path.clone(), rule.unit);
+                match (&rule.kind, element.effective()) {
+                    (Kind::Group, _) if element.exists() => self.present_elements(&element),
+                    (Kind::Marker, _) if element.exists() => self.value(true),
+                    (Kind::Group | Kind::Marker | Kind::Any, _) | (_, None) => {}
+                    (Kind::Secret, Some(_)) => self.value(MASK),
+                    (_, Some(value)) => self.value(value),
+                }
+            }
+        }
+    }
+
     pub(crate) fn into_text(self) -> String {
         self.text
     }

@@ -14,6 +14,7 @@ pub use crate::sections::discovery::DnsSettings;
 pub use crate::sections::event_log::EventLogSettings;
 pub use crate::sections::http::{HttpListenerKind, HttpListenerSettings};
 pub use crate::sections::keep_alive::{KeepAlivePolicy, KeepAliveSettings};
+pub use crate::sections::listener_options::{ListenerOptions, Network, TopicGrammar};
 pub use crate::sections::listeners::{ConnectOverload, ListenerKind, ListenerSettings};
 pub use crate::sections::mqtt::{MqttSettings, RefuseConnections, ServerReference};
 pub use crate::sections::node_tls::NodeTlsSettings;
@@ -44,15 +45,30 @@ pub struct Settings {
 
 /// A password or key. `Debug` prints `***`.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub struct Secret(String);
+pub struct Secret {
+    text: String,
+    /// In a key store's password: the password of its private key, if that differs.
+    /// `StoreSettings` cannot gain a field for it.
+    private_key: Option<String>,
+}
 
 impl Secret {
     pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
+        Self { text: text.into(), private_key: None }
     }
 
     pub fn expose(&self) -> &str {
-        &self.0
+        &self.text
+    }
+
+    /// Adds the password of the private key to the password of a JKS key store.
+    #[must_use]
+    pub fn with_private_key_password(self, password: &Self) -> Self {
+        Self { private_key: Some(password.text.clone()), ..self }
+    }
+
+    pub(crate) fn private_key_password(&self) -> Option<&str> {
+        self.private_key.as_deref()
     }
 }
 

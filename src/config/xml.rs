@@ -8,9 +8,9 @@ use std::ops::Range;
 
 use quick_xml::Reader;
 use quick_xml::errors::{Error, IllFormedError};
-use quick_xml::events::{BytesDecl, BytesRef, BytesStart, Event};
+use quick_xml::events::{BytesRef, BytesStart, Event};
 
-use super::diagnostic::{Level, Report, quote};
+use super::diagnostic::{Report, quote};
 use super::limits::{DEPTH_MAX, ELEMENTS_MAX};
 use super::placeholder::Expanded;
 use super::redact;
@@ -142,12 +142,8 @@ impl Parser<'_> {
                 Event::CData(t) => t.decode().map_err(encoding).and_then(|text| self.text(&text, &span)),
                 Event::GeneralRef(reference) => resolve(&reference).and_then(|text| self.text(&text, &span)),
                 Event::DocType(_) => Err("<!DOCTYPE> and entity declarations are not allowed; remove the declaration".into()),
-                Event::Decl(declaration) => {
-                    self.declaration(&declaration, &span);
-                    Ok(())
-                }
                 // With `expand_empty_elements` the reader gives Start and End instead of Empty.
-                Event::Empty(_) | Event::Comment(_) | Event::PI(_) => Ok(()),
+                Event::Empty(_) | Event::Decl(_) | Event::Comment(_) | Event::PI(_) => Ok(()),
                 Event::Eof => return self.finish(at),
             };
             done.map_err(|fault| Malformed { at, message: self.message(fault, self.must_redact(&span)) })?;
@@ -250,16 +246,6 @@ impl Parser<'_> {
             None => return Err("text outside the root element".into()),
         }
         Ok(())
-    }
-
-    fn declaration(&mut self, declaration: &BytesDecl<'_>, span: &Range<usize>) {
-        let Some(Ok(encoding)) = declaration.encoding() else { return };
-        if !encoding.eq_ignore_ascii_case(b"utf-8") && !encoding.eq_ignore_ascii_case(b"us-ascii") {
-            self.counted = self.counted.advanced(&self.expanded.text, span.start);
-            let line = self.expanded.source_line(self.counted.line);
-            let found = if self.must_redact(span) { redact::NAME.to_owned() } else { quote(&String::from_utf8_lossy(&encoding)) };
-            self.report.add(Level::Warning, line, "", format!("encoding {found} is declared, but the file is read as UTF-8"));
-        }
     }
 
     fn finish(&self, at: usize) -> Result<(), Malformed> {

@@ -9,12 +9,8 @@ use crate::xml::{self, Element};
 
 /// Parses a file with the root element `name`. Returns `None` after reporting an error.
 pub(super) fn root(raw: &[u8], name: &'static str, report: &Report) -> Option<Element> {
-    let raw = raw.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(raw);
-    let Ok(text) = str::from_utf8(raw) else {
-        report.error(0, "", "not UTF-8 text; save the file as UTF-8");
-        return None;
-    };
-    let root = xml::parse_up_to(CREDENTIALS_ELEMENTS_MAX, name, &Expanded::verbatim(text), report)?;
+    let text = crate::text::decode_xml(raw, report)?;
+    let root = xml::parse_up_to(CREDENTIALS_ELEMENTS_MAX, name, &Expanded::verbatim(&text), report)?;
     if root.name == name {
         return Some(root);
     }

@@ -12,6 +12,8 @@ mod reference_test;
 use std::fmt::Write;
 
 use crate::Diagnostic;
+use crate::extension_file::Extension;
+use crate::home::{DISABLED, Home};
 use crate::limits::{
     CREDENTIALS_ELEMENTS_MAX, CREDENTIALS_SIZE_MAX, DECLARED_MAX, DEPTH_MAX, ELEMENTS_MAX, FILE_PATH_LEN_MAX, FILE_SIZE_MAX,
     JWT_KEYS_MAX, NAME_LEN_MAX,
@@ -58,11 +60,14 @@ TLS stores, credentials and JWT keys when they change.
 
 * **Elements** may appear in any order, once each unless marked *repeatable*. Names follow HiveMQ 4, so HiveMQ files load unchanged. An unknown
   element is ignored with a warning. A known element in the wrong place is an error if only one place allows it, because its setting would be lost.
+  So is any misplaced element of TLS or authentication.
+* **Encoding.** A file may be UTF-8 or UTF-16, with or without a byte order mark, or in the encoding that its XML declaration names.
 * **Values.** Write integers without separators. An out-of-range number is an error, unless the table gives a replacement, which is used with a
   warning. Booleans may also be `1` and `0`. Keywords are case-insensitive. An empty element is an error where a value is expected.
 * **Placeholders.** `${NAME}` and `${ENV:NAME}` are replaced with environment variables before parsing, even inside comments. An unset variable is
   an error, and there is no syntax for a default. `${{clientid}}`, with two braces, is a template that is filled in per client.
-* **Paths** are relative to the directory of `config.xml` and have at most {path_len} bytes. A *name* has at most {name_len} bytes and no white space.
+* **Paths** are relative to the directory of `config.xml` or, for a file that is not there, to the folder above it (HiveMQ's home). They have at
+  most {path_len} bytes. A *name* has at most {name_len} bytes and no white space.
 * **Secrets** never appear in messages.
 
 In the tables, *Origin* says whether HiveMQ has the element too. HiveMQ ignores the elements that only TroupeMQ has.";
@@ -75,6 +80,8 @@ impl Schema {
              This page is generated; do not edit it. To update it, run `{COMMAND}`.\n\n"
         );
         let titles = self.sections().iter().map(|section| section.title).chain(files::FILES.iter().map(|file| file.title));
+        let extensions = self.extensions().iter().flat_map(|extension| extension.schema.sections());
+        let titles = titles.chain(extensions.map(|section| section.title));
         let titles = titles.chain([VARIABLES_TITLE, LIMITS_TITLE]).chain(added.iter().map(|chapter| chapter.title.as_str()));
         let links: Vec<_> = titles.map(|title| format!("[{title}](#{})", anchor(title))).collect();
         let introduction =
@@ -82,10 +89,13 @@ impl Schema {
         // Writing to a string cannot fail.
         _ = writeln!(out, "{}\n\n{introduction}", links.join(" · "));
         for section in self.sections() {
-            chapter(&mut out, self, section);
+            chapter(&mut out, self, section, &legend(section), |mistake| errors(self, mistake));
         }
         for file in files::FILES {
             files::write(&mut out, file);
+        }
+        for extension in self.extensions() {
+            extension_chapter(&mut out, extension);
         }
         variables(&mut out);
         limits(&mut out);
@@ -106,8 +116,26 @@ fn count(number: usize) -> String {
     table::separated(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-fn chapter(out: &mut String, schema: &Schema, section: &Section) {
-    _ = writeln!(out, "\n## {}\n\n{}\n\n{}\n\n{}", section.title, section.intro, legend(section), table::HEADER);
+fn extension_chapter(out: &mut String, extension: &Extension) {
+    let (schema, files) = (&extension.schema, extension.files.join("`, or else `"));
+    let (folder, root) = (extension.folder, schema.root());
+    let errors = |mistake: &str| {
+        let report = extension.report("config.xml");
+        extension.parse(format!("<{root}>{mistake}</{root}>").as_bytes(), &report, &|_| None, &Home::default());
+        report.into_errors().errors
+    };
+    for section in schema.sections() {
+        let legend = format!(
+            "The file is `{files}`, in `extensions/{folder}`. A file `{DISABLED}` in that folder turns the extension off. Paths are relative \
+             to `<{root}>`.{}",
+            wildcard(section)
+        );
+        chapter(out, schema, section, &legend, errors);
+    }
+}
+
+fn chapter(out: &mut String, schema: &Schema, section: &Section, legend: &str, errors: impl Fn(&str) -> Vec<Diagnostic>) {
+    _ = writeln!(out, "\n## {}\n\n{}\n\n{legend}\n\n{}", section.title, section.intro, table::HEADER);
     for rule in &section.rules {
         _ = writeln!(out, "{}", table::row(schema, section, rule));
     }
@@ -117,7 +145,7 @@ fn chapter(out: &mut String, schema: &Schema, section: &Section) {
     if !section.mistakes.is_empty() {
         let blocks = section.mistakes.iter().map(|mistake| {
             let xml = mistake.strip_prefix("<hivemq>").and_then(|xml| xml.strip_suffix("</hivemq>")).unwrap_or(mistake);
-            errors(schema, mistake).iter().fold(format!("{xml}\n"), |block, error| format!("{block}  {error}\n"))
+            errors(mistake).iter().map(error_line).fold(format!("{xml}\n"), |block, error| format!("{block}  {error}\n"))
         });
         _ = writeln!(out, "\nInvalid examples and their errors:\n\n```text\n{}```", blocks.collect::<Vec<_>>().join("\n"));
     }
@@ -126,6 +154,10 @@ fn chapter(out: &mut String, schema: &Schema, section: &Section) {
 /// Explains the base of the section's paths and the meaning of `*`.
 fn legend(section: &Section) -> String {
     let base: String = section.base.split('/').filter(|name| !name.is_empty()).map(|name| format!("<{name}>")).collect();
+    format!("Paths are relative to `<hivemq>{base}`.{}", wildcard(section))
+}
+
+fn wildcard(section: &Section) -> String {
     let mut names = Vec::new();
     for name in section.rules.iter().filter(|rule| rule.path.contains('*')).flat_map(|rule| rule.each) {
         let name = format!("`{name}`");
@@ -133,19 +165,18 @@ fn legend(section: &Section) -> String {
             names.push(name);
         }
     }
-    let wildcard = if names.is_empty() { String::new() } else { format!(" `*` stands for {}.", names.join(", ")) };
-    format!("Paths are relative to `<hivemq>{base}`.{wildcard}")
+    if names.is_empty() { String::new() } else { format!(" `*` stands for {}.", names.join(", ")) }
 }
 
 /// Loads an invalid example and returns its errors.
-fn errors(schema: &Schema, mistake: &str) -> Vec<String> {
+fn errors(schema: &Schema, mistake: &str) -> Vec<Diagnostic> {
     let file =
         if mistake.starts_with("<hivemq") { mistake.to_owned() } else { format!("<hivemq>\n{LISTENER}\n{mistake}\n</hivemq>\n") };
-    let errors = schema.parse(file.as_bytes(), "config.xml", &|_| None).err().map(|failed| failed.errors).unwrap_or_default();
-    let format = |Diagnostic { path, message, .. }| {
-        if path.is_empty() { format!("error: {message}") } else { format!("error: <{path}>: {message}") }
-    };
-    errors.into_iter().map(format).collect()
+    schema.parse(file.as_bytes(), "config.xml", &|_| None).err().map(|failed| failed.errors).unwrap_or_default()
+}
+
+fn error_line(Diagnostic { path, message, .. }: &Diagnostic) -> String {
+    if path.is_empty() { format!("error: {message}") } else { format!("error: <{path}>: {message}") }
 }
 
 fn variables(out: &mut String) {
@@ -158,6 +189,7 @@ fn variables(out: &mut String) {
     _ = writeln!(out, "| Variable | Element | Description |\n| --- | --- | --- |");
     for variable in VARIABLES {
         let (element, description) = match variable.effect {
+            Effect::Sets("", description) => (String::new(), description.to_owned()),
             Effect::Sets(element, description) => (format!("`{element}`"), description.to_owned()),
             Effect::Ignored(_, reason) => (String::new(), table::sentence(reason)),
         };

@@ -20,6 +20,7 @@ pub use section::Section;
 pub use view::View;
 pub(crate) use view::{Context, Endpoint};
 
+use crate::extension_file::{Extension, ExtensionFile};
 use crate::sections;
 
 /// The settings of a top-level element that another crate defines.
@@ -42,6 +43,8 @@ type Reader = fn(&View<'_>) -> Box<dyn Any + Send + Sync>;
 /// All elements that `config.xml` may contain: the built-in sections plus any custom ones.
 #[derive(Clone)]
 pub struct Schema {
+    /// The name of the root element.
+    root: &'static str,
     sections: Vec<Section>,
     /// One rule per element, with its full path. Includes the groups that paths only imply.
     rules: Vec<Rule>,
@@ -49,6 +52,7 @@ pub struct Schema {
     /// The number of leading `rules` that are built in.
     builtin_rules: usize,
     custom: Vec<(&'static str, Reader)>,
+    extensions: Vec<Extension>,
 }
 
 impl Default for Schema {
@@ -69,6 +73,13 @@ impl Schema {
         let section = T::section();
         self.custom.push((section.base, |element| Box::new(T::read(element))));
         self.add(section);
+        self
+    }
+
+    /// Adds the file of a built-in extension.
+    #[must_use]
+    pub fn with_extension<T: ExtensionFile>(mut self) -> Self {
+        self.extensions.push(Extension::of::<T>());
         self
     }
 
@@ -101,18 +112,40 @@ impl Schema {
                 found.push(format!("{path}: {flag} is not a flag"));
             }
         }
+        for extension in &self.extensions {
+            found.extend(extension.schema.mistakes().iter().map(|mistake| format!("{}: {mistake}", extension.folder)));
+        }
         found
     }
 
     pub(crate) fn builtin() -> &'static Self {
         static BUILTIN: LazyLock<Schema> = LazyLock::new(|| {
-            let mut schema =
-                Schema { sections: Vec::new(), rules: Vec::new(), by_path: HashMap::new(), builtin_rules: 0, custom: Vec::new() };
+            let mut schema = Schema::empty("hivemq");
             sections::all().into_iter().for_each(|section| schema.add(section));
             schema.builtin_rules = schema.rules.len();
             schema
         });
         &BUILTIN
+    }
+
+    /// Returns the schema of a file other than `config.xml`.
+    pub(crate) fn of_file(root: &'static str, section: Section) -> Self {
+        let mut schema = Self::empty(root);
+        schema.add(section);
+        schema
+    }
+
+    fn empty(root: &'static str) -> Self {
+        let (sections, rules, by_path) = (Vec::new(), Vec::new(), HashMap::new());
+        Self { root, sections, rules, by_path, builtin_rules: 0, custom: Vec::new(), extensions: Vec::new() }
+    }
+
+    pub(crate) fn root(&self) -> &'static str {
+        self.root
+    }
+
+    pub(crate) fn extensions(&self) -> &[Extension] {
+        &self.extensions
     }
 
     pub(crate) fn sections(&self) -> &[Section] {

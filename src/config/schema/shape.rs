@@ -12,7 +12,18 @@ use crate::diagnostic::{Level, Report, quote};
 use crate::redact;
 use crate::xml::{self, Element};
 
-const ROOT: &str = "hivemq";
+/// Elements that protect a connection, in addition to key stores and trust stores. Ignoring one would leave it less protected than the file says.
+const PROTECTIVE: &[&str] = &[
+    "tls",
+    "ssl",
+    "client-authentication-mode",
+    "cipher-suites",
+    "cipher-suite",
+    "protocols",
+    "crl",
+    "hostname-verification",
+    "authentication",
+];
 /// The path of an unknown element is truncated to this many characters.
 const UNKNOWN_PATH_LEN_MAX: usize = 120;
 
@@ -20,8 +31,8 @@ const UNKNOWN_PATH_LEN_MAX: usize = 120;
 pub(crate) fn check(document: &Element, root: &View<'_>) -> bool {
     let (schema, report) = (root.schema(), root.report());
     attributes(document, "", report);
-    if document.name != ROOT {
-        report.error(document.line, "", format!("found root element <{}>; allowed: <{ROOT}>", document.shown_name()));
+    if document.name != schema.root() {
+        report.error(document.line, "", format!("found root element <{}>; allowed: <{}>", document.shown_name(), schema.root()));
         return false;
     }
     let mut pending = group(document, "", schema, report);
@@ -48,7 +59,7 @@ fn group<'a>(element: &'a Element, path: &str, schema: &'a Schema, report: &Repo
     let mut first_lines = HashMap::new();
     for child in &element.children {
         let Some(rule) = schema.find(&path::join(path, &child.name)) else {
-            unknown(child, path, schema, report);
+            unknown(child, path, !is_disabled(element), schema, report);
             continue;
         };
         known.push((child, rule));
@@ -66,23 +77,65 @@ fn group<'a>(element: &'a Element, path: &str, schema: &'a Schema, report: &Repo
 /// An element that belongs in exactly one other built-in place is an error, because its setting
 /// would be lost. Any other is a warning: a newer HiveMQ may define it, and adding a custom section
 /// must not invalidate a file that loaded before.
-fn unknown(element: &Element, parent: &str, schema: &Schema, report: &Report) {
+fn unknown(element: &Element, parent: &str, parent_enabled: bool, schema: &Schema, report: &Report) {
     let path: String = path::join(parent, &element.shown_name()).chars().take(UNKNOWN_PATH_LEN_MAX).collect();
-    if let Some(home) = only_parent(schema.builtin_rules(), &element.name) {
+    if let Some(home) = only_parent(schema, schema.builtin_rules(), &element.name) {
         return report.error(element.line, &path, format!("misplaced element; move it into <{home}>"));
     }
-    let advice = match only_parent(schema.rules(), &element.name) {
+    if let Some(advice) = lost_protection(element, parent, schema).filter(|_| parent_enabled) {
+        return report.error(element.line, &path, advice);
+    }
+    let advice = match only_parent(schema, schema.rules(), &element.name) {
         Some(home) => format!("remove it or move it into <{home}>"),
         None => format!("allowed: {}; remove it or check its name", allowed_children(schema, parent)),
     };
     report.add(Level::Warning, element.line, &path, format!("unknown element, ignored; {advice}"));
 }
 
+/// Returns the error for an unknown element that configures TLS or authentication, also if it is
+/// misspelled or wraps such an element.
+fn lost_protection(element: &Element, parent: &str, schema: &Schema) -> Option<String> {
+    let name = protective(element)?;
+    // Nothing is served or sent in a part of the file that has no effect.
+    let ignored = |rule: &Rule| rule.notice.is_some_and(|notice| notice.level == Level::Info);
+    if schema.find(parent).is_some_and(ignored) {
+        return None;
+    }
+    let secure = format!("tls-{}", path::name(parent));
+    let advice = if schema.find(&path::join(path::parent(parent), &secure)).is_some() && name != "authentication" {
+        format!("this listener would serve plain text; rename it to <{secure}> and put its TLS settings into <tls>")
+    } else {
+        let places = schema.rules().iter().filter(|rule| path::name(&rule.path) == name);
+        let nearest = places.max_by_key(|rule| rule.path.bytes().zip(parent.bytes()).take_while(|(a, b)| a == b).count());
+        let place = nearest.map(|rule| format!("write it as <{}>, or ", rule.path)).unwrap_or_default();
+        format!("{place}remove it; allowed here: {}", allowed_children(schema, parent))
+    };
+    Some(format!("<{name}> has no effect in this place, so the protection that it asks for would be missing; {advice}"))
+}
+
+/// Returns the protective element that an element or one of its descendants stands for. An
+/// element with `<enabled>false</enabled>` asks for nothing.
+fn protective(element: &Element) -> Option<&'static str> {
+    if is_disabled(element) {
+        return None;
+    }
+    let letters = |name: &str| name.chars().filter(char::is_ascii_alphabetic).collect::<String>().to_ascii_lowercase();
+    let own = letters(&element.name);
+    let misspelled_mode = own.starts_with("clientauth").then_some("client-authentication-mode");
+    let store = ["keystore", "truststore"].into_iter().find(|store| own.contains(store));
+    let found = PROTECTIVE.iter().copied().find(|name| letters(name) == own).or(store).or(misspelled_mode);
+    found.or_else(|| element.children.iter().find_map(protective))
+}
+
+fn is_disabled(element: &Element) -> bool {
+    element.child("enabled").is_some_and(|enabled| value::flag(&enabled.text) == Some(false))
+}
+
 /// Returns the parent of the element `name`, if exactly one rule has that name.
-fn only_parent<'a>(rules: &'a [Rule], name: &str) -> Option<&'a str> {
+fn only_parent<'a>(schema: &Schema, rules: &'a [Rule], name: &str) -> Option<&'a str> {
     let mut parents = rules.iter().filter(|rule| path::name(&rule.path) == name).map(|rule| path::parent(&rule.path));
     match (parents.next()?, parents.next()) {
-        ("", None) => Some(ROOT),
+        ("", None) => Some(schema.root()),
         (parent, None) => Some(parent),
         (_, Some(_)) => None,
     }

@@ -9,6 +9,7 @@ use std::str::FromStr;
 
 use super::{Rule, Schema, path, value};
 use crate::diagnostic::{Level, Report, quote};
+use crate::home::Home;
 use crate::limits::{FILE_PATH_LEN_MAX, NAME_LEN_MAX};
 use crate::redact;
 use crate::settings::Secret;
@@ -19,12 +20,13 @@ pub(crate) struct Context<'a> {
     schema: &'a Schema,
     report: &'a Report,
     env: &'a dyn Fn(&str) -> Option<String>,
+    home: &'a Home,
     endpoints: RefCell<Vec<Endpoint>>,
 }
 
 impl<'a> Context<'a> {
-    pub(crate) fn new(schema: &'a Schema, report: &'a Report, env: &'a dyn Fn(&str) -> Option<String>) -> Self {
-        Self { schema, report, env, endpoints: RefCell::default() }
+    pub(crate) fn new(schema: &'a Schema, report: &'a Report, env: &'a dyn Fn(&str) -> Option<String>, home: &'a Home) -> Self {
+        Self { schema, report, env, home, endpoints: RefCell::default() }
     }
 }
 
@@ -127,11 +129,12 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Reads this element as a [`Rule::file`], relative to the directory of `config.xml`.
+    /// Reads this element as a [`Rule::file`]. A relative path starts at the directory of the
+    /// configuration file or, if only that has such a file, at HiveMQ's home folder.
     pub fn file(&self) -> Option<PathBuf> {
         let text = self.content().or(self.default())?;
         if text.len() <= FILE_PATH_LEN_MAX && !text.contains(char::is_control) {
-            return Some(self.report().directory().join(text));
+            return Some(self.resolve(text));
         }
         // A key pasted in place of its path ends up here, because it contains line breaks.
         let found = if self.schema().is_beside_secret(&self.path) { redact::VALUE.to_owned() } else { self.quote(text) };
@@ -174,6 +177,11 @@ impl<'a> View<'a> {
         self.report().add(Level::Warning, self.line, &self.path, message);
     }
 
+    /// Reports a note that needs no action.
+    pub fn info(&self, message: impl Into<String>) {
+        self.report().add(Level::Info, self.line, &self.path, message);
+    }
+
     /// Reports that this element's value is invalid. `allowed` describes the valid values.
     pub fn invalid(&self, allowed: &str) {
         let found = self.quote(self.content().unwrap_or_default());
@@ -189,7 +197,8 @@ impl<'a> View<'a> {
         Self { element: Some(root), line: root.line, path: String::new(), context }
     }
 
-    pub(crate) fn line(&self) -> u32 {
+    /// Returns the element's line, or that of its nearest ancestor in the file.
+    pub fn line(&self) -> u32 {
         self.line
     }
 
@@ -228,9 +237,21 @@ impl<'a> View<'a> {
     /// Removes this element's file path from `message` if the path came from a placeholder.
     pub(crate) fn redact_path(&self, message: &str) -> String {
         match self.content().filter(|_| self.is_substituted()) {
-            Some(path) => message.replace(&*self.report().directory().join(path).to_string_lossy(), redact::NAME),
+            Some(path) => message.replace(&*self.resolve(path).to_string_lossy(), redact::NAME),
             None => message.to_owned(),
         }
+    }
+
+    pub(crate) fn home(&self) -> &'a Home {
+        self.context.home
+    }
+
+    fn resolve(&self, path: &str) -> PathBuf {
+        let beside = self.report().directory().join(path);
+        if beside.exists() {
+            return beside;
+        }
+        self.home().folders.iter().map(|home| home.join(path)).find(|path| path.is_file()).unwrap_or(beside)
     }
 
     fn rule(&self) -> Option<&'a Rule> {

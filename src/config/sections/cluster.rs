@@ -5,7 +5,7 @@ pub(crate) mod membership_policy;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use super::environment::{BIND_ADDRESS, CLUSTER_PORT, HOSTNAME, TRANSPORT_TYPE};
+use super::environment::{BIND_ADDRESS, CLUSTER_PORT, CLUSTER_SECRET, HOSTNAME, TRANSPORT_TYPE};
 use super::{U16_MAX, discovery, node_tls, persistence};
 use crate::Level;
 use crate::diagnostic::quote;
@@ -172,7 +172,7 @@ fn transport_rules() -> Vec<Rule> {
     rules.extend([
         Rule::secret("secret", "Authenticates nodes to each other. It must be the same on all nodes.")
             .format(format!("{SECRET_LEN_MIN} characters or more"))
-            .if_absent("required in a cluster")
+            .if_absent(format!("`{}`; required in a cluster", CLUSTER_SECRET.name))
             .prints_if(|s| s.cluster.enabled.then_some(MASK)),
         Rule::group("transport/tcp/tls", "See [TLS between nodes](#tls-between-nodes).").hivemq().prints_if(|s| {
             s.cluster
@@ -229,7 +229,7 @@ pub(super) fn read(cluster: &View<'_>) -> ClusterSettings {
         external_port: transport.optional("external-port"),
         static_nodes: discovery::static_nodes(cluster, enabled),
         dns: if enabled { discovery::dns(&cluster.at("discovery/extension")) } else { None },
-        expected_nodes: cluster.optional("expected-nodes"),
+        expected_nodes: discovery::expected_nodes(cluster, enabled),
         secret: secret(&cluster.at("secret"), enabled),
         tls: None,
         shards: cluster.at("shards").exists().then(|| cluster.get("shards")),
@@ -280,18 +280,23 @@ fn node_name(view: &View<'_>, enabled: bool) -> String {
     name
 }
 
-pub(super) fn is_host_name(name: &str) -> bool {
+pub(crate) fn is_host_name(name: &str) -> bool {
     name.len() <= NAME_LEN_MAX && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
 }
 
 fn secret(view: &View<'_>, enabled: bool) -> String {
-    let secret = view.content().unwrap_or_default();
-    let len = secret.chars().count();
+    let variable = CLUSTER_SECRET.value(view).filter(|_| enabled && !view.exists());
+    let secret = variable.as_deref().or(view.content()).unwrap_or_default();
+    let (len, name) = (secret.chars().count(), CLUSTER_SECRET.name);
     if enabled && len < SECRET_LEN_MIN {
-        let found = if view.exists() { format!("found {len} characters") } else { "there is no cluster secret".to_owned() };
+        let found = match (&variable, view.exists()) {
+            (Some(_), _) => format!("found {len} characters in {name}"),
+            (None, true) => format!("found {len} characters"),
+            (None, false) => "there is no cluster secret".to_owned(),
+        };
         view.error(format!(
-            "{found}; allowed: {SECRET_LEN_MIN} characters or more, the same on every node; add <secret>${{TROUPEMQ_CLUSTER_SECRET}}</secret> \
-             to <cluster> and set that variable, for example to the output of `openssl rand -hex 32`"
+            "{found}; allowed: {SECRET_LEN_MIN} characters or more, the same on every node; set <secret> in <cluster>, or without it the \
+             environment variable {name}, for example to the output of `openssl rand -hex 32`"
         ));
     }
     secret.to_owned()

@@ -1,16 +1,17 @@
 //! `<cluster><discovery>` and `<cluster><expected-nodes>`: how nodes find each other and bootstrap.
 //!
 //! HiveMQ's DNS discovery extension reads its settings from its own file or from the environment.
-//! Here they are children of `<extension>`, or come from the same variables.
+//! Here the children of `<extension>` come first, then that file, then the same variables.
 
 use std::collections::HashSet;
 use std::net::{Ipv6Addr, SocketAddr};
 
 use super::U16_MAX;
 use super::cluster::{ENABLED, host_port, is_host_name};
-use super::environment::{DNS_ADDRESS, DNS_DISCOVERY_INTERVAL, DNS_RELOAD_INTERVAL, DNS_TIMEOUT, Variable};
+use super::environment::{DNS_ADDRESS, DNS_DISCOVERY_INTERVAL, DNS_RELOAD_INTERVAL, DNS_TIMEOUT, EXPECTED_NODES, Variable};
 use crate::Level;
 use crate::diagnostic::quote;
+use crate::extensions;
 use crate::schema::{Rule, View};
 use crate::settings::ClusterSettings;
 
@@ -22,8 +23,11 @@ pub struct DnsSettings {
     pub reload_interval_s: u64,
 }
 
-const RESOLUTION_TIMEOUT_MAX_S: u32 = 3_600;
-const RELOAD_INTERVAL_MAX_S: u32 = 86_400;
+pub(crate) const RESOLUTION_TIMEOUT_MAX_S: u32 = 3_600;
+pub(crate) const RELOAD_INTERVAL_MAX_S: u32 = 86_400;
+const EXPECTED_NODES_MAX: u32 = 1_000;
+/// The value of `TROUPEMQ_EXPECTED_NODES` in the container image.
+const IMAGE_EXPECTED_NODES: u32 = 3;
 
 const UNSUPPORTED: &str = "not supported by this version; list the nodes in <discovery><static><node><host>..</host><port>..</port>\
                            </node></static></discovery>, or use DNS discovery with <extension>";
@@ -44,7 +48,7 @@ pub(super) fn rules() -> Vec<Rule> {
             .if_absent("none")
             .hivemq(),
         Rule::word("discovery/extension/address", "The DNS name to resolve, such as that of a headless service.")
-            .if_absent(format!("`{}`", DNS_ADDRESS.name))
+            .if_absent(format!("the file of the extension `hivemq-dns-cluster-discovery`, or `{}`", DNS_ADDRESS.name))
             .prints_if(|s| Some(s.cluster.dns.as_ref()?.address.clone())),
         Rule::number("discovery/extension/resolution-timeout", 1..=RESOLUTION_TIMEOUT_MAX_S.into(), "The timeout of a DNS lookup.")
             .default(30)
@@ -58,10 +62,10 @@ pub(super) fn rules() -> Vec<Rule> {
         Rule::any("discovery/broadcast", "Broadcast discovery.").hivemq().notice(Level::Error, UNSUPPORTED).when(ENABLED),
         Rule::number(
             "expected-nodes",
-            0..=1_000,
+            0..=EXPECTED_NODES_MAX.into(),
             "The number of nodes that bootstrap the cluster. With 0, this node only joins. A new cluster with DNS discovery requires it.",
         )
-        .if_absent("the number of nodes in `discovery/static`")
+        .if_absent(format!("`{}`, or the number of nodes in `discovery/static`", EXPECTED_NODES.name))
         .prints_if(|s| {
             s.cluster.enabled.then(|| match (s.cluster.bootstrap_size(), s.cluster.expected_nodes) {
                 (None, _) => "not set: joins a cluster, never bootstraps one".to_owned(),
@@ -107,13 +111,26 @@ pub(super) fn static_nodes(cluster: &View<'_>, enabled: bool) -> Vec<String> {
     nodes
 }
 
-/// Reads `<extension>`. Its children take precedence over the environment.
+/// Reads the element, or else the environment variable.
+pub(super) fn expected_nodes(cluster: &View<'_>, enabled: bool) -> Option<u32> {
+    let variable = EXPECTED_NODES.value(cluster).filter(|_| enabled && !cluster.at("expected-nodes").exists());
+    let Some(text) = variable else { return cluster.optional("expected-nodes") };
+    let count = text.parse().ok().filter(|count| *count <= EXPECTED_NODES_MAX);
+    if count.is_none() {
+        EXPECTED_NODES.invalid(cluster, &text, &format!("0 to {EXPECTED_NODES_MAX}"));
+    }
+    // The image's default must not change the bootstrap of a static list of another length.
+    count.filter(|count| *count != IMAGE_EXPECTED_NODES || cluster.at("discovery/extension").exists())
+}
+
+/// Reads `<extension>`.
 pub(super) fn dns(extension: &View<'_>) -> Option<DnsSettings> {
     if !extension.exists() {
         return None;
     }
+    let file = extensions::dns::read(extension);
     let written = extension.word("address").map(str::to_owned);
-    let address = written.or_else(|| DNS_ADDRESS.raw(extension)).filter(|address| !address.is_empty());
+    let address = written.or(file.address).or_else(|| DNS_ADDRESS.raw(extension)).filter(|address| !address.is_empty());
     let already_reported = address.is_none() && extension.at("address").exists();
     if !already_reported && !address.as_deref().is_some_and(is_host_name) {
         let found =
@@ -125,10 +142,17 @@ pub(super) fn dns(extension: &View<'_>) -> Option<DnsSettings> {
         ));
     }
     Some(DnsSettings {
-        resolution_timeout_s: seconds(extension, "resolution-timeout", &[DNS_TIMEOUT], RESOLUTION_TIMEOUT_MAX_S),
+        resolution_timeout_s: seconds(
+            extension,
+            "resolution-timeout",
+            file.resolution_timeout_s,
+            &[DNS_TIMEOUT],
+            RESOLUTION_TIMEOUT_MAX_S,
+        ),
         reload_interval_s: seconds(
             extension,
             "reload-interval",
+            file.reload_interval_s,
             &[DNS_RELOAD_INTERVAL, DNS_DISCOVERY_INTERVAL],
             RELOAD_INTERVAL_MAX_S,
         ),
@@ -136,9 +160,12 @@ pub(super) fn dns(extension: &View<'_>) -> Option<DnsSettings> {
     })
 }
 
-/// Reads a duration from the element, or else from the first of `variables` that is set.
-fn seconds(extension: &View<'_>, element: &str, variables: &[Variable], max: u32) -> u64 {
+/// Reads a duration from the element, or else from the extension's file or the first of `variables` that is set.
+fn seconds(extension: &View<'_>, element: &str, in_file: Option<u64>, variables: &[Variable], max: u32) -> u64 {
     let written = extension.at(element).exists();
+    if let Some(seconds) = in_file.filter(|_| !written) {
+        return seconds;
+    }
     let variable = variables.iter().filter(|_| !written).find_map(|variable| Some((variable.name, variable.raw(extension)?)));
     let Some((name, text)) = variable else { return extension.get(element) };
     text.trim().parse().ok().filter(|seconds| (1..=u64::from(max)).contains(seconds)).unwrap_or_else(|| {

@@ -43,21 +43,30 @@ pub(super) const DNS_DISCOVERY_INTERVAL: Variable = sets(
     "cluster/discovery/extension/reload-interval",
     "The same, under the name that HiveMQ's image uses.",
 );
-pub(super) const ALLOW_ALL_CLIENTS: Variable = sets(
+pub(crate) const ALLOW_ALL_CLIENTS: Variable = sets(
     "HIVEMQ_ALLOW_ALL_CLIENTS",
     "security/allow-anonymous/enabled",
     "`true` allows anonymous clients unless the file forbids them. `false` forbids them **even if the file allows them**.",
 );
-pub(super) const EXTENSION_FOLDER: Variable = sets(
-    "HIVEMQ_EXTENSION_FOLDER",
-    "security/authentication/file-rbac/folder",
-    "The directory that contains the File RBAC folder.",
+pub(crate) const HOME: Variable = sets(
+    "HIVEMQ_HOME",
+    "",
+    "HiveMQ's home folder, where relative paths and `extensions` are looked for too. The default is the folder above `config.xml`.",
 );
+pub(crate) const EXTENSION_FOLDER: Variable =
+    sets("HIVEMQ_EXTENSION_FOLDER", "", "The folder of the extensions. The default is `extensions` in the home folder.");
 pub(super) const LOG_FOLDER: Variable = sets("HIVEMQ_LOG_FOLDER", "event-log/folder", "The directory of `event.log`.");
 pub(super) const REST_API_ENABLED: Variable = sets(
     "HIVEMQ_REST_API_ENABLED",
     "rest-api",
     "`true` opens the REST API port on all interfaces, with a warning. It serves metrics and health only.",
+);
+pub(super) const CLUSTER_SECRET: Variable = sets("TROUPEMQ_CLUSTER_SECRET", "cluster/secret", "The cluster secret.");
+pub(super) const EXPECTED_NODES: Variable = sets(
+    "TROUPEMQ_EXPECTED_NODES",
+    "cluster/expected-nodes",
+    "The number of nodes that bootstrap the cluster. A static list of nodes takes precedence over the value 3, which the container image \
+     sets by default.",
 );
 pub(super) const BOOTSTRAP: Variable = sets(
     "TROUPEMQ_BOOTSTRAP",
@@ -90,9 +99,12 @@ pub(crate) const VARIABLES: &[Variable] = &[
     DNS_RELOAD_INTERVAL,
     DNS_DISCOVERY_INTERVAL,
     ALLOW_ALL_CLIENTS,
+    HOME,
     EXTENSION_FOLDER,
     LOG_FOLDER,
     REST_API_ENABLED,
+    CLUSTER_SECRET,
+    EXPECTED_NODES,
     BOOTSTRAP,
     DEMOTE_DEAD_VOTERS_AFTER,
     SEED_SERVICE,
@@ -134,7 +146,7 @@ impl Variable {
     }
 
     /// Returns the trimmed value. An empty value counts as unset.
-    pub(super) fn value(&self, view: &View<'_>) -> Option<String> {
+    pub(crate) fn value(&self, view: &View<'_>) -> Option<String> {
         self.raw(view).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty())
     }
 

@@ -4,8 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use super::{NO_EFFECT, tls};
+use super::{NO_EFFECT, listener_options, tls};
 use crate::Level;
+use crate::limits::NAME_LEN_MAX;
 use crate::render::Summary;
 use crate::schema::{Rule, Section, View, path};
 use crate::settings::{ClientAuthentication, Settings, TlsSettings};
@@ -41,8 +42,8 @@ pub enum ListenerKind {
     WebSocket { path: String, subprotocols: Vec<String> },
 }
 
-const ALL: &[&str] = &["tcp-listener", "tls-tcp-listener", "websocket-listener", "tls-websocket-listener"];
-const WEBSOCKET: &[&str] = &["websocket-listener", "tls-websocket-listener"];
+pub(super) const ALL: &[&str] = &["tcp-listener", "tls-tcp-listener", "websocket-listener", "tls-websocket-listener"];
+pub(super) const WEBSOCKET: &[&str] = &["websocket-listener", "tls-websocket-listener"];
 pub(super) const WITH_TLS: &[&str] = &["tls-tcp-listener", "tls-websocket-listener"];
 
 const DEFAULT_SUBPROTOCOLS: [&str; 2] = ["mqttv3.1", "mqtt"];
@@ -57,7 +58,7 @@ pub(super) fn section() -> Section {
     let common = [
         Rule::port("*/port", "The port. 0 selects any free port.").if_absent("required"),
         Rule::address("*/bind-address", "0.0.0.0", "The local address to listen on. `0.0.0.0` and `::` mean all interfaces."),
-        Rule::word("*/name", "The name in logs, metrics and File RBAC. A duplicate gets the suffix `-1`, with a warning.")
+        Rule::text("*/name", "The name in logs, metrics and File RBAC. A duplicate gets the suffix `-1`, with a warning.")
             .if_absent("type and port, such as `tcp-listener-1883`"),
         Rule::flag(
             "*/proxy-protocol",
@@ -85,16 +86,22 @@ pub(super) fn section() -> Section {
         .rules(kinds.map(|rule| rule.repeated().hivemq()))
         .rules(common.map(|rule| rule.each(ALL).hivemq()))
         .rules(websocket.map(|rule| rule.each(WEBSOCKET).hivemq()))
+        .rules(listener_options::rules())
         .examples(EXAMPLE, MISTAKES)
         .prints(print)
 }
 
-pub(super) fn read(root: &View<'_>) -> Vec<ListenerSettings> {
-    let listeners = root.at("listeners");
-    let mut views: Vec<_> = ALL.iter().flat_map(|element| listeners.all(element)).collect();
+/// Returns the elements of the listeners, in the order of [`Settings::listeners`].
+pub(crate) fn elements<'a>(root: &View<'a>) -> Vec<View<'a>> {
+    let mut views: Vec<_> = ALL.iter().flat_map(|element| root.at("listeners").all(element)).collect();
     views.sort_by_key(View::line);
+    views
+}
+
+pub(super) fn read(root: &View<'_>) -> Vec<ListenerSettings> {
+    let views = elements(root);
     if views.is_empty() {
-        listeners.error(
+        root.at("listeners").error(
             "no listener is configured; add <listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address>\
              </tcp-listener></listeners>",
         );
@@ -167,7 +174,12 @@ pub(super) struct Names {
 
 impl Names {
     pub(super) fn unique(&mut self, view: &View<'_>, default_name: String) -> String {
-        let wanted = view.word("name").map_or(default_name, str::to_owned);
+        let element = view.at("name");
+        let written = element.content().filter(|name| name.len() <= NAME_LEN_MAX && !name.contains(char::is_control));
+        if written.is_none() && element.content().is_some() {
+            element.invalid(&format!("up to {NAME_LEN_MAX} bytes on one line"));
+        }
+        let wanted = written.map_or(default_name, str::to_owned);
         let count = self.count.entry(wanted.clone()).or_insert(0);
         let mut name = wanted.clone();
         while !self.used.insert(name.clone()) {

@@ -13,6 +13,7 @@ pub(crate) mod http;
 mod ignored;
 mod jwt;
 pub(crate) mod keep_alive;
+pub(crate) mod listener_options;
 pub(crate) mod listeners;
 pub(crate) mod mqtt;
 pub(crate) mod node_tls;
@@ -22,6 +23,7 @@ pub(crate) mod restrictions;
 pub(crate) mod security;
 pub(crate) mod shutdown;
 pub(crate) mod tls;
+mod tls_blocks;
 pub(crate) mod unstable_clients;
 
 use crate::schema::{Section, View};

@@ -46,7 +46,7 @@ pub enum ClientAuthentication {
     Required,
 }
 
-const MODES: &[(&str, ClientAuthentication); 3] = &[
+pub(super) const MODES: &[(&str, ClientAuthentication); 3] = &[
     ("NONE", ClientAuthentication::None),
     ("OPTIONAL", ClientAuthentication::Optional),
     ("REQUIRED", ClientAuthentication::Required),
@@ -57,9 +57,17 @@ const TLS_1_2: &str = "TLSv1.2";
 const TLS_1_3: &str = "TLSv1.3";
 
 const NO_TRUSTSTORE: &str = "a trust store is required to verify client certificates; add <truststore><path>..</path></truststore> with a \
-                             PKCS12 or PEM file, or remove <client-authentication-mode> and <truststore>";
+                             PEM, PKCS12 or JKS file, or remove <client-authentication-mode> and <truststore>";
 
 pub(super) fn section() -> Section {
+    let intro = "Stores are PEM, PKCS12 or JKS files. A node reloads them within ten seconds of a change: existing connections continue, and new \
+                 handshakes use the new certificate.";
+    let rules = server_rules().into_iter().map(|rule| rule.each(listeners::WITH_TLS));
+    Section::new("listeners", "TLS", intro).rules(rules).examples(EXAMPLE, MISTAKES)
+}
+
+/// Returns the rules of a server's `<tls>` block.
+pub(super) fn server_rules() -> Vec<Rule> {
     let specific = [
         Rule::choice(
             "*/tls/client-authentication-mode",
@@ -75,45 +83,54 @@ pub(super) fn section() -> Section {
         .default(10_000)
         .unit("ms"),
     ];
-    let intro = "Stores are PKCS12 or PEM files. For a Java keystore (JKS), `troupemq config check` prints the conversion command. A node reloads \
-                 the files within ten seconds of a change: existing connections continue, and new handshakes use the new certificate.";
-    let rules = common_rules("required if client certificates are requested").into_iter().chain(specific.map(Rule::hivemq));
-    Section::new("listeners", "TLS", intro).rules(rules.map(|rule| rule.each(listeners::WITH_TLS))).examples(EXAMPLE, MISTAKES)
+    common_rules("required if client certificates are requested").into_iter().chain(specific.map(Rule::hivemq)).collect()
 }
 
 /// Returns the rules that all `<tls>` blocks share.
 pub(super) fn common_rules(without_truststore: &str) -> Vec<Rule> {
     vec![
-        Rule::file("*/tls/keystore/path", "A PKCS12 or PEM file with the node's certificate, its chain and its private key.")
-            .if_absent("required")
-            .hivemq(),
-        Rule::secret("*/tls/keystore/password", "The password of a PKCS12 key store. Encrypted PEM keys are not supported.")
-            .if_absent("none")
-            .hivemq(),
-        Rule::secret("*/tls/keystore/private-key-password", "Ignored: the password of a PKCS12 store also decrypts its keys.")
-            .if_absent("none")
+        Rule::file(
+            "*/tls/keystore/path",
+            "A PEM, PKCS12 or JKS file with the node's certificate, its chain and its private key.",
+        )
+        .if_absent("required")
+        .hivemq(),
+        Rule::secret(
+            "*/tls/keystore/password",
+            "The password of a PKCS12 or JKS key store. Encrypted PEM keys are not supported.",
+        )
+        .if_absent("none")
+        .hivemq(),
+        Rule::secret("*/tls/keystore/private-key-password", "The password of the private key in a JKS key store.")
+            .if_absent("the store's password")
             .hivemq(),
         Rule::file("*/tls/keystore/private-key-path", "A separate PEM file with the private key.").if_absent("the key store"),
-        Rule::file("*/tls/truststore/path", "A PKCS12 or PEM file with the trusted CA certificates.")
-            .if_absent(without_truststore)
-            .hivemq(),
-        Rule::secret("*/tls/truststore/password", "The password of a PKCS12 trust store.").if_absent("none").hivemq(),
+        Rule::file(
+            "*/tls/truststore/path",
+            "A PEM, PKCS12, JKS or DER file with the trusted certificates: those of CAs, or of single peers.",
+        )
+        .if_absent(without_truststore)
+        .hivemq(),
+        Rule::secret("*/tls/truststore/password", "The password of a PKCS12 or JKS trust store.").if_absent("none").hivemq(),
         Rule::file(
             "*/tls/truststore/crl",
             "A certificate revocation list, PEM or DER. If any is set, certificates from a CA without a list are rejected too.",
         )
         .repeated()
         .if_absent("none"),
-        Rule::text("*/tls/protocols/protocol", "An enabled protocol version. Older versions are not supported.")
+        Rule::text("*/tls/protocols/protocol", "An enabled protocol version. Older versions are left out with a warning.")
             .format(format!("`{TLS_1_2}`, `{TLS_1_3}`"))
             .repeated()
             .if_absent("both")
             .hivemq(),
-        Rule::text("*/tls/cipher-suites/cipher-suite", "An enabled cipher suite.")
-            .format(format!("`{}`", suites::names().join("`, `")))
-            .repeated()
-            .if_absent("all")
-            .hivemq(),
+        Rule::text(
+            "*/tls/cipher-suites/cipher-suite",
+            "An enabled cipher suite. Any other is left out with a warning, as long as one remains.",
+        )
+        .format(format!("`{}`", suites::names().join("`, `")))
+        .repeated()
+        .if_absent("all")
+        .hivemq(),
         Rule::flag(
             "*/tls/prefer-server-cipher-suites",
             false,
@@ -131,12 +148,29 @@ pub(super) fn read(listener: &View<'_>) -> Option<TlsSettings> {
             .error("the element <tls> is missing; add <tls><keystore><path>..</path><password>..</password></keystore></tls>");
         return None;
     }
+    server_block(&tls, tls.choice("client-authentication-mode", MODES))
+}
+
+/// Reads a server's block and opens its files.
+pub(super) fn server_block(tls: &View<'_>, client_authentication: ClientAuthentication) -> Option<TlsSettings> {
     let before = tls.report().errors();
-    let settings = block(&tls, tls.choice("client-authentication-mode", MODES), NO_TRUSTSTORE)?;
+    let mut settings = block(tls, client_authentication, NO_TRUSTSTORE)?;
+    if client_authentication == ClientAuthentication::None {
+        const UNUSED: &str = "has no effect, because no client certificate is requested; set <client-authentication-mode> to REQUIRED or \
+                              OPTIONAL, or remove";
+        // HiveMQ's examples have a trust store along with the mode NONE, and HiveMQ ignores it too.
+        match tls.at("truststore").all("crl").first() {
+            Some(crl) => crl.error(format!("{UNUSED} <crl>")),
+            None if settings.truststore.is_some() => tls.at("truststore").warning(format!("{UNUSED} <truststore>")),
+            None => {}
+        }
+        // An unused store need not exist.
+        settings.truststore.take_if(|store| !store.path.exists());
+    }
     if tls.report().errors() == before
         && let Err(error) = open(&settings).and_then(|material| tls::server_config(&settings, &material, &Resumption::none()))
     {
-        report(&tls, &error);
+        report(tls, &error);
     }
     Some(settings)
 }
@@ -146,7 +180,7 @@ pub(super) fn block(tls: &View<'_>, client_authentication: ClientAuthentication,
     let keystore = tls.at("keystore");
     let Some(keystore_settings) = store(&keystore) else {
         if !keystore.at("path").exists() {
-            keystore.error("the element <path> is missing; add <path>..</path> with a PKCS12 or PEM file");
+            keystore.error("the element <path> is missing; add <path>..</path> with a PEM, PKCS12 or JKS file");
         }
         return None;
     };
@@ -158,7 +192,7 @@ pub(super) fn block(tls: &View<'_>, client_authentication: ClientAuthentication,
         truststore.error(no_truststore);
     }
     Some(TlsSettings {
-        keystore: keystore_settings,
+        keystore: with_key_password(keystore_settings, &keystore),
         private_key_path,
         truststore: truststore_settings,
         crls: truststore.all("crl").iter().filter_map(View::file).collect(),
@@ -191,30 +225,38 @@ pub(super) fn report(tls: &View<'_>, error: &TlsError) {
     view.error(paths.fold(error.to_string(), |message, path| path.redact_path(&message)));
 }
 
-fn store(store: &View<'_>) -> Option<StoreSettings> {
+pub(super) fn store(store: &View<'_>) -> Option<StoreSettings> {
     Some(StoreSettings { path: store.at("path").file()?, password: store.secret("password").unwrap_or_default() })
 }
 
-/// Returns whether TLS 1.2 and TLS 1.3 are enabled.
-fn protocols(tls: &View<'_>) -> (bool, bool) {
-    let list = tls.at("protocols").all("protocol");
-    let (mut tls_1_2, mut tls_1_3) = (list.is_empty(), list.is_empty());
-    for item in list {
-        match item.content() {
-            Some(TLS_1_2) => tls_1_2 = true,
-            Some(TLS_1_3) => tls_1_3 = true,
-            _ => item.invalid(&format!("{TLS_1_2} or {TLS_1_3} (older versions are insecure)")),
-        }
+pub(super) fn with_key_password(store: StoreSettings, keystore: &View<'_>) -> StoreSettings {
+    match keystore.secret("private-key-password").filter(|password| *password != store.password) {
+        Some(password) => StoreSettings { password: store.password.with_private_key_password(&password), ..store },
+        None => store,
     }
-    (tls_1_2, tls_1_3)
 }
 
-fn cipher_suites(tls: &View<'_>) -> Vec<SupportedCipherSuite> {
-    let mut found = Vec::new();
-    for item in tls.at("cipher-suites").all("cipher-suite") {
-        match suites::find(item.content().unwrap_or_default()) {
-            Some(suite) => found.push(suite),
-            None => item.invalid(&suites::names().join(" ")),
+/// Returns whether TLS 1.2 and TLS 1.3 are enabled.
+pub(super) fn protocols(tls: &View<'_>) -> (bool, bool) {
+    let allowed = format!("{TLS_1_2} or {TLS_1_3} (older versions are insecure)");
+    let find = |name: &str| [TLS_1_2, TLS_1_3].into_iter().find(|version| version.eq_ignore_ascii_case(name));
+    let found = supported(&tls.at("protocols").all("protocol"), find, &allowed);
+    [TLS_1_2, TLS_1_3].map(|version| found.is_empty() || found.contains(&version)).into()
+}
+
+pub(super) fn cipher_suites(tls: &View<'_>) -> Vec<SupportedCipherSuite> {
+    supported(&tls.at("cipher-suites").all("cipher-suite"), suites::find, &suites::names().join(" "))
+}
+
+/// Returns the supported items of a list. The others cause warnings, or errors if none remains.
+fn supported<T>(items: &[View<'_>], find: impl Fn(&str) -> Option<T>, allowed: &str) -> Vec<T> {
+    let found: Vec<_> = items.iter().filter_map(|item| find(item.content()?)).collect();
+    for item in items.iter().filter(|item| item.content().is_some_and(|name| find(name).is_none())) {
+        if found.is_empty() {
+            item.invalid(allowed);
+        } else {
+            let name = item.quote(item.content().unwrap_or_default());
+            item.warning(format!("{name} is not supported and is left out; for devices that need it, see docs/migrating.md"));
         }
     }
     found

@@ -2,10 +2,13 @@
 //!
 //! `troupemq config check`, startup and reloads share this code, so they find the same mistakes.
 
+mod client;
 mod ec_key;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod fixture;
+mod jks;
+mod legacy;
 pub mod names;
 mod node;
 mod server;
@@ -19,6 +22,7 @@ use std::path::Path;
 use tokio_rustls::rustls::ServerConfig;
 use xxhash_rust::xxh3::Xxh3;
 
+pub use client::{ClientMaterial, ClientTls};
 pub use node::{Fault, NodeConfig};
 pub use server::Resumption;
 pub use store::Material;
@@ -107,6 +111,14 @@ impl Files {
 /// rustls rejects the combination of certificates, keys and revocation lists.
 pub fn server_config(settings: &TlsSettings, material: &Material, resumption: &Resumption) -> Result<ServerConfig, TlsError> {
     server::build(settings, material, resumption)
+}
+
+/// Reads the stores and builds a server configuration without ALPN. Performs blocking I/O.
+///
+/// # Errors
+/// As for [`Files::read`], [`Files::parse`] and [`server_config`].
+pub fn load_server_config(settings: &TlsSettings) -> Result<ServerConfig, TlsError> {
+    server_config(settings, &Files::read(settings)?.parse(settings)?, &Resumption::new())
 }
 
 /// Builds the server and client configurations for mutual TLS between nodes.

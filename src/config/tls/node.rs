@@ -21,6 +21,7 @@ use tokio_rustls::rustls::{
 };
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use super::legacy::{LegacyVerifier, Usage};
 use super::server::{self, Resumption};
 use super::{Material, Part, TlsError, names};
 use crate::settings::TlsSettings;
@@ -54,6 +55,7 @@ pub(super) fn build(settings: &TlsSettings, material: &Material) -> Result<NodeC
 struct PeerVerifier {
     as_client: Arc<dyn ClientCertVerifier>,
     roots: Arc<RootCertStore>,
+    legacy: LegacyVerifier,
     provider: Arc<CryptoProvider>,
 }
 
@@ -62,7 +64,8 @@ impl PeerVerifier {
         let roots = server::roots(settings, material)?;
         let as_client = server::verifier(settings, material, Arc::clone(&provider))?
             .ok_or_else(|| TlsError { part: Part::Truststore, message: "there is no trust store".to_owned() })?;
-        Ok(Self { as_client, roots, provider })
+        let legacy = LegacyVerifier::new(&material.anchors, &material.crls, provider.signature_verification_algorithms);
+        Ok(Self { as_client, roots, legacy, provider })
     }
 
     fn verify(
@@ -71,9 +74,10 @@ impl PeerVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let parsed = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
+        ParsedCertificate::try_from(end_entity)
+            .and_then(|parsed| verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms))
+            .or_else(|rejection| self.legacy.review(rejection, end_entity, intermediates, now, Usage::Server))?;
         self.as_client.verify_client_cert(end_entity, intermediates, now)
     }
 }

@@ -3,17 +3,23 @@
 use std::sync::Arc;
 
 use tokio_rustls::rustls;
+use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
 use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::crypto::ring::{Ticketer, default_provider};
-use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::crypto::ring::{ALL_CIPHER_SUITES, Ticketer, default_provider};
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::server::{
     NoServerSessionStorage, ProducesTickets, ServerSessionMemoryCache, StoresServerSessions, WebPkiClientVerifier,
 };
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
-use tokio_rustls::rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion};
+use tokio_rustls::rustls::{
+    DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme, SupportedCipherSuite,
+    SupportedProtocolVersion,
+};
 
-use super::{Material, Part, TlsError};
+use super::legacy::{LegacyVerifier, Usage};
+use super::{Material, Part, TlsError, suites};
 use crate::settings::{ClientAuthentication, TlsSettings};
 
 /// Cached sessions for TLS 1.2 clients without ticket support. Each takes about 1 KB, or more with
@@ -60,6 +66,7 @@ pub(super) fn build_with(
     verifier: Option<Arc<dyn ClientCertVerifier>>,
 ) -> Result<ServerConfig, TlsError> {
     let (provider, versions) = provider(settings);
+    check_suites(&provider, &versions, material)?;
     let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions)
         .map_err(|error| suites_refused(&error))?;
@@ -79,6 +86,21 @@ pub(super) fn build_with(
     Ok(config)
 }
 
+/// Without a cipher suite for the key and an enabled version, no handshake could finish.
+fn check_suites(provider: &CryptoProvider, versions: &[&SupportedProtocolVersion], material: &Material) -> Result<(), TlsError> {
+    let algorithm = material.identity.key.algorithm();
+    let fits = |suite: &SupportedCipherSuite| suite.usable_for_signature_algorithm(algorithm);
+    // `with_protocol_versions` reports that no suite has an enabled version.
+    if versions.is_empty() || provider.cipher_suites.iter().any(|suite| versions.contains(&suite.version()) && fits(suite)) {
+        return Ok(());
+    }
+    let usable: Vec<_> =
+        ALL_CIPHER_SUITES.iter().filter(|suite| versions.contains(&suite.version()) && fits(suite)).map(suites::name).collect();
+    let message =
+        format!("no cipher suite fits the {algorithm:?} key, so every handshake would fail; add one of {}", usable.join(", "));
+    Err(TlsError { part: Part::CipherSuites, message })
+}
+
 pub(super) fn suites_refused(error: &rustls::Error) -> TlsError {
     TlsError { part: Part::CipherSuites, message: format!("{error}") }
 }
@@ -95,6 +117,7 @@ pub(super) fn verifier(
     }
     let refuse = |message: String| TlsError::new(Part::Truststore, &truststore.path, message);
     // If CRLs are set, every issuer in a chain needs one: unknown revocation status is rejected.
+    let legacy = LegacyVerifier::new(&material.anchors, &material.crls, provider.signature_verification_algorithms);
     let mut verifier = WebPkiClientVerifier::builder_with_provider(roots(settings, material)?, provider)
         .with_crls(material.crls.iter().cloned());
     if mode == ClientAuthentication::Optional {
@@ -104,7 +127,57 @@ pub(super) fn verifier(
         Some(path) => TlsError::new(Part::Crl(0), path, error),
         None => refuse(format!("{error}")),
     };
-    verifier.build().map(Some).map_err(crl_refused)
+    Ok(Some(Arc::new(ClientVerifier { webpki: verifier.build().map_err(crl_refused)?, legacy })))
+}
+
+/// Verifies client certificates with webpki, and reviews those that it rejects.
+#[derive(Debug)]
+struct ClientVerifier {
+    webpki: Arc<dyn ClientCertVerifier>,
+    legacy: LegacyVerifier,
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.webpki.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.webpki.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        self.webpki.verify_client_cert(end_entity, intermediates, now).or_else(|rejection| {
+            self.legacy.review(rejection, end_entity, intermediates, now, Usage::Client).map(|()| ClientCertVerified::assertion())
+        })
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.legacy.verify_tls12_signature(message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.legacy.verify_tls13_signature(message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.webpki.supported_verify_schemes()
+    }
 }
 
 /// Returns the trust anchors.
@@ -121,19 +194,23 @@ pub(super) fn roots(settings: &TlsSettings, material: &Material) -> Result<Arc<R
 
 /// Returns a provider with the configured cipher suites, and the usable protocol versions.
 pub(super) fn provider(settings: &TlsSettings) -> (Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>) {
-    let mut provider = default_provider();
-    if !settings.cipher_suites.is_empty() {
-        provider.cipher_suites.clone_from(&settings.cipher_suites);
-    }
-    let versions = versions(settings, &provider);
-    (Arc::new(provider), versions)
+    provider_for(&settings.cipher_suites, settings.tls_1_2, settings.tls_1_3)
 }
 
-/// Returns the enabled versions that have a cipher suite. Any other would be negotiated and fail.
-fn versions(settings: &TlsSettings, provider: &CryptoProvider) -> Vec<&'static SupportedProtocolVersion> {
-    [(&TLS13, settings.tls_1_3), (&TLS12, settings.tls_1_2)]
+/// Omits an enabled version that has no cipher suite, because it would be negotiated and fail.
+pub(super) fn provider_for(
+    cipher_suites: &[SupportedCipherSuite],
+    tls_1_2: bool,
+    tls_1_3: bool,
+) -> (Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>) {
+    let mut provider = default_provider();
+    if !cipher_suites.is_empty() {
+        provider.cipher_suites = cipher_suites.to_vec();
+    }
+    let versions = [(&TLS13, tls_1_3), (&TLS12, tls_1_2)]
         .into_iter()
         .filter(|(version, wanted)| *wanted && provider.cipher_suites.iter().any(|suite| suite.version() == *version))
         .map(|(version, _)| version)
-        .collect()
+        .collect();
+    (Arc::new(provider), versions)
 }

@@ -1,4 +1,4 @@
-//! Parses key stores and trust stores. The format, PEM or PKCS12, is detected from the content.
+//! Parses key stores and trust stores. The format, PEM, PKCS12 or JKS, is detected from the content.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,13 +11,12 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListD
 use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::{Files, Part, TlsError, ec_key};
+use super::{Files, Part, TlsError, ec_key, jks};
 use crate::settings::{StoreSettings, TlsSettings};
+use crate::text;
 
 /// Certificates in the chain sent to a client. Real chains rarely exceed 3.
 const CHAIN_LEN_MAX: usize = 10;
-const JKS_MAGIC: &[u8] = &[0xFE, 0xED, 0xFE, 0xED];
-const JCEKS_MAGIC: &[u8] = &[0xCE, 0xCE, 0xCE, 0xCE];
 /// The tag of a DER sequence, with which every PKCS12 file begins.
 const DER_SEQUENCE: u8 = 0x30;
 const ENCRYPTED_PEM: &[&[u8]] = &[b"-----BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,ENCRYPTED"];
@@ -30,6 +29,12 @@ pub struct Material {
     pub(super) crls: Vec<CertificateRevocationListDer<'static>>,
 }
 
+/// A certificate chain with its key.
+pub(super) struct Identity {
+    pub(super) certified: CertifiedKey,
+    pub(super) key: PrivateKeyDer<'static>,
+}
+
 /// The content of one store.
 #[derive(Default)]
 struct Store {
@@ -38,23 +43,10 @@ struct Store {
 }
 
 pub(super) fn parse(files: &Files, settings: &TlsSettings) -> Result<Material, TlsError> {
-    let path = &settings.keystore.path;
-    let mut store = open(&files.keystore, &settings.keystore, [Part::Keystore, Part::KeystorePassword])?;
-    if let (Some(bytes), Some(path)) = (&files.private_key, &settings.private_key_path) {
-        store.keys = pem_keys(bytes, Part::PrivateKey, path)?;
-        if store.keys.is_empty() {
-            return Err(TlsError::new(Part::PrivateKey, path, "contains no private key in PEM"));
-        }
-    }
-    let identity = identity(store, path)?;
-
-    let mut anchors = Vec::new();
-    if let (Some(bytes), Some(store)) = (&files.truststore, &settings.truststore) {
-        anchors = open(bytes, store, [Part::Truststore, Part::TruststorePassword])?.certificates;
-        if anchors.is_empty() {
-            return Err(TlsError::new(Part::Truststore, &store.path, "contains no certificate"));
-        }
-    }
+    let key = files.private_key.as_deref().zip(settings.private_key_path.as_deref());
+    let identity = identity(&files.keystore, &settings.keystore, key)?.certified;
+    let truststore = files.truststore.as_ref().zip(settings.truststore.as_ref());
+    let anchors = truststore.map(|(bytes, store)| anchors(bytes, store)).transpose()?.unwrap_or_default();
     let mut crls = Vec::new();
     for (n, (bytes, path)) in files.crls.iter().zip(&settings.crls).enumerate() {
         crls.extend(revocation_lists(bytes).map_err(|message| TlsError::new(Part::Crl(n), path, message))?);
@@ -62,26 +54,42 @@ pub(super) fn parse(files: &Files, settings: &TlsSettings) -> Result<Material, T
     Ok(Material { identity, anchors, crls })
 }
 
+/// Parses a key store. `key` is the content and path of a separate PEM file with the private key.
+pub(super) fn identity(bytes: &[u8], settings: &StoreSettings, key: Option<(&[u8], &Path)>) -> Result<Identity, TlsError> {
+    let mut store = open(bytes, settings, [Part::Keystore, Part::KeystorePassword])?;
+    if let Some((bytes, path)) = key {
+        store.keys = pem_keys(&pem(bytes).unwrap_or_default(), Part::PrivateKey, path)?;
+        if store.keys.is_empty() {
+            return Err(TlsError::new(Part::PrivateKey, path, "contains no private key in PEM"));
+        }
+    }
+    find_identity(store, &settings.path)
+}
+
+/// Parses a trust store.
+pub(super) fn anchors(bytes: &[u8], settings: &StoreSettings) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let anchors = open(bytes, settings, [Part::Truststore, Part::TruststorePassword])?.certificates;
+    if anchors.is_empty() { Err(TlsError::new(Part::Truststore, &settings.path, "contains no certificate")) } else { Ok(anchors) }
+}
+
 fn open(bytes: &[u8], settings: &StoreSettings, [store, password]: [Part; 2]) -> Result<Store, TlsError> {
     let path = &settings.path;
-    if is_pem(bytes) {
-        let certificates = CertificateDer::pem_slice_iter(bytes)
+    if bytes.starts_with(jks::MAGIC) || bytes.starts_with(jks::JCEKS_MAGIC) {
+        return open_jks(bytes, settings, [store, password]);
+    }
+    if let Some(pem) = pem(bytes) {
+        let certificates = CertificateDer::pem_slice_iter(&pem)
             .collect::<Result<Vec<_>, _>>()
             .map_err(|_| TlsError::new(store, path, "is not valid PEM"))?;
         // Keys in a trust store are unused, so they are not parsed.
-        let keys = if store == Part::Keystore { pem_keys(bytes, store, path)? } else { Vec::new() };
+        let keys = if store == Part::Keystore { pem_keys(&pem, store, path)? } else { Vec::new() };
         return Ok(Store { keys, certificates });
     }
-    if bytes.starts_with(JKS_MAGIC) || bytes.starts_with(JCEKS_MAGIC) {
-        let message = format!(
-            "is a Java keystore (JKS); allowed: PKCS12 or PEM; convert it with: keytool -importkeystore -srckeystore {0} -destkeystore \
-             {0}.p12 -deststoretype pkcs12",
-            path.display()
-        );
-        return Err(TlsError::new(store, path, message));
-    }
     if bytes.first() != Some(&DER_SEQUENCE) {
-        return Err(TlsError::new(store, path, "is neither PKCS12 nor PEM"));
+        return Err(TlsError::new(store, path, "is not PEM, PKCS12 or JKS"));
+    }
+    if X509Certificate::from_der(bytes).is_ok() {
+        return Ok(Store { keys: Vec::new(), certificates: vec![bytes.to_vec().into()] });
     }
     let archive = Pkcs12Archive::from_pkcs12(bytes, settings.password.expose()).map_err(|error| match error {
         Pkcs12Error::MacError(_) => TlsError::new(password, path, "the password is incorrect"),
@@ -94,9 +102,50 @@ fn open(bytes: &[u8], settings: &StoreSettings, [store, password]: [Part; 2]) ->
     })
 }
 
-/// PEM may have arbitrary text before its first section.
-fn is_pem(bytes: &[u8]) -> bool {
-    contains(bytes, b"-----BEGIN ")
+fn open_jks(bytes: &[u8], settings: &StoreSettings, [store, password]: [Part; 2]) -> Result<Store, TlsError> {
+    let (path, secret) = (&settings.path, &settings.password);
+    let opened = jks::open(bytes, secret.expose());
+    if bytes.starts_with(jks::JCEKS_MAGIC) && (store == Part::Keystore || matches!(opened, Err(jks::Error::Damaged))) {
+        let message = format!(
+            "is a JCEKS store; allowed: PEM, PKCS12 or JKS; convert it with: keytool -importkeystore -srckeystore {0} -destkeystore \
+             {0}.p12 -deststoretype pkcs12",
+            path.display()
+        );
+        return Err(TlsError::new(store, path, message));
+    }
+    let entries = opened.map_err(|error| match error {
+        jks::Error::Damaged => TlsError::new(store, path, "is a truncated or damaged JKS file; copy it again, in binary mode"),
+        jks::Error::Password => TlsError::new(password, path, "the password is incorrect, or the file is damaged"),
+    })?;
+    let mut found = Store::default();
+    for (encrypted, chain) in &entries.keys {
+        // As in Java, a key entry in a trust store contributes only its own certificate.
+        let used = if store == Part::Keystore { chain.len() } else { 1 };
+        found.certificates.extend(chain.iter().take(used).map(|der| CertificateDer::from(der.to_vec())));
+        let mut passwords = secret.private_key_password().into_iter().chain([secret.expose()]);
+        let key = passwords.find_map(|password| jks::decrypt(encrypted, password));
+        found.keys.extend(key.map(|key| PrivatePkcs8KeyDer::from(key).into()));
+    }
+    if store == Part::Keystore && found.keys.is_empty() && !entries.keys.is_empty() {
+        return Err(TlsError::new(
+            password,
+            path,
+            "the private key cannot be decrypted; set <private-key-password> to its password",
+        ));
+    }
+    found.certificates.extend(entries.trusted.iter().map(|der| CertificateDer::from(der.to_vec())));
+    Ok(found)
+}
+
+/// Returns the text of a PEM file without indentation and byte order marks, which concatenation may
+/// leave anywhere. `None` if the file is not PEM. Arbitrary text may precede a section.
+fn pem(bytes: &[u8]) -> Option<Vec<u8>> {
+    let text = text::decode_lossy(bytes);
+    text.contains("-----BEGIN ").then(|| {
+        // A file that lacks its last line break runs into the next one.
+        let text = text.replace('\u{feff}', "").replace("ï»¿", "").replace("----------BEGIN ", "-----\n-----BEGIN ");
+        text.split(['\n', '\r']).flat_map(|line| line.trim().bytes().chain([b'\n'])).collect()
+    })
 }
 
 fn contains(bytes: &[u8], text: &[u8]) -> bool {
@@ -113,7 +162,7 @@ fn pem_keys(bytes: &[u8], part: Part, path: &Path) -> Result<Vec<PrivateKeyDer<'
 }
 
 /// Finds a key that matches a certificate, and orders the chain from the leaf to the root.
-fn identity(store: Store, path: &Path) -> Result<CertifiedKey, TlsError> {
+fn find_identity(store: Store, path: &Path) -> Result<Identity, TlsError> {
     let refuse = |message: String| TlsError::new(Part::Keystore, path, message);
     if store.keys.is_empty() {
         return Err(refuse("contains no private key".to_owned()));
@@ -124,13 +173,20 @@ fn identity(store: Store, path: &Path) -> Result<CertifiedKey, TlsError> {
     let mut unusable = None;
     for key in &store.keys {
         match match_key(key, &store.certificates) {
-            Ok(Some((own, key))) => return Ok(CertifiedKey::new(chain(own, &store.certificates), key)),
+            Ok(Some((own, signer))) => {
+                return Ok(Identity {
+                    certified: CertifiedKey::new(chain(own, &store.certificates), signer),
+                    key: key.clone_key(),
+                });
+            }
             Ok(None) => {}
             Err(error) => unusable = Some(error),
         }
     }
     Err(refuse(match unusable {
-        Some(error) => format!("the private key has an unsupported type: {error}"),
+        Some(error) => format!(
+            "the private key has an unsupported type: {error}; allowed: RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519"
+        ),
         None => "the private key matches none of the certificates".to_owned(),
     }))
 }
@@ -144,7 +200,9 @@ fn match_key<'a>(
 ) -> Result<Option<MatchedKey<'a>>, rustls::Error> {
     let load = |key| default_provider().key_provider.load_private_key(key);
     let fits = |certificate: &CertificateDer<'static>, key: &Arc<dyn SigningKey>| {
-        CertifiedKey::new(vec![certificate.clone()], Arc::clone(key)).keys_match().is_ok()
+        // `CertifiedKey::keys_match` cannot parse a version 1 certificate.
+        let parsed = X509Certificate::from_der(certificate).ok().zip(key.public_key());
+        parsed.is_some_and(|((_, certificate), key)| certificate.public_key().raw == key.as_ref())
     };
     let error = match load(key.clone_key()) {
         Ok(key) => return Ok(certificates.iter().find(|certificate| fits(certificate, &key)).map(|own| (own, key))),
@@ -175,10 +233,8 @@ fn chain(own: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<
 }
 
 fn revocation_lists(bytes: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
-    if !is_pem(bytes) {
-        return Ok(vec![bytes.to_vec().into()]);
-    }
-    let lists: Vec<_> = CertificateRevocationListDer::pem_slice_iter(bytes)
+    let Some(pem) = pem(bytes) else { return Ok(vec![bytes.to_vec().into()]) };
+    let lists: Vec<_> = CertificateRevocationListDer::pem_slice_iter(&pem)
         .collect::<Result<_, _>>()
         .map_err(|_| "is not valid PEM".to_owned())?;
     if lists.is_empty() { Err("contains no certificate revocation list".to_owned()) } else { Ok(lists) }

@@ -15,6 +15,7 @@ use super::websocket::{self, transport::WebSocketTransport};
 use super::{proxy, tls};
 use crate::actor::Transport;
 use crate::actor::mailbox::transport::{Accepted, ListenerName, PeerCertificate};
+use crate::config::settings::Network;
 
 /// The steps that a listener performs on a connection before MQTT begins.
 #[derive(Debug)]
@@ -48,22 +49,39 @@ impl Endpoint {
         Opened { transport: Box::new(StreamTransport::new(socket)), accepted }
     }
 
-    /// Performs all steps. Returns `None` for a proxy's health check connection.
+    /// Performs all steps. Returns `None` if a proxy's own connection, such as a health check, ends
+    /// during one of them.
     ///
     /// # Errors
     /// The peer violated a protocol, a step timed out, or the network failed.
-    pub async fn open(&self, mut stream: TcpStream, peer: SocketAddr) -> io::Result<Option<Opened>> {
+    pub async fn open(&self, stream: TcpStream, peer: SocketAddr) -> io::Result<Option<Opened>> {
+        self.open_behind(stream, peer, &[]).await
+    }
+
+    /// Like [`Self::open`], and takes the client's address from `X-Forwarded-For` if the peer is one
+    /// of the `trusted` proxies.
+    pub(super) async fn open_behind(
+        &self,
+        mut stream: TcpStream,
+        peer: SocketAddr,
+        trusted: &[Network],
+    ) -> io::Result<Option<Opened>> {
         let mut accepted = self.accepted(&stream, peer);
-        let mut prefix = Bytes::new();
+        let (mut prefix, mut local) = (Bytes::new(), false);
         if self.proxy_protocol {
             match with_timeout(self.idle_timeout, proxy::read(&mut stream)).await? {
                 proxy::Preamble::Absent(read) => prefix = read,
-                // A proxy's health check is closed without a reply or a log line.
-                proxy::Preamble::Header(header) if header.local => return Ok(None),
+                // The proxy's own connection continues with the addresses of the socket.
+                proxy::Preamble::Header(header) if header.local => local = true,
                 proxy::Preamble::Header(header) => apply_proxy_header(&mut accepted, header),
             }
         }
-        let stream = PrefixedStream::new(prefix, stream);
+        let opened = self.handshakes(PrefixedStream::new(prefix, stream), accepted, trusted).await;
+        if local { Ok(opened.ok()) } else { opened.map(Some) }
+    }
+
+    /// Performs the TLS handshake and the WebSocket upgrade.
+    async fn handshakes(&self, stream: PrefixedStream, mut accepted: Accepted, trusted: &[Network]) -> io::Result<Opened> {
         let socket = match &self.tls {
             None => Socket::Plain(stream),
             Some(tls) => {
@@ -80,11 +98,16 @@ impl Endpoint {
         let transport: Box<dyn Transport> = match &self.web_socket {
             None => Box::new(StreamTransport::new(socket)),
             Some(endpoint) => {
-                let socket = with_timeout(self.idle_timeout, websocket::upgrade(socket, endpoint)).await?;
+                let from_proxy = accepted.peer_ip.is_some_and(|peer| trusted.iter().any(|network| network.contains(peer)));
+                let upgrade = websocket::upgrade_forwarded(socket, endpoint, if from_proxy { trusted } else { &[] });
+                let (socket, client) = with_timeout(self.idle_timeout, upgrade).await?;
+                if client.is_some() {
+                    accepted.set_peer(client);
+                }
                 Box::new(WebSocketTransport::new(socket))
             }
         };
-        Ok(Some(Opened { transport, accepted }))
+        Ok(Opened { transport, accepted })
     }
 
     fn accepted(&self, stream: &TcpStream, peer: SocketAddr) -> Accepted {

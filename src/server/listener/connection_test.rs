@@ -134,16 +134,23 @@ async fn every_kind_of_listener_believes_a_proxy_and_takes_clients_without_one()
 }
 
 #[actix_rt::test]
-async fn a_proxys_own_connection_closes_without_a_byte() {
+async fn a_proxys_own_connection_goes_on_with_the_addresses_of_the_socket() {
     for rig in Rig::all() {
         let client = async |mut stream: TcpStream| {
             stream.write_all(V2_LOCAL).await.unwrap();
-            let mut rest = Vec::new();
-            stream.read_to_end(&mut rest).await.map(|_| rest)
+            (stream.local_addr().unwrap(), rig.begin(stream).await)
         };
-        let (opened, rest) = rig.open(client).await;
+        let (opened, (own, _stream)) = rig.open(client).await;
+        assert_eq!(opened.unwrap().unwrap().accepted.peer(), Some(own));
+    }
+}
+
+#[actix_rt::test]
+async fn a_health_check_that_closes_during_a_handshake_is_not_an_error() {
+    for rig in Rig::all().into_iter().filter(|rig| rig.secure || rig.web) {
+        let (opened, written) = rig.open(async |mut stream: TcpStream| stream.write_all(V2_LOCAL).await).await;
+        written.unwrap();
         assert!(opened.unwrap().is_none());
-        assert_eq!(rest.unwrap(), b"");
     }
 }
 

@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::actor::client::Client;
 use crate::actor::mailbox::transport::ListenerName;
 use crate::actor::worker::hub::Local;
-use crate::config::settings::{ListenerKind, ListenerSettings};
+use crate::config::settings::{ListenerKind, ListenerOptions, ListenerSettings};
 use crate::config::tls::TlsError;
 use crate::telemetry::RateLimited;
 use admission::{Admission, Admitted};
@@ -37,6 +37,8 @@ use tls::reload::{self, Reloader};
 
 /// The timeout of each step before MQTT if the configuration sets none.
 const STEP_MAX: Duration = Duration::from_secs(60);
+/// Bytes in the header of a TLS record, which rustls counts in its fragment size.
+const TLS_HEADER_LEN: usize = 5;
 
 static NO_FILES: RateLimited = RateLimited::new(Duration::from_secs(5));
 static HANDSHAKE: RateLimited = RateLimited::new(Duration::from_secs(5));
@@ -79,6 +81,12 @@ impl Bound {
     }
 }
 
+/// The state that all connections of a listener share.
+struct Listener {
+    endpoint: Endpoint,
+    options: ListenerOptions,
+}
+
 /// Binds one socket per arbiter and starts an accept loop on each. `local` returns the current
 /// arbiter's state. Must be called inside a runtime, because it spawns the TLS file watcher.
 ///
@@ -91,8 +99,23 @@ pub fn start(
     no_connect_idle_timeout_ms: u64,
     files: FileBudget,
 ) -> Result<Bound, ListenerError> {
+    start_with(settings, ListenerOptions::default(), arbiters, local, no_connect_idle_timeout_ms, files)
+}
+
+/// Like [`start`], with the listener's options.
+///
+/// # Errors
+/// As for [`start`].
+pub fn start_with(
+    settings: &ListenerSettings,
+    options: ListenerOptions,
+    arbiters: &[ArbiterHandle],
+    local: fn() -> Option<Rc<Local>>,
+    no_connect_idle_timeout_ms: u64,
+    files: FileBudget,
+) -> Result<Bound, ListenerError> {
     let stop = CancellationToken::new();
-    let tls = start_tls(settings, &stop)?;
+    let tls = start_tls(settings, &options, &stop)?;
     let wanted = SocketAddr::new(settings.bind_address, settings.port);
     let failed = |address| move |source| ListenerError::Bind { name: settings.name.clone(), address, source };
     let mut sockets = socket::bind_shared(wanted, arbiters.len().max(1)).map_err(failed(wanted))?;
@@ -104,7 +127,7 @@ pub fn start(
         (ListenerKind::WebSocket { .. }, None) => "Websocket Listener",
         (ListenerKind::WebSocket { .. }, Some(_)) => "Websocket Listener with TLS",
     };
-    let endpoint = Arc::new(Endpoint {
+    let endpoint = Endpoint {
         listener: Arc::new(ListenerName { name: settings.name.as_str().into(), kind }),
         proxy_protocol: settings.proxy_protocol,
         tls,
@@ -116,24 +139,30 @@ pub fn start(
         },
         address: Some(address).filter(|address| !address.ip().is_unspecified()),
         idle_timeout: limit(no_connect_idle_timeout_ms),
-    });
+    };
+    let listener = Arc::new(Listener { endpoint, options });
     for arbiter in arbiters {
         let Some(socket) = sockets.pop() else { break };
-        let (endpoint, admission, stop) = (Arc::clone(&endpoint), Arc::clone(&admission), stop.clone());
+        let (listener, admission, stop) = (Arc::clone(&listener), Arc::clone(&admission), stop.clone());
         arbiter.spawn_fn(move || {
             let Some(local) = local() else { return };
-            actix_rt::spawn(accept(socket, local, stop, endpoint, admission, files));
+            actix_rt::spawn(accept(socket, local, stop, listener, admission, files));
         });
     }
     Ok(Bound { name: settings.name.clone(), kind, address, stop })
 }
 
 /// Loads the keys and certificates, and watches their files until the listener stops.
-fn start_tls(settings: &ListenerSettings, stop: &CancellationToken) -> Result<Option<Arc<tls::Acceptor>>, ListenerError> {
+fn start_tls(
+    settings: &ListenerSettings,
+    options: &ListenerOptions,
+    stop: &CancellationToken,
+) -> Result<Option<Arc<tls::Acceptor>>, ListenerError> {
     let Some(tls) = &settings.tls else { return Ok(None) };
     let name = settings.name.clone();
-    let (reloader, config) =
+    let (reloader, mut config) =
         Reloader::start(Arc::clone(tls)).map_err(|source| ListenerError::Tls { name: name.clone(), source })?;
+    config.max_fragment_size = options.tls_record_size_max.map(|size| size + TLS_HEADER_LEN);
     let current = Arc::new(tls::Acceptor::new(config, limit(tls.handshake_timeout_ms)));
     actix_rt::spawn(reload::watch(name, reloader, Arc::clone(&current), reload::PERIOD, stop.clone()));
     Ok(Some(current))
@@ -149,7 +178,7 @@ async fn accept(
     socket: StdListener,
     local: Rc<Local>,
     stop: CancellationToken,
-    endpoint: Arc<Endpoint>,
+    listener: Arc<Listener>,
     admission: Arc<Admission>,
     files: FileBudget,
 ) {
@@ -163,19 +192,19 @@ async fn accept(
             );
             return ready(());
         }
-        let (local, endpoint) = (Rc::clone(&local), Arc::clone(&endpoint));
+        let (local, listener) = (Rc::clone(&local), Arc::clone(&listener));
         match admission.admit(&local.node().metrics.own) {
-            Admitted::Now => open(local, endpoint, stream, peer),
+            Admitted::Now => open(local, listener, stream, peer),
             Admitted::Later(delayed) => {
                 let stop = stop.clone();
                 actix_rt::spawn(async move {
                     if delayed.wait(&stop).await {
-                        open(local, endpoint, stream, peer);
+                        open(local, listener, stream, peer);
                     }
                 });
             }
             Admitted::Never(refusal) => {
-                if let Some(refusal) = refusal.filter(|_| endpoint.is_plain()) {
+                if let Some(refusal) = refusal.filter(|_| listener.endpoint.is_plain()) {
                     actix_rt::spawn(refusal.send(stream));
                 }
             }
@@ -185,15 +214,16 @@ async fn accept(
     .await;
 }
 
-fn open(local: Rc<Local>, endpoint: Arc<Endpoint>, stream: TcpStream, peer: SocketAddr) {
-    if endpoint.is_plain() {
-        let opened = endpoint.open_plain(stream, peer);
-        return begin(local, opened);
+fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: SocketAddr) {
+    if listener.endpoint.is_plain() {
+        let opened = listener.endpoint.open_plain(stream, peer);
+        return begin(local, opened, &listener.options);
     }
     // The peer controls how long the steps take, so they must not block the accept loop.
     actix_rt::spawn(async move {
-        match endpoint.open(stream, peer).await {
-            Ok(Some(opened)) => begin(local, opened),
+        let Listener { endpoint, options } = &*listener;
+        match endpoint.open_behind(stream, peer, &options.trusted_proxies).await {
+            Ok(Some(opened)) => begin(local, opened, options),
             Ok(None) => {}
             Err(error) => match error.get_ref().and_then(|inner| inner.downcast_ref::<HandshakeFailed>()) {
                 Some(failed) => {
@@ -207,6 +237,6 @@ fn open(local: Rc<Local>, endpoint: Arc<Endpoint>, stream: TcpStream, peer: Sock
     });
 }
 
-fn begin(local: Rc<Local>, opened: Opened) {
+fn begin(local: Rc<Local>, opened: Opened, _options: &ListenerOptions) {
     Client::start_for(local, opened.transport, opened.accepted);
 }

@@ -46,8 +46,11 @@ impl Acceptor {
         Self { config: RwLock::new(Arc::new(config)), handshake_timeout }
     }
 
-    fn replace(&self, config: ServerConfig) {
-        *self.config.write() = Arc::new(config);
+    /// Keeps the record size, which does not come from the files.
+    fn replace(&self, mut config: ServerConfig) {
+        let mut current = self.config.write();
+        config.max_fragment_size = current.max_fragment_size;
+        *current = Arc::new(config);
     }
 
     /// Performs the handshake, and returns the client's certificate if it presented one.

@@ -1,12 +1,14 @@
 //! MQTT over WebSocket (MQTT 5 section 6). tungstenite handles the upgrade, and `transport` the
 //! frames. Packet boundaries need not match frame boundaries.
 
+mod forwarded;
 mod frame;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzz;
 pub mod transport;
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -17,6 +19,8 @@ use tokio_tungstenite::tungstenite::http::{
 };
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{accept_hdr_async_with_config, tungstenite};
+
+use crate::config::settings::Network;
 
 /// Limits for draining input after a refused handshake.
 const LINGER: Duration = Duration::from_millis(300);
@@ -36,13 +40,29 @@ pub struct Endpoint {
 ///
 /// # Errors
 /// A socket error, or `InvalidData` if the request was refused.
-pub async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, endpoint: &Endpoint) -> io::Result<S> {
+pub async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(stream: S, endpoint: &Endpoint) -> io::Result<S> {
+    upgrade_forwarded(stream, endpoint, &[]).await.map(|(stream, _)| stream)
+}
+
+/// Like [`upgrade`]. Unless `trusted` is empty, also returns the client's address from
+/// `X-Forwarded-For`. The caller must have checked that the peer is one of the `trusted` proxies.
+pub(super) async fn upgrade_forwarded<S: AsyncRead + AsyncWrite + Unpin>(
+    mut stream: S,
+    endpoint: &Endpoint,
+    trusted: &[Network],
+) -> io::Result<(S, Option<SocketAddr>)> {
+    let mut client = None;
     // The library's WebSocket is dropped after the handshake, so it needs no buffers.
     let config = WebSocketConfig::default().read_buffer_size(0).write_buffer_size(0);
     #[expect(clippy::result_large_err, reason = "the callback's signature is the library's")]
-    let check = |request: &Request, response: Response| answer(request, response, endpoint);
+    let check = |request: &Request, response: Response| {
+        if !trusted.is_empty() {
+            client = forwarded::client(request.headers(), trusted);
+        }
+        answer(request, response, endpoint)
+    };
     match accept_hdr_async_with_config(&mut stream, check, Some(config)).await.map(drop) {
-        Ok(()) => Ok(stream),
+        Ok(()) => Ok((stream, client)),
         Err(tungstenite::Error::Io(error)) => Err(error),
         Err(error) => {
             // The library sends a response only for requests that `answer` refuses.

@@ -1,0 +1,142 @@
+//! The settings of a listener that [`ListenerSettings`](super::listeners::ListenerSettings) has no
+//! field for.
+
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use super::listeners::{ALL, WEBSOCKET, WITH_TLS};
+use crate::render::Summary;
+use crate::schema::{Rule, View, path};
+
+/// Further settings of one listener. See [`Config::listener_options`](crate::Config::listener_options).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListenerOptions {
+    pub topic_grammar: TopicGrammar,
+    /// The most plaintext bytes in a TLS record that the broker sends. `None` means 16,384.
+    pub tls_record_size_max: Option<usize>,
+    /// The peers whose `X-Forwarded-For` header a WebSocket listener trusts.
+    pub trusted_proxies: Vec<Network>,
+}
+
+/// How a listener interprets topics.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TopicGrammar {
+    #[default]
+    Mqtt,
+    /// The first level selects a KubeMQ pattern.
+    KubeMq,
+}
+
+const GRAMMARS: &[(&str, TopicGrammar); 2] = &[("mqtt", TopicGrammar::Mqtt), ("kubemq", TopicGrammar::KubeMq)];
+
+/// An IP address, or a range of them such as `10.0.0.0/8`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Network {
+    address: IpAddr,
+    prefix_len: u32,
+}
+
+impl Network {
+    /// An IPv4-mapped IPv6 address counts as its IPv4 address.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        let common = match (self.address, address.to_canonical()) {
+            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            _ => return false,
+        };
+        common >= self.prefix_len
+    }
+}
+
+impl FromStr for Network {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (address, prefix_len) = text.split_once('/').map_or((text, None), |(address, len)| (address, Some(len)));
+        let address = address.parse::<IpAddr>().map_err(drop)?.to_canonical();
+        let bits = if address.is_ipv4() { 32 } else { 128 };
+        let prefix_len = prefix_len.map_or(Ok(bits), str::parse).map_err(drop)?;
+        if prefix_len <= bits { Ok(Self { address, prefix_len }) } else { Err(()) }
+    }
+}
+
+pub(super) fn rules() -> [Rule; 3] {
+    [
+        Rule::choice(
+            "*/topic-grammar",
+            GRAMMARS,
+            "With `kubemq`, the first level of a topic selects a KubeMQ pattern. See [kubemq.md](kubemq.md).",
+        )
+        .each(ALL),
+        Rule::text(
+            "*/trusted-proxies/proxy",
+            "WebSocket only: a proxy whose `X-Forwarded-For` header gives the client's address. The header of any other peer is ignored.",
+        )
+        .format("an IP address, or a range such as `10.0.0.0/8`")
+        .repeated()
+        .if_absent("none")
+        .each(WEBSOCKET),
+        Rule::number(
+            "*/tls/max-record-size",
+            64..=16_384,
+            "TLS only: the most plaintext in a record that the broker sends, for devices with small buffers. Framing adds up to 29 bytes.",
+        )
+        .default(16_384)
+        .unit("bytes")
+        .each(WITH_TLS),
+    ]
+}
+
+/// Reads a listener's options, and prints those that the file sets.
+pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> ListenerOptions {
+    let mut print = |element: &View<'_>| {
+        if let Some(value) = element.effective().filter(|_| element.exists()) {
+            out.heading(&format!("listener {name}"));
+            out.line(element.path().strip_prefix(listener.path()).unwrap_or_default().trim_start_matches('/'), value);
+        }
+    };
+    let kind = path::name(listener.path());
+    let mut options = ListenerOptions { topic_grammar: listener.choice("topic-grammar", GRAMMARS), ..ListenerOptions::default() };
+    print(&listener.at("topic-grammar"));
+    if WITH_TLS.contains(&kind) && listener.at("tls/max-record-size").exists() {
+        options.tls_record_size_max = listener.optional("tls/max-record-size");
+        print(&listener.at("tls/max-record-size"));
+    }
+    if WEBSOCKET.contains(&kind) {
+        for proxy in listener.at("trusted-proxies").all("proxy") {
+            match proxy.content().map(str::parse) {
+                Some(Ok(network)) => options.trusted_proxies.push(network),
+                Some(Err(())) => proxy.invalid("an IP address, or a range such as 10.0.0.0/8"),
+                None => {}
+            }
+            print(&proxy);
+        }
+    }
+    options
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_contains_the_addresses_with_its_prefix() {
+        for (network, address, contained) in [
+            ("10.0.0.0/8", "10.200.1.1", true),
+            ("10.0.0.0/8", "11.0.0.1", false),
+            ("10.0.0.0/8", "::ffff:10.0.0.1", true),
+            ("192.0.2.7", "192.0.2.7", true),
+            ("192.0.2.7", "192.0.2.6", false),
+            ("0.0.0.0/0", "203.0.113.1", true),
+            ("0.0.0.0/0", "::1", false),
+            ("2001:db8::/32", "2001:db8:1::1", true),
+            ("2001:db8::/32", "2001:db9::1", false),
+        ] {
+            assert_eq!(network.parse::<Network>().unwrap().contains(address.parse().unwrap()), contained, "{network} {address}");
+        }
+        for invalid in ["", "proxy.example", "10.0.0.0/33", "10.0.0.0/", "::/129", "10.0.0.1:80"] {
+            assert!(invalid.parse::<Network>().is_err(), "{invalid}");
+        }
+    }
+}

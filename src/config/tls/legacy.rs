@@ -1,0 +1,242 @@
+//! Verifies the certificates that Java and OpenSSL accept and webpki rejects:
+//!
+//! - a certificate that is itself in the trust store
+//! - an X.509 version 1 certificate, or one with `CA:TRUE`, from a trusted CA
+//!
+//! webpki decides first, and its verdict stands for every other certificate.
+
+use der::asn1::AnyRef;
+use der::{Decode, Encode};
+use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
+use tokio_rustls::rustls::crypto::{
+    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature, verify_tls13_signature_with_raw_key,
+};
+use tokio_rustls::rustls::pki_types::{
+    CertificateDer, CertificateRevocationListDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
+};
+use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error};
+use x509_parser::extensions::ParsedExtension;
+use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate, X509Version};
+
+/// Intermediate certificates that are considered, which bounds the signature checks of a handshake.
+const INTERMEDIATES_MAX: usize = 6;
+
+/// The role of a certificate's owner.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Usage {
+    Client,
+    Server,
+}
+
+/// A trust store with its revocation lists.
+#[derive(Debug)]
+pub(super) struct LegacyVerifier {
+    /// Each certificate with its subject.
+    anchors: Vec<(Vec<u8>, CertificateDer<'static>)>,
+    crls: Vec<RevocationList>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+#[derive(Debug)]
+struct RevocationList {
+    der: CertificateRevocationListDer<'static>,
+    issuer: Vec<u8>,
+    /// Sorted.
+    serials: Vec<Vec<u8>>,
+}
+
+impl LegacyVerifier {
+    pub(super) fn new(
+        anchors: &[CertificateDer<'static>],
+        crls: &[CertificateRevocationListDer<'static>],
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Self {
+        let anchors = anchors.iter().filter_map(|der| Some((parse(der)?.subject().as_raw().to_vec(), der.clone()))).collect();
+        let list = |der: &CertificateRevocationListDer<'static>| {
+            // A list that cannot be parsed covers no issuer, so its certificates are rejected.
+            let Ok((_, list)) = CertificateRevocationList::from_der(der) else {
+                return RevocationList { der: der.clone(), issuer: Vec::new(), serials: Vec::new() };
+            };
+            let mut serials: Vec<_> = list.iter_revoked_certificates().map(|entry| entry.raw_serial().to_vec()).collect();
+            serials.sort_unstable();
+            RevocationList { der: der.clone(), issuer: list.issuer().as_raw().to_vec(), serials }
+        };
+        Self { anchors, crls: crls.iter().map(list).collect(), algorithms }
+    }
+
+    /// Reviews a certificate that webpki has rejected with `rejection`.
+    pub(super) fn review(
+        &self,
+        rejection: Error,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+        usage: Usage,
+    ) -> Result<(), Error> {
+        let revoked = rejection == Error::InvalidCertificate(CertificateError::Revoked);
+        let Some(leaf) = parse(der).filter(|_| !revoked) else { return Err(rejection) };
+        let listed = self.is_anchor(der);
+        if !listed && leaf.version() != X509Version::V1 && !leaf.is_ca() {
+            return Err(rejection);
+        }
+        check_own_fields(&leaf, now, usage)?;
+        if listed {
+            return if self.is_revoked(&leaf) { Err(CertificateError::Revoked.into()) } else { Ok(()) };
+        }
+        Ok(self.check_chain(leaf, intermediates, now, usage)?)
+    }
+
+    /// Whether the trust store contains exactly this certificate.
+    fn is_anchor(&self, der: &CertificateDer<'_>) -> bool {
+        self.anchors.iter().any(|(_, anchor)| anchor.as_ref() == der.as_ref())
+    }
+
+    pub(super) fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signed, &self.algorithms).or_else(|rejection| {
+            let Some(key) = version_1_key(certificate) else { return Err(rejection) };
+            let candidates = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+            if verify(candidates.flat_map(|(_, algorithms)| algorithms.iter()), &key, message, signed.signature()) {
+                Ok(HandshakeSignatureValid::assertion())
+            } else {
+                Err(CertificateError::BadSignature.into())
+            }
+        })
+    }
+
+    pub(super) fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signed, &self.algorithms).or_else(|rejection| {
+            let Some(key) = version_1_key(certificate) else { return Err(rejection) };
+            verify_tls13_signature_with_raw_key(message, &SubjectPublicKeyInfoDer::from(key), signed, &self.algorithms)
+        })
+    }
+
+    /// Follows the issuers of `certificate` to the trust store.
+    fn check_chain<'a>(
+        &self,
+        mut certificate: X509Certificate<'a>,
+        intermediates: &'a [CertificateDer<'_>],
+        now: UnixTime,
+        usage: Usage,
+    ) -> Result<(), CertificateError> {
+        let mut unused: Vec<_> = intermediates.iter().take(INTERMEDIATES_MAX).filter_map(|der| parse(der)).collect();
+        // The number of intermediate certificates below the next issuer.
+        let mut below = 0;
+        loop {
+            let issued = |issuer: &X509Certificate<'_>| {
+                issuer.subject().as_raw() == certificate.issuer().as_raw()
+                    // Name constraints are not evaluated here, so such a CA is not used.
+                    && matches!(issuer.name_constraints(), Ok(None))
+                    && self.is_signed_by(certificate.as_raw(), issuer)
+            };
+            let named = self.anchors.iter().filter(|(subject, _)| subject == certificate.issuer().as_raw());
+            if let Some(anchor) = named.filter_map(|(_, der)| parse(der)).find(issued) {
+                return self.check_revocation(&certificate, &anchor);
+            }
+            let position = unused.iter().position(|issuer| may_issue(issuer, below) && issued(issuer));
+            let issuer = unused.swap_remove(position.ok_or(CertificateError::UnknownIssuer)?);
+            check_own_fields(&issuer, now, usage)?;
+            self.check_revocation(&certificate, &issuer)?;
+            (certificate, below) = (issuer, below + 1);
+        }
+    }
+
+    /// If there are revocation lists, the issuer must have signed one of them.
+    fn check_revocation(&self, certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> Result<(), CertificateError> {
+        let covers = |list: &RevocationList| list.issuer == issuer.subject().as_raw() && self.is_signed_by(&list.der, issuer);
+        if self.is_revoked(certificate) {
+            Err(CertificateError::Revoked)
+        } else if self.crls.is_empty() || self.crls.iter().any(covers) {
+            Ok(())
+        } else {
+            Err(CertificateError::UnknownRevocationStatus)
+        }
+    }
+
+    fn is_revoked(&self, certificate: &X509Certificate<'_>) -> bool {
+        let mut lists = self.crls.iter().filter(|list| list.issuer == certificate.issuer().as_raw());
+        lists.any(|list| list.serials.binary_search_by(|serial| serial.as_slice().cmp(certificate.raw_serial())).is_ok())
+    }
+
+    /// Verifies the signature of a certificate or revocation list.
+    fn is_signed_by(&self, der: &[u8], issuer: &X509Certificate<'_>) -> bool {
+        let Ok(fields) = Vec::<AnyRef<'_>>::from_der(der) else { return false };
+        let [content, algorithm, signature] = fields.as_slice() else { return false };
+        let (Ok(content), [0, signature @ ..]) = (content.to_der(), signature.value()) else { return false };
+        let candidates = self.algorithms.all.iter().filter(|known| known.signature_alg_id().as_ref() == algorithm.value());
+        verify(candidates, issuer.public_key().raw, &content, signature)
+    }
+}
+
+fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    X509Certificate::from_der(der).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, certificate)| certificate)
+}
+
+/// Returns the SubjectPublicKeyInfo of a version 1 certificate.
+fn version_1_key(der: &[u8]) -> Option<Vec<u8>> {
+    parse(der).filter(|certificate| certificate.version() == X509Version::V1).map(|found| found.public_key().raw.to_vec())
+}
+
+/// Checks the validity period, the extended key usage, and that no critical extension is ignored.
+fn check_own_fields(certificate: &X509Certificate<'_>, now: UnixTime, usage: Usage) -> Result<(), CertificateError> {
+    let (validity, now) = (certificate.validity(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
+    if now < validity.not_before.timestamp() {
+        return Err(CertificateError::NotValidYet);
+    }
+    if now > validity.not_after.timestamp() {
+        return Err(CertificateError::Expired);
+    }
+    for extension in certificate.extensions() {
+        match extension.parsed_extension() {
+            ParsedExtension::ExtendedKeyUsage(allowed) => {
+                let fits = match usage {
+                    Usage::Client => allowed.client_auth,
+                    Usage::Server => allowed.server_auth,
+                };
+                if !fits && !allowed.any {
+                    return Err(CertificateError::InvalidPurpose);
+                }
+            }
+            ParsedExtension::BasicConstraints(_) | ParsedExtension::KeyUsage(_) | ParsedExtension::SubjectAlternativeName(_) => {}
+            ParsedExtension::ParseError { .. } => return Err(CertificateError::BadEncoding),
+            _ if extension.critical => return Err(CertificateError::UnhandledCriticalExtension),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Whether a certificate that a peer sent may sign others, with `below` intermediates under it. A
+/// version 1 certificate never may, because nothing marks it as a CA.
+fn may_issue(issuer: &X509Certificate<'_>, below: u32) -> bool {
+    let Ok(Some(constraints)) = issuer.basic_constraints() else { return false };
+    issuer.version() == X509Version::V3
+        && constraints.value.ca
+        && constraints.value.path_len_constraint.is_none_or(|max| below <= max)
+        && issuer.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
+}
+
+/// Verifies a signature with those `candidates` that fit the SubjectPublicKeyInfo `key`.
+fn verify<'a>(
+    mut candidates: impl Iterator<Item = &'a &'static dyn SignatureVerificationAlgorithm>,
+    key: &[u8],
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    let Ok(fields) = Vec::<AnyRef<'_>>::from_der(key) else { return false };
+    let [algorithm, key] = fields.as_slice() else { return false };
+    // A BIT STRING begins with the number of unused bits.
+    let [0, key @ ..] = key.value() else { return false };
+    candidates.any(|known| {
+        known.public_key_alg_id().as_ref() == algorithm.value() && known.verify_signature(key, message, signature).is_ok()
+    })
+}
