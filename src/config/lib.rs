@@ -44,6 +44,7 @@ pub use load::{Config, Loaded};
 pub use reference::{AddedChapter, COMMAND as REFERENCE_COMMAND};
 pub use render::{must_agree, render};
 pub use schema::{CustomSection, Rule, Schema, Section, View};
+pub use sections::listener_options::TopicGrammar;
 pub use sections::resources::ResourceSettings;
 pub use settings::Settings;
 

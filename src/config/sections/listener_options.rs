@@ -25,10 +25,10 @@ pub enum TopicGrammar {
     #[default]
     Mqtt,
     /// The first level selects a KubeMQ pattern.
-    KubeMq,
+    Kubemq,
 }
 
-const GRAMMARS: &[(&str, TopicGrammar); 2] = &[("mqtt", TopicGrammar::Mqtt), ("kubemq", TopicGrammar::KubeMq)];
+const GRAMMARS: &[(&str, TopicGrammar); 2] = &[("mqtt", TopicGrammar::Mqtt), ("kubemq", TopicGrammar::Kubemq)];
 
 /// An IP address, or a range of them such as `10.0.0.0/8`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
