@@ -78,7 +78,8 @@ fn shape_findings(path: &str, content: &str) -> Vec<Diagnostic> {
     let report = Report::new("c.xml");
     let expanded = expand(&format!("<hivemq>\n{}</hivemq>", nest(path, content)), &|_| None, &report).unwrap();
     let root = xml::parse(&expanded, &report).unwrap();
-    shape::check(&root, &View::root(&root, &Context::new(Schema::builtin(), &report, &|_| None)));
+    let home = crate::home::Home::default();
+    shape::check(&root, &View::root(&root, &Context::new(Schema::builtin(), &report, &|_| None, &home)));
     let (mut found, warnings) = report.into_parts();
     // Warnings about clamped values contain "found". Notices do not.
     found.extend(warnings.into_iter().filter(|w| w.message.contains("found")));
