@@ -230,7 +230,8 @@ impl Broker {
         }
         for listener in &settings.listeners {
             let timeout_ms = settings.restrictions.no_connect_idle_timeout_ms;
-            broker.listeners.push(crate::listener::start(listener, &handles, local, timeout_ms, files)?);
+            let options = config.map(|(config, _)| config.listener_options(&listener.name)).unwrap_or_default();
+            broker.listeners.push(crate::listener::start_with(listener, options, &handles, local, timeout_ms, files)?);
         }
         health.set_listeners(broker.listeners.clone());
         broker.admin = open_admin(&broker.runtime, data.to_owned(), admin).await?;

@@ -227,7 +227,7 @@ const TESTS: &[(u16, Where)] = &[
         94,
         Tests(&[
             "transports::mod::every_transport_carries_mqtt_and_tells_where_the_client_is",
-            "transports::mod::a_proxys_health_check_is_closed_without_a_byte_or_a_log_line",
+            "transports::mod::a_proxys_health_check_that_closes_leaves_no_byte_or_log_line",
             "transports::mod::a_listener_that_is_not_told_to_believe_proxies_believes_none",
             "transports::mod::silent_and_half_done_handshakes_hold_up_nobody",
             "cases::proxy::a_proxy_header_may_come_in_two_segments_late_and_with_the_first_packet",

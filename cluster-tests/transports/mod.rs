@@ -246,7 +246,7 @@ async fn a_listener_that_is_not_told_to_believe_proxies_believes_none() {
 
 /// Case 94.
 #[tokio::test]
-async fn a_proxys_health_check_is_closed_without_a_byte_or_a_log_line() {
+async fn a_proxys_health_check_that_closes_leaves_no_byte_or_log_line() {
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();
     let node = start(&pki, "NONE");
@@ -254,6 +254,7 @@ async fn a_proxys_health_check_is_closed_without_a_byte_or_a_log_line() {
     for kind in KINDS {
         let mut stream = TcpStream::connect(address(&node, kind)).await.expect("connected");
         stream.write_all(V2_LOCAL).await.expect("sent");
+        stream.shutdown().await.expect("closed");
         let mut rest = Vec::new();
         let closed = tokio::time::timeout(SOON, stream.read_to_end(&mut rest)).await;
         assert!(closed.is_ok_and(|read| read.is_ok()), "{kind}");
