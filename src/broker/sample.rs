@@ -99,8 +99,9 @@ impl Sums {
         self.queued += state.queued_count();
         self.retained += state.retained_count();
         self.retained_bytes += state.retained_bytes();
-        self.subscriptions += state.subscription_count();
-        self.sessions += state.session_count();
+        self.subscriptions +=
+            state.subscription_count() - state.internal_sessions().map(|own| own.subscriptions.len()).sum::<usize>();
+        self.sessions += state.session_count() - state.internal_sessions().count();
         self.queue_memory += state.resident_bytes();
     }
 }

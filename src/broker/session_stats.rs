@@ -40,7 +40,7 @@ impl SessionCounts {
         let mut counted = Self::default();
         let nearly_bytes = state.limits().map_or(u64::MAX, |limits| limits.queue_bytes_max / 5 * 4);
         let is_nearly_full = |queue: &Queue, head: &QueueHead| queue.is_nearly_full(head) || queue.bytes() >= nearly_bytes;
-        for session in state.sessions_to_count() {
+        for session in state.sessions_to_count().filter(|session| !crate::replica::consumer::is_internal(&session.client)) {
             counted.wills += usize::from(session.will.is_some());
             if session.is_persistent() {
                 counted.persistent += 1;

@@ -157,8 +157,7 @@ impl ServiceContext {
     /// Waits for the tasks after [`Self::begin_stop`], for at most `allowed`.
     pub async fn finish_stop(&self, allowed: Duration) {
         let _ = tokio::time::timeout(allowed, self.0.tasks.wait()).await;
-        self.node().calls.clear();
-        self.node().observers.clear();
+        self.node().release_services();
     }
 }
 

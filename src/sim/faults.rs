@@ -55,6 +55,7 @@ fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
         // A crash would leave the watcher of `$dropped` offline, and its queue is small too.
         Scenario::SmallBudgets => (&[World::transfer_leadership, World::blip], 3_000),
         Scenario::FullDisk => (&[World::transfer_leadership, |world| world.kill(true)], 4_000),
+        Scenario::Consumers => (&[World::consumer_loses_power, World::transfer_leadership, World::random_fault], 3_000),
         Scenario::LargePayloads => (&[|world| world.kill(true), World::lose_disk, World::transfer_leadership], 4_000),
     }
 }
@@ -128,6 +129,13 @@ impl World {
         let Some(node) = self.random_running() else { return };
         self.fault(if power_lost { "power losses" } else { "crashes" }, format_args!("node {node}"));
         self.crash(node, power_lost);
+    }
+
+    fn consumer_loses_power(&mut self) {
+        let shard = ShardId::of(&crate::replica::consumer::client_id(super::external::NAME), SHARDS);
+        let Some(node) = self.nodes.iter().position(|node| node.leads(shard)) else { return };
+        self.fault("power losses", format_args!("node {node}, which runs the consumer"));
+        self.crash(node, true);
     }
 
     pub(super) fn crash(&mut self, node: usize, power_lost: bool) {

@@ -13,6 +13,7 @@
 mod client;
 mod coverage;
 mod disk;
+mod external;
 mod faults;
 mod network;
 mod node;

@@ -35,6 +35,7 @@ use crate::telemetry::Metrics;
 
 use super::Scenario;
 use super::disk::Disk;
+use super::external::External;
 use super::network::{self, Network};
 use super::pipe::{NodeEnd, Pipe};
 
@@ -65,6 +66,8 @@ pub struct SimNode {
     pub is_out: bool,
     /// The highest term per group that it has had with its current disk.
     pub stored_terms: [u64; GROUPS],
+    /// The system that its durable consumer writes to, if it has one.
+    pub external: Option<External>,
 }
 
 /// The parts of a running broker that the simulator uses. The fields drop in this order, so the
@@ -98,6 +101,7 @@ impl SimNode {
             disk_busy_until_ms: 0,
             is_out: false,
             stored_terms: [0; GROUPS],
+            external: None,
         }
     }
 
@@ -148,12 +152,15 @@ impl SimNode {
         simulated::swap(Some(turn));
         let settings = settings_of(self.index, &self.name, nodes, settings);
         let disk = Arc::clone(&self.disk);
-        let resources = self.scenario.resources();
+        let (resources, external) = (self.scenario.resources(), self.external.clone());
         let started = system.block_on(async move {
             let name = settings.0.node_name.clone();
             let storage = Storage::simulated(disk, &name, SHARDS, crate::cluster::clock::wall_ms()).map_err(|e| e.to_string())?;
             let storage = Arc::new(storage);
-            assemble(settings, resources, Arc::clone(&storage), arbiter).await.map(|parts| (parts, storage))
+            assemble(settings, resources, Arc::clone(&storage), arbiter).await.map(|parts| {
+                external.iter().for_each(|external| external.connect(&InternalClient::new(Arc::clone(&parts.2))));
+                (parts, storage)
+            })
         });
         let turn = simulated::swap(None);
         match started {
@@ -240,6 +247,7 @@ impl SimNode {
         }
         net.set_turn(self.index);
         simulated::swap(process.turn.take());
+        process.node.release_services();
         drop(process);
         simulated::swap(None);
         self.paused_until_ms = 0;

@@ -40,6 +40,8 @@ pub enum Scenario {
     SmallBudgets,
     /// Large messages fill small disks, until the subscribers drain them.
     FullDisk,
+    /// A durable consumer writes to an unreliable system, while its node fails.
+    Consumers,
 }
 
 impl Scenario {

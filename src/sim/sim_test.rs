@@ -113,6 +113,15 @@ fn an_old_will_never_follows_the_next_birth_message() {
 }
 
 #[test]
+fn a_durable_consumer_writes_everything_in_order_through_failovers() {
+    let coverage = passes(Scenario::Consumers, 1);
+    assert!(
+        coverage.count("messages written by the consumer") > 50 && coverage.count("messages written again") > 0,
+        "{coverage}"
+    );
+}
+
+#[test]
 fn clean_sessions_miss_nothing_during_short_cuts() {
     assert!(passes(Scenario::ShortCuts, 1).count("messages owed to clean sessions") > 100);
 }

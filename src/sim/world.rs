@@ -12,6 +12,7 @@ use crate::storage::store::SimulatedDisk;
 use troupemq_core::fault_injection::{self, InjectedFault};
 
 use super::client::SimClient;
+use super::external::External;
 use super::faults::Faults;
 use super::network::Network;
 use super::node::{GROUPS, SHARDS, SimNode};
@@ -76,7 +77,9 @@ impl World {
         let profiles = workload::profiles(scenario, options.nodes, &mut rng);
         let net = Rc::new(Network::new(options.nodes, StdRng::seed_from_u64(rng.random())));
         let mut nodes: Vec<SimNode> = (0..options.nodes).map(|index| SimNode::new(index, scenario)).collect();
+        let external = (scenario == Scenario::Consumers).then(|| External::new(seed));
         for node in &mut nodes {
+            node.external.clone_from(&external);
             node.drift_ppm = rng.random_range(-20_000..=20_000);
             node.wall_ahead_ms = rng.random_range(-2_000..=2_000);
         }
@@ -176,6 +179,7 @@ impl World {
         for node in &mut self.nodes {
             node.drift_ppm = 0;
             node.disk_busy_until_ms = 0;
+            node.external.iter().for_each(External::heal);
         }
         for client in &mut self.clients {
             client.quiet = true;
@@ -229,6 +233,7 @@ impl World {
             }
         }
         self.oracle.at_rest(&online);
+        self.nodes[0].external.iter().for_each(|external| external.check_at_rest(&mut self.oracle));
         self.check_idle_replicas();
     }
 

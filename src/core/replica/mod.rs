@@ -52,6 +52,8 @@ mod assigned_test;
 #[cfg(test)]
 mod connect_test;
 #[cfg(test)]
+mod consumer_test;
+#[cfg(test)]
 mod large_payload_test;
 #[cfg(test)]
 mod limits_test;

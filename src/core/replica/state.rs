@@ -302,9 +302,11 @@ impl State {
         progress.map_or(0, |progress| progress.incarnation.max(progress.dead_through.unwrap_or(0)))
     }
 
-    /// Connection counts in this shard, with one pair per node incarnation.
+    /// Client connection counts in this shard, with one pair per node incarnation.
     pub fn connections_by_node(&self) -> Vec<(NodeId, u64)> {
-        self.connected.iter().map(|((node, _), count)| (*node, *count as u64)).collect()
+        let live: Vec<_> = self.internal_sessions().filter_map(|session| session.connection).collect();
+        let own = |of: &(NodeId, Incarnation)| live.iter().filter(|live| (live.node, live.incarnation) == *of).count();
+        self.connected.iter().map(|(of, count)| (of.0, (count - own(of)) as u64)).collect()
     }
 
     /// The node incarnations with connections in this shard, used to find connections of dead

@@ -87,6 +87,10 @@ impl Deliveries {
         self.dropped.insert((message, receiver.to_owned()));
     }
 
+    pub(super) fn is_dropped(&self, message: usize, receiver: &str) -> bool {
+        self.dropped.contains(&(message, receiver.to_owned()))
+    }
+
     pub(super) fn subscribed(&mut self, client: usize, now_ms: u64) {
         self.sessions[client].subscribed_ms.get_or_insert(now_ms);
     }

@@ -288,7 +288,7 @@ impl Oracle {
     }
 
     fn expired(&mut self, publish: &Publish, message: usize, packet_id: u16, now_ms: u64) -> Result<(), String> {
-        let receiver = property(publish, &["hmq-exp-client", "hmq-exp-shared-subscription"]);
+        let receiver = property(publish, &["hmq-exp-client", "hmq-exp-shared-subscription", "hmq-exp-consumer"]);
         self.trace.record(now_ms, format_args!("m{message} expired for {receiver}"));
         if self.expiries.reported(&self.messages, (message, receiver), &publish.topic, packet_id)? {
             self.coverage.hit("messages told as expired");
@@ -297,11 +297,17 @@ impl Oracle {
     }
 
     fn dropped(&mut self, publish: &Publish, message: usize, now_ms: u64) {
-        let receiver = property(publish, &["hmq-drop-client", "hmq-drop-shared-subscription"]);
+        let receiver = property(publish, &["hmq-drop-client", "hmq-drop-shared-subscription", "hmq-drop-consumer"]);
         let reason = property(publish, &["hmq-drop-reason"]);
         self.trace.record(now_ms, format_args!("m{message} was dropped for {receiver}: {reason}"));
         self.coverage.hit("messages reported as dropped");
         self.deliveries.dropped(message, receiver);
+    }
+
+    /// Whether a receiver's loss of a message was reported on `$expired`, or with `may_drop` on
+    /// `$dropped`.
+    pub fn is_reported(&self, message: usize, receiver: &str, may_drop: bool) -> bool {
+        self.expiries.is_reported(message, receiver) || (may_drop && self.deliveries.is_dropped(message, receiver))
     }
 
     fn check_lifetime(&mut self, message: usize, left_s: u32, now_ms: u64) -> Result<(), String> {

@@ -310,6 +310,12 @@ impl ServerContext {
         self.has_declared_queues() && self.cluster().is_some_and(|cluster| cluster.has_been_ready() && cluster.reaches_majority())
     }
 
+    /// Drops the call handlers and observers of a stopping node, which may hold this context.
+    pub fn release_services(&self) {
+        self.calls.clear();
+        self.observers.clear();
+    }
+
     /// Whether the configured shared subscriptions and durable consumers queue messages.
     pub fn has_declared_queues(&self) -> bool {
         self.has_declared.load(Ordering::Acquire) && self.undeclared_consumers.load(Ordering::Acquire) == 0
