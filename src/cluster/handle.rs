@@ -586,6 +586,11 @@ impl Cluster {
     }
 
     #[cfg(test)]
+    pub(super) fn state(&self) -> &ClusterState {
+        &self.inner.node
+    }
+
+    #[cfg(test)]
     pub(super) fn groups(&self) -> &[Arc<Group>] {
         &self.inner.node.groups
     }

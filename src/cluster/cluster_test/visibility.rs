@@ -117,3 +117,20 @@ async fn a_restarted_node_has_everything_acknowledged_when_it_is_ready() {
         nodes.push(back);
     }
 }
+
+/// A node that was declared dead may have missed subscriptions, so it must not route messages on
+/// the strength of its earlier catch-up, although it has a lease again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_catch_up_of_another_incarnation_does_not_let_a_node_serve() {
+    log();
+    let wired = Wired::start().await;
+    let leads = |node: &TestNode| node.cluster.state().meta_group().view().leads;
+    wait_for("a serving leader", || wired.nodes.iter().any(|node| leads(node) && !node.cluster.is_stale()), String::new).await;
+    let leader = wired.nodes.iter().position(leads).unwrap();
+    // The catch-up waits for the position of this peer. The other one keeps the lease valid.
+    wired.each_wire_of((leader + 1) % 3, Wire::cut);
+    let cluster = &wired.nodes[leader].cluster;
+    cluster.state().visibility.caught_up.store(cluster.incarnation() + 1, std::sync::atomic::Ordering::Release);
+    wait_for("the node to pause its clients", || cluster.is_stale(), String::new).await;
+    wait_for("the node to catch up", || !cluster.is_stale(), String::new).await;
+}
