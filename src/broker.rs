@@ -4,6 +4,8 @@ mod admin;
 mod authentication;
 pub(crate) mod disk;
 mod health;
+#[cfg(test)]
+mod in_process_test;
 mod sample;
 mod services;
 mod session_stats;
@@ -146,6 +148,7 @@ impl Broker {
         let files = FileBudget::of_this_process(arbiter_count(), settings.http.len())?;
         let storage = Arc::new(open_storage(settings, data)?);
         storage.set_disk_reserve(resources.disk_reserve_bytes);
+        warn_of_oversized(&resources, &storage);
         let shards = storage.identity().shards;
         let metrics = Arc::new(Metrics::new()?);
         let events = settings::event_log(&settings.event_log, data, &metrics).map_err(BrokerError::Runtime)?;
@@ -298,6 +301,23 @@ async fn open_admin(
             None
         }
     })
+}
+
+/// Warns of `<resources>` values that do not fit this machine.
+fn warn_of_oversized(resources: &Resources, storage: &Storage) {
+    if let Some(warning) = crate::telemetry::memory_limit_bytes().and_then(|limit| resources.budget_warning(limit)) {
+        tracing::warn!("{warning}");
+    }
+    let volume_bytes = storage.disk_space().map(|space| space.volume.total_bytes);
+    if let Some((reserve_bytes, volume_bytes)) = resources.disk_reserve_bytes.zip(volume_bytes)
+        && reserve_bytes > volume_bytes / 2
+    {
+        tracing::warn!(
+            reserve_bytes,
+            volume_bytes,
+            "<resources><disk-reserve> is more than half of the data volume, so few messages can be stored; lower it"
+        );
+    }
 }
 
 fn open_storage(settings: &Settings, data: &Path) -> Result<Storage, StorageError> {

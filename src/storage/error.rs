@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 pub(super) const DAMAGE_ADVICE: &str =
     " (run `troupemq storage check` to list all damage, and `troupemq storage recover` to refill this node from its peers)";
 
+/// Replaces `DAMAGE_ADVICE` for a node that cannot be refilled.
+pub(super) const LONE_ADVICE: &str = "; this node has no peers, so restore a backup or run `troupemq storage recover --lose-all`";
+
 /// The advice appended to every report of a full disk.
 pub(super) const FULL_ADVICE: &str = " (free space on the volume or enlarge it, then start the node again)";
 
@@ -33,7 +36,7 @@ pub enum StorageError {
     NotANode { path: PathBuf },
     #[error("data directory {path} is used by process {pid} (pid file {lock}); stop it or use another --data directory")]
     Locked { path: PathBuf, lock: PathBuf, pid: String },
-    #[error("{file} is damaged at {offset}: {what}{DAMAGE_ADVICE}")]
+    #[error("{file} is damaged at {offset}: {what}{}", if .what.ends_with(LONE_ADVICE) { "" } else { DAMAGE_ADVICE })]
     Damaged { file: PathBuf, offset: String, what: String },
     #[error("storage stopped after a failed write: {0}")]
     Poisoned(String),

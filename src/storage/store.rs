@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::directory::Directory;
-use super::error::{DAMAGE_ADVICE, FULL_ADVICE};
+use super::error::{DAMAGE_ADVICE, FULL_ADVICE, LONE_ADVICE};
 use super::file_log::FileLogs;
 use super::file_state::FileStates;
 use super::flushed_mark::{self, FlushedMark};
@@ -531,7 +531,7 @@ fn accept_lost_tail(
     // After a clean close, a crash cannot explain the loss.
     if policy == OnLostTail::Refuse || !has_peers || stored.closed_at.is_some() {
         if stored.others.as_ref().is_some_and(Vec::is_empty) {
-            what.push_str("; this node has no peers, so restore a backup or run `troupemq storage recover --lose-all`");
+            what.push_str(LONE_ADVICE);
         }
         return Err(StorageError::Damaged { file: log, offset, what });
     }

@@ -50,7 +50,7 @@ fn a_node_without_peers_refuses_and_names_the_command() {
     cut_batches(dir.path(), 1);
     for _ in 0..2 {
         let error = open_member(dir.path()).err().unwrap().to_string();
-        assert!(error.contains("`troupemq storage recover --lose-all`"), "{error}");
+        assert!(error.contains("`troupemq storage recover --lose-all`") && !error.contains("from its peers"), "{error}");
     }
 }
 

@@ -54,6 +54,17 @@ impl Resources {
         }
     }
 
+    /// A warning if the budget cannot protect a process that may use `limit_bytes` of memory.
+    pub fn budget_warning(&self, limit_bytes: u64) -> Option<String> {
+        let (budget_mib, limit_mib) = (self.memory_budget_bytes >> 20, limit_bytes >> 20);
+        (self.memory_budget_bytes > limit_bytes).then(|| {
+            format!(
+                "<resources><memory-budget> is {budget_mib} MiB, but the process may use only {limit_mib} MiB and can be \
+                 killed before the budget applies; lower it to three quarters of that, or remove it"
+            )
+        })
+    }
+
     /// One of `parts` equal parts of the memory budget, in bytes.
     pub fn budget_share(&self, parts: u64) -> usize {
         usize::try_from(self.memory_budget_bytes / parts.max(1)).unwrap_or(usize::MAX)
@@ -95,6 +106,17 @@ mod tests {
         assert_eq!((of(512).memory_budget_bytes, of(512).memory_queue_max_bytes), (384 * MIB, 24 * MIB));
         assert_eq!((of(512).memory_queues_bytes(), of(512).incomplete_packets_bytes()), (128 << 20, 128 << 20));
         assert_eq!(of(64 * 1024).memory_queue_max_bytes, 64 * MIB);
+    }
+
+    #[test]
+    fn a_budget_above_the_memory_limit_gets_a_warning() {
+        let warning = |budget_mib: u64| {
+            let mut settings = ResourceSettings::default();
+            settings.memory_budget = Some(budget_mib * MIB);
+            Resources::for_memory_limit(&settings, 512 * MIB).budget_warning(512 * MIB)
+        };
+        assert_eq!(warning(512), None);
+        assert!(warning(2048).unwrap().contains("is 2048 MiB, but the process may use only 512 MiB"));
     }
 
     #[test]
