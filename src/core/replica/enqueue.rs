@@ -127,6 +127,10 @@ impl State {
         let Some(session) = self.sessions.current_mut(client, connection) else {
             return;
         };
+        if session.queue.entries.len() > session.window() {
+            // Further entries move into the send window.
+            scope.emit_queued(client);
+        }
         let owner = QueueOwner::Session(client.clone());
         let results = apply_steps(&mut session.queue, &owner, steps, &mut self.due, &mut self.dirty, &mut self.payloads);
         self.record_steps(scope, &owner, results);

@@ -109,7 +109,7 @@ pub enum Event {
         client: ByteString,
         filter: SubscriptionFilter,
     },
-    /// The session's queue has new entries.
+    /// The session's queue has new entries, or more of them may be sent.
     Queued {
         client: ByteString,
     },

@@ -9,7 +9,6 @@ mod retained;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use actix::fut::ActorFutureExt;
 use actix::{Actor, ActorContext, AsyncContext, Context, WrapFuture};
@@ -43,9 +42,6 @@ const BATCH_MESSAGES_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// A batch of this size can fill the write buffer, so its messages count until they are written.
 const BATCH_BYTES_COUNTED: usize = 64 * 1024;
-
-/// Delay before the replica is checked again for acknowledgements that are not applied yet.
-const AHEAD_PAUSE: Duration = Duration::from_millis(2);
 
 /// A message to a queue actor.
 #[derive(Debug)]
@@ -134,8 +130,6 @@ pub struct Queue {
     /// The client actor has not finished a large batch.
     batch_pending: bool,
     connection: u64,
-    /// Another read of the replica is scheduled.
-    poll_scheduled: bool,
     /// QoS 1 and 2 messages taken from `waiting` so far.
     handed_out: u64,
     /// `ReceiverWindows::readings` has an entry for this connection.
@@ -170,7 +164,6 @@ impl Queue {
             writable: true,
             batch_pending: false,
             connection,
-            poll_scheduled: false,
             handed_out: 0,
             has_reading: false,
             ticking: false,
@@ -317,16 +310,9 @@ impl Queue {
         let want = capacity.min(READ_MAX);
         let cursor = self.cursor;
         let Entries { read: QueueRead { queue, found, fetch }, allowed } = self.entries_after(&grant, cursor, want);
+        // If the queue is a full window ahead of the applied acknowledgements, the next of those
+        // causes `Queued`.
         self.may_have_entries = found.len() == allowed;
-        // The queue is a full window ahead of the applied acknowledgements. No event reports when
-        // they are applied, so poll.
-        if self.may_have_entries && allowed < want && !self.poll_scheduled {
-            self.poll_scheduled = true;
-            ctx.run_later(AHEAD_PAUSE, |queue, ctx| {
-                queue.poll_scheduled = false;
-                queue.deliver(ctx);
-            });
-        }
         let mut found = found.into_iter();
         while let Some(Found { seq, entry, .. }) = found.next() {
             if batch.is_full() {
