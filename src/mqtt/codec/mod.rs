@@ -143,6 +143,13 @@ pub fn decode_bare_ack(packet: &[u8]) -> Option<Packet> {
 /// an oversized packet, or for one that the version lacks: AUTH in MQTT 3, or a CONNACK without a
 /// [`v3_return_code`].
 pub fn encode(packet: &Packet, version: ProtocolVersion, out: &mut BytesMut) {
+    // The most frequent packet after PUBLISH has the same four bytes in every version.
+    if let Packet::Puback(ack) | Packet::Pubrec(ack) | Packet::Pubrel(ack) | Packet::Pubcomp(ack) = packet
+        && (ack.reason_code == ReasonCode::Success && ack.reason_string.is_none() && ack.user_properties.is_empty())
+    {
+        let [high, low] = ack.packet_id.get().to_be_bytes();
+        return out.extend_from_slice(&[first_byte(packet), 2, high, low]);
+    }
     let version = version_of(packet, version);
     let Some(body_len) = body_len(packet, version) else {
         return;

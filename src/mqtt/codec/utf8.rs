@@ -2,8 +2,8 @@
 /// (U+0001 to U+001F, U+007F to U+009F) and Unicode non-characters. The decoder accepts them; the
 /// session refuses them if `utf8-validation` is on.
 pub fn has_discouraged(text: &str) -> bool {
-    // Fast path: nearly all text is printable ASCII.
-    text.bytes().any(|byte| !matches!(byte, 0x20..=0x7E)) && text.chars().any(is_discouraged)
+    // Fast path: nearly all text is printable ASCII. Without an early exit, the loop is vectorised.
+    text.bytes().fold(false, |found, byte| found | !matches!(byte, 0x20..=0x7E)) && text.chars().any(is_discouraged)
 }
 
 fn is_discouraged(c: char) -> bool {

@@ -34,7 +34,10 @@ const SLOW_MESSAGES: u32 = 10;
 
 /// The size of `part` relative to `limit`, at most `FULL`.
 pub(crate) fn fraction(part: u64, limit: u64) -> u32 {
-    let units = u128::from(part) * u128::from(FULL) / u128::from(limit.max(1));
+    let units = match part.checked_mul(FULL.into()) {
+        Some(scaled) => scaled / limit.max(1),
+        None => part / (limit / u64::from(FULL)).max(1),
+    };
     u32::try_from(units).unwrap_or(FULL).min(FULL)
 }
 

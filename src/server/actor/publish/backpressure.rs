@@ -51,6 +51,16 @@ pub(crate) fn admit(node: &Arc<ServerContext>, message: &Message, matches: &Matc
     }
     let (windows, limits) = (&node.windows, node.windows.limits());
     let (unit, bytes, resources) = (unit(node), message.size_bytes() as u64, node.resources());
+    // Most messages are small and have one receiver with room.
+    if let ([only], []) = (matches.clients.as_slice(), matches.groups.as_slice())
+        && bytes * u64::from(node.settings.queue.max_queue_size)
+            <= resources.queue_max_bytes.min(resources.memory_queue_max_bytes)
+        && only.qos != QoS::AtMostOnce
+        && Usage(only.route.routed()).has_room(unit, limits)
+    {
+        Usage(only.route.routed()).add(unit, offer.via_outbox);
+        return Ok(());
+    }
     let stored = unit.max(fraction(bytes, resources.queue_max_bytes));
     let in_memory =
         unit.max(fraction(node.memory().limits.weight(message.size_bytes()) as u64, resources.memory_queue_max_bytes));
