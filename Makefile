@@ -14,8 +14,8 @@ CRATE ?= server
 # For `cargo test`. Tests mostly wait, so three at a time keep two processors busy.
 TEST_THREADS ?= $(shell n=$$(nproc); echo $$((n < 3 ? 3 : n)))
 VENV := .venv
-PYTHON_PACKAGES := paho-mqtt==2.2.0 gmqtt==0.8.0 aiomqtt==2.5.1
-VENV_DONE := $(VENV)/.done-$(subst $(eval ) ,_,$(PYTHON_PACKAGES))
+PYTHON_PACKAGES := paho-mqtt==2.2.0 gmqtt==0.8.0 aiomqtt==2.5.1 pymongo==4.20.3 confluent-kafka==2.16.2 kubemq==4.1.5 schemathesis==4.32.5
+VENV_DONE := $(VENV)/.done-$(firstword $(shell echo $(PYTHON_PACKAGES) | cksum))
 # Tools that check the manifests: the schemas, and links to helm and kubectl.
 KUBE := .kube
 KUBE_PACKAGES := kubernetes-validate==1.37.0
@@ -25,11 +25,16 @@ LINT := .lint
 # MQTT.js and the browser driver.
 NODE := .node
 JAVASCRIPT := cluster-tests/interop/javascript
+# Servers and clients from conda-forge, as program:package. Each gets a folder here.
+PEERS := .peers
+PEER_PACKAGES := mongod:mongodb=8.0.23 grpcurl:grpcurl=1.9.3
 # A program that the tests call, and the Debian package that has it.
 TEST_COMMANDS := mosquitto:mosquitto mosquitto_pub:mosquitto-clients mosquitto_sub:mosquitto-clients
-INTEROP_COMMANDS := curl:curl node:nodejs npm:npm chromium:chromium prometheus:prometheus promtool:prometheus faketime:faketime tshark:tshark
+INTEROP_COMMANDS := curl:curl node:nodejs npm:npm chromium:chromium prometheus:prometheus promtool:prometheus faketime:faketime tshark:tshark \
+  haproxy:haproxy keytool:default-jre-headless openssl:openssl
 
-.PHONY: help build build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes
+.PHONY: help build build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes \
+  test-slow test-peers bench-kafka bench-mongodb bench-sse bench-kubemq bench-rest
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -73,12 +78,12 @@ check: test-build ## Run the unit tests of CRATE=server and one black-box smoke 
 	  $(CARGO) test --workspace --lib; $(UNDER_TEST) $(CARGO) test --workspace --test cluster-tests $(SMOKE_TEST); \
 	fi
 
-test: test-needs test-build ## Run all tests: units, real clients, real clusters
+test: test-needs test-build ## Run the tests: units, real clients, real clusters
 	@rm -rf target/conformance target/faults target/containers
 	@if $(HAS_NEXTEST); then \
 	  $(UNDER_TEST) $(CARGO) nextest run --workspace; \
 	else \
-	  $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --workspace; \
+	  $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --workspace -- --skip ::slow::; \
 	fi
 	@echo; cat target/conformance/*.txt
 	@cd target/faults; \
@@ -88,6 +93,14 @@ test: test-needs test-build ## Run all tests: units, real clients, real clusters
 	echo "Tests with containers: $$(ls *.ran 2>/dev/null | wc -l) ran, $$(ls *.skipped 2>/dev/null | wc -l) skipped"; \
 	cat /dev/null $$(ls *.skipped 2>/dev/null)
 	@if [ -e $(KUBE)/skipped ]; then echo "The manifests of k8s/ were not checked: $$(cat $(KUBE)/skipped)"; fi
+	@cat /dev/null $$(ls $(PEERS)/*.skipped 2>/dev/null)
+
+test-slow: test-needs test-build ## Run the tests that take long: large backlogs, kill storms, long timers
+	@if $(HAS_NEXTEST); then \
+	  $(UNDER_TEST) $(CARGO) nextest run --workspace --profile slow; \
+	else \
+	  $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --workspace ::slow::; \
+	fi
 
 test-install: test-build ## Build with cargo install, from git and from packages, and test both binaries
 	cluster-tests/install/build.sh target/install $(ARGS)
@@ -150,6 +163,23 @@ bench-lab: TEST_COMMANDS += tshark:tshark
 bench-lab: bench-program test-commands ## Measure capture analysis against tshark, and 5,000 proxied connections
 	$(BENCH) lab
 
+# Each main.rs lists its variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. They exit with 1 if a goal is missed.
+bench-kafka: bench-program $(VENV_DONE) ## Measure the Kafka bridge against paho with confluent-kafka
+	$(BENCH) kafka
+
+bench-mongodb: bench-program $(VENV_DONE) test-peers ## Measure the MongoDB sink against paho with pymongo
+	$(BENCH) mongodb
+
+bench-sse: bench-program ## Measure memory per SSE stream, and logins with HTTP authentication
+	$(BENCH) sse
+
+bench-kubemq: TEST_COMMANDS += nats-server:nats-server
+bench-kubemq: bench-program test-commands ## Measure KubeMQ's patterns against plain MQTT and NATS JetStream
+	$(BENCH) kubemq
+
+bench-rest: bench-program ## Measure paging through 100,000 sessions beside MQTT traffic
+	$(BENCH) rest
+
 # A filter by name: ARGS='match'.
 bench-micro: ## Measure the pure modules: codec, session, queue, routing, apply
 	$(CARGO) bench --bench micro -- $(ARGS)
@@ -196,7 +226,7 @@ fmt: ## Format the source
 
 clean: ## Remove what was built; data is kept
 	$(CARGO) clean
-	rm -rf $(VENV) $(NODE) $(KUBE) $(LINT) .cache/kubernetes
+	rm -rf $(VENV) $(NODE) $(KUBE) $(LINT) $(PEERS) .cache/kubernetes
 
 # Installs third-party clients and tools. TROUPEMQ_SKIP_INTEROP=1 skips them and their tests.
 ifeq ($(TROUPEMQ_SKIP_INTEROP),1)
@@ -204,8 +234,24 @@ test-needs:
 	@echo "test needs: left out, as TROUPEMQ_SKIP_INTEROP=1 says"
 else
 test-needs: TEST_COMMANDS += $(INTEROP_COMMANDS)
-test-needs: test-commands $(VENV_DONE) $(NODE)/.done $(KUBE_DONE)
+test-needs: test-commands $(VENV_DONE) $(NODE)/.done $(KUBE_DONE) test-peers
 endif
+
+# A program on the PATH is used as it is. Without one and without conda, its tests are skipped, except in CI.
+test-peers:
+	@mkdir -p $(PEERS); rm -f $(PEERS)/*.skipped; \
+	for need in $(PEER_PACKAGES); do \
+	  program=$${need%%:*}; package=$${need##*:}; folder=$(CURDIR)/$(PEERS)/$${package%%=*}; \
+	  if [ $$program = mongod ] && [ -n "$(TROUPEMQ_TEST_MONGODB_URI)$(TROUPEMQ_MONGOD)" ]; then continue; fi; \
+	  if [ -x $$folder/bin/$$program ] || command -v $$program >/dev/null; then continue; fi; \
+	  if conda=$$(command -v micromamba || command -v mamba || command -v conda); then \
+	    echo "test needs: $$package in $(PEERS)"; \
+	    $$conda create -q -y -p $$folder --override-channels -c conda-forge $$package >/dev/null || { rm -rf $$folder; exit 1; }; \
+	  else \
+	    echo "The tests that need $$program are skipped: install it or micromamba (see docs/testing.md)" | tee $$folder.skipped >&2; \
+	    [ -z "$(CI)" ]; \
+	  fi; \
+	done
 
 # Under systemd, the Docker package starts an engine with machine-wide firewall rules, so the owner must install it there.
 CONTAINER_COMMANDS := dockerd:docker.io docker:docker.io iptables:iptables docker-compose:docker-compose

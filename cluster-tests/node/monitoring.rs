@@ -22,6 +22,9 @@ const KUBERNETES: [(&str, &str, [&str; 2]); 2] = [
 ];
 pub const FILES: [&str; 5] = [ALERTS, "config/monitoring/dashboard.json", "docs/monitoring.md", KUBERNETES[0].0, KUBERNETES[1].0];
 
+/// Series that exist only with a configured feature, whose own tests check them.
+const OPTIONAL: &[&str] = &["troupemq_connector_", "troupemq_kafka_", "troupemq_mongodb_", "troupemq_sse_"];
+
 /// If set, the rule files are written instead of compared. `make alert-rules` sets it.
 const WRITE: &str = "TROUPEMQ_WRITE_ALERT_RULES";
 
@@ -39,7 +42,8 @@ pub fn series(text: &str) -> BTreeSet<&str> {
 /// The names that the node does not serve. A histogram's series have suffixes.
 pub fn unknown<'a>(named: &BTreeSet<&'a str>, served: &BTreeSet<&str>) -> Vec<&'a str> {
     let is_served = |name: &str| served.contains(name) || served.contains(format!("{name}_bucket").as_str());
-    named.iter().copied().filter(|name| !is_served(name)).collect()
+    let is_optional = |name: &str| OPTIONAL.iter().any(|prefix| name.starts_with(prefix));
+    named.iter().copied().filter(|name| !is_served(name) && !is_optional(name)).collect()
 }
 
 fn is_series(word: &str) -> bool {
