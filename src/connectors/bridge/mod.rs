@@ -1,1 +1,80 @@
-//! The bridge to another MQTT broker.
+//! Bridges to other MQTT brokers, configured by the file of HiveMQ's bridge extension.
+//!
+//! A bridge is a durable consumer. Its sink exists on one node, and owns the one connection that
+//! carries both directions.
+
+mod connect;
+mod forwarding;
+mod link;
+mod settings;
+#[cfg(test)]
+mod settings_test;
+mod sink;
+mod topics;
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use troupemq_server::consumer::{Consumer, ConsumerSpec};
+use troupemq_server::service::{ServiceContext, StartError};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::bridging::reload::{self, Bridges};
+use settings::Bridge;
+pub use settings::BridgeSettings;
+use sink::BridgeSink;
+
+/// Starts the configured bridges, and follows the changes of their file.
+pub fn start(context: &ServiceContext) -> Result<(), StartError> {
+    reload::start(context, Running { context: context.clone(), bridges: HashMap::new() })
+}
+
+struct Running {
+    context: ServiceContext,
+    bridges: HashMap<String, (Arc<Bridge>, Consumer)>,
+}
+
+impl Running {
+    fn start(&self, bridge: &Arc<Bridge>) -> Result<Consumer, StartError> {
+        let mut spec = ConsumerSpec::new(bridge.connector_name(), "bridge", bridge.outbound.iter().map(|route| &route.filter));
+        spec.no_local = true;
+        spec.queue_messages_max = bridge.max_queue_size;
+        // A failover sends the current batch again.
+        spec.batch_messages_max = 500;
+        spec.retry_pause.1 = Duration::from_secs(3);
+        let (bridge, client, reporter) = (Arc::clone(bridge), self.context.client().clone(), Arc::new(OnceLock::new()));
+        let shared = Arc::clone(&reporter);
+        let consumer =
+            self.context.consume(spec, move || BridgeSink::new(Arc::clone(&bridge), client.clone(), Arc::clone(&shared)))?;
+        reporter.get_or_init(|| consumer.reporter().clone());
+        Ok(consumer)
+    }
+}
+
+impl Bridges for Running {
+    type Settings = BridgeSettings;
+
+    fn apply(&mut self, settings: &BridgeSettings) -> Result<(), StartError> {
+        let removed = self.bridges.extract_if(|name, _| settings.bridges.iter().all(|bridge| bridge.name != *name));
+        removed.for_each(|(_, (_, consumer))| consumer.retire());
+        for bridge in &settings.bridges {
+            if self.bridges.get(&bridge.name).is_none_or(|(running, _)| running != bridge) {
+                let consumer = self.start(bridge)?;
+                self.bridges.insert(bridge.name.clone(), (Arc::clone(bridge), consumer));
+            }
+        }
+        Ok(())
+    }
+
+    fn fingerprint(settings: &BridgeSettings) -> u64 {
+        let describe = |bridge: &Bridge| {
+            let remote = &bridge.remote;
+            format!(
+                "{:?}",
+                (&bridge.name, &remote.addresses, &remote.client_id, remote.version, &bridge.outbound, &bridge.inbound)
+            )
+        };
+        settings.bridges.iter().fold(0, |hash, bridge| hash ^ xxh3_64(describe(bridge).as_bytes()))
+    }
+}

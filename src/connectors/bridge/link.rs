@@ -1,0 +1,452 @@
+//! One MQTT connection to the remote broker, after CONNACK.
+//!
+//! Outgoing messages use QoS 1 at most. QoS 2 would need packet identifiers that survive a failover:
+//! a reused identifier makes the remote broker discard a new message as a duplicate. An incoming
+//! message is acknowledged when it is stored, so the remote session holds it until then.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use bytestring::ByteString;
+use futures_util::future::{BoxFuture, OptionFuture};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
+use troupemq_core::signal::DropReason;
+use troupemq_mqtt::packet::{
+    ConnackProperties, PacketId, Publish, PublishAck, PublishProperties, RetainHandling, Suback, Subscribe, SubscriptionOptions,
+    SubscriptionRequest,
+};
+use troupemq_mqtt::{Message, Origin, Packet, QoS, ReasonCode, UserProperties, codec};
+use troupemq_server::actor::mailbox::clock;
+use troupemq_server::consumer::{PublishError, Publisher, Reporter, Verdict, origin};
+
+use super::connect::{Connected, next_packet};
+use super::forwarding::{Forwarding, Held};
+use crate::bridging::ingress::publish_all;
+
+/// Unacknowledged messages towards a broker that announces no Receive Maximum, and towards any.
+const WINDOW_DEFAULT: u16 = 100;
+const WINDOW_MAX: u16 = 500;
+/// No more packets are encoded while this many bytes wait for the socket.
+const OUTPUT_BYTES_MAX: usize = 256 * 1024;
+const READ_BYTES: usize = 64 * 1024;
+/// Reading pauses while this many received bytes wait to be stored.
+const INBOX_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The ping interval if the Keep Alive is 0.
+const PING_DEFAULT: Duration = Duration::from_secs(60);
+/// After the broker has refused an incoming message, the link ends within this time, in order to get it again.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
+
+/// Outgoing packets, each with its index in the batch.
+pub(super) struct Job {
+    pub packets: VecDeque<(usize, Publish)>,
+    pub verdicts: Vec<Verdict>,
+    /// Sends one message at a time, to find the one that makes the remote broker disconnect.
+    pub one_by_one: bool,
+    pub reply: oneshot::Sender<Outcome>,
+}
+
+pub(super) struct Outcome {
+    pub verdicts: Vec<Verdict>,
+    pub failure: Option<String>,
+    /// The remote broker disconnected because of one of several messages.
+    pub has_suspects: bool,
+}
+
+/// What the sink knows about a link.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum State {
+    Subscribing,
+    Up,
+    /// Outgoing messages pass, but incoming ones do not.
+    Impaired(String),
+    Ended(String),
+}
+
+/// The results of storing received messages, and the acknowledgement for each packet.
+type Stored = (Publisher, Vec<Received>, Vec<Result<(), PublishError>>);
+
+struct Received {
+    /// `None` if the message is not forwarded.
+    message: Option<Message>,
+    acknowledgement: Option<Packet>,
+}
+
+pub(super) struct Link {
+    forwarding: Arc<Forwarding>,
+    reporter: Arc<OnceLock<Reporter>>,
+    state: watch::Sender<State>,
+    limits: ConnackProperties,
+    origin: Origin,
+    output: BytesMut,
+    last_id: PacketId,
+    job: Option<Job>,
+    /// The first reason why a message of the job must be sent again.
+    job_failure: Option<String>,
+    has_suspects: bool,
+    /// The batch index of each unacknowledged packet, or `None` for the notification.
+    in_flight: HashMap<PacketId, Option<usize>>,
+    /// QoS 0 messages of the job that may not have reached the socket.
+    unflushed: Vec<usize>,
+    /// The filter of each unacknowledged SUBSCRIBE.
+    subscribing: HashMap<PacketId, String>,
+    inbox: Vec<Received>,
+    inbox_bytes: usize,
+    /// `None` while a batch is being stored.
+    publisher: Option<Publisher>,
+    /// Why an incoming message was refused, and when the link ends for it.
+    refusal: Option<(String, Instant)>,
+}
+
+impl Link {
+    pub fn new(
+        forwarding: Arc<Forwarding>,
+        publisher: Publisher,
+        reporter: Arc<OnceLock<Reporter>>,
+        state: watch::Sender<State>,
+    ) -> Self {
+        Self {
+            origin: origin(&forwarding.bridge.connector_name()),
+            forwarding,
+            reporter,
+            state,
+            limits: ConnackProperties::default(),
+            output: BytesMut::new(),
+            last_id: PacketId::MAX,
+            job: None,
+            job_failure: None,
+            has_suspects: false,
+            in_flight: HashMap::new(),
+            unflushed: Vec::new(),
+            subscribing: HashMap::new(),
+            inbox: Vec::new(),
+            inbox_bytes: 0,
+            publisher: Some(publisher),
+            refusal: None,
+        }
+    }
+
+    /// Serves the connection until it fails.
+    pub async fn run(mut self, connected: Connected, mut jobs: mpsc::Receiver<Job>) {
+        let address = connected.address.clone();
+        let Err(reason) = self.serve(connected, &mut jobs).await else { return };
+        let reason = format!("{address}: {reason}");
+        self.state.send_replace(State::Ended(reason.clone()));
+        self.job_failure = Some(reason);
+        self.finish_job();
+    }
+
+    async fn serve(&mut self, connected: Connected, jobs: &mut mpsc::Receiver<Job>) -> Result<(), String> {
+        let Connected { stream, mut input, connack, .. } = connected;
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        self.limits = connack.properties;
+        self.greet();
+        let keep_alive_s = self.limits.server_keep_alive.unwrap_or(self.forwarding.bridge.remote.keep_alive_s);
+        let period = if keep_alive_s == 0 { PING_DEFAULT } else { Duration::from_secs(keep_alive_s.into()) };
+        let mut pings = interval_at(Instant::now() + period, period);
+        pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut is_silent, mut must_flush) = (false, false);
+        let mut storing: Option<BoxFuture<'static, Stored>> = None;
+        loop {
+            let version = self.forwarding.bridge.remote.version;
+            while let Some(packet) =
+                next_packet(&mut input, version, codec::MAX_PACKET_SIZE).map_err(|error| format!("invalid packet: {error}"))?
+            {
+                self.handle(packet)?;
+            }
+            storing = storing.or_else(|| self.store());
+            self.send_job();
+            must_flush |= !self.output.is_empty();
+            if !must_flush
+                && self.job.as_ref().is_some_and(|job| job.packets.is_empty())
+                && self.in_flight.values().all(Option::is_none)
+            {
+                self.finish_job();
+            }
+            // A remote broker that sends without reading must not make the acknowledgements pile up.
+            let may_read = self.inbox_bytes < INBOX_BYTES_MAX && (self.job.is_some() || self.output.len() < INBOX_BYTES_MAX);
+            let ends_at = self.refusal.as_ref().filter(|_| self.job.is_none()).map(|(_, at)| sleep_until(*at));
+            input.reserve(READ_BYTES);
+            tokio::select! {
+                biased;
+                Some(()) = OptionFuture::from(ends_at) => return Err(self.refusal.take().map(|(reason, _)| reason).unwrap_or_default()),
+                _ = pings.tick() => {
+                    if is_silent && self.inbox_bytes < INBOX_BYTES_MAX {
+                        return Err(format!("no answer to a ping within {} s", period.as_secs()));
+                    }
+                    is_silent = true;
+                    self.send(&Packet::Pingreq);
+                }
+                written = write(&mut writer, &mut self.output), if must_flush => {
+                    match written.map_err(|error| format!("the connection failed: {error}"))? {
+                        // The ping waits behind a large message that is still moving.
+                        Written::Part if !self.output.is_empty() => is_silent = false,
+                        Written::Part => {}
+                        Written::Flushed => {
+                            must_flush = false;
+                            self.flushed();
+                        }
+                    }
+                }
+                Some(stored) = OptionFuture::from(storing.as_mut()) => {
+                    storing = None;
+                    self.acknowledge(stored);
+                }
+                job = jobs.recv(), if self.job.is_none() => match job {
+                    Some(job) => self.job = Some(job),
+                    None => return Ok(()),
+                },
+                read = reader.read_buf(&mut input), if may_read => {
+                    if read.map_err(|error| format!("the connection failed: {error}"))? == 0 {
+                        return Err(self.closed_by_remote());
+                    }
+                    is_silent = false;
+                }
+            }
+        }
+    }
+
+    fn closed_by_remote(&self) -> String {
+        let hint = if self.in_flight.is_empty() {
+            "another client with the same id"
+        } else {
+            "a message that it refuses, and <max-packet-size>"
+        };
+        format!("the remote broker closed the connection; if this repeats, check its log for {hint}")
+    }
+
+    /// Subscribes, with one packet per filter, because some brokers limit the filters in a packet.
+    fn greet(&mut self) {
+        let bridge = Arc::clone(&self.forwarding.bridge);
+        let mut subscriptions: Vec<SubscriptionRequest> = Vec::new();
+        for route in &bridge.inbound {
+            let options = SubscriptionOptions {
+                qos: route.max_qos,
+                // [MQTT-3.8.3-4]
+                no_local: route.share.is_none(),
+                retain_as_published: true,
+                retain_handling: RetainHandling::SendIfNew,
+            };
+            let filter = ByteString::from(route.subscription());
+            match subscriptions.iter_mut().find(|known| known.filter == filter) {
+                Some(known) => known.options.qos = known.options.qos.max(options.qos),
+                None => subscriptions.push(SubscriptionRequest { filter, options }),
+            }
+        }
+        for request in subscriptions {
+            let packet_id = self.next_id();
+            self.subscribing.insert(packet_id, request.filter.to_string());
+            let subscribe = Subscribe {
+                packet_id,
+                subscription_identifier: None,
+                user_properties: UserProperties::new(),
+                filters: vec![request],
+            };
+            self.send(&Packet::Subscribe(Box::new(subscribe)));
+        }
+        if let Some(topic) = &bridge.notification_topic {
+            let (topic, payload, properties) = (topic.as_str().into(), Bytes::from_static(b"1"), PublishProperties::default());
+            self.publish(
+                None,
+                Publish { dup: false, qos: QoS::AtLeastOnce, retain: true, topic, packet_id: None, properties, payload },
+            );
+        }
+        if self.subscribing.is_empty() {
+            self.state.send_replace(State::Up);
+        }
+    }
+
+    fn handle(&mut self, packet: Packet) -> Result<(), String> {
+        match packet {
+            Packet::Publish(publish) => self.receive(*publish),
+            Packet::Puback(ack) => {
+                if let Some(Some(index)) = self.in_flight.remove(&ack.packet_id) {
+                    self.answered(index, ack.reason_code);
+                }
+            }
+            // A session that another client left behind may hold QoS 2 messages.
+            Packet::Pubrel(ack) => self.send(&Packet::Pubcomp(PublishAck::new(ack.packet_id, ReasonCode::Success))),
+            Packet::Suback(suback) => self.subscribed(&suback),
+            Packet::Pingresp => {}
+            Packet::Disconnect(disconnect) => {
+                let code = disconnect.reason_code;
+                let suspects: Vec<usize> = self.in_flight.values().flatten().copied().collect();
+                let is_alone = self.job.as_ref().is_some_and(|job| job.one_by_one) && self.in_flight.len() == 1;
+                match suspects.as_slice() {
+                    // A broker also sends Not authorized when a login expires.
+                    _ if rejection(code).is_none() || code == ReasonCode::NotAuthorized => {}
+                    [index] if is_alone => self.answered(*index, code),
+                    _ => self.has_suspects = true,
+                }
+                return Err(format!("the remote broker disconnected: {}", code.name()));
+            }
+            _ => return Err("the remote broker sent an unexpected packet".to_owned()),
+        }
+        Ok(())
+    }
+
+    fn subscribed(&mut self, suback: &Suback) {
+        let Some(filter) = self.subscribing.remove(&suback.packet_id) else { return };
+        if let Some(code) = suback.reason_codes.iter().find(|code| code.is_error()) {
+            let reason =
+                format!("the remote broker refused the subscription to {filter}: {}; check the user's permissions", code.name());
+            self.state.send_replace(State::Impaired(reason));
+        } else if self.subscribing.is_empty() && *self.state.borrow() == State::Subscribing {
+            self.state.send_replace(State::Up);
+        }
+    }
+
+    fn send_job(&mut self) {
+        let one_by_one = self.job.as_ref().is_some_and(|job| job.one_by_one);
+        let window = if one_by_one { 1 } else { self.limits.receive_maximum.unwrap_or(WINDOW_DEFAULT).clamp(1, WINDOW_MAX) };
+        while self.in_flight.len() < usize::from(window)
+            && self.output.len() < OUTPUT_BYTES_MAX
+            && let Some((index, mut publish)) = self.job.as_mut().and_then(|job| job.packets.pop_front())
+        {
+            if one_by_one {
+                // Only an acknowledgement shows that a message was harmless.
+                publish.qos = QoS::AtLeastOnce;
+            }
+            self.publish(Some(index), publish);
+        }
+    }
+
+    fn publish(&mut self, index: Option<usize>, mut publish: Publish) {
+        let remote = &self.forwarding.bridge.remote;
+        let (version, limit) = (remote.version, self.limits.maximum_packet_size.into_iter().chain(remote.max_packet_size).min());
+        publish.qos = publish.qos.min(self.limits.maximum_qos.unwrap_or(QoS::AtLeastOnce));
+        publish.retain &= self.limits.retain_available != Some(false);
+        let packet_id = (publish.qos != QoS::AtMostOnce).then(|| self.next_id());
+        let packet = Packet::Publish(Box::new(Publish { packet_id, ..publish }));
+        // The length is 0 for a packet above the protocol's limit.
+        let len = codec::encoded_len(&packet, version);
+        if len == 0 || limit.is_some_and(|limit| len > limit as usize) {
+            index.into_iter().for_each(|index| self.answered(index, ReasonCode::PacketTooLarge));
+            return;
+        }
+        self.send(&packet);
+        match packet_id {
+            Some(packet_id) => _ = self.in_flight.insert(packet_id, index),
+            None => self.unflushed.extend(index),
+        }
+    }
+
+    fn flushed(&mut self) {
+        for index in std::mem::take(&mut self.unflushed) {
+            self.answered(index, ReasonCode::Success);
+        }
+    }
+
+    fn answered(&mut self, index: usize, code: ReasonCode) {
+        let Some(job) = &mut self.job else { return };
+        let detail = || format!("the remote broker does not take the message: {}", code.name());
+        match (job.verdicts.get_mut(index), rejection(code)) {
+            (Some(verdict), _) if !code.is_error() => *verdict = Verdict::Done,
+            (Some(verdict), Some(reason)) => *verdict = Verdict::Rejected { reason, detail: detail() },
+            _ => {
+                // Later messages would overtake this one.
+                job.packets.clear();
+                self.job_failure.get_or_insert_with(detail);
+            }
+        }
+    }
+
+    fn finish_job(&mut self) {
+        if let Some(job) = self.job.take() {
+            _ = job.reply.send(Outcome {
+                verdicts: job.verdicts,
+                failure: self.job_failure.take(),
+                has_suspects: self.has_suspects,
+            });
+        }
+    }
+
+    fn receive(&mut self, publish: Publish) {
+        // An unacknowledged message comes again on the next connection.
+        if self.refusal.is_some() {
+            return;
+        }
+        let kind = if publish.qos == QoS::ExactlyOnce { Packet::Pubrec } else { Packet::Puback };
+        let acknowledgement = publish.packet_id.map(|id| kind(PublishAck::new(id, ReasonCode::Success)));
+        let topic = publish.topic.clone();
+        let message = self.forwarding.inbound(publish, self.origin.clone(), clock::wall_ms());
+        if let (Err(Held::InvalidTopic), Some(reporter)) = (&message, self.reporter.get()) {
+            reporter.rejected(&format!("the local topic for the remote topic {topic:?} would be invalid or begin with $"));
+        }
+        self.inbox_bytes += message.as_ref().map_or(size_of::<Received>(), Message::size_bytes);
+        self.inbox.push(Received { message: message.ok(), acknowledgement });
+    }
+
+    fn store(&mut self) -> Option<BoxFuture<'static, Stored>> {
+        let mut publisher = self.publisher.take_if(|_| !self.inbox.is_empty())?;
+        let received = std::mem::take(&mut self.inbox);
+        self.inbox_bytes = 0;
+        Some(Box::pin(async move {
+            let messages: Vec<Message> = received.iter().filter_map(|received| received.message.clone()).collect();
+            let results = publish_all(&mut publisher, messages.into_iter()).await;
+            (publisher, received, results)
+        }))
+    }
+
+    /// Acknowledges in order [MQTT-4.6.0-2], up to the first message that must come again.
+    fn acknowledge(&mut self, (publisher, received, results): Stored) {
+        self.publisher = Some(publisher);
+        let (mut results, reporter) = (results.into_iter(), self.reporter.get().cloned());
+        for received in received {
+            match received.message.map(|message| (results.next().unwrap_or(Err(PublishError::Unavailable)), message.topic)) {
+                None => {}
+                Some((Ok(()), _)) => reporter.iter().for_each(|reporter| reporter.delivered(1)),
+                Some((Err(PublishError::Invalid(reason)), topic)) => {
+                    reporter.iter().for_each(|reporter| reporter.rejected(&format!("{reason} (topic {topic:?})")));
+                }
+                Some((Err(error), _)) => {
+                    let reason = format!("cannot store a message of the remote broker: {error}");
+                    self.state.send_replace(State::Impaired(reason.clone()));
+                    self.refusal = Some((reason, Instant::now() + REFUSAL_PAUSE));
+                    (self.inbox, self.inbox_bytes) = (Vec::new(), 0);
+                    return;
+                }
+            }
+            received.acknowledgement.iter().for_each(|packet| self.send(packet));
+        }
+    }
+
+    fn send(&mut self, packet: &Packet) {
+        codec::encode(packet, self.forwarding.bridge.remote.version, &mut self.output);
+    }
+
+    fn next_id(&mut self) -> PacketId {
+        loop {
+            self.last_id = self.last_id.checked_add(1).unwrap_or(PacketId::MIN);
+            if !self.in_flight.contains_key(&self.last_id) && !self.subscribing.contains_key(&self.last_id) {
+                return self.last_id;
+            }
+        }
+    }
+}
+
+/// The reason for `$dropped`, if the code means that the remote broker never takes the message.
+fn rejection(code: ReasonCode) -> Option<DropReason> {
+    use ReasonCode::{MalformedPacket, NotAuthorized, PacketTooLarge, PayloadFormatInvalid, TopicNameInvalid};
+    match code {
+        PacketTooLarge => Some(DropReason::MaximumPacketSizeExceeded),
+        NotAuthorized | TopicNameInvalid | PayloadFormatInvalid | MalformedPacket => Some(DropReason::InternalError),
+        _ => None,
+    }
+}
+
+enum Written {
+    Part,
+    Flushed,
+}
+
+/// Writes some bytes, or flushes if none are left. Cancelling it loses nothing.
+async fn write(writer: &mut (impl AsyncWrite + Unpin), output: &mut BytesMut) -> std::io::Result<Written> {
+    if output.is_empty() {
+        return writer.flush().await.map(|()| Written::Flushed);
+    }
+    if writer.write_buf(output).await? == 0 { Err(std::io::ErrorKind::WriteZero.into()) } else { Ok(Written::Part) }
+}

@@ -1,0 +1,230 @@
+//! Writes the messages of an `<mqtt-to-kafka-mapping>`.
+//!
+//! A batch is sent in rounds, usually one. Kafka refuses records only in whole record batches, so
+//! after a refusal the rounds shrink until the record at fault is sent alone.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use rdkafka::error::RDKafkaErrorCode;
+use tokio::time::{Instant, sleep, timeout};
+use troupemq_core::signal::DropReason;
+use troupemq_server::actor::mailbox::clock;
+use troupemq_server::consumer::{Failure, Item, Reporter, Sink, Verdict, Written, source_of};
+
+use super::client::ROUND_BYTES_MAX;
+use super::health::{self, Health, PROBE_TIMEOUT};
+use super::mappings::Current;
+use super::metrics::Counters;
+use super::producer::{Producer, Report};
+use super::settings::{ToKafka, connector_name};
+
+const TICK: Duration = Duration::from_millis(250);
+/// A round that takes longer counts as a failure, even if the probes succeed.
+const ROUND_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a stopped producer may take to report the requests that are in flight.
+const FATAL_WAIT: Duration = Duration::from_secs(10);
+/// How long rounds stay small after a refusal that no single record explains.
+const SMALL_ROUNDS_FOR: Duration = Duration::from_secs(60);
+
+pub(super) struct KafkaSink {
+    mapping: Arc<ToKafka>,
+    current: Current,
+    counters: Arc<Counters>,
+    reporter: Arc<OnceLock<Reporter>>,
+    health: Arc<Health>,
+    /// `None` at the start, and after a round with an error.
+    producer: Option<Producer>,
+    /// The reduced size of a round in bytes, and when it was set.
+    small_rounds: Option<(usize, Instant)>,
+}
+
+impl KafkaSink {
+    pub fn new(mapping: Arc<ToKafka>, current: Current, counters: Arc<Counters>, reporter: Arc<OnceLock<Reporter>>) -> Self {
+        let health = Arc::new(Health::new(Arc::clone(&counters)));
+        Self { mapping, current, counters, reporter, health, producer: None, small_rounds: None }
+    }
+
+    async fn take_producer(&mut self) -> Result<Producer, Failure> {
+        if let Some(producer) = self.producer.take().filter(|producer| producer.fatal_error().is_none()) {
+            return Ok(producer);
+        }
+        let (mapping, health) = (Arc::clone(&self.mapping), Arc::clone(&self.health));
+        let started = tokio::task::spawn_blocking(move || Producer::start(mapping, health)).await;
+        started.unwrap_or_else(|error| Err(error.to_string())).map_err(Failure::new)
+    }
+
+    /// Whether the message was read from the topic that this mapping writes to. The queue already
+    /// leaves such messages out, unless several mappings write to that topic.
+    fn came_from_target(&self, item: &Item) -> bool {
+        source_of(&item.message).is_some_and(|source| {
+            let settings = self.current.read();
+            settings.writers_of(&self.mapping.cluster, &self.mapping.topic).any(|writer| connector_name(&writer.id) == source)
+        })
+    }
+
+    /// The indices of the next unfinished messages, and their size. At least one, if there is any.
+    fn next_round(&mut self, batch: &[Item], verdicts: &[Verdict]) -> (Vec<usize>, usize) {
+        self.small_rounds.take_if(|(_, since)| since.elapsed() > SMALL_ROUNDS_FOR);
+        let limit = self.small_rounds.map_or(ROUND_BYTES_MAX, |(bytes, _)| bytes);
+        let (mut round, mut bytes) = (Vec::new(), 0);
+        for index in (0..batch.len()).filter(|&index| verdicts[index] == Verdict::Retry) {
+            let size = batch[index].message.size_bytes();
+            if !round.is_empty() && bytes + size > limit {
+                break;
+            }
+            bytes += size;
+            round.push(index);
+        }
+        (round, bytes)
+    }
+
+    /// Sends one round and records its results. `Ok(false)` means that records were taken back,
+    /// because one of them has expired.
+    async fn write_round(
+        &mut self,
+        batch: &[Item],
+        round: &[usize],
+        bytes: usize,
+        verdicts: &mut [Verdict],
+    ) -> Result<bool, Failure> {
+        let producer = self.take_producer().await?;
+        let (mut sent, mut errors) = (0, Vec::new());
+        for &index in round {
+            let item = &batch[index];
+            match producer.send(index, &item.message, || item.id.to_string()) {
+                Ok(()) => sent += 1,
+                Err(RDKafkaErrorCode::MessageSizeTooLarge) => {
+                    let detail = "the record is larger than <kafka-max-request-size-bytes>".to_owned();
+                    verdicts[index] = self.reject(RDKafkaErrorCode::MessageSizeTooLarge, detail);
+                }
+                Err(RDKafkaErrorCode::QueueFull) if sent > 0 => break,
+                Err(code) => {
+                    errors.push((index, code));
+                    break;
+                }
+            }
+        }
+        self.counters.update(|counts| counts.taken += sent);
+        let expires_ms = round.iter().filter_map(|&index| batch[index].message.expires_at_ms()).min();
+        let (reports, has_withdrawn) = self.wait(&producer, expires_ms).await;
+        let mut acknowledged = 0;
+        for (index, report) in reports {
+            match report {
+                Ok(()) => (verdicts[index], acknowledged) = (Verdict::Done, acknowledged + 1),
+                Err(code) => errors.push((index, code)),
+            }
+        }
+        self.counters.update(|counts| counts.passed += acknowledged);
+        if acknowledged == sent && errors.is_empty() {
+            if sent > 0 {
+                self.health.delivered();
+            }
+            self.producer = Some(producer);
+            return Ok(true);
+        }
+        errors.retain(|(_, code)| !matches!(code, RDKafkaErrorCode::PurgeQueue | RDKafkaErrorCode::Fatal));
+        match errors.iter().find(|(_, code)| !is_about_records(*code)).or(errors.first()) {
+            Some(&(_, code)) if !is_about_records(code) => Err(Failure::new(health::topic_failure(&self.mapping.topic, code))),
+            Some(&(index, code)) if round.len() == 1 => {
+                verdicts[index] = self.reject(code, format!("Kafka refused the record: {code}"));
+                self.small_rounds = None;
+                Ok(true)
+            }
+            Some(_) => {
+                self.small_rounds = Some((bytes / 2, Instant::now()));
+                Ok(true)
+            }
+            None if has_withdrawn => Ok(false),
+            None => Err(Failure::new(producer.fatal_error().unwrap_or_else(|| "the Kafka producer stopped".to_owned()))),
+        }
+    }
+
+    /// Waits for the reports, through an outage too: the same producer must retry, for Kafka to
+    /// recognize a record that it already has. Also returns whether records were taken back.
+    async fn wait(&self, producer: &Producer, expires_ms: Option<u64>) -> (Vec<(usize, Report)>, bool) {
+        let began = Instant::now();
+        let (mut reported, mut has_withdrawn, mut fatal_since) = (None, false, None);
+        while timeout(TICK, producer.finished()).await.is_err() {
+            if producer.fatal_error().is_some() && fatal_since.get_or_insert_with(Instant::now).elapsed() > FATAL_WAIT {
+                break;
+            }
+            if expires_ms.is_some_and(|expires_ms| clock::wall_ms() >= expires_ms) {
+                producer.withdraw();
+                has_withdrawn = true;
+            }
+            let unacknowledged = || {
+                let hint = || "Kafka does not acknowledge records; check the topic's leaders and min.insync.replicas".to_owned();
+                (began.elapsed() > ROUND_PATIENCE).then(|| self.health.cause().unwrap_or_else(hint))
+            };
+            if let Some(reason) = self.health.verdict().and_then(Result::err).or_else(unacknowledged)
+                && reported.as_ref() != Some(&reason)
+                && let Some(reporter) = self.reporter.get()
+            {
+                reporter.failing(&reason);
+                reported = Some(reason);
+            }
+        }
+        (producer.take_reports(), has_withdrawn)
+    }
+
+    fn reject(&self, code: RDKafkaErrorCode, detail: String) -> Verdict {
+        let (label, reason) = match code {
+            RDKafkaErrorCode::MessageSizeTooLarge | RDKafkaErrorCode::MessageBatchTooLarge => {
+                ("too_large", DropReason::MaximumPacketSizeExceeded)
+            }
+            _ => ("invalid", DropReason::InternalError),
+        };
+        self.counters.update(|counts| *counts.failed.entry(label).or_default() += 1);
+        Verdict::Rejected { reason, detail }
+    }
+}
+
+/// Whether Kafka would refuse the same records again.
+fn is_about_records(code: RDKafkaErrorCode) -> bool {
+    use RDKafkaErrorCode::{InvalidMessage, InvalidRecord, InvalidTimestamp, MessageBatchTooLarge, MessageSizeTooLarge};
+    matches!(code, MessageSizeTooLarge | MessageBatchTooLarge | InvalidRecord | InvalidMessage | InvalidTimestamp)
+}
+
+impl Sink for KafkaSink {
+    async fn write(&mut self, batch: &[Item]) -> Written {
+        let mut verdicts = vec![Verdict::Retry; batch.len()];
+        for (verdict, _) in verdicts.iter_mut().zip(batch).filter(|(_, item)| self.came_from_target(item)) {
+            self.counters.skip("loop");
+            *verdict = Verdict::Done;
+        }
+        loop {
+            let (round, bytes) = self.next_round(batch, &verdicts);
+            if round.is_empty() {
+                return Written { verdicts, failure: None };
+            }
+            let failure = match self.write_round(batch, &round, bytes, &mut verdicts).await {
+                Ok(true) => continue,
+                Ok(false) => {
+                    let reason = self.health.verdict().and_then(Result::err).or_else(|| self.health.cause());
+                    Failure::new(reason.unwrap_or_else(|| "Kafka did not take a message before it expired".to_owned()))
+                }
+                Err(failure) => failure,
+            };
+            return Written { verdicts, failure: Some(failure) };
+        }
+    }
+
+    async fn check(&mut self) -> Option<Result<(), Failure>> {
+        match self.take_producer().await {
+            Ok(producer) => self.producer = Some(producer),
+            Err(failure) => return Some(Err(failure)),
+        }
+        let deadline = Instant::now() + PROBE_TIMEOUT * 2;
+        while self.health.verdict().is_none() && Instant::now() < deadline {
+            sleep(Duration::from_millis(10)).await;
+        }
+        self.health.verdict().map(|verdict| verdict.map_err(Failure::new))
+    }
+}
+
+impl Drop for KafkaSink {
+    fn drop(&mut self) {
+        self.health.close();
+    }
+}

@@ -1,0 +1,355 @@
+//! Publishes the records of a `<kafka-to-mqtt-mapping>`.
+//!
+//! Each node has one member of the consumer group, on a thread of its own, because the library's
+//! calls block. An offset is committed only after the record's messages are stored.
+
+use std::collections::HashMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::{BorrowedMessage, Headers, Message as _};
+use rdkafka::{ClientContext, Offset, Statistics, TopicPartitionList};
+use tokio::runtime::Handle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use troupemq_mqtt::{Message, UserProperties};
+use troupemq_server::actor::mailbox::clock;
+use troupemq_server::consumer::{PublishError, Publisher, Reporter, origin};
+use troupemq_server::internal_client::InternalClient;
+use troupemq_server::service::{ServiceContext, StartError};
+
+use super::client;
+use super::conversion;
+use super::health::Health;
+use super::mappings::Current;
+use super::metrics::Counters;
+use super::settings::{FromKafka, KafkaSettings, connector_name};
+use super::subscription::{Starts, Subscription};
+use super::template::Fields;
+use crate::bridging::ingress::publish_all;
+
+const POLL: Duration = Duration::from_millis(100);
+const BATCH_RECORDS_MAX: u64 = 1_000;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// A node that cannot store messages for this long leaves the group, so that others take its partitions.
+const UNAVAILABLE_MAX: Duration = Duration::from_secs(10);
+/// How long an error of the group stays visible. The library repeats it while it lasts.
+const ERROR_SHOWN: Duration = Duration::from_secs(15);
+/// How long a stopping mapping waits for its last batch to be stored.
+const STOP_WAIT: Duration = Duration::from_secs(1);
+
+/// Runs the mapping until the guard is dropped or the node stops.
+pub(super) fn start(
+    context: &ServiceContext,
+    mapping: &Arc<FromKafka>,
+    current: &Current,
+    counters: Arc<Counters>,
+) -> Result<DropGuard, StartError> {
+    let (stop, ended) = (context.stopping(), CancellationToken::new());
+    let source = Source {
+        mapping: Arc::clone(mapping),
+        current: Arc::clone(current),
+        counters,
+        client: context.client().clone(),
+        reporter: context.client().reporter(&connector_name(&mapping.id), "kafka"),
+        runtime: context.runtime(),
+        stop: stop.clone(),
+        starts: Arc::default(),
+        reported: None,
+    };
+    let running = ended.clone().drop_guard();
+    let thread = std::thread::Builder::new().name("kafka-source".to_owned()).spawn(move || {
+        source.run();
+        drop(running);
+    });
+    thread.map_err(|error| StartError(format!("cannot start a thread for the Kafka mapping {}: {error}", mapping.id)))?;
+    // The shutdown waits for the last commit.
+    context.spawn(ended.cancelled_owned());
+    Ok(stop.drop_guard())
+}
+
+struct Source {
+    mapping: Arc<FromKafka>,
+    current: Current,
+    counters: Arc<Counters>,
+    client: InternalClient,
+    reporter: Reporter,
+    runtime: Handle,
+    stop: CancellationToken,
+    starts: Arc<Starts>,
+    reported: Option<Result<(), String>>,
+}
+
+#[derive(Default)]
+struct Batch {
+    records: u64,
+    bytes: usize,
+    /// Each message with its topic, partition and offset.
+    messages: Vec<(Message, Position)>,
+    /// The next offset of each partition.
+    offsets: HashMap<(Arc<str>, i32), i64>,
+}
+
+#[derive(Clone)]
+struct Position(Arc<str>, i32, i64);
+
+impl Source {
+    fn run(mut self) {
+        while !self.stop.is_cancelled() {
+            if !self.client.node().accepts_messages() {
+                self.pause(POLL);
+            } else if let Err(reason) = self.consume() {
+                self.report(Err(reason));
+                self.pause(Duration::from_secs(2));
+            }
+        }
+    }
+
+    /// Joins the group and publishes records, until the mapping stops or the consumer must be replaced.
+    fn consume(&mut self) -> Result<(), String> {
+        let health = Arc::new(Health::new(Arc::clone(&self.counters)));
+        let context = Context {
+            health: Arc::clone(&health),
+            counters: Arc::clone(&self.counters),
+            starts: Arc::clone(&self.starts),
+            broken: Mutex::default(),
+            refusal: Mutex::default(),
+        };
+        let consumer =
+            client::consumer(&self.mapping)?.create_with_context(context).map_err(|error| client::creation_failure(&error))?;
+        let consumer: Arc<BaseConsumer<Context>> = Arc::new(consumer);
+        let (stop_probes, stopped) = sync_channel::<()>(0);
+        let (probed, mapping) = (Arc::clone(&consumer), Arc::clone(&self.mapping));
+        let monitor = move || {
+            let (context, mut subscription) = (probed.context(), Subscription::default());
+            context
+                .health
+                .monitor(&stopped, |timeout| subscription.refresh(&probed, &mapping, &context.starts, &context.health, timeout));
+        };
+        let monitor =
+            std::thread::Builder::new().name("kafka-probe".to_owned()).spawn(monitor).map_err(|error| error.to_string())?;
+        let result = self.publish_records(&consumer);
+        health.close();
+        drop(stop_probes);
+        // Closing the consumer commits its stored offsets and leaves the group. It happens here,
+        // unless a probe is still waiting for Kafka.
+        let deadline = Instant::now() + STOP_WAIT;
+        while !monitor.is_finished() && Instant::now() < deadline {
+            std::thread::park_timeout(Duration::from_millis(5));
+        }
+        result
+    }
+
+    fn publish_records(&mut self, consumer: &BaseConsumer<Context>) -> Result<(), String> {
+        let (context, mut publisher) = (consumer.context(), self.client.publisher());
+        while !self.stop.is_cancelled() {
+            let batch = self.poll(consumer)?;
+            if !self.store(&mut publisher, batch.messages)? {
+                break;
+            }
+            let mut offsets = TopicPartitionList::new();
+            for ((topic, partition), next) in &batch.offsets {
+                offsets.add_partition_offset(topic, *partition, Offset::Offset(*next)).map_err(|error| error.to_string())?;
+            }
+            if batch.records > 0 {
+                // This fails for a partition that was revoked meanwhile. Its new owner reads the records again.
+                _ = consumer.store_offsets(&offsets);
+            }
+            let refusal = context.refusal.lock().clone().filter(|(_, at)| at.elapsed() < ERROR_SHOWN);
+            match (context.health.verdict(), refusal) {
+                (Some(Ok(())) | None, Some((reason, _))) => self.report(Err(reason)),
+                (Some(verdict), _) => self.report(verdict),
+                (None, None) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits briefly for a record, and takes those that follow it at once.
+    fn poll(&self, consumer: &BaseConsumer<Context>) -> Result<Batch, String> {
+        let (mut batch, mut wait) = (Batch::default(), POLL);
+        let mut topic: Arc<str> = Arc::from("");
+        let settings = Arc::clone(&self.current.read());
+        while batch.records < BATCH_RECORDS_MAX && batch.bytes < BATCH_BYTES_MAX {
+            let polled = consumer.poll(std::mem::take(&mut wait));
+            if let Some(reason) = consumer.context().broken.lock().take() {
+                return Err(reason);
+            }
+            match polled {
+                None => break,
+                Some(Ok(record)) => {
+                    if *topic != *record.topic() {
+                        topic = record.topic().into();
+                    }
+                    self.add(&mut batch, &record, Position(Arc::clone(&topic), record.partition(), record.offset()), &settings);
+                }
+                Some(Err(error @ KafkaError::MessageConsumptionFatal(_))) => return Err(error.to_string()),
+                // `Context::error` has seen it.
+                Some(Err(_)) => break,
+            }
+        }
+        self.counters.update(|counts| counts.taken += batch.records);
+        Ok(batch)
+    }
+
+    fn add(&self, batch: &mut Batch, record: &BorrowedMessage<'_>, position: Position, settings: &KafkaSettings) {
+        let fields = Fields::new(record.topic(), record.key(), record.payload().unwrap_or_default());
+        // With the origin of a mapping that writes to this topic, that mapping does not get the message.
+        let writer = settings.writers_of(&self.mapping.cluster, record.topic()).next();
+        let origin = origin(&connector_name(writer.map_or(&self.mapping.id, |writer| &writer.id)));
+        for message in self.mapping.conversion.apply(&fields, self.user_properties(record), clock::wall_ms()) {
+            match message {
+                Ok(message) => {
+                    batch.bytes += message.size_bytes();
+                    batch.messages.push((Message { origin: origin.clone(), ..message }, position.clone()));
+                }
+                Err(skip) => self.skip(&position, skip.label(), &skip.to_string()),
+            }
+        }
+        batch.records += 1;
+        batch.offsets.insert((position.0, position.1), position.2 + 1);
+    }
+
+    fn user_properties(&self, record: &BorrowedMessage<'_>) -> UserProperties {
+        let Some(headers) = record.headers() else { return UserProperties::new() };
+        let property = |index| {
+            // rdkafka panics on a header name that is not UTF-8, and has no other way to read one.
+            let header = catch_unwind(AssertUnwindSafe(|| headers.try_get(index))).ok()??;
+            Some((conversion::string(header.key.as_bytes())?, conversion::string(header.value?)?))
+        };
+        let counted = |index| {
+            let found = property(index);
+            if found.is_none() {
+                self.counters.skip("invalid_header");
+            }
+            found
+        };
+        (0..headers.count()).filter_map(counted).collect()
+    }
+
+    /// Publishes until every message is stored or skipped. Returns false if the mapping stops first.
+    fn store(&mut self, publisher: &mut Publisher, mut messages: Vec<(Message, Position)>) -> Result<bool, String> {
+        let mut unavailable_since = None;
+        while !messages.is_empty() {
+            let publishing = publish_all(publisher, messages.iter().map(|(message, _)| message.clone()));
+            let stopped = async {
+                self.stop.cancelled().await;
+                tokio::time::sleep(STOP_WAIT).await;
+            };
+            let results = self.runtime.block_on(async {
+                tokio::select! {
+                    results = publishing => Some(results),
+                    () = stopped => None,
+                }
+            });
+            let Some(results) = results else { return Ok(false) };
+            let (mut results, mut stored, mut refusal) = (results.into_iter(), 0, None);
+            messages.retain(|(_, position)| match results.next() {
+                Some(Ok(())) => {
+                    stored += 1;
+                    false
+                }
+                Some(Err(PublishError::Invalid(reason))) => {
+                    self.skip(position, "refused", reason);
+                    false
+                }
+                Some(Err(error)) => {
+                    refusal.get_or_insert(error);
+                    true
+                }
+                None => true,
+            });
+            self.counters.update(|counts| counts.passed += stored);
+            self.reporter.delivered(stored);
+            let Some(refusal) = refusal else { continue };
+            if self.stop.is_cancelled() {
+                return Ok(false);
+            }
+            if refusal != PublishError::Unavailable {
+                unavailable_since = None;
+                self.report(Err(refusal.to_string()));
+            } else if unavailable_since.get_or_insert_with(Instant::now).elapsed() > UNAVAILABLE_MAX {
+                return Err(refusal.to_string());
+            }
+            self.pause(RETRY_PAUSE);
+            *publisher = self.client.publisher();
+        }
+        Ok(true)
+    }
+
+    fn skip(&self, Position(topic, partition, offset): &Position, label: &'static str, reason: &str) {
+        self.counters.skip(label);
+        self.reporter.rejected(&format!("topic {topic}, partition {partition}, offset {offset}: {reason}"));
+    }
+
+    fn report(&mut self, state: Result<(), String>) {
+        if self.reported.as_ref() != Some(&state) {
+            match &state {
+                Ok(()) => self.reporter.running(),
+                Err(reason) => self.reporter.failing(reason),
+            }
+            self.reported = Some(state);
+        }
+    }
+
+    fn pause(&self, duration: Duration) {
+        let deadline = Instant::now() + duration;
+        while !self.stop.is_cancelled() && Instant::now() < deadline {
+            std::thread::park_timeout(POLL);
+        }
+    }
+}
+
+struct Context {
+    health: Arc<Health>,
+    counters: Arc<Counters>,
+    starts: Arc<Starts>,
+    /// Why the consumer must be replaced before it delivers another record.
+    broken: Mutex<Option<String>>,
+    /// The last error that Kafka returned for the group or a fetch, which probes do not see.
+    refusal: Mutex<Option<(String, Instant)>>,
+}
+
+impl ClientContext for Context {
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
+        tracing::debug!(facility, "librdkafka: {message}");
+    }
+
+    fn stats(&self, statistics: Statistics) {
+        let partitions =
+            statistics.topics.values().flat_map(|topic| topic.partitions.values()).filter(|partition| partition.desired);
+        let lag = partitions
+            .filter_map(|partition| u64::try_from(partition.consumer_lag_stored).or(u64::try_from(partition.consumer_lag)).ok())
+            .sum();
+        self.counters.update(|counts| counts.lag = lag);
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        use RDKafkaErrorCode::{BadCompression, BadMessage, NotImplemented, UnknownTopicOrPartition};
+        match error.rdkafka_error_code() {
+            // The probe reports it.
+            Some(UnknownTopicOrPartition) => {}
+            // Kafka's own errors have positive codes.
+            Some(code) if code as i32 > 0 || matches!(code, BadCompression | BadMessage | NotImplemented) => {
+                *self.refusal.lock() = Some((reason.replace(char::is_control, " "), Instant::now()));
+            }
+            _ => self.health.note(&error, reason),
+        }
+    }
+}
+
+impl ConsumerContext for Context {
+    fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
+        let Rebalance::Assign(partitions) = rebalance else { return };
+        *self.refusal.lock() = None;
+        if let Err(error) = self.starts.commit(consumer, partitions) {
+            *self.broken.lock() = Some(format!("cannot commit the start offsets of the consumer group: {error}"));
+        }
+    }
+}
