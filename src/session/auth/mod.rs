@@ -152,6 +152,9 @@ impl Refusal {
     pub const METHOD: Self = Self { code: ReasonCode::BadAuthenticationMethod, reason: "authentication method is not supported" };
     /// Too many authentications are in progress.
     pub const BUSY: Self = Self { code: ReasonCode::ServerBusy, reason: "too many clients log in at this moment" };
+    /// A service that authentication depends on gives no usable answer.
+    pub const UNAVAILABLE: Self =
+        Self { code: ReasonCode::ServerUnavailable, reason: "the authentication service is unavailable, try again later" };
     /// The same login failed several times within seconds.
     pub const TOO_MANY_FAILURES: Self =
         Self { code: ReasonCode::ConnectionRateExceeded, reason: "too many failed logins, try again in a few seconds" };

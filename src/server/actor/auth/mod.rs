@@ -7,6 +7,7 @@ pub mod credentials_reload;
 pub mod decoy_key;
 pub mod jwt_reload;
 mod pool;
+pub mod remote;
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -19,7 +20,9 @@ use ahash::{AHashMap, RandomState};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox};
@@ -33,6 +36,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::native_metrics::LoginFailure;
 
 use pool::Pool;
+use remote::{RemoteAnswer, RemoteAuthenticator};
 
 /// Concurrent authentications. Further ones are refused with 0x89.
 const IN_PROGRESS_MAX: usize = 10_000;
@@ -47,6 +51,28 @@ static FAILED: RateLimited = RateLimited::new(Duration::from_secs(5));
 pub enum Reply {
     Now(Outcome),
     Later(Pin<Box<dyn Future<Output = Outcome>>>),
+}
+
+/// A `Reply` that can move between threads.
+enum Step {
+    Now(Outcome),
+    Later(BoxFuture<'static, Outcome>),
+}
+
+impl Step {
+    async fn outcome(self) -> Outcome {
+        match self {
+            Self::Now(outcome) => outcome,
+            Self::Later(outcome) => outcome.await,
+        }
+    }
+
+    fn into_reply(self) -> Reply {
+        match self {
+            Self::Now(outcome) => Reply::Now(outcome),
+            Self::Later(outcome) => Reply::Later(outcome),
+        }
+    }
 }
 
 /// A verdict, and the exchange state if authentication continues.
@@ -75,6 +101,8 @@ struct Subject {
 
 /// Authenticates clients. A node has one if it has authenticators.
 pub struct AuthService {
+    /// Asked in order, before the chain.
+    remotes: Vec<Arc<dyn RemoteAuthenticator>>,
     chain: Arc<Chain>,
     pool: Pool,
     in_progress: AtomicUsize,
@@ -86,11 +114,14 @@ pub struct AuthService {
     rbac: Option<FileRbac>,
     /// The connections to notify after a reload of `rbac`.
     watchers: Mutex<AHashMap<u64, ClientMailbox>>,
+    /// The number of reloads of `rbac`, for callers that are not MQTT connections.
+    reloads: watch::Sender<u64>,
 }
 
 impl AuthService {
     pub fn new(chain: Chain, metrics: Arc<Metrics>) -> std::io::Result<Self> {
         Ok(Self {
+            remotes: Vec::new(),
             chain: Arc::new(chain),
             pool: Pool::start()?,
             in_progress: AtomicUsize::new(0),
@@ -100,6 +131,7 @@ impl AuthService {
             events: EventLog::default(),
             rbac: None,
             watchers: Mutex::default(),
+            reloads: watch::Sender::new(0),
         })
     }
 
@@ -117,6 +149,33 @@ impl AuthService {
         self
     }
 
+    /// Sets the authenticators that are asked, in order, before the chain.
+    #[must_use]
+    pub fn with_remotes(mut self, remotes: Vec<Arc<dyn RemoteAuthenticator>>) -> Self {
+        self.remotes = remotes;
+        self
+    }
+
+    /// Follows the number of reloads of the credentials.
+    pub(crate) fn reloads(&self) -> watch::Receiver<u64> {
+        self.reloads.subscribe()
+    }
+
+    /// Whether clients send their token as the user name.
+    pub(crate) fn takes_token_as_user_name(&self) -> bool {
+        self.chain.user_name_is_secret()
+    }
+
+    /// Authenticates credentials that need only one step.
+    pub(crate) async fn verify(self: &Arc<Self>, request: Request, address: Option<IpAddr>) -> Result<Arc<Principal>, Refusal> {
+        let login = self.open(&request, address).ok_or(Refusal::BUSY)?;
+        match login.first_step(request).outcome().await.verdict {
+            Verdict::Accept { principal, .. } => Ok(principal),
+            Verdict::Refuse(refusal) => Err(refusal),
+            Verdict::Continue { .. } => Err(Refusal::METHOD),
+        }
+    }
+
     /// Notifies a connection after each reload of the credentials, until `unwatch`.
     pub(crate) fn watch(&self, connection: u64, mailbox: ClientMailbox) {
         if self.rbac.is_some() {
@@ -132,6 +191,7 @@ impl AuthService {
 
     /// Makes all connections check their permissions, which they do whenever their timer fires.
     fn notify_watchers(&self) {
+        self.reloads.send_modify(|reloads| *reloads += 1);
         let mailboxes: Vec<ClientMailbox> = self.watchers.lock().values().cloned().collect();
         mailboxes.iter().for_each(|mailbox| mailbox.post(ClientItem::Timeout));
     }
@@ -183,7 +243,8 @@ impl AuthService {
     /// Records a refusal, and returns how long to delay the response.
     fn refused(&self, subject: &Subject, refusal: Refusal) -> Duration {
         self.metrics.own.login_failed(LoginFailure::of(refusal.code));
-        if refusal == Refusal::BUSY {
+        // Neither is the client's fault.
+        if refusal == Refusal::BUSY || refusal == Refusal::UNAVAILABLE {
             return Duration::ZERO;
         }
         self.record(subject, refusal.reason);
@@ -197,25 +258,25 @@ impl AuthService {
 impl Login {
     /// Starts to authenticate a CONNECT or a re-authentication.
     pub fn begin(&mut self, request: Request) -> Reply {
-        let service = Arc::clone(&self.service);
-        let blocked = self.subject.user_key.is_some_and(|user| service.failures.lock().is_blocked(user, clock::now().mono_ms));
-        if blocked {
-            return self.reply(Answer::Decided(Verdict::Refuse(Refusal::TOO_MANY_FAILURES)));
+        self.first_step(request).into_reply()
+    }
+
+    fn first_step(&self, request: Request) -> Step {
+        let Self { service, subject, .. } = self;
+        if subject.user_key.is_some_and(|user| service.failures.lock().is_blocked(user, clock::now().mono_ms)) {
+            return step(service, subject, Answer::Decided(Verdict::Refuse(Refusal::TOO_MANY_FAILURES)));
         }
-        let answer = service.chain.begin(&Arc::new(request), nonce);
-        self.reply(answer)
+        ask(service, subject, &Arc::new(request), 0)
     }
 
     /// Continues with the client's next step.
     pub fn further(&mut self, data: Option<&Bytes>) -> Reply {
-        match self.exchange.take() {
-            Some(exchange) => {
-                let answer = exchange.step(data);
-                self.reply(answer)
-            }
+        let answer = match self.exchange.take() {
+            Some(exchange) => exchange.step(data),
             // The machine asks for another step only after `Verdict::Continue`.
-            None => self.reply(Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS))),
-        }
+            None => Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS)),
+        };
+        step(&self.service, &self.subject, answer).into_reply()
     }
 
     /// Stores the exchange state for the client's next step.
@@ -244,31 +305,51 @@ impl Login {
     pub fn ip(&self) -> Option<&str> {
         self.subject.address.as_deref()
     }
+}
 
-    fn reply(&self, answer: Answer) -> Reply {
-        let (service, subject) = (Arc::clone(&self.service), self.subject.clone());
-        match answer {
-            Answer::Compute(computation) => match service.pool.run(computation) {
-                Some(computed) => Reply::Later(Box::pin(async move {
-                    let answer = computed.await.unwrap_or(Answer::Decided(Verdict::Refuse(Refusal::BUSY)));
-                    let (outcome, wait) = conclude(&service, &subject, answer);
-                    delay(wait).await;
-                    outcome
-                })),
-                None => Reply::Now(conclude(&service, &subject, Answer::Decided(Verdict::Refuse(Refusal::BUSY))).0),
-            },
-            answer => {
-                let (outcome, wait) = conclude(&service, &subject, answer);
-                if wait.is_zero() {
-                    return Reply::Now(outcome);
-                }
-                Reply::Later(Box::pin(async move {
-                    delay(wait).await;
-                    outcome
-                }))
+/// Asks the remote authenticators from index `from` on, and then the chain.
+fn ask(service: &Arc<AuthService>, subject: &Subject, request: &Arc<Request>, from: usize) -> Step {
+    for (index, remote) in service.remotes.iter().enumerate().skip(from) {
+        match remote.begin(request, subject.address.as_deref()) {
+            RemoteAnswer::Now(None) => {}
+            RemoteAnswer::Now(Some(verdict)) => return step(service, subject, Answer::Decided(verdict)),
+            RemoteAnswer::Later(verdict) => {
+                let (service, subject, request) = (Arc::clone(service), subject.clone(), Arc::clone(request));
+                return Step::Later(Box::pin(async move {
+                    let next = match verdict.await {
+                        Some(verdict) => step(&service, &subject, Answer::Decided(verdict)),
+                        None => ask(&service, &subject, &request, index + 1),
+                    };
+                    next.outcome().await
+                }));
             }
         }
     }
+    step(service, subject, service.chain.begin(request, nonce))
+}
+
+/// Runs an answer's computation, if it has one, and delays a refusal.
+fn step(service: &Arc<AuthService>, subject: &Subject, answer: Answer) -> Step {
+    let Answer::Compute(computation) = answer else {
+        let (outcome, wait) = conclude(service, subject, answer);
+        if wait.is_zero() {
+            return Step::Now(outcome);
+        }
+        return Step::Later(Box::pin(async move {
+            delay(wait).await;
+            outcome
+        }));
+    };
+    let Some(computed) = service.pool.run(computation) else {
+        return Step::Now(conclude(service, subject, Answer::Decided(Verdict::Refuse(Refusal::BUSY))).0);
+    };
+    let (service, subject) = (Arc::clone(service), subject.clone());
+    Step::Later(Box::pin(async move {
+        let answer = computed.await.unwrap_or(Answer::Decided(Verdict::Refuse(Refusal::BUSY)));
+        let (outcome, wait) = conclude(&service, &subject, answer);
+        delay(wait).await;
+        outcome
+    }))
 }
 
 async fn delay(wait: Duration) {
