@@ -55,6 +55,7 @@ pub use protocol::ids::node_id;
 pub use protocol::peer_message::{self, PeerMessage, QueueReading, StreamPosition};
 pub use protocol::version::Protocol;
 pub use settings::{ClusterSettings, Dns};
+pub use shard::channel_watch::{ChannelWatch, ChannelWatchers};
 pub use shard::submit::PublishSequence;
 pub use status::{ClusterStatus, GroupStatus, Loss, MemberStatus, Quorum};
 

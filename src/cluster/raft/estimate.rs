@@ -32,6 +32,7 @@ pub fn command_bytes(command: &Command) -> usize {
             Command::Receive { client, message, .. } => client.len() + message.size_bytes(),
             Command::QueueRetained(page) => page.size_bytes(),
             Command::Consumer(command) => command.size_bytes(),
+            Command::Channel(command) => command.size_bytes(),
             Command::Retain { message } => message.size_bytes(),
             Command::Acknowledge { client, steps, .. } => client.len() + steps.len() * 16,
             Command::AcknowledgeShared { group, steps } => group_bytes(group) + steps.len() * 16,

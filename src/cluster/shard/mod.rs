@@ -1,5 +1,6 @@
 //! A shard on this node: its state machine, the events it produces, and its submitter.
 
+pub mod channel_watch;
 pub mod clock;
 pub mod meta;
 pub mod submit;
@@ -24,6 +25,7 @@ use crate::telemetry::rate_limited::RateLimited;
 use crate::visibility::Visibility;
 use crate::warn_limited;
 
+use channel_watch::ChannelWatchers;
 use clock::ShardClock;
 use submit::Submitter;
 
@@ -42,6 +44,7 @@ pub struct Shard {
     pub state: RwLock<State>,
     pub submitter: Arc<Submitter>,
     pub clock: Arc<ShardClock>,
+    pub channel_watchers: Arc<ChannelWatchers>,
     /// Results that are applied but not yet published.
     unpublished: Mutex<Unpublished>,
     leads: AtomicBool,
@@ -137,6 +140,7 @@ impl Shard {
             state: RwLock::new(state),
             submitter: Arc::new(Submitter::new(id, node, incarnation)),
             clock,
+            channel_watchers: Arc::default(),
             unpublished: Mutex::default(),
             leads: AtomicBool::new(false),
             hooks,
@@ -233,12 +237,13 @@ impl Machine for Shard {
     }
 
     fn publish(&self) -> io::Result<()> {
-        let filling = {
+        let (filling, channels) = {
             let mut state = self.state.write();
             check_intact(&state)?;
             self.copy_byte_counts(&state);
-            state.take_nearly_full()
+            (state.take_nearly_full(), state.take_changed_channels())
         };
+        self.channel_watchers.wake(&channels);
         // All nodes see this, but only the leader logs it.
         if let Some(owner) = filling.filter(|_| self.leads()) {
             warn_limited!(NEARLY_FULL, %owner, "a queue has reached 80 % of its limit; messages will be dropped when it is full");
@@ -273,6 +278,7 @@ impl Machine for Shard {
         self.clock.follow(present.last_at_ms());
         self.hooks.shard_loaded(self.id, &present);
         drop(present);
+        self.channel_watchers.wake_all();
         self.publish()
     }
 }

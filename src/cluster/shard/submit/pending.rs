@@ -489,6 +489,7 @@ impl Sent {
 
 fn is_acknowledgement(command: &Command) -> bool {
     matches!(command, Command::Acknowledge { .. } | Command::AcknowledgeShared { .. } | Command::Consumer(_))
+        || matches!(command, Command::Channel(command) if command.is_of_consumer())
 }
 
 /// The publisher whose message order a command must keep.
@@ -497,6 +498,7 @@ fn publisher(command: &Command) -> Option<ByteString> {
         Command::Enqueue { message, .. } | Command::Retain { message } => message.publisher().cloned(),
         Command::Receive { client, .. } => Some(client.clone()),
         Command::Whole { command, .. } => publisher(command),
+        Command::Channel(command) => command.adds_to().cloned(),
         _ => None,
     }
 }
