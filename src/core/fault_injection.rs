@@ -44,14 +44,45 @@ impl InjectedFault {
     ];
 }
 
+/// A bug in KubeMQ's channels that the simulator must detect. `InjectedFault` is released, and
+/// cannot gain variants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ChannelFault {
+    /// The messages that a dead node had leased are deleted.
+    DeadNodeLosesMessages,
+    /// A node's death also ends the leases of the other nodes.
+    LiveLeasesEnded,
+    /// A message that is acknowledged at its second delivery returns to the queue.
+    AcknowledgedComesAgain,
+    /// A subscription skips an event after a page from disk.
+    CursorSkips,
+    /// A subscription repeats an event after a page from disk.
+    CursorRepeats,
+    /// A message is written to disk without its tags.
+    TagsNotStored,
+}
+
+impl ChannelFault {
+    pub const ALL: &[Self] = &[
+        Self::DeadNodeLosesMessages,
+        Self::LiveLeasesEnded,
+        Self::AcknowledgedComesAgain,
+        Self::CursorSkips,
+        Self::CursorRepeats,
+        Self::TagsNotStored,
+    ];
+}
+
 #[cfg(feature = "sim")]
 mod enabled {
     use std::cell::Cell;
 
-    use super::InjectedFault;
+    use super::{ChannelFault, InjectedFault};
 
     thread_local! {
         static INJECTED: Cell<Option<InjectedFault>> = const { Cell::new(None) };
+        static IN_CHANNELS: Cell<Option<ChannelFault>> = const { Cell::new(None) };
     }
 
     /// Sets or clears the fault that is active on this thread.
@@ -62,13 +93,28 @@ mod enabled {
     pub fn is_injected(fault: InjectedFault) -> bool {
         INJECTED.get() == Some(fault)
     }
+
+    /// Sets or clears the channel fault that is active on this thread.
+    pub fn inject_channel_fault(fault: Option<ChannelFault>) {
+        IN_CHANNELS.set(fault);
+    }
+
+    pub fn is_channel_fault(fault: ChannelFault) -> bool {
+        IN_CHANNELS.get() == Some(fault)
+    }
 }
 
 #[cfg(feature = "sim")]
-pub use enabled::{inject, is_injected};
+pub use enabled::{inject, inject_channel_fault, is_channel_fault, is_injected};
 
 /// Always false in a build without the simulator.
 #[cfg(not(feature = "sim"))]
 pub const fn is_injected(_: InjectedFault) -> bool {
+    false
+}
+
+/// Always false in a build without the simulator.
+#[cfg(not(feature = "sim"))]
+pub const fn is_channel_fault(_: ChannelFault) -> bool {
     false
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
+use super::channel::ChannelCommand;
 use super::consumer::{ConsumerAction, ConsumerCommand};
 use super::event::Position;
 use super::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
@@ -148,6 +149,8 @@ pub enum Command {
     QueueRetained(Box<RetainedPage>),
     /// Changes a durable consumer. Outcome: `Done` or `Stale`.
     Consumer(Box<ConsumerCommand>),
+    /// Changes a KubeMQ channel. Outcome: `Channel`.
+    Channel(Box<ChannelCommand>),
 }
 
 /// The content of `Command::Declare`.
@@ -188,6 +191,7 @@ impl Command {
             Self::Whole { command, .. } => command.since(),
             Self::QueueRetained(_) => RetainedPage::SINCE,
             Self::Consumer(_) => ConsumerCommand::SINCE,
+            Self::Channel(_) => ChannelCommand::SINCE,
             Self::Enqueue { targets, .. } => newest(targets.iter()),
             Self::Take(take) => newest(take.enqueue.iter().flat_map(|(_, targets)| targets)),
             Self::Declare(_) | Self::AssignSharedFrom { .. } => 3,
@@ -293,6 +297,7 @@ impl Command {
             | Self::ClockSkew { .. }
             | Self::SetLimits(_)
             | Self::ExpireUnheard { .. }
+            | Self::Channel(_)
             | Self::Kick { .. } => false,
         }
     }

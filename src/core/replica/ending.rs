@@ -74,6 +74,7 @@ impl State {
         }
         progress.dead_through = Some(incarnation);
         self.discard_upload(node, incarnation);
+        self.end_channel_holders(node, incarnation);
         let is_of_node = |at: ConnectionRef| at.node == node && at.incarnation <= incarnation;
         let of_node = self.sessions.unordered().filter(|session| session.connection.is_some_and(is_of_node));
         let mut clients: Vec<ByteString> = of_node.map(|session| session.client.clone()).collect();

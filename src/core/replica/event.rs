@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
+use super::channel::ChannelOutcome;
 use super::command::SubscriptionRecord;
 use super::ids::{ConnectionRef, Incarnation, NodeId};
 use crate::mqtt::packet::PacketId;
@@ -39,6 +40,7 @@ pub enum Outcome {
     Received {
         duplicate: bool,
     },
+    Channel(ChannelOutcome),
 }
 
 /// The result of a successful connect command.

@@ -8,6 +8,7 @@ use std::ops::Bound;
 use bytestring::ByteString;
 
 use super::apply::Scope;
+use super::channel::ChannelId;
 use super::record_key::QueueOwner;
 use super::session::Queue;
 use super::state::State;
@@ -23,6 +24,8 @@ pub(super) enum DueKey {
     Queue(QueueOwner),
     /// The retained message of a topic expires.
     Retained(ByteString),
+    /// A channel has work that is due.
+    Channel(ChannelId),
 }
 
 /// All due times of a shard.
@@ -92,10 +95,14 @@ impl State {
             && entries < batch.entries_max
             && let Some(Reverse((_, key, previous))) = due.pop()
         {
-            if bytes >= batch.bytes_max && matches!(key, DueKey::Queue(_)) {
+            let (step_entries, step_bytes) =
+                if let DueKey::Channel(id) = key { self.channel_step_cost(*id, now_ms) } else { (0, 0) };
+            if bytes >= batch.bytes_max && (matches!(key, DueKey::Queue(_)) || step_bytes > 0) {
                 break;
             }
             count += 1;
+            entries += step_entries;
+            bytes += if batch.is_heard { step_bytes } else { 0 };
             if let DueKey::Session(client) = key {
                 entries += self.sessions.get(client).map_or(0, |session| session.queue.entries.len());
             }
@@ -135,15 +142,21 @@ impl State {
 
     /// Handles up to `limit` due items. Unless `is_heard`, expired messages are only counted.
     pub(super) fn expire(&mut self, scope: &mut Scope, limit: u32, is_heard: bool) {
+        let mut channels = Vec::new();
         for _ in 0..limit {
-            let Some(key) = self.due.pop_due(scope.now_ms) else { return };
+            let Some(key) = self.due.pop_due(scope.now_ms) else { break };
             match key {
                 DueKey::Will(client) => self.publish_pending_will(scope, &client),
                 DueKey::Session(client) => self.remove_session(scope, &client),
                 DueKey::Queue(owner) => self.expire_queued(scope, owner, is_heard),
                 DueKey::Retained(topic) => self.remove_retained(&topic),
+                DueKey::Channel(id) => {
+                    self.step_channel(scope, id, is_heard);
+                    channels.push(id);
+                }
             }
         }
+        self.reschedule_channels(&channels);
     }
 
     /// Removes the queue's earliest expiring message. The caller has already popped the queue's

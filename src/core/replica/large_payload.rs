@@ -64,6 +64,9 @@ impl State {
                 *message = with_payload(message, payload.clone());
             }
         }
+        if let Command::Channel(command) = &mut command {
+            command.set_body(payload);
+        }
         if let Command::Enqueue { message, targets } = &mut command {
             // Subscriptions may have changed during the upload.
             targets.retain(|target| self.still_subscribed(target, message));
@@ -98,6 +101,11 @@ pub enum Cut {
 
 /// Separates a large payload from a command. Several of the command's messages may share it.
 pub fn cut(mut command: Command) -> Cut {
+    if let Command::Channel(inner) = &mut command
+        && let Some(body) = inner.take_large_body()
+    {
+        return Cut::Large { command: Command::Whole { command: Box::new(command), cut: Vec::new() }, body };
+    }
     let messages = messages_mut(&mut command);
     let Some(body) = payload_to_upload(&messages) else { return Cut::Small(command) };
     let mut cut = Vec::new();
@@ -157,6 +165,7 @@ pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
         | Command::SetLimits(_)
         | Command::Consumer(_)
         | Command::ExpireUnheard { .. }
+        | Command::Channel(_)
         | Command::Whole { .. } => Vec::new(),
     }
 }

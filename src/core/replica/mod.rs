@@ -8,6 +8,7 @@
 
 mod apply;
 mod assigned;
+pub mod channel;
 pub mod command;
 mod connect;
 pub mod consumer;

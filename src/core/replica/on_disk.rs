@@ -91,6 +91,10 @@ impl DiskReader {
         Self { records, loaded, budget: Budget::new(resident_bytes_max), fetched, exceeded_at_ms: Arc::default() }
     }
 
+    pub(super) fn records(&self) -> &dyn StoredRecords {
+        &*self.records
+    }
+
     pub(super) fn get(&self, key: &RecordKey) -> Result<Vec<u8>, ReadError> {
         let key = key.encode();
         self.records.get(&key)?.ok_or_else(|| missing(&key))
@@ -323,6 +327,7 @@ impl State {
             }
         }
         self.payloads.evict();
+        self.channels.written();
     }
 
     /// The message of an entry that was taken out of its queue.

@@ -15,6 +15,7 @@ use bytestring::ByteString;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::channel::ChannelRecord;
 use super::command::SubscriptionRecord;
 use super::event::OutboxEvent;
 use super::expiry::DueKey;
@@ -113,7 +114,7 @@ impl DirtyRecords {
 
     /// Marks a deleted record.
     pub(super) fn gone(&mut self, key: RecordKey) {
-        self.entries_gone += usize::from(matches!(key, RecordKey::Entry(..)));
+        self.entries_gone += usize::from(matches!(key, RecordKey::Entry(..) | RecordKey::Channel(ChannelRecord::Message(..))));
         match self.keys.entry(key) {
             Entry::Occupied(known) if *known.get() == Written::Never => {
                 known.remove();
@@ -234,7 +235,8 @@ impl State {
                 .chain(group_entries)
                 .chain(declared)
                 .chain(retained)
-                .chain(outbox),
+                .chain(outbox)
+                .chain(self.channel_records()),
         )
     }
 
@@ -251,6 +253,7 @@ impl State {
             RecordKey::ClockSkew(node) => {
                 self.clock_skews.insert(node, decode(key, value)?);
             }
+            RecordKey::Channel(record) => self.load_channel_record(record, key, value)?,
             RecordKey::Limits => self.limits = Some(decode(key, value)?),
             RecordKey::Session(client) => {
                 let session: Session = decode(key, value)?;
@@ -365,6 +368,7 @@ impl State {
         for message in self.retained.iter() {
             self.due.change(None, message.expires_at_ms(), || DueKey::Retained(message.topic.clone()));
         }
+        self.finish_loading_channels();
     }
 
     fn owner(&mut self, key: &[u8], client: &ByteString) -> Result<&mut Session, RecordError> {
@@ -382,6 +386,7 @@ impl State {
                 Some([&[FORMAT][..], &bytes_total.to_be_bytes(), part].concat())
             }
             RecordKey::ClockSkew(node) => self.clock_skews.get(node).map(encode),
+            RecordKey::Channel(record) => self.channels.changed_value(*record),
             RecordKey::Limits => self.limits.as_ref().map(encode),
             RecordKey::Session(client) => self.sessions.get(client).map(encode),
             RecordKey::QueueHead(client) => self.sessions.get(client).map(|session| encode(&session.queue_head)),
@@ -579,7 +584,7 @@ fn decode_fields<T: DeserializeOwned>(key: &[u8], fields: &[u8]) -> Result<T, Re
     }
 }
 
-fn damaged(key: &[u8], what: impl ToString) -> RecordError {
+pub(super) fn damaged(key: &[u8], what: impl ToString) -> RecordError {
     RecordError::Damaged { key: shown(key), what: what.to_string() }
 }
 

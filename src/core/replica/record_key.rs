@@ -6,6 +6,7 @@
 
 use bytestring::ByteString;
 
+use super::channel::ChannelRecord;
 use super::event::Position;
 use super::ids::NodeId;
 use super::payload_store::PayloadId;
@@ -45,6 +46,7 @@ pub(super) enum RecordKey {
     Declared(GroupId),
     Retained(ByteString),
     Outbox(Position),
+    Channel(ChannelRecord),
 }
 
 const HEAD: u8 = 0x01;
@@ -65,6 +67,7 @@ const GROUP_ENTRY: u8 = 0x21;
 const DECLARED: u8 = 0x22;
 const RETAINED: u8 = 0x30;
 const OUTBOX: u8 = 0x40;
+const CHANNEL: u8 = 0x50;
 
 /// Whether a key belongs to a queue entry.
 pub fn is_queue_entry(key: &[u8]) -> bool {
@@ -99,6 +102,7 @@ impl RecordKey {
             Self::Entry(QueueOwner::Group(GroupId { share, filter }), seq) => {
                 joined(GROUP_ENTRY, &[&length(share), share.as_ref(), filter.as_ref(), &seq.to_be_bytes()])
             }
+            Self::Channel(record) => record.encode(CHANNEL),
             Self::Retained(topic) => joined(RETAINED, &[topic.as_ref()]),
             Self::Outbox(Position { index, ordinal }) => joined(OUTBOX, &[&index.to_be_bytes(), &ordinal.to_be_bytes()]),
         }
@@ -149,6 +153,7 @@ impl RecordKey {
                 let (id, seq) = rest.split_last_chunk().ok_or(SHORT)?;
                 Self::Entry(QueueOwner::Group(group(id)?), u64::from_be_bytes(*seq))
             }
+            CHANNEL => Self::Channel(ChannelRecord::decode(rest).ok_or("the key of a channel's record is malformed")?),
             RETAINED => Self::Retained(name(rest)?),
             OUTBOX => {
                 let (index, ordinal) = rest.split_first_chunk().ok_or(SHORT)?;

@@ -113,6 +113,7 @@ impl State {
                 | RecordKey::PayloadPart(..)
                 | RecordKey::ClockSkew(_)
                 | RecordKey::Limits
+                | RecordKey::Channel(_)
                 | RecordKey::Session(_)
                 | RecordKey::QueueHead(_)
                 | RecordKey::Subscription(..)
@@ -195,10 +196,10 @@ impl State {
         self.slots().filter_map(|slot| self.payloads.id_of(slot)).chain(others).collect()
     }
 
-    /// The approximate bytes that the queues and the payload store take on disk, or will take after
-    /// the next write. A shared payload counts once. Replicas may differ slightly.
+    /// The approximate bytes that the queues, channels and payload store take on disk, or will take
+    /// after the next write. A shared payload counts once. Replicas may differ slightly.
     pub fn stored_bytes(&self) -> u64 {
-        self.payloads.stored_bytes()
+        self.payloads.stored_bytes() + self.channels.stored_bytes()
     }
 
     /// The number of payloads in the payload store, including unfinished uploads.

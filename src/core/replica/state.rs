@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
+use super::channel::ChannelTable;
 use super::event::{OutboxEvent, Position};
 use super::expiry::DueTimes;
 use super::ids::{Incarnation, NodeId, ShardId};
@@ -43,6 +44,7 @@ pub struct State {
     pub(super) retained_cursors: BTreeMap<ByteString, BTreeMap<ByteString, RetainedCursor>>,
     /// The byte limits of the sessions that are durable consumers.
     pub(super) consumers: BTreeMap<ByteString, u64>,
+    pub(super) channels: ChannelTable,
     pub(super) retained: RetainedTree,
     pub(super) outbox: VecDeque<(Position, Arc<OutboxEvent>)>,
     /// Payloads that are stored apart from the messages above.
@@ -120,6 +122,7 @@ impl State {
             assigned: BTreeMap::new(),
             retained_cursors: BTreeMap::new(),
             consumers: BTreeMap::new(),
+            channels: ChannelTable::default(),
             retained: RetainedTree::default(),
             outbox: VecDeque::new(),
             payloads: PayloadStore::default(),
@@ -309,9 +312,10 @@ impl State {
         self.connected.iter().map(|(of, count)| (of.0, (count - own(of)) as u64)).collect()
     }
 
-    /// The node incarnations with connections in this shard, used to find connections of dead
-    /// nodes.
+    /// The node incarnations with connections or channel leases in this shard, used to find those
+    /// of dead nodes.
     pub fn incarnations(&self) -> Vec<(NodeId, Incarnation)> {
-        self.connected.keys().copied().collect()
+        let holders = self.channels.holders().filter(|holder| !self.connected.contains_key(holder));
+        self.connected.keys().copied().chain(holders).collect()
     }
 }

@@ -1,0 +1,38 @@
+//! KubeMQ's channels, since cluster version 6.
+//!
+//! An events-store channel is an append-only log. A queue channel has leases, delays and receive
+//! counts. Channels of the other patterns store no messages and exist only to be listed.
+//!
+//! A message is written once, in a record that never changes, and then leaves memory. A channel
+//! keeps a small index entry for it. No command does work in proportion to a channel's size:
+//! retention, expiry and deletion proceed in steps of `Command::Expire`.
+
+mod apply;
+mod backup;
+mod command;
+mod group;
+mod key;
+mod log;
+mod maintenance;
+mod message;
+mod queue;
+mod read;
+mod record;
+mod table;
+#[cfg(test)]
+mod tests;
+mod transfer;
+
+pub use backup::{BackupChannel, BackupMessage, Exported, Exporter};
+pub use command::{Capacity, ChannelCommand, ChannelOutcome, HolderId, ReceiveCommand, Refusal, Retention, Settlement, Start};
+pub use group::{GroupTurn, MEMBERS_MAX};
+pub use key::{ChannelId, ChannelKey, Pattern};
+pub use log::PAGE_BYTES;
+pub use message::{Content, Delivery, Header, StoredMessage, Traffic};
+pub use queue::LEASE_MESSAGES_MAX;
+pub use read::{ChannelMessage, ChannelSummary, MessageRead, QueueHead};
+pub use table::ChangedChannels;
+pub use transfer::{AcceptCommand, PendingTransfer};
+
+pub(super) use record::ChannelRecord;
+pub(super) use table::ChannelTable;

@@ -1,0 +1,274 @@
+//! Read access to channels. Times in the results are on this node's wall clock.
+//!
+//! Messages are selected under the shard's lock, and read from disk afterwards (`MessageRead`).
+
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::command::{HolderId, Start};
+use super::key::{ChannelId, ChannelKey, Pattern};
+use super::message::{Content, Header, StoredMessage, Traffic};
+use super::queue::Entry;
+use super::record::ChannelRecord;
+use super::table::Channel;
+use crate::replica::ids::NodeId;
+use crate::replica::on_disk::{DiskReader, ReadError};
+use crate::replica::record::decode;
+use crate::replica::state::State;
+use crate::replica::time::shift;
+
+/// The most expired messages that a peek skips.
+const SKIPPED_MAX: usize = 65_536;
+
+/// The statistics of a channel.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ChannelSummary {
+    pub id: ChannelId,
+    pub key: ChannelKey,
+    pub last_activity_ms: u64,
+    pub traffic: Traffic,
+    /// The messages that it holds now.
+    pub messages: u64,
+    pub bytes: u64,
+    /// Of the oldest stored or waiting message; 0 if there is none.
+    pub first_sequence: u64,
+    /// The last sequence that was assigned.
+    pub last_sequence: u64,
+    pub waiting: u64,
+    pub delayed: u64,
+    pub leased: u64,
+    pub expired: u64,
+    pub discarded: u64,
+    /// Leases, and members of groups.
+    pub holders: u64,
+}
+
+/// What a receiver needs to know before it submits `Receive`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QueueHead {
+    pub id: ChannelId,
+    pub waiting: usize,
+    /// Messages have expired since the last `Receive`.
+    pub has_expired: bool,
+    /// The node whose receivers should be served next, if any has asked in vain.
+    pub next_node: Option<NodeId>,
+}
+
+/// Messages of one channel, some of which may be only on disk.
+#[derive(Debug, Clone)]
+pub struct MessageRead {
+    channel: ChannelId,
+    disk: Option<DiskReader>,
+    to_local_ms: i64,
+    wanted: Vec<Wanted>,
+}
+
+#[derive(Debug, Clone)]
+struct Wanted {
+    number: u64,
+    sequence: u64,
+    receives: u32,
+    stored: Option<Arc<StoredMessage>>,
+}
+
+/// A message that was read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChannelMessage {
+    pub sequence: u64,
+    pub receives: u32,
+    stored: Arc<StoredMessage>,
+    to_local_ms: i64,
+}
+
+impl ChannelMessage {
+    pub fn content(&self) -> &Arc<Content> {
+        &self.stored.content
+    }
+
+    /// The header, whose times are in shard time.
+    pub fn header(&self) -> &Header {
+        &self.stored.header
+    }
+
+    pub fn at_ms(&self) -> u64 {
+        self.local(self.header().at_ms)
+    }
+
+    /// 0 if it does not expire.
+    pub fn expires_at_ms(&self) -> u64 {
+        self.local(self.header().expires_at_ms)
+    }
+
+    /// 0 if it was not delayed.
+    pub fn delayed_to_ms(&self) -> u64 {
+        self.local(self.header().delayed_to_ms)
+    }
+
+    fn local(&self, at_ms: u64) -> u64 {
+        if at_ms == 0 { 0 } else { shift(at_ms, self.to_local_ms) }
+    }
+}
+
+impl MessageRead {
+    pub fn is_empty(&self) -> bool {
+        self.wanted.is_empty()
+    }
+
+    /// Whether `run` blocks on the disk.
+    pub fn needs_disk(&self) -> bool {
+        self.wanted.iter().any(|wanted| wanted.stored.is_none())
+    }
+
+    /// Reads the messages. Those that were deleted in the meantime are left out.
+    pub fn run(mut self) -> Result<Vec<ChannelMessage>, ReadError> {
+        if let Some(disk) = &self.disk {
+            let is_run = |a: &Wanted, b: &Wanted| a.stored.is_none() && b.stored.is_none() && a.number + 1 == b.number;
+            for run in self.wanted.chunk_by_mut(is_run) {
+                fill(disk, self.channel, run)?;
+            }
+        }
+        let to_local_ms = self.to_local_ms;
+        let message =
+            |Wanted { sequence, receives, stored, .. }| Some(ChannelMessage { sequence, receives, stored: stored?, to_local_ms });
+        Ok(self.wanted.into_iter().filter_map(message).collect())
+    }
+}
+
+/// Reads messages with consecutive numbers.
+fn fill(disk: &DiskReader, channel: ChannelId, run: &mut [Wanted]) -> Result<(), ReadError> {
+    let Some(first) = run.first().filter(|first| first.stored.is_none()).map(|first| first.number) else { return Ok(()) };
+    let key = |number| ChannelRecord::Message(channel, number).key();
+    let (first_key, last_key) = (key(first), key(first + run.len() as u64 - 1));
+    let mut failed = None;
+    let mut take = |key: &[u8], value: &[u8]| {
+        let at = key.last_chunk().and_then(|number| usize::try_from(u64::from_be_bytes(*number).checked_sub(first)?).ok());
+        match (decode(key, value), at.and_then(|at| run.get_mut(at))) {
+            (Ok(message), Some(wanted)) => wanted.stored = Some(Arc::new(message)),
+            (Ok(_), None) => {}
+            (Err(error), _) => failed = Some(ReadError(error.to_string())),
+        }
+        failed.is_none()
+    };
+    if first_key != last_key {
+        disk.records().range(&first_key, &last_key, &mut take)?;
+    } else if let Some(value) = disk.records().get(&first_key)? {
+        take(&first_key, &value);
+    }
+    failed.map_or(Ok(()), Err)
+}
+
+impl State {
+    pub fn channel_id(&self, key: &ChannelKey) -> Option<ChannelId> {
+        self.channels.by_key.get(key).copied()
+    }
+
+    pub fn channel_count(&self, pattern: Pattern) -> u32 {
+        self.channels.counts[pattern as usize]
+    }
+
+    /// The approximate memory that the channels and the indexes of their messages take.
+    pub fn channel_memory_bytes(&self) -> u64 {
+        self.channels.usage.memory_bytes
+    }
+
+    pub fn channel_summary(&self, key: &ChannelKey) -> Option<ChannelSummary> {
+        self.channels.find(key).map(|(id, channel)| self.summarize(id, channel))
+    }
+
+    /// The channels of a pattern in the order of their names, beginning after a name.
+    pub fn channels_after(&self, pattern: Pattern, after: Option<&ByteString>) -> impl Iterator<Item = &ChannelKey> {
+        let start = match after {
+            Some(name) => Bound::Excluded(ChannelKey::new(pattern, name.clone())),
+            None => Bound::Included(ChannelKey::new(pattern, ByteString::new())),
+        };
+        self.channels.by_key.range((start, Bound::Unbounded)).map(|(key, _)| key).take_while(move |key| key.pattern == pattern)
+    }
+
+    fn summarize(&self, id: ChannelId, channel: &Channel) -> ChannelSummary {
+        let Channel { head, log, queue, .. } = channel;
+        let first_stored = (log.len() > 0).then_some(head.first_sequence);
+        ChannelSummary {
+            id,
+            key: head.key.clone(),
+            last_activity_ms: shift(head.last_activity_ms, self.to_local_ms()),
+            traffic: head.traffic,
+            messages: channel.messages(),
+            bytes: channel.bytes(),
+            first_sequence: first_stored.or_else(|| queue.waiting.keys().next().copied()).unwrap_or(0),
+            last_sequence: head.next_sequence - 1,
+            waiting: queue.waiting.len() as u64,
+            delayed: queue.delayed.len() as u64,
+            leased: queue.leases.values().map(|lease| lease.entries.len() as u64).sum(),
+            expired: head.expired,
+            discarded: head.discarded,
+            holders: (queue.leases.len() + head.groups.values().map(|group| group.len()).sum::<usize>()) as u64,
+        }
+    }
+
+    /// A store and the sequence at which `start` is now.
+    pub fn store_position(&self, key: &ChannelKey, start: Start) -> Option<(ChannelId, u64)> {
+        let (id, channel) = self.channels.find(key)?;
+        Some((id, channel.log.position(&channel.head, start, self.head.last_at_ms)))
+    }
+
+    /// The first page of the stored events among `sequences`, and the sequence that follows it.
+    pub fn read_events(&self, id: ChannelId, sequences: Range<u64>) -> Option<(MessageRead, u64)> {
+        let channel = self.channels.get(id)?;
+        let page = channel.log.page(&channel.head, sequences);
+        let end = page.end;
+        Some((self.read_messages(id, page.map(|sequence| (sequence, sequence, 0))), end))
+    }
+
+    pub fn queue_head(&self, key: &ChannelKey) -> Option<QueueHead> {
+        let (id, Channel { head, queue, .. }) = self.channels.find(key)?;
+        let (has_expired, next_node) = (head.expired != head.expired_reported, queue.passed_over.front().copied());
+        Some(QueueHead { id, waiting: queue.waiting.len(), has_expired, next_node })
+    }
+
+    /// The first waiting messages of a queue that have not expired at `now_ms`, in shard time. The
+    /// first of them may exceed `bytes_max`.
+    pub fn peek_queue(&self, key: &ChannelKey, messages_max: usize, bytes_max: u64, now_ms: u64) -> Option<MessageRead> {
+        let (id, channel) = self.channels.find(key)?;
+        let scanned = channel.queue.waiting.values().take(messages_max.saturating_add(SKIPPED_MAX));
+        let mut bytes = 0;
+        let fits = |(at, entry): &(usize, &Entry)| {
+            bytes += u64::from(entry.bytes);
+            *at == 0 || bytes <= bytes_max
+        };
+        let entries = scanned.filter(|entry| !entry.is_expired(now_ms)).take(messages_max).enumerate().take_while(fits);
+        Some(self.read_entries(id, entries.map(|(_, entry)| entry)))
+    }
+
+    /// The sequences that a lease holds. `None` if it has ended or has another owner.
+    pub fn leased_sequences(&self, id: ChannelId, lease: HolderId, owner: u64) -> Option<impl Iterator<Item = u64>> {
+        Some(self.channels.get(id)?.queue.lease_of(lease, owner).ok()?.entries.iter().map(|entry| entry.sequence))
+    }
+
+    /// The messages that a lease holds.
+    pub fn read_lease(&self, id: ChannelId, lease: HolderId) -> Option<MessageRead> {
+        Some(self.read_entries(id, &self.channels.get(id)?.queue.leases.get(&lease)?.entries))
+    }
+
+    pub(super) fn read_entries<'a>(&self, id: ChannelId, entries: impl IntoIterator<Item = &'a Entry>) -> MessageRead {
+        self.read_messages(id, entries.into_iter().map(|entry| (entry.number, entry.sequence, entry.receives)))
+    }
+
+    fn read_messages(&self, channel: ChannelId, messages: impl Iterator<Item = (u64, u64, u32)>) -> MessageRead {
+        let unwritten = &self.channels.unwritten.messages;
+        let wanted = |(number, sequence, receives)| Wanted {
+            number,
+            sequence,
+            receives,
+            stored: unwritten.get(&(channel, number)).cloned(),
+        };
+        let mut read =
+            MessageRead { channel, disk: None, to_local_ms: self.to_local_ms(), wanted: messages.map(wanted).collect() };
+        if read.needs_disk() {
+            read.disk = self.disk.clone();
+        }
+        read
+    }
+}

@@ -1,0 +1,288 @@
+//! The records of channels. Their keys sort in the order in which they must be loaded.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use ahash::RandomState;
+use bytestring::ByteString;
+use serde::{Deserialize, Serialize};
+
+use super::command::HolderId;
+use super::key::{ChannelId, Pattern};
+use super::message::{Content, StoredMessage};
+use super::queue::{Entry, Lease, LeaseTerms};
+use super::table::{Channel, ChannelHead, ChannelTable, Edit, Registry};
+use super::transfer::Transfer;
+use crate::fault_injection::{ChannelFault, is_channel_fault};
+use crate::replica::on_disk::ReadError;
+use crate::replica::record::{Record, RecordError, damaged, decode, encode};
+use crate::replica::record_key::RecordKey;
+use crate::replica::state::State;
+
+/// The key of a record, after the byte that `RecordKey` gives to all of these.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(in crate::replica) enum ChannelRecord {
+    Registry,
+    Head(ChannelId),
+    /// What happened to a queue message since it was stored. Most messages that wait have none.
+    Progress(ChannelId, u64),
+    Message(ChannelId, u64),
+}
+
+const REGISTRY: u8 = 1;
+const HEAD: u8 = 2;
+const PROGRESS: u8 = 3;
+const MESSAGE: u8 = 4;
+
+impl ChannelRecord {
+    pub(in crate::replica) fn encode(self, kind: u8) -> Vec<u8> {
+        let (tag, numbers) = match self {
+            Self::Registry => (REGISTRY, [None, None]),
+            Self::Head(id) => (HEAD, [Some(id), None]),
+            Self::Progress(id, number) => (PROGRESS, [Some(id), Some(number)]),
+            Self::Message(id, number) => (MESSAGE, [Some(id), Some(number)]),
+        };
+        let mut key = Vec::with_capacity(18);
+        key.extend_from_slice(&[kind, tag]);
+        numbers.into_iter().flatten().for_each(|number| key.extend_from_slice(&number.to_be_bytes()));
+        key
+    }
+
+    pub(in crate::replica) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (tag, rest) = bytes.split_first()?;
+        match (*tag, rest.as_chunks::<8>()) {
+            (REGISTRY, ([], [])) => Some(Self::Registry),
+            (HEAD, ([id], [])) => Some(Self::Head(u64::from_be_bytes(*id))),
+            (PROGRESS, ([id, number], [])) => Some(Self::Progress(u64::from_be_bytes(*id), u64::from_be_bytes(*number))),
+            (MESSAGE, ([id, number], [])) => Some(Self::Message(u64::from_be_bytes(*id), u64::from_be_bytes(*number))),
+            _ => None,
+        }
+    }
+
+    pub(super) fn key(self) -> Vec<u8> {
+        RecordKey::from(self).encode()
+    }
+}
+
+impl From<ChannelRecord> for RecordKey {
+    fn from(record: ChannelRecord) -> Self {
+        Self::Channel(record)
+    }
+}
+
+/// The value of `ChannelRecord::Progress`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub sequence: u64,
+    pub receives: u32,
+    pub place: Place,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Place {
+    Waiting,
+    Leased(HolderId, LeaseTerms),
+    Lost,
+    InTransfer { number: u64, target: Option<ByteString> },
+}
+
+/// The values of the records that are not on disk yet, by channel and number. During loading,
+/// `progress` holds the records whose messages are yet to come.
+#[derive(Debug, Default)]
+pub(super) struct UnwrittenValues {
+    pub messages: HashMap<(ChannelId, u64), Arc<StoredMessage>, RandomState>,
+    progress: HashMap<(ChannelId, u64), Progress, RandomState>,
+}
+
+/// The capacity that the tables of `UnwrittenValues` keep after a write.
+const KEPT_CAPACITY: usize = 4096;
+
+impl Edit<'_> {
+    pub(super) fn write_message(&mut self, number: u64, message: StoredMessage) {
+        self.unwritten.messages.insert((self.id, number), Arc::new(message));
+        self.dirty.created(ChannelRecord::Message(self.id, number).into());
+    }
+
+    pub(super) fn delete_message(&mut self, number: u64) {
+        self.unwritten.messages.remove(&(self.id, number));
+        self.dirty.gone(ChannelRecord::Message(self.id, number).into());
+    }
+
+    pub(super) fn write_progress(&mut self, entry: &mut Entry, place: Place) {
+        let key = ChannelRecord::Progress(self.id, entry.number).into();
+        if std::mem::replace(&mut entry.has_progress, true) {
+            self.dirty.mark(key);
+        } else {
+            self.dirty.created(key);
+        }
+        self.unwritten.progress.insert((self.id, entry.number), entry.progress(place));
+    }
+
+    pub(super) fn delete_progress(&mut self, number: u64) {
+        self.unwritten.progress.remove(&(self.id, number));
+        self.dirty.gone(ChannelRecord::Progress(self.id, number).into());
+    }
+}
+
+impl Entry {
+    fn progress(&self, place: Place) -> Progress {
+        Progress { sequence: self.sequence, receives: self.receives, place }
+    }
+}
+
+impl ChannelTable {
+    /// The value of a record that has changed; `None` if it was deleted.
+    pub(in crate::replica) fn changed_value(&self, record: ChannelRecord) -> Option<Vec<u8>> {
+        match record {
+            ChannelRecord::Registry => Some(encode(&self.registry)),
+            ChannelRecord::Head(id) => self.by_id.get(&id).map(|channel| encode(&channel.head)),
+            ChannelRecord::Progress(id, number) => self.unwritten.progress.get(&(id, number)).map(encode),
+            ChannelRecord::Message(id, number) => {
+                self.unwritten.messages.get(&(id, number)).map(|message| encode_message(message))
+            }
+        }
+    }
+
+    /// Drops the values that are now on disk.
+    pub(in crate::replica) fn written(&mut self) {
+        let UnwrittenValues { messages, progress } = &mut self.unwritten;
+        messages.clear();
+        messages.shrink_to(KEPT_CAPACITY);
+        progress.clear();
+        progress.shrink_to(KEPT_CAPACITY);
+    }
+
+    /// All queue messages, with their places.
+    fn entries(&self) -> impl Iterator<Item = (ChannelId, &Entry, Place)> {
+        let queued = self.by_id.iter().flat_map(|(id, channel)| {
+            let queue = &channel.queue;
+            let waiting = queue.waiting.values().chain(queue.delayed.values()).map(|entry| (entry, Place::Waiting));
+            let leased = queue
+                .leases
+                .iter()
+                .flat_map(|(holder, lease)| lease.entries.iter().map(move |entry| (entry, Place::Leased(*holder, lease.terms))));
+            let lost = queue.lost.values().map(|entry| (entry, Place::Lost));
+            waiting.chain(leased).chain(lost).map(move |(entry, place)| (*id, entry, place))
+        });
+        queued.chain(self.transfers.iter().map(|(number, Transfer { channel, entry, target })| {
+            (*channel, entry, Place::InTransfer { number: *number, target: target.clone() })
+        }))
+    }
+
+    fn load_message(&mut self, (id, number): (ChannelId, u64), message: &StoredMessage) -> Result<(), &'static str> {
+        let Channel { head, log, queue, .. } = &mut **self.by_id.get_mut(&id).ok_or("its channel is missing")?;
+        if head.key.pattern == Pattern::Store {
+            if number.checked_sub(head.first_sequence) != Some(log.len()) {
+                return Err("an event before it is missing");
+            }
+            log.push(message.header.at_ms, message.content.indexed_bytes());
+            return Ok(());
+        }
+        let entry = Entry::new(number, &message.header, &message.content);
+        queue.count_in(&entry);
+        let Some(Progress { sequence, receives, place }) = self.unwritten.progress.remove(&(id, number)) else {
+            if entry.sequence == 0 {
+                queue.delayed.insert((message.header.delayed_to_ms, number), entry);
+            } else {
+                queue.push_waiting(entry);
+            }
+            return Ok(());
+        };
+        let entry = Entry { sequence, receives, has_progress: true, ..entry };
+        match place {
+            Place::Waiting => queue.push_waiting(entry),
+            Place::Leased(holder, terms) => {
+                queue.leases.entry(holder).or_insert_with(|| Lease::new(terms)).entries.push_back(entry)
+            }
+            Place::Lost => {
+                queue.lost.insert(number, entry);
+            }
+            Place::InTransfer { number, target } => {
+                self.transfers.insert(number, Transfer { channel: id, entry, target });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn encode_message(message: &StoredMessage) -> Vec<u8> {
+    if is_channel_fault(ChannelFault::TagsNotStored) {
+        let content = Arc::new(Content { tags: Vec::new(), ..Content::clone(&message.content) });
+        return encode(&StoredMessage { header: message.header.clone(), content });
+    }
+    encode(message)
+}
+
+impl State {
+    /// All records of channels, in an order that `load` accepts.
+    pub(in crate::replica) fn channel_records(&self) -> impl Iterator<Item = Record> + '_ {
+        let table = &self.channels;
+        let registry = (table.registry != Registry::default()).then(|| (ChannelRecord::Registry.key(), encode(&table.registry)));
+        let heads = table.by_id.iter().map(|(id, channel)| (ChannelRecord::Head(*id).key(), encode(&channel.head)));
+        let progress = table.entries().filter(|(_, entry, _)| entry.has_progress);
+        let progress =
+            progress.map(|(id, entry, place)| (ChannelRecord::Progress(id, entry.number).key(), encode(&entry.progress(place))));
+        let events = table.by_id.iter().flat_map(|(id, channel)| {
+            (0..channel.log.len()).map(move |at| ChannelRecord::Message(*id, channel.head.first_sequence + at))
+        });
+        let messages = events.chain(table.entries().map(|(id, entry, _)| ChannelRecord::Message(id, entry.number)));
+        let messages = messages.filter_map(move |record| {
+            Some((record.key(), table.changed_value(record).or_else(|| self.stored_value(&record.into()))?))
+        });
+        registry.into_iter().chain(heads).chain(progress).chain(messages)
+    }
+
+    pub(in crate::replica) fn load_channel_record(
+        &mut self,
+        record: ChannelRecord,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), RecordError> {
+        let table = &mut self.channels;
+        match record {
+            ChannelRecord::Registry => table.registry = decode(key, value)?,
+            ChannelRecord::Head(id) => {
+                let head: ChannelHead = decode(key, value)?;
+                if !(1..=head.next_sequence).contains(&head.first_sequence) || id > table.registry.last_channel {
+                    return Err(damaged(key, "its numbers are inconsistent"));
+                }
+                if !head.is_deleted {
+                    table.list(head.key.clone(), id);
+                }
+                table.by_id.insert(id, Channel::new(head));
+            }
+            ChannelRecord::Progress(id, number) => {
+                table.unwritten.progress.insert((id, number), decode(key, value)?);
+            }
+            ChannelRecord::Message(id, number) => {
+                let message: StoredMessage = decode(key, value)?;
+                table.load_message((id, number), &message).map_err(|what| damaged(key, what))?;
+                if self.disk.is_none() {
+                    table.unwritten.messages.insert((id, number), Arc::new(message));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Rebuilds the deadlines, which the caller has cleared, and checks that no message is missing.
+    pub(in crate::replica) fn finish_loading_channels(&mut self) {
+        let ChannelTable { registry, by_id, unwritten, .. } = &mut self.channels;
+        let mut incomplete = unwritten.progress.keys().map(|(id, _)| *id).min();
+        for (id, channel) in by_id.iter_mut() {
+            let Channel { head, log, queue, due_ms, .. } = &mut **channel;
+            *due_ms = None;
+            queue.leases.values_mut().for_each(|lease| lease.entries.make_contiguous().sort_by_key(|entry| entry.sequence));
+            queue.orphan_leases(|holder| !registry.holders.contains(&(holder.node, holder.incarnation)));
+            if head.key.pattern == Pattern::Store && head.next_sequence - head.first_sequence != log.len() {
+                incomplete = Some(*id);
+            }
+        }
+        let ids: Vec<ChannelId> = by_id.keys().copied().collect();
+        self.reschedule_channels(&ids);
+        if let Some(id) = incomplete {
+            let name = self.channels.by_id.get(&id).map(|channel| channel.head.key.topic()).unwrap_or_default();
+            self.fail(ReadError(format!("a message of channel {id} ({name}) is missing")));
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! The limits that a node checks before it submits a command. The checks read the local replicas, so
+//! commands that are on their way can exceed them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use troupemq_cluster::PublishSequence;
+use troupemq_core::replica::ShardId;
+use troupemq_core::replica::channel::{ChannelCommand, ChannelKey, ChannelOutcome, Content, Pattern};
+use troupemq_server::actor::flow::disk_budget::{Charge, Retention};
+
+use super::{ChannelError, Channels, MESSAGE_BYTES_CEILING, Result};
+
+/// Until garbage is collected, a message is in the journal and in a table of both the log and the
+/// state.
+const WRITES: u64 = 4;
+/// The disk space and memory of a message, without its content.
+const OVERHEAD_BYTES: usize = 256;
+/// Delays an acknowledgement while disk space is used faster than it is sampled.
+const SLOW_DOWN: Duration = Duration::from_millis(100);
+/// The indexes of stored messages may take one of this many parts of the memory budget.
+const INDEX_BUDGET_PARTS: u64 = 4;
+
+/// Counts one open receive or subscription until it is dropped.
+pub(in crate::patterns) struct Waiting(Channels);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.0.waiting.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Counts a message until it is stored.
+struct Storing {
+    channels: Channels,
+    bytes: usize,
+}
+
+impl Drop for Storing {
+    fn drop(&mut self) {
+        self.channels.0.storing_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+impl Channels {
+    pub(in crate::patterns) fn admit_waiting(&self) -> Result<Waiting> {
+        let (before, max) = (self.0.waiting.fetch_add(1, Ordering::Relaxed), self.limits().waiting_max);
+        let waiting = Waiting(self.clone());
+        if before < max { Ok(waiting) } else { Err(ChannelError::TooManyWaiting(max)) }
+    }
+
+    /// Returns the channel's shard, and the `channels_max` for a command that may create it.
+    pub(in crate::patterns) fn admit_channel(&self, key: &ChannelKey) -> Result<(ShardId, u32)> {
+        let (shard, max) = (self.shard_of(key)?, self.limits().channels_max);
+        if self.read(shard, |state| state.channel_id(key).is_some())? {
+            return Ok((shard, max));
+        }
+        let in_shard_max = self.channels_max_in(shard, key.pattern)?;
+        if self.read(shard, |state| state.channel_count(key.pattern) >= in_shard_max && state.channel_id(key).is_none())? {
+            return Err(ChannelError::TooManyChannels(max));
+        }
+        self.check_index_memory()?;
+        Ok((shard, in_shard_max))
+    }
+
+    /// The limit on channels, less those of the other shards.
+    pub(super) fn channels_max_in(&self, shard: ShardId, pattern: Pattern) -> Result<u32> {
+        let mut others = (0..self.cluster()?.shards()).map(ShardId).filter(|other| *other != shard);
+        others.try_fold(self.limits().channels_max, |left, other| {
+            self.read(other, |state| left.saturating_sub(state.channel_count(pattern)))
+        })
+    }
+
+    /// Submits the command that stores a message, at the call. Resolves to the message's sequence
+    /// and its arrival time on this node's wall clock.
+    pub(in crate::patterns) fn store_message(
+        &self,
+        key: &ChannelKey,
+        content: Content,
+        sequence: Option<&Arc<PublishSequence>>,
+        command: &dyn Fn(Arc<Content>, u32) -> ChannelCommand,
+    ) -> Result<impl Future<Output = Result<(u64, u64)>> + Send + use<>> {
+        let (bytes, max) = (content.size_bytes(), self.limits().message_bytes_max.min(MESSAGE_BYTES_CEILING));
+        if bytes > max {
+            return Err(ChannelError::MessageTooLarge { bytes, max });
+        }
+        let (shard, channels_max) = self.admit_channel(key)?;
+        let (storing, charge) = self.admit_bytes(bytes + OVERHEAD_BYTES)?;
+        let submitted = self.submit(shard, command(Arc::new(content), channels_max), sequence);
+        Ok(async move {
+            let ChannelOutcome::Stored { sequence, at_ms } = submitted.await? else { return Err(ChannelError::OutcomeUnknown) };
+            let at_ms = at_ms.saturating_add_signed(storing.channels.skew_ms(shard).saturating_neg());
+            let should_slow = charge.should_slow;
+            drop((storing, charge));
+            if should_slow {
+                // Boxed, so that other messages do not carry a timer.
+                Box::pin(tokio::time::sleep(SLOW_DOWN)).await;
+            }
+            Ok((sequence, at_ms))
+        })
+    }
+
+    fn admit_bytes(&self, bytes: usize) -> Result<(Storing, Charge)> {
+        let node = &self.0.node;
+        self.check_index_memory()?;
+        if let Some(max) = node.resources().stored_max_bytes
+            && self.cluster()?.local_shards().iter().map(|shard| shard.stored_bytes()).sum::<u64>() + bytes as u64 > max
+        {
+            node.metrics.vitals.stored_limit_refusals_total.inc();
+            return Err(ChannelError::StorageFull("the limit on all stored messages is reached"));
+        }
+        let before = self.0.storing_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let storing = Storing { channels: self.clone(), bytes };
+        if before > node.resources().storing_bytes() {
+            return Err(ChannelError::Overloaded);
+        }
+        let Some(charge) = node.disk.admit(Retention::Stored, bytes as u64 * WRITES) else {
+            node.metrics.disk.refused_messages_total.inc();
+            return Err(ChannelError::StorageFull("a node has reached its disk reserve"));
+        };
+        Ok((storing, charge))
+    }
+
+    pub(super) fn check_index_memory(&self) -> Result<()> {
+        if self.0.is_index_full.load(Ordering::Relaxed) {
+            return Err(ChannelError::StorageFull("the index of stored messages has used up its share of the memory budget"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn sample_index_memory(&self) {
+        let Ok(cluster) = self.cluster() else { return };
+        let shards = (0..cluster.shards()).map(ShardId);
+        let bytes: u64 = shards.filter_map(|shard| cluster.read(shard, |state| state.channel_memory_bytes())).sum();
+        let max = self.0.node.resources().memory_budget_bytes / INDEX_BUDGET_PARTS;
+        self.0.is_index_full.store(bytes >= max, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,101 @@
+//! Submits channel commands, and reads the local replicas.
+
+use std::sync::Arc;
+
+use troupemq_cluster::blocking::blocking;
+use troupemq_cluster::{ChannelWatch, Cluster, PublishSequence};
+use troupemq_core::replica::channel::{ChannelCommand, ChannelKey, ChannelMessage, ChannelOutcome, HolderId, MessageRead};
+use troupemq_core::replica::{Outcome, ShardId, State};
+
+use super::{ChannelError, Channels, Result};
+
+impl Channels {
+    /// The cluster, if it supports channels.
+    pub(in crate::patterns) fn cluster(&self) -> Result<&Cluster> {
+        let cluster = self.0.node.cluster().ok_or(ChannelError::Unavailable)?;
+        if cluster.cluster_version() >= ChannelCommand::SINCE {
+            Ok(cluster)
+        } else if cluster.is_ready() {
+            Err(ChannelError::NotUpgraded)
+        } else {
+            Err(ChannelError::Unavailable)
+        }
+    }
+
+    pub(in crate::patterns) fn shard_of(&self, key: &ChannelKey) -> Result<ShardId> {
+        Ok(key.shard(self.cluster()?.shards()))
+    }
+
+    /// An id for a lease or a member, which is unique in the cluster.
+    pub(in crate::patterns) fn new_holder(&self) -> HolderId {
+        self.0.node.new_connection(0)
+    }
+
+    /// Submits at the call. The future may be dropped without withdrawing the command.
+    pub(in crate::patterns) fn submit(
+        &self,
+        shard: ShardId,
+        command: ChannelCommand,
+        sequence: Option<&Arc<PublishSequence>>,
+    ) -> impl Future<Output = Result<ChannelOutcome>> + Send + use<> {
+        let submitted = self.cluster().map(|cluster| cluster.submit_in_sequence(shard, command.into(), sequence));
+        let channels_max = self.limits().channels_max;
+        async move {
+            match submitted?.await? {
+                Outcome::Channel(ChannelOutcome::Refused(refusal)) => Err(ChannelError::of_refusal(refusal, channels_max)),
+                Outcome::Channel(outcome) => Ok(outcome),
+                // The upload of a large body was discarded.
+                _ => Err(ChannelError::Unavailable),
+            }
+        }
+    }
+
+    /// Submits a command that must take effect however long that takes, because it frees messages
+    /// for other receivers.
+    pub(in crate::patterns) fn submit_surely(&self, shard: ShardId, command: ChannelCommand) {
+        let Ok(cluster) = self.cluster() else { return };
+        if cluster.submit_nowait(shard, command.clone().into()).is_err() {
+            self.0.postponed.lock().push((shard, command));
+        }
+    }
+
+    pub(super) fn submit_postponed(&self) {
+        let postponed = std::mem::take(&mut *self.0.postponed.lock());
+        postponed.into_iter().for_each(|(shard, command)| self.submit_surely(shard, command));
+    }
+
+    /// Resolves when the local replica has everything that any node acknowledged before the call.
+    pub(in crate::patterns) async fn sync(&self, shard: ShardId) -> Result<()> {
+        match self.submit(shard, ChannelCommand::Sync, None).await {
+            Err(ChannelError::OutcomeUnknown) => Err(ChannelError::Unavailable),
+            other => other.map(drop),
+        }
+    }
+
+    pub(in crate::patterns) fn read<R>(&self, shard: ShardId, read: impl FnOnce(&State) -> R) -> Result<R> {
+        self.cluster()?.read(shard, read).ok_or(ChannelError::Unavailable)
+    }
+
+    pub(in crate::patterns) fn watch(&self, key: &ChannelKey) -> Result<ChannelWatch> {
+        let cluster = self.cluster()?;
+        let shard = cluster.local_shards().get(usize::from(key.shard(cluster.shards()).0));
+        Ok(shard.ok_or(ChannelError::Unavailable)?.channel_watchers.watch(key))
+    }
+
+    /// A shard's time minus this node's wall clock.
+    pub(in crate::patterns) fn skew_ms(&self, shard: ShardId) -> i64 {
+        let shard = self.0.node.cluster().and_then(|cluster| cluster.local_shards().get(usize::from(shard.0)));
+        shard.map_or(0, |shard| shard.clock.skew_ms())
+    }
+
+    /// Completes a read, on another thread if it needs the disk.
+    pub(in crate::patterns) async fn fetch(&self, read: MessageRead) -> Result<Vec<ChannelMessage>> {
+        let messages = if read.needs_disk() {
+            let _permit = self.0.reads.acquire().await;
+            blocking(move || read.run()).await.map_err(|_| ChannelError::Unavailable)?
+        } else {
+            read.run()
+        };
+        messages.map_err(|error| ChannelError::Unreadable(error.to_string()))
+    }
+}

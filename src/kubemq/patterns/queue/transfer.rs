@@ -1,0 +1,72 @@
+//! Carries dead letters and requeued messages to their queues. `replica::channel` describes the
+//! protocol, which moves each message exactly once however many nodes run it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use tokio::time::sleep;
+use troupemq_core::replica::channel::{ChannelCommand, ChannelKey, Pattern};
+use troupemq_core::replica::{ShardId, State};
+
+use crate::patterns::channels::{ChannelError, Channels, RETRY, Result};
+
+/// A follower does the work if nothing has moved for this long, because the leader may not serve
+/// KubeMQ.
+const FOLLOWER_WAIT: Duration = Duration::from_secs(1);
+
+/// Runs the transfers out of one shard.
+pub(in crate::patterns) async fn run_transfers(channels: &Channels, shard: ShardId) {
+    let mut is_helping = false;
+    loop {
+        match next_round(channels, shard, is_helping).await {
+            Ok(has_moved) => is_helping = has_moved,
+            Err(_) => {
+                is_helping = false;
+                sleep(RETRY).await;
+            }
+        }
+    }
+}
+
+/// Waits for transfers and moves one page, unless the leader does. Returns whether this node did.
+async fn next_round(channels: &Channels, shard: ShardId, is_helping: bool) -> Result<bool> {
+    let cluster = channels.cluster()?;
+    let local = cluster.local_shards().get(usize::from(shard.0)).ok_or(ChannelError::Unavailable)?;
+    if is_helping && channels.read(shard, State::first_transfer)?.is_none() {
+        return Ok(false);
+    }
+    local.channel_watchers.transfers().await;
+    if !is_helping && !local.leads() {
+        let first = channels.read(shard, State::first_transfer)?;
+        sleep(FOLLOWER_WAIT).await;
+        if channels.read(shard, State::first_transfer)? != first {
+            return Ok(false);
+        }
+    }
+    move_page(channels, shard).await.map(|()| true)
+}
+
+async fn move_page(channels: &Channels, source: ShardId) -> Result<()> {
+    let transfers = channels.read(source, State::pending_transfers)?;
+    let through = transfers.last().ok_or(ChannelError::NotFound)?.number;
+    let (mut accepted, mut submitted) = (BTreeMap::new(), Vec::new());
+    for transfer in transfers {
+        // A message is missing only if another node has completed its transfer.
+        let message = channels.fetch(transfer.read.clone()).await?.pop().ok_or(ChannelError::NotFound)?;
+        let mut accept = transfer.accept(&message);
+        let target = channels.shard_of(&ChannelKey::new(Pattern::Queues, accept.name.clone()))?;
+        let known = channels.read(target, |state| state.accepted_transfers(source))?;
+        let last = accepted.entry(target).or_insert(known);
+        if transfer.number <= *last {
+            continue;
+        }
+        accept.after = std::mem::replace(last, transfer.number);
+        if accept.expires_at_ms != 0 {
+            accept.expires_at_ms = accept.expires_at_ms.saturating_add_signed(channels.skew_ms(target));
+        }
+        submitted.push(channels.submit(target, ChannelCommand::Accept(accept), None));
+    }
+    try_join_all(submitted).await?;
+    channels.submit(source, ChannelCommand::Transferred { through }, None).await.map(drop)
+}
