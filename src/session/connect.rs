@@ -11,9 +11,10 @@ use super::peer::{PROTOCOL_MAX_PACKET_SIZE_BYTES, Peer};
 use super::settings::{RefuseConnections, SessionSettings};
 use super::will;
 use crate::auth::Principal;
+use crate::kubemq::{Destination, Grammar, Publication, Refusal};
 use crate::mqtt::codec::DecodeError;
 use crate::mqtt::packet::{Connack, ConnackProperties, Connect};
-use crate::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
+use crate::mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, topic_name};
 
 /// The parameters negotiated by CONNECT. They take effect once the registration succeeds.
 #[derive(Debug)]
@@ -64,6 +65,10 @@ pub(super) fn negotiate(
         keep_alive::negotiate(connect.keep_alive, connect.protocol, settings.keep_alive_policy)?;
 
     let mut connack = capabilities(settings);
+    if peer.kubemq {
+        // KubeMQ states these, although they are the defaults.
+        (connack.shared_subscription_available, connack.wildcard_subscription_available) = (Some(true), Some(true));
+    }
     connack.session_expiry_interval = (session_expiry_interval_s < requested_expiry_s).then_some(session_expiry_interval_s);
     connack.server_keep_alive = server_keep_alive;
     // [MQTT-3.1.3-7] [MQTT-3.2.2-16]
@@ -100,6 +105,31 @@ pub(super) fn negotiate(
         send_window: negotiated.send_window,
     };
     Ok((negotiated, registration))
+}
+
+/// Applies KubeMQ's topic grammar to a CONNECT, and gives its Will the canonical topic.
+pub(super) fn apply_grammar(grammar: Grammar, connect: &mut Connect) -> Result<(), Violation> {
+    if connect.protocol == ProtocolVersion::V3_1 || (grammar.requires_v5 && !connect.protocol.is_v5()) {
+        return Err(Violation::VersionRefused);
+    }
+    let Some(will) = &mut connect.will else { return Ok(()) };
+    let publication = Publication {
+        topic: &will.topic,
+        retain: will.retain,
+        response_topic: will.properties.response_topic.as_deref(),
+        user_properties: &will.properties.user_properties,
+    };
+    if !topic_name::is_valid(&will.topic) {
+        return Err(Violation::WillTopicInvalid);
+    }
+    match grammar.publish(publication, &connect.client_id, connect.protocol) {
+        Ok(Destination::Channel(_, topic)) => will.topic = topic,
+        // Nobody could receive these.
+        Ok(Destination::Reply) | Err(Refusal::RpcNeedsV5) => connect.will = None,
+        Err(Refusal::Retain) => return Err(Violation::WillRetainNotSupported),
+        Err(refusal) => return Err(Violation::WillGrammar(refusal)),
+    }
+    Ok(())
 }
 
 /// Refuses control characters and non-characters, if UTF-8 validation is on.

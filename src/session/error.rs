@@ -1,5 +1,6 @@
 //! The errors that end a connection, and the Reason Code for each.
 
+use crate::kubemq::Refusal;
 use crate::mqtt::{PublishRefusal, ReasonCode};
 
 /// A protocol violation or a refusal that ends the connection. MQTT 5 clients get the text as the
@@ -48,6 +49,10 @@ pub(super) enum Violation {
     NotAuthenticated(ReasonCode),
     #[error("the will may not be published")]
     WillNotAuthorized,
+    #[error("this listener does not support the protocol version")]
+    VersionRefused,
+    #[error("will: {0}")]
+    WillGrammar(Refusal),
     #[error("second CONNECT")]
     SecondConnect,
     #[error("packet type is not allowed from a client")]
@@ -127,6 +132,8 @@ impl Violation {
             // Mosquitto's "identifier rejected".
             Self::KeepAliveRefused => ReasonCode::ClientIdentifierNotValid,
             Self::Discouraged(_) => ReasonCode::MalformedPacket,
+            Self::VersionRefused => ReasonCode::UnsupportedProtocolVersion,
+            Self::WillGrammar(refusal) => refusal.publish_code(),
             Self::Moved => ReasonCode::ServerMoved,
             Self::WillTopicInvalid
             | Self::WillTopicTooLong

@@ -235,18 +235,24 @@ impl Connected {
 
     /// Stops input after a verdict that will end the connection, so that no later message is routed.
     fn note_verdict(&mut self, code: ReasonCode) {
-        self.inbound.has_fatal_verdict |= code == ReasonCode::NotAuthorized || (code.is_error() && !self.peer.protocol.is_v5());
+        self.inbound.has_fatal_verdict |= self.is_fatal_denial(code) || (code.is_error() && !self.peer.protocol.is_v5());
+    }
+
+    /// Whether the code is a denial that ends the connection. KubeMQ only refuses the message.
+    fn is_fatal_denial(&self, code: ReasonCode) -> bool {
+        code == ReasonCode::NotAuthorized && !self.peer.kubemq
     }
 
     /// Handles the routing result of a PUBLISH. For QoS 0 it is optional, and only a refusal has an
     /// effect.
     pub(super) fn publish_answered(&mut self, ticket: Ticket, code: ReasonCode, out: &mut Vec<Effect>) -> Result<(), Violation> {
+        let code = if self.peer.kubemq && code == ReasonCode::NoMatchingSubscribers { ReasonCode::Success } else { code };
         if self.inbound.set_verdict(ticket, code) {
             self.note_verdict(code);
             return self.send_ready_acks(out);
         }
         // QoS 0 has no acknowledgement to carry the refusal.
-        if code == ReasonCode::NotAuthorized && self.has_issued(ticket) {
+        if self.is_fatal_denial(code) && self.has_issued(ticket) {
             return Err(Violation::Refused(code));
         }
         Ok(())
@@ -279,7 +285,7 @@ impl Connected {
             if kind == Kind::Pubrec {
                 self.pubrec_sent(packet_id, code, out);
             }
-            if code == ReasonCode::NotAuthorized {
+            if self.is_fatal_denial(code) {
                 // Like HiveMQ, send the acknowledgement and then disconnect.
                 return Err(Violation::Refused(code));
             }
@@ -364,6 +370,10 @@ impl Connected {
         // Check the topic before an alias is bound to it [MQTT-3.3.2-2].
         if !publish.topic.is_empty() {
             check_topic(&publish.topic, settings)?;
+            // Only the broker publishes to `$` topics.
+            if topic_name::is_reserved(&publish.topic) && !self.peer.kubemq {
+                return Err(Violation::TopicReserved);
+            }
         }
         settings.check_text(properties.response_topic.as_deref().unwrap_or_default(), "response topic")?;
         let topic = self.inbound.aliases.resolve(publish.topic, alias)?;
@@ -372,7 +382,7 @@ impl Connected {
             return Err(Violation::QoSNotSupported);
         }
         // [MQTT-3.2.2-14]
-        if publish.retain && !settings.retained_messages {
+        if publish.retain && !settings.retained_messages && !self.peer.kubemq {
             return Err(Violation::RetainNotSupported);
         }
         Ok(Message {
@@ -392,7 +402,7 @@ impl Connected {
     }
 
     fn may_publish(&self, message: &Message) -> bool {
-        self.principal.may_publish(&message.topic, message.qos, message.retain)
+        self.peer.kubemq || self.principal.may_publish(&message.topic, message.qos, message.retain)
     }
 
     fn breaks_payload_format(&self, message: &Message) -> bool {
@@ -407,12 +417,7 @@ fn check_topic(topic: &str, settings: &SessionSettings) -> Result<(), Violation>
     if topic.len() > usize::from(settings.max_topic_length) {
         return Err(Violation::TopicTooLong);
     }
-    settings.check_text(topic, "topic name")?;
-    // Only the broker publishes to `$` topics.
-    if topic_name::is_reserved(topic) {
-        return Err(Violation::TopicReserved);
-    }
-    Ok(())
+    settings.check_text(topic, "topic name")
 }
 
 /// The Message Expiry Interval in force, seconds: the publisher's, but not above the configured

@@ -35,6 +35,7 @@ mod error;
 mod in_flight;
 mod inbound;
 mod keep_alive;
+pub mod kubemq;
 mod lifetime;
 pub mod machine;
 mod outbound;

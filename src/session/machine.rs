@@ -15,6 +15,7 @@ use super::lifetime::Lifetime;
 use super::peer::Peer;
 use super::settings::SessionSettings;
 use crate::auth::{Principal, Refusal, Verdict};
+use crate::kubemq::Grammar;
 use crate::mqtt::codec::DecodeError;
 use crate::mqtt::packet::Connect;
 use crate::mqtt::{Delivery, Packet, ProtocolVersion, PublishRefusal, ReasonCode, Source};
@@ -48,6 +49,7 @@ pub struct Machine {
     backlog: LazyBox<VecDeque<Input>>,
     acknowledges_before_close: bool,
     refusal: Option<PublishRefusal>,
+    grammar: Option<Grammar>,
 }
 
 #[derive(Debug)]
@@ -84,6 +86,7 @@ impl Machine {
             backlog: LazyBox::default(),
             acknowledges_before_close: false,
             refusal: None,
+            grammar: None,
         }
     }
 
@@ -93,6 +96,22 @@ impl Machine {
     #[must_use]
     pub fn acknowledging_before_close(self) -> Self {
         Self { acknowledges_before_close: true, ..self }
+    }
+
+    /// Makes the machine serve a listener with KubeMQ's topic grammar. The machine applies the grammar
+    /// to CONNECT and gives the Will its canonical topic. The caller applies it to messages and
+    /// filters, and checks their permissions:
+    ///
+    /// - `Effect::Publish` may have a `$` topic or the RETAIN flag, and NotAuthorized in its answer
+    ///   does not end an MQTT 5 connection.
+    /// - `Effect::Subscribe` and `Effect::Unsubscribe` have each filter as written, unparsed.
+    #[must_use]
+    pub fn with_kubemq_grammar(self, grammar: Grammar) -> Self {
+        Self { grammar: Some(grammar), ..self }
+    }
+
+    pub fn kubemq_grammar(&self) -> Option<Grammar> {
+        self.grammar
     }
 
     /// The code that the connection will end with once the owed acknowledgements are sent.
@@ -444,9 +463,11 @@ impl Machine {
 
     fn handle_connect(&mut self, mut connect: Connect, assigned_id: &dyn Fn() -> String, now: Now, out: &mut Vec<Effect>) {
         self.protocol = Some(connect.protocol);
-        let peer = Peer::new(&connect, &self.settings);
+        let mut peer = Peer::new(&connect, &self.settings);
+        peer.kubemq = self.grammar.is_some();
         let (password, data) = (connect.password.take(), connect.properties.authentication_data.take());
-        match connect::negotiate(connect, peer, &self.settings, assigned_id, now.wall_ms) {
+        let checked = self.grammar.map_or(Ok(()), |grammar| connect::apply_grammar(grammar, &mut connect));
+        match checked.and_then(|()| connect::negotiate(connect, peer, &self.settings, assigned_id, now.wall_ms)) {
             Ok((negotiated, registration)) => {
                 let authentication = Authentication::begin(negotiated, registration, password, data, now, out);
                 self.state = State::Authenticating(Box::new(authentication));
@@ -472,6 +493,10 @@ impl Machine {
                 }
                 Err(violation) => self.refuse(&peer, violation.reason_code(), &violation.to_string(), out),
             },
+            // KubeMQ has one code for missing and wrong credentials.
+            Verdict::Refuse(Refusal { code: ReasonCode::NotAuthorized, reason }) if peer.kubemq => {
+                self.refuse(&peer, ReasonCode::BadUserNameOrPassword, reason, out);
+            }
             // [MQTT-4.12.0-4]
             Verdict::Refuse(Refusal { code, reason }) => self.refuse(&peer, code, reason, out),
             Verdict::Continue { data } => {

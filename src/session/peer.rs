@@ -19,6 +19,8 @@ pub(super) struct Peer {
     /// Whether packets other than PUBLISH, CONNACK and DISCONNECT may carry a Reason String or User
     /// Properties.
     problem_information: bool,
+    /// The listener has KubeMQ's topic grammar, so the caller checks topics, filters and permissions.
+    pub(super) kubemq: bool,
 }
 
 impl Peer {
@@ -29,12 +31,13 @@ impl Peer {
             max_packet_size_bytes: properties.maximum_packet_size.unwrap_or(PROTOCOL_MAX_PACKET_SIZE_BYTES),
             problem_information: settings.allow_request_problem_information
                 && properties.request_problem_information.unwrap_or(true),
+            kubemq: false,
         }
     }
 
     /// A peer of which only the version is known.
     pub(super) fn unknown(protocol: ProtocolVersion) -> Self {
-        Self { protocol, max_packet_size_bytes: PROTOCOL_MAX_PACKET_SIZE_BYTES, problem_information: false }
+        Self { protocol, max_packet_size_bytes: PROTOCOL_MAX_PACKET_SIZE_BYTES, problem_information: false, kubemq: false }
     }
 
     /// Sends a packet. If it is too large, drops the Reason String and then the User Properties

@@ -61,7 +61,7 @@ impl Connected {
         for request in &subscribe.filters {
             let (filter, options) = self.check_request(request)?;
             // Authorize the requested QoS, not the granted one.
-            if !self.principal.may_subscribe(&filter, request.options.qos) {
+            if !self.peer.kubemq && !self.principal.may_subscribe(&filter, request.options.qos) {
                 answers.push(Some(ReasonCode::NotAuthorized));
                 denied.add(request);
                 continue;
@@ -85,7 +85,7 @@ impl Connected {
             return Err(Violation::WildcardSubscription);
         }
         let qos = request.options.qos.min(self.settings.max_qos);
-        if filter.share.is_some() {
+        if request.filter.starts_with("$share/") {
             if !self.settings.shared_subscriptions {
                 return Err(Violation::SharedSubscription);
             }
@@ -100,6 +100,9 @@ impl Connected {
     fn parse_filter(&self, text: &ByteString) -> Result<SubscriptionFilter, Violation> {
         if text.len() > usize::from(self.settings.max_topic_length) {
             return Err(Violation::FilterTooLong);
+        }
+        if self.peer.kubemq {
+            return Ok(SubscriptionFilter { share: None, filter: text.clone() });
         }
         SubscriptionFilter::parse(text).map_err(|_| Violation::FilterInvalid)
     }
