@@ -20,6 +20,10 @@ impl Client {
             self.not_delivered(&delivery, QueueStep::Dropped(DropReason::ExtensionPreventedOutbound));
             return;
         }
+        if self.has_grammar() { self.deliver_event(delivery) } else { self.send_or_delay(delivery) }
+    }
+
+    pub(super) fn send_or_delay(&mut self, delivery: Delivery) {
         if delivery.qos != QoS::AtMostOnce {
             if !self.delayed.get().is_none_or(VecDeque::is_empty)
                 || !self.flags.writable
@@ -36,7 +40,7 @@ impl Client {
             if !self.machine.deliver(delivery, self.now, &mut self.effects) {
                 self.delayed.get_mut().extend(kept);
             }
-        } else if self.waits_for_the_socket(&delivery) {
+        } else if !self.has_grammar() && self.waits_for_the_socket(&delivery) {
             self.delayed.get_mut().push_back(delivery);
         } else if !self.flags.writable && !self.reserve_unflushed() {
             self.not_writable(&delivery);
@@ -92,6 +96,9 @@ impl Client {
             let may_go = |delivery: &Delivery| quota > 0 || delivery.qos == QoS::AtMostOnce;
             let Some(delayed) = self.delayed.existing().filter(|delayed| delayed.front().is_some_and(may_go)) else { break };
             let Some(delivery) = delayed.pop_front() else { break };
+            if self.has_grammar() && self.discard_if_overdue(&delivery) {
+                continue;
+            }
             if let Source::Queue { seq } = delivery.source {
                 self.sent_seq = self.sent_seq.max(seq);
             }

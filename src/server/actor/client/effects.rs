@@ -12,13 +12,14 @@ use actix::Context;
 
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
+use crate::actor::mailbox::patterns;
 use crate::actor::shared;
 use crate::cluster::SubmitError;
-use crate::mqtt::{Delivery, QoS, ReasonCode, Source};
+use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source};
 use crate::replica::command::{QueueStep, SubscriptionRecord, TakeOver, WillRecord};
 use crate::replica::event::Outcome;
 use crate::replica::{Command, ConnectCommand, ConnectionRef};
-use crate::session::{AckOutcome, Effect, End, Registered, Registration, Subscription, Ticket};
+use crate::session::{AckOutcome, Effect, End, Registered, Registration, Stage, Subscription, Ticket};
 use crate::signal::{ConnectionFacts, DropReason, Initiator, Receiver, TlsNames};
 use crate::telemetry::RateLimited;
 
@@ -88,6 +89,7 @@ impl Client {
                 shared::report(self.local.node(), group, done.iter().map(|(_, seq)| *seq).collect());
             }
         }
+        self.report_to_patterns();
         self.submit_steps(ctx);
         if self.completed > 0 {
             let completed = std::mem::take(&mut self.completed);
@@ -135,9 +137,24 @@ impl Client {
 
     fn run(&mut self, effect: Effect, ctx: &mut Context<Self>) {
         match effect {
+            Effect::Send(packet @ Packet::Connack(_)) if self.has_grammar() => {
+                self.audit_login(&packet);
+                self.write(&packet);
+            }
             Effect::Send(packet) => self.write(&packet),
+            Effect::Authenticate(input) if self.has_grammar() && input.stage == Stage::Connect => {
+                self.extras.get_mut().logging_in = Some((*input.client_id).into());
+                self.authenticate(*input);
+            }
             Effect::Authenticate(input) => self.authenticate(*input),
             Effect::Register(registration) => self.register_when_started(*registration),
+            Effect::Publish { ticket, message, receive } if self.has_grammar() => {
+                self.publish_with_grammar(PublishRequest { ticket, message, receive });
+            }
+            Effect::Subscribe { ticket, subscriptions } if self.has_grammar() => {
+                self.subscribe_with_grammar(ticket, subscriptions)
+            }
+            Effect::Unsubscribe { ticket, filters } if self.has_grammar() => self.unsubscribe_with_grammar(ticket, &filters),
             Effect::Publish { ticket, message, receive } => self.publish(PublishRequest { ticket, message, receive }),
             Effect::Release { ticket, packet_id } => self.release(ticket, packet_id),
             Effect::Subscribe { ticket, subscriptions } => self.subscribe(ticket, subscriptions),
@@ -154,14 +171,15 @@ impl Client {
             }
             Effect::Close => {
                 self.lifecycle = Lifecycle::Closing;
+                self.close_grammar();
                 self.record_end();
             }
         }
     }
 
-    pub(super) fn register(&mut self, registration: Registration) {
+    pub(super) fn register(&mut self, mut registration: Registration) {
         let node = Arc::clone(self.local.node());
-        if let Some(code) = self.refuse_at_limit() {
+        if let Some(code) = self.refuse_at_limit().or_else(|| self.admit_with_grammar(&mut registration).err()) {
             self.machine.handle_registered(Err(code), self.now, &mut self.effects);
             return;
         }
@@ -211,6 +229,9 @@ impl Client {
                 client.revoke(withdrawn);
                 claim
             });
+            if let Ok(claim) = &outcome {
+                client.open_grammar(clean_start, window, claim.session_present());
+            }
             client.registered(outcome, ctx);
             if client.admission.is_accepted() {
                 client.record_connected(clean_start, expiry_s);
@@ -363,7 +384,10 @@ impl Client {
         );
     }
 
-    fn acknowledge(&mut self, source: Source, outcome: AckOutcome) {
+    pub(super) fn acknowledge(&mut self, source: Source, outcome: AckOutcome) {
+        if let Some(source) = patterns::source_of(&source) {
+            return self.pattern_acknowledged(source, outcome);
+        }
         match (source, outcome) {
             (Source::Queue { seq }, AckOutcome::Received) => self.steps.get_mut().push((seq, QueueStep::Received)),
             (Source::Queue { seq }, AckOutcome::Completed(_) | AckOutcome::Sent) => {
@@ -385,6 +409,9 @@ impl Client {
     }
 
     pub(super) fn not_delivered(&mut self, delivery: &Delivery, step: QueueStep) {
+        if patterns::source_of(&delivery.source).is_some() {
+            return self.pattern_not_delivered(delivery);
+        }
         if delivery.qos != QoS::AtMostOnce && !matches!(delivery.source, Source::Share { .. }) {
             self.completed += 1;
         }

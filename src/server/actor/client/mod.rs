@@ -13,6 +13,7 @@ mod deliver;
 pub mod deregister;
 mod effects;
 mod event_log;
+mod grammar;
 mod held;
 mod input;
 mod io;
@@ -46,6 +47,7 @@ use crate::actor::flow::credits::{self, Spent};
 use crate::actor::flow::read_budget::PartialPacket;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::inbox::{Inbox, Mailbox};
+use crate::actor::mailbox::patterns;
 use crate::actor::mailbox::transport::{Accepted, Transport};
 use crate::actor::shared;
 use crate::actor::worker::hub::Local;
@@ -112,6 +114,10 @@ struct ClientExtras {
     behind_will: Vec<publishes::PublishRequest>,
     /// Messages that wait until their receivers have room.
     held: Option<Box<held::Held>>,
+    /// Set while a client of a listener with KubeMQ's topic grammar is connected.
+    grammar: Option<Box<grammar::GrammarState>>,
+    /// The id of such a client while it logs in, for the audit log.
+    logging_in: Option<Box<str>>,
 }
 
 /// The actor of one connection. Rarely used state is boxed lazily, because a few more bytes would
@@ -177,10 +183,23 @@ pub struct Client {
 impl Client {
     /// Starts a connection's actor on the current arbiter.
     pub fn start_for(local: Rc<Local>, transport: Box<dyn Transport>, accepted: Accepted) {
-        let client = Self::new(&local, transport, accepted);
-        let (connection, inbox) = (client.connection.connection, Arc::clone(&client.inbox));
+        Self::new(&local, transport, accepted).launch();
+    }
+
+    /// Like `start_for`, for a listener with KubeMQ's topic grammar. It closes the connection if the
+    /// node has no [`Patterns`](crate::actor::mailbox::patterns::Patterns).
+    pub fn start_with_kubemq_grammar(local: Rc<Local>, transport: Box<dyn Transport>, accepted: Accepted) {
+        let Some(patterns) = local.node().patterns.get() else { return };
+        let mut client = Self::new(&local, transport, accepted);
+        let machine = Machine::new(patterns.session_settings(), client.now);
+        client.machine = machine.acknowledging_before_close().with_kubemq_grammar(patterns.grammar());
+        client.launch();
+    }
+
+    fn launch(self) {
+        let (local, connection, inbox) = (Rc::clone(&self.local), self.connection.connection, Arc::clone(&self.inbox));
         local.node().connections.fetch_add(1, Ordering::Relaxed);
-        client.start();
+        self.start();
         local.insert(connection, Mailbox::new(inbox));
     }
 
@@ -258,6 +277,9 @@ impl Client {
         let now = self.now;
         match item {
             ClientItem::Leave => self.leave(ctx),
+            ClientItem::Deliver(delivery) if patterns::source_of(&delivery.source).is_some() => {
+                self.deliver_from_pattern(*delivery)
+            }
             ClientItem::Deliver(delivery) => {
                 if let Source::Share { group, seq } = &delivery.source {
                     let shared = self.extras.get().map(|extras| extras.shared.as_slice()).unwrap_or_default();
@@ -293,6 +315,7 @@ impl Client {
             ClientItem::Timeout => {
                 // A reload of the credentials also sends this item.
                 self.refresh_permissions();
+                self.recheck_grammar_permissions();
                 if self.is_store_backlogged() {
                     // The broker is not reading, so the silence does not count against Keep Alive.
                     self.machine.restart_keep_alive(now);

@@ -23,7 +23,7 @@ pub(super) const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub(super) const STORING_BYTES_MIN: usize = 16 * 1024;
 /// A larger message counts as this size. One message of any size therefore does not pause reading,
 /// so the client's pings are answered, but two large ones do.
-const COUNTED_BYTES_MAX: usize = STORING_BYTES_MAX / 4 * 3;
+pub(super) const COUNTED_BYTES_MAX: usize = STORING_BYTES_MAX / 4 * 3;
 
 /// The fields of an `Effect::Publish`.
 #[derive(Debug)]
@@ -155,7 +155,7 @@ impl Client {
         }
     }
 
-    fn answer_publish(&mut self, ticket: Ticket, code: ReasonCode) {
+    pub(super) fn answer_publish(&mut self, ticket: Ticket, code: ReasonCode) {
         if code.is_error() {
             self.count_refusal(PublishRefusal::of(code));
         }

@@ -106,7 +106,7 @@ fn wants_retained(subscription: &Subscription, existed: bool) -> bool {
     }
 }
 
-fn granted(qos: QoS) -> ReasonCode {
+pub(super) fn granted(qos: QoS) -> ReasonCode {
     match qos {
         QoS::AtMostOnce => ReasonCode::Success,
         QoS::AtLeastOnce => ReasonCode::GrantedQoS1,

@@ -5,4 +5,5 @@ pub mod clock;
 pub mod critical;
 pub mod inbox;
 pub mod messages;
+pub mod patterns;
 pub mod transport;

@@ -1,0 +1,169 @@
+//! Deliveries under KubeMQ's topic grammar: one copy for each matching filter, under the topic that
+//! the client expects.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use crate::actor::client::Client;
+use crate::actor::mailbox::patterns::{self, Finish, Note, PatternSource};
+use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source};
+use crate::replica::consumer;
+use crate::session::AckOutcome;
+use crate::session::kubemq::{ENCODED_PROPERTY, GRPC_ORIGIN, METADATA_PROPERTY, Pattern, Subscribed, channel};
+
+/// The most bytes of replies and further copies of events that wait for one client. No queue limits
+/// those, so more are dropped.
+const UNTRACKED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The copy of a message for one subscription.
+fn copy(message: &Arc<Message>, subscribed: &Subscribed, qos: QoS, source: Source) -> Delivery {
+    let topic = subscribed.shown_topic(&message.topic);
+    let message =
+        if topic == message.topic { Arc::clone(message) } else { Arc::new(Message { topic, ..Message::clone(message) }) };
+    let (qos, subscription_ids) = (qos.min(subscribed.options.qos), subscribed.identifier.into_iter().collect());
+    Delivery { message, qos, retain: false, subscription_ids, dup: false, source }
+}
+
+/// Removes the fields of an event from the gRPC service that KubeMQ does not pass to MQTT.
+fn without_grpc_fields(message: &Arc<Message>) -> Arc<Message> {
+    if message.publisher().and_then(|client| consumer::name_of(client)) != Some(GRPC_ORIGIN) {
+        return Arc::clone(message);
+    }
+    let mut plain = Message { correlation_data: None, ..Message::clone(message) };
+    plain.user_properties.retain(|(name, _)| name != METADATA_PROPERTY && name != ENCODED_PROPERTY);
+    Arc::new(plain)
+}
+
+impl Client {
+    /// Delivers a message from one of the server's queues.
+    pub(in crate::actor::client) fn deliver_event(&mut self, delivery: Delivery) {
+        self.recheck_grammar_permissions();
+        // The session may have other subscriptions from a listener without the grammar.
+        let is_event = matches!(delivery.source, Source::Local | Source::Queue { .. })
+            && channel::pattern_of(&delivery.message.topic) == Some(Pattern::Events);
+        let is_own = self.identity.as_ref().is_some_and(|identity| delivery.message.publisher() == Some(identity.client()));
+        let Some(state) = self.grammar_state().filter(|_| is_event) else { return self.send_or_delay(delivery) };
+        let message = without_grpc_fields(&delivery.message);
+        let matching = state.subscriptions.matching(&message.topic).filter(|one| !(is_own && one.options.no_local));
+        let mut copies: SmallVec<[Delivery; 2]> =
+            matching.map(|one| copy(&message, one, delivery.qos, PatternSource::untracked().into())).collect();
+        copies.iter().for_each(|_| state.connection.note(Note::EventDelivered(&message)));
+        // The last copy has the highest QoS, and stands for the queue's entry.
+        copies.sort_by_key(|one| one.qos);
+        let can_stand_for_it = copies.last().is_some_and(|last| last.qos != QoS::AtMostOnce || delivery.qos == QoS::AtMostOnce);
+        let last = if can_stand_for_it { copies.pop() } else { None };
+        for further in copies {
+            if !self.send_untracked(further) {
+                self.note(Note::EventDropped);
+            }
+        }
+        match last {
+            Some(last) => self.send_or_delay(Delivery { source: delivery.source, dup: delivery.dup, ..last }),
+            // The client may be in the middle of this exchange.
+            None if delivery.dup => self.send_or_delay(delivery),
+            None if delivery.qos == QoS::AtMostOnce => self.acknowledge(delivery.source, AckOutcome::Sent),
+            None => self.acknowledge(delivery.source, AckOutcome::Completed(ReasonCode::Success)),
+        }
+    }
+
+    /// Delivers a message from the connection's `Outlet`.
+    pub(in crate::actor::client) fn deliver_from_pattern(&mut self, delivery: Delivery) {
+        self.recheck_grammar_permissions();
+        let (Some(source), Some(state)) = (patterns::source_of(&delivery.source), self.grammar_state()) else { return };
+        if source.filter.is_empty() {
+            return self.deliver_reply(&delivery.message);
+        }
+        let Some(subscribed) = state.subscriptions.get(&source.filter) else {
+            return state.finished.push((source, Finish::Unsent));
+        };
+        let delivery = copy(&delivery.message, subscribed, QoS::ExactlyOnce, delivery.source);
+        self.send_in_order(delivery);
+    }
+
+    pub(super) fn deliver_reply(&mut self, message: &Arc<Message>) {
+        let Some(state) = self.grammar_state() else { return };
+        let copy = |one| copy(message, one, message.qos, PatternSource::untracked().into());
+        let copies: SmallVec<[Delivery; 2]> = state.subscriptions.matching(&message.topic).map(copy).collect();
+        let mut delivered = false;
+        for one in copies {
+            delivered |= self.send_untracked(one);
+        }
+        self.note(Note::Replied { delivered });
+    }
+
+    /// Returns false if the delivery was dropped.
+    fn send_untracked(&mut self, delivery: Delivery) -> bool {
+        let must_wait = !self.may_send_now(&delivery);
+        let Some(state) = self.grammar_state() else { return false };
+        if must_wait {
+            if state.untracked_bytes > UNTRACKED_BYTES_MAX {
+                return false;
+            }
+            state.untracked_bytes += delivery.message.size_bytes();
+        }
+        self.send_in_order(delivery);
+        true
+    }
+
+    fn may_send_now(&self, delivery: &Delivery) -> bool {
+        self.flags.writable
+            && self.subscribing == 0
+            && self.delayed.get().is_none_or(VecDeque::is_empty)
+            && (delivery.qos == QoS::AtMostOnce || self.machine.send_quota() > 0)
+    }
+
+    /// Unlike `send_or_delay`, it never drops a QoS 0 message.
+    fn send_in_order(&mut self, delivery: Delivery) {
+        if self.may_send_now(&delivery) {
+            // It fails only on a connection that has ended, which returns all its messages.
+            _ = self.machine.deliver(delivery, self.now, &mut self.effects);
+        } else {
+            self.delayed.get_mut().push_back(delivery);
+        }
+    }
+
+    /// Accounts for a delivery that has stopped waiting. Returns true if it must not be sent, because
+    /// its subscription has ended or the message has gone back to its queue.
+    pub(in crate::actor::client) fn discard_if_overdue(&mut self, delivery: &Delivery) -> bool {
+        let (Some(source), Some(state)) = (patterns::source_of(&delivery.source), self.grammar_state()) else { return false };
+        if source.filter.is_empty() {
+            state.untracked_bytes = state.untracked_bytes.saturating_sub(delivery.message.size_bytes());
+            return false;
+        }
+        let is_overdue = state.subscriptions.get(&source.filter).is_none() || !state.connection.is_current(&source);
+        if is_overdue {
+            state.finished.push((source, Finish::Unsent));
+        }
+        is_overdue
+    }
+
+    pub(in crate::actor::client) fn pattern_acknowledged(&mut self, source: PatternSource, outcome: AckOutcome) {
+        match outcome {
+            AckOutcome::Received => {}
+            AckOutcome::Completed(code) if code.is_error() => self.finish(source, Finish::Rejected),
+            AckOutcome::Completed(_) | AckOutcome::Sent => self.finish(source, Finish::Accepted),
+        }
+    }
+
+    pub(in crate::actor::client) fn pattern_not_delivered(&mut self, delivery: &Delivery) {
+        if let Some(source) = patterns::source_of(&delivery.source) {
+            self.finish(source, Finish::Rejected);
+        }
+    }
+
+    fn finish(&mut self, source: PatternSource, finish: Finish) {
+        if let Some(state) = self.grammar_state().filter(|_| !source.filter.is_empty()) {
+            state.finished.push((source, finish));
+        }
+    }
+
+    /// Reports the deliveries that ended in this turn, in one batch.
+    pub(in crate::actor::client) fn report_to_patterns(&mut self) {
+        if let Some(state) = self.grammar_state().filter(|state| !state.finished.is_empty()) {
+            state.connection.finished(&state.finished);
+            state.finished.clear();
+        }
+    }
+}

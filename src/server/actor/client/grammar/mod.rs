@@ -1,0 +1,180 @@
+//! Serves a client of a listener with KubeMQ's topic grammar.
+//!
+//! Events are ordinary messages and subscriptions on their canonical topics. The other patterns are
+//! reached through [`PatternConnection`]. This file opens and closes the connection's state and
+//! handles PUBLISH.
+
+mod deliver;
+mod subscribe;
+
+use std::sync::Arc;
+
+use crate::actor::mailbox::inbox::Mailbox;
+use crate::actor::mailbox::patterns::{Finish, Note, Outlet, PatternClient, PatternConnection, PatternSource, Patterns};
+use crate::auth::Principal;
+use crate::mqtt::{Message, Packet, PublishRefusal, QoS, ReasonCode, UserProperties};
+use crate::session::kubemq::{Destination, Pattern, Refusal, Subscriptions, WILL_PREFIX, channel};
+use crate::session::{Registration, Ticket};
+
+use super::Client;
+use super::publishes::{COUNTED_BYTES_MAX, PublishRequest};
+
+/// The state of a connected client.
+pub(super) struct GrammarState {
+    subscriptions: Subscriptions,
+    connection: Box<dyn PatternConnection>,
+    /// The permissions that the subscriptions were last checked against.
+    principal: Arc<Principal>,
+    /// Deliveries that ended in this turn.
+    finished: Vec<(PatternSource, Finish)>,
+    /// Bytes of the replies and further copies of events that wait to be sent.
+    untracked_bytes: usize,
+}
+
+impl std::fmt::Debug for GrammarState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("GrammarState").field("subscriptions", &self.subscriptions).finish_non_exhaustive()
+    }
+}
+
+impl Client {
+    pub(super) fn has_grammar(&self) -> bool {
+        self.machine.kubemq_grammar().is_some()
+    }
+
+    fn patterns(&self) -> Option<Arc<dyn Patterns>> {
+        self.has_grammar().then(|| self.local.node().patterns.get()).flatten()
+    }
+
+    fn grammar_state(&mut self) -> Option<&mut GrammarState> {
+        self.extras.existing()?.grammar.as_deref_mut()
+    }
+
+    fn note(&mut self, note: Note<'_>) {
+        if let Some(state) = self.grammar_state() {
+            state.connection.note(note);
+        }
+    }
+
+    /// Applies the limit on connections, and addresses a Will for a channel other than events to the
+    /// consumer that takes it there.
+    pub(super) fn admit_with_grammar(&self, registration: &mut Registration) -> Result<(), ReasonCode> {
+        let Some(patterns) = self.patterns() else { return Ok(()) };
+        if !patterns.admits(&registration.client_id) {
+            return Err(ReasonCode::QuotaExceeded);
+        }
+        if let Some(will) = &mut registration.will {
+            keep_last_of_each_name(&mut will.message.user_properties);
+            if channel::pattern_of(&will.message.topic) == Some(Pattern::Events) {
+                will.message.qos = QoS::ExactlyOnce;
+            } else {
+                will.message.topic = [WILL_PREFIX, &will.message.topic].concat().into();
+                (will.message.qos, will.message.message_expiry_interval) = (QoS::AtLeastOnce, None);
+            }
+        }
+        Ok(())
+    }
+
+    /// Attaches a registered connection to the patterns, and resumes its session's subscriptions.
+    pub(super) fn open_grammar(&mut self, clean_start: bool, window: usize, resumed: bool) {
+        let (Some(patterns), Some(identity)) = (self.patterns(), &self.identity) else { return };
+        if self.lifecycle.is_closing() {
+            return;
+        }
+        let client = PatternClient { facts: Arc::clone(&identity.facts), peer: self.accepted.peer(), clean_start, window };
+        let state = GrammarState {
+            subscriptions: Subscriptions::default(),
+            connection: patterns.open(client, Outlet::new(Mailbox::new(Arc::clone(&self.inbox)))),
+            principal: Arc::clone(&self.principal),
+            finished: Vec::new(),
+            untracked_bytes: 0,
+        };
+        self.extras.get_mut().grammar = Some(Box::new(state));
+        if resumed {
+            self.resume_subscriptions();
+        }
+    }
+
+    pub(super) fn close_grammar(&mut self) {
+        self.report_to_patterns();
+        if let Some(extras) = self.extras.existing() {
+            extras.grammar = None;
+        }
+    }
+
+    /// Audits a CONNACK that refuses the client's credentials.
+    pub(super) fn audit_login(&mut self, connack: &Packet) {
+        use ReasonCode::{BadAuthenticationMethod, BadUserNameOrPassword, NotAuthorized};
+        if let Some(client_id) = self.extras.existing().and_then(|extras| extras.logging_in.take())
+            && let (Packet::Connack(connack), Some(patterns)) = (connack, self.patterns())
+            && matches!(connack.reason_code, BadUserNameOrPassword | BadAuthenticationMethod | NotAuthorized)
+        {
+            patterns.login_refused(&client_id, self.accepted.peer());
+        }
+    }
+
+    pub(super) fn publish_with_grammar(&mut self, PublishRequest { ticket, message, receive }: PublishRequest) {
+        let (Some(grammar), Some(identity)) = (self.machine.kubemq_grammar(), &self.identity) else { return };
+        let (pattern, topic) = match grammar.publish((&*message).into(), identity.client(), identity.facts.protocol) {
+            Ok(Destination::Channel(pattern, topic)) if self.principal.may_publish(&topic, message.qos, false) => {
+                (pattern, topic)
+            }
+            Ok(Destination::Channel(..)) => return self.refuse_publish(ticket, &message, Refusal::NotAuthorized),
+            Ok(Destination::Reply) => {
+                self.machine.handle_published(ticket, ReasonCode::Success, self.now, &mut self.effects);
+                return self.deliver_reply(&message);
+            }
+            Err(refusal) => return self.refuse_publish(ticket, &message, refusal),
+        };
+        let mut message = message;
+        let changed = Arc::make_mut(&mut message);
+        changed.topic = topic;
+        if let Some(expiry_s) = &mut changed.message_expiry_interval {
+            *expiry_s = self.patterns().map_or(*expiry_s, |patterns| patterns.message_expiry_max_s().min(*expiry_s));
+        }
+        keep_last_of_each_name(&mut changed.user_properties);
+        if pattern == Pattern::Events {
+            // An event has no QoS of its own, so each subscriber gets it at the QoS that it was granted.
+            changed.qos = QoS::ExactlyOnce;
+            self.note(Note::EventPublished(&message));
+            return self.publish(PublishRequest { ticket, message, receive });
+        }
+        let Some(state) = self.grammar_state() else { return };
+        let answer = state.connection.publish(pattern, &message);
+        let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
+        self.storing_bytes += bytes;
+        let charge = self.local.node().memory().storing.charge(message.payload.len());
+        self.defer(answer, move |code, client, ctx| {
+            client.storing_bytes -= bytes;
+            drop(charge);
+            // An error ends an MQTT 3 connection, because its PUBACK would say that the message is stored.
+            client.answer_publish(ticket, code);
+            client.run_effects(ctx);
+        });
+    }
+
+    fn refuse_publish(&mut self, ticket: Ticket, message: &Message, refusal: Refusal) {
+        self.note(Note::PublishRefused { topic: &message.topic, refusal });
+        let code = refusal.publish_code();
+        self.count_refusal(match refusal {
+            Refusal::Retain => PublishRefusal::RetainNotSupported,
+            Refusal::RpcNeedsV5 | Refusal::ResponseTopic => PublishRefusal::TopicInvalid,
+            _ => PublishRefusal::of(code),
+        });
+        // As in KubeMQ, an MQTT 3 client gets a plain acknowledgement.
+        let code = if self.machine.protocol().is_some_and(|protocol| protocol.is_v5()) { code } else { ReasonCode::Success };
+        self.machine.handle_published(ticket, code, self.now, &mut self.effects);
+    }
+}
+
+/// User properties are KubeMQ's tags, which are a map.
+fn keep_last_of_each_name(properties: &mut UserProperties) {
+    let mut index = 0;
+    while let Some([(name, _), later @ ..]) = properties.get(index..) {
+        if later.iter().any(|(other, _)| other == name) {
+            properties.remove(index);
+        } else {
+            index += 1;
+        }
+    }
+}
