@@ -137,6 +137,10 @@ impl HealthSource for NodeHealth {
         self.disk.health()
     }
 
+    fn kubemq_connections(&self) -> Vec<serde_json::Value> {
+        self.node.patterns.get().map(|patterns| patterns.connections()).unwrap_or_default()
+    }
+
     fn connectors(&self) -> Vec<ConnectorStatus> {
         self.client.connectors()
     }

@@ -21,6 +21,10 @@ pub trait HealthSource: Send + Sync + 'static {
     fn connectors(&self) -> Vec<ConnectorStatus> {
         Vec::new()
     }
+    /// The clients of listeners with KubeMQ's topic grammar, in the format of KubeMQ's API.
+    fn kubemq_connections(&self) -> Vec<serde_json::Value> {
+        Vec::new()
+    }
 }
 
 /// The space on the data volume. It does not affect readiness, because consumers must be able to

@@ -15,7 +15,7 @@ use actix_web::web::{self, Data, ServiceConfig};
 use actix_web::{FromRequest, HttpRequest, HttpResponse, HttpServer, Resource, Responder};
 
 use super::health::HealthSource;
-use super::{health_api, status_page};
+use super::{health_api, kubemq_connections, status_page};
 use crate::telemetry::metrics::CONTENT_TYPE as METRICS_CONTENT_TYPE;
 use crate::telemetry::{Metrics, Sampled};
 
@@ -121,6 +121,7 @@ pub(super) fn configure(routes: &mut ServiceConfig, surface: &Surface) {
     match surface {
         Surface::All => {
             routes.service(read_only("/metrics", metrics)).service(read_only("/", root)).configure(health_api::configure);
+            kubemq_connections::configure(routes);
         }
         Surface::Health => health_api::configure(routes),
         Surface::Metrics { path } => {
@@ -128,6 +129,7 @@ pub(super) fn configure(routes: &mut ServiceConfig, surface: &Surface) {
             {
                 routes.service(read_only(path, metrics));
             }
+            kubemq_connections::configure(routes);
         }
     }
 }

@@ -14,6 +14,7 @@ pub mod console;
 pub mod health;
 mod health_api;
 pub mod http;
+mod kubemq_connections;
 pub mod rest;
 pub mod sse;
 mod status_page;

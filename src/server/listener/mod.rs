@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::actor::client::Client;
 use crate::actor::mailbox::transport::ListenerName;
 use crate::actor::worker::hub::Local;
+use crate::config::TopicGrammar;
 use crate::config::settings::{ListenerKind, ListenerOptions, ListenerSettings};
 use crate::config::tls::TlsError;
 use crate::telemetry::RateLimited;
@@ -237,6 +238,9 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
     });
 }
 
-fn begin(local: Rc<Local>, opened: Opened, _options: &ListenerOptions) {
-    Client::start_for(local, opened.transport, opened.accepted);
+fn begin(local: Rc<Local>, opened: Opened, options: &ListenerOptions) {
+    match options.topic_grammar {
+        TopicGrammar::Mqtt => Client::start_for(local, opened.transport, opened.accepted),
+        TopicGrammar::Kubemq => Client::start_with_kubemq_grammar(local, opened.transport, opened.accepted),
+    }
 }

@@ -22,6 +22,7 @@ use crate::cluster::SubmitError;
 use crate::mqtt::{Delivery, GroupId, QoS, ReasonCode, Source, SubscriptionFilter, topic_filter};
 use crate::replica::command::QueueStep;
 use crate::replica::{Command, ConnectionRef, State};
+use crate::session::kubemq;
 use crate::signal::DropReason;
 use crate::telemetry::RateLimited;
 use crate::telemetry::event_log::{ClientInfo, Event};
@@ -41,7 +42,7 @@ pub(super) fn forbidden_filters(node: &ServerContext, identity: &Identity, princ
     }
     let forbidden = |state: &State| {
         let Some(session) = state.session(identity.client()) else { return Vec::new() };
-        let records = session.subscriptions.values();
+        let records = session.subscriptions.values().filter(|record| !kubemq::is_marker(&record.filter));
         records.filter(|record| !principal.may_subscribe(&record.filter, record.options.qos)).map(|r| r.filter.clone()).collect()
     };
     node.cluster().and_then(|cluster| cluster.read(identity.shard, forbidden)).unwrap_or_default()
@@ -151,7 +152,8 @@ impl Client {
     fn is_will_allowed(&self, principal: &Principal) -> bool {
         let (Some(cluster), Some(identity)) = (self.local.node().cluster(), &self.identity) else { return true };
         let will = |state: &State| Some(Arc::clone(&state.session(identity.client())?.will.as_ref()?.message));
-        cluster.read(identity.shard, will).flatten().is_none_or(|will| principal.may_publish(&will.topic, will.qos, will.retain))
+        let will = cluster.read(identity.shard, will).flatten();
+        will.is_none_or(|will| principal.may_publish(kubemq::will_topic(&will.topic), will.qos, will.retain))
     }
 
     /// Checks the session's subscriptions against new permissions.

@@ -32,6 +32,7 @@ use crate::actor::flow::receiver_window::ReceiverWindows;
 use crate::actor::flow::throttle::Throttle;
 use crate::actor::mailbox::inbox::InboxPressure;
 use crate::actor::mailbox::messages::{ConsumerMailbox, HubMailbox};
+use crate::actor::mailbox::patterns::PatternsSlot;
 use crate::cluster::Cluster;
 use crate::mqtt::GroupId;
 use crate::queue::QueueLimits;
@@ -106,6 +107,7 @@ pub struct ServerContext {
     /// Durable consumers of the configuration whose queues do not exist yet.
     pub(crate) undeclared_consumers: AtomicUsize,
     pub observers: Observers,
+    pub patterns: PatternsSlot,
     pub(crate) calls: Calls,
     pub(crate) live: LiveSubscribers,
     /// Bytes of QoS 0 messages waiting in all queues of the node.
@@ -148,6 +150,7 @@ impl ServerContext {
             has_declared: AtomicBool::new(settings.declared.is_empty()),
             undeclared_consumers: AtomicUsize::new(0),
             observers: Observers::default(),
+            patterns: PatternsSlot::default(),
             calls: Calls::default(),
             live: LiveSubscribers::default(),
             settings,
@@ -314,6 +317,7 @@ impl ServerContext {
     pub fn release_services(&self) {
         self.calls.clear();
         self.observers.clear();
+        self.patterns.set(None);
     }
 
     /// Whether the configured shared subscriptions and durable consumers queue messages.
