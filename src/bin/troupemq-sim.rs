@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use clap::Parser;
 use troupemq::sim::{self, Coverage, Options, Report, Scenario};
-use troupemq_core::fault_injection::InjectedFault;
+use troupemq_core::fault_injection::{ChannelFault, InjectedFault, inject_channel_fault};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -31,6 +31,9 @@ struct Arguments {
     /// Enable a deliberate bug, to check that the simulator detects it.
     #[arg(long, value_parser = parse_fault)]
     plant: Option<InjectedFault>,
+    /// Like --plant, for the scenario `channels`. Repeat it with --replay.
+    #[arg(long, value_parser = parse_channel_fault)]
+    plant_in_channels: Option<ChannelFault>,
     /// Simulate only this seed and print all its events.
     #[arg(long)]
     replay: Option<u64>,
@@ -43,11 +46,16 @@ struct Arguments {
 }
 
 fn parse_fault(name: &str) -> Result<InjectedFault, String> {
-    let known = || InjectedFault::ALL.map(|fault| format!("{fault:?}")).join(", ");
-    InjectedFault::ALL
-        .into_iter()
-        .find(|fault| format!("{fault:?}") == name)
-        .ok_or_else(|| format!("expected one of: {}", known()))
+    one_of(&InjectedFault::ALL, name)
+}
+
+fn parse_channel_fault(name: &str) -> Result<ChannelFault, String> {
+    one_of(ChannelFault::ALL, name)
+}
+
+fn one_of<T: Copy + std::fmt::Debug>(faults: &[T], name: &str) -> Result<T, String> {
+    let known = || faults.iter().map(|fault| format!("{fault:?}")).collect::<Vec<_>>().join(", ");
+    faults.iter().copied().find(|fault| format!("{fault:?}") == name).ok_or_else(|| format!("expected one of: {}", known()))
 }
 
 fn seeds(text: &str) -> Option<std::ops::Range<u64>> {
@@ -75,6 +83,7 @@ fn main() -> ExitCode {
         plant: arguments.plant,
         aloud: arguments.replay.is_some(),
     };
+    inject_channel_fault(arguments.plant_in_channels);
     let begun = Instant::now();
     let mut coverage = Coverage::default();
     let (mut simulated_ms, mut run, mut failed) = (0, 0_u64, 0_u64);

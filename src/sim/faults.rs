@@ -40,6 +40,17 @@ pub struct Faults {
 
 type Fault = fn(&mut World);
 
+const CHANNEL_FAULTS: &[Fault] = &[
+    World::kill_next,
+    World::kill_next,
+    World::kill_next,
+    World::all_lose_power,
+    World::pause,
+    World::isolate,
+    World::lose_disk,
+    World::random_fault,
+];
+
 /// The faults that a scenario injects in turn, and the average time between them.
 fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
     match scenario {
@@ -55,6 +66,7 @@ fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
         // A crash would leave the watcher of `$dropped` offline, and its queue is small too.
         Scenario::SmallBudgets => (&[World::transfer_leadership, World::blip], 3_000),
         Scenario::FullDisk => (&[World::transfer_leadership, |world| world.kill(true)], 4_000),
+        Scenario::Channels => (CHANNEL_FAULTS, 3_000),
         Scenario::Consumers => (&[World::consumer_loses_power, World::transfer_leadership, World::random_fault], 3_000),
         Scenario::LargePayloads => (&[|world| world.kill(true), World::lose_disk, World::transfer_leadership], 4_000),
     }
@@ -129,6 +141,15 @@ impl World {
         let Some(node) = self.random_running() else { return };
         self.fault(if power_lost { "power losses" } else { "crashes" }, format_args!("node {node}"));
         self.crash(node, power_lost);
+    }
+
+    /// Kills the nodes one after another.
+    fn kill_next(&mut self) {
+        let node = self.faults.turns % self.nodes.len();
+        if self.nodes[node].is_running() {
+            self.fault("crashes", format_args!("node {node}"));
+            self.crash(node, false);
+        }
     }
 
     fn consumer_loses_power(&mut self) {

@@ -10,6 +10,7 @@
 //! All randomness comes from the seed, so a seed always produces the same events. `trace` hashes
 //! them to check this.
 
+mod channels;
 mod client;
 mod coverage;
 mod disk;

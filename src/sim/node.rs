@@ -34,6 +34,7 @@ use crate::storage::Storage;
 use crate::telemetry::Metrics;
 
 use super::Scenario;
+use super::channels::ChannelClients;
 use super::disk::Disk;
 use super::external::External;
 use super::network::{self, Network};
@@ -68,6 +69,8 @@ pub struct SimNode {
     pub stored_terms: [u64; GROUPS],
     /// The system that its durable consumer writes to, if it has one.
     pub external: Option<External>,
+    /// The clients of queues and stores, if the scenario has them.
+    pub channel_clients: Option<ChannelClients>,
 }
 
 /// The parts of a running broker that the simulator uses. The fields drop in this order, so the
@@ -102,6 +105,7 @@ impl SimNode {
             is_out: false,
             stored_terms: [0; GROUPS],
             external: None,
+            channel_clients: None,
         }
     }
 
@@ -153,12 +157,14 @@ impl SimNode {
         let settings = settings_of(self.index, &self.name, nodes, settings);
         let disk = Arc::clone(&self.disk);
         let (resources, external) = (self.scenario.resources(), self.external.clone());
+        let (index, channel_clients) = (self.index, self.channel_clients.clone());
         let started = system.block_on(async move {
             let name = settings.0.node_name.clone();
             let storage = Storage::simulated(disk, &name, SHARDS, crate::cluster::clock::wall_ms()).map_err(|e| e.to_string())?;
             let storage = Arc::new(storage);
             assemble(settings, resources, Arc::clone(&storage), arbiter).await.map(|parts| {
                 external.iter().for_each(|external| external.connect(&InternalClient::new(Arc::clone(&parts.2))));
+                channel_clients.iter().for_each(|clients| clients.connect(index, &parts.2));
                 (parts, storage)
             })
         });
@@ -306,6 +312,11 @@ impl SimNode {
 
     pub fn is_ready(&self) -> bool {
         self.query(Cluster::is_ready).unwrap_or(false)
+    }
+
+    /// Whether this incarnation of the node may serve clients now.
+    pub fn serves_as(&self, incarnation: u64) -> bool {
+        !self.is_stopping() && self.query(|cluster| cluster.incarnation() == incarnation && !cluster.is_stale()).unwrap_or(false)
     }
 
     /// Whether the node is ready and all nodes are voters in all groups.

@@ -42,6 +42,8 @@ pub enum Scenario {
     FullDisk,
     /// A durable consumer writes to an unreliable system, while its node fails.
     Consumers,
+    /// KubeMQ's queues and stores, while the nodes are killed in turn and then all at once.
+    Channels,
 }
 
 impl Scenario {

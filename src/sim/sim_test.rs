@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use troupemq_core::fault_injection::{ChannelFault, inject_channel_fault};
+
 use super::*;
 
 /// The seeds that every test run simulates.
@@ -119,6 +121,51 @@ fn a_durable_consumer_writes_everything_in_order_through_failovers() {
         coverage.count("messages written by the consumer") > 50 && coverage.count("messages written again") > 0,
         "{coverage}"
     );
+}
+
+#[test]
+fn queues_and_stores_keep_their_guarantees_through_kills() {
+    let options = Options { chaos_ms: 26_000, ..Options::default() };
+    let outcome = run_scenario(1, Scenario::Channels, &options);
+    assert!(
+        outcome.failure.is_none(),
+        "{}",
+        Report { outcome: &outcome, options: &options, lines: 60 }.of_scenario(Scenario::Channels)
+    );
+    for what in [
+        "power losses of all nodes",
+        "queue messages acknowledged",
+        "queue messages received again",
+        "queue messages received after a transfer",
+        "events replayed",
+        "events shared in a group",
+    ] {
+        assert!(outcome.coverage.count(what) > 0, "no {what}\n{}", outcome.coverage);
+    }
+}
+
+/// Each fault must break the invariant that it is aimed at.
+#[test]
+fn kills_expose_each_fault_in_queues_and_stores() {
+    let mut seeds = BTreeSet::new();
+    for fault in ChannelFault::ALL {
+        let expected = match fault {
+            ChannelFault::DeadNodeLosesMessages => "no receiver acknowledged it",
+            ChannelFault::LiveLeasesEnded => "while a live receiver",
+            ChannelFault::AcknowledgedComesAgain => "after its acknowledgement was committed",
+            ChannelFault::CursorSkips | ChannelFault::CursorRepeats => "got sequence",
+            ChannelFault::TagsNotStored => "and is now",
+            other => panic!("{other:?} has no invariant"),
+        };
+        inject_channel_fault(Some(*fault));
+        let failure = |seed| run_scenario(seed, Scenario::Channels, &aimed_options(None)).failure;
+        let found = AIMED_SEEDS.into_iter().find(|seed| failure(*seed).is_some_and(|failure| failure.contains(expected)));
+        inject_channel_fault(None);
+        seeds.insert(found.unwrap_or_else(|| panic!("no seed of {AIMED_SEEDS:?} finds {fault:?}")));
+    }
+    for seed in seeds {
+        passes(Scenario::Channels, seed);
+    }
 }
 
 #[test]

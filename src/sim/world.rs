@@ -11,6 +11,7 @@ use crate::replica::ShardId;
 use crate::storage::store::SimulatedDisk;
 use troupemq_core::fault_injection::{self, InjectedFault};
 
+use super::channels::ChannelClients;
 use super::client::SimClient;
 use super::external::External;
 use super::faults::Faults;
@@ -78,7 +79,9 @@ impl World {
         let net = Rc::new(Network::new(options.nodes, StdRng::seed_from_u64(rng.random())));
         let mut nodes: Vec<SimNode> = (0..options.nodes).map(|index| SimNode::new(index, scenario)).collect();
         let external = (scenario == Scenario::Consumers).then(|| External::new(seed));
+        let channel_clients = (scenario == Scenario::Channels).then(ChannelClients::default);
         for node in &mut nodes {
+            node.channel_clients.clone_from(&channel_clients);
             node.external.clone_from(&external);
             node.drift_ppm = rng.random_range(-20_000..=20_000);
             node.wall_ahead_ms = rng.random_range(-2_000..=2_000);
@@ -180,6 +183,7 @@ impl World {
             node.drift_ppm = 0;
             node.disk_busy_until_ms = 0;
             node.external.iter().for_each(External::heal);
+            node.channel_clients.iter().for_each(ChannelClients::heal);
         }
         for client in &mut self.clients {
             client.quiet = true;
@@ -234,6 +238,7 @@ impl World {
         }
         self.oracle.at_rest(&online);
         self.nodes[0].external.iter().for_each(|external| external.check_at_rest(&mut self.oracle));
+        self.check_channels_at_rest();
         self.check_idle_replicas();
     }
 
@@ -277,6 +282,7 @@ impl World {
                 self.nodes[node].turn(&net, STEP_MS, now_ms);
             }
         }
+        self.check_channels();
         // These nodes have read their disks, and have not yet heard a term from a peer.
         for node in started {
             self.check_terms(node, &self.nodes[node].groups());
