@@ -31,6 +31,9 @@ pub enum AddedCommand {
     },
     /// Diagnose Keep Alive: fault proxy, test client and capture analysis
     Lab(Box<troupemq_lab::LabArgs>),
+    /// Replay the dead letters of the MongoDB sink
+    #[command(subcommand)]
+    Mongodb(super::mongodb::MongoCommand),
     #[command(flatten)]
     Remote(Box<super::remote::RemoteCommand>),
 }
@@ -62,6 +65,7 @@ impl AddedCommand {
         match self {
             Self::Completions { shell } => print_completions(shell),
             Self::Lab(args) => troupemq_lab::run(&args),
+            Self::Mongodb(command) => command.run(),
             Self::Remote(command) => command.run(),
         }
     }

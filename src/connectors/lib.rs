@@ -14,4 +14,5 @@ pub mod http_auth;
 pub mod http_client;
 pub mod kafka;
 pub mod mongodb;
+mod queue_settings;
 pub mod webhook;

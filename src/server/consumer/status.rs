@@ -148,6 +148,14 @@ impl Reporter {
         status.last_error = Some(error);
     }
 
+    /// The external system refused a message, and the connector has stored it elsewhere and logged
+    /// that. `detail` names the cause and the place.
+    pub fn set_aside(&self, detail: &str) {
+        let status = &mut self.0.lock().status;
+        status.rejected += 1;
+        status.last_error = Some(cut(detail));
+    }
+
     pub(super) fn enter(&self, state: ConnectorState) {
         let mut reported = self.0.lock();
         reported.status.enter(state);
