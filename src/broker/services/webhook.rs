@@ -1,7 +1,8 @@
 //! Starts the webhooks.
 
+use crate::connectors::webhook;
 use crate::service::{ServiceContext, StartError};
 
-pub(super) fn start(_context: &ServiceContext) -> Result<(), StartError> {
-    Ok(())
+pub(super) fn start(context: &ServiceContext) -> Result<(), StartError> {
+    context.config().section().map_or(Ok(()), |settings| webhook::start(context, settings))
 }

@@ -1,17 +1,32 @@
-//! The MongoDB sink.
+//! The MongoDB sink: a durable consumer that stores each message as a document.
+//!
+//! Only the settings are compiled without the feature `mongodb`.
 
-use troupemq_config::{CustomSection, Section, View};
+#[cfg(feature = "mongodb")]
+mod database;
+#[cfg(feature = "mongodb")]
+mod dead_letter;
+#[cfg(feature = "mongodb")]
+mod document;
+#[cfg(feature = "mongodb")]
+mod id_field;
+#[cfg(feature = "mongodb")]
+mod max_wait;
+#[cfg(feature = "mongodb")]
+mod metrics;
+#[cfg(feature = "mongodb")]
+pub mod replay;
+mod settings;
+#[cfg(feature = "mongodb")]
+mod sink;
+#[cfg(feature = "mongodb")]
+mod store;
+#[cfg(feature = "mongodb")]
+mod uri;
 
-/// The `<mongodb>` section.
-#[derive(Debug)]
-pub struct MongoSettings;
+pub use settings::{BufferSettings, BufferStrategy, DrainSettings, MongoSettings, NOT_BUILT, Target};
+#[cfg(feature = "mongodb")]
+pub use sink::start;
 
-impl CustomSection for MongoSettings {
-    fn section() -> Section {
-        Section::new("mongodb", "MongoDB sink", "")
-    }
-
-    fn read(_: &View<'_>) -> Self {
-        Self
-    }
-}
+/// The name of the connector and of its queue.
+pub const NAME: &str = "mongodb";

@@ -1,0 +1,248 @@
+//! Writes to MongoDB with majority and journal, and sorts the server's answers.
+
+use std::time::Duration;
+
+use mongodb::Client;
+use mongodb::bson::raw::{CStr, cstr};
+use mongodb::bson::{Bson, Document, RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf, doc, rawdoc};
+use mongodb::error::{Error, ErrorKind};
+use mongodb::options::ClientOptions;
+use troupemq_config::settings::Secret;
+
+/// MongoDB's limit for a document. A command may exceed it by 16 KiB.
+pub(super) const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The bytes that an array element adds to its document: type, index and terminator.
+const ELEMENT_BYTES: usize = 8;
+/// Unless the URI sets `serverSelectionTimeoutMS`. The driver's 30 s would hide an outage.
+const SERVER_SELECTION_TIMEOUT: Duration = Duration::from_secs(3);
+const WRITE_CONCERN_TIMEOUT_MS: i32 = 30_000;
+/// Ends the wait for a server that accepted a command and then went silent.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+const DUPLICATE_KEY: i32 = 11_000;
+const REASON_BYTES_MAX: usize = 1024;
+
+/// Codes of write errors that describe the server's condition, not the document: network, shutdown,
+/// failover, timeout, lock, authorization, sharding, overload and disk space.
+const SERVER_CONDITIONS: &[i32] = &[
+    6, 7, 13, 18, 24, 46, 50, 63, 64, 70, 71, 75, 82, 83, 89, 91, 112, 117, 133, 134, 146, 150, 189, 202, 215, 249, 262, 358,
+    365, 384, 391, 402, 462, 8000, 9001, 10_107, 11_600, 11_601, 11_602, 12_501, 13_388, 13_435, 13_436, 14_031,
+];
+
+/// A write whose result is unknown, such as with the server down. Repeating it is safe, because
+/// every document has its `_id`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Unavailable(pub String);
+
+/// The server's decision about one document.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Stored,
+    /// The collection has a document with the same unique key.
+    Duplicate,
+    /// With the reason.
+    Refused(String),
+}
+
+/// The kind of the statements in a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Write {
+    /// Each is a document.
+    Insert,
+    /// Each comes from [`replacement`].
+    Upsert,
+}
+
+/// A statement that replaces the document with this `_id` and `condition`, or else inserts it.
+pub(super) fn replacement(id: RawBsonRef<'_>, condition: Option<(&CStr, &str)>, document: &RawDocument) -> RawDocumentBuf {
+    let mut filter = RawDocumentBuf::new();
+    // Without `$eq`, a payload could supply a query operator and replace other documents.
+    filter.append(cstr!("_id"), RawDocumentBuf::from_iter([(cstr!("$eq"), id)]));
+    if let Some((field, value)) = condition {
+        filter.append(field, value);
+    }
+    let mut statement = RawDocumentBuf::new();
+    statement.append(cstr!("q"), filter);
+    statement.append(cstr!("u"), document);
+    statement.append(cstr!("upsert"), true);
+    statement
+}
+
+/// A connection pool. It reconnects by itself.
+#[derive(Clone)]
+pub(super) struct Server {
+    pub client: Client,
+}
+
+impl Server {
+    /// Resolves a `mongodb+srv` URI and loads TLS files, but does not wait for a server.
+    pub(super) async fn connect(uri: &Secret) -> Result<Self, Unavailable> {
+        let mut options = ClientOptions::parse(uri.expose()).await?;
+        options.app_name.get_or_insert_with(|| "TroupeMQ".to_owned());
+        options.server_selection_timeout.get_or_insert(SERVER_SELECTION_TIMEOUT);
+        // Commands would otherwise follow the URI's read preference to a secondary.
+        options.selection_criteria = None;
+        Ok(Self { client: Client::with_options(options)? })
+    }
+
+    /// Checks that a server is reachable and accepts the credentials.
+    pub(super) async fn ping(&self) -> Result<(), Unavailable> {
+        self.run("admin", rawdoc! { "ping": 1 }).await.map(drop)
+    }
+
+    /// Writes the statements unordered, and returns a verdict for each.
+    pub(super) async fn write(
+        &self,
+        (database, collection): (&str, &str),
+        kind: Write,
+        statements: &[&RawDocument],
+    ) -> Result<Vec<Verdict>, Unavailable> {
+        let mut verdicts = vec![Verdict::Stored; statements.len()];
+        let (mut indices, mut array, mut bytes) = (Vec::new(), RawArrayBuf::new(), 0);
+        for (index, statement) in statements.iter().enumerate() {
+            let size = statement.as_bytes().len();
+            if size > DOCUMENT_BYTES_MAX {
+                verdicts[index] =
+                    Verdict::Refused(format!("the document has {size} bytes; MongoDB's limit is {DOCUMENT_BYTES_MAX}"));
+                continue;
+            }
+            if !indices.is_empty() && bytes + size > DOCUMENT_BYTES_MAX {
+                let reply = self.run(database, command(kind, collection, &array)).await?;
+                read_reply(&reply, &indices, &mut verdicts)?;
+                (indices, array, bytes) = (Vec::new(), RawArrayBuf::new(), 0);
+            }
+            indices.push(index);
+            array.push(*statement);
+            bytes += size + ELEMENT_BYTES;
+        }
+        if !indices.is_empty() {
+            let reply = self.run(database, command(kind, collection, &array)).await?;
+            read_reply(&reply, &indices, &mut verdicts)?;
+        }
+        Ok(verdicts)
+    }
+
+    /// Deletes documents that match one of the filters.
+    pub(super) async fn delete(
+        &self,
+        (database, collection): (&str, &str),
+        filters: Vec<RawDocumentBuf>,
+    ) -> Result<(), Unavailable> {
+        let mut deletes = RawArrayBuf::new();
+        let mut verdicts = vec![Verdict::Stored; filters.len()];
+        for filter in filters {
+            deletes.push(rawdoc! { "q": filter, "limit": 1 });
+        }
+        let reply = self.run(database, with_write_concern((cstr!("delete"), collection), (cstr!("deletes"), &deletes))).await?;
+        read_reply(&reply, &(0..verdicts.len()).collect::<Vec<_>>(), &mut verdicts)?;
+        verdicts
+            .into_iter()
+            .try_for_each(|verdict| if let Verdict::Refused(reason) = verdict { Err(Unavailable(reason)) } else { Ok(()) })
+    }
+
+    async fn run(&self, database: &str, command: RawDocumentBuf) -> Result<Document, Unavailable> {
+        let database = self.client.database(database);
+        let reply = tokio::time::timeout(COMMAND_TIMEOUT, database.run_raw_command(command)).await;
+        Ok(reply.map_err(|_| Unavailable(format!("MongoDB did not answer within {} s", COMMAND_TIMEOUT.as_secs())))??)
+    }
+}
+
+fn command(kind: Write, collection: &str, statements: &RawArrayBuf) -> RawDocumentBuf {
+    match kind {
+        Write::Insert => with_write_concern((cstr!("insert"), collection), (cstr!("documents"), statements)),
+        Write::Upsert => with_write_concern((cstr!("update"), collection), (cstr!("updates"), statements)),
+    }
+}
+
+/// Without the journal, a server that is killed loses documents that it has acknowledged.
+fn with_write_concern((name, collection): (&CStr, &str), (field, statements): (&CStr, &RawArrayBuf)) -> RawDocumentBuf {
+    let mut command = RawDocumentBuf::new();
+    command.append(name, collection);
+    command.append(cstr!("ordered"), false);
+    command.append(cstr!("writeConcern"), rawdoc! { "w": "majority", "j": true, "wtimeout": WRITE_CONCERN_TIMEOUT_MS });
+    command.append(field, statements);
+    command
+}
+
+/// Applies a reply's write errors, which may come in any order. `indices` maps the command's
+/// statements to `verdicts`.
+fn read_reply(reply: &Document, indices: &[usize], verdicts: &mut [Verdict]) -> Result<(), Unavailable> {
+    if let Ok(error) = reply.get_document("writeConcernError") {
+        return Err(Unavailable(format!("MongoDB did not confirm the write on a majority: {}", reason(error))));
+    }
+    let empty = doc! {};
+    for error in reply.get_array("writeErrors").into_iter().flatten().map(|error| error.as_document().unwrap_or(&empty)) {
+        let index = integer(error, "index").and_then(|index| indices.get(usize::try_from(index).ok()?));
+        let code = integer(error, "code").filter(|code| !SERVER_CONDITIONS.contains(code));
+        let (Some(verdict), Some(code)) = (index.and_then(|index| verdicts.get_mut(*index)), code) else {
+            return Err(Unavailable(format!("MongoDB cannot write at present: {}", reason(error))));
+        };
+        *verdict = if code == DUPLICATE_KEY { Verdict::Duplicate } else { Verdict::Refused(reason(error)) };
+    }
+    Ok(())
+}
+
+fn integer(document: &Document, key: &str) -> Option<i32> {
+    match document.get(key)? {
+        Bson::Int32(value) => Some(*value),
+        Bson::Int64(value) => i32::try_from(*value).ok(),
+        _ => None,
+    }
+}
+
+fn reason(error: &Document) -> String {
+    let message = error.get_str("errmsg").unwrap_or("no reason given");
+    format!("{} (code {})", &message[..message.floor_char_boundary(REASON_BYTES_MAX)], integer(error, "code").unwrap_or(0))
+}
+
+impl From<Error> for Unavailable {
+    fn from(error: Error) -> Self {
+        Self(match &*error.kind {
+            ErrorKind::Authentication { message, .. } => {
+                format!("MongoDB authentication failed; check the user name, password and authSource in <uri> ({message})")
+            }
+            ErrorKind::ServerSelection { message, .. } => format!("cannot reach a MongoDB primary: {}", servers(message)),
+            ErrorKind::Command(error) => format!("MongoDB refused the command: {} (code {})", error.message, error.code),
+            ErrorKind::DnsResolve { message, .. } => format!("cannot resolve the host in <uri>: {message}"),
+            kind => format!("the connection to MongoDB failed: {kind}"),
+        })
+    }
+}
+
+/// Reduces the driver's description of the topology to each server's address and error or role.
+fn servers(topology: &str) -> String {
+    let server = |text: &str| {
+        let after = |label: &str, end: &str| {
+            Some(text.split_once(label)?.1.split(end).next()?.trim_end_matches([' ', '}', ']']).to_owned())
+        };
+        let state = after("Error: Kind: ", ", labels").or_else(|| after("Type: ", ","))?;
+        Some(format!("{}: {state}", text.split(',').next()?))
+    };
+    let mut servers: Vec<String> = topology.split("{ Address: ").skip(1).filter_map(server).collect();
+    servers.sort();
+    if servers.is_empty() { topology.to_owned() } else { servers.join("; ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn verdicts(reply: &Document) -> Result<Vec<Verdict>, Unavailable> {
+        let mut verdicts = vec![Verdict::Stored; 4];
+        read_reply(reply, &[0, 2, 3], &mut verdicts).map(|()| verdicts)
+    }
+
+    #[test]
+    fn write_errors_reach_their_documents_in_any_order() {
+        let reply = doc! { "writeErrors": [{ "index": 2, "code": 121, "errmsg": "invalid" }, { "index": 0, "code": 11000 }] };
+        let refused = Verdict::Refused("invalid (code 121)".to_owned());
+        assert_eq!(verdicts(&reply).unwrap(), [Verdict::Duplicate, Verdict::Stored, Verdict::Stored, refused]);
+    }
+
+    #[test]
+    fn a_server_in_trouble_refuses_no_document() {
+        assert!(verdicts(&doc! { "writeErrors": [{ "index": 0, "code": 11602, "errmsg": "stepping down" }] }).is_err());
+        assert!(verdicts(&doc! { "writeErrors": [{ "index": 3, "code": 121 }] }).is_err());
+        assert!(verdicts(&doc! { "n": 3, "writeConcernError": { "code": 64, "errmsg": "timeout" } }).is_err());
+    }
+}

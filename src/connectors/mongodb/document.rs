@@ -1,0 +1,157 @@
+//! The document that stores a message.
+
+use mongodb::bson::oid::ObjectId;
+use mongodb::bson::raw::cstr;
+use mongodb::bson::spec::BinarySubtype;
+use mongodb::bson::{DateTime, RawArrayBuf, RawBinaryRef, RawBsonRef, RawDocumentBuf};
+use troupemq_mqtt::{Message, QoS};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::settings::Target;
+
+/// `receivedAtNanos` counts positions up to here, which leaves the upper half for an overflow.
+const NANOS_CYCLE: u64 = 500_000;
+
+/// A message with the facts of its reception.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reception<'a> {
+    pub message: &'a Message,
+    /// The first part of the delivery id.
+    pub queue: &'a str,
+    /// The position in the queue. `None` for a message that was retained before the queue existed.
+    pub position: Option<u64>,
+    /// The time of reception as the shard stores it, which is the same on all nodes.
+    pub stored_at_ms: u64,
+    pub nanos: i32,
+}
+
+impl Reception<'_> {
+    /// The `_id` of the strategy `auto`: the second of reception, a hash of queue and collection, and
+    /// the position. Every node derives the same.
+    pub(super) fn auto_id(&self, target: &Target) -> ObjectId {
+        let mut hash = Xxh3::new();
+        let topic = if self.position.is_some() { "" } else { &*self.message.topic };
+        for part in [self.queue, &target.database, &target.collection, topic] {
+            hash.update(part.as_bytes());
+            hash.update(&[0]);
+        }
+        let mut id = [0; 12];
+        id[..4].copy_from_slice(&(self.stored_at_ms / 1000).to_be_bytes()[4..]);
+        id[4..].copy_from_slice(&hash.digest().to_be_bytes());
+        if let Some(position) = self.position {
+            id[8..].copy_from_slice(&position.to_be_bytes()[4..]);
+        }
+        ObjectId::from_bytes(id)
+    }
+
+    pub(super) fn document(&self, id: RawBsonRef<'_>) -> RawDocumentBuf {
+        let message = self.message;
+        let payload = str::from_utf8(&message.payload).map_or_else(|_| binary(&message.payload), RawBsonRef::String);
+        let mut document = self.start(id, Some(payload));
+        let properties = properties(message);
+        if !properties.is_empty() {
+            document.append(cstr!("mqtt5"), &properties);
+        }
+        document
+    }
+
+    /// The document without payload and properties, whose sizes have no bound.
+    pub(super) fn outline(&self, id: RawBsonRef<'_>) -> RawDocumentBuf {
+        self.start(id, None)
+    }
+
+    fn start(&self, id: RawBsonRef<'_>, payload: Option<RawBsonRef<'_>>) -> RawDocumentBuf {
+        let mut document = RawDocumentBuf::new();
+        document.append(cstr!("_id"), id);
+        document.append(cstr!("topic"), &*self.message.topic);
+        if let Some(payload) = payload {
+            document.append(cstr!("payload"), payload);
+        }
+        document.append(cstr!("receivedAt"), date(self.message.received_at_ms));
+        document.append(cstr!("receivedAtNanos"), self.nanos);
+        // These two are what a subscriber with QoS 1 would see.
+        document.append(cstr!("qos"), i32::from(self.message.qos != QoS::AtMostOnce));
+        document.append(cstr!("retain"), self.position.is_none());
+        document
+    }
+}
+
+fn properties(message: &Message) -> RawDocumentBuf {
+    let mut properties = RawDocumentBuf::new();
+    if !message.user_properties.is_empty() {
+        let mut pairs = RawArrayBuf::new();
+        for (name, value) in &message.user_properties {
+            pairs.push(RawDocumentBuf::from_iter([(cstr!("name"), &**name), (cstr!("value"), &**value)]));
+        }
+        properties.append(cstr!("userProperties"), &pairs);
+    }
+    if let Some(content_type) = &message.content_type {
+        properties.append(cstr!("contentType"), &**content_type);
+    }
+    if let Some(data) = &message.correlation_data {
+        properties.append(cstr!("correlationData"), binary(data));
+    }
+    if let Some(topic) = &message.response_topic {
+        properties.append(cstr!("responseTopic"), &**topic);
+    }
+    if let Some(is_text) = message.payload_format_indicator {
+        properties.append(cstr!("payloadFormatIndicator"), i32::from(is_text));
+    }
+    if let Some((interval_s, at_ms)) = message.message_expiry_interval.zip(message.expires_at_ms()) {
+        properties.append(cstr!("messageExpiryInterval"), i64::from(interval_s));
+        properties.append(cstr!("expiresAt"), date(at_ms));
+    }
+    properties
+}
+
+fn binary(bytes: &[u8]) -> RawBsonRef<'_> {
+    RawBsonRef::Binary(RawBinaryRef { subtype: BinarySubtype::Generic, bytes })
+}
+
+pub(super) fn date(ms: u64) -> DateTime {
+    DateTime::from_millis(i64::try_from(ms).unwrap_or(i64::MAX))
+}
+
+/// Gives `receivedAtNanos` values that order the messages of one millisecond.
+///
+/// The broker stamps messages in milliseconds, so the value comes from the position in the queue. It
+/// is then the same after a failover, except in the one millisecond in which the count overflows.
+#[derive(Debug, Default)]
+pub(super) struct Nanos {
+    /// The newest cycle, and its latest time.
+    current: (u64, u64),
+    /// The latest time of the cycle before it.
+    previous_ms: Option<u64>,
+}
+
+impl Nanos {
+    pub(super) fn of(&mut self, position: u64, received_at_ms: u64) -> i32 {
+        let cycle = position / NANOS_CYCLE;
+        if cycle > self.current.0 {
+            self.previous_ms = Some(self.current.1);
+            self.current = (cycle, 0);
+        }
+        let is_current = cycle == self.current.0;
+        if is_current {
+            self.current.1 = self.current.1.max(received_at_ms);
+        }
+        let has_overflowed = is_current && self.previous_ms.is_some_and(|previous_ms| received_at_ms <= previous_ms);
+        i32::try_from(position % NANOS_CYCLE + u64::from(has_overflowed) * NANOS_CYCLE).unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nanos_keep_the_order_within_a_millisecond_across_an_overflow() {
+        let mut nanos = Nanos::default();
+        let mut times =
+            || (499_990..500_020).map(|position| (position / 7, nanos.of(position, position / 7))).collect::<Vec<_>>();
+        let first = times();
+        assert!(first.is_sorted_by(|one, next| one < next), "{first:?}");
+        assert!(first.iter().all(|(_, nanos)| (0..1_000_000).contains(nanos)));
+        assert_eq!(times(), first, "a repeated write has the same values");
+    }
+}

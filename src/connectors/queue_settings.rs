@@ -1,0 +1,41 @@
+//! The settings that the MongoDB sink and the webhooks have in common: topic filters, and the limits
+//! of their queues.
+
+use troupemq_config::{Rule, View};
+use troupemq_mqtt::topic_filter;
+use troupemq_server::consumer::ConsumerSpec;
+
+/// Describes the texts that [`is_filter`] accepts.
+pub(crate) const FILTERS: &str = "a topic filter without $share, with + as a whole level and # as the whole last level";
+
+pub(crate) fn is_filter(text: &str) -> bool {
+    topic_filter::is_valid(text) && !text.starts_with("$share/")
+}
+
+/// The limits of a connector's replicated queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueSettings {
+    pub max_messages: u32,
+    /// `None` is the default of [`ConsumerSpec::queue_bytes_max`].
+    pub max_bytes: Option<u64>,
+}
+
+impl QueueSettings {
+    pub(crate) fn rules(path: &str) -> [Rule; 2] {
+        let description = "The limit of the replicated queue. Further messages are dropped.";
+        [
+            Rule::number(&format!("{path}/max-messages"), 1..=i64::from(i32::MAX), description).default(1_000_000),
+            Rule::bytes(&format!("{path}/max-bytes"), 1, description)
+                .if_absent("4 GiB, or the limit for a session if that is higher"),
+        ]
+    }
+
+    pub(crate) fn read(queue: &View<'_>) -> Self {
+        Self { max_messages: queue.get("max-messages"), max_bytes: queue.optional("max-bytes") }
+    }
+
+    pub(crate) fn apply_to(self, spec: &mut ConsumerSpec) {
+        (spec.queue_messages_max, spec.queue_bytes_max) = (self.max_messages, self.max_bytes);
+    }
+}
