@@ -1,4 +1,6 @@
 //! KubeMQ's messaging patterns and its gRPC service.
+//!
+//! `patterns` has the operations. `mqtt` and `grpc` are two front ends over them.
 
 #![cfg_attr(
     test,
@@ -7,5 +9,9 @@
 
 #[cfg(feature = "grpc")]
 pub mod grpc;
+mod mqtt;
 pub mod patterns;
 pub mod settings;
+mod start;
+
+pub use start::start;

@@ -2,6 +2,6 @@
 
 use crate::service::{ServiceContext, StartError};
 
-pub(super) fn start(_context: &ServiceContext) -> Result<(), StartError> {
-    Ok(())
+pub(super) fn start(context: &ServiceContext) -> Result<(), StartError> {
+    troupemq_kubemq::start(context)
 }

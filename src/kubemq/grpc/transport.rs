@@ -1,0 +1,270 @@
+//! The gRPC port: accepting, TLS and HTTP/2.
+
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use parking_lot::RwLock;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
+use tonic::codegen::http::{self, HeaderValue};
+use tonic::server::NamedService;
+use tonic::transport::Server;
+use tonic::transport::server::Connected;
+use troupemq_server::listener::tls::reload::{PERIOD, Reloader};
+use troupemq_server::service::{ServiceContext, StartError};
+use troupemq_telemetry::{RateLimited, warn_limited};
+
+use super::proto::{self, kubemq_server::KubemqServer};
+use super::service::Service;
+use crate::patterns::Operations;
+use crate::settings::GrpcSettings;
+
+const BACKLOG: u32 = 1024;
+const STREAMS_MAX: u32 = 1024;
+/// The time for a TLS handshake, and again for the first byte after it.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The server pings a silent client after this time, and closes the connection after as much again.
+/// That returns the queue messages of a client that has vanished.
+const KEEP_ALIVE: Duration = Duration::from_secs(20);
+/// The pause after a failed accept, usually caused by a lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+static HANDSHAKE_FAILED: RateLimited = RateLimited::new(Duration::from_secs(10));
+
+/// The other end of a connection.
+#[derive(Debug, Clone)]
+pub(super) struct Peer {
+    pub(super) address: SocketAddr,
+    /// The verified client certificate, in DER.
+    pub(super) certificate: Option<Bytes>,
+}
+
+pub(crate) fn start(context: &ServiceContext, operations: Arc<Operations>, settings: GrpcSettings) -> Result<(), StartError> {
+    let runtime = context.runtime();
+    let _entered = runtime.enter();
+    let (listener, address) = bind(settings.address).map_err(|error| {
+        StartError(format!(
+            "cannot listen for gRPC on address {} port {}, configured in <kubemq/grpc>: {error}; use another port, or stop the \
+             program that uses this one",
+            settings.address.ip(),
+            settings.address.port()
+        ))
+    })?;
+    let tls = settings.tls.clone().map(|tls| Tls::start(context, tls)).transpose()?;
+    context.announce("KubeMQ gRPC", format!("{}://{address}", if tls.is_some() { "grpcs" } else { "grpc" }));
+
+    let reflection = || tonic_reflection::server::Builder::configure().register_encoded_file_descriptor_set(proto::DESCRIPTOR);
+    let invalid = |error| StartError(format!("the built-in gRPC descriptor is invalid: {error}"));
+    let (connections_max, message_bytes_max) = (settings.connections_max, operations.settings.channels.message_bytes_max);
+    let service = Service::new(operations, settings, context.stopping());
+    let router = Server::builder()
+        .max_concurrent_streams(STREAMS_MAX)
+        .http2_keepalive_interval(Some(KEEP_ALIVE))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE))
+        .add_service(StandardCodes(KubemqServer::new(service).max_decoding_message_size(message_bytes_max)))
+        .add_service(reflection().build_v1().map_err(invalid)?)
+        .add_service(reflection().build_v1alpha().map_err(invalid)?);
+
+    let ((opened, incoming), stopping) = (mpsc::channel(1), context.stopping());
+    context.spawn(async move { stopping.run_until_cancelled(accept(listener, tls, connections_max, opened)).await });
+    let (incoming, stopping) = (ReceiverStream::new(incoming).map(Ok::<_, io::Error>), context.stopping());
+    context.spawn(async move {
+        if let Err(error) = router.serve_with_incoming_shutdown(incoming, stopping.cancelled()).await {
+            tracing::error!(%address, %error, "the gRPC server failed");
+        }
+    });
+    Ok(())
+}
+
+fn bind(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    let bound = socket.local_addr()?;
+    Ok((socket.listen(BACKLOG)?, bound))
+}
+
+async fn accept(listener: TcpListener, tls: Option<Arc<Tls>>, connections_max: usize, opened: mpsc::Sender<Connection>) {
+    let slots = Arc::new(Semaphore::new(connections_max));
+    while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
+        let Ok((stream, address)) = listener.accept().await else {
+            sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let (tls, opened) = (tls.clone(), opened.clone());
+        tokio::spawn(async move {
+            match open(stream, address, tls.as_deref(), slot).await {
+                Ok(connection) => _ = opened.send(connection).await,
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    warn_limited!(HANDSHAKE_FAILED, peer = %address, %error, "TLS handshake failed on the gRPC port");
+                }
+                Err(error) => tracing::debug!(peer = %address, %error, "a gRPC connection ended before its first call"),
+            }
+        });
+    }
+}
+
+async fn open(stream: TcpStream, address: SocketAddr, tls: Option<&Tls>, slot: OwnedSemaphorePermit) -> io::Result<Connection> {
+    stream.set_nodelay(true)?;
+    let (stream, certificate): (Pin<Box<dyn Socket>>, _) = match tls {
+        None => (Box::pin(stream), None),
+        Some(tls) => {
+            let acceptor = tls.acceptor.read().clone();
+            let stream = timeout(tls.handshake_timeout, Box::pin(acceptor.accept(stream))).await??;
+            let certificate =
+                stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| Bytes::copy_from_slice(leaf));
+            (Box::pin(stream), certificate)
+        }
+    };
+    let preface = Some((PREFACE_BYTES, sleep(OPEN_TIMEOUT).boxed()));
+    Ok(Connection { stream, peer: Peer { address, certificate }, preface, _slot: slot })
+}
+
+/// The TLS configuration, which follows its files.
+struct Tls {
+    acceptor: RwLock<TlsAcceptor>,
+    handshake_timeout: Duration,
+}
+
+impl Tls {
+    fn acceptor(mut config: ServerConfig) -> TlsAcceptor {
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        TlsAcceptor::from(Arc::new(config))
+    }
+
+    fn start(context: &ServiceContext, settings: troupemq_config::settings::TlsSettings) -> Result<Arc<Self>, StartError> {
+        let handshake_timeout =
+            Some(settings.handshake_timeout_ms).filter(|ms| *ms > 0).map_or(OPEN_TIMEOUT, Duration::from_millis);
+        let (reloader, config) =
+            Reloader::start(Arc::new(settings)).map_err(|error| StartError(format!("cannot load <kubemq/grpc/tls>: {error}")))?;
+        let tls = Arc::new(Self { acceptor: RwLock::new(Self::acceptor(config)), handshake_timeout });
+        let (followed, stopping) = (Arc::clone(&tls), context.stopping());
+        context.spawn(async move { stopping.run_until_cancelled(followed.follow(reloader)).await });
+        Ok(tls)
+    }
+
+    async fn follow(&self, mut reloader: Reloader) {
+        loop {
+            sleep(PERIOD).await;
+            let Ok((checked, back)) = tokio::task::spawn_blocking(move || (reloader.check(), reloader)).await else { return };
+            reloader = back;
+            match checked {
+                None => {}
+                Some(Ok(config)) => {
+                    *self.acceptor.write() = Self::acceptor(config);
+                    tracing::info!("reloaded the TLS files of the gRPC port for new handshakes");
+                }
+                Some(Err(error)) => {
+                    tracing::error!(%error, "cannot load the changed TLS files of the gRPC port; keeping the previous ones");
+                }
+            }
+        }
+    }
+}
+
+/// The length of HTTP/2's connection preface.
+const PREFACE_BYTES: usize = 24;
+
+trait Socket: AsyncRead + AsyncWrite + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Send> Socket for T {}
+
+/// An accepted connection. It counts against the limit until it is dropped.
+struct Connection {
+    stream: Pin<Box<dyn Socket>>,
+    peer: Peer,
+    /// The missing bytes of the preface, and their deadline. Keep-alive pings start only after it.
+    preface: Option<(usize, BoxFuture<'static, ()>)>,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl Connected for Connection {
+    type ConnectInfo = Peer;
+
+    fn connect_info(&self) -> Peer {
+        self.peer.clone()
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let read = self.stream.as_mut().poll_read(cx, buffer);
+        if let Some((missing, deadline)) = &mut self.preface {
+            *missing = missing.saturating_sub(buffer.filled().len() - before);
+            if *missing == 0 {
+                self.preface = None;
+            } else if deadline.poll_unpin(cx).is_ready() {
+                self.preface = None;
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+        }
+        read
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.stream.as_mut().poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        self.stream.as_mut().poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.as_mut().poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.as_mut().poll_shutdown(cx)
+    }
+}
+
+/// Reports an oversized request as RESOURCE_EXHAUSTED, as gRPC specifies. tonic uses OUT_OF_RANGE.
+#[derive(Clone)]
+struct StandardCodes<S>(S);
+
+impl<S: NamedService> NamedService for StandardCodes<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<S, R, B> tonic::codegen::Service<R> for StandardCodes<S>
+where
+    S: tonic::codegen::Service<R, Response = http::Response<B>>,
+{
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = futures_util::future::MapOk<S::Future, fn(S::Response) -> S::Response>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.0.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: R) -> Self::Future {
+        self.0.call(request).map_ok(|mut response| {
+            let status = response.headers_mut().get_mut(tonic::Status::GRPC_STATUS);
+            if let Some(status) = status.filter(|status| Code::from_bytes(status.as_bytes()) == Code::OutOfRange) {
+                *status = HeaderValue::from(Code::ResourceExhausted as i32);
+            }
+            response
+        })
+    }
+}

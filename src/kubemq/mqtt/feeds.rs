@@ -1,0 +1,284 @@
+//! Feeds the store and queue subscriptions of one connection.
+//!
+//! Each subscription has a task that takes messages from its channel while the subscription has room.
+//! A queue message is *leased* until its PUBACK, its timeout or the end of the connection.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, HashMap};
+use std::future::ready;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytestring::ByteString;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
+use troupemq_mqtt::ReasonCode;
+use troupemq_server::actor::mailbox::patterns::{Answer, Finish, PatternSource};
+use troupemq_session::kubemq::{Pattern, Subscribed};
+
+use super::audit::AuditEvent;
+use super::connection::{Session, code_of};
+use super::message_of;
+use super::metrics::{Operation, Status};
+use crate::patterns::channels::{self, ChannelError, Content};
+use crate::patterns::queue::{Receive, Settlement, Transaction};
+use crate::patterns::store::Start;
+
+/// A subscription takes no more messages while this many bytes are unfinished.
+const WINDOW_BYTES: usize = 1024 * 1024;
+/// The longest wait of one receive from a queue.
+const RECEIVE_WAIT_S: u32 = 60;
+/// After a timeout, the subscription pauses for this long, so that another consumer gets the message.
+const TIMEOUT_PAUSE: Duration = Duration::from_millis(500);
+/// The pause after a receive has failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// The unfinished deliveries of one subscription.
+struct Window {
+    subscribed: Subscribed,
+    messages: Cell<usize>,
+    bytes: Cell<usize>,
+    freed: Notify,
+    timed_out: Notify,
+}
+
+/// A delivery that has not finished.
+struct Unfinished {
+    window: Rc<Window>,
+    bytes: usize,
+}
+
+struct Lease {
+    /// Dropping the last reference returns whatever a failed settlement has left open.
+    transaction: Rc<Transaction>,
+    sequence: u64,
+    deadline: Instant,
+}
+
+pub(super) struct Feeds {
+    session: Session,
+    /// By the filter as written.
+    tasks: RefCell<HashMap<ByteString, AbortOnDropHandle<()>>>,
+    timer: RefCell<Option<AbortOnDropHandle<()>>>,
+    last_token: Cell<u64>,
+    unfinished: RefCell<HashMap<u64, Unfinished>>,
+    /// By token, which is also the order of their deadlines.
+    leases: RefCell<BTreeMap<u64, Lease>>,
+    leased: Notify,
+}
+
+/// Settles leases, with one command for each run of them in the same transaction.
+fn settle(leases: &[(Lease, Settlement)]) {
+    for run in leases.chunk_by(|(one, how), (next, same)| Rc::ptr_eq(&one.transaction, &next.transaction) && how == same) {
+        if let [(first, how), ..] = run {
+            drop(first.transaction.settle(Some(run.iter().map(|(lease, _)| lease.sequence).collect()), how.clone()));
+        }
+    }
+}
+
+impl Feeds {
+    pub(super) fn new(session: Session) -> Rc<Self> {
+        Rc::new(Self {
+            session,
+            tasks: RefCell::default(),
+            timer: RefCell::default(),
+            last_token: Cell::new(0),
+            unfinished: RefCell::default(),
+            leases: RefCell::default(),
+            leased: Notify::new(),
+        })
+    }
+
+    /// Starts to feed a subscription, unless that is already done. The answer comes when it is in effect.
+    pub(super) fn start(self: &Rc<Self>, subscribed: &Subscribed) -> Answer {
+        if self.tasks.borrow().contains_key(&subscribed.written) {
+            return Box::pin(ready(ReasonCode::Success));
+        }
+        let window = Rc::new(Window {
+            subscribed: subscribed.clone(),
+            messages: Cell::new(0),
+            bytes: Cell::new(0),
+            freed: Notify::new(),
+            timed_out: Notify::new(),
+        });
+        let (started, answer) = oneshot::channel();
+        let task = if subscribed.pattern == Some(Pattern::Queues) {
+            self.timer
+                .borrow_mut()
+                .get_or_insert_with(|| AbortOnDropHandle::new(actix_rt::spawn(Rc::clone(self).time_out_leases())));
+            actix_rt::spawn(Rc::clone(self).feed_queue(window, started))
+        } else {
+            actix_rt::spawn(Rc::clone(self).feed_store(window, started))
+        };
+        self.tasks.borrow_mut().insert(subscribed.written.clone(), AbortOnDropHandle::new(task));
+        // A subscription that has been removed again was in effect for no time.
+        Box::pin(async { answer.await.unwrap_or(ReasonCode::Success) })
+    }
+
+    /// Stops feeding a subscription. The client can still acknowledge what it has received.
+    pub(super) fn stop(&self, written: &str) {
+        self.tasks.borrow_mut().remove(written);
+    }
+
+    /// Stops all tasks, and rejects the leased messages.
+    pub(super) fn close(&self) {
+        drop((self.tasks.take(), self.timer.take()));
+        settle(&self.leases.take().into_values().map(|lease| (lease, Settlement::Reject)).collect::<Vec<_>>());
+    }
+
+    pub(super) fn is_current(&self, token: u64) -> bool {
+        let is_store = |unfinished: &Unfinished| unfinished.window.subscribed.pattern == Some(Pattern::Store);
+        self.leases.borrow().contains_key(&token) || self.unfinished.borrow().get(&token).is_some_and(is_store)
+    }
+
+    pub(super) fn finished(&self, deliveries: &[(PatternSource, Finish)]) {
+        let (mut unfinished, mut leases) = (self.unfinished.borrow_mut(), self.leases.borrow_mut());
+        let mut settled = Vec::new();
+        for (source, finish) in deliveries {
+            let Some(Unfinished { window, bytes }) = unfinished.remove(&source.token) else { continue };
+            window.messages.set(window.messages.get() - 1);
+            window.bytes.set(window.bytes.get() - bytes);
+            window.freed.notify_one();
+            let (status, how) = match finish {
+                Finish::Accepted => (Status::Success, Settlement::Ack),
+                Finish::Rejected => (Status::Error, Settlement::Reject),
+                Finish::Unsent => (Status::Dropped, Settlement::Release),
+            };
+            if window.subscribed.pattern == Some(Pattern::Store) {
+                self.session.front.metrics.count(Operation::DeliverStore, status);
+            } else if let Some(lease) = leases.remove(&source.token) {
+                self.session.front.metrics.count(Operation::DeliverQueues, status);
+                settled.push((lease, how));
+            }
+        }
+        settle(&settled);
+    }
+
+    /// Waits until the subscription has room, and returns it in messages and bytes.
+    async fn room(&self, window: &Window) -> (usize, usize) {
+        let max = self.session.front.operations.settings.subscription_window.min(self.session.entry.client.window);
+        while window.messages.get() >= max || window.bytes.get() >= WINDOW_BYTES {
+            window.freed.notified().await;
+        }
+        (max - window.messages.get(), WINDOW_BYTES - window.bytes.get())
+    }
+
+    /// Passes a message to the client actor, and returns its token.
+    fn deliver(&self, window: &Rc<Window>, content: &Content) -> u64 {
+        let message = message_of(&window.subscribed.canonical.filter, content);
+        let (token, bytes) = (self.last_token.get() + 1, message.size_bytes());
+        self.last_token.set(token);
+        window.messages.set(window.messages.get() + 1);
+        window.bytes.set(window.bytes.get() + bytes);
+        self.unfinished.borrow_mut().insert(token, Unfinished { window: Rc::clone(window), bytes });
+        self.session.entry.outlet.deliver(PatternSource { filter: window.subscribed.written.clone(), token }, message);
+        token
+    }
+
+    fn audit(&self, window: &Window, error: &ChannelError) {
+        self.session
+            .audit(AuditEvent::SubscriptionError, &[("filter", &window.subscribed.written), ("error", &error.to_string())]);
+    }
+
+    /// Answers the SUBSCRIBE.
+    fn answer<T>(&self, window: &Window, started: oneshot::Sender<ReasonCode>, result: Result<T, ChannelError>) -> Option<T> {
+        _ = started.send(result.as_ref().err().map_or(ReasonCode::Success, code_of));
+        result.inspect_err(|error| self.audit(window, error)).ok()
+    }
+
+    async fn feed_store(self: Rc<Self>, window: Rc<Window>, started: oneshot::Sender<ReasonCode>) {
+        let (store, name) = (self.session.front.operations.channels.store(), window.subscribed.channel());
+        let subscribed = store.subscribe(&name, Start::New, None).await;
+        let Some(mut subscription) = self.answer(&window, started, subscribed) else { return };
+        let skipped = window.subscribed.options.no_local.then(|| self.session.entry.client_id());
+        loop {
+            self.room(&window).await;
+            match subscription.next().await {
+                Ok(events) => {
+                    for event in events.iter().filter(|event| Some(&event.content.client_id) != skipped) {
+                        self.room(&window).await;
+                        self.deliver(&window, &event.content);
+                    }
+                }
+                // Continuing could hide a gap, so the client has to reconnect.
+                Err(error) => {
+                    self.audit(&window, &error);
+                    return self.session.entry.outlet.close(ReasonCode::ServerBusy);
+                }
+            }
+        }
+    }
+
+    async fn feed_queue(self: Rc<Self>, window: Rc<Window>, started: oneshot::Sender<ReasonCode>) {
+        let (operations, name) = (&self.session.front.operations, window.subscribed.channel());
+        let created = operations.channels.create(channels::Pattern::Queues, &name).await;
+        if self.answer(&window, started, created).is_none() {
+            return;
+        }
+        loop {
+            tokio::select! {
+                biased;
+                () = window.timed_out.notified() => sleep(TIMEOUT_PAUSE).await,
+                leased = self.lease(&window, &name) => {
+                    if let Err(error) = leased {
+                        if !error.is_transient() {
+                            self.audit(&window, &error);
+                        }
+                        sleep(RETRY_PAUSE).await;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Receives and delivers one batch. It is cancel safe.
+    async fn lease(&self, window: &Rc<Window>, name: &str) -> Result<(), ChannelError> {
+        let (operations, (messages, bytes_max)) = (&self.session.front.operations, self.room(window).await);
+        let receive = Receive {
+            client_id: self.session.entry.client_id().clone(),
+            messages_max: u32::try_from(messages).unwrap_or(u32::MAX),
+            bytes_max,
+            wait: Duration::from_secs(RECEIVE_WAIT_S.min(operations.settings.channels.wait_max_s).into()),
+            ..Receive::default()
+        };
+        let received = operations.channels.queues().receive(name, receive).await?;
+        let Some(transaction) = received.transaction.map(Rc::new) else { return Ok(()) };
+        let deadline = Instant::now() + operations.settings.queue_ack_timeout;
+        for message in &received.messages {
+            let lease = Lease { transaction: Rc::clone(&transaction), sequence: message.sequence, deadline };
+            self.leases.borrow_mut().insert(self.deliver(window, &message.content), lease);
+        }
+        self.leased.notify_one();
+        Ok(())
+    }
+
+    async fn time_out_leases(self: Rc<Self>) {
+        loop {
+            let first = self.leases.borrow().first_key_value().map(|(_, lease)| lease.deadline);
+            match first {
+                Some(deadline) => sleep_until(deadline).await,
+                None => self.leased.notified().await,
+            }
+            let overdue = self.take_overdue(Instant::now());
+            if !overdue.is_empty() {
+                // Let the subscriptions withdraw their receives, which would get these messages again.
+                tokio::task::yield_now().await;
+                settle(&overdue);
+            }
+        }
+    }
+
+    fn take_overdue(&self, now: Instant) -> Vec<(Lease, Settlement)> {
+        let (mut leases, mut overdue) = (self.leases.borrow_mut(), Vec::new());
+        while let Some(first) = leases.first_entry().filter(|first| first.get().deadline <= now) {
+            let (token, lease) = first.remove_entry();
+            if let Some(unfinished) = self.unfinished.borrow().get(&token) {
+                unfinished.window.timed_out.notify_one();
+            }
+            self.session.front.metrics.count(Operation::DeliverQueues, Status::Error);
+            overdue.push((lease, Settlement::Reject));
+        }
+        overdue
+    }
+}
