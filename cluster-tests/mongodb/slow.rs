@@ -1,0 +1,91 @@
+//! Kills under load, and a backlog of a million messages.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use troupemq_mqtt::QoS;
+
+use super::connector;
+use super::numbered::Numbered;
+use super::server::Mongo;
+use crate::harness::client::{Client, Options, publish};
+use crate::harness::large::MIB;
+use crate::harness::node::Node;
+use crate::harness::permit::Weight;
+use crate::harness::trio::Trio;
+use crate::harness::wait;
+
+#[test]
+fn each_acknowledged_message_has_one_document_after_kills_of_runner_server_and_all_nodes() {
+    let Some(mut mongo) = Mongo::replica_set() else { return };
+    let section = mongo.section(&[("n", "c")], "");
+    let mut trio = Trio::ready_with(Weight::Whole, |config| config.more.clone_from(&section));
+    let publisher = Numbered::start(trio.all_mqtt(), "n", QoS::AtLeastOnce);
+    publisher.wait_for_more(300);
+
+    let runner = connector::runner(&trio);
+    trio.nodes[runner].kill();
+    publisher.wait_for_more(300);
+    trio.nodes[runner].launch();
+    trio.wait_ready_one(runner);
+
+    connector::runner(&trio);
+    mongo.kill();
+    publisher.wait_for_more(300);
+    mongo.start();
+    connector::runner(&trio);
+    publisher.wait_for_more(300);
+
+    trio.nodes.iter_mut().for_each(Node::kill);
+    trio.start_all();
+    publisher.wait_for_more(300);
+    let acknowledged = publisher.finish();
+    trio.nodes.iter().for_each(|node| connector::wait_for(node, "backlog_messages", 0));
+
+    let count = mongo.count("c");
+    let stored: Vec<u64> = mongo.payloads("c", count).iter().map(|payload| payload.parse().unwrap()).collect();
+    let distinct: BTreeSet<u64> = stored.iter().copied().collect();
+    assert_eq!(distinct.len(), stored.len(), "duplicates");
+    assert_eq!(acknowledged.iter().find(|number| !distinct.contains(number)), None, "lost");
+    assert!(stored.iter().filter(|number| acknowledged.binary_search(number).is_ok()).is_sorted(), "out of order");
+}
+
+#[tokio::test]
+async fn a_million_messages_queue_on_disk_within_the_memory_budget_and_drain() {
+    const MESSAGES: u64 = 1_000_000;
+    const WINDOW: u64 = 10;
+    const PUBLISHERS: u64 = 50;
+    const BUDGET: usize = 256 * MIB;
+    let Some(mut mongo) = Mongo::own(&[]) else { return };
+    mongo.kill();
+    let section = format!("{}<resources><memory-budget>{BUDGET}</memory-budget></resources>", mongo.section(&[("n/+", "c")], ""));
+    let trio = Trio::ready_with(Weight::Whole, |config| config.more.clone_from(&section));
+    let mut publishers = tokio::task::JoinSet::new();
+    for (index, node) in (0..PUBLISHERS).zip(trio.all_mqtt().into_iter().cycle()) {
+        publishers.spawn(async move {
+            let mut client = Client::connect(node, &Options::v5(&format!("p{index}"))).await;
+            let message = publish(&format!("n/{index}"), &[b'x'; 300], QoS::AtLeastOnce);
+            for _ in 0..MESSAGES / PUBLISHERS / WINDOW {
+                for _ in 1..WINDOW {
+                    client.start_publish(message.clone()).await.unwrap();
+                }
+                assert!(!client.try_publish(message.clone()).await.unwrap().is_error());
+            }
+        });
+    }
+    publishers.join_all().await;
+    connector::wait_for(&trio.nodes[0], "backlog_messages", MESSAGES);
+    let mut subscriber = Client::connect(trio.mqtt(0), &Options::v5("subscriber")).await;
+    subscriber.subscribe("live", QoS::AtLeastOnce).await;
+    Client::connect(trio.mqtt(1), &Options::v5("publisher")).await.publish("live", b"unaffected", QoS::AtLeastOnce).await;
+    assert_eq!(subscriber.text().await, "unaffected");
+
+    mongo.start();
+    wait::until("the backlog drains", Duration::from_secs(900), || {
+        (connector::metric(&trio.nodes[0], "backlog_messages") == 0).then_some(())
+    });
+    assert_eq!(mongo.count("c"), MESSAGES);
+    for node in &trio.nodes {
+        assert!(node.memory_bytes().0 < BUDGET, "{} peaked at {} MiB", node.name, node.memory_bytes().0 / MIB);
+    }
+}
