@@ -1,6 +1,8 @@
 //! The list of configuration sections that other crates add to `config.xml`.
 
 use crate::config::{ResourceSettings, Schema};
+use crate::connectors::bridge::BridgeSettings;
+use crate::connectors::kafka::KafkaSettings;
 use crate::connectors::mongodb::MongoSettings;
 use crate::connectors::webhook::WebhookSettings;
 use crate::edge::sse::SseSettings;
@@ -16,6 +18,8 @@ pub fn schema() -> Schema {
         .with::<SseSettings>()
         .with::<WebhookSettings>()
         .with::<KubeMqSettings>()
+        .with_extension::<KafkaSettings>()
+        .with_extension::<BridgeSettings>()
 }
 
 #[cfg(test)]
