@@ -1,0 +1,70 @@
+//! Outages and refusals of the remote broker.
+
+use troupemq_mqtt::QoS::AtLeastOnce;
+
+use super::mosquitto::{Mosquitto, PASSWORD};
+use super::{CONNECTOR, login, start, topic};
+use crate::harness::client::{Client, Options, publish, user_property};
+use crate::harness::{SOON, wait};
+use crate::kafka::support::{connect, connector_metric, failures_logged, subscriber, wait_failing, wait_running};
+
+#[tokio::test]
+async fn each_side_stores_messages_while_the_other_is_killed() {
+    let mut remote = Mosquitto::new("", "");
+    let (mut node, _extension) = start(remote.port(), "", &[topic("out", "PUB", ""), topic("in", "SUB", "")].concat(), "");
+    let mut near = Client::connect(node.mqtt(), &Options::v5("near").persistent()).await;
+    near.subscribe("in", AtLeastOnce).await;
+    wait_running(&node, CONNECTOR);
+    remote.kill();
+    for number in 0..100 {
+        near.publish("out", number.to_string().as_bytes(), AtLeastOnce).await;
+    }
+    wait_failing(&node, CONNECTOR, "Connection refused");
+    node.kill();
+    remote.start();
+    let mut far = subscriber(remote.address, "out").await;
+    node.start();
+    for number in 0..100 {
+        assert_eq!(far.text().await, number.to_string());
+    }
+
+    node.kill();
+    for number in 0..100 {
+        far.publish("in", number.to_string().as_bytes(), AtLeastOnce).await;
+    }
+    node.start();
+    let mut near = Client::connect(node.mqtt(), &Options::v5("near").persistent()).await;
+    for number in 0..100 {
+        assert_eq!(near.text().await, number.to_string());
+    }
+}
+
+#[tokio::test]
+async fn a_message_that_the_remote_broker_refuses_is_dropped_alone() {
+    let remote = Mosquitto::new("password_file passwords\nacl_file acl\nmax_packet_size 1000", "topic t/allowed");
+    let (node, _extension) = start(remote.port(), &login(PASSWORD), &topic("t/#", "PUB", ""), "");
+    let (mut far, mut near) = (subscriber(remote.address, "t/#").await, subscriber(node.mqtt(), "$dropped/#").await);
+    for (topic, payload) in [("t/allowed", &b"0"[..]), ("t/allowed", &[b'x'; 2_000]), ("t/denied", b"x"), ("t/allowed", b"1")] {
+        near.start_publish(publish(topic, payload, AtLeastOnce)).await.unwrap();
+    }
+    assert_eq!([far.text().await, far.text().await], ["0", "1"]);
+    for topic in ["$dropped/t/allowed", "$dropped/t/denied"] {
+        let report = near.message().await;
+        assert_eq!((&*report.topic, user_property(&report, "hmq-drop-consumer")), (topic, Some(CONNECTOR)));
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_password_is_one_log_line_and_a_reload_mends_it() {
+    let remote = Mosquitto::new("password_file passwords", "");
+    let (node, extension) = start(remote.port(), &login("not-the-password"), &topic("t", "PUB", ""), "");
+    let mut far = subscriber(remote.address, "t").await;
+    connect(node.mqtt(), "near").await.publish("t", b"kept", AtLeastOnce).await;
+    wait_failing(&node, CONNECTOR, "check the user name and password");
+    wait::until("the bridge has retried", SOON, || (connector_metric(&node, CONNECTOR, "failures_total") > 2.0).then_some(()));
+    assert_eq!(failures_logged(&node, CONNECTOR), 1);
+    assert!(!format!("{}{:?}", node.stderr(), node.config_check()).contains("not-the-password"));
+    let text = std::fs::read_to_string(extension.folder.join("conf/config.xml")).unwrap();
+    extension.write(&text.replace("not-the-password", PASSWORD));
+    assert_eq!(far.text().await, "kept");
+}

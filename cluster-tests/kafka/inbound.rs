@@ -1,0 +1,69 @@
+//! From Kafka to MQTT.
+
+use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
+
+use super::servers::{self, Mock, Reader, Record};
+use super::support::{connect, subscriber, wait_drained, wait_logged, wait_running};
+use super::{from_kafka, kafka_file, start, to_kafka};
+use crate::harness::script::interop_skipped;
+
+#[tokio::test]
+async fn placeholders_fill_a_message_and_a_bad_record_does_not_hold_up_its_partition() {
+    if interop_skipped("Kafka") {
+        return;
+    }
+    let mock = Mock::new(1, &[("orders-1", 1), ("orders-1-archive", 1)]);
+    let fields = "<mqtt-topics><mqtt-topic>${KAFKA_TOPIC}/${KAFKA_KEY}</mqtt-topic></mqtt-topics><mqtt-payload>[${//items[1]/name}]</mqtt-payload>
+        <mqtt-publish-fields><qos>${//qos}</qos><retained-flag>true</retained-flag><payload-format-indicator>UTF-8</payload-format-indicator>
+        <message-expiry-interval>600</message-expiry-interval><response-topic>re/${KAFKA_KEY}</response-topic>
+        <correlation-data>${KAFKA_KEY}</correlation-data><content-type>text/plain</content-type>
+        <user-properties><user-property><key>from</key><value>${KAFKA_TOPIC}</value></user-property></user-properties></mqtt-publish-fields>";
+    let mapping = from_kafka("orders", r"orders-\d", fields).replace("kafka-topic>", "kafka-topic-pattern>");
+    let (node, _extension) = start(&kafka_file(&mock.servers, "", "", &mapping));
+    let mut live = subscriber(node.mqtt(), "#").await;
+    wait_running(&node, "kafka/orders");
+    let order = r#"{"qos": 0, "items": [{}, {"name": "bolt"}]}"#;
+    servers::write(&mock.servers, "orders-1-archive", &[Record::new("other", order)]);
+    let records = [
+        Record::new("a/#", order),
+        Record::new("a", "not JSON"),
+        Record { key: None, ..Record::new("", order) },
+        Record::new("a", order),
+    ];
+    servers::write(&mock.servers, "orders-1", &records);
+
+    let message = live.message().await;
+    assert_eq!((&*message.topic, &message.payload[..], message.qos), ("orders-1/a", &b"[bolt]"[..], AtMostOnce));
+    let properties = message.properties;
+    assert_eq!((properties.response_topic.unwrap(), properties.content_type.unwrap()), ("re/a".into(), "text/plain".into()));
+    assert_eq!((properties.correlation_data.unwrap(), properties.payload_format_indicator), ("a".into(), Some(true)));
+    assert!((590..=600).contains(&properties.message_expiry_interval.unwrap()));
+    assert_eq!(properties.user_properties, [("from".into(), "orders-1".into())]);
+    wait_logged(&node, "topic orders-1, partition 0, offset 0: the MQTT topic would be");
+    servers::wait_committed(&mock.servers, "orders-1", "hivemq-kafka-extension-orders", 4);
+    let skipped = |reason: &str| node.metric(&format!("troupemq_kafka_skipped_total{{mapping=\"orders\",reason=\"{reason}\"}}"));
+    assert_eq!((skipped("invalid_topic"), skipped("missing_value")), (1.0, 2.0));
+    assert!(subscriber(node.mqtt(), "orders-1/a").await.message().await.retain);
+    live.nothing().await;
+}
+
+#[tokio::test]
+async fn a_record_never_returns_to_its_topic() {
+    if interop_skipped("Kafka") {
+        return;
+    }
+    let mock = Mock::new(1, &[("both", 1), ("copy", 1)]);
+    let outbound =
+        [to_kafka("all", &["#"], "both", ""), to_kafka("twin", &["both"], "both", ""), to_kafka("copy", &["both"], "copy", "")];
+    let (node, _extension) = start(&kafka_file(&mock.servers, "", &outbound.concat(), &from_kafka("back", "both", "")));
+    let (mut receiver, mut client) = (subscriber(node.mqtt(), "both").await, connect(node.mqtt(), "sensor").await);
+    wait_running(&node, "kafka/back");
+    for payload in ["1", "2"] {
+        client.publish("t", payload.as_bytes(), AtLeastOnce).await;
+        assert_eq!(receiver.text().await, payload);
+    }
+    assert_eq!(Reader::new(&mock.servers, "copy").take(2).len(), 2, "another topic does get it");
+    wait_drained(&node, "kafka/twin");
+    receiver.nothing().await;
+    assert_eq!(node.metric("kafka_extension_total_success_count"), 4.0);
+}

@@ -1,0 +1,27 @@
+<?xml version="1.0" encoding="UTF-8"?>
+<hivemq>
+    <listeners>
+        <tcp-listener>
+            <port>1883</port>
+            <bind-address>127.0.0.1</bind-address>
+        </tcp-listener>
+    </listeners>
+    <http>
+        <port>8080</port>
+        <bind-address>127.0.0.1</bind-address>
+    </http>
+    <mqtt-addons>
+        <expired-messages-topic>
+            <enabled>true</enabled>
+        </expired-messages-topic>
+        <dropped-messages-topic>
+            <enabled>true</enabled>
+        </dropped-messages-topic>
+        <dead-messages-topic>
+            <enabled>true</enabled>
+        </dead-messages-topic>
+        <client-lifecycle-topic>
+            <enabled>true</enabled>
+        </client-lifecycle-topic>
+    </mqtt-addons>
+</hivemq>
