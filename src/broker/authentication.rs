@@ -5,10 +5,13 @@ use std::sync::Arc;
 
 use crate::actor::auth::credentials_reload::CredentialsReloader;
 use crate::actor::auth::jwt_reload::JwtKeyReloader;
+use crate::actor::auth::remote::RemoteAuthenticator;
 use crate::actor::auth::{AuthService, decoy_key};
 use crate::auth::certificate::ClientCertificate;
-use crate::auth::{Authenticator, Chain};
-use crate::config::Settings;
+use crate::auth::{Authenticator, Chain, FileRbac, Jwt, Request};
+use crate::config::{Config, Settings};
+use crate::connectors::http_auth::{HttpAuthSettings, HttpAuthenticator, JwksFetcher, JwksSettings};
+use crate::service::{ServiceContext, StartError};
 use crate::telemetry::{EventLog, Metrics};
 
 /// The authentication service and its reloaders. All are `None` if authentication is off.
@@ -17,14 +20,57 @@ pub(super) struct Authentication {
     pub(super) gate: Option<Arc<AuthService>>,
     pub(super) watch: Option<CredentialsReloader>,
     pub(super) keys: Option<JwtKeyReloader>,
+    pub(super) remotes: Remotes,
+}
+
+/// The authenticators that depend on another server.
+#[derive(Default)]
+pub(super) struct Remotes {
+    jwks: Option<JwksFetcher>,
+    http: Option<HttpAuthenticator>,
+}
+
+impl Remotes {
+    fn new(config: &Config, jwt: Option<&Jwt>, rbac: Option<&FileRbac>) -> Result<Self, StartError> {
+        let jwks = config.section::<JwksSettings>().zip(jwt).map(|(settings, jwt)| JwksFetcher::new(settings, jwt.clone()));
+        let has_certificates = config.loaded.settings.security.authentication.client_certificate.is_some();
+        let (jwt, users) = (jwt.cloned(), rbac.cloned());
+        // These clients can connect while the service is down.
+        let is_local = move |request: &Request| {
+            let is_listed = |users: &FileRbac| request.user_name.as_ref().is_some_and(|name| users.roles_of(name).is_some());
+            jwt.as_ref().is_some_and(|jwt| jwt.has_token(request))
+                || (has_certificates && request.certificate.is_some() && request.password.is_none())
+                || users.as_ref().is_some_and(|users| users.covers_listener(&request.listener) && is_listed(users))
+        };
+        let http = config.section().map(|settings| HttpAuthenticator::new(settings, rbac.cloned(), is_local));
+        Ok(Self { jwks: jwks.transpose()?.flatten(), http: http.transpose()?.flatten() })
+    }
+
+    fn in_order(&self) -> Vec<Arc<dyn RemoteAuthenticator>> {
+        let jwks = self.jwks.clone().map(|jwks| Arc::new(jwks) as Arc<dyn RemoteAuthenticator>);
+        jwks.into_iter().chain(self.http.clone().map(|http| Arc::new(http) as Arc<dyn RemoteAuthenticator>)).collect()
+    }
+
+    /// Must run before any listener opens.
+    pub(super) fn start(&self, context: &ServiceContext) -> Result<(), StartError> {
+        self.jwks.iter().for_each(|jwks| jwks.start(context));
+        self.http.iter().try_for_each(|http| http.start(context))
+    }
 }
 
 /// Builds the chain in the order JWT, client certificate, File RBAC. A token comes first because a
-/// client that presents one intends to use it.
-pub(super) fn build(all: &Settings, data: &Path, metrics: &Arc<Metrics>, events: &EventLog) -> std::io::Result<Authentication> {
+/// client that presents one intends to use it. An HTTP service decides on the clients that none of
+/// them knows.
+pub(super) fn build(
+    all: &Settings,
+    config: Option<&Config>,
+    data: &Path,
+    metrics: &Arc<Metrics>,
+    events: &EventLog,
+) -> std::io::Result<Authentication> {
     let security = &all.security;
     let settings = &security.authentication;
-    if settings.is_off() {
+    if settings.is_off() && !config.and_then(Config::section).is_some_and(HttpAuthSettings::is_enabled) {
         return Ok(Authentication::default());
     }
     let decoy_key =
@@ -45,7 +91,10 @@ pub(super) fn build(all: &Settings, data: &Path, metrics: &Arc<Metrics>, events:
         links.push(Box::new(keys.jwt().fallback()));
     }
     let chain = Chain::new(links, security.allow_anonymous);
-    let gate = Arc::new(AuthService::new(chain, Arc::clone(metrics))?.with_events(events.clone()).with_rbac(rbac));
+    let remotes = config.map(|config| Remotes::new(config, keys.as_ref().map(JwtKeyReloader::jwt), rbac.as_ref())).transpose();
+    let remotes = remotes.map_err(|StartError(text)| std::io::Error::other(super::ServiceFailure(text)))?.unwrap_or_default();
+    let gate = AuthService::new(chain, Arc::clone(metrics))?.with_events(events.clone()).with_rbac(rbac);
+    let gate = Arc::new(gate.with_remotes(remotes.in_order()));
     let watch = watch.map(|watch| watch.notifying(Arc::clone(&gate)));
-    Ok(Authentication { gate: Some(gate), watch, keys })
+    Ok(Authentication { gate: Some(gate), watch, keys, remotes })
 }

@@ -1,7 +1,12 @@
 //! Starts the SSE server.
 
+use crate::edge::sse::{self, SseSettings};
+use crate::listener::open_files::FileBudget;
 use crate::service::{ServiceContext, StartError};
 
-pub(super) fn start(_context: &ServiceContext) -> Result<(), StartError> {
-    Ok(())
+pub(super) fn start(context: &ServiceContext, files: FileBudget) -> Result<(), StartError> {
+    match context.config().section::<SseSettings>() {
+        Some(settings) if settings.is_enabled() => sse::start(context, settings, files),
+        _ => Ok(()),
+    }
 }

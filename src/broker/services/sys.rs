@@ -1,7 +1,10 @@
 //! Starts the `$SYS` topics.
 
-use crate::service::{ServiceContext, StartError};
+use crate::service::ServiceContext;
+use crate::sys_topics::{self, SysTopicsSettings};
 
-pub(super) fn start(_context: &ServiceContext) -> Result<(), StartError> {
-    Ok(())
+pub(super) fn start(context: &ServiceContext) {
+    if let Some(settings) = context.config().section::<SysTopicsSettings>() {
+        sys_topics::start(context, *settings);
+    }
 }

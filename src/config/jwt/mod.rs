@@ -170,6 +170,14 @@ pub fn load(sources: &KeySources) -> Result<Loaded, Vec<Finding>> {
     if errors.is_empty() { Ok(loaded) } else { Err(errors) }
 }
 
+/// Parses a JSON Web Key Set. Returns its keys, and a warning for each key that is skipped.
+///
+/// # Errors
+/// The text is not a key set, or has no usable key. The message continues a sentence about its source.
+pub fn parse_key_set(raw: &[u8]) -> Result<(Vec<Key>, Vec<String>), String> {
+    jwks::parse(raw)
+}
+
 fn in_file<T>(path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Result<T, String> {
     let with_path = |message: String| format!("{} {message}", path.display());
     let raw = read_bounded(path, FILE_SIZE_MAX)

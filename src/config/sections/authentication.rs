@@ -10,8 +10,8 @@ use crate::diagnostic::{Diagnostic, Level};
 use crate::jwt::JwtSettings;
 use crate::load::EMBEDDED_NAME;
 use crate::rbac::{self, FOLDER, FileRbacSettings, PASSWORD_TYPES};
-use crate::render::{Summary, word};
-use crate::schema::{Rule, Section, View};
+use crate::render::{self, Summary, word};
+use crate::schema::{Rule, Section, View, path};
 use crate::settings::{ClientAuthentication, ListenerSettings, Settings};
 
 /// The configured authenticators.
@@ -55,6 +55,9 @@ const CERTIFICATE_NAMES: &[(&str, CertificateName); 2] =
 const EXTENSIONS: &str = "../extensions";
 /// A file with this name in an extension's folder disables the extension.
 const DISABLED: &str = "DISABLED";
+
+/// The names under which callers of other services pass the authenticators.
+const SERVICE_LISTENERS: [&str; 2] = ["sse", "grpc"];
 
 pub(super) fn section() -> Section {
     let rules = [
@@ -141,6 +144,25 @@ pub(super) fn read(authentication: &View<'_>, listeners: &[ListenerSettings]) ->
     AuthenticationSettings { file_rbac, client_certificate, jwt }
 }
 
+/// Returns an element that only a custom section defines, if the schema has that section and the
+/// file has the element.
+pub(super) fn custom<'a>(parent: &View<'a>, relative: &str) -> Option<View<'a>> {
+    parent.schema().find(&path::join(parent.path(), relative))?;
+    Some(parent.at(relative)).filter(View::exists)
+}
+
+/// Whether an HTTP service authenticates clients. [`AuthenticationSettings`] cannot gain a field for it.
+pub(crate) fn has_http(root: &View<'_>) -> bool {
+    custom(root, "security/authentication/http").is_some_and(|http| http.flag("enabled"))
+}
+
+/// Corrects the lines of `config check` that say that there is no authenticator.
+pub(crate) fn render_with_http(text: &str) -> String {
+    text.replace("true (accepted on every address)", "true (accepted where no authenticator decides)")
+        .replace("false (accepted on loopback only)", "false")
+        .replace(&render::line("authentication", "none"), &render::line("authentication", "http"))
+}
+
 /// Returns the extension's folder if File RBAC is enabled.
 fn folder(element: &View<'_>) -> Option<PathBuf> {
     if !element.flag("enabled") {
@@ -161,7 +183,7 @@ fn file_rbac(element: &View<'_>, folder: &Path, certificates: bool, listeners: &
     let mut found = Vec::new();
     let settings = rbac::settings(folder, certificates, &mut found);
     for name in settings.listener_names.iter().flatten() {
-        if !listeners.iter().any(|listener| listener.name == *name) {
+        if !SERVICE_LISTENERS.contains(&name.as_str()) && !listeners.iter().any(|listener| listener.name == *name) {
             element.warning(format!("File RBAC refers to the listener {name}, which does not exist; correct <listener-names>"));
         }
     }

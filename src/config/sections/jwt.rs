@@ -184,10 +184,11 @@ fn check_keys(jwt: &View<'_>, sources: &KeySources, algorithms: &[Algorithm]) {
         );
         return;
     }
+    let has_url = super::authentication::custom(jwt, "jwks-url").is_some();
     if sources.is_empty() {
         // A source that is present but invalid has already been reported.
-        if !["secret", "secret-file", "public-key-file", "jwks-file"].iter().any(|name| jwt.at(name).exists()) {
-            jwt.error("there is no key; add <secret>, <secret-file>, <public-key-file> or <jwks-file> with the issuer's key");
+        if !has_url && !["secret", "secret-file", "public-key-file", "jwks-file"].iter().any(|name| jwt.at(name).exists()) {
+            jwt.error("there is no key; add <secret>, <secret-file>, <public-key-file>, <jwks-file> or <jwks-url> with the issuer's key");
         }
         return;
     }
@@ -204,7 +205,7 @@ fn check_keys(jwt: &View<'_>, sources: &KeySources, algorithms: &[Algorithm]) {
         Ok(loaded) => {
             loaded.warnings.iter().map(locate).for_each(|(message, element)| element.warning(message));
             let has_key = |algorithm: &Algorithm| loaded.keys.iter().any(|key| key.serves(*algorithm));
-            if !algorithms.is_empty() && !algorithms.iter().any(has_key) {
+            if !has_url && !algorithms.is_empty() && !algorithms.iter().any(has_key) {
                 let usable: Vec<_> = Algorithm::ALL.into_iter().filter(has_key).map(Algorithm::name).collect();
                 jwt.at("algorithm").error(format!(
                     "no key supports this algorithm; allowed with these keys: {}; change the value or the keys",

@@ -1,7 +1,7 @@
 //! Live subscriptions. The node's one live session subscribes to each filter while a subscriber
 //! needs it, so further subscribers of a filter cost the cluster nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -10,6 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 
+use crate::actor::context::ServerContext;
 use crate::actor::context::live::{LIVE_ARBITER, LiveEnd, LiveLimits, LiveQueue, options_for};
 use crate::actor::mailbox::clock;
 use crate::cluster::Cluster;
@@ -43,6 +44,34 @@ struct Session {
     filters: BTreeMap<SubscriptionFilter, Wanted>,
 }
 
+impl Session {
+    /// Counts a subscriber of a filter, and subscribes if it is the first.
+    fn want(
+        &mut self,
+        node: &Arc<ServerContext>,
+        cluster: &Cluster,
+        connection: ConnectionRef,
+        filter: &SubscriptionFilter,
+    ) -> Shared<BoxFuture<'static, bool>> {
+        let wanted = self.filters.entry(filter.clone()).or_insert_with(|| {
+            let (shard, client) = session_of(cluster);
+            let subscriptions =
+                vec![SubscriptionRecord { filter: filter.clone(), options: options_for(filter), identifier: None }];
+            let outcome = cluster.submit_everywhere(shard, Command::Subscribe { client, connection, subscriptions });
+            let node = Arc::clone(node);
+            let in_effect = outcome.map(move |outcome| {
+                if matches!(outcome, Ok(Outcome::Refused(_))) {
+                    node.live.interrupt(Some(connection.connection));
+                }
+                matches!(outcome, Ok(Outcome::Subscribed(_)))
+            });
+            Wanted { subscribers: 0, in_effect: in_effect.boxed().shared() }
+        });
+        wanted.subscribers += 1;
+        wanted.in_effect.clone()
+    }
+}
+
 /// Commands are submitted under this lock, so they apply in the order of the changes.
 #[derive(Default)]
 pub(super) struct LiveSession(Mutex<Session>);
@@ -54,7 +83,7 @@ pub struct LiveSubscription {
     id: ByteString,
     queue: Arc<LiveQueue>,
     connection: ConnectionRef,
-    filters: Vec<SubscriptionFilter>,
+    filters: BTreeSet<SubscriptionFilter>,
 }
 
 impl InternalClient {
@@ -113,26 +142,8 @@ impl InternalClient {
         };
         let (id, queue) = node.live.add(&filters, limits);
         drop(current);
-        let mut pending = Vec::new();
-        for filter in &filters {
-            let wanted = session.filters.entry(filter.clone()).or_insert_with(|| {
-                let subscriptions =
-                    vec![SubscriptionRecord { filter: filter.clone(), options: options_for(filter), identifier: None }];
-                let outcome =
-                    cluster.submit_everywhere(shard, Command::Subscribe { client: client.clone(), connection, subscriptions });
-                let node = Arc::clone(node);
-                let in_effect = outcome.map(move |outcome| {
-                    if matches!(outcome, Ok(Outcome::Refused(_))) {
-                        node.live.interrupt(Some(connection.connection));
-                    }
-                    matches!(outcome, Ok(Outcome::Subscribed(_)))
-                });
-                Wanted { subscribers: 0, in_effect: in_effect.boxed().shared() }
-            });
-            wanted.subscribers += 1;
-            pending.push(wanted.in_effect.clone());
-        }
-        (LiveSubscription { client: self.clone(), id, queue, connection, filters }, pending)
+        let pending = filters.iter().map(|filter| session.want(node, cluster, connection, filter)).collect();
+        (LiveSubscription { client: self.clone(), id, queue, connection, filters: filters.into_iter().collect() }, pending)
     }
 
     /// Repeats the unsubscriptions that were lost while the shard had no leader.
@@ -173,19 +184,51 @@ impl LiveSubscription {
     }
 }
 
-impl Drop for LiveSubscription {
-    fn drop(&mut self) {
-        let node = self.client.node();
-        node.live.remove(&self.id);
+impl LiveSubscription {
+    /// Adds a filter. The future resolves to true once a message that is published on any node
+    /// reaches the subscription. After false, remove the filter before adding it again.
+    ///
+    /// # Errors
+    /// The filter is invalid, or the subscription was interrupted.
+    pub fn add_filter(&mut self, filter: &str) -> Result<BoxFuture<'static, bool>, SubscribeError> {
+        let (node, filter) = (self.client.node(), parse(filter)?);
         let mut session = self.client.registry.live.0.lock();
-        let Some(cluster) = node.cluster().filter(|_| session.connection == Some(self.connection)) else { return };
-        let mut unused = std::mem::take(&mut self.filters);
-        unused.retain(|filter| {
+        let cluster =
+            node.cluster().filter(|_| session.connection == Some(self.connection)).ok_or(SubscribeError::Unavailable)?;
+        if let Some(wanted) = session.filters.get(&filter).filter(|_| self.filters.contains(&filter)) {
+            return Ok(wanted.in_effect.clone().boxed());
+        }
+        node.live.add_filter(&self.id, &filter);
+        let in_effect = session.want(node, cluster, self.connection, &filter);
+        self.filters.insert(filter);
+        Ok(in_effect.boxed())
+    }
+
+    /// Removes filters. Those that the subscription does not have are ignored.
+    pub fn remove_filters(&mut self, filters: &[impl AsRef<str>]) {
+        let removed: Vec<_> = filters.iter().filter_map(|filter| self.filters.take(&parse(filter.as_ref()).ok()?)).collect();
+        removed.iter().for_each(|filter| self.client.node().live.remove_filter(&self.id, filter));
+        self.release(removed);
+    }
+
+    /// Unsubscribes the live session from those filters that no other subscriber needs.
+    fn release(&self, mut filters: Vec<SubscriptionFilter>) {
+        let mut session = self.client.registry.live.0.lock();
+        let Some(cluster) = self.client.node().cluster().filter(|_| session.connection == Some(self.connection)) else { return };
+        filters.retain(|filter| {
             let Some(wanted) = session.filters.get_mut(filter) else { return false };
             wanted.subscribers -= 1;
             wanted.subscribers == 0 && session.filters.remove(filter).is_some()
         });
-        unsubscribe(cluster, self.connection, unused);
+        unsubscribe(cluster, self.connection, filters);
+    }
+}
+
+impl Drop for LiveSubscription {
+    fn drop(&mut self) {
+        self.client.node().live.remove(&self.id);
+        let filters = std::mem::take(&mut self.filters);
+        self.release(filters.into_iter().collect());
     }
 }
 

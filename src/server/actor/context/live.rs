@@ -169,6 +169,14 @@ impl LiveSubscribers {
         (id, queue)
     }
 
+    pub(crate) fn add_filter(&self, id: &ByteString, filter: &SubscriptionFilter) {
+        self.table.subscribe(0, id, filter, options_for(filter), None);
+    }
+
+    pub(crate) fn remove_filter(&self, id: &ByteString, filter: &SubscriptionFilter) {
+        self.table.unsubscribe(id, filter);
+    }
+
     pub(crate) fn remove(&self, id: &ByteString) {
         self.table.remove_client(id);
         self.queues.write().remove(id);

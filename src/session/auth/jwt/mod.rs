@@ -45,14 +45,18 @@ struct Inner {
 
 /// The keys. `quick` means that all are HMAC secrets, which are cheap enough to verify inline.
 struct Keys {
+    /// The configured keys, followed by the fetched ones.
     keys: Vec<Key>,
+    configured: usize,
     quick: bool,
 }
 
 impl Keys {
-    fn new(keys: Vec<Key>) -> Self {
+    fn new(mut keys: Vec<Key>, fetched: Vec<Key>) -> Self {
+        let configured = keys.len();
+        keys.extend(fetched);
         let quick = keys.iter().all(|key| matches!(key.material, Material::Secret(_)));
-        Self { keys, quick }
+        Self { keys, configured, quick }
     }
 }
 
@@ -63,12 +67,33 @@ pub fn is_token(text: &str) -> bool {
 
 impl Jwt {
     pub fn new(settings: JwtSettings, keys: Vec<Key>, rbac: Option<FileRbac>) -> Self {
-        Self(Arc::new(Inner { settings, keys: RwLock::new(Arc::new(Keys::new(keys))), rbac }))
+        Self(Arc::new(Inner { settings, keys: RwLock::new(Arc::new(Keys::new(keys, Vec::new()))), rbac }))
     }
 
-    /// Replaces the keys. Connected clients keep their permissions.
+    /// Replaces the configured keys. Connected clients keep their permissions.
     pub fn replace(&self, keys: Vec<Key>) {
-        *self.0.keys.write() = Arc::new(Keys::new(keys));
+        let mut current = self.0.keys.write();
+        *current = Arc::new(Keys::new(keys, current.keys.iter().skip(current.configured).cloned().collect()));
+    }
+
+    /// Replaces the keys that were fetched from the issuer. They apply beside the configured ones.
+    pub fn replace_fetched(&self, fetched: Vec<Key>) {
+        let mut current = self.0.keys.write();
+        *current = Arc::new(Keys::new(current.keys.iter().take(current.configured).cloned().collect(), fetched));
+    }
+
+    /// Whether the client presents a token, so that this authenticator decides.
+    pub fn has_token(&self, request: &Request) -> bool {
+        self.token(request).is_some()
+    }
+
+    /// Whether the client presents a token that needs a key which this authenticator does not have.
+    pub fn lacks_key_for(&self, request: &Request) -> bool {
+        self.token(request).and_then(|token| token.has_key(&self.0.keys.read().keys, &self.0.settings.algorithms)) == Some(false)
+    }
+
+    fn token(&self, request: &Request) -> Option<Token> {
+        Token::parse(&self.presented(request)?).filter(|_| request.method.as_ref().is_none_or(|method| self.serves(method)))
     }
 
     pub fn settings(&self) -> &JwtSettings {

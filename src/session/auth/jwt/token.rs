@@ -43,9 +43,26 @@ impl Token {
         Some(Self { header, signed: text.slice(..second), payload_at: first + 1, signature })
     }
 
+    /// Whether a key could have signed the token, by its id and algorithm. `None` if the token is
+    /// unacceptable with any key.
+    pub(super) fn has_key(&self, keys: &[Key], allowed: &[Algorithm]) -> Option<bool> {
+        let (algorithm, id) = self.signer(allowed)?;
+        Some(keys.iter().any(|key| may_fit(key, algorithm, id)))
+    }
+
     /// Returns the claims if one of the keys signed them, with an algorithm that is allowed and
     /// matches that key.
     pub(super) fn claims(&self, keys: &[Key], allowed: &[Algorithm]) -> Option<Map<String, Value>> {
+        let (algorithm, id) = self.signer(allowed)?;
+        keys.iter()
+            .filter(|key| may_fit(key, algorithm, id))
+            .any(|key| verify(&key.material, algorithm, &self.signed, &self.signature))
+            .then(|| object(self.signed.get(self.payload_at..)?))
+            .flatten()
+    }
+
+    /// The algorithm and the key id in the header, if the header is acceptable.
+    fn signer(&self, allowed: &[Algorithm]) -> Option<(Algorithm, Option<&str>)> {
         // RFC 7515 section 4.1.11: no critical extension is supported.
         if self.header.contains_key("crit") {
             return None;
@@ -55,13 +72,12 @@ impl Token {
             None => None,
             Some(id) => Some(id.as_str()?),
         };
-        let may_fit = |key: &&Key| key.serves(algorithm) && id.zip(key.id.as_deref()).is_none_or(|(asked, own)| asked == own);
-        keys.iter()
-            .filter(may_fit)
-            .any(|key| verify(&key.material, algorithm, &self.signed, &self.signature))
-            .then(|| object(self.signed.get(self.payload_at..)?))
-            .flatten()
+        Some((algorithm, id))
     }
+}
+
+fn may_fit(key: &Key, algorithm: Algorithm, id: Option<&str>) -> bool {
+    key.serves(algorithm) && id.zip(key.id.as_deref()).is_none_or(|(asked, own)| asked == own)
 }
 
 fn object(text: &[u8]) -> Option<Map<String, Value>> {

@@ -1,0 +1,131 @@
+//! The last message of each topic. When the cache is full, the least recently used topic goes.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use troupemq_mqtt::topic_filter;
+
+use super::event::Event;
+
+pub(super) struct Cache {
+    entries: HashMap<ByteString, Entry>,
+    /// Topics by the turn of their last use.
+    by_use: BTreeMap<u64, ByteString>,
+    turn: u64,
+    bytes: usize,
+    len_max: usize,
+    bytes_max: usize,
+}
+
+struct Entry {
+    event: Arc<Event>,
+    /// Orders the messages that were received in the same millisecond.
+    stored_turn: u64,
+    used_turn: u64,
+}
+
+impl Cache {
+    /// With a `len_max` of 0, the cache stays empty.
+    pub(super) fn new(len_max: usize, bytes_max: usize) -> Self {
+        Self { entries: HashMap::new(), by_use: BTreeMap::new(), turn: 0, bytes: 0, len_max, bytes_max }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Replaces the topic's entry. An empty payload removes it, as it does a retained message.
+    pub(super) fn put(&mut self, event: &Arc<Event>) {
+        let topic = &event.message.topic;
+        self.remove(topic);
+        if self.len_max == 0 || event.message.payload.is_empty() || event.size_bytes() > self.bytes_max {
+            return;
+        }
+        self.turn += 1;
+        self.bytes += event.size_bytes();
+        self.by_use.insert(self.turn, topic.clone());
+        self.entries.insert(topic.clone(), Entry { event: Arc::clone(event), stored_turn: self.turn, used_turn: self.turn });
+        while (self.len() > self.len_max || self.bytes > self.bytes_max)
+            && let Some((_, oldest)) = self.by_use.pop_first()
+        {
+            self.remove(&oldest);
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self::new(self.len_max, self.bytes_max);
+    }
+
+    pub(super) fn remove(&mut self, topic: &str) {
+        if let Some(entry) = self.entries.remove(topic) {
+            self.by_use.remove(&entry.used_turn);
+            self.bytes -= entry.event.size_bytes();
+        }
+    }
+
+    /// The topic's entry, without counting as a use.
+    pub(super) fn peek(&self, topic: &str) -> Option<&Arc<Event>> {
+        self.entries.get(topic).map(|entry| &entry.event)
+    }
+
+    pub(super) fn get(&mut self, topic: &str) -> Option<Arc<Event>> {
+        let entry = self.entries.get_mut(topic)?;
+        self.turn += 1;
+        self.by_use.remove(&std::mem::replace(&mut entry.used_turn, self.turn));
+        self.by_use.insert(self.turn, entry.event.message.topic.clone());
+        Some(Arc::clone(&entry.event))
+    }
+
+    /// The entries that match a filter, oldest first.
+    pub(super) fn matching(&self, filter: &str) -> Vec<Arc<Event>> {
+        if !filter.contains(['+', '#']) {
+            return self.peek(filter).cloned().into_iter().collect();
+        }
+        let mut found: Vec<_> = self.entries.values().filter(|e| topic_filter::matches(filter, &e.event.message.topic)).collect();
+        found.sort_unstable_by_key(|entry| (entry.event.message.received_at_ms, entry.stored_turn));
+        found.into_iter().map(|entry| Arc::clone(&entry.event)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use troupemq_mqtt::QoS;
+
+    use super::super::event::test_message;
+    use super::*;
+
+    fn put(cache: &mut Cache, topic: &str, payload: &str, at_ms: u64) {
+        cache.put(&Arc::new(Event::new(Arc::new(test_message(topic, payload, at_ms)), QoS::AtLeastOnce, false)));
+    }
+
+    fn topics(cache: &Cache) -> Vec<String> {
+        cache.matching("#").iter().map(|event| event.message.topic.to_string()).collect()
+    }
+
+    #[test]
+    fn the_least_recently_used_topic_is_evicted() {
+        let mut cache = Cache::new(2, usize::MAX);
+        put(&mut cache, "a", "1", 5);
+        put(&mut cache, "b", "1", 5);
+        assert!(cache.get("a").is_some());
+        put(&mut cache, "c", "1", 4);
+        assert_eq!(topics(&cache), ["c", "a"]);
+        put(&mut cache, "c", "", 6);
+        assert_eq!(topics(&cache), ["a"]);
+    }
+
+    #[test]
+    fn bytes_are_limited_and_an_oversized_message_leaves_no_older_value() {
+        let mut cache = Cache::new(10, 1000);
+        ["a", "b", "c"].into_iter().for_each(|topic| put(&mut cache, topic, &"x".repeat(300), 1));
+        assert_eq!(topics(&cache), ["b", "c"]);
+        put(&mut cache, "b", &"x".repeat(1000), 2);
+        put(&mut cache, "c", "", 2);
+        assert_eq!((cache.len(), cache.bytes()), (0, 0));
+    }
+}

@@ -1,0 +1,118 @@
+//! The live messages that wait for one stream.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use parking_lot::Mutex;
+use troupemq_mqtt::QoS;
+
+use super::event::Event;
+
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) len: usize,
+    pub(super) bytes: usize,
+}
+
+pub(super) struct Queue {
+    pub(super) qos: QoS,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    events: VecDeque<Arc<Event>>,
+    bytes: usize,
+    waker: Option<Waker>,
+    /// The socket takes no more bytes.
+    is_blocked: bool,
+    is_closed: bool,
+    dropped: u64,
+}
+
+impl Queue {
+    pub(super) fn new(qos: QoS) -> Self {
+        Self { qos, state: Mutex::default() }
+    }
+
+    /// Adds an event, or drops it and returns how many this queue has dropped. The limit on the
+    /// length applies only while the socket is full, so a client that keeps up loses no burst.
+    pub(super) fn push(&self, event: &Arc<Event>, limits: Limits) -> Result<(), u64> {
+        let mut state = self.state.lock();
+        let is_too_long = state.is_blocked && state.events.len() >= limits.len;
+        if is_too_long || (!state.events.is_empty() && state.bytes + event.size_bytes() > limits.bytes) {
+            state.dropped += 1;
+            return Err(state.dropped);
+        }
+        state.bytes += event.size_bytes();
+        state.events.push_back(Arc::clone(event));
+        state.waker.take().into_iter().for_each(Waker::wake);
+        Ok(())
+    }
+
+    pub(super) fn pop(&self) -> Option<Arc<Event>> {
+        let mut state = self.state.lock();
+        let Some(event) = state.events.pop_front() else {
+            // An idle stream owns no buffer.
+            state.events.shrink_to(4);
+            return None;
+        };
+        state.bytes -= event.size_bytes();
+        Some(event)
+    }
+
+    pub(super) fn waiting(&self) -> Vec<Arc<Event>> {
+        self.state.lock().events.iter().cloned().collect()
+    }
+
+    pub(super) fn set_blocked(&self, is_blocked: bool) {
+        self.state.lock().is_blocked = is_blocked;
+    }
+
+    /// Ends the stream once it has sent the waiting events.
+    pub(super) fn close(&self) {
+        let mut state = self.state.lock();
+        state.is_closed = true;
+        state.waker.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Resolves to true if an event waits, and to false if the stream must end.
+    pub(super) fn poll_ready(&self, cx: &Context<'_>) -> Poll<bool> {
+        let mut state = self.state.lock();
+        if !state.events.is_empty() || state.is_closed {
+            return Poll::Ready(!state.events.is_empty());
+        }
+        state.waker = Some(cx.waker().clone());
+        Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::event::test_message;
+    use super::*;
+
+    fn event(payload: &str) -> Arc<Event> {
+        Arc::new(Event::new(Arc::new(test_message("a", payload, 0)), QoS::AtLeastOnce, false))
+    }
+
+    #[test]
+    fn a_blocked_stream_drops_the_newest_message() {
+        let (queue, limits) = (Queue::new(QoS::AtLeastOnce), Limits { len: 256, bytes: usize::MAX });
+        queue.set_blocked(true);
+        (1..=256).for_each(|number| queue.push(&event(&number.to_string()), limits).unwrap());
+        assert_eq!(queue.push(&event("257"), limits), Err(1));
+        assert_eq!(queue.pop().unwrap().message.payload, "1");
+        assert_eq!(queue.push(&event("258"), limits), Ok(()));
+        queue.set_blocked(false);
+        assert_eq!(queue.push(&event("259"), limits), Ok(()));
+    }
+
+    #[test]
+    fn bytes_are_limited_but_one_message_always_fits() {
+        let (queue, limits) = (Queue::new(QoS::AtLeastOnce), Limits { len: 256, bytes: 1000 });
+        assert_eq!(queue.push(&event(&"x".repeat(5000)), limits), Ok(()));
+        assert_eq!(queue.push(&event("x"), limits), Err(1));
+    }
+}

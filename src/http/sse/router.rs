@@ -1,0 +1,262 @@
+//! Passes the node's messages to the last-value cache and to the streams.
+//!
+//! One lock covers both. A new stream takes its replay and joins under that lock, so each message is
+//! either in its replay or in its queue.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytestring::ByteString;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use troupemq_core::routing::Table;
+use troupemq_mqtt::packet::SubscriptionOptions;
+use troupemq_mqtt::{Message, QoS, SubscriptionFilter};
+use troupemq_telemetry::{RateLimited, warn_limited};
+
+use super::cache::Cache;
+use super::event::Event;
+use super::metrics::SseMetrics;
+use super::queue::{Limits, Queue};
+use super::settings::SseSettings;
+use super::token_bucket::TokenBucket;
+
+/// A stream's first drop is logged, and then one in this many.
+const DROPS_PER_WARNING: u64 = 1000;
+
+static DROPPED: RateLimited = RateLimited::new(Duration::from_secs(1));
+
+pub(super) struct Router {
+    state: Mutex<State>,
+    /// Finds the filters that match a topic. Each filter is its own client id.
+    index: Table,
+    /// Notified when `State::changed` gains a filter.
+    pub(super) filters_changed: Notify,
+    pub(super) metrics: SseMetrics,
+    limits: Limits,
+    streams_max: Option<usize>,
+    streams_per_filter_max: Option<usize>,
+    /// The size of all events in queues and in the cache.
+    event_bytes: Arc<AtomicUsize>,
+    /// Above this size outside the cache, a queue takes only one message at a time.
+    queued_bytes_max: usize,
+}
+
+struct State {
+    filters: HashMap<ByteString, Filter>,
+    /// Filters that were added or removed since the last `take_changes`.
+    changed: HashSet<ByteString>,
+    cache: Cache,
+    rate: Option<TokenBucket>,
+    streams: usize,
+    next_stream: u64,
+}
+
+struct Filter {
+    queues: HashMap<u64, Arc<Queue>>,
+    /// Set for a configured subscription, which outlives its streams.
+    configured_qos: Option<QoS>,
+    /// Whether all nodes know the subscription.
+    is_subscribed: watch::Sender<bool>,
+}
+
+/// A stream's place in the router. Dropping it frees the place.
+pub(super) struct Listener {
+    router: Arc<Router>,
+    id: u64,
+    pub(super) filter: ByteString,
+    pub(super) queue: Arc<Queue>,
+}
+
+/// A stream that has joined.
+pub(super) struct Joined {
+    pub(super) listener: Listener,
+    /// The cached messages, oldest first.
+    pub(super) replay: Vec<Arc<Event>>,
+    pub(super) is_subscribed: watch::Receiver<bool>,
+}
+
+/// The limit that refuses a stream.
+pub(super) enum Full {
+    Node,
+    Filter,
+}
+
+impl Router {
+    pub(super) fn new(settings: &SseSettings, metrics: SseMetrics, queued_bytes_max: usize) -> Self {
+        let state = State {
+            filters: HashMap::new(),
+            changed: HashSet::new(),
+            cache: Cache::new(settings.cache_len_max, settings.cache_bytes_max),
+            rate: settings.messages_per_second_max.map(TokenBucket::new),
+            streams: 0,
+            next_stream: 0,
+        };
+        let router = Self {
+            state: Mutex::new(state),
+            index: Table::new(),
+            filters_changed: Notify::new(),
+            metrics,
+            limits: Limits { len: settings.queue_len_max, bytes: settings.queue_bytes_max },
+            streams_max: settings.streams_max,
+            streams_per_filter_max: settings.streams_per_filter_max,
+            event_bytes: Arc::default(),
+            queued_bytes_max,
+        };
+        for (filter, qos) in &settings.subscriptions {
+            let mut state = router.state.lock();
+            let entry = router.entry(&mut state, filter);
+            entry.configured_qos = entry.configured_qos.max(Some(*qos));
+            router.observe(&state);
+        }
+        router
+    }
+
+    fn entry<'a>(&self, state: &'a mut State, filter: &ByteString) -> &'a mut Filter {
+        state.filters.entry(filter.clone()).or_insert_with(|| {
+            let subscription = SubscriptionFilter { share: None, filter: filter.clone() };
+            self.index.subscribe(0, filter, &subscription, SubscriptionOptions::default(), None);
+            state.changed.insert(filter.clone());
+            self.filters_changed.notify_one();
+            Filter { queues: HashMap::new(), configured_qos: None, is_subscribed: watch::Sender::new(false) }
+        })
+    }
+
+    fn observe(&self, state: &State) {
+        let gauge = |value: usize| i64::try_from(value).unwrap_or(i64::MAX);
+        self.metrics.streams.set(gauge(state.streams));
+        self.metrics.filters.set(gauge(state.filters.len()));
+        self.metrics.cached.set(gauge(state.cache.len()));
+    }
+
+    pub(super) fn join(self: &Arc<Self>, filter: &ByteString, qos: QoS) -> Result<Joined, Full> {
+        let mut state = self.state.lock();
+        if self.streams_max.is_some_and(|max| state.streams >= max) {
+            return Err(Full::Node);
+        }
+        if state.filters.get(filter).zip(self.streams_per_filter_max).is_some_and(|(entry, max)| entry.queues.len() >= max) {
+            return Err(Full::Filter);
+        }
+        state.streams += 1;
+        state.next_stream += 1;
+        let (id, queue) = (state.next_stream, Arc::new(Queue::new(qos)));
+        let entry = self.entry(&mut state, filter);
+        entry.queues.insert(id, Arc::clone(&queue));
+        let is_subscribed = entry.is_subscribed.subscribe();
+        self.observe(&state);
+        let listener = Listener { router: Arc::clone(self), id, filter: filter.clone(), queue };
+        Ok(Joined { listener, replay: state.cache.matching(filter), is_subscribed })
+    }
+
+    pub(super) fn dispatch(&self, message: Arc<Message>, mono_ms: u64) {
+        self.metrics.received.inc();
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        let matches = self.index.matches(&message.topic, None);
+        let filters = || matches.clients.iter().filter_map(|found| state.filters.get_key_value(&found.route.client));
+        let queues = || filters().flat_map(|(filter, entry)| entry.queues.values().map(move |queue| (filter, queue)));
+        let subscribed = filters().filter_map(|(_, entry)| entry.configured_qos).chain(queues().map(|(_, queue)| queue.qos));
+        // The last stream of the filter has just left, but an older cached value must still go.
+        let qos = subscribed.max().unwrap_or(message.qos);
+        let event = Arc::new(Event::new(message, qos, false).counted_in(&self.event_bytes));
+        state.cache.put(&event);
+        if queues().next().is_some() && state.rate.as_mut().is_some_and(|rate| !rate.take(mono_ms)) {
+            self.metrics.dropped_rate.inc();
+        } else {
+            let queued_bytes = self.event_bytes.load(Ordering::Relaxed).saturating_sub(state.cache.bytes());
+            let limits = if queued_bytes > self.queued_bytes_max { Limits { len: 1, ..self.limits } } else { self.limits };
+            for (filter, queue) in queues() {
+                let Err(dropped) = queue.push(&event, limits) else { continue };
+                self.metrics.dropped_slow.inc();
+                if dropped % DROPS_PER_WARNING == 1 {
+                    warn_limited!(DROPPED, ?filter, dropped, "an SSE client reads too slowly; dropping its newest messages");
+                }
+            }
+        }
+        self.observe(state);
+    }
+
+    pub(super) fn cached(&self, topic: &str) -> Option<Arc<Event>> {
+        self.state.lock().cache.get(topic)
+    }
+
+    /// Wraps a retained message, and caches it unless the cache has a later message of its topic.
+    pub(super) fn retained(&self, message: Arc<Message>, qos: QoS) -> Arc<Event> {
+        let event = Arc::new(Event::new(message, qos, true).counted_in(&self.event_bytes));
+        let mut state = self.state.lock();
+        if state.cache.peek(&event.message.topic).is_none_or(|cached| super::replay::supersedes(&event.message, &cached.message))
+        {
+            state.cache.put(&event);
+            self.observe(&state);
+        }
+        event
+    }
+
+    /// Removes a cached message, unless another has replaced it.
+    pub(super) fn forget(&self, event: &Arc<Event>) {
+        let mut state = self.state.lock();
+        if state.cache.peek(&event.message.topic).is_some_and(|cached| Arc::ptr_eq(cached, event)) {
+            state.cache.remove(&event.message.topic);
+            self.observe(&state);
+        }
+    }
+
+    /// Returns up to `max` filters that were added or removed. A filter that is in use comes with
+    /// the flag that lets its streams start.
+    pub(super) fn take_changes(&self, max: usize) -> Vec<(ByteString, Option<watch::Sender<bool>>)> {
+        let State { changed, filters, .. } = &mut *self.state.lock();
+        let taken: Vec<_> = changed.extract_if(|_| true).take(max).collect();
+        if changed.is_empty() {
+            changed.shrink_to(64);
+        } else {
+            self.filters_changed.notify_one();
+        }
+        let with_flag = |filter: ByteString| {
+            let flag = filters.get(&filter).map(|entry| entry.is_subscribed.clone());
+            (filter, flag)
+        };
+        taken.into_iter().map(with_flag).collect()
+    }
+
+    /// Makes `take_changes` return a filter again.
+    pub(super) fn retry(&self, filter: ByteString) {
+        self.state.lock().changed.insert(filter);
+        self.filters_changed.notify_one();
+    }
+
+    /// Ends all streams and empties the cache, because this node may have missed messages. The
+    /// clients connect again.
+    pub(super) fn interrupt(&self) {
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        for (filter, entry) in &state.filters {
+            entry.is_subscribed.send_replace(false);
+            entry.queues.values().for_each(|queue| queue.close());
+            state.changed.insert(filter.clone());
+        }
+        state.cache.clear();
+        self.filters_changed.notify_one();
+        self.observe(state);
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        let Self { router, id, filter, .. } = &*self;
+        let mut state = router.state.lock();
+        state.streams -= 1;
+        let is_unused = state.filters.get_mut(filter).is_some_and(|entry| {
+            entry.queues.remove(id);
+            entry.queues.is_empty() && entry.configured_qos.is_none()
+        });
+        if is_unused {
+            state.filters.remove(filter);
+            router.index.remove_client(filter);
+            state.changed.insert(filter.clone());
+            router.filters_changed.notify_one();
+        }
+        router.observe(&state);
+    }
+}

@@ -1,0 +1,206 @@
+//! Answers requests for `/mqtt-sse`, `/mqtt` and `/mqtt/stats`.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use serde_json::json;
+use troupemq_mqtt::{QoS, ReasonCode, SubscriptionFilter, topic_name};
+use troupemq_server::actor::mailbox::clock;
+use troupemq_server::caller::{Caller, Credentials};
+use troupemq_session::auth::Refusal;
+use troupemq_telemetry::{RateLimited, warn_limited};
+
+use super::replay::{self, Replay};
+use super::request::Request;
+use super::response::{Response, sharing};
+use super::router::{Full, Joined, Listener};
+use super::{Service, event};
+
+const METHODS: &str = "GET, HEAD, OPTIONS";
+/// How long a new filter may take to reach all nodes. It covers a fail-over.
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest topic filter of a stream. A stream keeps several copies.
+const FILTER_BYTES_MAX: usize = 4096;
+
+static BAD_QOS: RateLimited = RateLimited::new(Duration::from_secs(10));
+static FULL: RateLimited = RateLimited::new(Duration::from_secs(10));
+
+/// What the connection tells about the caller.
+pub(super) struct Peer {
+    pub(super) address: IpAddr,
+    pub(super) certificate: Option<Bytes>,
+}
+
+/// A response, and the stream that follows it, if any.
+pub(super) struct Answer {
+    pub(super) response: Response,
+    pub(super) stream: Option<(Caller, Listener, Box<Replay>)>,
+}
+
+impl From<Response> for Answer {
+    fn from(response: Response) -> Self {
+        Self { response, stream: None }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Route {
+    Stream,
+    LastValue,
+    Stats,
+}
+
+fn route(path: &str) -> Option<Route> {
+    match path.trim_end_matches('/') {
+        "/mqtt" => Some(Route::LastValue),
+        "/mqtt/stats" => Some(Route::Stats),
+        path => (path == "/mqtt-sse" || path.starts_with("/mqtt-sse/")).then_some(Route::Stream),
+    }
+}
+
+pub(super) async fn answer(service: &Service, request: &Request, peer: &Peer) -> Answer {
+    let (Answer { response, stream }, is_ambient) = match admit(service, request, peer).await {
+        Ok((route, caller)) => {
+            let is_ambient = caller.is_anonymous() || peer.certificate.is_some();
+            let answer = match route {
+                Route::Stream => open(service, request, caller).await.unwrap_or_else(Answer::from),
+                Route::LastValue => last_value(service, request, &caller).into(),
+                Route::Stats => stats(service).into(),
+            };
+            (answer, is_ambient)
+        }
+        Err(response) => (response.into(), false),
+    };
+    let sharing = sharing(&service.settings.allowed_origins, request.origin.as_deref(), is_ambient);
+    Answer { response: response.shared(sharing), stream }
+}
+
+/// Finds the route and authenticates the caller, or returns the final response.
+async fn admit(service: &Service, request: &Request, peer: &Peer) -> Result<(Route, Caller), Response> {
+    let route = route(&request.path);
+    let route = route.ok_or_else(|| Response::error("404 Not Found", "the paths are /mqtt-sse, /mqtt and /mqtt/stats"))?;
+    match request.method.as_str() {
+        "GET" | "HEAD" => {}
+        "OPTIONS" => return Err(preflight()),
+        _ => return Err(Response::error("405 Method Not Allowed", "use GET").header("Allow", METHODS)),
+    }
+    let refuse = |refusal| refused(request, refusal);
+    let credentials = request.credentials(&service.settings.cookie_name).map_err(refuse)?;
+    let credentials = Credentials { address: Some(peer.address), certificate: peer.certificate.clone(), ..credentials };
+    Ok((route, service.callers.authenticate(credentials).await.map_err(refuse)?))
+}
+
+fn preflight() -> Response {
+    Response::new("200 OK")
+        .header("Content-Length", "0")
+        .header("Allow", METHODS)
+        .header("Access-Control-Allow-Methods", METHODS)
+        .header("Access-Control-Allow-Headers", "Authorization, Cache-Control, Content-Type, Last-Event-ID, X-Requested-With")
+        .header("Access-Control-Max-Age", "600")
+}
+
+fn refused(request: &Request, Refusal { code, reason }: Refusal) -> Response {
+    let response = match code {
+        ReasonCode::ServerBusy | ReasonCode::ServerUnavailable => return Response::unavailable(reason),
+        ReasonCode::ConnectionRateExceeded => Response::error("429 Too Many Requests", reason).header("Retry-After", "5"),
+        ReasonCode::Banned => Response::error("403 Forbidden", reason),
+        _ => {
+            let challenge = if request.is_from_script { "Bearer realm=\"TroupeMQ\"" } else { "Basic realm=\"TroupeMQ\"" };
+            Response::error("401 Unauthorized", reason).header("WWW-Authenticate", challenge)
+        }
+    };
+    response.refused("unauthenticated")
+}
+
+fn requested_qos(service: &Service, request: &Request) -> QoS {
+    let Some(text) = request.parameter("qos") else { return service.settings.default_qos };
+    text.parse().ok().and_then(QoS::from_bits).unwrap_or_else(|| {
+        warn_limited!(BAD_QOS, "an SSE request has a qos other than 0, 1 or 2; using <default-qos>");
+        service.settings.default_qos
+    })
+}
+
+fn requested_filter(service: &Service, request: &Request) -> Result<SubscriptionFilter, Response> {
+    let text = request.parameter("topic").map_or_else(|| service.settings.default_topic.clone(), ByteString::from);
+    let session = &service.node.settings.session;
+    let bytes_max = FILTER_BYTES_MAX.min(session.max_topic_length.into());
+    if text.len() > bytes_max {
+        return Err(Response::bad_request(&format!("the topic filter is longer than {bytes_max} bytes")));
+    }
+    match SubscriptionFilter::parse(&text) {
+        Ok(filter) if filter.share.is_some() => Err(Response::bad_request("a stream cannot be a shared subscription")),
+        Ok(filter) if filter.has_wildcard() && !session.wildcard_subscriptions => {
+            Err(Response::bad_request("wildcard subscriptions are disabled"))
+        }
+        Ok(filter) => Ok(filter),
+        Err(_) => Err(Response::bad_request("the topic filter is not valid; in a URL, write # as %23 and + as %2B")),
+    }
+}
+
+async fn open(service: &Service, request: &Request, caller: Caller) -> Result<Answer, Response> {
+    let (filter, qos) = (requested_filter(service, request)?, requested_qos(service, request));
+    if !caller.may_subscribe(&filter, qos) {
+        return Err(Response::forbidden(&filter.filter));
+    }
+    if !service.node.accepts_clients() {
+        return Err(Response::unavailable("this node is not ready"));
+    }
+    if request.method == "HEAD" {
+        return Ok(Response::stream(false).header("Content-Length", "0").into());
+    }
+    let Joined { listener, replay, mut is_subscribed } = service.router.join(&filter.filter, qos).map_err(full)?;
+    if !matches!(tokio::time::timeout(SUBSCRIBE_TIMEOUT, is_subscribed.wait_for(|is| *is)).await, Ok(Ok(_))) {
+        return Err(Response::unavailable("the cluster did not confirm the subscription in time"));
+    }
+    let stream = Some((caller, listener, Box::new(Replay::new(replay))));
+    Ok(Answer { response: Response::stream(!request.is_http_1_0), stream })
+}
+
+fn full(limit: Full) -> Response {
+    let (element, response) = match limit {
+        Full::Node => ("max-connections", Response::unavailable("this node has too many open streams")),
+        // As in RESTHeart, the stream ends at once. `EventSource` then tries again, which it does
+        // not after an error status.
+        Full::Filter => ("max-connections-per-topic", Response::stream(false).header("Content-Length", "0").closing()),
+    };
+    warn_limited!(FULL, "refusing an SSE stream: <sse><{element}> is reached");
+    response.refused("limit")
+}
+
+fn last_value(service: &Service, request: &Request, caller: &Caller) -> Response {
+    let Some(topic) = request.parameter("topic").filter(|topic| !topic.is_empty()) else {
+        return Response::bad_request("the query parameter topic is missing");
+    };
+    if !topic_name::is_valid(topic) {
+        return Response::bad_request("topic must be a topic name, without wildcards");
+    }
+    let filter = SubscriptionFilter { share: None, filter: topic.into() };
+    if ![QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce].into_iter().any(|qos| caller.may_subscribe(&filter, qos)) {
+        return Response::forbidden(topic);
+    }
+    if service.settings.cache_len_max == 0 {
+        return Response::error("404 Not Found", "the last-message cache is off");
+    }
+    if !service.node.accepts_clients() {
+        return Response::unavailable("this node is not ready");
+    }
+    let wall_ms = clock::wall_ms();
+    match replay::last_value(&service.node, &service.router, topic, wall_ms) {
+        Some(event) => Response::json("200 OK", event::last_value(&event, wall_ms)),
+        None => Response::error("404 Not Found", &format!("no message is cached for the topic {topic}")),
+    }
+}
+
+fn stats(service: &Service) -> Response {
+    let metrics = &service.router.metrics;
+    let stats = json!({
+        "topicFilters": metrics.filters.get(),
+        "totalListeners": metrics.streams.get(),
+        "cachedMessages": metrics.cached.get(),
+        "messagesReceived": metrics.received.get(),
+        "messagesDropped": metrics.dropped_total(),
+    });
+    Response::json("200 OK", stats.to_string().into())
+}

@@ -1,0 +1,216 @@
+//! One open event stream. An idle stream owns no buffers.
+
+use std::future::poll_fn;
+use std::io;
+use std::task::Poll;
+use std::time::Duration;
+
+use troupemq_mqtt::SubscriptionFilter;
+use troupemq_server::actor::mailbox::clock;
+use troupemq_server::caller::Caller;
+
+use super::Service;
+use super::connection::StreamSocket;
+use super::event::{Encoder, Event, Output};
+use super::pipeline::Pipeline;
+use super::replay::{Next, Recent, Replay};
+use super::router::Listener;
+
+/// Events are collected up to this size before they are written.
+const CHUNK_BYTES: usize = 16 * 1024;
+/// Messages handled before other streams get a turn.
+const TURN_MESSAGES: usize = 256;
+/// The shortest time that a client has to acknowledge bytes.
+const TIMEOUT_MIN_MS: u64 = 500;
+/// The time for a client that may have a full receive buffer. The kernel's timeout cannot tell
+/// such a client from one that has vanished.
+const BUSY_TIMEOUT_MS: u64 = 30_000;
+/// A client that was sent this many bytes within the timeout may have a full receive buffer.
+const BUSY_BYTES: usize = 64 * 1024;
+
+/// An accepted request whose response head has been sent.
+pub(super) struct Opened {
+    pub(super) socket: StreamSocket,
+    pub(super) caller: Caller,
+    pub(super) listener: Listener,
+    pub(super) replay: Box<Replay>,
+}
+
+/// Serves a stream until its client leaves, its permission ends or the node stops.
+pub(super) async fn run(service: &Service, opened: Box<Opened>) {
+    let Opened { mut socket, caller, listener, replay } = *opened;
+    let (filter, qos) = (SubscriptionFilter { share: None, filter: listener.filter.clone() }, listener.queue.qos);
+    let mut stream = Stream::new(service, &mut socket, &listener);
+    tokio::select! {
+        biased;
+        revocation = caller.revoked(|principal| principal.may_subscribe(&filter, qos)) => {
+            tracing::debug!(filter = ?filter.filter, %revocation, "ending an SSE stream");
+        }
+        () = service.stop.cancelled() => {}
+        outcome = stream.serve(replay) => if outcome.is_err() {
+            return;
+        },
+    }
+    if !stream.is_writing {
+        drop(stream);
+        Box::pin(socket.finish()).await;
+    }
+}
+
+struct Stream<'a> {
+    service: &'a Service,
+    socket: &'a mut StreamSocket,
+    listener: &'a Listener,
+    encoder: Encoder,
+    /// A chunk is partly written, so the response cannot be ended properly.
+    is_writing: bool,
+    written_ms: u64,
+    /// Bytes written since `counted_ms`.
+    recent_bytes: usize,
+    counted_ms: u64,
+    /// Until when the longer timeout applies. 0 while the shorter one does.
+    busy_until_ms: u64,
+}
+
+impl<'a> Stream<'a> {
+    fn new(service: &'a Service, socket: &'a mut StreamSocket, listener: &'a Listener) -> Self {
+        let now_ms = clock::now().mono_ms;
+        let encoder = Encoder::new(service.settings.is_envelope, listener.queue.qos);
+        let stream = Self {
+            service,
+            socket,
+            listener,
+            encoder,
+            is_writing: false,
+            written_ms: now_ms,
+            recent_bytes: 0,
+            counted_ms: now_ms,
+            busy_until_ms: 0,
+        };
+        stream.socket.set_timeout(stream.timeout(false));
+        stream
+    }
+
+    /// A quiet stream writes once per period, so a vanished client is found within two.
+    fn timeout(&self, is_busy: bool) -> Duration {
+        let quiet_ms = match self.service.settings.keep_alive_ms {
+            0 => BUSY_TIMEOUT_MS,
+            period_ms => (period_ms / 4 * 3).max(TIMEOUT_MIN_MS),
+        };
+        Duration::from_millis(if is_busy { quiet_ms.max(BUSY_TIMEOUT_MS) } else { quiet_ms })
+    }
+
+    async fn serve(&mut self, replay: Box<Replay>) -> io::Result<()> {
+        let mut recent = Box::pin(self.replay(replay)).await?;
+        let (service, listener) = (self.service, self.listener);
+        let (settings, metrics) = (&service.settings, &service.router.metrics);
+        let mut pipeline = Pipeline::new(&settings.pipelines, &listener.filter, listener.queue.qos, &metrics.throttled);
+        loop {
+            let mut output = self.collect(&mut pipeline, &mut recent);
+            if output.is_empty() && self.comment_due_ms().is_some_and(|due_ms| due_ms <= clock::now().mono_ms) {
+                output.comment("");
+            }
+            self.write(output).await?;
+            tokio::task::consume_budget().await;
+            if !self.wait(self.comment_due_ms().into_iter().chain(pipeline.deadline_ms()).min()).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    fn comment_due_ms(&self) -> Option<u64> {
+        Some(self.service.settings.keep_alive_ms).filter(|period_ms| *period_ms > 0).map(|period_ms| self.written_ms + period_ms)
+    }
+
+    async fn replay(&mut self, mut replay: Box<Replay>) -> io::Result<Recent> {
+        let (Service { node, router, .. }, Listener { filter, queue, .. }) = (self.service, self.listener);
+        let mut output = Output::default();
+        loop {
+            let wall_ms = clock::wall_ms();
+            let (event, is_replay) = match replay.next(node, router, (filter, queue), wall_ms) {
+                Next::Cached(event) => (event, true),
+                Next::Retained(event) => (event, false),
+                Next::Pending => {
+                    tokio::task::consume_budget().await;
+                    continue;
+                }
+                Next::Done => break,
+            };
+            self.encoder.push(&mut output, &event, is_replay, wall_ms);
+            router.metrics.sent.inc();
+            if output.len() >= CHUNK_BYTES {
+                self.write(std::mem::take(&mut output)).await?;
+            }
+        }
+        self.write(output).await?;
+        Ok(replay.into_recent())
+    }
+
+    /// Formats the waiting messages, and the results of windows that have ended.
+    fn collect(&mut self, pipeline: &mut Pipeline<'_>, recent: &mut Recent) -> Output {
+        let (now, mut output, mut sent) = (clock::now(), Output::default(), 0);
+        recent.expire(now.wall_ms);
+        let mut push = |output: &mut Output, event: &Event| {
+            self.encoder.push(output, event, false, now.wall_ms);
+            sent += 1;
+        };
+        pipeline.flush(now, &mut |event| push(&mut output, event));
+        for _ in 0..TURN_MESSAGES {
+            let Some(event) = (output.len() < CHUNK_BYTES).then(|| self.listener.queue.pop()).flatten() else { break };
+            if !recent.was_sent(&event.message) && !event.message.is_expired(now.wall_ms) {
+                pipeline.process(event, now, &mut |event| push(&mut output, event));
+            }
+        }
+        self.service.router.metrics.sent.inc_by(sent);
+        output
+    }
+
+    async fn write(&mut self, output: Output) -> io::Result<()> {
+        if output.is_empty() {
+            return Ok(());
+        }
+        self.adjust_timeout(output.len());
+        let (queue, busy_timeout, mut was_blocked) = (&self.listener.queue, self.timeout(true), false);
+        let blocked = |socket: &StreamSocket| {
+            if !std::mem::replace(&mut was_blocked, true) {
+                queue.set_blocked(true);
+                socket.set_timeout(busy_timeout);
+            }
+        };
+        self.is_writing = true;
+        self.socket.send(output, blocked).await?;
+        self.is_writing = false;
+        self.written_ms = clock::now().mono_ms;
+        if was_blocked {
+            queue.set_blocked(false);
+            self.busy_until_ms = self.written_ms + BUSY_TIMEOUT_MS;
+        }
+        Ok(())
+    }
+
+    fn adjust_timeout(&mut self, bytes: usize) {
+        let (now_ms, was_busy) = (clock::now().mono_ms, self.busy_until_ms > 0);
+        if now_ms >= self.counted_ms + BUSY_TIMEOUT_MS {
+            (self.recent_bytes, self.counted_ms) = (0, now_ms);
+        }
+        self.recent_bytes += bytes;
+        if self.recent_bytes >= BUSY_BYTES {
+            self.busy_until_ms = now_ms + BUSY_TIMEOUT_MS;
+        } else if now_ms >= self.busy_until_ms {
+            self.busy_until_ms = 0;
+        }
+        if was_busy != (self.busy_until_ms > 0) {
+            self.socket.set_timeout(self.timeout(!was_busy));
+        }
+    }
+
+    /// Waits for a message or the deadline. Returns false if the stream must end.
+    async fn wait(&mut self, deadline_ms: Option<u64>) -> io::Result<bool> {
+        let ready = poll_fn(|cx| match self.socket.poll_closed(cx) {
+            Poll::Ready(()) => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
+            Poll::Pending => self.listener.queue.poll_ready(cx).map(Ok),
+        });
+        let wait = deadline_ms.map_or(Duration::MAX, |due_ms| Duration::from_millis(due_ms.saturating_sub(clock::now().mono_ms)));
+        tokio::time::timeout(wait, ready).await.unwrap_or(Ok(true))
+    }
+}
