@@ -154,7 +154,8 @@ impl Broker {
         let events = settings::event_log(&settings.event_log, data, &metrics).map_err(BrokerError::Runtime)?;
         let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
         let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)).with_events(events.clone()));
-        let authentication = authentication::build(settings, data, &metrics, &events).map_err(BrokerError::Runtime)?;
+        let sections = config.map(|(config, _)| &**config);
+        let authentication = authentication::build(settings, sections, data, &metrics, &events).map_err(BrokerError::Runtime)?;
         let node = ServerContext::new(settings::node_within(settings, &resources), Arc::clone(&metrics), renderer.clone());
         let node = Arc::new(
             node.with_resources(resources)
@@ -217,9 +218,9 @@ impl Broker {
             let context = ServiceContext::new(client.clone(), Arc::clone(config), file.map(Path::to_owned), data.to_owned());
             let parts =
                 services::Parts { admin: Arc::clone(&admin), health: Arc::clone(&health), sampler: Arc::clone(&sampler), files };
-            services::start(&context, &parts)
-                .await
-                .map_err(|StartError(text)| BrokerError::Runtime(std::io::Error::other(ServiceFailure(text))))?;
+            let failed = |StartError(text)| BrokerError::Runtime(std::io::Error::other(ServiceFailure(text)));
+            authentication.remotes.start(&context).map_err(failed)?;
+            services::start(&context, &parts).await.map_err(failed)?;
             broker.services = Some(context);
         }
         broker.orphans = Some(actix_rt::spawn(client.finish_start()));

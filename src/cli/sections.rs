@@ -1,12 +1,15 @@
 //! The list of configuration sections that other crates add to `config.xml`.
 
+use crate::actor::flow::rate_limit::RateLimitSettings;
 use crate::config::{ResourceSettings, Schema};
 use crate::connectors::bridge::BridgeSettings;
+use crate::connectors::http_auth::{HttpAuthSettings, JwksSettings};
 use crate::connectors::kafka::KafkaSettings;
 use crate::connectors::mongodb::MongoSettings;
 use crate::connectors::webhook::WebhookSettings;
 use crate::edge::sse::SseSettings;
 use crate::kubemq::settings::KubeMqSettings;
+use crate::sys_topics::SysTopicsSettings;
 
 /// Returns the schema that `start`, `config check` and `config reference` use.
 ///
@@ -14,6 +17,10 @@ use crate::kubemq::settings::KubeMqSettings;
 pub fn schema() -> Schema {
     Schema::new()
         .with::<ResourceSettings>()
+        .with::<JwksSettings>()
+        .with::<HttpAuthSettings>()
+        .with::<RateLimitSettings>()
+        .with::<SysTopicsSettings>()
         .with::<MongoSettings>()
         .with::<SseSettings>()
         .with::<WebhookSettings>()

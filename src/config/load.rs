@@ -39,6 +39,7 @@ pub struct Config {
     listener_options: Vec<ListenerOptions>,
     pub(crate) extensions: Vec<ExtensionState>,
     pub(crate) home: Home,
+    has_http_authentication: bool,
 }
 
 impl Config {
@@ -63,6 +64,9 @@ impl Config {
         let mut text = render::render(&self.loaded.settings);
         if self.section::<ResourceSettings>().is_some_and(|resources| resources.reject_when_full) {
             text = text.replace(&render::line(STRATEGY, "discard"), &render::line(STRATEGY, REJECT));
+        }
+        if self.has_http_authentication {
+            text = sections::authentication::render_with_http(&text);
         }
         self.extensions.iter().fold(text + &self.custom_summary, |text, extension| text + extension.summary())
     }
@@ -123,6 +127,7 @@ impl Schema {
             }
         }
         sections::exposure::check(&root, &settings.security);
+        let has_http_authentication = sections::authentication::has_http(&root);
         let extensions = self.extensions().iter().map(|extension| extension.load_into(&report, env, &home)).collect();
 
         let (errors, warnings) = report.into_parts();
@@ -130,7 +135,8 @@ impl Schema {
             return Err(ConfigErrors { errors, warnings });
         }
         let loaded = Loaded { settings, warnings };
-        Ok(Config { loaded, custom, custom_summary: summary.into_text(), listener_options, extensions, home })
+        let custom_summary = summary.into_text();
+        Ok(Config { loaded, custom, custom_summary, listener_options, extensions, home, has_http_authentication })
     }
 }
 

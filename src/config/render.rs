@@ -107,7 +107,7 @@ impl Summary {
     /// Prints the effective value of every element of a custom section.
     pub(crate) fn custom_section(&mut self, group: &View<'_>) {
         self.select(group.path(), "");
-        for rule in group.schema().children_of(group.path()) {
+        for rule in group.schema().children_of(group.path()).filter(|rule| !group.schema().is_builtin(&rule.path)) {
             let name = path::name(&rule.path);
             for element in if rule.repeated { group.all(name) } else { vec![group.at(name)] } {
                 self.select(&rule.path, rule.unit);

@@ -20,3 +20,4 @@ pub mod internal_client;
 pub mod listener;
 pub mod service;
 pub mod settings;
+pub mod sys_topics;

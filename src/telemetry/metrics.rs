@@ -155,6 +155,11 @@ impl Metrics {
         self.transferred.add(WRITTEN, written_bytes);
     }
 
+    /// The bytes read from and written to clients since the start.
+    pub fn transferred_bytes(&self) -> (i64, i64) {
+        (self.transferred.signed_sum(READ), self.transferred.signed_sum(WRITTEN))
+    }
+
     /// Counts a connection whose CONNECT was accepted.
     pub fn connection_opened(&self) {
         self.hivemq.connections_current.inc();

@@ -4,6 +4,7 @@ mod bridge;
 mod kafka;
 mod kubemq;
 mod mongodb;
+mod rate_limits;
 mod rest;
 mod sse;
 mod sys;
@@ -32,7 +33,8 @@ pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<(),
     bridge::start(context)?;
     webhook::start(context)?;
     kubemq::start(context)?;
-    sse::start(context)?;
-    sys::start(context)?;
+    sse::start(context, parts.files)?;
+    sys::start(context);
+    rate_limits::start(context)?;
     rest::start(context, parts).await
 }

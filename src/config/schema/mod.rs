@@ -28,7 +28,7 @@ use crate::sections;
 /// The schema checks types and ranges, masks secrets, and generates the section's reference chapter
 /// and `config check` output. `tests/custom_section.rs` is a complete example.
 pub trait CustomSection: Any + Send + Sync + Sized {
-    /// Describes the section. Its base must be the name of a new top-level element.
+    /// Describes the section. Its base is a new top-level element, or an element inside a built-in one.
     fn section() -> Section;
 
     /// Builds the settings from the section's element. Called only if the file contains it.
@@ -89,7 +89,8 @@ impl Schema {
         let mut found = Vec::new();
         let mut elements: HashSet<&str> = self.builtin_rules().iter().map(|rule| rule.path.as_str()).collect();
         for (element, _) in &self.custom {
-            if element.is_empty() || element.contains('/') || !elements.insert(element) {
+            let is_nested = element.contains('/') && self.is_builtin(path::parent(element));
+            if !is_nested && (element.is_empty() || element.contains('/') || !elements.insert(element)) {
                 found.push(format!("{element}: not a new top-level element"));
             }
         }
@@ -158,6 +159,10 @@ impl Schema {
 
     pub(crate) fn builtin_rules(&self) -> &[Rule] {
         self.rules.get(..self.builtin_rules).unwrap_or_default()
+    }
+
+    pub(crate) fn is_builtin(&self, path: &str) -> bool {
+        self.by_path.get(path).is_some_and(|index| *index < self.builtin_rules)
     }
 
     pub(crate) fn custom_readers(&self) -> impl Iterator<Item = (&'static str, Reader)> {

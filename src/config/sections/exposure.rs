@@ -40,7 +40,8 @@ fn overlap(a: IpAddr, b: IpAddr) -> bool {
 /// decides.
 fn check_anonymous(root: &View<'_>, endpoints: &[Endpoint], security: &SecuritySettings) {
     let (allowed, authentication) = (security.allow_anonymous, &security.authentication);
-    let accepts_anonymous = authentication.is_off() || (allowed && authentication.may_pass());
+    let is_off = authentication.is_off() && !super::authentication::has_http(root);
+    let accepts_anonymous = is_off || (allowed && authentication.may_pass());
     let open: Vec<_> = endpoints.iter().filter(|endpoint| endpoint.serves_clients && !endpoint.address.is_loopback()).collect();
     let Some(first) = open.first().filter(|_| accepts_anonymous) else { return };
     let lines = open.iter().map(|endpoint| endpoint.line.to_string()).collect::<Vec<_>>().join(", ");

@@ -71,8 +71,8 @@ impl FileBudget {
         Ok(Self { first_reserved, http_connections_max: count(http_each) })
     }
 
-    /// Whether an MQTT client's socket got a reserved descriptor.
-    pub(super) fn is_reserved(self, socket: &impl AsRawFd) -> bool {
+    /// Whether a client's socket got a reserved descriptor.
+    pub fn is_reserved(self, socket: &impl AsRawFd) -> bool {
         socket.as_raw_fd() >= self.first_reserved
     }
 }

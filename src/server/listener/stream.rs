@@ -41,6 +41,11 @@ impl PrefixedStream {
         Self { prefix: (!prefix.is_empty()).then(|| Box::new(prefix)), stream, received: false }
     }
 
+    /// The socket, for setting its options.
+    pub fn tcp(&self) -> &TcpStream {
+        &self.stream
+    }
+
     /// Waits for the first byte without reading it.
     pub async fn readable(&self) -> io::Result<()> {
         if self.prefix.is_none() { self.stream.readable().await } else { Ok(()) }

@@ -146,6 +146,7 @@ impl Client {
         self.local.node().metrics.received_bytes(matches!(packet, Packet::Publish(_)), size_bytes);
         self.record_received(&packet);
         self.spend(&packet);
+        self.charge_rate(&packet, size_bytes);
         let details = self.refusal_details(&packet);
         let assigned = || effects::assigned_client_id(self.connection);
         self.machine.handle_packet(packet, &assigned, self.now, &mut self.effects);

@@ -201,6 +201,7 @@ impl IoLoop {
         if !client.may_read() {
             return 0;
         }
+        let max = client.rate_read_bytes(max);
         let outcome = READ_BUFFER.with_borrow_mut(|buffer| {
             let buffer = buffer.get_mut(..max.min(READ_BUFFER_BYTES)).unwrap_or_default();
             match client.transport.poll_read(cx, buffer) {

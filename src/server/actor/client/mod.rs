@@ -22,6 +22,7 @@ mod io_test;
 mod login;
 mod output;
 mod publishes;
+mod rate_limit;
 mod reauthorize;
 pub mod retained;
 mod startup;
@@ -44,6 +45,7 @@ use tokio::sync::oneshot;
 
 use crate::actor::auth::Login;
 use crate::actor::flow::credits::{self, Spent};
+use crate::actor::flow::rate_limit::RateUsage;
 use crate::actor::flow::read_budget::PartialPacket;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::inbox::{Inbox, Mailbox};
@@ -110,6 +112,8 @@ struct ClientExtras {
     given_reason: Option<Box<str>>,
     /// Credits used in the current tick, while credits are limited.
     spent: Spent,
+    /// The use of `<client-rate-limits>`.
+    rate: RateUsage,
     /// Messages that wait for the Will of an earlier connection.
     behind_will: Vec<publishes::PublishRequest>,
     /// Messages that wait until their receivers have room.
@@ -420,10 +424,11 @@ impl Client {
         }
     }
 
-    /// Whether the client has no credits left in this tick.
+    /// Whether the client has no credits left in this tick, or is ahead of its rate limits.
     fn is_spent(&self) -> bool {
         let credits = &self.local.node().load.credits;
-        credits.is_limited() && self.extras.get().is_some_and(|extras| credits.are_spent(extras.spent, self.now.mono_ms))
+        (credits.is_limited() && self.extras.get().is_some_and(|extras| credits.are_spent(extras.spent, self.now.mono_ms)))
+            || self.is_over_rate()
     }
 
     /// Takes a credit if the packet costs one.

@@ -27,6 +27,7 @@ use crate::actor::auth::AuthService;
 use crate::actor::flow::congestion::{Congestion, Transit};
 use crate::actor::flow::disk_budget::DiskBudget;
 use crate::actor::flow::load::Load;
+use crate::actor::flow::rate_limit::RateLimits;
 use crate::actor::flow::read_budget::ReadBudget;
 use crate::actor::flow::receiver_window::ReceiverWindows;
 use crate::actor::flow::throttle::Throttle;
@@ -122,6 +123,8 @@ pub struct ServerContext {
     pub(crate) fetches: Arc<Semaphore>,
     /// `None` if reads are not throttled.
     pub throttle: Option<Throttle>,
+    /// Set before the listeners open, if clients have rate limits.
+    pub rate_limits: OnceLock<RateLimits>,
     pub connections: AtomicU64,
     /// Whether the node is disconnecting clients to rebalance.
     pub rebalancing: AtomicBool,
@@ -145,6 +148,7 @@ impl ServerContext {
             memory: Memory::new(&settings, &resources),
             signals: SignalBus::within(resources.signals_bytes(), Arc::clone(&metrics)),
             throttle: Throttle::new(settings.inbound_bytes_per_s),
+            rate_limits: OnceLock::new(),
             incomplete: Arc::new(ReadBudget::new(settings.incomplete_bytes_max)),
             transit: Transit::new(settings.queue.max_queue_size),
             has_declared: AtomicBool::new(settings.declared.is_empty()),

@@ -159,8 +159,11 @@ impl SignalBus {
         })));
     }
 
-    /// Signals that a message matched no subscription.
+    /// Signals that a message matched no subscription. The broker's own statistics need none.
     pub fn dead(&self, message: &Arc<Message>, at_ms: u64) {
+        if message.topic.starts_with("$SYS/broker/") {
+            return;
+        }
         self.post(BusItem::Local(Signal::Dead(Dead { message: Arc::clone(message), at_ms })));
     }
 }

@@ -8,6 +8,7 @@ pub mod load;
 pub mod loop_lag;
 pub(crate) mod payloads;
 pub(crate) mod peer_stream;
+pub mod rate_limit;
 pub mod read_budget;
 pub(crate) mod receiver_window;
 pub mod throttle;
