@@ -1,1 +1,30 @@
-//! Tests of http_auth.
+//! Authentication by an HTTP service, and JWT keys from a URL.
+
+mod jwks;
+mod logins;
+mod server;
+
+use troupemq_mqtt::ReasonCode;
+
+use crate::harness::client::{Client, ConnectError, Options};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+
+fn config(authentication: &str) -> Config {
+    let more = format!("<security><authentication>{authentication}</authentication></security>{}", crate::sse::section(""));
+    Config { more, ..Config::default() }
+}
+
+/// The client id is the user name.
+fn login(user: &str, password: &str) -> Options {
+    Options::v5(user).username(user).password(password)
+}
+
+/// The reason code of the CONNACK.
+async fn code(node: &Node, options: Options) -> ReasonCode {
+    match Client::try_connect(node.mqtt(), &options).await {
+        Ok(_) => ReasonCode::Success,
+        Err(ConnectError::Refused(connack)) => connack.reason_code,
+        Err(ConnectError::Socket(error)) => panic!("{error}"),
+    }
+}

@@ -21,9 +21,9 @@ const MESSAGES_MAX: usize = 100_000;
 const BATCH: usize = 64;
 /// Subscriptions that wait for the cluster at once.
 const PENDING_MAX: usize = 1024;
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY: Duration = Duration::from_millis(20);
 /// A cluster needs a moment to raise its version after a start. Only a longer wait is reported.
-const QUIET_ATTEMPTS: u32 = 50;
+const QUIET_ATTEMPTS: u32 = 250;
 
 /// Feeds the router until the future is dropped.
 pub(super) async fn run(client: InternalClient, router: Arc<Router>, reporter: Reporter) {

@@ -12,7 +12,7 @@ use bytestring::ByteString;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use troupemq_core::routing::Table;
-use troupemq_mqtt::packet::SubscriptionOptions;
+use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{Message, QoS, SubscriptionFilter};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
@@ -25,6 +25,14 @@ use super::token_bucket::TokenBucket;
 
 /// A stream's first drop is logged, and then one in this many.
 const DROPS_PER_WARNING: u64 = 1000;
+
+/// The index only matches, so its options have no effect.
+const INDEX_OPTIONS: SubscriptionOptions = SubscriptionOptions {
+    qos: QoS::AtMostOnce,
+    no_local: false,
+    retain_as_published: false,
+    retain_handling: RetainHandling::DoNotSend,
+};
 
 static DROPPED: RateLimited = RateLimited::new(Duration::from_secs(1));
 
@@ -117,7 +125,7 @@ impl Router {
     fn entry<'a>(&self, state: &'a mut State, filter: &ByteString) -> &'a mut Filter {
         state.filters.entry(filter.clone()).or_insert_with(|| {
             let subscription = SubscriptionFilter { share: None, filter: filter.clone() };
-            self.index.subscribe(0, filter, &subscription, SubscriptionOptions::default(), None);
+            self.index.subscribe(0, filter, &subscription, INDEX_OPTIONS, None);
             state.changed.insert(filter.clone());
             self.filters_changed.notify_one();
             Filter { queues: HashMap::new(), configured_qos: None, is_subscribed: watch::Sender::new(false) }

@@ -50,7 +50,9 @@ impl CustomSection for SysTopicsSettings {
             Rule::number("interval", 0..=86_400, "The time between updates. 0 turns them off.").default(10).unit("s"),
         ];
         let intro = "Statistics of the cluster on `$SYS/broker/…`, as in Mosquitto. See [sys-topics.md](sys-topics.md).";
-        Section::new("sys-topics", "$SYS topics", intro).rules(rules).examples("<sys-topics>\n  <interval>10</interval>\n</sys-topics>", &[])
+        Section::new("sys-topics", "$SYS topics", intro)
+            .rules(rules)
+            .examples("<sys-topics>\n  <interval>10</interval>\n</sys-topics>", &[])
     }
 
     fn read(sys: &View<'_>) -> Self {

@@ -28,7 +28,8 @@ impl Client {
     /// Lowers the size of a read for a client that has rate limits.
     pub(super) fn rate_read_bytes(&self, max: usize) -> usize {
         let Some(limits) = self.local.node().rate_limits.get() else { return max };
-        if self.flags.write_failed || limits.exempts(self.principal.user_name().map(|name| &**name), &self.accepted.listener.name) {
+        if self.flags.write_failed || limits.exempts(self.principal.user_name().map(|name| &**name), &self.accepted.listener.name)
+        {
             return max;
         }
         let missing = if self.partial.is_empty() { 0 } else { self.partial.missing(self.machine.max_packet_size_bytes()) };

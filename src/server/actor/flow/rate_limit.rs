@@ -32,7 +32,8 @@ impl RateLimitSettings {
 impl CustomSection for RateLimitSettings {
     fn section() -> Section {
         let rules = [
-            Rule::number("messages-per-second", 0..=1_000_000_000, "PUBLISH packets of one connection. 0 means no limit.").default(0),
+            Rule::number("messages-per-second", 0..=1_000_000_000, "PUBLISH packets of one connection. 0 means no limit.")
+                .default(0),
             Rule::bytes("bytes-per-second", 0, "The size of these packets. 0 means no limit.").default(0),
             // Paused connections resume every 100 ms, so a shorter burst would lower the rate.
             Rule::number("burst-ms", 200..=3_600_000, "How far a connection may be ahead of its rates.").default(1000).unit("ms"),
@@ -114,8 +115,13 @@ mod tests {
 
     /// The messages that a client sends in 10 s if it resumes every 100 ms.
     fn sent(messages_per_s: u64, bytes_per_s: u64, bytes: usize) -> u64 {
-        let settings =
-            RateLimitSettings { messages_per_s, bytes_per_s, burst_ms: 1000, exempt_users: Vec::new(), exempt_listeners: Vec::new() };
+        let settings = RateLimitSettings {
+            messages_per_s,
+            bytes_per_s,
+            burst_ms: 1000,
+            exempt_users: Vec::new(),
+            exempt_listeners: Vec::new(),
+        };
         let limits = RateLimits::new(settings, &Metrics::new().unwrap()).unwrap();
         let (mut usage, mut sent) = (RateUsage::default(), 0);
         for mono_ms in (50_000..=60_000).step_by(100) {
