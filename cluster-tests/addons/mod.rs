@@ -11,6 +11,7 @@ mod nesting;
 mod prevented;
 mod silent;
 mod slow;
+mod sys_topics;
 
 use troupemq_mqtt::QoS;
 

@@ -2,3 +2,4 @@
 
 mod backpressure;
 mod forwarding;
+mod rate_limits;

@@ -1,0 +1,63 @@
+//! Streams on three nodes.
+
+use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
+
+use super::{ENVELOPE, Reader, section};
+use crate::harness::client::{Client, Options};
+use crate::harness::permit::Weight;
+use crate::harness::trio::Trio;
+use crate::harness::wire::WiredTrio;
+use crate::harness::{SOON, wait};
+
+#[tokio::test]
+async fn a_stream_on_any_node_sees_a_message_from_any_node_once() {
+    let mut trio = Trio::ready_with(Weight::Cluster, |config| config.more = section(ENVELOPE));
+    let (mut streams, mut clients) = (Vec::new(), Vec::new());
+    for node in &trio.nodes {
+        let reader = Reader::of(node);
+        streams.extend([reader.stream("topic=a/%23").await, reader.stream("topic=a/%2B").await]);
+        clients.push(Client::connect(node.mqtt(), &Options::v5(&node.name).persistent()).await);
+    }
+    for (index, client) in clients.iter_mut().enumerate() {
+        for qos in [AtMostOnce, AtLeastOnce, ExactlyOnce] {
+            let payload = format!("{index} {qos:?}");
+            client.publish_retained("a/b", payload.as_bytes(), qos).await;
+            for stream in &mut streams {
+                assert_eq!(stream.flags().await, (payload.clone(), false, false));
+            }
+        }
+    }
+    let mut events = Reader::of(&trio.nodes[1]).stream("topic=$client-events/%23").await;
+    let _visitor = Client::connect(trio.mqtt(2), &Options::v5("visitor")).await;
+    assert!(events.envelope().await["topic"].as_str().unwrap().contains("visitor"));
+    events.nothing().await;
+
+    trio.nodes[0].kill();
+    let mut late = Reader::of(&trio.nodes[1]).stream("topic=%2B/b").await;
+    assert_eq!(late.flags().await, ("2 ExactlyOnce".into(), true, false));
+    clients[2].publish("a/b", b"after", AtLeastOnce).await;
+    for stream in streams[2..].iter_mut().chain([&mut late]) {
+        assert_eq!(stream.flags().await, ("after".into(), false, false));
+    }
+    late.nothing().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_node_that_is_cut_off_ends_its_streams_and_serves_again_later() {
+        let wired = WiredTrio::ready(Weight::Cluster, |config| config.more = section("")).await;
+        let reader = Reader::of(&wired.trio.nodes[0]);
+        let stream = reader.stream("").await;
+        wired.set_alone(0, true);
+        stream.ends().await;
+        assert_eq!(reader.status("/mqtt-sse").await, 503);
+        wired.set_alone(0, false);
+        wait::until_async("the node serves again", 2 * SOON, async || (reader.status("/mqtt-sse").await == 200).then_some(()))
+            .await;
+        let mut stream = reader.stream("").await;
+        Client::connect(wired.trio.mqtt(1), &Options::v5("publisher")).await.publish("sensors/a", b"back", AtLeastOnce).await;
+        assert_eq!(stream.data().await, "back");
+    }
+}
