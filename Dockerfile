@@ -6,8 +6,8 @@
 # `make image` builds the last stage from a binary that is already built.
 
 FROM rust:1.95-slim AS build
-# jemalloc is built with make.
-RUN apt-get update && apt-get install -y --no-install-recommends make && rm -rf /var/lib/apt/lists/*
+# jemalloc, librdkafka and OpenSSL are built from source. The image gets the CA certificates, for connectors.
+RUN apt-get update && apt-get install -y --no-install-recommends make perl g++ ca-certificates && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
 RUN cargo build --release --locked --bin troupemq \
