@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 
+use super::bench::PatternCommand;
 use super::{Cli, Command, write_line};
 
 /// The command that the user asked for.
@@ -36,6 +37,9 @@ pub enum AddedCommand {
     Mongodb(super::mongodb::MongoCommand),
     #[command(flatten)]
     Remote(Box<super::remote::RemoteCommand>),
+    /// A scene of `bench` that the released `BenchCommand` lacks.
+    #[command(skip)]
+    Bench(Box<PatternCommand>),
 }
 
 const COMPLETIONS_EXAMPLES: &str = "\
@@ -46,13 +50,16 @@ Examples:
 
 /// The clap definition of all commands.
 pub fn definition() -> clap::Command {
-    AddedCommand::augment_subcommands(Cli::command())
+    AddedCommand::augment_subcommands(Cli::command().mut_subcommand("bench", PatternCommand::augment_subcommands))
 }
 
 /// Parses the process's arguments. Prints and exits after `--help`, `--version` or an error.
 pub fn parse() -> Invocation {
     let matches = definition().get_matches();
-    let parsed = if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
+    let bench = matches.subcommand_matches("bench");
+    let parsed = if let Some(bench) = bench.filter(|bench| bench.subcommand_name().is_some_and(PatternCommand::has_subcommand)) {
+        PatternCommand::from_arg_matches(bench).map(|scene| Invocation::Added(AddedCommand::Bench(Box::new(scene))))
+    } else if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
         AddedCommand::from_arg_matches(&matches).map(Invocation::Added)
     } else {
         Cli::from_arg_matches(&matches).map(|cli| Invocation::Base(cli.command))
@@ -67,6 +74,7 @@ impl AddedCommand {
             Self::Lab(args) => troupemq_lab::run(&args),
             Self::Mongodb(command) => command.run(),
             Self::Remote(command) => command.run(),
+            Self::Bench(scene) => scene.run(),
         }
     }
 }
