@@ -1,6 +1,7 @@
 //! `troupemq bench`: the command line of the load generator.
 
 mod help;
+mod patterns;
 mod scenes;
 mod values;
 
@@ -15,6 +16,7 @@ use clap::{Args, Subcommand};
 use super::{EXIT_CONFIG, write_line};
 use crate::load::{self, Common, Failure, NoObserver, Outcome, Plan, Scene, TargetPlan, TlsPlan};
 use crate::mqtt::ProtocolVersion;
+pub use patterns::PatternCommand;
 use scenes::{ConnectArgs, FailoverArgs, FanInArgs, FanOutArgs, OfflineArgs, PubsubArgs, RetainedArgs, SharedArgs};
 use values::{Milliseconds, duration, version};
 
@@ -156,10 +158,21 @@ pub fn run(arguments: &BenchArgs) -> ExitCode {
 
 fn bench(command: &BenchCommand, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let (servers, prepared) = prepare(command);
+    report(servers, prepared, |plan| load::run(plan, &mut NoObserver), out, err)
+}
+
+/// Runs a plan, prints its outcome and returns the exit status.
+fn report<P>(
+    servers: &ServerArgs,
+    prepared: Result<P, Failure>,
+    run: impl FnOnce(&P) -> Result<Outcome, Failure>,
+    out: &mut impl Write,
+    err: &mut impl Write,
+) -> u8 {
     let result = prepared.and_then(|plan| {
         // Open the file first, so that a bad path does not waste a run.
         let json = servers.json.as_deref().map(Json::open).transpose()?;
-        Ok((load::run(&plan, &mut NoObserver)?, json))
+        Ok((run(&plan)?, json))
     });
     match result {
         Ok((outcome, json)) => print_outcome(&outcome, json, out, err),
@@ -229,22 +242,21 @@ fn prepare(command: &BenchCommand) -> (&ServerArgs, Result<Plan, Failure>) {
         }
     };
     let is_failover = matches!(command, BenchCommand::Failover(_));
-    let target = servers.target(is_failover);
-    let plan = target.map(|target| {
-        let common = Common {
-            threads: servers.threads.unwrap_or(Common::default().threads),
-            handshakes: handshakes.unwrap_or(Common::default().handshakes),
-            progress: !servers.quiet,
-            slice: Duration::from_millis(servers.interval.0),
-            client_id: servers.client_id.clone(),
-            topic,
-        };
-        Plan { target, common, scene }
-    });
-    (servers, plan)
+    (servers, servers.target(is_failover).map(|target| Plan { target, common: servers.common(topic, handshakes), scene }))
 }
 
 impl ServerArgs {
+    fn common(&self, topic: Option<String>, handshakes: Option<usize>) -> Common {
+        Common {
+            threads: self.threads.unwrap_or(Common::default().threads),
+            handshakes: handshakes.unwrap_or(Common::default().handshakes),
+            progress: !self.quiet,
+            slice: Duration::from_millis(self.interval.0),
+            client_id: self.client_id.clone(),
+            topic,
+        }
+    }
+
     /// With `is_failover`, the default timeouts are short, to detect a silent server quickly.
     fn target(&self, is_failover: bool) -> Result<TargetPlan, Failure> {
         let default = TargetPlan::default();

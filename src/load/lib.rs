@@ -24,11 +24,13 @@ mod control;
 mod counters;
 mod drive;
 mod failure;
+mod grpc;
 mod inbox;
 mod latency;
 mod limits;
 mod numbering;
 mod pace;
+mod pattern;
 mod plan;
 mod progress;
 mod publisher;
@@ -55,6 +57,7 @@ pub use failure::Failure;
 pub use inbox::Inbox;
 pub use latency::Times;
 pub use limits::raise_file_limit;
+pub use pattern::{PatternPlan, PatternScene, ReplayPlan};
 pub use plan::{Common, ConnectPace, ConnectPlan, FlowPlan, OfflinePlan, Plan, RetainedPlan, Scene, Shape};
 pub use report::{BUSY_MAX, Figure, LAG_P99_MS_MAX, Outcome, Slice, ToolUse};
 pub use source::parse as parse_sources;
@@ -106,7 +109,20 @@ pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, Failure>
     plan.check()?;
     raise_file_limit(plan.clients())?;
     let target = Target::find(&plan.target)?;
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::local("start a runtime"))?;
-    runtime.block_on(scene::run(plan, target, observer))
+    runtime()?.block_on(scene::run(plan, target, observer))
+}
+
+/// Like [`run`], for a scene of KubeMQ's patterns.
+///
+/// # Errors
+/// As for [`run`], and any failure of a gRPC connection during setup or of a replay.
+pub fn run_pattern(plan: &PatternPlan, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
+    plan.check()?;
+    raise_file_limit(plan.flow().map_or(2, |flow| flow.clients()))?;
+    let target = Target::find(&plan.target)?;
+    runtime()?.block_on(scene::run_pattern(plan, target, observer))
+}
+
+fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::local("start a runtime"))
 }

@@ -309,11 +309,11 @@ impl OfflinePlan {
     }
 }
 
-fn in_range(what: &str, number: usize, max: usize) -> Result<(), Failure> {
+pub(super) fn in_range(what: &str, number: usize, max: usize) -> Result<(), Failure> {
     if (1..=max).contains(&number) { Ok(()) } else { invalid(&format!("{what}: {number} is not between 1 and {max}")) }
 }
 
-fn is_payload(bytes: usize) -> Result<(), Failure> {
+pub(super) fn is_payload(bytes: usize) -> Result<(), Failure> {
     if bytes < STAMP_BYTES {
         return invalid(&format!(
             "the payload must be {STAMP_BYTES} bytes or more to hold the sender, sequence number and timestamp; got {bytes}"
@@ -322,7 +322,7 @@ fn is_payload(bytes: usize) -> Result<(), Failure> {
     in_range("payload bytes", bytes, PAYLOAD_BYTES_MAX)
 }
 
-fn is_window(in_flight: u16) -> Result<(), Failure> {
+pub(super) fn is_window(in_flight: u16) -> Result<(), Failure> {
     in_range("messages in flight", usize::from(in_flight), usize::from(u16::MAX))
 }
 
@@ -334,7 +334,7 @@ fn is_rate(rate: f64) -> Result<(), Failure> {
     }
 }
 
-fn invalid<T>(what: &str) -> Result<T, Failure> {
+pub(super) fn invalid<T>(what: &str) -> Result<T, Failure> {
     Err(Failure::Plan(what.to_owned()))
 }
 

@@ -65,6 +65,17 @@ pub(super) struct Template {
 
 impl Template {
     pub(super) fn new(version: ProtocolVersion, qos: QoS, retain: bool, prefix: &str, payload_bytes: usize, run: u32) -> Self {
+        Self::with_properties(version, (qos, retain), prefix, PublishProperties::default(), payload_bytes, run)
+    }
+
+    pub(super) fn with_properties(
+        version: ProtocolVersion,
+        (qos, retain): (QoS, bool),
+        prefix: &str,
+        properties: PublishProperties,
+        payload_bytes: usize,
+        run: u32,
+    ) -> Self {
         let topic = topic(prefix, 0);
         let topic_len = topic.len();
         let has_id = qos != QoS::AtMostOnce;
@@ -74,7 +85,7 @@ impl Template {
             retain,
             topic: topic.into(),
             packet_id: has_id.then_some(std::num::NonZeroU16::MIN),
-            properties: PublishProperties::default(),
+            properties,
             payload: Bytes::from(vec![b'.'; payload_bytes]),
         };
         let mut out = BytesMut::new();

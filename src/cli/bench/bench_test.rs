@@ -97,3 +97,28 @@ fn a_scene_that_cannot_begin_says_why() {
     let (status, output) = run_bench(&["pubsub", &format!("127.0.0.1:{port}"), "--pairs", "1", "-q"]);
     assert!(status == 1 && output.contains("refused") && output.contains(&port.to_string()), "{status} {output}");
 }
+
+#[test]
+fn the_kubemq_scenes_are_part_of_bench_and_check_their_options() {
+    let check = |arguments: &[&str]| {
+        let matches =
+            crate::cli::program::definition().try_get_matches_from(["troupemq", "bench"].iter().chain(arguments)).unwrap();
+        let command =
+            <PatternCommand as clap::FromArgMatches>::from_arg_matches(matches.subcommand_matches("bench").unwrap()).unwrap();
+        let plan = command.prepare().1.unwrap();
+        plan.check().map(|()| plan.scene.name()).map_err(|error| error.to_string())
+    };
+    for scene in ["queue", "store", "replay", "rpc"] {
+        assert_eq!(check(&[scene]), Ok(scene));
+    }
+    let table: [(&[&str], &str); 5] = [
+        (&["queue", "--qos", "0"], "--qos 1"),
+        (&["queue", "--queues", "11"], "between 1 and 10"),
+        (&["rpc", "--mqtt", "3.1.1"], "MQTT 5"),
+        (&["store", "--pairs", "0"], "publishers"),
+        (&["replay", "--events", "0"], "events"),
+    ];
+    for (arguments, says) in table {
+        assert!(check(arguments).is_err_and(|error| error.contains(says)), "{arguments:?}");
+    }
+}

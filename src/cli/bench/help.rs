@@ -6,7 +6,8 @@ Examples:
   troupemq bench pubsub broker.example:1883 --pairs 100 --qos 1 --duration 30
   troupemq bench pubsub --rate 5000 --json result.json
 
-Works with any MQTT server. Latency counts from a message's scheduled send time, so it includes server stalls. Measurement starts after a
+Works with any MQTT server; queue, store, replay and rpc need KubeMQ's patterns.
+Latency counts from a message's scheduled send time, so it includes server stalls. Measurement starts after a
 warm-up. Ctrl-C ends a scene and prints the results so far. `troupemq bench SCENE --help` lists a scene's options.
 
 Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";
@@ -94,3 +95,40 @@ Examples:
 Units: milliseconds; a gap is the longest time a client went without an acknowledgement or a message. With --rate, only gaps longer than the
 interval between a client's messages are meaningful.
 Exit status: 0 success, 1 persistent sessions were lost, messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";
+
+pub const QUEUE: &str = "\
+Examples:
+  troupemq bench queue 127.0.0.1:1884 --publishers 100 --members 10 --until-received
+  troupemq bench queue 127.0.0.1:1884 --queues 3 --rate 5000
+
+Needs a listener with KubeMQ's topic grammar. Each message must reach a consumer at least once. Order is not checked.
+Units: messages per second; milliseconds.
+Exit status: 0 success, 1 messages were lost, or the scene failed, 2 usage error.";
+
+pub const STORE: &str = "\
+Examples:
+  troupemq bench store 127.0.0.1:1884 --pairs 100
+  troupemq bench store 127.0.0.1:1884 --pairs 10 --rate 5000
+
+Needs a listener with KubeMQ's topic grammar. The events stay on the server until its retention removes them.
+Units: events per second; milliseconds.
+Exit status: 0 success, 1 events were lost or out of order, or the scene failed, 2 usage error.";
+
+pub const REPLAY: &str = "\
+Examples:
+  troupemq bench replay 127.0.0.1:1884 --grpc 127.0.0.1:50000 --events 1000000
+
+Stores the events over a listener with KubeMQ's topic grammar, then reads them from the first over gRPC. They stay on the server until its
+retention removes them.
+Units: events per second.
+Exit status: 0 success, 1 the replay had gaps or repeats, or the scene failed, 2 usage error.";
+
+pub const RPC: &str = "\
+Examples:
+  troupemq bench rpc 127.0.0.1:1884 --grpc 127.0.0.1:50000 --clients 32 --in-flight 16
+  troupemq bench rpc 127.0.0.1:1884 --clients 1 --in-flight 1
+      Measure the round trip of a single query
+
+Needs a listener with KubeMQ's topic grammar. The responders echo each query. The server refuses queries beyond its rpc-max-pending.
+Units: responses per second; milliseconds from a query's scheduled send time to its response.
+Exit status: 0 success, 1 accepted queries got no response, or the scene failed, 2 usage error.";

@@ -154,7 +154,10 @@ impl FlowArgs {
             }
             BenchCommand::Connect(_) | BenchCommand::Retained(_) | BenchCommand::Offline(_) => Shape::Pairs { pairs: 0 },
         };
-        let failover = matches!(command, BenchCommand::Failover(_));
+        self.plan_of(shape, matches!(command, BenchCommand::Failover(_)))
+    }
+
+    pub(super) fn plan_of(&self, shape: Shape, failover: bool) -> FlowPlan {
         let expiry_s = if failover && !self.clean { FAILOVER_EXPIRY_S } else { 0 };
         FlowPlan {
             shape,

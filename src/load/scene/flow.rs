@@ -1,4 +1,5 @@
-//! The scenes that publish for a fixed time: `pubsub`, `fanout`, `fanin`, `shared` and `failover`.
+//! The scenes that publish for a fixed time: `pubsub`, `fanout`, `fanin`, `shared`, `failover`, and
+//! KubeMQ's `queue`, `store` and `rpc`.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,12 +8,14 @@ use std::time::Duration;
 
 use tokio::task::spawn_local;
 
+use super::rpc::Requester;
 use super::verdict::{Records, Rules};
 use super::{ClientState, Identity, Names, SETUP_WITHIN, client_numbers, conclude, join_all, serve};
 use crate::client::{Client, Session};
 use crate::control::Control;
 use crate::latency::Latency;
 use crate::mqtt::QoS;
+use crate::mqtt::packet::PublishProperties;
 use crate::numbering::Numbering;
 use crate::pace::{Paced, Schedule, keep_pace};
 use crate::publisher::Publisher;
@@ -24,7 +27,7 @@ use crate::thread::{Phase, Thread};
 use crate::units::seconds;
 use crate::verifier::{OrderedVerifier, UnorderedVerifier};
 use crate::worker_pool::{self, FINISH, Halt, PoolSettings, Step, WorkerLink, WorkerPool, enter_at};
-use crate::{Failure, FlowPlan, Mark, Observer, Shape};
+use crate::{Failure, FlowPlan, Mark, Observer, PatternScene, Shape};
 
 const READY: Step = 1;
 const GO: Step = 2;
@@ -37,6 +40,7 @@ const GROUP: &str = "bench";
 /// State shared by all workers.
 struct Job {
     plan: FlowPlan,
+    pattern: Option<PatternScene>,
     names: Arc<Names>,
     /// The controls of all publishers.
     controls: Arc<[Arc<Control>]>,
@@ -44,6 +48,7 @@ struct Job {
 
 pub(super) async fn run(
     plan: &FlowPlan,
+    pattern: Option<&PatternScene>,
     names: Arc<Names>,
     setting: PoolSettings,
     outcome: &mut Outcome,
@@ -51,7 +56,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let threads = setting.threads;
     let controls = (0..plan.shape.publishers()).map(|_| Arc::new(Control::default())).collect();
-    let job = Arc::new(Job { plan: plan.clone(), names, controls });
+    let job = Arc::new(Job { plan: plan.clone(), pattern: pattern.cloned(), names, controls });
+    let rules = Rules { qos: plan.qos, ordered: !matches!(plan.shape, Shape::Shared { .. }) && !job.is_rpc() };
     let mut pool = worker_pool::start(setting, move |thread, link| work(Arc::clone(&job), thread, link))?;
     let result = measure(plan, &mut pool, observer).await;
     pool.end();
@@ -65,7 +71,7 @@ pub(super) async fn run(
         _ = pool.until(plan.drain, |totals| totals.outstanding() == 0 && totals.received >= totals.acked * copies).await;
     }
     let parts: Vec<WorkerResult> = pool.finish(DISCONNECT_WITHIN).await;
-    report(plan, &pool, parts, outcome);
+    report(plan, rules, &pool, parts, outcome);
     conclude(&mut pool, threads, plan.rate.is_some(), outcome);
     match result {
         Ok(Err(failure)) => return Err(failure),
@@ -106,8 +112,7 @@ struct WorkerResult {
     reconnect_times: Latency,
 }
 
-fn report(plan: &FlowPlan, pool: &WorkerPool<WorkerResult>, parts: Vec<WorkerResult>, outcome: &mut Outcome) {
-    let rules = Rules { qos: plan.qos, ordered: !matches!(plan.shape, Shape::Shared { .. }) };
+fn report(plan: &FlowPlan, rules: Rules, pool: &WorkerPool<WorkerResult>, parts: Vec<WorkerResult>, outcome: &mut Outcome) {
     let totals = pool.totals();
     let (mut publishers, mut subscribers, mut reconnect_times) = (Latency::new(), Latency::new(), Latency::new());
     let window = pool.begin.as_ref().zip(pool.end.as_ref());
@@ -189,17 +194,17 @@ async fn work(job: Arc<Job>, thread: Rc<Thread>, mut link: WorkerLink) -> Result
         let mut publisher = job.publisher(number, control, thread.run);
         publisher.narrow(client.receive_maximum);
         let machine = Rc::new(RefCell::new(publisher));
-        let state = ClientState {
-            identity: job.identify_publisher(number),
-            qos: job.plan.qos,
-            session: Session { receive_maximum: None, ..job.session() },
-            machine: Rc::clone(&machine),
-            control: Arc::clone(control),
-            reconnect_times: job.plan.failover.then(|| Rc::clone(&reconnect_times)),
-        };
         paced.extend(machine.borrow().schedule.map(|schedule| Paced { control: Arc::clone(control), schedule }));
-        publishers.push(machine);
-        tasks.push(spawn_local(serve(Rc::clone(&thread), link.clone(), Arc::clone(&job.names), state, client)));
+        publishers.push(Rc::clone(&machine));
+        let (thread, link, names) = (Rc::clone(&thread), link.clone(), Arc::clone(&job.names));
+        tasks.push(if job.is_rpc() {
+            let subscriber = Rc::new(RefCell::new(job.subscriber(number, &group.together)));
+            subscribers.push(Rc::clone(&subscriber));
+            let machine = Rc::new(RefCell::new(Requester { publisher: machine, subscriber }));
+            spawn_local(serve(thread, link, names, job.publisher_state(number, machine, control, &reconnect_times), client))
+        } else {
+            spawn_local(serve(thread, link, names, job.publisher_state(number, machine, control, &reconnect_times), client))
+        });
     }
     link.done(READY).await;
     if link.wait(GO).await {
@@ -233,7 +238,7 @@ async fn work(job: Arc<Job>, thread: Rc<Thread>, mut link: WorkerLink) -> Result
     }
     for subscriber in subscribers {
         let mut subscriber = subscriber.borrow_mut();
-        part.records.add_subscriber(&mut subscriber, true);
+        part.records.add_subscriber(&mut subscriber, !job.is_rpc());
         part.subscribers.push(subscriber.service_gap);
     }
     Ok(part)
@@ -251,10 +256,10 @@ impl Clients {
     async fn gather(job: &Job, thread: &Thread) -> Result<Self, Failure> {
         let Job { plan, names, .. } = job;
         let session = job.session();
+        // A requester receives on its own connection.
+        let subscribers = if job.is_rpc() { 0 } else { plan.shape.subscribers() };
         let subscribers = names
-            .open_all(thread, client_numbers(thread, plan.shape.subscribers()), &session, plan.qos, |number| {
-                job.identify_subscriber(number)
-            })
+            .open_all(thread, client_numbers(thread, subscribers), &session, plan.qos, |number| job.identify_subscriber(number))
             .await?;
         let publishers = names
             .open_all(thread, client_numbers(thread, plan.shape.publishers()), &session, plan.qos, |number| {
@@ -270,6 +275,36 @@ impl Clients {
 }
 
 impl Job {
+    fn is_rpc(&self) -> bool {
+        matches!(self.pattern, Some(PatternScene::Rpc { .. }))
+    }
+
+    /// The number of the topic that a publisher or a queue's consumer uses.
+    fn topic_of(&self, number: usize) -> usize {
+        match self.pattern {
+            Some(PatternScene::Queue { queues, .. }) => number % queues,
+            Some(PatternScene::Rpc { .. }) => 0,
+            _ => number,
+        }
+    }
+
+    fn publisher_state<M>(
+        &self,
+        number: usize,
+        machine: Rc<RefCell<M>>,
+        control: &Arc<Control>,
+        reconnect_times: &Rc<RefCell<Latency>>,
+    ) -> ClientState<M> {
+        ClientState {
+            identity: self.identify_publisher(number),
+            qos: self.plan.qos,
+            session: Session { receive_maximum: None, ..self.session() },
+            machine,
+            control: Arc::clone(control),
+            reconnect_times: self.plan.failover.then(|| Rc::clone(reconnect_times)),
+        }
+    }
+
     fn session(&self) -> Session {
         let receive_maximum = self.plan.receive_maximum;
         match self.plan.session_expiry_s {
@@ -280,7 +315,8 @@ impl Job {
 
     /// With several servers, a publisher and its subscriber connect to different ones.
     fn identify_publisher(&self, number: usize) -> Identity {
-        Identity { server: number, id: self.names.client("pub-", number), filter: None }
+        let id = self.names.client("pub-", number);
+        Identity { server: number, filter: self.is_rpc().then(|| format!("$reply/{id}/responses")), id }
     }
 
     fn identify_subscriber(&self, number: usize) -> Identity {
@@ -288,6 +324,7 @@ impl Job {
         let filter = match self.plan.shape {
             Shape::Pairs { .. } => topic(prefix, number),
             Shape::FanOut { .. } | Shape::FanIn { .. } => format!("{prefix}/+"),
+            Shape::Shared { .. } if self.pattern.is_some() => format!("$share/{GROUP}/{}", topic(prefix, self.topic_of(number))),
             Shape::Shared { .. } => format!("$share/{GROUP}/{prefix}/+"),
         };
         Identity { server: number + 1, id: self.names.client("sub-", number), filter: Some(filter) }
@@ -295,9 +332,18 @@ impl Job {
 
     fn publisher(&self, number: usize, control: &Arc<Control>, run: u32) -> Publisher {
         let Self { plan, names, .. } = self;
-        let template = Template::new(names.target.version, plan.qos, false, &names.topics, plan.payload_bytes, run);
-        let stream = u32::try_from(number).unwrap_or(u32::MAX);
-        let numbering = Numbering::One { stream, topic: stream };
+        let response_topic = self.identify_publisher(number).filter.map(Into::into);
+        let properties = PublishProperties { response_topic, ..PublishProperties::default() };
+        let template = Template::with_properties(
+            names.target.version,
+            (plan.qos, false),
+            &names.topics,
+            properties,
+            plan.payload_bytes,
+            run,
+        );
+        let [stream, topic] = [number, self.topic_of(number)].map(|number| u32::try_from(number).unwrap_or(u32::MAX));
+        let numbering = Numbering::One { stream, topic };
         let mut publisher = Publisher::new(plan.qos, numbering, template, plan.in_flight, Arc::clone(control));
         publisher.copies = plan.shape.copies() as u64;
         publisher.until_received = plan.waits_for_receipts();
@@ -306,8 +352,12 @@ impl Job {
     }
 
     fn subscriber(&self, number: usize, together: &Rc<RefCell<Vec<UnorderedVerifier>>>) -> Subscriber {
-        let Self { plan, names, controls } = self;
+        let Self { plan, names, controls, .. } = self;
         let verification = match plan.shape {
+            Shape::Pairs { .. } if self.is_rpc() => Verifier::Any {
+                first: u32::try_from(number).unwrap_or(u32::MAX),
+                arrivals: Rc::new(RefCell::new(vec![UnorderedVerifier::default()])),
+            },
             Shape::Pairs { .. } => Verifier::Ordered {
                 first: u32::try_from(number).unwrap_or(u32::MAX),
                 verifiers: vec![OrderedVerifier::default()],

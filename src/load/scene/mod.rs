@@ -4,7 +4,9 @@
 mod connect;
 mod flow;
 mod offline;
+mod replay;
 mod retained;
+mod rpc;
 mod verdict;
 
 use std::cell::RefCell;
@@ -25,10 +27,11 @@ use super::latency::Latency;
 use super::numbering::share;
 use super::progress::Progress;
 use super::report::{Outcome, ToolUse};
+use super::stamp::topic;
 use super::target::Target;
 use super::thread::Thread;
 use super::worker_pool::{PoolSettings, WorkerLink, WorkerPool};
-use super::{Failure, Observer, Plan, Scene};
+use super::{Common, Failure, Observer, PatternPlan, PatternScene, Plan, Scene};
 use crate::mqtt::QoS;
 
 /// Time allowed for connecting and subscribing all clients.
@@ -42,34 +45,62 @@ const SESSION_S: u32 = 3600;
 
 pub(super) async fn run(plan: &Plan, target: Target, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
     let tag: u32 = rand::rng().random();
-    let names = Arc::new(Names {
-        target,
-        clients: plan.common.client_id.clone().unwrap_or_else(|| format!("bench-{tag:08x}-")),
-        topics: plan.common.topic.clone().unwrap_or_else(|| format!("bench/{tag:08x}")),
-        handshakes: plan.common.handshakes,
-        // The short failover timeout is meant for detecting a dead server, not for setup.
-        setup_timeout: match plan.name() {
-            "failover" => plan.target.connect_timeout.max(SETUP_CONNECT),
-            _ => plan.target.connect_timeout,
-        },
-    });
-    let setting = PoolSettings {
+    let mut names = Names::new(&plan.common, target, tag);
+    // The short failover timeout is meant for detecting a dead server, not for setup.
+    if plan.name() == "failover" {
+        names.setup_timeout = names.setup_timeout.max(SETUP_CONNECT);
+    }
+    let (names, setting) = (Arc::new(names), pool_settings(plan, tag));
+    let mut outcome = Outcome { scene: plan.name(), settings: settings(plan), ..Outcome::default() };
+    match &plan.scene {
+        Scene::Connect(scene) => connect::run(scene, names, setting, &mut outcome, observer).await,
+        Scene::Flow(scene) => flow::run(scene, None, names, setting, &mut outcome, observer).await,
+        Scene::Retained(scene) => retained::run(scene, names, setting, &mut outcome, observer).await,
+        Scene::Offline(scene) => offline::run(scene, names, setting, &mut outcome, observer).await,
+    }?;
+    Ok(outcome)
+}
+
+pub(super) async fn run_pattern(plan: &PatternPlan, target: Target, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
+    let tag: u32 = rand::rng().random();
+    let mut names = Names::new(&plan.common, target, tag);
+    names.topics = format!("{}/{}", plan.scene.prefix(), names.topics);
+    let mut outcome = Outcome { scene: plan.scene.name(), ..Outcome::default() };
+    let mut responders = None;
+    match &plan.scene {
+        PatternScene::Replay(scene) => {
+            outcome.settings.insert("servers".to_owned(), json!(plan.target.servers));
+            replay::run(scene, &names, tag, &mut outcome, observer).await?;
+        }
+        PatternScene::Queue { queues, .. } => _ = outcome.settings.insert("queues".to_owned(), json!(queues)),
+        PatternScene::Rpc { grpc, responders: count, .. } => {
+            outcome.settings.insert("responders".to_owned(), json!(count));
+            responders = Some(rpc::start_responders(&names, grpc, *count).await?);
+        }
+        PatternScene::Store { .. } => {}
+    }
+    if let Some(plain) = plan.flow()
+        && let Scene::Flow(scene) = &plain.scene
+    {
+        outcome.settings.extend(settings(&plain));
+        flow::run(scene, Some(&plan.scene), Arc::new(names), pool_settings(&plain, tag), &mut outcome, observer).await?;
+    }
+    if let Some(Ok(failure)) = responders.as_mut().and_then(tokio::task::JoinSet::try_join_next) {
+        outcome.faults.push(format!("a responder failed: {failure}"));
+    }
+    Ok(outcome)
+}
+
+fn pool_settings(plan: &Plan, run: u32) -> PoolSettings {
+    PoolSettings {
         threads: plan.common.threads,
-        run: tag,
+        run,
         keep_alive_s: plan.target.keep_alive,
         // Leave space for the topic and for properties that a server adds.
         packet_bytes_max: plan.payload_bytes() + 256 * 1024,
         slice: plan.common.slice,
         progress: Progress::new(plan.common.progress),
-    };
-    let mut outcome = Outcome { scene: plan.name(), settings: settings(plan), ..Outcome::default() };
-    match &plan.scene {
-        Scene::Connect(scene) => connect::run(scene, names, setting, &mut outcome, observer).await,
-        Scene::Flow(scene) => flow::run(scene, names, setting, &mut outcome, observer).await,
-        Scene::Retained(scene) => retained::run(scene, names, setting, &mut outcome, observer).await,
-        Scene::Offline(scene) => offline::run(scene, names, setting, &mut outcome, observer).await,
-    }?;
-    Ok(outcome)
+    }
 }
 
 /// The target of a run, and its client id and topic prefixes.
@@ -83,6 +114,21 @@ struct Names {
 }
 
 impl Names {
+    fn new(common: &Common, target: Target, tag: u32) -> Self {
+        Self {
+            clients: common.client_id.clone().unwrap_or_else(|| format!("bench-{tag:08x}-")),
+            topics: common.topic.clone().unwrap_or_else(|| format!("bench/{tag:08x}")),
+            handshakes: common.handshakes,
+            setup_timeout: target.connect_timeout,
+            target,
+        }
+    }
+
+    /// The KubeMQ channel of a topic of a pattern's scene.
+    fn channel(&self, number: usize) -> String {
+        topic(&self.topics, number).split('/').skip(1).collect::<Vec<_>>().join(".")
+    }
+
     fn client(&self, role: &str, number: usize) -> String {
         format!("{}{role}{number}", self.clients)
     }
