@@ -36,4 +36,5 @@ fi
 
 TROUPEMQ_OLD_BIN=$program "$cargo" test --workspace --test cluster-tests -- --ignored --nocapture --exact \
     cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load \
+    kubemq::sdk::a_cluster_with_the_release_before_refuses_the_patterns_until_it_is_upgraded \
     payloads::footprint::the_release_before_and_this_one_serve_each_others_data

@@ -1,0 +1,86 @@
+// The first generation of KubeMQ's JavaScript SDK, which uses the legacy queue stream. Senders and
+// receivers use different nodes.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { setTimeout: sleep } = require('node:timers/promises');
+const kubemq = require('kubemq-js');
+
+const addresses = process.env.KUBEMQ_GRPC.split(',');
+const connect = (Client, node) => new Client({ address: addresses[node], clientId: `js${node}` });
+const text = (message) => Buffer.from(message.body).toString();
+const bytes = kubemq.Utils.stringToBytes;
+
+/** Resolves with the first value that the SDK passes to the callback. */
+function first(start) {
+  return new Promise((resolve, reject) => {
+    start((error, value) => (error ? reject(error) : resolve(value))).catch(reject);
+  });
+}
+
+async function events() {
+  const [sender, receiver] = [0, 1].map((node) => connect(kubemq.EventsClient, node));
+  assert.equal((await sender.ping()).version, '2.6.0');
+  const received = first((callback) => receiver.subscribe({ channel: 'js.events.*' }, callback));
+  let event;
+  while (!event) {
+    await sender.send({ channel: 'js.events.a', body: bytes('event') });
+    event = await Promise.race([received, sleep(20)]);
+  }
+  assert.deepEqual([event.channel, text(event)], ['js.events.a', 'event']);
+}
+
+async function store() {
+  const [sender, receiver] = [0, 1].map((node) => connect(kubemq.EventsStoreClient, node));
+  assert.ok((await sender.send({ channel: 'js.store', body: bytes('stored') })).sent);
+  const request = { channel: 'js.store', requestType: kubemq.EventStoreType.StartFromFirst };
+  const event = await first((callback) => receiver.subscribe(request, callback));
+  assert.deepEqual([event.sequence, text(event)], [1, 'stored']);
+}
+
+async function queues() {
+  const [sender, receiver] = [0, 1].map((node) => connect(kubemq.QueuesClient, node));
+  const channel = 'js.queue';
+  await sender.batch(['a', 'b', 'c'].map((body) => ({ channel, body: bytes(body) })));
+  const hold = () => first((callback) => receiver.transaction({ channel, visibilitySeconds: 60, waitTimeoutSeconds: 10 }, callback));
+  const pull = (name) => receiver.pull({ channel: name, maxNumberOfMessages: 10, waitTimeoutSeconds: 10 });
+  const a = await hold();
+  assert.equal(text(a.message), 'a');
+  await a.extendVisibility(90);
+  await a.ack();
+  await (await hold()).resendToChannel('js.moved');
+  assert.deepEqual((await pull('js.moved')).messages.map(text), ['b']);
+  await (await hold()).reject();
+  assert.deepEqual((await pull(channel)).messages.map(text), ['c']);
+}
+
+async function queries() {
+  const [requester, responder] = [0, 2].map((node) => connect(kubemq.QueriesClient, node));
+  await responder.subscribe({ channel: 'js.query' }, (error, query) => {
+    assert.ifError(error);
+    const { id, replyChannel } = query;
+    responder.response({ id, replyChannel, clientId: 'js2', timestamp: Date.now(), executed: true, error: '', body: bytes('42') });
+  });
+  let response;
+  while (!response) {
+    response = await requester.send({ channel: 'js.query', body: bytes('?'), timeout: 300 }).catch((error) => {
+      assert.match(error.message, /Error 301/);
+    });
+  }
+  assert.deepEqual([response.executed, text(response)], [true, '42']);
+}
+
+async function main() {
+  for (const check of [events, store, queues, queries]) {
+    await check();
+    console.log(`ok ${check.name}`);
+  }
+}
+
+main().then(
+  () => process.exit(0),
+  (error) => {
+    console.error(error);
+    process.exit(1);
+  },
+);
