@@ -29,6 +29,7 @@ use crate::settings::ClusterSettings;
 use crate::shard::Shard;
 use crate::shard::submit::PublishSequence;
 use crate::shard::submit::pending::Completed;
+use crate::state::backup::{self, BackupView};
 use crate::state::peers::NodeInfo;
 use crate::state::queries::reachability;
 use crate::state::{ClusterState, members};
@@ -228,6 +229,13 @@ impl Cluster {
     pub fn read<R>(&self, shard: ShardId, f: impl FnOnce(&State) -> R) -> Option<R> {
         let (shard, _) = self.shard(shard)?;
         shard.read(f)
+    }
+
+    /// Opens the stored records of all local replicas at one moment. They apply nothing for the time
+    /// of one state write. Returns `None` if they are too far apart, so try again. It blocks, and
+    /// `runtime` runs the readers.
+    pub fn backup_view(&self, runtime: &tokio::runtime::Handle) -> std::io::Result<Option<BackupView>> {
+        backup::view(&self.inner.node, runtime)
     }
 
     /// This node's replicas of the shards, by shard number.

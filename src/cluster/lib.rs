@@ -57,6 +57,7 @@ pub use protocol::version::Protocol;
 pub use settings::{ClusterSettings, Dns};
 pub use shard::channel_watch::{ChannelWatch, ChannelWatchers};
 pub use shard::submit::PublishSequence;
+pub use state::backup::BackupView;
 pub use status::{ClusterStatus, GroupStatus, Loss, MemberStatus, Quorum};
 
 #[cfg(test)]

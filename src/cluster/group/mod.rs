@@ -333,6 +333,10 @@ impl Group {
         self.applied.write().map(|_| ())
     }
 
+    pub fn applied_state(&self) -> &AppliedState {
+        &self.applied
+    }
+
     /// Locks and returns the failover statistics.
     pub fn failovers(&self) -> parking_lot::MutexGuard<'_, Failovers> {
         self.failovers.lock()

@@ -33,6 +33,7 @@ pub fn command_bytes(command: &Command) -> usize {
             Command::QueueRetained(page) => page.size_bytes(),
             Command::Consumer(command) => command.size_bytes(),
             Command::Channel(command) => command.size_bytes(),
+            Command::Restore(restore) => restore.size_bytes(),
             Command::Retain { message } => message.size_bytes(),
             Command::Acknowledge { client, steps, .. } => client.len() + steps.len() * 16,
             Command::AcknowledgeShared { group, steps } => group_bytes(group) + steps.len() * 16,

@@ -3,13 +3,14 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{EntryPayload, OptionalSend};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::env::blocking::blocking;
@@ -88,6 +89,16 @@ pub struct AppliedState {
     succession: Mutex<Option<(LeaderId, LeaderId)>>,
 }
 
+/// A replica that applies nothing until this is dropped.
+pub struct Paused<'a>(&'a AppliedState, MutexGuard<'a, Progress>);
+
+impl Paused<'_> {
+    /// Makes the store hold everything that is applied.
+    pub fn write(&mut self) -> io::Result<()> {
+        self.0.write_locked(&mut self.1)
+    }
+}
+
 #[derive(Default)]
 struct Progress {
     applied: AppliedMarker,
@@ -164,6 +175,15 @@ impl AppliedState {
         let mut progress = self.progress.lock();
         self.write_locked(&mut progress)?;
         Ok(progress.meta())
+    }
+
+    /// Returns `None` if the replica stays busy for `wait`.
+    pub fn pause(&self, wait: Duration) -> Option<Paused<'_>> {
+        Some(Paused(self, self.progress.try_lock_for(wait)?))
+    }
+
+    pub fn store(&self) -> Arc<dyn StateStore> {
+        Arc::clone(&self.store)
     }
 
     fn write_locked(&self, progress: &mut Progress) -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! `ClusterState`: the groups, shards, transport and readiness that all cluster tasks share.
 
+pub mod backup;
 mod bootstrap_policy;
 pub mod operator;
 pub mod peers;

@@ -174,6 +174,7 @@ impl State {
             Command::LendShared { group, from, through } => self.reserve_shared(group, *from, *through),
             Command::RemoveGroup { group, next_seq } => self.remove_group(scope, group, *next_seq),
             Command::QueueRetained(page) => return self.queue_retained(scope, page),
+            Command::Restore(restore) => self.restore(scope, restore),
             Command::Channel(command) => return self.apply_channel(scope, command),
             Command::Consumer(command) => return self.apply_consumer(scope, command),
             Command::Retain { message } => self.retain(scope.now_ms, message),

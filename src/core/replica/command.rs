@@ -7,6 +7,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
+use super::backup::Restore;
 use super::channel::ChannelCommand;
 use super::consumer::{ConsumerAction, ConsumerCommand};
 use super::event::Position;
@@ -151,6 +152,8 @@ pub enum Command {
     Consumer(Box<ConsumerCommand>),
     /// Changes a KubeMQ channel. Outcome: `Channel`.
     Channel(Box<ChannelCommand>),
+    /// Adds parts of a backup. Outcome: `Done`.
+    Restore(Box<Restore>),
 }
 
 /// The content of `Command::Declare`.
@@ -192,6 +195,7 @@ impl Command {
             Self::QueueRetained(_) => RetainedPage::SINCE,
             Self::Consumer(_) => ConsumerCommand::SINCE,
             Self::Channel(_) => ChannelCommand::SINCE,
+            Self::Restore(_) => Restore::SINCE,
             Self::Enqueue { targets, .. } => newest(targets.iter()),
             Self::Take(take) => newest(take.enqueue.iter().flat_map(|(_, targets)| targets)),
             Self::Declare(_) | Self::AssignSharedFrom { .. } => 3,
@@ -271,7 +275,7 @@ impl Command {
     /// a later publish or subscribe on any node sees its effect.
     pub fn is_acknowledged_as_effective(&self) -> bool {
         match self {
-            Self::Subscribe { .. } | Self::Unsubscribe { .. } | Self::Declare(_) => true,
+            Self::Subscribe { .. } | Self::Unsubscribe { .. } | Self::Declare(_) | Self::Restore(_) => true,
             Self::Consumer(command) => matches!(command.action, ConsumerAction::Declare(_)),
             // Clean Start removes the previous session's subscriptions.
             Self::Connect(connect) | Self::ConnectWithin { connect, .. } => connect.clean_start,

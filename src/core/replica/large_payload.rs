@@ -137,6 +137,7 @@ pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
     match command {
         Command::Enqueue { message, .. } | Command::Receive { message, .. } | Command::Retain { message } => vec![message],
         Command::QueueRetained(page) => page.entries.iter_mut().map(|entry| &mut entry.message).collect(),
+        Command::Restore(restore) => restore.messages_mut(),
         Command::Take(take) => {
             let enqueued = take.enqueue.iter_mut().map(|(message, _)| message);
             enqueued.chain(&mut take.retain).chain(&mut take.republish).collect()

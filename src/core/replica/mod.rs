@@ -8,6 +8,7 @@
 
 mod apply;
 mod assigned;
+pub mod backup;
 pub mod channel;
 pub mod command;
 mod connect;

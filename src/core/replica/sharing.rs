@@ -96,13 +96,15 @@ impl State {
     /// The changed records that may share their message. All others are marked as inline.
     fn holders(&mut self) -> Vec<Holder> {
         let dirty = std::mem::take(&mut self.dirty);
+        // A restore brings a payload once for each queue.
+        let has_restored = std::mem::take(&mut self.has_restored);
         let mut holders = Vec::new();
         for key in dirty.keys() {
             let (message, may_recur) = match key {
                 RecordKey::Entry(owner, seq) => {
                     let slot = self.slot_of(owner, *seq).filter(|slot| slot.stored_as() == StoredAs::UNWRITTEN);
                     let Some(slot) = slot else { continue };
-                    (slot.message(), slot.is_retained_origin())
+                    (slot.message(), slot.is_retained_origin() || (has_restored && slot.bytes() >= APART_BYTES_MIN as u64))
                 }
                 RecordKey::Retained(topic) => (self.retained.get(topic), false),
                 RecordKey::Outbox(position) => {

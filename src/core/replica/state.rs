@@ -73,6 +73,8 @@ pub struct State {
     pub(super) is_writing: bool,
     /// Sessions whose connections ended since the last `written`.
     pub(super) disconnected: Vec<ByteString>,
+    /// A backup was restored since the last `take_changes`.
+    pub(super) has_restored: bool,
     pub(super) read_ahead: ReadAhead,
     /// The queue that last became nearly full.
     pub(super) nearly_full: Option<QueueOwner>,
@@ -139,6 +141,7 @@ impl State {
             just_written: Vec::new(),
             is_writing: false,
             disconnected: Vec::new(),
+            has_restored: false,
             read_ahead: ReadAhead::default(),
             nearly_full: None,
             failure: OnceLock::new(),

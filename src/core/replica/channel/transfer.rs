@@ -101,6 +101,11 @@ impl State {
         self.channels.transfers.keys().next().copied()
     }
 
+    /// The number of this shard's newest transfer; 0 before the first.
+    pub fn last_transfer(&self) -> u64 {
+        self.channels.registry.last_transfer
+    }
+
     /// The last transfer that this shard has accepted from `source`.
     pub fn accepted_transfers(&self, source: ShardId) -> u64 {
         self.channels.registry.accepted.get(&source).copied().unwrap_or(0)
