@@ -1,0 +1,227 @@
+//! Turns the stored records of all shards into the items of a backup, one record at a time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::cut::Cut;
+use super::item::{EntryItem, Held, Item, Owner, SessionItem, Shared, WillItem, shift_header};
+use crate::mqtt::Message;
+use crate::replica::command::Target;
+use crate::replica::ids::ShardId;
+use crate::replica::payload_store::PayloadId;
+use crate::replica::record::{RecordError, Reference, damaged, decode, decode_entry, decode_part, decode_with_reference};
+use crate::replica::record_key::{QueueOwner, RecordKey};
+use crate::replica::session::{QueueEntry, QueueHead, Session};
+use crate::replica::time::{shift, shifted};
+use crate::replica::{channel, consumer};
+
+/// The state of an export. It holds a few numbers per session and shared payload of one shard, the
+/// messages that were between shards, and one payload.
+#[derive(Debug)]
+pub struct Exporter<'a> {
+    cut: &'a Cut,
+    /// Messages between shards, by the queue that they were going to.
+    arriving: BTreeMap<Owner, Vec<EntryItem>>,
+    /// Retained messages between shards. They replace the stored ones.
+    to_retain: BTreeMap<ByteString, Arc<Message>>,
+    shared_count: u64,
+    shard: ShardExport,
+}
+
+#[derive(Debug, Default)]
+struct ShardExport {
+    number: u16,
+    channels: channel::Exporter,
+    to_wall_ms: i64,
+    /// The payload whose parts are being read.
+    payload: Option<(PayloadId, Vec<u8>)>,
+    shared: BTreeMap<PayloadId, u64>,
+    /// The persistent sessions.
+    sessions: BTreeMap<ByteString, Exported>,
+    /// The queue whose entries are being read.
+    queue: Option<Owner>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Exported {
+    is_connected: bool,
+    sent_seq: u64,
+}
+
+impl<'a> Exporter<'a> {
+    pub fn new(cut: &'a Cut) -> Self {
+        Self { cut, arriving: BTreeMap::new(), to_retain: BTreeMap::new(), shared_count: 0, shard: ShardExport::default() }
+    }
+
+    /// Adds a message that was on its way to a queue. Call it before the first record.
+    pub fn add_arriving(&mut self, message: &Arc<Message>, target: Target) {
+        let mut entry = QueueEntry::for_group(message);
+        let owner = match target {
+            Target::Session { client, qos, retain, subscription_ids, retained_origin } => {
+                entry = QueueEntry { qos, retain, subscription_ids, retained_origin, ..entry };
+                Owner::Session(client)
+            }
+            // A member has not been sent the message, so it is still the shared subscription's.
+            Target::Group { group, .. } | Target::Member { group, .. } | Target::Returned { group } => Owner::Group(group),
+        };
+        let item = entry_item(owner.clone(), entry, false, Some(Held::whole(Arc::clone(message))));
+        self.arriving.entry(owner).or_default().push(item);
+    }
+
+    /// Adds a message that was on its way to be retained. Call it before the first record.
+    pub fn add_to_retain(&mut self, message: &Arc<Message>) {
+        self.to_retain.insert(message.topic.clone(), Arc::clone(message));
+    }
+
+    pub fn begin_shard(&mut self, shard: ShardId, out: &mut Vec<Item>) {
+        self.switch_queue(None, out);
+        self.shard = ShardExport { number: shard.0, to_wall_ms: self.cut.to_wall_ms(shard), ..ShardExport::default() };
+    }
+
+    /// Appends the items for one record to `out`. Pass a shard's records in key order.
+    pub fn record(&mut self, key: &[u8], value: &[u8], out: &mut Vec<Item>) -> Result<(), RecordError> {
+        match RecordKey::decode(key).map_err(|what| damaged(key, what))? {
+            RecordKey::PayloadPart(id, _) => self.payload_part(id, key, value, out)?,
+            RecordKey::Session(_) => self.session(decode(key, value)?, out),
+            RecordKey::QueueHead(client) => {
+                if let Some(session) = self.shard.sessions.get_mut(&client) {
+                    session.sent_seq = decode::<QueueHead>(key, value)?.sent_seq;
+                }
+            }
+            RecordKey::Subscription(client, _) => {
+                if self.shard.sessions.contains_key(&client) && !consumer::is_internal(&client) {
+                    out.push(Item::Subscription { client, subscription: decode(key, value)? });
+                }
+            }
+            // A connected client releases its identifiers within moments and then reuses them. If
+            // they were restored, its new messages would be discarded as resends.
+            RecordKey::Received(client, packet_id) => {
+                if self.shard.sessions.get(&client).is_some_and(|session| !session.is_connected) {
+                    out.push(Item::Received { client, packet_id });
+                }
+            }
+            RecordKey::RetainedCursor(client, filter) => {
+                if self.shard.sessions.contains_key(&client) {
+                    out.push(Item::AwaitsRetained { client, filter });
+                }
+            }
+            RecordKey::Entry(owner, _) => self.entry(owner, key, value, out)?,
+            RecordKey::Retained(topic) => {
+                if !self.to_retain.contains_key(&topic) {
+                    let (message, reference) = decode_with_reference::<Arc<Message>>(key, value)?;
+                    out.push(Item::Retained(self.held(key, &message, reference)?));
+                }
+            }
+            RecordKey::Channel(_) => match self.shard.channels.record(key, value)? {
+                Some(channel::Exported::Channel(channel)) => out.push(Item::Channel(channel)),
+                Some(channel::Exported::Message { key, mut message, transfer }) => {
+                    if transfer.is_none_or(|transfer| !self.cut.has_accepted(ShardId(self.shard.number), &transfer)) {
+                        shift_header(&mut message.header, self.shard.to_wall_ms);
+                        out.push(Item::ChannelMessage { key, message });
+                    }
+                }
+                Some(channel::Exported::Accepted(_)) | None => {}
+            },
+            // These describe the cluster, its configuration or a connection. `Cut` covers the outbox.
+            RecordKey::Head
+            | RecordKey::ClockSkew(_)
+            | RecordKey::Limits
+            | RecordKey::Consumer(_)
+            | RecordKey::Assigned(..)
+            | RecordKey::Window(_)
+            | RecordKey::Group(_)
+            | RecordKey::Declared(_)
+            | RecordKey::Outbox(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Appends the items that remain after the last shard.
+    pub fn finish(mut self, out: &mut Vec<Item>) {
+        self.switch_queue(None, out);
+        out.extend(self.arriving.into_values().flatten().map(Item::Entry));
+        let retained = self.to_retain.into_values().filter(|message| !message.payload.is_empty());
+        out.extend(retained.map(|message| Item::Retained(Held::whole(message))));
+    }
+
+    /// Collects a payload's parts. An unfinished upload is never completed, so it is left out.
+    fn payload_part(&mut self, id: PayloadId, key: &[u8], value: &[u8], out: &mut Vec<Item>) -> Result<(), RecordError> {
+        let (bytes_total, part) = decode_part(key, value)?;
+        let mut bytes =
+            self.shard.payload.take().filter(|(current, _)| *current == id).map(|(_, bytes)| bytes).unwrap_or_default();
+        bytes.extend_from_slice(part);
+        if (bytes.len() as u64) < bytes_total {
+            self.shard.payload = Some((id, bytes));
+            return Ok(());
+        }
+        out.push(Item::Shared(if id.is_message() {
+            Shared::Message(shifted(&decode(key, &bytes)?, self.shard.to_wall_ms))
+        } else {
+            Shared::Payload(bytes.into())
+        }));
+        self.shard.shared.insert(id, self.shared_count);
+        self.shared_count += 1;
+        Ok(())
+    }
+
+    /// Of a connector only the queue is exported, because the rest is configuration.
+    fn session(&mut self, session: Session, out: &mut Vec<Item>) {
+        let by_ms = self.shard.to_wall_ms;
+        if session.is_persistent() {
+            self.shard
+                .sessions
+                .insert(session.client.clone(), Exported { is_connected: session.connection.is_some(), sent_seq: 0 });
+        }
+        if session.is_persistent() && !consumer::is_internal(&session.client) {
+            out.push(Item::Session(SessionItem {
+                facts: session.facts,
+                session_expiry_interval_s: session.session_expiry_interval_s,
+                expires_at_ms: session.expires_at_ms.map(|at_ms| shift(at_ms, by_ms)),
+            }));
+        }
+        if let Some(will) = session.will {
+            let due_at_ms = session.will_due_ms.map(|at_ms| shift(at_ms, by_ms));
+            out.push(Item::Will(WillItem { client: session.client, will, due_at_ms }));
+        }
+    }
+
+    fn entry(&mut self, owner: QueueOwner, key: &[u8], value: &[u8], out: &mut Vec<Item>) -> Result<(), RecordError> {
+        let (owner, sent_seq) = match owner {
+            QueueOwner::Session(client) => {
+                let Some(session) = self.shard.sessions.get(&client) else { return Ok(()) };
+                (Owner::Session(client), session.sent_seq)
+            }
+            QueueOwner::Group(group) => (Owner::Group(group), 0),
+        };
+        self.switch_queue(Some(&owner), out);
+        let (entry, reference) = decode_entry(key, value)?;
+        let message = entry.message.as_ref().map(|message| self.held(key, message, reference)).transpose()?;
+        let was_sent = entry.seq <= sent_seq || message.is_none();
+        out.push(Item::Entry(entry_item(owner, entry, was_sent, message)));
+        Ok(())
+    }
+
+    /// When a queue ends, appends the messages that were on their way to it.
+    fn switch_queue(&mut self, next: Option<&Owner>, out: &mut Vec<Item>) {
+        if self.shard.queue.as_ref() == next {
+            return;
+        }
+        if let Some(ended) = std::mem::replace(&mut self.shard.queue, next.cloned()) {
+            out.extend(self.arriving.remove(&ended).into_iter().flatten().map(Item::Entry));
+        }
+    }
+
+    fn held(&self, key: &[u8], message: &Arc<Message>, reference: Option<Reference>) -> Result<Held, RecordError> {
+        let number = |reference: Reference| self.shard.shared.get(&reference.id).copied();
+        let shared =
+            reference.map(|reference| number(reference).ok_or_else(|| damaged(key, "its payload is missing"))).transpose()?;
+        Ok(Held { message: shifted(message, self.shard.to_wall_ms), shared })
+    }
+}
+
+fn entry_item(owner: Owner, entry: QueueEntry, was_sent: bool, message: Option<Held>) -> EntryItem {
+    let QueueEntry { seq, qos, retain, retained_origin, subscription_ids, .. } = entry;
+    EntryItem { owner, seq, was_sent, qos, retain, retained_origin, subscription_ids, message }
+}
