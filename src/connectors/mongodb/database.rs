@@ -198,9 +198,11 @@ fn reason(error: &Document) -> String {
 impl From<Error> for Unavailable {
     fn from(error: Error) -> Self {
         Self(match &*error.kind {
-            ErrorKind::Authentication { message, .. } => {
-                format!("MongoDB authentication failed; check the user name, password and authSource in <uri> ({message})")
+            // The driver reports a wrong password in turn as three kinds of error.
+            kind if kind.to_string().contains("Authentication failed") => {
+                "MongoDB authentication failed; check the user name, password and authSource in <uri>".to_owned()
             }
+            ErrorKind::Authentication { message, .. } => format!("MongoDB authentication failed: {message}"),
             ErrorKind::ServerSelection { message, .. } => format!("cannot reach a MongoDB primary: {}", servers(message)),
             ErrorKind::Command(error) => format!("MongoDB refused the command: {} (code {})", error.message, error.code),
             ErrorKind::DnsResolve { message, .. } => format!("cannot resolve the host in <uri>: {message}"),
