@@ -135,7 +135,7 @@ fn secrets_are_never_printed() {
 fn bytes_that_are_no_configuration_give_an_error_with_a_line() {
     let cases: [(&[u8], &str); 6] = [
         (b"<hivemq>\n\xFF</hivemq>", "c.xml:2: not UTF-8 text"),
-        (b"\xFF\xFE<\0h\0", "c.xml:1: not UTF-8 text"),
+        (b"\xFF\xFE<\0h", "c.xml:1: not UTF-16LE text"),
         (b"", "c.xml:1: not well-formed XML at column 1: no root element"),
         (b"\x7fELF\x02\x01\x01\0\0", "c.xml:1: not well-formed XML at column 5: control character U+0002"),
         (

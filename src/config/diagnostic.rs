@@ -117,6 +117,13 @@ impl Report {
         self.found.borrow_mut().push(diagnostic);
     }
 
+    /// Like [`Self::adopt`], unless the report already has this diagnostic.
+    pub(super) fn adopt_once(&self, diagnostic: Diagnostic) {
+        if !self.found.borrow().contains(&diagnostic) {
+            self.adopt(diagnostic);
+        }
+    }
+
     pub(super) fn file(&self) -> &str {
         &self.file
     }

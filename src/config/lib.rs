@@ -23,6 +23,7 @@ mod home;
 pub mod jwt;
 mod limits;
 mod load;
+pub mod mosquitto;
 mod placeholder;
 pub mod rbac;
 mod redact;

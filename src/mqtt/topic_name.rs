@@ -6,7 +6,15 @@ pub fn is_valid(topic: &str) -> bool {
     !topic.is_empty() && topic.len() <= 65_535 && !topic.bytes().any(|b| matches!(b, b'+' | b'#' | 0))
 }
 
-/// Whether the topic starts with `$`. Only the broker publishes to such topics.
+/// Whether only the broker publishes to the topic: it starts with `$`, and is not
+/// [a bridge's state](is_bridge_state).
 pub fn is_reserved(topic: &str) -> bool {
-    topic.starts_with('$')
+    topic.starts_with('$') && !is_bridge_state(topic)
+}
+
+/// Whether the topic is `$SYS/broker/connection/<id>/state`, where a Mosquitto bridge reports that it
+/// is connected.
+pub fn is_bridge_state(topic: &str) -> bool {
+    let id = topic.strip_prefix("$SYS/broker/connection/").and_then(|rest| rest.strip_suffix("/state"));
+    id.is_some_and(|id| !id.contains('/'))
 }

@@ -1,1 +1,99 @@
-//! `troupemq config import`.
+//! `troupemq config import`: converts a Mosquitto configuration.
+//!
+//! `source` reads the lines and groups them by scope. Each converter takes the lines that it carries
+//! over, and `leftover` reports the rest, so no line is dropped silently.
+
+mod access;
+mod bridges;
+mod leftover;
+mod limits;
+mod listeners;
+mod output;
+mod source;
+mod xml;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Args;
+
+use super::{EXIT_CONFIG, print_diagnostics, sections, write_line};
+use crate::config::{self, Diagnostic, Level};
+use output::Output;
+use source::Source;
+use xml::Xml;
+
+const CONFIG_FILE: &str = "conf/config.xml";
+
+/// Convert a mosquitto.conf
+///
+/// Writes config.xml, copies of the password and ACL files, and the bridges into a new folder. Lists each line that is not carried over on
+/// standard error. The exit status is 0 if a node would start with the result, and 2 otherwise, for example if a line restricts access and
+/// has no equivalent.
+#[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
+#[non_exhaustive]
+pub struct ImportArgs {
+    /// The mosquitto.conf to convert
+    #[arg(value_name = "FILE")]
+    pub file: PathBuf,
+    /// The folder to write to
+    #[arg(long, short, value_name = "DIR", default_value = "troupemq-config")]
+    pub output: PathBuf,
+    /// Replace the files of an earlier import
+    #[arg(long)]
+    pub force: bool,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  troupemq config import /etc/mosquitto/mosquitto.conf
+  troupemq start --config troupemq-config/conf/config.xml";
+
+pub fn run(arguments: &ImportArgs) -> ExitCode {
+    let mut output = Output::default();
+    let source = Source::read(&arguments.file, &mut output);
+    if !output.has_errors() {
+        convert(source, &mut output);
+    }
+    print_diagnostics(&output.diagnostics());
+    if output.has_errors() {
+        write_line(&mut io::stderr(), "Nothing was written.");
+        return ExitCode::from(EXIT_CONFIG);
+    }
+    match output.write(&arguments.output, arguments.force) {
+        Ok(paths) => paths.iter().for_each(|path| write_line(&mut io::stdout(), format_args!("Wrote {}", path.display()))),
+        Err(error) => {
+            print_diagnostics(&[Diagnostic::new(Level::Error, arguments.output.display().to_string(), 0, &error.to_string())]);
+            return ExitCode::from(EXIT_CONFIG);
+        }
+    }
+    check(&arguments.output.join(CONFIG_FILE))
+}
+
+fn convert(mut source: Source, output: &mut Output) {
+    let listeners = listeners::convert(&mut source, output);
+    let mut root = Xml::new("hivemq");
+    root.push(Xml::with("listeners", listeners.iter().map(|listener| listener.xml.clone())));
+    limits::convert(&mut source, &listeners, &mut root, output);
+    let policies = access::convert(&mut source, &listeners, &mut root, output);
+    bridges::convert(&mut source, output);
+    leftover::report(source, output);
+    let blockers = output.blockers().iter().map(|text| Xml::text("not-imported", text));
+    root.push(Xml::with("mosquitto-access", policies.into_iter().chain(blockers)));
+    output.add_file(CONFIG_FILE, root.document().into_bytes());
+}
+
+/// Loads the result as `troupemq start` would.
+fn check(file: &Path) -> ExitCode {
+    match sections::schema().load(file, config::process_env) {
+        Ok(config) => {
+            print_diagnostics(&config.loaded.warnings);
+            write_line(&mut io::stdout(), "Sessions and retained messages are not imported.");
+            write_line(&mut io::stdout(), format_args!("Start with: troupemq start --config {}", file.display()));
+            ExitCode::SUCCESS
+        }
+        Err(errors) => super::report_config_errors(&errors),
+    }
+}

@@ -63,7 +63,9 @@ const REPLACEMENTS: &[(&str, &str)] = &[
 pub(crate) fn apply(root: &View<'_>, settings: &mut Settings) {
     let Some(extensions) = &root.home().extensions else { return };
     let beside = root.report().directory().join(EXTENSIONS);
-    if beside.is_dir() && beside.canonicalize().ok() != extensions.canonicalize().ok() {
+    let has_extension =
+        |folder: &Path| fs::read_dir(folder).is_ok_and(|entries| entries.flatten().any(|entry| is_extension(&entry.path())));
+    if has_extension(&beside) && beside.canonicalize().ok() != extensions.canonicalize().ok() {
         let advice = format!("is not read; move it to {}, or set {} to it", extensions.display(), EXTENSION_FOLDER.name);
         report(root, Level::Warning, &beside, advice);
     }
@@ -93,6 +95,11 @@ pub(crate) fn apply(root: &View<'_>, settings: &mut Settings) {
             name => not_running(root, folder, name),
         }
     }
+}
+
+fn is_extension(folder: &Path) -> bool {
+    let named = folder.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"hivemq-"));
+    home::is_enabled(folder) && (named || folder.join(DESCRIPTOR).exists())
 }
 
 fn is_file_rbac(folder: &Path, settings: &Settings) -> bool {

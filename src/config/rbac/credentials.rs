@@ -22,7 +22,7 @@ use crate::mqtt::{QoS, topic_filter};
 
 pub(super) const ROOT: &str = "file-rbac";
 /// More iterations would block a thread for many seconds.
-pub(super) const ITERATIONS_MAX: u32 = 10_000_000;
+pub(crate) const ITERATIONS_MAX: u32 = 10_000_000;
 /// The value of `shared-group` that matches any share name.
 pub(super) const ANY_GROUP: &str = "#";
 /// Parsing stops after this many errors.

@@ -181,7 +181,9 @@ fn loading_reads_exactly_the_variables_of_the_table() {
 fn variables_refer_to_elements_and_have_descriptions() {
     for variable in VARIABLES {
         let described = match variable.effect {
-            Effect::Sets(element, description) => Schema::builtin().find(element).is_some() && !description.is_empty(),
+            Effect::Sets(element, description) => {
+                (element.is_empty() || Schema::builtin().find(element).is_some()) && !description.is_empty()
+            }
             Effect::Ignored(_, reason) => !reason.is_empty(),
         };
         assert!(described, "{}", variable.name);

@@ -71,7 +71,7 @@ pub(super) fn section() -> Section {
             .if_absent("twice the rate"),
     ];
     let websocket = [
-        Rule::word("*/path", "WebSocket only: the exact path of the upgrade request.")
+        Rule::word("*/path", "WebSocket only: the exact path of the upgrade request, or `*` for any path.")
             .format("*name* that starts with `/`, without `?` or `#`")
             .default("/mqtt"),
         Rule::text("*/subprotocols/subprotocol", "WebSocket only: an accepted subprotocol.")
@@ -141,7 +141,7 @@ fn connect_overload(view: &View<'_>) -> Option<ConnectOverload> {
 
 fn websocket(view: &View<'_>) -> ListenerKind {
     let path = view.word("path").unwrap_or_default();
-    if !path.starts_with('/') || path.contains(['?', '#']) {
+    if path != "*" && (!path.starts_with('/') || path.contains(['?', '#'])) {
         view.at("path").invalid("a path that starts with / and contains no ? or #, such as /mqtt");
     }
     let list = view.at("subprotocols");

@@ -155,24 +155,29 @@ pub(super) fn read(listener: &View<'_>) -> Option<TlsSettings> {
 pub(super) fn server_block(tls: &View<'_>, client_authentication: ClientAuthentication) -> Option<TlsSettings> {
     let before = tls.report().errors();
     let mut settings = block(tls, client_authentication, NO_TRUSTSTORE)?;
-    if client_authentication == ClientAuthentication::None {
-        const UNUSED: &str = "has no effect, because no client certificate is requested; set <client-authentication-mode> to REQUIRED or \
-                              OPTIONAL, or remove";
-        // HiveMQ's examples have a trust store along with the mode NONE, and HiveMQ ignores it too.
-        match tls.at("truststore").all("crl").first() {
-            Some(crl) => crl.error(format!("{UNUSED} <crl>")),
-            None if settings.truststore.is_some() => tls.at("truststore").warning(format!("{UNUSED} <truststore>")),
-            None => {}
-        }
-        // An unused store need not exist.
-        settings.truststore.take_if(|store| !store.path.exists());
-    }
+    let unused = client_authentication == ClientAuthentication::None && settings.truststore.is_some();
+    // An unused store need not exist.
+    settings.truststore.take_if(|store| unused && !store.path.exists());
     if tls.report().errors() == before
         && let Err(error) = open(&settings).and_then(|material| tls::server_config(&settings, &material, &Resumption::none()))
     {
         report(tls, &error);
     }
+    if unused && tls.report().errors() == before {
+        report_unused_truststore(tls);
+    }
     Some(settings)
+}
+
+/// HiveMQ's examples have a trust store without requesting certificates, so that is only a warning. A
+/// revocation list shows the intent to check them, unless the mode is explicitly `NONE`.
+fn report_unused_truststore(tls: &View<'_>) {
+    const UNUSED: &str = "has no effect, because no client certificate is requested; set <client-authentication-mode> to REQUIRED or \
+                          OPTIONAL, or remove it";
+    match tls.at("truststore").all("crl").first() {
+        Some(crl) if !tls.at("client-authentication-mode").exists() => crl.error(UNUSED),
+        _ => tls.at("truststore").warning(UNUSED),
+    }
 }
 
 /// Reads a block without opening its files. `no_truststore` is the error for a missing trust store.

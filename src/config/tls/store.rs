@@ -86,7 +86,7 @@ fn open(bytes: &[u8], settings: &StoreSettings, [store, password]: [Part; 2]) ->
         return Ok(Store { keys, certificates });
     }
     if bytes.first() != Some(&DER_SEQUENCE) {
-        return Err(TlsError::new(store, path, "is not PEM, PKCS12 or JKS"));
+        return Err(TlsError::new(store, path, "is neither PKCS12 nor PEM nor JKS"));
     }
     if X509Certificate::from_der(bytes).is_ok() {
         return Ok(Store { keys: Vec::new(), certificates: vec![bytes.to_vec().into()] });

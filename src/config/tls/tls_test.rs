@@ -77,7 +77,7 @@ fn what_is_no_key_store_is_refused_with_what_to_do() {
     let own = server.certificate.pem();
     let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
     let cases: &[(&str, Vec<u8>, &str)] = &[
-        ("jks", b"\xFE\xED\xFE\xED\x00\x00\x00\x02".to_vec(), "-deststoretype pkcs12"),
+        ("jks", b"\xFE\xED\xFE\xED\x00\x00\x00\x02".to_vec(), "truncated or damaged JKS"),
         ("jceks", b"\xCE\xCE\xCE\xCE\x00\x00\x00\x02".to_vec(), "-deststoretype pkcs12"),
         ("nothing", Vec::new(), "neither PKCS12 nor PEM"),
         ("text", b"hello".to_vec(), "neither PKCS12 nor PEM"),

@@ -8,6 +8,8 @@ use crate::{Packet, ProtocolVersion, QoS, ReasonCode, topic_name};
 
 /// Bytes of an unknown protocol name that are kept for the log.
 const SHOWN_NAME_LEN: usize = 32;
+/// The bit of an MQTT 3 protocol level that marks a bridge.
+const BRIDGE: u8 = 0x80;
 
 /// Peeks at the version of a CONNECT that may be malformed or incomplete. `packet` starts at the
 /// fixed header. Returns `None` for another packet type or an unsupported version.
@@ -19,9 +21,9 @@ pub fn connect_version(packet: &[u8]) -> Option<ProtocolVersion> {
     let last_length_byte = rest.iter().take(4).position(|byte| byte & 0x80 == 0)?;
     let body = rest.get(last_length_byte + 1..)?;
     [ProtocolVersion::V5, ProtocolVersion::V3_1_1, ProtocolVersion::V3_1].into_iter().find(|version| {
-        let (name, level) = name_and_level(*version);
+        let (name, _) = name_and_level(*version);
         let (len, text) = body.split_at_checked(2).unwrap_or_default();
-        text.strip_prefix(name.as_bytes()).is_some_and(|after| after.first() == Some(&level))
+        text.strip_prefix(name.as_bytes()).is_some_and(|after| after.first().is_some_and(|level| has_level(*version, *level)))
             && len.last().is_some_and(|len| usize::from(*len) == name.len())
             && len.first() == Some(&0)
     })
@@ -29,18 +31,21 @@ pub fn connect_version(packet: &[u8]) -> Option<ProtocolVersion> {
 
 /// Reads a CONNECT of any supported version.
 pub(super) fn read(reader: &mut Reader) -> Result<Packet, DecodeError> {
-    let protocol = read_version(reader)?;
+    let (protocol, level) = read_version(reader)?;
     let flags = Flags::from_byte(reader.u8()?)?;
     // MQTT 5 allows a password alone; MQTT 3 does not [MQTT-3.1.2-22 of 3.1.1].
     if !protocol.is_v5() && flags.password && !flags.username {
         return Err(DecodeError::Malformed("password flag without user name flag"));
     }
     let keep_alive = reader.u16()?;
-    let connect = if protocol.is_v5() {
+    let mut connect = if protocol.is_v5() {
         v5::read_connect(flags, keep_alive, reader)?
     } else {
         v3_1_1::read_connect(protocol, flags, keep_alive, reader)?
     };
+    if level & BRIDGE != 0 {
+        connect.mark_as_bridge();
+    }
     Ok(Packet::Connect(Box::new(connect)))
 }
 
@@ -48,7 +53,7 @@ pub(super) fn read(reader: &mut Reader) -> Result<Packet, DecodeError> {
 pub(super) fn write_start<S: Sink>(connect: &Connect, out: &mut S) {
     let (name, level) = name_and_level(connect.protocol);
     out.string(name);
-    out.u8(level);
+    out.u8(if connect.is_bridge() { level | BRIDGE } else { level });
     out.u8(Flags::byte(connect));
     out.u16(connect.keep_alive);
 }
@@ -70,13 +75,20 @@ fn name_and_level(version: ProtocolVersion) -> (&'static str, u8) {
     }
 }
 
-fn read_version(reader: &mut Reader) -> Result<ProtocolVersion, DecodeError> {
+fn has_level(version: ProtocolVersion, level: u8) -> bool {
+    let (_, own) = name_and_level(version);
+    level == own || (!version.is_v5() && level == own | BRIDGE)
+}
+
+/// Returns the version and the protocol level as sent.
+fn read_version(reader: &mut Reader) -> Result<(ProtocolVersion, u8), DecodeError> {
     let name = reader.binary()?;
     let level = reader.u8()?;
     // [MQTT-3.1.2-1] [MQTT-3.1.2-2]
     [ProtocolVersion::V5, ProtocolVersion::V3_1_1, ProtocolVersion::V3_1]
         .into_iter()
-        .find(|version| name_and_level(*version) == (str::from_utf8(&name).unwrap_or_default(), level))
+        .find(|version| name == name_and_level(*version).0 && has_level(*version, level))
+        .map(|version| (version, level))
         .ok_or_else(|| {
             let shown = name.get(..SHOWN_NAME_LEN).unwrap_or(&name);
             DecodeError::UnsupportedProtocolVersion { name: String::from_utf8_lossy(shown).into_owned(), level }

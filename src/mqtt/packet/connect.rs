@@ -21,6 +21,25 @@ pub struct Connect {
     pub properties: ConnectProperties,
 }
 
+/// Marks a bridge in the Session Expiry Interval, which MQTT 3 does not have. [`Connect`] cannot gain
+/// a field.
+const BRIDGE_MARK: Option<u32> = Some(0xB21D_6E80);
+
+impl Connect {
+    /// Whether this is an MQTT 3 CONNECT with the high bit of the protocol level set. A Mosquitto bridge
+    /// uses it to ask for No Local and Retain As Published on its subscriptions.
+    pub fn is_bridge(&self) -> bool {
+        !self.protocol.is_v5() && self.properties.session_expiry_interval == BRIDGE_MARK
+    }
+
+    /// Makes [`Self::is_bridge`] true. Has no effect in MQTT 5.
+    pub fn mark_as_bridge(&mut self) {
+        if !self.protocol.is_v5() {
+            self.properties.session_expiry_interval = BRIDGE_MARK;
+        }
+    }
+}
+
 /// Properties of CONNECT (MQTT 5 section 3.1.2.11).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConnectProperties {

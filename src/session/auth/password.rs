@@ -1,13 +1,16 @@
-//! Password hashing: PBKDF2-HMAC-SHA512 in the format of HiveMQ's File RBAC, and SCRAM verifiers.
+//! Password hashing: PBKDF2-HMAC-SHA512 in the format of HiveMQ's File RBAC, Mosquitto's hashes, and
+//! SCRAM verifiers.
 
 use std::num::NonZeroU32;
 
+use argon2::{Argon2, PasswordVerifier};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::digest::{SHA512_OUTPUT_LEN, digest};
+use ring::digest::{SHA512, SHA512_OUTPUT_LEN, digest};
 use ring::{hmac, pbkdf2};
 
 use super::scram::Mechanism;
+use crate::config::mosquitto::PasswordHash;
 use crate::config::rbac::{Hash, Password, ScramVerifier};
 
 #[doc(hidden)]
@@ -32,6 +35,20 @@ pub fn verify(kept: &Password, password: &[u8]) -> bool {
             .filter(|_| hash.len() == SHA512_OUTPUT_LEN)
             .is_some_and(|n| pbkdf2::verify(pbkdf2::PBKDF2_HMAC_SHA512, n, salt, password, hash).is_ok()),
         Password::Never => false,
+    }
+}
+
+/// Like [`verify`], for an entry of a Mosquitto password file.
+pub fn verify_mosquitto(kept: &PasswordHash, password: &[u8]) -> bool {
+    if password.len() > PASSWORD_LEN_MAX {
+        return false;
+    }
+    match kept {
+        PasswordHash::Sha512 { salt, hash } => {
+            verify(&Password::Plain(hash.clone()), digest(&SHA512, &[password, salt].concat()).as_ref())
+        }
+        PasswordHash::Pbkdf2(hash) => verify(&Password::Hashed(hash.clone()), password),
+        PasswordHash::Argon2id(text) => Argon2::default().verify_password(password, &**text).is_ok(),
     }
 }
 

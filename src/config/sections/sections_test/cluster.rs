@@ -32,7 +32,10 @@ fn a_cluster_says_what_it_lacks() {
     let without = |part: &str| cluster_file("").replace(part, "");
     let secret = error(&without("<secret>0123456789abcdef</secret>"));
     assert!(secret.contains(": <cluster/secret>: there is no cluster secret; allowed: 16 characters or more"), "{secret}");
-    assert!(secret.contains("add <secret>${TROUPEMQ_CLUSTER_SECRET}</secret> to <cluster>"), "{secret}");
+    assert!(
+        secret.contains("set <secret> in <cluster>, or without it the environment variable TROUPEMQ_CLUSTER_SECRET"),
+        "{secret}"
+    );
     let short = error(&cluster_file("").replace("0123456789abcdef", "hunter2"));
     assert!(short.contains("found 7 characters; allowed: 16 characters or more") && !short.contains("hunter2"), "{short}");
 

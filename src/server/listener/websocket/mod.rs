@@ -31,7 +31,7 @@ const KEY_LEN: usize = 24;
 /// The path and subprotocols that a WebSocket listener accepts.
 #[derive(Debug)]
 pub struct Endpoint {
-    /// Matched exactly.
+    /// Matched exactly. `*` matches any path.
     pub path: String,
     pub subprotocols: Vec<String>,
 }
@@ -103,7 +103,7 @@ fn answer(request: &Request, mut response: Response, endpoint: &Endpoint) -> Res
     if request.headers().get(SEC_WEBSOCKET_KEY).is_none_or(|key| key.len() != KEY_LEN || !key.as_bytes().ends_with(b"==")) {
         return Err(refusal(StatusCode::BAD_REQUEST, "Sec-WebSocket-Key has to be 16 bytes in base64\n".to_owned()));
     }
-    if request.uri().path() != endpoint.path {
+    if endpoint.path != "*" && request.uri().path() != endpoint.path {
         return Err(refusal(StatusCode::NOT_FOUND, format!("MQTT is served on {}\n", endpoint.path)));
     }
     let offered: Vec<&str> = request

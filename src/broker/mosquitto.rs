@@ -1,0 +1,73 @@
+//! Starts the authenticators of `<mosquitto-access>`, and reloads their files.
+
+use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
+use std::{fs, io, thread};
+
+use crate::auth::Authenticator;
+use crate::auth::mosquitto::MosquittoPolicy;
+use crate::config::mosquitto::{MosquittoAccess, Policy, PolicyFiles};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The inode, length and change time of each file of a policy.
+type FileStates = [Option<(u64, u64, i64, i64)>; 2];
+
+/// Returns one authenticator per policy. A thread reloads the files until they are dropped.
+pub(super) fn start(access: Option<&MosquittoAccess>) -> io::Result<Vec<Box<dyn Authenticator>>> {
+    let mut watched: Vec<_> = access.iter().flat_map(|access| &access.policies).map(Watched::new).collect();
+    let links = watched.iter().map(|watched| Box::new(watched.policy.clone()) as Box<dyn Authenticator>).collect();
+    if !watched.is_empty() {
+        thread::Builder::new().name("mosquitto-files".to_owned()).spawn(move || {
+            while watched.iter().any(|watched| watched.policy.is_in_use()) {
+                thread::sleep(POLL_INTERVAL);
+                watched.iter_mut().for_each(Watched::poll);
+            }
+        })?;
+    }
+    Ok(links)
+}
+
+struct Watched {
+    policy: MosquittoPolicy,
+    loaded: FileStates,
+    polled: FileStates,
+}
+
+impl Watched {
+    fn new(policy: &Policy) -> Self {
+        let states = states(policy);
+        // The configuration check has just read the files and reported their warnings.
+        let files = policy.load().map(|(files, _)| files).unwrap_or_else(|errors| {
+            tracing::error!("allowing nothing until the file is corrected: {errors}");
+            PolicyFiles::empty(policy)
+        });
+        Self { policy: MosquittoPolicy::new(policy.clone(), files), loaded: states, polled: states }
+    }
+
+    /// Reloads only files that have not changed for one interval. Half of an ACL file may lack a
+    /// `deny` rule.
+    fn poll(&mut self) {
+        let states = states(self.policy.policy());
+        if std::mem::replace(&mut self.polled, states) != states || self.loaded == states {
+            return;
+        }
+        self.loaded = states;
+        match self.policy.policy().load() {
+            Ok((files, warnings)) => {
+                warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+                if self.policy.replace(files) {
+                    tracing::info!("reloaded the password and ACL files");
+                }
+            }
+            Err(errors) => tracing::error!("keeping the previous password and ACL files: {errors}"),
+        }
+    }
+}
+
+fn states(policy: &Policy) -> FileStates {
+    [&policy.password_file, &policy.acl_file].map(|path| {
+        let metadata = fs::metadata(path.as_ref()?).ok()?;
+        Some((metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec()))
+    })
+}

@@ -1,0 +1,76 @@
+//! Converts the options that decide who may connect and what they may do.
+
+use super::listeners::Listener;
+use super::output::Output;
+use super::source::{Options, Source};
+use super::xml::Xml;
+
+/// The security options of one listener.
+#[derive(Clone, Default, PartialEq)]
+struct Policy {
+    password_file: Option<String>,
+    acl_file: Option<String>,
+    allow_anonymous: Option<bool>,
+    use_identity: bool,
+    client_id_prefix: Option<String>,
+}
+
+impl Policy {
+    /// Takes the options from `options`, and those that it lacks from `self`.
+    fn with(&self, options: &mut Options, output: &mut Output) -> Self {
+        let mut copy = |name, stem| options.take(&[name]).and_then(|line| output.copy(&line, stem));
+        let (password_file, acl_file) = (copy("password_file", "passwd"), copy("acl_file", "acl"));
+        let general = options.flag("allow_anonymous", output);
+        Self {
+            password_file: password_file.or_else(|| self.password_file.clone()),
+            acl_file: acl_file.or_else(|| self.acl_file.clone()),
+            allow_anonymous: options.flag("listener_allow_anonymous", output).or(general).or(self.allow_anonymous),
+            ..self.clone()
+        }
+    }
+
+    fn is_open(&self) -> bool {
+        *self == Self { allow_anonymous: Some(true), ..Self::default() }
+    }
+
+    fn xml(&self, listeners: &[&str]) -> Xml {
+        let mut xml = Xml::with("policy", listeners.iter().map(|name| Xml::text("listener-name", name)));
+        xml.set_some("password-file", self.password_file.as_ref());
+        xml.set_some("acl-file", self.acl_file.as_ref());
+        xml.set("allow-anonymous", self.allow_anonymous.unwrap_or_default());
+        xml.set_some("use-identity-as-username", self.use_identity.then_some(true));
+        xml.set_some("client-id-prefix", self.client_id_prefix.as_ref());
+        xml
+    }
+}
+
+/// Returns the `<policy>` elements. A broker that is open to everybody needs none.
+pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xml, output: &mut Output) -> Vec<Xml> {
+    let client_id_prefix = source.global.take(&["clientid_prefixes"]).map(|line| line.value).filter(|prefix| !prefix.is_empty());
+    let mut global = Policy { client_id_prefix, ..Policy::default() }.with(&mut source.global, output);
+    if listeners.iter().any(|listener| listener.implicit) {
+        global = global.with(&mut source.default_listener, output);
+        global.allow_anonymous.get_or_insert(true);
+    }
+    let mut groups: Vec<(Policy, Vec<&str>)> = Vec::new();
+    for listener in listeners {
+        let options = listener.options(source);
+        let mut policy = global.with(options, output);
+        policy.allow_anonymous.get_or_insert(false);
+        if listener.requires_certificate {
+            policy.use_identity = options.flag("use_identity_as_username", output).unwrap_or_default();
+        }
+        match groups.iter_mut().find(|(known, _)| *known == policy) {
+            Some((_, names)) => names.push(&listener.name),
+            None => groups.push((policy, vec![&listener.name])),
+        }
+    }
+    match groups.as_slice() {
+        [(policy, _)] if policy.is_open() => {
+            root.set("security/allow-anonymous/enabled", true);
+            Vec::new()
+        }
+        [(policy, _)] => vec![policy.xml(&[])],
+        _ => groups.iter().map(|(policy, names)| policy.xml(names)).collect(),
+    }
+}

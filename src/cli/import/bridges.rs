@@ -1,0 +1,155 @@
+//! Converts `connection` blocks into the file of the bridge extension.
+
+use std::fs;
+
+use super::listeners::{minimum_version, truststore};
+use super::output::Output;
+use super::source::{Block, Line, Options, Source};
+use super::xml::Xml;
+
+pub(super) const FILE: &str = "extensions/hivemq-bridge-extension/conf/config.xml";
+/// The folder of `config.xml`, relative to [`FILE`].
+const CONF: &str = "../../../conf/";
+
+pub(super) fn convert(source: &mut Source, output: &mut Output) {
+    let bridges: Vec<_> = source.bridges.iter_mut().filter_map(|block| bridge(block, output)).collect();
+    if !bridges.is_empty() {
+        output.add_file(FILE, Xml::with("hivemq-bridge-extension", [Xml::with("bridges", bridges)]).document().into_bytes());
+    }
+}
+
+fn bridge(Block { head, options }: &mut Block, output: &mut Output) -> Option<Xml> {
+    if options.0.iter().any(|line| line.name == "bridge_psk") {
+        output.skip(head, "the bridge is left out: TLS with pre-shared keys is not supported; use certificates");
+        options.0.drain(..).for_each(|line| output.skip(&line, "its bridge is left out"));
+        return None;
+    }
+    let name = head.value.split_whitespace().collect::<Vec<_>>().join("-");
+    let addresses = options.take(&["address", "addresses"]).map(|line| addresses(&line, output)).unwrap_or_default();
+    let retain = options.flag("bridge_outgoing_retain", output).unwrap_or(true);
+    let topics: Vec<_> = options.take_all(&["topic"]).iter().flat_map(|line| topic(line, retain, output)).collect();
+    if name.is_empty() || addresses.is_empty() || topics.is_empty() {
+        output.error(head, "a bridge needs a name, an address and a topic; add the missing one");
+    }
+    let client_id = options.take(&["remote_clientid", "clientid"]).map_or_else(|| default_client_id(&name), |line| line.value);
+
+    let mut remote = Xml::with("remote-broker", [Xml::with("connection", addresses)]);
+    protocol(options, &mut remote, output);
+    let mut login = Xml::with("mqtt-simple-authentication", [Xml::text("client-identifier", &client_id)]);
+    login.set_some("username", options.take(&["remote_username", "username"]).map(|line| line.value));
+    login.set_some("password", options.take(&["remote_password", "password"]).map(|line| line.value));
+    remote.push(Xml::with("authentication", [login]));
+    remote.push(tls(options, output));
+
+    let mut bridge = Xml::with("bridge", [Xml::text("name", &name), remote, Xml::with("topics", topics)]);
+    bridge.set_some("notification-topic", notification_topic(options, &client_id, output));
+    Some(bridge)
+}
+
+/// Mosquitto's default. The remote broker may know the bridge by it, and hold a session for it.
+fn default_client_id(name: &str) -> String {
+    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| "troupemq".to_owned());
+    format!("{}.{name}", host.trim())
+}
+
+fn addresses(line: &Line, output: &mut Output) -> Vec<Xml> {
+    let words = line.value.split_whitespace().take_while(|word| !word.starts_with('#'));
+    let address = |word: &str| {
+        let (host, port) = word.rsplit_once(':').unwrap_or((word, "1883"));
+        if port.parse::<u16>().is_err() {
+            output.error(line, "invalid value; allowed: host or host:port, separated by spaces");
+        }
+        Xml::with("static", [Xml::text("host", host.trim_matches(['[', ']'])), Xml::text("port", port)])
+    };
+    words.map(address).collect()
+}
+
+fn protocol(options: &mut Options, remote: &mut Xml, output: &mut Output) {
+    let version = options.take(&["bridge_protocol_version"]).map_or("3.1.1", |line| match line.value.split_whitespace().next() {
+        Some("mqttv31") => "3.1",
+        Some("mqttv311") => "3.1.1",
+        Some("mqttv50") => "5",
+        _ => {
+            output.error(&line, "invalid value; allowed: mqttv31, mqttv311 or mqttv50");
+            ""
+        }
+    });
+    remote.set("mqtt/version", version);
+    remote.set("mqtt/clean-start", options.flag("cleansession", output).unwrap_or_default());
+    remote.set("mqtt/keep-alive", options.number("keepalive_interval", output).unwrap_or(60));
+    remote.set_some("mqtt/session-expiry", options.number("bridge_session_expiry_interval", output));
+    remote.set_some("mqtt/try-private", options.flag("try_private", output));
+}
+
+/// Returns an empty element if the bridge does not use TLS. Its TLS options then stay for `leftover`.
+fn tls(options: &mut Options, output: &mut Output) -> Xml {
+    let mut tls = Xml::new("tls");
+    let authorities = options.take_all(&["bridge_cafile", "bridge_capath"]);
+    if authorities.is_empty() && options.flag("bridge_tls_use_os_certs", output) != Some(true) {
+        return tls;
+    }
+    tls.set("enabled", true);
+    tls.set_some("truststore/path", truststore(&authorities, CONF, output));
+    for (option, element) in [("bridge_certfile", "keystore/path"), ("bridge_keyfile", "keystore/private-key-path")] {
+        let path = options.take(&[option]).and_then(|line| line.path(output));
+        tls.set_some(element, path.as_ref().map(|path| path.display()));
+    }
+    tls.set_some("hostname-verification", options.flag("bridge_insecure", output).map(|insecure| !insecure));
+    minimum_version(options.take(&["bridge_tls_version"]), &mut tls, output);
+    tls.set_some("alpn", options.take(&["bridge_alpn"]).map(|line| line.value));
+    tls
+}
+
+fn notification_topic(options: &mut Options, client_id: &str, output: &mut Output) -> Option<String> {
+    let topic = options.take(&["notification_topic"]).map(|line| line.value);
+    let enabled = options.flag("notifications", output).unwrap_or(true);
+    if let Some(line) = options.take(&["notifications_local_only"])
+        && line.flag(output) == Some(true)
+    {
+        output.skip(&line, "the bridge reports its state locally in metrics and health, and not in a topic");
+        return None;
+    }
+    enabled.then(|| topic.unwrap_or_else(|| format!("$SYS/broker/connection/{client_id}/state")))
+}
+
+/// Converts `topic PATTERN [DIRECTION [QOS [LOCAL-PREFIX [REMOTE-PREFIX]]]]`.
+fn topic(line: &Line, retain_outgoing: bool, output: &mut Output) -> Vec<Xml> {
+    let words = words(&line.value);
+    // As in Mosquitto, a comment may follow the QoS.
+    let used = words.iter().skip(3).position(|word| word.starts_with('#')).map_or(words.len(), |comment| comment + 3);
+    let word = |index: usize| words.get(index).copied().filter(|word| index < used && !word.is_empty());
+    let modes: &[&str] = match (word(1).unwrap_or("out").to_ascii_lowercase().as_str(), retain_outgoing) {
+        ("out", _) => &["PUB"],
+        ("in", _) => &["SUB"],
+        ("both", true) => &["PUBSUB"],
+        ("both", false) => &["PUB", "SUB"],
+        _ => &[],
+    };
+    let qos = word(2).unwrap_or("0");
+    if words.is_empty() || modes.is_empty() || !["0", "1", "2"].contains(&qos) {
+        output.error(line, "invalid value; allowed: PATTERN [out|in|both [0|1|2 [LOCAL-PREFIX REMOTE-PREFIX]]]");
+    }
+    let element = |mode: &&str| {
+        let mut topic = Xml::new("topic");
+        topic.set_some("filter", word(0));
+        topic.set("mode", mode);
+        topic.set("max-qos", qos);
+        topic.set_some("local-prefix", word(3));
+        topic.set_some("remote-prefix", word(4));
+        topic.set("preserve-retained", retain_outgoing || *mode == "SUB");
+        topic
+    };
+    modes.iter().map(element).collect()
+}
+
+/// Splits at white space outside double quotes. `""` is an empty word.
+fn words(mut text: &str) -> Vec<&str> {
+    let mut words = Vec::new();
+    while !text.is_empty() {
+        let quoted = text.strip_prefix('"').and_then(|rest| rest.split_once('"'));
+        let (word, rest) = quoted.unwrap_or_else(|| text.split_once(char::is_whitespace).unwrap_or((text, "")));
+        words.push(word);
+        text = rest.trim_start();
+    }
+    words
+}

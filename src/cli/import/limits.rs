@@ -1,0 +1,78 @@
+//! Converts the limits and protocol options. They apply to all listeners here.
+
+use super::listeners::Listener;
+use super::output::Output;
+use super::source::{Line, Source};
+use super::xml::Xml;
+
+/// Added to `message_size_limit`, which counts the payload only, for the topic and the properties.
+const HEADER_ALLOWANCE: i64 = 1024;
+const PACKET_SIZE_MAX: i64 = 268_435_460;
+
+pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xml, output: &mut Output) {
+    let global = &mut source.global;
+    let persistent = global.take(&["persistence", "retained_persistence"]).and_then(|line| line.flag(output));
+    root.set("persistence/mode", if persistent == Some(true) { "file" } else { "in-memory" });
+    root.set_some("security/allow-empty-client-id/enabled", global.flag("allow_zero_length_clientid", output));
+    root.set_some("mqtt/retained-messages/enabled", global.flag("retain_available", output));
+    // 0 means no limit.
+    let or_max = |max: i64| move |value: i64| if value > 0 { value.min(max) } else { max };
+    let queued = global.number("max_queued_messages", output);
+    root.set_some("mqtt/queued-messages/max-queue-size", queued.map(or_max(i32::MAX.into())));
+    let in_flight = global.number("max_inflight_messages", output).unwrap_or(20);
+    root.set("mqtt/receive-maximum/server-receive-maximum", or_max(u16::MAX.into())(in_flight));
+    root.set_some("mqtt/keep-alive/max-keep-alive", global.number("max_keepalive", output).map(or_max(u16::MAX.into())));
+    let payload = global.take(&["message_size_limit"]).and_then(|line| {
+        let limit = line.parse::<i64>("an integer", output).filter(|limit| *limit > 0)?;
+        output.note(&line, &format!("becomes a limit on packets, with {HEADER_ALLOWANCE} more bytes for topic and properties"));
+        Some(limit.saturating_add(HEADER_ALLOWANCE))
+    });
+    let packet = global.number("max_packet_size", output).into_iter().chain(payload).map(or_max(PACKET_SIZE_MAX)).min();
+    root.set_some("mqtt/packets/max-packet-size", packet);
+    let expiry = global.take(&["persistent_client_expiration"]).and_then(|line| duration_s(&line, output));
+    root.set_some("mqtt/session-expiry/max-interval", expiry.map(or_max(u32::MAX.into())));
+
+    let mut total = global.take_all(&["global_max_connections"]);
+    let total = total.pop().and_then(|line| line.parse::<i64>("an integer", output)).filter(|limit| *limit > 0);
+    let connections = common(source, listeners, &["max_connections"], output).filter(|limit| *limit > 0);
+    let blocks = listeners.iter().filter(|listener| !listener.implicit).count().max(1);
+    let connections = connections.map(|limit| limit.saturating_mul(i64::try_from(blocks).unwrap_or(i64::MAX)));
+    root.set_some("restrictions/max-connections", total.into_iter().chain(connections).min());
+    root.set_some("mqtt/quality-of-service/max-qos", common(source, listeners, &["max_qos", "maximum_qos"], output));
+    match common(source, listeners, &["max_topic_alias"], output).unwrap_or(10) {
+        0 => root.set("mqtt/topic-alias/enabled", false),
+        aliases => root.set("mqtt/topic-alias/max-per-client", aliases),
+    }
+}
+
+/// Returns the value of a listener option if all listeners have the same, and reports it otherwise.
+fn common(source: &mut Source, listeners: &[Listener], names: &[&str], output: &mut Output) -> Option<i64> {
+    // The implicit listeners share their options.
+    let distinct = if listeners.iter().any(|listener| listener.implicit) { 1 } else { listeners.len() };
+    let lines: Vec<_> = listeners.iter().filter_map(|listener| listener.options(source).take(names)).collect();
+    let values: Vec<i64> = lines.iter().filter_map(|line| line.parse("an integer", output)).collect();
+    if values.len() == distinct && values.iter().min() == values.iter().max() {
+        return values.first().copied();
+    }
+    // A negative value means no limit.
+    for (line, _) in lines.iter().zip(values).filter(|(_, value)| *value >= 0) {
+        output.skip(
+            line,
+            "the listeners have different values, and the limit can be set only for all of them; set it in config.xml",
+        );
+    }
+    None
+}
+
+/// Parses a duration such as `14d`.
+fn duration_s(line: &Line, output: &mut Output) -> Option<i64> {
+    const DAY: i64 = 86_400;
+    let units = [('s', 1), ('h', 3600), ('d', DAY), ('w', 7 * DAY), ('m', 30 * DAY), ('y', 365 * DAY)];
+    let text = line.value.split_whitespace().next().unwrap_or_default();
+    let seconds =
+        units.iter().find_map(|(unit, seconds)| Some(text.strip_suffix(*unit)?.parse::<i64>().ok()?.saturating_mul(*seconds)));
+    if seconds.is_none() {
+        output.error(line, "invalid value; allowed: a number followed by h, d, w, m or y");
+    }
+    seconds
+}

@@ -1,0 +1,256 @@
+//! Converts listeners and their TLS options.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, ToSocketAddrs};
+
+use super::output::Output;
+use super::source::{self, Block, Line, Options, Source};
+use super::xml::Xml;
+use crate::config::mosquitto::split_word;
+use crate::config::tls::suites;
+
+const DEFAULT_PORT: u16 = 1883;
+
+/// A converted listener.
+pub(super) struct Listener {
+    pub(super) name: String,
+    pub(super) xml: Xml,
+    /// Whether Mosquitto opens it because the file has no listener. It then allows anonymous clients by
+    /// default.
+    pub(super) implicit: bool,
+    pub(super) requires_certificate: bool,
+    /// Its options, as an index into [`Source::listeners`]. `None` means [`Source::default_listener`].
+    block: Option<usize>,
+}
+
+impl Listener {
+    /// Returns the options that remain for the other converters.
+    pub(super) fn options<'a>(&self, source: &'a mut Source) -> &'a mut Options {
+        match self.block.and_then(|index| source.listeners.get_mut(index)) {
+            Some(block) => &mut block.options,
+            None => &mut source.default_listener,
+        }
+    }
+}
+
+pub(super) fn convert(source: &mut Source, output: &mut Output) -> Vec<Listener> {
+    let mut listeners = Vec::new();
+    let options = &mut source.default_listener;
+    let (port, host) = (options.take(&["port"]), options.take(&["bind_address"]));
+    if let Some(head) = port.as_ref().or(host.as_ref()) {
+        let port = port.as_ref().map_or(Some(DEFAULT_PORT), |port| port.parse("a port", output));
+        let host = host.as_ref().map_or("", |host| split_word(&host.value).0);
+        listeners.extend(port.and_then(|port| listener(head, port, host, None, options, output)));
+    } else if source.listeners.is_empty() {
+        listeners.extend(local_only());
+    }
+    for (index, Block { head, options }) in source.listeners.iter_mut().enumerate() {
+        let host = split_word(split_word(&head.value).1).0;
+        let host = if host.starts_with('#') { "" } else { host };
+        listeners.extend(head.parse("a port", output).and_then(|port| listener(head, port, host, Some(index), options, output)));
+    }
+    let mut used: Vec<String> = Vec::new();
+    for listener in &mut listeners {
+        let earlier = used.iter().filter(|name| **name == listener.name).count();
+        used.push(listener.name.clone());
+        if earlier > 0 {
+            listener.name = format!("{}-{earlier}", listener.name);
+        }
+        listener.xml.set("name", &listener.name);
+    }
+    listeners
+}
+
+fn local_only() -> impl Iterator<Item = Listener> {
+    let addresses = [IpAddr::from(Ipv4Addr::LOCALHOST)].into_iter().chain(has_ipv6().then_some(Ipv6Addr::LOCALHOST.into()));
+    addresses.map(|address| Listener {
+        name: format!("tcp-listener-{DEFAULT_PORT}"),
+        xml: Xml::with("tcp-listener", [Xml::text("port", DEFAULT_PORT), Xml::text("bind-address", address)]),
+        implicit: true,
+        requires_certificate: false,
+        block: None,
+    })
+}
+
+fn has_ipv6() -> bool {
+    TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
+}
+
+/// Returns `None` for a listener that is left out.
+fn listener(
+    head: &Line,
+    port: u16,
+    host: &str,
+    block: Option<usize>,
+    options: &mut Options,
+    output: &mut Output,
+) -> Option<Listener> {
+    let protocol = options.0.iter().rfind(|line| line.name == "protocol").map_or("mqtt", |line| split_word(&line.value).0);
+    let websocket = protocol == "websockets";
+    let unsupported = if port == 0 {
+        Some("Unix sockets are not supported; connect these clients over TCP")
+    } else if !websocket && protocol != "mqtt" {
+        Some("only the protocols mqtt and websockets are supported")
+    } else if options.0.iter().any(|line| line.name == "psk_hint") {
+        Some("TLS with pre-shared keys is not supported; use certificates, or end TLS in a proxy")
+    } else {
+        None
+    };
+    if let Some(reason) = unsupported {
+        output.skip(head, &format!("the listener is left out: {reason}"));
+        options.0.drain(..).for_each(|line| output.skip(&line, "its listener is left out"));
+        return None;
+    }
+    options.take(&["protocol"]);
+    let tls = tls(head, options, output);
+    let element = match (tls.is_some(), websocket) {
+        (false, false) => "tcp-listener",
+        (true, false) => "tls-tcp-listener",
+        (false, true) => "websocket-listener",
+        (true, true) => "tls-websocket-listener",
+    };
+    let mut xml = Xml::with(element, [Xml::text("port", port), Xml::text("bind-address", address(head, host, options, output)?)]);
+    if websocket {
+        xml.set("path", "*");
+    }
+    if options.take(&["enable_proxy_protocol"]).is_some() {
+        xml.set("proxy-protocol", true);
+    }
+    let requires_certificate = tls.as_ref().is_some_and(|(_, required)| *required);
+    if let Some((tls, _)) = tls {
+        xml.push(tls);
+    }
+    Some(Listener { name: format!("{element}-{port}"), xml, implicit: false, requires_certificate, block })
+}
+
+fn address(head: &Line, host: &str, options: &mut Options, output: &mut Output) -> Option<IpAddr> {
+    let domain = options.take(&["socket_domain"]).map(|line| split_word(&line.value).0.to_owned()).unwrap_or_default();
+    if host.is_empty() {
+        // `::` accepts IPv4 too.
+        let both = domain == "ipv6" || (domain != "ipv4" && has_ipv6());
+        return Some(if both { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() });
+    }
+    if let Ok(address) = host.parse() {
+        return Some(address);
+    }
+    let resolved = (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip());
+    let address = resolved.min_by_key(|address| address.is_ipv6() != (domain == "ipv6"));
+    match address {
+        Some(address) => output.note(head, &format!("listening on {address}, which {host} resolves to")),
+        None => output.error(head, &format!("{host} cannot be resolved; write an IP address")),
+    }
+    address
+}
+
+/// Returns the `<tls>` block, and whether it requires client certificates. Without a certificate, the
+/// TLS options stay for `leftover`.
+fn tls(head: &Line, options: &mut Options, output: &mut Output) -> Option<(Xml, bool)> {
+    let (certificate, key) = match (options.take(&["certfile"]), options.take(&["keyfile"])) {
+        (Some(certificate), Some(key)) => (certificate, key),
+        (None, None) => return None,
+        _ => {
+            output.error(head, "TLS needs both certfile and keyfile; add the missing one");
+            return None;
+        }
+    };
+    let mut tls = Xml::new("tls");
+    // The files are not copied, so that renewed certificates are picked up.
+    tls.set_some("keystore/path", certificate.path(output).as_ref().map(|path| path.display()));
+    tls.set_some("keystore/private-key-path", key.path(output).as_ref().map(|path| path.display()));
+    let required = options.flag("require_certificate", output).unwrap_or_default();
+    if required {
+        let authorities = options.take_all(&["cafile", "capath"]);
+        if authorities.is_empty() {
+            output.error(head, "require_certificate needs cafile or capath; add one");
+        }
+        tls.set_some("truststore/path", truststore(&authorities, "", output));
+        let crl = options.take(&["crlfile"]).and_then(|line| line.path(output));
+        tls.set_some("truststore/crl", crl.as_ref().map(|path| path.display()));
+        tls.set("client-authentication-mode", "REQUIRED");
+    } else {
+        for line in options.take_all(&["cafile", "capath", "crlfile"]) {
+            output.skip(&line, "no client certificate is requested; intermediate certificates for clients belong into certfile");
+        }
+    }
+    minimum_version(options.take(&["tls_version"]), &mut tls, output);
+    cipher_suites(options, &mut tls, output);
+    Some((tls, required))
+}
+
+/// Returns the path of a trust store with the certificates of these files and directories. `conf` is
+/// the path from the file that will refer to it to the folder of `config.xml`.
+pub(super) fn truststore(lines: &[Line], conf: &str, output: &mut Output) -> Option<String> {
+    let paths: Vec<_> = lines.iter().filter_map(|line| Some((line, line.path(output)?))).collect();
+    match paths.as_slice() {
+        [] => return None,
+        [(_, path)] if !path.is_dir() => return Some(path.display().to_string()),
+        _ => {}
+    }
+    let mut certificates: Vec<Vec<u8>> = Vec::new();
+    for (line, path) in &paths {
+        let files = if path.is_dir() { source::files_in(path, line, output) } else { vec![path.clone()] };
+        // OpenSSL uses only the links that `openssl rehash` makes, such as `9d66eef0.0`.
+        let hashed = |file: &&std::path::PathBuf| {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            name.split_once('.').is_some_and(|(hash, n)| u32::from_str_radix(hash, 16).is_ok() && n.parse::<u8>().is_ok())
+        };
+        certificates
+            .extend(files.iter().filter(|file| !path.is_dir() || hashed(file)).filter_map(|file| output.read(line, file)));
+    }
+    if let Some((line, _)) = paths.first().filter(|_| certificates.is_empty()) {
+        output.error(line, "the directory has no hashed certificate; run `openssl rehash` on it");
+    }
+    let name = output.add_beside_config("truststore", certificates.join(&b'\n'));
+    for (line, _) in paths {
+        output.note(line, &format!("its certificates are copied to conf/{name}"));
+    }
+    Some(format!("{conf}{name}"))
+}
+
+pub(super) fn minimum_version(line: Option<Line>, tls: &mut Xml, output: &mut Output) {
+    let Some(line) = line else { return };
+    match split_word(&line.value).0.to_ascii_lowercase().as_str() {
+        "tlsv1.3" => tls.set("protocols/protocol", "TLSv1.3"),
+        "tlsv1.2" => {}
+        "tlsv1.1" | "tlsv1" => {
+            output.skip(&line, "the oldest supported version is TLS 1.2; for older devices, see docs/migrating.md")
+        }
+        _ => output.error(&line, "invalid value; allowed: tlsv1.2 or tlsv1.3"),
+    }
+}
+
+/// Mosquitto has one list for TLS 1.2 and one for TLS 1.3. A version without a list keeps all its suites.
+fn cipher_suites(options: &mut Options, tls: &mut Xml, output: &mut Output) {
+    let lists = [(options.take(&["ciphers_tls1.3"]), false), (options.take(&["ciphers"]), true)];
+    let mut enabled = Vec::new();
+    for (line, is_1_2) in lists {
+        let all = suites::names().into_iter().filter(|name| name.contains("_WITH_") == is_1_2);
+        let Some(line) = line else {
+            enabled.extend(all);
+            continue;
+        };
+        let written: Vec<_> = line.value.split([':', ',', ' ']).filter(|name| !name.is_empty()).collect();
+        let named: Vec<_> =
+            all.clone().filter(|name| written.contains(&name.as_str()) || written.contains(&&*openssl_name(name))).collect();
+        if named.is_empty() {
+            output.skip(
+                &line,
+                "it names no supported suite, so all are enabled; each uses ECDHE with AES-GCM or ChaCha20-Poly1305",
+            );
+            enabled.extend(all);
+            continue;
+        }
+        if named.len() < written.len() {
+            output.note(&line, &format!("only {} remain; for devices that need others, see docs/migrating.md", named.join(", ")));
+        }
+        enabled.extend(named);
+    }
+    if enabled.len() < suites::names().len() {
+        tls.push(Xml::with("cipher-suites", enabled.iter().map(|name| Xml::text("cipher-suite", name))));
+    }
+}
+
+/// Converts the IANA name of a supported TLS 1.2 suite.
+fn openssl_name(iana: &str) -> String {
+    let name = iana.trim_start_matches("TLS_").replace("_WITH", "").replace("AES_", "AES").replace("POLY1305_SHA256", "POLY1305");
+    name.replace('_', "-")
+}

@@ -1,0 +1,130 @@
+//! Evaluates a Mosquitto ACL for one client.
+//!
+//! The client's own rules come first and the patterns second. In each list, `deny` comes first. The
+//! first rule that matches and decides is the result, and the default is to deny.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::MosquittoPolicy;
+use crate::config::mosquitto::{Access, AclRule};
+use crate::mqtt::topic_filter;
+
+/// A client's view of its policy's current ACL.
+#[derive(Clone)]
+pub struct AclGrant {
+    policy: MosquittoPolicy,
+    user_name: Option<ByteString>,
+    client_id: ByteString,
+}
+
+impl AclGrant {
+    pub(super) fn new(policy: MosquittoPolicy, user_name: Option<ByteString>, client_id: ByteString) -> Self {
+        Self { policy, user_name, client_id }
+    }
+
+    pub fn may_write(&self, topic: &str) -> bool {
+        self.decide(Access::Write, |_, filter| topic_filter::matches(filter, topic))
+    }
+
+    pub fn may_read(&self, topic: &str) -> bool {
+        self.decide(Access::Read, |_, filter| topic_filter::matches(filter, topic))
+    }
+
+    /// Whether one rule allows reading every topic that matches `asked`, and none before it denies any.
+    pub fn may_read_all(&self, asked: &str) -> bool {
+        self.decide(Access::Read, |access, filter| match access {
+            Access::Deny => overlap(filter, asked),
+            _ => topic_filter::covers(filter, asked),
+        })
+    }
+
+    fn decide(&self, wanted: Access, applies: impl Fn(Access, &str) -> bool) -> bool {
+        let files = self.policy.0.files.read();
+        let Some(acl) = &files.acl else { return false };
+        let own = match &self.user_name {
+            Some(user) => acl.users.get(&**user).map_or(&[][..], Vec::as_slice),
+            None => &acl.anonymous,
+        };
+        let relevant = |rule: &&AclRule| [wanted, Access::ReadWrite, Access::Deny].contains(&rule.access);
+        if let Some(rule) = own.iter().filter(relevant).find(|rule| applies(rule.access, &rule.filter)) {
+            return rule.access != Access::Deny;
+        }
+        // A wildcard in a name would widen a pattern.
+        if self.user_name.iter().chain([&self.client_id]).any(|name| name.contains(['+', '#'])) {
+            return false;
+        }
+        let mut patterns = acl.patterns.iter().filter(relevant);
+        let rule = patterns.find(|rule| self.fill(&rule.filter).is_some_and(|filter| applies(rule.access, &filter)));
+        rule.is_some_and(|rule| rule.access != Access::Deny)
+    }
+
+    /// Replaces `%c` and `%u`. Returns `None` if the client has no user name for `%u`, or if a name
+    /// would start a `$` topic.
+    fn fill<'a>(&self, pattern: &'a str) -> Option<Cow<'a, str>> {
+        let Some((first, rest)) = pattern.split_once('%') else { return Some(Cow::Borrowed(pattern)) };
+        let mut filter = first.to_owned();
+        for piece in rest.split('%') {
+            let (name, text) = match piece.split_at_checked(1) {
+                Some(("c", text)) => (&*self.client_id, text),
+                Some(("u", text)) => (self.user_name.as_deref()?, text),
+                _ => ("%", piece),
+            };
+            filter.extend([name, text]);
+        }
+        (pattern.starts_with('$') || !filter.starts_with('$')).then_some(Cow::Owned(filter))
+    }
+}
+
+/// Whether some topic matches both filters.
+fn overlap(a: &str, b: &str) -> bool {
+    if a.starts_with('$') != b.starts_with('$') {
+        return false;
+    }
+    let (mut a, mut b) = (a.split('/'), b.split('/'));
+    loop {
+        match (a.next(), b.next()) {
+            (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
+            (Some(x), Some(y)) if x == y || x == "+" || y == "+" => {}
+            _ => return false,
+        }
+    }
+}
+
+impl PartialEq for AclGrant {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.policy.0, &other.policy.0) && self.user_name == other.user_name && self.client_id == other.client_id
+    }
+}
+
+impl Eq for AclGrant {}
+
+impl fmt::Debug for AclGrant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AclGrant").field("user_name", &self.user_name).field("client_id", &self.client_id).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_overlap_if_a_topic_matches_both() {
+        for (a, b, expected) in [
+            ("a/b", "a/b", true),
+            ("a/+", "+/b", true),
+            ("a/#", "a", true),
+            ("#", "a/b/c", true),
+            ("a/+", "a", false),
+            ("a/b", "a/c/#", false),
+            ("#", "$SYS/#", false),
+            ("$SYS/+/x", "$SYS/#", true),
+        ] {
+            assert_eq!((overlap(a, b), overlap(b, a)), (expected, expected), "{a} {b}");
+        }
+    }
+}

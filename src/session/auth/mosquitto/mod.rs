@@ -1,0 +1,95 @@
+//! Authenticates clients as Mosquitto does with a password file and an ACL file.
+
+mod grant;
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use parking_lot::RwLock;
+
+pub use grant::AclGrant;
+
+use super::{Answer, Authenticator, Principal, Refusal, Request, Verdict, password};
+use crate::config::mosquitto::{Policy, PolicyFiles};
+use crate::mqtt::ReasonCode;
+
+/// One policy with the current contents of its files. Clones share them.
+#[derive(Clone)]
+pub struct MosquittoPolicy(Arc<Inner>);
+
+struct Inner {
+    policy: Policy,
+    files: RwLock<PolicyFiles>,
+}
+
+impl MosquittoPolicy {
+    pub fn new(policy: Policy, files: PolicyFiles) -> Self {
+        Self(Arc::new(Inner { policy, files: RwLock::new(files) }))
+    }
+
+    pub fn policy(&self) -> &Policy {
+        &self.0.policy
+    }
+
+    /// Replaces the files, and returns whether they differ. The new ACL applies to connected clients
+    /// at once.
+    pub fn replace(&self, files: PolicyFiles) -> bool {
+        let changed = *self.0.files.read() != files;
+        if changed {
+            // The old contents are dropped outside the lock.
+            let _old = std::mem::replace(&mut *self.0.files.write(), files);
+        }
+        changed
+    }
+
+    /// Whether any other clone or connected client still refers to the policy.
+    pub fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
+    fn admit(&self, user_name: Option<&str>, client_id: &str) -> Answer {
+        // Copies, because the slices would keep the whole CONNECT in memory.
+        let (user_name, client_id) = (user_name.map(ByteString::from), ByteString::from(client_id));
+        let grant = self.0.policy.acl_file.is_some().then(|| AclGrant::new(self.clone(), user_name.clone(), client_id.clone()));
+        Answer::accept(Principal::new(user_name, client_id, None).with_acl(grant), None)
+    }
+}
+
+const REFUSED: Answer = Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS));
+
+impl Authenticator for MosquittoPolicy {
+    fn begin(&self, request: &Request, _: &dyn Fn() -> String) -> Answer {
+        let Request { client_id, user_name, .. } = request;
+        let policy = &self.0.policy;
+        if !policy.covers(&request.listener) || request.method.is_some() {
+            return Answer::Pass;
+        }
+        if policy.client_id_prefix.as_deref().is_some_and(|prefix| !client_id.starts_with(prefix)) {
+            return Answer::refuse(ReasonCode::NotAuthorized, "the client identifier lacks the required prefix");
+        }
+        if policy.use_identity_as_username {
+            return match request.certificate.as_ref().and_then(|names| names.common_name.as_deref()) {
+                Some(name) if !name.is_empty() => self.admit(Some(name), client_id),
+                _ => Answer::refuse(ReasonCode::BadUserNameOrPassword, "a client certificate with a common name is required"),
+            };
+        }
+        let files = self.0.files.read();
+        let (Some(passwords), Some(user)) = (&files.passwords, user_name) else {
+            return if policy.allow_anonymous { self.admit(user_name.as_deref(), client_id) } else { REFUSED };
+        };
+        // An unknown user is checked against another user's hash, so that timing does not reveal names.
+        let known = passwords.get(&**user);
+        let (Some(hash), Some(given)) = (known.or(passwords.values().next()).cloned(), request.password.clone()) else {
+            return REFUSED;
+        };
+        let (this, known, user, client_id) = (self.clone(), known.is_some(), user.clone(), client_id.clone());
+        Answer::Compute(Box::new(move || {
+            let matches = std::hint::black_box(password::verify_mosquitto(&hash, &given));
+            if matches && known { this.admit(Some(&user), &client_id) } else { REFUSED }
+        }))
+    }
+
+    fn serves(&self, _: &str) -> bool {
+        false
+    }
+}
