@@ -1,1 +1,9 @@
-//! Tests of migration.
+//! Files and neighbours of people who come from HiveMQ or Mosquitto. Keys come from the real `openssl`
+//! and `keytool`, and the peers are the real HAProxy and Mosquitto.
+
+mod bridges;
+mod hivemq;
+mod import;
+mod proxies;
+mod site;
+mod stores;

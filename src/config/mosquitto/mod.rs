@@ -14,6 +14,7 @@ pub use passwords::{PasswordHash, Passwords};
 use crate::diagnostic::{ConfigErrors, Diagnostic, Report};
 use crate::limits::CREDENTIALS_SIZE_MAX;
 use crate::schema::{CustomSection, Rule, Section, View};
+use crate::sections::listeners;
 use crate::{read_bounded, text};
 
 /// Parsing stops after this many diagnostics.
@@ -151,6 +152,9 @@ impl CustomSection for MosquittoAccess {
                 use_identity_as_username: view.flag("use-identity-as-username"),
                 client_id_prefix: view.optional("client-id-prefix"),
             };
+            for name in names.iter().filter(|name| !listeners::exists(name, name.content().unwrap_or_default())) {
+                name.invalid("the name of a listener, `sse` or `grpc`");
+            }
             let shadowed = |earlier: &Policy| {
                 earlier.listener_names.is_empty() || policy.listener_names.iter().any(|name| earlier.covers(name))
             };

@@ -49,6 +49,7 @@ pub(crate) struct Endpoint {
 #[derive(Clone)]
 pub struct View<'a> {
     element: Option<&'a Element>,
+    document: &'a Element,
     /// The line of the element, or of its nearest ancestor in the file.
     line: u32,
     path: String,
@@ -199,7 +200,7 @@ impl<'a> View<'a> {
     }
 
     pub(crate) fn root(root: &'a Element, context: &'a Context<'a>) -> Self {
-        Self { element: Some(root), line: root.line, path: String::new(), context }
+        Self { element: Some(root), document: root, line: root.line, path: String::new(), context }
     }
 
     /// Returns the element's line, or that of its nearest ancestor in the file.
@@ -245,6 +246,11 @@ impl<'a> View<'a> {
             Some(path) => message.replace(&*self.resolve(path).to_string_lossy(), redact::NAME),
             None => message.to_owned(),
         }
+    }
+
+    /// Returns the root element.
+    pub(crate) fn document(&self) -> Self {
+        Self::root(self.document, self.context)
     }
 
     pub(crate) fn home(&self) -> &'a Home {

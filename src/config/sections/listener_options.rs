@@ -15,8 +15,17 @@ pub struct ListenerOptions {
     pub topic_grammar: TopicGrammar,
     /// The most plaintext bytes in a TLS record that the broker sends. `None` means 16,384.
     pub tls_record_size_max: Option<usize>,
-    /// The peers whose `X-Forwarded-For` header a WebSocket listener trusts.
+    /// The peers that may send a PROXY header or `X-Forwarded-For`. If there is none, any peer may send
+    /// the former and none the latter.
     pub trusted_proxies: Vec<Network>,
+    /// Whether the common name in a trusted proxy's PROXY header counts as a verified certificate.
+    pub proxies_authenticate: bool,
+}
+
+impl ListenerOptions {
+    pub fn is_trusted_proxy(&self, peer: IpAddr) -> bool {
+        self.trusted_proxies.iter().any(|network| network.contains(peer))
+    }
 }
 
 /// How a listener interprets topics.
@@ -61,7 +70,7 @@ impl FromStr for Network {
     }
 }
 
-pub(super) fn rules() -> [Rule; 3] {
+pub(super) fn rules() -> [Rule; 4] {
     [
         Rule::choice(
             "*/topic-grammar",
@@ -71,12 +80,20 @@ pub(super) fn rules() -> [Rule; 3] {
         .each(ALL),
         Rule::text(
             "*/trusted-proxies/proxy",
-            "WebSocket only: a proxy whose `X-Forwarded-For` header gives the client's address. The header of any other peer is ignored.",
+            "A proxy that may report a client's address. A WebSocket listener ignores `X-Forwarded-For` from any other peer. With `proxy-protocol`, \
+             a PROXY header from any other peer closes the connection.",
         )
         .format("an IP address, or a range such as `10.0.0.0/8`")
         .repeated()
-        .if_absent("none")
-        .each(WEBSOCKET),
+        .if_absent("no `X-Forwarded-For`; a PROXY header from any peer")
+        .each(ALL),
+        Rule::flag(
+            "*/trusted-proxies/authenticate-clients",
+            false,
+            "Treats the common name in a trusted proxy's PROXY header as that of a verified client certificate. See \
+             [migrating.md](migrating.md#devices-with-older-tls).",
+        )
+        .each(ALL),
         Rule::number(
             "*/tls/max-record-size",
             64..=16_384,
@@ -103,17 +120,29 @@ pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> Listen
         options.tls_record_size_max = listener.optional("tls/max-record-size");
         print(&listener.at("tls/max-record-size"));
     }
-    if WEBSOCKET.contains(&kind) {
-        for proxy in listener.at("trusted-proxies").all("proxy") {
-            match proxy.content().map(str::parse) {
-                Some(Ok(network)) => options.trusted_proxies.push(network),
-                Some(Err(())) => proxy.invalid("an IP address, or a range such as 10.0.0.0/8"),
-                None => {}
-            }
-            print(&proxy);
+    let proxies = listener.at("trusted-proxies");
+    for proxy in proxies.all("proxy") {
+        match proxy.content().map(str::parse) {
+            Some(Ok(network)) => options.trusted_proxies.push(network),
+            Some(Err(())) => proxy.invalid("an IP address, or a range such as 10.0.0.0/8"),
+            None => {}
         }
+        print(&proxy);
+    }
+    options.proxies_authenticate = proxies.flag("authenticate-clients");
+    print(&proxies.at("authenticate-clients"));
+    let needs_header = options.proxies_authenticate || !WEBSOCKET.contains(&kind);
+    if proxies.exists() && proxies.all("proxy").is_empty() {
+        proxies.error("found no <proxy>; add the address of each proxy, or remove the element");
+    } else if proxies.exists() && needs_header && !listener.flag("proxy-protocol") {
+        proxies.error("has no effect without the PROXY protocol; add <proxy-protocol>true</proxy-protocol> to the listener");
     }
     options
+}
+
+/// Whether a proxy passes on client certificates to any listener. `view` may be any view of the file.
+pub(super) fn any_proxy_authenticates(view: &View<'_>) -> bool {
+    super::listeners::elements(&view.document()).iter().any(|listener| listener.flag("trusted-proxies/authenticate-clients"))
 }
 
 #[cfg(test)]

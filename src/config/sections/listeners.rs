@@ -98,6 +98,17 @@ pub(crate) fn elements<'a>(root: &View<'a>) -> Vec<View<'a>> {
     views
 }
 
+/// Whether clients can arrive under this listener name. `view` may be any view of the file.
+pub(crate) fn exists(view: &View<'_>, name: &str) -> bool {
+    let is_named = |listener: &View<'_>| {
+        let default = format!("{}-{}", path::name(listener.path()), listener.optional("port").unwrap_or(0_u16));
+        let suffix = name.strip_prefix(listener.at("name").content().unwrap_or(&default));
+        // A duplicate name gets a number.
+        suffix.is_some_and(|suffix| suffix.is_empty() || suffix.strip_prefix('-').is_some_and(|n| n.parse::<u32>().is_ok()))
+    };
+    ["sse", "grpc"].contains(&name) || elements(&view.document()).iter().any(is_named)
+}
+
 pub(super) fn read(root: &View<'_>) -> Vec<ListenerSettings> {
     let views = elements(root);
     if views.is_empty() {

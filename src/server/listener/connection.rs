@@ -15,7 +15,10 @@ use super::websocket::{self, transport::WebSocketTransport};
 use super::{proxy, tls};
 use crate::actor::Transport;
 use crate::actor::mailbox::transport::{Accepted, ListenerName, PeerCertificate};
-use crate::config::settings::Network;
+use crate::config::settings::ListenerOptions;
+use crate::telemetry::RateLimited;
+
+static UNTRUSTED: RateLimited = RateLimited::new(Duration::from_secs(5));
 
 /// The steps that a listener performs on a connection before MQTT begins.
 #[derive(Debug)]
@@ -55,33 +58,37 @@ impl Endpoint {
     /// # Errors
     /// The peer violated a protocol, a step timed out, or the network failed.
     pub async fn open(&self, stream: TcpStream, peer: SocketAddr) -> io::Result<Option<Opened>> {
-        self.open_behind(stream, peer, &[]).await
+        self.open_with(stream, peer, &ListenerOptions::default()).await
     }
 
-    /// Like [`Self::open`], and takes the client's address from `X-Forwarded-For` if the peer is one
-    /// of the `trusted` proxies.
-    pub(super) async fn open_behind(
+    /// Like [`Self::open`], with the listener's trusted proxies.
+    pub(super) async fn open_with(
         &self,
         mut stream: TcpStream,
         peer: SocketAddr,
-        trusted: &[Network],
+        options: &ListenerOptions,
     ) -> io::Result<Option<Opened>> {
         let mut accepted = self.accepted(&stream, peer);
         let (mut prefix, mut local) = (Bytes::new(), false);
         if self.proxy_protocol {
             match with_timeout(self.idle_timeout, proxy::read(&mut stream)).await? {
                 proxy::Preamble::Absent(read) => prefix = read,
+                proxy::Preamble::Header(_) if !options.trusted_proxies.is_empty() && !options.is_trusted_proxy(peer.ip()) => {
+                    let listener = &self.listener.name;
+                    crate::warn_limited!(UNTRUSTED, %listener, %peer, "refused a PROXY header from a peer that is not in <trusted-proxies>");
+                    return Err(io::ErrorKind::PermissionDenied.into());
+                }
                 // The proxy's own connection continues with the addresses of the socket.
                 proxy::Preamble::Header(header) if header.local => local = true,
-                proxy::Preamble::Header(header) => apply_proxy_header(&mut accepted, header),
+                proxy::Preamble::Header(header) => apply_proxy_header(&mut accepted, header, options.proxies_authenticate),
             }
         }
-        let opened = self.handshakes(PrefixedStream::new(prefix, stream), accepted, trusted).await;
+        let opened = self.handshakes(PrefixedStream::new(prefix, stream), accepted, options).await;
         if local { Ok(opened.ok()) } else { opened.map(Some) }
     }
 
     /// Performs the TLS handshake and the WebSocket upgrade.
-    async fn handshakes(&self, stream: PrefixedStream, mut accepted: Accepted, trusted: &[Network]) -> io::Result<Opened> {
+    async fn handshakes(&self, stream: PrefixedStream, mut accepted: Accepted, options: &ListenerOptions) -> io::Result<Opened> {
         let socket = match &self.tls {
             None => Socket::Plain(stream),
             Some(tls) => {
@@ -98,8 +105,9 @@ impl Endpoint {
         let transport: Box<dyn Transport> = match &self.web_socket {
             None => Box::new(StreamTransport::new(socket)),
             Some(endpoint) => {
-                let from_proxy = accepted.peer_ip.is_some_and(|peer| trusted.iter().any(|network| network.contains(peer)));
-                let upgrade = websocket::upgrade_forwarded(socket, endpoint, if from_proxy { trusted } else { &[] });
+                let from_proxy = accepted.peer_ip.is_some_and(|peer| options.is_trusted_proxy(peer));
+                let upgrade =
+                    websocket::upgrade_forwarded(socket, endpoint, if from_proxy { &options.trusted_proxies } else { &[] });
                 let (socket, client) = with_timeout(self.idle_timeout, upgrade).await?;
                 if client.is_some() {
                     accepted.set_peer(client);
@@ -143,14 +151,16 @@ fn classify_tls_error(error: io::Error, peer: Option<SocketAddr>) -> io::Error {
 
 /// Overrides the peer's details with those of the PROXY header. The local address is kept, because
 /// it identifies this node.
-fn apply_proxy_header(accepted: &mut Accepted, header: proxy::Header) {
+fn apply_proxy_header(accepted: &mut Accepted, header: proxy::Header, authenticates: bool) {
     if header.source.is_some() {
         accepted.set_peer(header.source);
     }
     if let Some(tls) = header.tls {
         accepted.secure = true;
         if tls.common_name.is_some() {
-            let certificate = PeerCertificate { common_name: tls.common_name, subject_alternative_names: None };
+            // Authenticators use only a certificate that has a list of alternative names.
+            let subject_alternative_names = authenticates.then(Vec::new);
+            let certificate = PeerCertificate { common_name: tls.common_name, subject_alternative_names };
             accepted.certificate = Some(Box::new(certificate));
         }
     }

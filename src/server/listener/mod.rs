@@ -223,7 +223,7 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
     // The peer controls how long the steps take, so they must not block the accept loop.
     actix_rt::spawn(async move {
         let Listener { endpoint, options } = &*listener;
-        match endpoint.open_behind(stream, peer, &options.trusted_proxies).await {
+        match endpoint.open_with(stream, peer, options).await {
             Ok(Some(opened)) => begin(local, opened, options),
             Ok(None) => {}
             Err(error) => match error.get_ref().and_then(|inner| inner.downcast_ref::<HandshakeFailed>()) {

@@ -1,0 +1,282 @@
+//! `troupemq config import`, compared with Mosquitto on the same files.
+
+use std::net::SocketAddr;
+
+use troupemq_mqtt::QoS;
+
+use super::site::{Site, assert_says, local};
+use crate::harness::client::{Client, Options};
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::ports::reserve;
+use crate::harness::script::interop_skipped;
+use crate::harness::{SOON, wait};
+
+const IMPORT: &str = "troupemq config import mosquitto.conf --force";
+const IMPORTED: &str = "troupemq-config/conf/config.xml";
+
+/// Debian's file, with `conf.d` in the site.
+const DEBIAN: &str = "# Place your local configuration in conf.d\n\npid_file /run/mosquitto/mosquitto.pid\n\npersistence true\n\
+                      persistence_location /var/lib/mosquitto/\n\nlog_dest file /var/log/mosquitto/mosquitto.log\n\ninclude_dir conf.d\n";
+
+const ACL: &str = "\
+topic read public/#
+topic deny public/secret
+user ann
+topic home/#
+topic deny home/safe/#
+topic write public/#
+user bob
+topic read home/+/temperature
+user admin
+topic #
+pattern readwrite devices/%c/#
+pattern write inbox/%u
+pattern deny devices/+/key
+";
+
+const TOPICS: &[&str] = &[
+    "public/news",
+    "public/secret",
+    "home/hall/temperature",
+    "home/hall/light",
+    "home/safe/temperature",
+    "devices/ann-id/a",
+    "devices/ann-id/key",
+    "devices/bob-id/a",
+    "devices/-id/a",
+    "inbox/ann",
+    "inbox/bob",
+    "other",
+];
+
+fn login(user: &str, version: fn(&str) -> Options) -> Options {
+    let options = version(&format!("{user}-id"));
+    if user.is_empty() { options } else { options.username(user).password(&format!("{user}-word")) }
+}
+
+/// Publishes to every topic, and returns the topics that `reader` gets.
+async fn delivered(writer: &mut Client, reader: &mut Client, admin: &mut Client, end: &str) -> Vec<String> {
+    for topic in TOPICS {
+        writer.publish(topic, b"m", QoS::AtLeastOnce).await;
+    }
+    admin.publish(end, b"end", QoS::AtLeastOnce).await;
+    let mut topics = Vec::new();
+    loop {
+        let message = reader.message().await;
+        if message.payload == "end" {
+            return topics;
+        }
+        topics.push(message.topic.to_string());
+    }
+}
+
+/// Returns the topics that each user can write, and those that it can read with a subscription to `#`.
+async fn observe(broker: SocketAddr) -> Vec<[Vec<String>; 2]> {
+    let mut observed = Vec::new();
+    let mut admin = Client::connect(broker, &login("admin", Options::v3)).await;
+    for (user, version) in
+        [("ann", Options::v3 as fn(&str) -> Options), ("bob", Options::v5), ("", Options::v3), ("cat", Options::v5)]
+    {
+        let mut client = Client::connect(broker, &login(user, version).will("other", "forbidden", 0)).await;
+        let mut watcher = Client::connect(broker, &login("admin", Options::v3).named("watcher")).await;
+        watcher.subscribe("#", QoS::AtLeastOnce).await;
+        let written = delivered(&mut client, &mut watcher, &mut admin, "end").await;
+        assert!(!client.subscribe("#", QoS::AtLeastOnce).await.is_error());
+        let mut writer = Client::connect(broker, &login("admin", Options::v3).named("writer")).await;
+        let read = delivered(&mut writer, &mut client, &mut admin, &format!("devices/{user}-id/end")).await;
+        client.disconnect().await;
+        observed.push([written, read]);
+    }
+    observed
+}
+
+async fn accepts(broker: SocketAddr, options: &Options) -> bool {
+    Client::try_connect(broker, options).await.is_ok()
+}
+
+#[tokio::test]
+async fn passwords_and_acl_mean_the_same_as_in_mosquitto() {
+    if interop_skipped("mosquitto") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let (site, port) = (Site::new(), reserve());
+    site.shell(
+        "mosquitto_passwd -b -c passwd ann ann-word; mosquitto_passwd -H sha512 -b passwd bob bob-word
+         mosquitto_passwd -b passwd admin admin-word; mosquitto_passwd -b passwd cat cat-word",
+    );
+    site.put("acl", ACL);
+    site.put("conf.d/README", "Not a configuration file.");
+    site.put(
+        "conf.d/local.conf",
+        format!("user root\nlistener {port} 127.0.0.1\nallow_anonymous true\npassword_file passwd\nacl_file acl\n"),
+    );
+    site.put("mosquitto.conf", DEBIAN);
+    let broker = local(port);
+    let mosquitto = site.start_server("mosquitto", "mosquitto -c conf.d/local.conf", port);
+    let expected = observe(broker).await;
+    assert_eq!(
+        expected[1],
+        [vec!["devices/bob-id/a", "inbox/bob"], vec!["home/hall/temperature", "home/safe/temperature", "devices/bob-id/a"]]
+    );
+    drop(mosquitto);
+
+    // Mosquitto 2.1 also reads this form. The hash is from the reference implementation of Argon2.
+    site.put("passwd", site.read("passwd") + "dan:$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHRzYWx0$x8VF5ZAHnnmLNCucXfZduXLXKdnaMW+aWg+bivYzHKfDz0h9WlUWB2kKkUCLgUJtz+7FZDve24/PXMWRNODiuw\n");
+    assert_says(
+        &site.try_shell(IMPORT),
+        0,
+        &["mosquitto.conf:3: pid_file: not carried over", "mosquitto.conf:8: log_dest", "local.conf:1: user"],
+    );
+    let _node = site.start_node(IMPORTED);
+    assert_eq!(observe(broker).await, expected);
+    assert!(accepts(broker, &login("dan", Options::v5)).await);
+    for user in ["ann", "bob", "dan", "eve"] {
+        assert!(!accepts(broker, &login(user, Options::v5).password("admin-word")).await, "{user}");
+    }
+
+    // Retained messages are filtered too, and both files are reloaded.
+    let mut admin = Client::connect(broker, &login("admin", Options::v5)).await;
+    admin.publish_retained("home/safe/code", b"1234", QoS::AtLeastOnce).await;
+    let mut ann = Client::connect(broker, &login("ann", Options::v5)).await;
+    ann.subscribe("home/#", QoS::AtLeastOnce).await;
+    assert!(ann.subscribe("$share/g/home/#", QoS::AtLeastOnce).await.is_error());
+    ann.nothing().await;
+    site.shell(
+        "cd troupemq-config/conf; printf 'user ann\\ntopic deny home/hall/#\\n' >> acl; mosquitto_passwd -b passwd fay fay-word",
+    );
+    wait::until("the files are reloaded", SOON, || site.read("node.log").contains("reloaded the password").then_some(()));
+    assert!(accepts(broker, &login("fay", Options::v5)).await);
+    admin.publish("home/hall/light", b"denied", QoS::AtLeastOnce).await;
+    admin.publish("home/door", b"allowed", QoS::AtLeastOnce).await;
+    assert_eq!(ann.text().await, "allowed");
+}
+
+#[test]
+fn debians_file_alone_gives_an_open_broker_on_loopback() {
+    let site = Site::new();
+    site.put("mosquitto.conf", DEBIAN);
+    site.put("conf.d/README", "");
+    site.shell("troupemq config import mosquitto.conf");
+    let checked = site.shell(&format!("troupemq config check {IMPORTED}"));
+    assert!(
+        checked.stdout.contains("MQTT over TCP on 127.0.0.1:1883") && !checked.stdout.contains("0.0.0.0:1883"),
+        "{checked:?}"
+    );
+    assert!(site.read(IMPORTED).contains("<mode>file</mode>") && !site.read(IMPORTED).contains("<policy>"));
+    assert_says(&site.try_shell("troupemq config import mosquitto.conf"), 2, &["exists", "--force"]);
+}
+
+#[test]
+fn listeners_keep_their_tls_and_their_own_access_rules() {
+    if interop_skipped("mosquitto") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let (site, [open, closed, secure, web]) = (Site::new(), [(); 4].map(|()| reserve()));
+    site.make_server_keys();
+    site.version_1("pump", "ca", 30);
+    site.shell("mkdir cas; cp ca.crt cas; openssl rehash cas; mosquitto_passwd -b -c passwd ann word");
+    site.put("acl", "pattern %u/#\n");
+    site.put(
+        "mosquitto.conf",
+        format!(
+            "per_listener_settings true\nlistener {open} 127.0.0.1\nallow_anonymous true\nlistener {closed} 127.0.0.1\npassword_file passwd\n\
+             listener {secure} 127.0.0.1\ncapath cas\ncertfile server.crt\nkeyfile server.key\nrequire_certificate true\n\
+             use_identity_as_username true\nacl_file acl\nciphers ECDHE-RSA-AES128-GCM-SHA256:AES128-SHA\n\
+             listener {web} 127.0.0.1\nprotocol websockets\n"
+        ),
+    );
+    assert_says(&site.try_shell(IMPORT), 0, &["ciphers: only TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 remain"]);
+    let _node = site.start_node(IMPORTED);
+    let pump = format!("-p {secure} --cafile ca.crt --cert pump.crt --key pump.key");
+    for (arguments, accepted) in [
+        (format!("-p {open} -t a"), true),
+        (format!("-p {closed} -t a"), false),
+        (format!("-p {closed} -t a -u ann -P word"), true),
+        (format!("{pump} -t pump/a -u ann"), true),
+        (format!("{pump} -t ann/a -u ann"), false),
+        (format!("-p {secure} --cafile ca.crt -t pump/a -u pump"), false),
+    ] {
+        let published = site.try_shell(&format!("mosquitto_pub -h localhost -V 5 -q 1 -m 1 {arguments}"));
+        assert_eq!(published.code == Some(0) && published.stderr.is_empty(), accepted, "{arguments}: {published:?}");
+    }
+    let upgrade =
+        "-H Upgrade:websocket -H Connection:Upgrade -H Sec-WebSocket-Version:13 -H Sec-WebSocket-Key:AAECAwQFBgcICQoLDA0ODw==";
+    let response = site.try_shell(&format!("curl -si -m 1 {upgrade} http://127.0.0.1:{web}/any/path"));
+    assert!(response.stdout.starts_with("HTTP/1.1 101"), "{response:?}");
+}
+
+#[tokio::test]
+async fn an_imported_bridge_maps_topics_over_tls() {
+    if interop_skipped("mosquitto") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let (site, [ours, plain, secure]) = (Site::new(), [(); 3].map(|()| reserve()));
+    site.make_server_keys();
+    site.shell("mkdir cas; cp ca.crt cas; openssl rehash cas; mosquitto_passwd -b -c passwd edge 'a<b&${c}'");
+    site.put(
+        "remote.conf",
+        format!(
+            "user root\nper_listener_settings true\nlistener {plain} 127.0.0.1\nallow_anonymous true\n\
+             listener {secure} 127.0.0.1\ncertfile server.crt\nkeyfile server.key\npassword_file passwd\n"
+        ),
+    );
+    let _remote = site.start_server("mosquitto", "mosquitto -c remote.conf", plain);
+    let mut far = Client::connect(local(plain), &Options::v3("far")).await;
+    far.subscribe("$SYS/broker/connection/edge-1/state", QoS::AtLeastOnce).await;
+    far.subscribe("plant/#", QoS::AtLeastOnce).await;
+    site.put(
+        "mosquitto.conf",
+        format!(
+            "listener {ours} 127.0.0.1\nallow_anonymous true\nconnection cloud\naddress localhost:{secure}\nbridge_capath cas\n\
+             remote_clientid edge-1\nremote_username edge\nremote_password a<b&${{c}}\ntopic data/# out 1 \"\" plant/\n\
+             topic # in 1 local/ commands/\nrestart_timeout 5\n"
+        ),
+    );
+    assert_says(&site.try_shell(IMPORT), 0, &["mosquitto.conf:11: restart_timeout: not carried over"]);
+    let _node = site.start_node(IMPORTED);
+    assert_eq!(far.text().await, "1");
+    let mut near = Client::connect(local(ours), &Options::v3("near")).await;
+    near.subscribe("local/#", QoS::AtLeastOnce).await;
+    near.publish("data/a", b"up", QoS::AtLeastOnce).await;
+    assert_eq!(far.message().await.topic, "plant/data/a");
+    far.publish_retained("commands/b", b"down", QoS::AtLeastOnce).await;
+    assert_eq!(near.message().await.topic, "local/b");
+}
+
+#[test]
+fn a_protection_that_is_not_carried_over_keeps_the_result_from_starting() {
+    let site = Site::new();
+    for line in [
+        "plugin /usr/lib/mosquitto_dynamic_security.so",
+        "mount_point tenant/",
+        "require_certificate true",
+        "bind_interface eth1",
+    ] {
+        site.put("mosquitto.conf", format!("listener 1883 127.0.0.1\nallow_anonymous true\n{line}\n"));
+        assert_says(&site.try_shell(IMPORT), 2, &["mosquitto.conf:3: ", "restricts access and is not carried over"]);
+        assert_says(&site.try_shell(&format!("troupemq start --config {IMPORTED} --data data")), 2, &["remove this element"]);
+    }
+}
+
+#[test]
+fn mistakes_name_their_line_and_never_a_password() {
+    let site = Site::new();
+    site.put("acl", "user ann\ntopic allow a\n");
+    for (config, code, text) in [
+        ("listener port", 2, "mosquitto.conf:1: listener: invalid value"),
+        ("\nallow_anonymous yes", 2, "mosquitto.conf:2: allow_anonymous: invalid value; allowed: true or false"),
+        ("password_file /nowhere/passwd", 2, "mosquitto.conf:1: password_file: /nowhere/passwd does not exist"),
+        ("remote_password hunter2", 2, "put it after a `connection` line"),
+        ("acl_file /mosquitto/config/acl", 2, "acl:2: found \"allow\""),
+        ("<hivemq/>", 2, "is not a mosquitto.conf"),
+        ("remote-password=hunter2", 0, "mosquitto.conf:1: remote-password: not carried over"),
+    ] {
+        site.put("mosquitto.conf", config);
+        let imported = site.try_shell(IMPORT);
+        assert_says(&imported, code, &[text]);
+        assert!(!imported.stderr.contains("hunter2"), "{imported:?}");
+    }
+}

@@ -1,0 +1,141 @@
+//! HAProxy in front of a node.
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpSocket;
+
+use super::site::{Daemon, Site, listener, local, tls_listener};
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::ports::reserve;
+use crate::harness::script::interop_skipped;
+use crate::harness::{SOON, repository, wait};
+
+const PROXY_PROTOCOL: &str = "<proxy-protocol>true</proxy-protocol>";
+const DEFAULTS: &str =
+    "defaults\n mode tcp\n option log-health-checks\n timeout connect 20s\n timeout client 1m\n timeout server 1m\n";
+
+fn start_haproxy(site: &Site, config: &str, port: u16) -> Daemon {
+    site.put("haproxy.cfg", config);
+    site.start_server("haproxy", "haproxy -db -f haproxy.cfg", port)
+}
+
+/// Waits for the event of a client's connect, and returns the address in it.
+fn logged_address(site: &Site, client_id: &str) -> String {
+    wait::until("the connect is logged", SOON, || {
+        let log = std::fs::read_to_string(site.path("data/log/event.log")).ok()?;
+        Some(log.split_once(&format!("Client ID: {client_id}, IP: "))?.1.split_once(',')?.0.to_owned())
+    })
+}
+
+#[test]
+fn haproxy_marks_every_kind_of_listener_up_and_its_checks_are_not_logged() {
+    if interop_skipped("haproxy") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let (site, [front, plain, secure, web]) = (Site::new(), [(); 4].map(|()| reserve()));
+    site.make_server_keys();
+    let secure_listener = tls_listener(secure, "").replace("<tls>", &format!("{PROXY_PROTOCOL}<tls>"));
+    let listeners =
+        [listener("tcp-listener", plain, PROXY_PROTOCOL), secure_listener, listener("websocket-listener", web, PROXY_PROTOCOL)];
+    site.configure(&listeners.concat(), "");
+    let node = site.start_node("conf/config.xml");
+    let check = "send-proxy-v2 check inter 100ms";
+    let config = format!(
+        "{DEFAULTS} timeout check 20s\nlisten secure\n bind 127.0.0.1:{front}\n server secure 127.0.0.1:{secure} ssl verify none {check}\n\
+         backend others\n server plain 127.0.0.1:{plain} {check}\n server web 127.0.0.1:{web} {check}\n"
+    );
+    let haproxy = start_haproxy(&site, &config, front);
+    for server in ["secure/secure", "others/plain", "others/web"] {
+        wait::until(server, SOON, || {
+            haproxy.log().contains(&format!("Health check for server {server} succeeded")).then_some(())
+        });
+    }
+    site.shell(&format!("mosquitto_pub -p {front} -A 127.0.0.5 -h 127.0.0.1 -i device -t a -m 1 -q 1"));
+    assert_eq!(logged_address(&site, "device"), "127.0.0.5");
+    assert!(!node.log().contains("WARN"), "{}", node.log());
+    assert!(site.read("data/log/event.log").lines().all(|line| line.contains("device")));
+}
+
+/// Connects over WebSocket from a loopback address, with a header of the client's choice.
+async fn connect_websocket(port: u16, from: [u8; 4], client_id: char) {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.bind((from, 0).into()).expect("bound");
+    let mut stream = socket.connect(local(port)).await.expect("connected");
+    let request = "GET /mqtt HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n\
+                   Sec-WebSocket-Key: AAECAwQFBgcICQoLDA0ODw==\r\nSec-WebSocket-Protocol: mqtt\r\nX-Forwarded-For: 192.0.2.66\r\n\r\n";
+    stream.write_all(request.as_bytes()).await.expect("sent");
+    let mut response = Vec::new();
+    while !response.ends_with(b"\r\n\r\n") {
+        response.push(stream.read_u8().await.expect("a response"));
+    }
+    let frame = [b"\x82\x8F\0\0\0\0\x10\x0D\0\x04MQTT\x04\x02\0\0\0\x01", client_id.to_string().as_bytes()].concat();
+    stream.write_all(&frame).await.expect("sent");
+    let mut connack = [0; 6];
+    stream.read_exact(&mut connack).await.expect("a CONNACK");
+    assert_eq!(connack, [0x82, 4, 0x20, 2, 0, 0]);
+}
+
+#[tokio::test]
+async fn x_forwarded_for_counts_only_from_a_named_proxy() {
+    if interop_skipped("haproxy") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let (site, [front, trusting, plain]) = (Site::new(), [(); 3].map(|()| reserve()));
+    let proxies = "<trusted-proxies><proxy>127.0.0.1</proxy></trusted-proxies>";
+    site.configure(&(listener("websocket-listener", trusting, proxies) + &listener("websocket-listener", plain, "")), "");
+    let _node = site.start_node("conf/config.xml");
+    let config = format!(
+        "{DEFAULTS}listen web\n mode http\n option forwardfor\n bind 127.0.0.1:{front}\n server a 127.0.0.1:{trusting}\n"
+    );
+    let _haproxy = start_haproxy(&site, &config, front);
+    for (port, last_byte, client_id) in [(front, 5, 'a'), (trusting, 6, 'b'), (plain, 1, 'c')] {
+        connect_websocket(port, [127, 0, 0, last_byte], client_id).await;
+        assert_eq!(logged_address(&site, &client_id.to_string()), format!("127.0.0.{last_byte}"));
+    }
+}
+
+/// Runs the two files in the section "Devices with older TLS" of `docs/migrating.md`.
+#[test]
+fn the_documented_haproxy_serves_a_modem_with_cbc_and_rsa_and_passes_its_identity_on() {
+    if interop_skipped("haproxy") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let (site, front, back) = (Site::new(), reserve(), reserve());
+    site.make_server_keys();
+    site.version_1("modem-7", "ca", 30);
+    site.self_signed("stranger");
+    let page = std::fs::read_to_string(repository().join("docs/migrating.md")).expect("the page");
+    let section = page.split_once("## Devices with older TLS").expect("the section").1;
+    let block = |language: &str| {
+        let text =
+            section.split_once(&format!("```{language}\n")).and_then(|(_, rest)| rest.split_once("```")).expect("a block").0;
+        text.replace(":8883", &format!("127.0.0.1:{front}")).replace("1884", &back.to_string()).replace("/etc/haproxy/", "")
+    };
+    site.put("conf/config.xml", block("xml"));
+    site.put("conf/acl", "pattern modems/%u/#\n");
+    let _node = site.start_node("conf/config.xml");
+    let haproxy = start_haproxy(&site, &block("haproxy"), front);
+
+    // This client has one suite, with RSA key exchange and CBC, and sends CONNECT, PUBLISH and DISCONNECT.
+    let publish = |name: &str, topic: &str| {
+        let packets = [&b"\x10\x0D\0\x04MQTT\x04\x02\0\0\0\x01m\x33\x15\0\x10"[..], topic.as_bytes(), b"\0\x011\xE0\0"];
+        site.put("packets", packets.concat());
+        let client = format!("-tls1_2 -cipher AES128-SHA -quiet -cert {name}.crt -key {name}.key");
+        site.try_shell(&format!("openssl s_client -connect 127.0.0.1:{front} {client} < packets | od -An -tx1")).stdout
+    };
+    assert!(publish("modem-7", "modems/modem-8/t").contains("20 02 00 00 40 02 00 01"));
+    assert!(publish("modem-7", "modems/modem-7/t").contains("20 02 00 00 40 02 00 01"));
+    assert_eq!(publish("stranger", "modems/modem-7/t"), "");
+    let certificate = format!("-h localhost -p {front} --cafile ca.crt --cert modem-7.crt --key modem-7.key");
+    assert_eq!(site.shell(&format!("mosquitto_sub {certificate} -t '#' -C 1 -v")).stdout, "modems/modem-7/t 1\n");
+
+    // The listener accepts neither a client without the proxy, nor a header from another address.
+    assert_ne!(site.try_shell(&format!("mosquitto_pub -p {back} -h 127.0.0.1 -u modem-7 -t a -m 1")).code, Some(0));
+    drop(haproxy);
+    let elsewhere =
+        block("haproxy").replace("send-proxy-v2-ssl-cn", "source 127.0.0.9 send-proxy-v2-ssl-cn").replace(" check", "");
+    let _haproxy = start_haproxy(&site, &elsewhere, front);
+    assert_eq!(publish("modem-7", "modems/modem-7/t"), "");
+}
