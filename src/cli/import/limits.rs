@@ -15,6 +15,8 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
     root.set("persistence/mode", if persistent == Some(true) { "file" } else { "in-memory" });
     root.set_some("security/allow-empty-client-id/enabled", global.flag("allow_zero_length_clientid", output));
     root.set_some("mqtt/retained-messages/enabled", global.flag("retain_available", output));
+    let sys_interval_s = global.number("sys_interval", output).unwrap_or(10);
+    root.set_some("sys-topics/interval", (sys_interval_s > 0).then_some(sys_interval_s.min(86_400)));
     // 0 means no limit.
     let or_max = |max: i64| move |value: i64| if value > 0 { value.min(max) } else { max };
     let queued = global.number("max_queued_messages", output);
