@@ -23,7 +23,8 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
     root.set_some("mqtt/queued-messages/max-queue-size", queued.map(or_max(i32::MAX.into())));
     let in_flight = global.number("max_inflight_messages", output).unwrap_or(20);
     root.set("mqtt/receive-maximum/server-receive-maximum", or_max(u16::MAX.into())(in_flight));
-    root.set_some("mqtt/keep-alive/max-keep-alive", global.number("max_keepalive", output).map(or_max(u16::MAX.into())));
+    root.set("mqtt/keep-alive/policy", "mosquitto");
+    root.set_some("mqtt/keep-alive/max-keep-alive", global.number("max_keepalive", output).filter(|max_s| *max_s > 0));
     let payload = global.take(&["message_size_limit"]).and_then(|line| {
         let limit = line.parse::<i64>("an integer", output).filter(|limit| *limit > 0)?;
         output.note(&line, &format!("becomes a limit on packets, with {HEADER_ALLOWANCE} more bytes for topic and properties"));
