@@ -39,7 +39,8 @@ pub struct Config {
     listener_options: Vec<ListenerOptions>,
     pub(crate) extensions: Vec<ExtensionState>,
     pub(crate) home: Home,
-    has_http_authentication: bool,
+    /// The authenticators that [`Settings`] has no field for.
+    added_authenticators: Vec<&'static str>,
 }
 
 impl Config {
@@ -65,8 +66,8 @@ impl Config {
         if self.section::<ResourceSettings>().is_some_and(|resources| resources.reject_when_full) {
             text = text.replace(&render::line(STRATEGY, "discard"), &render::line(STRATEGY, REJECT));
         }
-        if self.has_http_authentication {
-            text = sections::authentication::render_with_http(&text);
+        if !self.added_authenticators.is_empty() {
+            text = sections::authentication::render_with(&text, &self.added_authenticators);
         }
         self.extensions.iter().fold(text + &self.custom_summary, |text, extension| text + extension.summary())
     }
@@ -127,7 +128,7 @@ impl Schema {
             }
         }
         sections::exposure::check(&root, &settings.security);
-        let has_http_authentication = sections::authentication::has_http(&root);
+        let added_authenticators = sections::authentication::added(&root);
         let extensions = self.extensions().iter().map(|extension| extension.load_into(&report, env, &home)).collect();
 
         let (errors, warnings) = report.into_parts();
@@ -136,7 +137,7 @@ impl Schema {
         }
         let loaded = Loaded { settings, warnings };
         let custom_summary = summary.into_text();
-        Ok(Config { loaded, custom, custom_summary, listener_options, extensions, home, has_http_authentication })
+        Ok(Config { loaded, custom, custom_summary, listener_options, extensions, home, added_authenticators })
     }
 }
 

@@ -35,6 +35,14 @@ pub fn decode_lossy(raw: &[u8]) -> Cow<'_, str> {
     decode(raw).unwrap_or_else(|_| encoding_rs::WINDOWS_1252.decode_without_bom_handling(body).0)
 }
 
+/// Removes the byte order mark of a file that may also be binary, such as a key. UTF-16 is recognized
+/// only by its mark and only for ASCII content, which random bytes never are.
+pub(crate) fn without_mark(raw: Vec<u8>) -> Vec<u8> {
+    let text =
+        Encoding::for_bom(&raw).and_then(|(encoding, _)| decode(&raw).ok().filter(|text| encoding == UTF_8 || text.is_ascii()));
+    text.map(|text| text.into_owned().into_bytes()).unwrap_or(raw)
+}
+
 /// Decodes an XML file. Returns `None` after reporting an error.
 ///
 /// Valid UTF-8 is read as UTF-8 whatever the declaration says, because editors convert a file and
@@ -112,13 +120,18 @@ mod tests {
 
     #[test]
     fn byte_order_marks_are_removed_and_utf_16_is_decoded() {
-        for text in ["Süd\n", "\u{feff}Süd\n", "a=Süd\n"] {
+        for text in ["\u{feff}Süd\n", "a=Süd\n"] {
             for raw in [text.as_bytes().to_vec(), utf16(text, u16::to_le_bytes), utf16(text, u16::to_be_bytes)] {
-                if !text.starts_with('S') || raw == text.as_bytes() {
-                    assert_eq!(decode(&raw).unwrap(), text.trim_start_matches('\u{feff}'));
-                }
+                assert_eq!(decode(&raw).unwrap(), text.trim_start_matches('\u{feff}'));
             }
         }
+    }
+
+    #[test]
+    fn a_key_file_loses_its_mark_only_if_it_is_text() {
+        assert_eq!(without_mark("\u{feff}key".into()), b"key");
+        assert_eq!(without_mark(utf16("\u{feff}key", u16::to_le_bytes)), b"key");
+        assert_eq!(without_mark(b"\xFF\xFE\x12\x34".to_vec()), b"\xFF\xFE\x12\x34");
     }
 
     #[test]

@@ -15,6 +15,7 @@ use crate::home::{self, DISABLED, EXTENSIONS};
 use crate::limits::FILE_SIZE_MAX;
 use crate::placeholder::Expanded;
 use crate::schema::View;
+use crate::sections::authentication;
 use crate::sections::environment::{ALLOW_ALL_CLIENTS, EXTENSION_FOLDER};
 use crate::{Settings, rbac, read_bounded, text, xml};
 
@@ -116,7 +117,7 @@ fn allow_all(root: &View<'_>, folder: &Path, settings: &mut Settings) {
     if !security.allow_anonymous {
         return report(root, Level::Info, folder, format!("{ALLOW_ALL} has no effect, because anonymous clients are forbidden"));
     }
-    let who = if security.authentication.is_off() {
+    let who = if security.authentication.is_off() && authentication::added(root).is_empty() {
         "everybody is let in"
     } else {
         "everybody is let in where no authenticator decides"

@@ -166,9 +166,6 @@ impl CustomSection for MosquittoAccess {
             found.into_iter().for_each(|diagnostic| view.report().adopt_once(diagnostic));
             policies.push(policy);
         }
-        if !policies.is_empty() {
-            element.authenticates_clients();
-        }
         Self { policies }
     }
 }

@@ -168,11 +168,6 @@ impl<'a> View<'a> {
         self.add_endpoint(address, port, true);
     }
 
-    /// Declares an authenticator for the client ports that have been declared so far.
-    pub(crate) fn authenticates_clients(&self) {
-        self.context.endpoints.borrow_mut().iter_mut().for_each(|endpoint| endpoint.serves_clients = false);
-    }
-
     /// Reports an error at this element. Pass text from the file through [`Self::quote`].
     pub fn error(&self, message: impl Into<String>) {
         self.report().error(self.line, &self.path, message);

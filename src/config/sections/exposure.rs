@@ -11,6 +11,15 @@ pub(crate) fn check(root: &View<'_>, security: &SecuritySettings) {
     let endpoints = root.take_endpoints();
     check_ports(root, &endpoints);
     check_anonymous(root, &endpoints, security);
+    let authentication = &security.authentication;
+    if let Some(policy) = super::authentication::custom(root, "mosquitto-access/policy")
+        && authentication.file_rbac.is_some()
+        && !authentication.may_pass()
+    {
+        policy.error(
+            "has no effect, because File RBAC decides on every client; give File RBAC its own <listener-names>, or disable it",
+        );
+    }
 }
 
 fn check_ports(root: &View<'_>, endpoints: &[Endpoint]) {
@@ -40,7 +49,7 @@ fn overlap(a: IpAddr, b: IpAddr) -> bool {
 /// decides.
 fn check_anonymous(root: &View<'_>, endpoints: &[Endpoint], security: &SecuritySettings) {
     let (allowed, authentication) = (security.allow_anonymous, &security.authentication);
-    let is_off = authentication.is_off() && !super::authentication::has_http(root);
+    let is_off = authentication.is_off() && super::authentication::added(root).is_empty();
     let accepts_anonymous = is_off || (allowed && authentication.may_pass());
     let open: Vec<_> = endpoints.iter().filter(|endpoint| endpoint.serves_clients && !endpoint.address.is_loopback()).collect();
     let Some(first) = open.first().filter(|_| accepts_anonymous) else { return };
