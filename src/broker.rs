@@ -6,6 +6,7 @@ pub(crate) mod disk;
 mod health;
 #[cfg(test)]
 mod in_process_test;
+mod mosquitto;
 mod sample;
 mod services;
 mod session_stats;

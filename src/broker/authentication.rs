@@ -58,7 +58,7 @@ impl Remotes {
     }
 }
 
-/// Builds the chain in the order JWT, client certificate, File RBAC. A token comes first because a
+/// Builds the chain in the order JWT, client certificate, File RBAC, Mosquitto's files. A token comes first because a
 /// client that presents one intends to use it. An HTTP service decides on the clients that none of
 /// them knows.
 pub(super) fn build(
@@ -70,7 +70,8 @@ pub(super) fn build(
 ) -> std::io::Result<Authentication> {
     let security = &all.security;
     let settings = &security.authentication;
-    if settings.is_off() && !config.and_then(Config::section).is_some_and(HttpAuthSettings::is_enabled) {
+    let policies = super::mosquitto::start(config.and_then(Config::section))?;
+    if settings.is_off() && policies.is_empty() && !config.and_then(Config::section).is_some_and(HttpAuthSettings::is_enabled) {
         return Ok(Authentication::default());
     }
     let decoy_key =
@@ -87,7 +88,9 @@ pub(super) fn build(
     }
     if let Some(rbac) = &rbac {
         links.push(Box::new(rbac.clone()));
-    } else if let Some(keys) = &keys {
+    }
+    links.extend(policies);
+    if let (None, Some(keys)) = (&rbac, &keys) {
         links.push(Box::new(keys.jwt().fallback()));
     }
     let chain = Chain::new(links, security.allow_anonymous);

@@ -6,10 +6,11 @@
 use std::io;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 
 use super::bench::PatternCommand;
+use super::import::{self, ImportArgs};
 use super::{Cli, Command, write_line};
 
 /// The command that the user asked for.
@@ -35,6 +36,9 @@ pub enum AddedCommand {
     /// Replay the dead letters of the MongoDB sink
     #[command(subcommand)]
     Mongodb(super::mongodb::MongoCommand),
+    /// `config import`. [`definition`] adds it below `config`.
+    #[command(skip)]
+    ConfigImport(ImportArgs),
     #[command(flatten)]
     Remote(Box<super::remote::RemoteCommand>),
     /// A scene of `bench` that the released `BenchCommand` lacks.
@@ -50,15 +54,20 @@ Examples:
 
 /// The clap definition of all commands.
 pub fn definition() -> clap::Command {
-    AddedCommand::augment_subcommands(Cli::command().mut_subcommand("bench", PatternCommand::augment_subcommands))
+    let import = ImportArgs::augment_args(clap::Command::new("import"));
+    let base = Cli::command().mut_subcommand("bench", PatternCommand::augment_subcommands);
+    AddedCommand::augment_subcommands(base.mut_subcommand("config", |config| config.subcommand(import)))
 }
 
 /// Parses the process's arguments. Prints and exits after `--help`, `--version` or an error.
 pub fn parse() -> Invocation {
     let matches = definition().get_matches();
+    let import = matches.subcommand_matches("config").and_then(|config| config.subcommand_matches("import"));
     let bench = matches.subcommand_matches("bench");
     let parsed = if let Some(bench) = bench.filter(|bench| bench.subcommand_name().is_some_and(PatternCommand::has_subcommand)) {
         PatternCommand::from_arg_matches(bench).map(|scene| Invocation::Added(AddedCommand::Bench(Box::new(scene))))
+    } else if let Some(import) = import {
+        ImportArgs::from_arg_matches(import).map(|arguments| Invocation::Added(AddedCommand::ConfigImport(arguments)))
     } else if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
         AddedCommand::from_arg_matches(&matches).map(Invocation::Added)
     } else {
@@ -73,6 +82,7 @@ impl AddedCommand {
             Self::Completions { shell } => print_completions(shell),
             Self::Lab(args) => troupemq_lab::run(&args),
             Self::Mongodb(command) => command.run(),
+            Self::ConfigImport(arguments) => import::run(&arguments),
             Self::Remote(command) => command.run(),
             Self::Bench(scene) => scene.run(),
         }

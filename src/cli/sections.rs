@@ -1,6 +1,7 @@
 //! The list of configuration sections that other crates add to `config.xml`.
 
 use crate::actor::flow::rate_limit::RateLimitSettings;
+use crate::config::mosquitto::MosquittoAccess;
 use crate::config::{ResourceSettings, Schema};
 use crate::connectors::bridge::BridgeSettings;
 use crate::connectors::http_auth::{HttpAuthSettings, JwksSettings};
@@ -19,6 +20,7 @@ pub fn schema() -> Schema {
         .with::<ResourceSettings>()
         .with::<JwksSettings>()
         .with::<HttpAuthSettings>()
+        .with::<MosquittoAccess>()
         .with::<RateLimitSettings>()
         .with::<SysTopicsSettings>()
         .with::<MongoSettings>()

@@ -175,8 +175,11 @@ impl Authentication {
         let Self { mut negotiated, mut registration, .. } = self;
         negotiated.claimed_name = registration.username.clone().filter(|_| negotiated.method.is_some());
         let will = registration.will.as_ref().map(|will| &will.message);
-        if will.is_some_and(|will| !principal.may_publish(&will.topic, will.qos, will.retain)) {
-            return Err(Violation::WillNotAuthorized);
+        if let Some(will) = will.filter(|will| !principal.may_publish(&will.topic, will.qos, will.retain)) {
+            if !principal.survives_denial(&will.topic) {
+                return Err(Violation::WillNotAuthorized);
+            }
+            registration.will = None;
         }
         if principal.hides_claimed_name() {
             registration.username = None;

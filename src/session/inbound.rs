@@ -175,7 +175,8 @@ impl Connected {
                 // QoS 0 has no acknowledgement to carry the refusal.
                 if !self.may_publish(&message) {
                     self.inbound.refusal = Some(PublishRefusal::NotAuthorized);
-                    return Err(Violation::Refused(ReasonCode::NotAuthorized));
+                    let survives = self.principal.survives_denial(&message.topic);
+                    return if survives { Ok(()) } else { Err(Violation::Refused(ReasonCode::NotAuthorized)) };
                 }
                 let ticket = self.next_ticket();
                 out.push(Effect::Publish { ticket, message: Arc::new(message), receive: None });
@@ -220,7 +221,13 @@ impl Connected {
             return self.refuse_publish(ReasonCode::PayloadFormatInvalid);
         }
         if !self.may_publish(&message) {
-            return self.refuse_publish(ReasonCode::NotAuthorized);
+            let code = ReasonCode::NotAuthorized;
+            // MQTT 3 cannot report a denial without closing the connection.
+            if self.principal.survives_denial(&message.topic) && (self.is_fatal_denial(code) || !self.peer.protocol.is_v5()) {
+                self.inbound.refusal = Some(PublishRefusal::NotAuthorized);
+                return Verdict::Known(ReasonCode::NoMatchingSubscribers);
+            }
+            return self.refuse_publish(code);
         }
         let ticket = self.next_ticket();
         out.push(Effect::Publish { ticket, message: Arc::new(message), receive });
@@ -238,9 +245,9 @@ impl Connected {
         self.inbound.has_fatal_verdict |= self.is_fatal_denial(code) || (code.is_error() && !self.peer.protocol.is_v5());
     }
 
-    /// Whether the code is a denial that ends the connection. KubeMQ only refuses the message.
+    /// Whether the code is a denial that ends the connection. KubeMQ and Mosquitto only refuse the message.
     fn is_fatal_denial(&self, code: ReasonCode) -> bool {
-        code == ReasonCode::NotAuthorized && !self.peer.kubemq
+        code == ReasonCode::NotAuthorized && !self.peer.kubemq && !self.principal.has_acl()
     }
 
     /// Handles the routing result of a PUBLISH. For QoS 0 it is optional, and only a refusal has an

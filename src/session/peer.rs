@@ -21,6 +21,8 @@ pub(super) struct Peer {
     problem_information: bool,
     /// The listener has KubeMQ's topic grammar, so the caller checks topics, filters and permissions.
     pub(super) kubemq: bool,
+    /// See [`Connect::is_bridge`].
+    pub(super) bridge: bool,
 }
 
 impl Peer {
@@ -32,12 +34,19 @@ impl Peer {
             problem_information: settings.allow_request_problem_information
                 && properties.request_problem_information.unwrap_or(true),
             kubemq: false,
+            bridge: connect.is_bridge(),
         }
     }
 
     /// A peer of which only the version is known.
     pub(super) fn unknown(protocol: ProtocolVersion) -> Self {
-        Self { protocol, max_packet_size_bytes: PROTOCOL_MAX_PACKET_SIZE_BYTES, problem_information: false, kubemq: false }
+        Self {
+            protocol,
+            max_packet_size_bytes: PROTOCOL_MAX_PACKET_SIZE_BYTES,
+            problem_information: false,
+            kubemq: false,
+            bridge: false,
+        }
     }
 
     /// Sends a packet. If it is too large, drops the Reason String and then the User Properties

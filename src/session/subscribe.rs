@@ -61,7 +61,7 @@ impl Connected {
         for request in &subscribe.filters {
             let (filter, options) = self.check_request(request)?;
             // Authorize the requested QoS, not the granted one.
-            if !self.peer.kubemq && !self.principal.may_subscribe(&filter, request.options.qos) {
+            if !self.peer.kubemq && !self.principal.may_subscribe_filtered(&filter, request.options.qos) {
                 answers.push(Some(ReasonCode::NotAuthorized));
                 denied.add(request);
                 continue;
@@ -94,7 +94,11 @@ impl Connected {
                 return Err(Violation::NoLocalShared);
             }
         }
-        Ok((filter, SubscriptionOptions { qos, ..request.options }))
+        let mut options = SubscriptionOptions { qos, ..request.options };
+        if self.peer.bridge {
+            (options.no_local, options.retain_as_published) = (!request.filter.starts_with("$share/"), true);
+        }
+        Ok((filter, options))
     }
 
     fn parse_filter(&self, text: &ByteString) -> Result<SubscriptionFilter, Violation> {

@@ -185,7 +185,7 @@ fn in_file<T>(path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Re
     if raw.len() > FILE_SIZE_MAX {
         return Err(with_path(format!("is larger than {FILE_SIZE_MAX} bytes")));
     }
-    parse(&raw).map_err(with_path)
+    parse(&crate::text::without_mark(raw)).map_err(with_path)
 }
 
 /// Strips the line break that editors append.

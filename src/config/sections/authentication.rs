@@ -5,10 +5,10 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{environment, jwt};
+use super::{environment, jwt, listener_options};
 use crate::diagnostic::{Diagnostic, Level};
+use crate::home::{DISABLED, EXTENSIONS};
 use crate::jwt::JwtSettings;
-use crate::load::EMBEDDED_NAME;
 use crate::rbac::{self, FOLDER, FileRbacSettings, PASSWORD_TYPES};
 use crate::render::{self, Summary, word};
 use crate::schema::{Rule, Section, View, path};
@@ -51,11 +51,6 @@ pub enum CertificateName {
 const CERTIFICATE_NAMES: &[(&str, CertificateName); 2] =
     &[("COMMON_NAME", CertificateName::CommonName), ("SUBJECT_ALTERNATIVE_NAME", CertificateName::SubjectAlternativeName)];
 
-/// The extensions folder relative to that of `config.xml`, as in a HiveMQ installation.
-const EXTENSIONS: &str = "../extensions";
-/// A file with this name in an extension's folder disables the extension.
-const DISABLED: &str = "DISABLED";
-
 /// The names under which callers of other services pass the authenticators.
 const SERVICE_LISTENERS: [&str; 2] = ["sse", "grpc"];
 
@@ -83,7 +78,7 @@ pub(super) fn section() -> Section {
         .prints_with(print_file_rbac),
         Rule::flag("authentication/file-rbac/enabled", true, "Enables File RBAC, if its element or its default folder exists."),
         Rule::file("authentication/file-rbac/folder", "The extension's folder, which contains `conf/`.").if_absent(format!(
-            "`{FOLDER}` in `{EXTENSIONS}` (relative to `config.xml`) or in `{}`, if it exists and has no file `{DISABLED}`",
+            "`{FOLDER}` in `../{EXTENSIONS}` (relative to `config.xml`) or in `{}`, if it exists and has no file `{DISABLED}`",
             environment::EXTENSION_FOLDER.name
         )),
         Rule::flag(
@@ -131,7 +126,9 @@ pub(super) fn read(authentication: &View<'_>, listeners: &[ListenerSettings]) ->
     let certificate = authentication.at("client-certificate");
     let client_certificate = (certificate.exists() && certificate.flag("enabled")).then(|| {
         let mut blocks = listeners.iter().filter_map(|listener| listener.tls.as_ref());
-        if blocks.all(|tls| tls.client_authentication == ClientAuthentication::None) {
+        if blocks.all(|tls| tls.client_authentication == ClientAuthentication::None)
+            && !listener_options::any_proxy_authenticates(&certificate)
+        {
             certificate.warning(
                 "has no effect: no listener requests client certificates; set <client-authentication-mode> on a TLS listener",
             );
@@ -151,16 +148,17 @@ pub(super) fn custom<'a>(parent: &View<'a>, relative: &str) -> Option<View<'a>> 
     Some(parent.at(relative)).filter(View::exists)
 }
 
-/// Whether an HTTP service authenticates clients. [`AuthenticationSettings`] cannot gain a field for it.
-pub(crate) fn has_http(root: &View<'_>) -> bool {
-    custom(root, "security/authentication/http").is_some_and(|http| http.flag("enabled"))
+/// Names the authenticators that [`AuthenticationSettings`] cannot gain a field for.
+pub(crate) fn added(root: &View<'_>) -> Vec<&'static str> {
+    let http = custom(root, "security/authentication/http").filter(|http| http.flag("enabled")).map(|_| "http");
+    http.into_iter().chain(custom(root, "mosquitto-access/policy").map(|_| "mosquitto-access")).collect()
 }
 
 /// Corrects the lines of `config check` that say that there is no authenticator.
-pub(crate) fn render_with_http(text: &str) -> String {
+pub(crate) fn render_with(text: &str, added: &[&str]) -> String {
     text.replace("true (accepted on every address)", "true (accepted where no authenticator decides)")
         .replace("false (accepted on loopback only)", "false")
-        .replace(&render::line("authentication", "none"), &render::line("authentication", "http"))
+        .replace(&render::line("authentication", "none"), &render::line("authentication", added.join(", ")))
 }
 
 /// Returns the extension's folder if File RBAC is enabled.
@@ -171,12 +169,8 @@ fn folder(element: &View<'_>) -> Option<PathBuf> {
     if let Some(folder) = element.at("folder").file() {
         return Some(folder);
     }
-    if element.report().file() == EMBEDDED_NAME {
-        return None;
-    }
-    let extensions = environment::EXTENSION_FOLDER.raw(element);
-    let folder = extensions.map_or_else(|| element.report().directory().join(EXTENSIONS), PathBuf::from).join(FOLDER);
-    (element.exists() || (folder.is_dir() && !folder.join(DISABLED).exists())).then_some(folder)
+    let home = element.home();
+    if element.exists() { Some(home.extensions.as_ref()?.join(FOLDER)) } else { home.enabled(FOLDER) }
 }
 
 fn file_rbac(element: &View<'_>, folder: &Path, certificates: bool, listeners: &[ListenerSettings]) -> FileRbacSettings {

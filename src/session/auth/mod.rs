@@ -11,6 +11,7 @@ pub mod chain;
 pub mod failures;
 pub mod file_rbac;
 pub mod jwt;
+pub mod mosquitto;
 pub mod password;
 pub mod principal;
 pub mod scram;

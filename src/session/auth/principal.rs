@@ -4,16 +4,19 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
+use super::mosquitto::AclGrant;
 use crate::config::rbac::{Activity, Credentials, Permission, Retain, Role, Share, Substitutes};
-use crate::mqtt::{QoS, SubscriptionFilter, topic_filter};
+use crate::mqtt::{QoS, SubscriptionFilter, topic_filter, topic_name};
 
 /// An authenticated client. `FileRbac::refresh` gives its permissions after the file has changed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Principal {
     user_name: Option<ByteString>,
     client_id: ByteString,
-    /// `None`: everything is allowed.
+    /// `None`: everything is allowed, unless there is an ACL.
     roles: Option<Arc<[Arc<Role>]>>,
+    /// Decides instead of the roles.
+    acl: Option<Box<AclGrant>>,
     /// Wall clock, ms since the epoch; `None` if the credentials never expire.
     expires_at_ms: Option<u64>,
     hides_claimed_name: bool,
@@ -48,6 +51,12 @@ impl Principal {
     /// A client restricted to its roles, or unrestricted if `roles` is `None`.
     pub fn new(user_name: Option<ByteString>, client_id: ByteString, roles: Option<Arc<[Arc<Role>]>>) -> Self {
         Self { user_name, client_id, roles, ..Self::default() }
+    }
+
+    /// Restricts the client to a Mosquitto ACL, if there is one.
+    #[must_use]
+    pub(super) fn with_acl(self, acl: Option<AclGrant>) -> Self {
+        Self { acl: acl.map(Box::new), ..self }
     }
 
     /// Sets the expiry, in wall clock ms.
@@ -102,11 +111,14 @@ impl Principal {
 
     /// Whether the client may publish and subscribe to anything.
     pub fn is_unrestricted(&self) -> bool {
-        self.roles.is_none()
+        self.roles.is_none() && self.acl.is_none()
     }
 
     /// Whether a message, or a Will, may be published.
     pub fn may_publish(&self, topic: &str, qos: QoS, retain: bool) -> bool {
+        if let Some(acl) = &self.acl {
+            return acl.may_write(topic);
+        }
         self.any_permission(|permission, filter| {
             permission.activity != Activity::Subscribe
                 && permission.covers_qos(qos)
@@ -124,6 +136,9 @@ impl Principal {
     /// Every topic that the filter matches must be allowed. This is stricter than HiveMQ, which
     /// compares the text, so that `a/+` allows `a/#`.
     pub fn may_subscribe(&self, asked: &SubscriptionFilter, qos: QoS) -> bool {
+        if let Some(acl) = &self.acl {
+            return acl.may_read_all(&asked.filter);
+        }
         self.any_permission(|permission, filter| {
             permission.activity != Activity::Publish
                 && permission.covers_qos(qos)
@@ -134,6 +149,27 @@ impl Principal {
                 }
                 && topic_filter::covers(filter, &asked.filter)
         })
+    }
+
+    /// Like [`Self::may_subscribe`], for a caller that checks each message with [`Self::may_receive`].
+    /// A Mosquitto ACL then allows any subscription that cannot take messages from other clients.
+    pub fn may_subscribe_filtered(&self, asked: &SubscriptionFilter, qos: QoS) -> bool {
+        (self.acl.is_some() && asked.share.is_none()) || self.may_subscribe(asked, qos)
+    }
+
+    /// Whether a message that matches one of the client's subscriptions may be delivered.
+    pub fn may_receive(&self, topic: &str) -> bool {
+        self.acl.as_ref().is_none_or(|acl| acl.may_read(topic))
+    }
+
+    /// Whether a forbidden message or Will on this topic is discarded, instead of ending the connection.
+    /// Mosquitto's clients expect that, and its bridges publish their state without being configured to.
+    pub(crate) fn survives_denial(&self, topic: &str) -> bool {
+        self.has_acl() || topic_name::is_bridge_state(topic)
+    }
+
+    pub(crate) fn has_acl(&self) -> bool {
+        self.acl.is_some()
     }
 
     fn any_permission(&self, fits: impl Fn(&Permission, &str) -> bool) -> bool {

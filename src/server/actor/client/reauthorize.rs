@@ -43,7 +43,10 @@ pub(super) fn forbidden_filters(node: &ServerContext, identity: &Identity, princ
     let forbidden = |state: &State| {
         let Some(session) = state.session(identity.client()) else { return Vec::new() };
         let records = session.subscriptions.values().filter(|record| !kubemq::is_marker(&record.filter));
-        records.filter(|record| !principal.may_subscribe(&record.filter, record.options.qos)).map(|r| r.filter.clone()).collect()
+        records
+            .filter(|record| !principal.may_subscribe_filtered(&record.filter, record.options.qos))
+            .map(|r| r.filter.clone())
+            .collect()
     };
     node.cluster().and_then(|cluster| cluster.read(identity.shard, forbidden)).unwrap_or_default()
 }
@@ -187,10 +190,13 @@ impl Client {
         });
     }
 
-    /// Returns the delivery, unless it matches only withdrawn subscriptions.
+    /// Returns the delivery, unless the client may not read it or it matches only withdrawn subscriptions.
     pub(super) fn allowed(&mut self, delivery: Delivery) -> Option<Delivery> {
         if matches!(delivery.source, Source::Queue { .. }) && self.disconnect_if_assigned() {
             return None;
+        }
+        if !self.principal.may_receive(&delivery.message.topic) {
+            return self.prevent(&delivery);
         }
         let (Some(withdrawn), Some(identity)) = (&self.withdrawn, &self.identity) else { return Some(delivery) };
         if let Source::Share { group, seq } = &delivery.source {
@@ -210,10 +216,14 @@ impl Client {
                 return Some(delivery);
             }
         }
+        self.prevent(&delivery)
+    }
+
+    fn prevent(&mut self, delivery: &Delivery) -> Option<Delivery> {
         if let Source::Queue { seq } = delivery.source {
             self.sent_seq = self.sent_seq.max(seq);
         }
-        self.not_delivered(&delivery, QueueStep::Dropped(DropReason::ExtensionPreventedOutbound));
+        self.not_delivered(delivery, QueueStep::Dropped(DropReason::ExtensionPreventedOutbound));
         None
     }
 
