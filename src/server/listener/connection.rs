@@ -53,7 +53,7 @@ impl Endpoint {
     }
 
     /// Performs all steps. Returns `None` if a proxy's own connection, such as a health check, ends
-    /// during one of them.
+    /// before MQTT begins.
     ///
     /// # Errors
     /// The peer violated a protocol, a step timed out, or the network failed.
@@ -82,6 +82,10 @@ impl Endpoint {
                 proxy::Preamble::Header(header) if header.local => local = true,
                 proxy::Preamble::Header(header) => apply_proxy_header(&mut accepted, header, options.proxies_authenticate),
             }
+        }
+        // Most health checks close right after the header.
+        if local && !matches!(with_timeout(self.idle_timeout, stream.peek(&mut [0])).await, Ok(1)) {
+            return Ok(None);
         }
         let opened = self.handshakes(PrefixedStream::new(prefix, stream), accepted, options).await;
         if local { Ok(opened.ok()) } else { opened.map(Some) }

@@ -138,7 +138,10 @@ async fn a_proxys_own_connection_goes_on_with_the_addresses_of_the_socket() {
     for rig in Rig::all() {
         let client = async |mut stream: TcpStream| {
             stream.write_all(V2_LOCAL).await.unwrap();
-            (stream.local_addr().unwrap(), rig.begin(stream).await)
+            let (own, mut stream) = (stream.local_addr().unwrap(), rig.begin(stream).await);
+            stream.write_all(b"\x10").await.unwrap();
+            stream.flush().await.unwrap();
+            (own, stream)
         };
         let (opened, (own, _stream)) = rig.open(client).await;
         assert_eq!(opened.unwrap().unwrap().accepted.peer(), Some(own));
@@ -146,8 +149,8 @@ async fn a_proxys_own_connection_goes_on_with_the_addresses_of_the_socket() {
 }
 
 #[actix_rt::test]
-async fn a_health_check_that_closes_during_a_handshake_is_not_an_error() {
-    for rig in Rig::all().into_iter().filter(|rig| rig.secure || rig.web) {
+async fn a_health_check_that_closes_is_not_an_error() {
+    for rig in Rig::all() {
         let (opened, written) = rig.open(async |mut stream: TcpStream| stream.write_all(V2_LOCAL).await).await;
         written.unwrap();
         assert!(opened.unwrap().is_none());
