@@ -144,6 +144,17 @@ fn queues_and_stores_keep_their_guarantees_through_kills() {
     }
 }
 
+#[test]
+#[ignore = "takes minutes"]
+fn the_channels_scenario_passes_many_seeds() {
+    let options = Options { chaos_ms: 60_000, ..Options::default() };
+    for seed in 2..22 {
+        let outcome = run_scenario(seed, Scenario::Channels, &options);
+        let report = Report { outcome: &outcome, options: &options, lines: 60 };
+        assert!(outcome.failure.is_none(), "{}", report.of_scenario(Scenario::Channels));
+    }
+}
+
 /// Each fault must break the invariant that it is aimed at.
 #[test]
 fn kills_expose_each_fault_in_queues_and_stores() {
