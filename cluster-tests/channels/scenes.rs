@@ -60,9 +60,10 @@ mod slow {
         let _permit = acquire(Weight::Cluster);
         let node = single("");
         figures(std::slice::from_ref(&node), &format!("replay --events 150000 --payload 2000 --grpc {}", grpc_address(&node)));
-        let anonymous_kib = node.proc_file("status").lines().find_map(|line| {
-            line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse::<u64>().ok()
-        });
+        let anonymous_kib = node
+            .proc_file("status")
+            .lines()
+            .find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse::<u64>().ok());
         assert!(anonymous_kib.unwrap() < 150_000, "{anonymous_kib:?} KiB");
     }
 }
