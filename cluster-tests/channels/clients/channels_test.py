@@ -3,8 +3,9 @@
 import collections
 import os
 
-import kubemq
 from kit import SOON, Case, Inbox, pb, until
+
+import kubemq
 
 STORE, FROM_NEW, FROM_FIRST = 2, 1, 2
 

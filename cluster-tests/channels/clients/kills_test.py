@@ -15,8 +15,9 @@ import threading
 import time
 
 import grpc
-import kubemq
 from kit import SOON, Case, Stream, address, kubemqStub, pb, until
+
+import kubemq
 
 FOLDER = pathlib.Path(os.environ["KILLS_FOLDER"])
 NODES = range(3)
