@@ -87,6 +87,8 @@ async fn a_loop_of_two_bridges_ends() {
 async fn tls_with_a_client_certificate_and_websocket_carry_messages() {
     let (pki, stranger, secure) = (Pki::new(), Pki::new(), ports::reserve());
     let (ca, server) = (pki.path().join("ca.pem").display().to_string(), pki.path().join("server.pem").display().to_string());
+    let (chain, key) = pki.node(&["127.0.0.1".to_owned()]);
+    std::fs::write(&server, chain + &key).unwrap();
     let listener =
         format!("listener {secure} 127.0.0.1\ncafile {ca}\ncertfile {server}\nkeyfile {server}\nrequire_certificate true");
     let remote = Mosquitto::new(&format!("password_file passwords\n{listener}"), "");

@@ -125,9 +125,10 @@ async fn a_message_that_expires_during_an_outage_is_reported_and_not_sent() {
         client.try_publish(packet).await.unwrap();
     }
     client.publish("n", b"lasting", AtLeastOnce).await;
-    for payload in ["first", "second"] {
-        let report = expired.message().await;
-        assert_eq!((&report.payload[..], user_property(&report, "hmq-exp-origin")), (payload.as_bytes(), Some("consumer")));
+    let mut reports = [expired.message().await, expired.message().await];
+    reports.sort_by_key(|report| report.payload.clone());
+    for (report, payload) in reports.iter().zip(["first", "second"]) {
+        assert_eq!((&report.payload[..], user_property(report, "hmq-exp-origin")), (payload.as_bytes(), Some("consumer")));
     }
     mock.up();
     assert_eq!(reader.take(1).iter().map(Record::text).collect::<Vec<_>>(), ["lasting"]);

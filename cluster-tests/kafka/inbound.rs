@@ -15,7 +15,7 @@ async fn placeholders_fill_a_message_and_a_bad_record_does_not_hold_up_its_parti
     let mock = Mock::new(1, &[("orders-1", 1), ("orders-1-archive", 1)]);
     let fields = "<mqtt-topics><mqtt-topic>${KAFKA_TOPIC}/${KAFKA_KEY}</mqtt-topic></mqtt-topics><mqtt-payload>[${//items[1]/name}]</mqtt-payload>
         <mqtt-publish-fields><qos>${//qos}</qos><retained-flag>true</retained-flag><payload-format-indicator>UTF-8</payload-format-indicator>
-        <message-expiry-interval>600</message-expiry-interval><response-topic>re/${KAFKA_KEY}</response-topic>
+        <message-expiry-interval>600</message-expiry-interval><response-topic>re/${KAFKA_TOPIC}</response-topic>
         <correlation-data>${KAFKA_KEY}</correlation-data><content-type>text/plain</content-type>
         <user-properties><user-property><key>from</key><value>${KAFKA_TOPIC}</value></user-property></user-properties></mqtt-publish-fields>";
     let mapping = from_kafka("orders", r"orders-\d", fields).replace("kafka-topic>", "kafka-topic-pattern>");
@@ -35,7 +35,10 @@ async fn placeholders_fill_a_message_and_a_bad_record_does_not_hold_up_its_parti
     let message = live.message().await;
     assert_eq!((&*message.topic, &message.payload[..], message.qos), ("orders-1/a", &b"[bolt]"[..], AtMostOnce));
     let properties = message.properties;
-    assert_eq!((properties.response_topic.unwrap(), properties.content_type.unwrap()), ("re/a".into(), "text/plain".into()));
+    assert_eq!(
+        (properties.response_topic.unwrap(), properties.content_type.unwrap()),
+        ("re/orders-1".into(), "text/plain".into())
+    );
     assert_eq!((properties.correlation_data.unwrap(), properties.payload_format_indicator), ("a".into(), Some(true)));
     assert!((590..=600).contains(&properties.message_expiry_interval.unwrap()));
     assert_eq!(properties.user_properties, [("from".into(), "orders-1".into())]);

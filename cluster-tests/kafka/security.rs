@@ -17,9 +17,8 @@ use super::{start, to_kafka};
 use crate::transports::pki::Pki;
 
 /// A server that requires a client certificate, with a certificate for this name.
-fn server(pki: &Pki, name: Option<&str>, version: &'static SupportedProtocolVersion) -> Arc<ServerConfig> {
-    let own = || std::fs::read_to_string(pki.path().join("server.pem")).unwrap();
-    let (chain, key) = name.map_or_else(|| (own(), own()), |name| pki.node(&[name.to_owned()]));
+fn server(pki: &Pki, name: &str, version: &'static SupportedProtocolVersion) -> Arc<ServerConfig> {
+    let (chain, key) = pki.node(&[name.to_owned()]);
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(pki.path().join("ca.pem")).unwrap()).unwrap();
     let provider = Arc::new(default_provider());
@@ -54,7 +53,7 @@ async fn tls_and_each_sasl_mechanism_work_and_a_weaker_server_is_refused() {
         format!("<cipher-suites><cipher-suite>TLS_ECDHE_{name}_WITH_AES_256_GCM_SHA384</cipher-suite></cipher-suites>")
     };
     let (modern, old, elsewhere) =
-        (server(&pki, None, &TLS13), server(&pki, None, &TLS12), server(&pki, Some("elsewhere.example"), &TLS13));
+        (server(&pki, "127.0.0.1", &TLS13), server(&pki, "127.0.0.1", &TLS12), server(&pki, "elsewhere.example", &TLS13));
     // The id, the cluster's settings, the server's TLS, and the expected login or failure.
     let cases = [
         ("plain", login("plain"), None, Ok(Some("PLAIN"))),
@@ -63,8 +62,8 @@ async fn tls_and_each_sasl_mechanism_work_and_a_weaker_server_is_refused() {
         ("any-name", tls(&pki, "<hostname-verification>false</hostname-verification>"), Some(&elsewhere), Ok(None)),
         ("wrong-name", tls(&pki, ""), Some(&elsewhere), Err("certificate verify failed")),
         ("untrusted", tls(&stranger, ""), Some(&modern), Err("certificate verify failed")),
-        ("old-version", tls(&pki, only_1_3), Some(&old), Err("SSL handshake failed")),
-        ("other-suite", tls(&pki, &suite("RSA")), Some(&old), Err("SSL handshake failed")),
+        ("old-version", tls(&pki, only_1_3), Some(&old), Err("alert")),
+        ("other-suite", tls(&pki, &suite("RSA")), Some(&old), Err("alert")),
     ];
     let (mut clusters, mut mappings, mut fronts) = (String::new(), String::new(), Vec::new());
     for (id, settings, tls, expected) in &cases {

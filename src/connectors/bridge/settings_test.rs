@@ -1,1 +1,90 @@
+use std::sync::Arc;
 
+use bytes::Bytes;
+use troupemq_config::{Schema, parse_extension};
+use troupemq_mqtt::{Origin, ProtocolVersion, QoS};
+use troupemq_server::consumer::new_message;
+
+use super::BridgeSettings;
+use super::forwarding::{Forwarding, Held};
+use super::settings::Bridge;
+
+fn bridge(remote: &str, topic: &str) -> String {
+    format!(
+        "<bridge><name>b</name><remote-broker><connection><static><host>far</host></static></connection>{remote}</remote-broker>\
+         <topics><topic>{topic}</topic></topics></bridge>"
+    )
+}
+
+fn load(bridges: &str) -> Result<Vec<Arc<Bridge>>, String> {
+    let text = format!("<hivemq-bridge-extension><bridges>{bridges}</bridges></hivemq-bridge-extension>");
+    let loaded =
+        parse_extension::<BridgeSettings>(text.as_bytes(), "bridge.xml", &|_| None).map_err(|errors| errors.to_string())?;
+    Ok(loaded.settings.unwrap().bridges)
+}
+
+#[test]
+fn the_rules_are_consistent() {
+    assert_eq!(Schema::new().with_extension::<BridgeSettings>().mistakes(), [""; 0]);
+}
+
+#[test]
+fn by_default_a_bridge_publishes_with_mqtt_5_and_keeps_its_session() {
+    let loaded = load(&bridge("", "<filter>a/#</filter>")).unwrap().remove(0);
+    let remote = &loaded.remote;
+    assert_eq!(
+        (remote.version, remote.clean_start, &remote.addresses[..]),
+        (ProtocolVersion::V5, false, &[("far".to_owned(), 1883)][..])
+    );
+    assert_eq!((loaded.outbound.len(), loaded.inbound.len(), loaded.outbound[0].max_qos), (1, 0, QoS::AtLeastOnce));
+    assert_eq!(load("<bridge><enabled>false</enabled></bridge>"), Ok(Vec::new()));
+}
+
+#[test]
+fn prefixes_without_a_filter_are_whole_topics() {
+    let loaded = load(&bridge("", "<mode>PUBSUB</mode><local-prefix>here</local-prefix><remote-prefix>there/x</remote-prefix>"))
+        .unwrap()
+        .remove(0);
+    assert_eq!((loaded.outbound[0].filter.as_str(), loaded.outbound[0].map("here").unwrap()), ("here", "there/x".into()));
+    assert_eq!((loaded.inbound[0].filter.as_str(), loaded.inbound[0].map("there/x").unwrap()), ("there/x", "here".into()));
+}
+
+#[test]
+fn mistakes_are_errors_that_print_no_secret() {
+    let valid = bridge("", "<filter>a</filter>");
+    let login = |inside: &str| {
+        format!("<authentication><mqtt-simple-authentication>{inside}</mqtt-simple-authentication></authentication>")
+    };
+    let with_id = bridge(&login("<client-identifier>i</client-identifier>"), "<filter>a</filter>");
+    for (text, expected) in [
+        ("<bridge/>".to_owned(), "no address"),
+        (valid.repeat(2), "another bridge has this name"),
+        (with_id.replace(">b<", ">c<") + &with_id, "disconnect each other"),
+        (valid.replace(">far<", ">mqtt://u:hunter2@far<"), "found a URL"),
+        (
+            bridge(&format!("<mqtt><version>3</version></mqtt>{}", login("<password>hunter2</password>")), "<filter>a</filter>"),
+            "add <username>",
+        ),
+        (bridge("", "<mode>SUB</mode>"), "<filter> is missing"),
+        (bridge("", "<filter>a/#/b</filter>"), "an MQTT topic filter"),
+        (bridge("", "<filter>#</filter><local-prefix>l</local-prefix>"), "valid after its prefix"),
+        (bridge("", "<filter>$share/g/a</filter>"), "mode SUB only"),
+        (bridge("", "<filter>a</filter><destination>x/#</destination>"), "placeholders such as"),
+        (bridge("", "<filter>a</filter><destination>$ENV{SITE}/{#}</destination>"), "write ${ENV:NAME}"),
+    ] {
+        let errors = load(&text).expect_err(expected);
+        assert!(errors.contains(expected) && !errors.contains("hunter2"), "{expected}: {errors}");
+    }
+}
+
+#[test]
+fn a_bridge_holds_back_only_the_messages_that_it_has_carried() {
+    let loaded = load(&bridge("", "<filter>#</filter><mode>PUBSUB</mode>")).unwrap().remove(0);
+    let (own, other) = (Forwarding::new(Arc::clone(&loaded), "one"), Forwarding::new(loaded, "two"));
+    let sent = own.outbound(&new_message("t", Bytes::from_static(b"request"), QoS::AtLeastOnce, Origin::Extension), 0).unwrap();
+    assert_eq!(own.inbound(sent.clone(), Origin::Extension, 0), Err(Held::NotWanted));
+    let mut elsewhere = other.inbound(sent, Origin::Extension, 0).unwrap();
+    assert_eq!(own.outbound(&elsewhere, 0), Err(Held::NotWanted));
+    elsewhere.payload = Bytes::from_static(b"a reply with the same user properties");
+    assert!(own.outbound(&elsewhere, 0).is_ok());
+}

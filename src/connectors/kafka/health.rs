@@ -29,13 +29,23 @@ pub(super) struct Health {
 #[derive(Default)]
 struct State {
     /// The library's first error of the current kind since the last success.
-    cause: Option<(RDKafkaErrorCode, String)>,
+    cause: Option<(Kind, String)>,
     /// `None` until the first probe has a result.
     verdict: Option<Result<(), String>>,
     /// Whether Kafka has acknowledged records since the last probe began.
     has_delivered: bool,
     /// Set when the mapping has stopped on this node. Threads that are still ending then change nothing.
     is_closed: bool,
+}
+
+/// The step at which a connection failed. One fault causes errors with several texts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Connect,
+    Tls,
+    Login,
+    /// Often the consequence of another error, so it replaces none.
+    Other,
 }
 
 /// Why a probe failed.
@@ -63,17 +73,20 @@ impl Health {
 
     /// Records an error event of the library.
     pub fn note(&self, error: &KafkaError, reason: &str) {
-        use RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure, Fatal, Resolve};
-        let code = match error.rdkafka_error_code() {
-            None | Some(AllBrokersDown | Fatal) => return,
-            Some(Resolve) => BrokerTransportFailure,
-            Some(code) => code,
+        let kind = match error.rdkafka_error_code() {
+            None | Some(RDKafkaErrorCode::AllBrokersDown | RDKafkaErrorCode::Fatal) => return,
+            Some(RDKafkaErrorCode::Authentication) => Kind::Login,
+            Some(RDKafkaErrorCode::Resolve) => Kind::Connect,
+            // The library gives several causes the code of a transport failure.
+            _ if reason.contains("Connect to ") => Kind::Connect,
+            _ if reason.contains("SSL routines") || reason.contains("SSL handshake failed") => Kind::Tls,
+            _ => Kind::Other,
         };
         let mut state = self.state.lock();
-        if state.cause.as_ref().is_none_or(|(known, _)| *known != code) {
+        if state.cause.as_ref().is_none_or(|(known, _)| *known != kind && kind != Kind::Other) {
             // The rest is a duration and a count, which differ with each attempt.
             let text = reason.split(" (after ").next().unwrap_or(reason);
-            state.cause = Some((code, text.replace(char::is_control, " ")));
+            state.cause = Some((kind, text.replace(char::is_control, " ")));
         }
     }
 
@@ -127,7 +140,7 @@ impl Health {
                 }
                 Err(ProbeError::Unreachable(reason)) => {
                     // The library's next attempts fail too, and would replace this with a vaguer text.
-                    self.state.lock().cause = Some((RDKafkaErrorCode::BrokerTransportFailure, reason.clone()));
+                    self.state.lock().cause = Some((Kind::Connect, reason.clone()));
                     self.conclude(Err(reason));
                 }
                 Err(ProbeError::Refused(reason)) => self.conclude(Err(reason)),
