@@ -10,5 +10,6 @@ mod overlays;
 mod pod;
 mod revisions;
 mod running;
+mod services;
 mod sets;
 mod tools;

@@ -88,6 +88,8 @@ fn env(manifest: &Manifest, pod: &str) -> Vec<(String, String)> {
         let (name, key) = (text(&reference["name"]), text(&reference["key"]));
         match manifest.find(kind, name) {
             Some(object) => contents(object).remove(key).unwrap_or_else(|| panic!("no {key} in {kind} {name}")),
+            None if key == "uri" => "mongodb://user:word@mongodb.example/?w=majority&appName=broker".to_owned(),
+            None if key == "url" => "https://backend.example/in?a=1&token=2".to_owned(),
             None if kind == "Secret" => CLUSTER_SECRET.to_owned(),
             None => panic!("no {kind} {name}"),
         }
@@ -140,6 +142,13 @@ fn files(manifest: &Manifest, volume: &str, pki: &Pki) -> BTreeMap<String, Strin
         let (certificate, key) = pki.node(&node_names(manifest, name));
         let files = [("tls.crt", certificate), ("tls.key", key), ("ca.crt", read(pki.path().join("ca.pem")))];
         return files.into_iter().map(|(name, content)| (name.to_owned(), content)).collect();
+    }
+    if volume["name"] == "kafka-files" {
+        return [("ca.crt".to_owned(), read(pki.path().join("ca.pem")))].into();
+    }
+    if volume["name"] == "bridge-config" {
+        let example = "config/examples/bridge/extensions/hivemq-bridge-extension/conf/config.xml";
+        return [("config.xml".to_owned(), read(repository().join(example)))].into();
     }
     assert_eq!(volume["name"], "users", "who makes Secret {name}?");
     let credentials = "config/rbac/extensions/hivemq-file-rbac-extension/conf/credentials.xml";

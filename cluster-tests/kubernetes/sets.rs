@@ -36,6 +36,45 @@ networkPolicy:
     - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
 ";
 
+pub const SERVICES: &str = "
+kafka:
+  enabled: true
+  filesSecret: kafka-stores
+  egressPorts: [9096]
+  config: |
+    <kafka-configuration>
+      <kafka-clusters><kafka-cluster><id>main</id><bootstrap-servers>kafka.example:9096</bootstrap-servers>
+        <tls><enabled>true</enabled><truststore><path>/etc/troupemq/kafka/ca.crt</path></truststore></tls>
+        <authentication><plain><username>u</username><password>${KAFKA_PASSWORD}</password></plain></authentication>
+      </kafka-cluster></kafka-clusters>
+      <kafka-to-mqtt-mappings><kafka-to-mqtt-mapping><id>commands</id><cluster-id>main</cluster-id>
+        <kafka-topics><kafka-topic>commands</kafka-topic></kafka-topics>
+        <mqtt-topics><mqtt-topic>devices/${KAFKA_KEY}</mqtt-topic></mqtt-topics>
+      </kafka-to-mqtt-mapping></kafka-to-mqtt-mappings>
+    </kafka-configuration>
+extraEnv: [{name: KAFKA_PASSWORD, valueFrom: {secretKeyRef: {name: kafka-login, key: password}}}]
+bridge: {enabled: true, configSecret: our-bridge}
+mongodb:
+  enabled: true
+  existingSecret: our-mongodb
+  sinks: [{topic: 'a&b/#', database: iot, collection: readings}]
+  extraConfig: <id-strategy>auto</id-strategy>
+webhooks:
+  enabled: true
+  endpoints:
+    - {name: events, url: 'https://backend.example/in?a=1&b=2', topics: [$client-events/#], existingSecret: hook, signatureKey: key}
+    - {name: alarms, topics: [a, b], existingSecret: hook, urlKey: url, authorizationKey: header}
+sse: {enabled: true, allowedOrigins: ['https://app.example'], extraConfig: <payload-envelope>true</payload-envelope>}
+kubemq: {grpc: {enabled: true}, mqtt: {enabled: true}, extraConfig: <default-pattern>events</default-pattern>}
+authentication: {extraConfig: '<http><url>https://login.example:8443/mqtt</url></http>'}
+restApi: {enabled: true, allowedHosts: [mqtt.example]}
+networkPolicy:
+  apiFrom: [{ipBlock: {cidr: 192.0.2.0/24}}]
+  connectorsTo: [{ipBlock: {cidr: 198.51.100.0/24}}]
+  extraEgress: [{ports: [{port: 8443}]}]
+loadBalancer: {enabled: true}
+";
+
 pub const SETS: &[Set] = &[
     set("defaults", DEFAULTS),
     set("one node", ONE_NODE),
@@ -61,6 +100,16 @@ cluster: {tls: {enabled: true, secretName: node-tls, optional: true, hostnameVer
         )
     },
     set("monitoring", MONITORING),
+    set("services", SERVICES),
+    set(
+        "services with TLS",
+        "
+tls: {enabled: true, certManager: {enabled: true, issuerRef: {name: troupemq-ca}}}
+sse: {enabled: true, port: 18090}
+kubemq: {grpc: {enabled: true, port: 15000}, mqtt: {enabled: true, port: 18885}}
+restApi: {enabled: true, port: 18443, user: ops, existingSecret: our-api}
+",
+    ),
     set(
         "Secrets of one's own",
         "

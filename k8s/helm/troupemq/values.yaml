@@ -152,6 +152,9 @@ authentication:
     enabled: false
     # -- Certificate field used as the user name: COMMON_NAME or SUBJECT_ALTERNATIVE_NAME.
     userName: COMMON_NAME
+  # -- Further authenticators inside <authentication>, such as <jwt> or <http>; see
+  # docs/authentication.md.
+  extraConfig: ""
 
 addons:
   # -- Publishes expired messages on $expired/<topic>.
@@ -167,9 +170,110 @@ addons:
 # topicFilter: ...}.
 declaredSharedSubscriptions: []
 
+# The Kafka bridge; see docs/kafka.md.
+kafka:
+  # -- Runs the bridge. It needs `config` or `configSecret`.
+  enabled: false
+  # -- The XML of the extension's file. Write passwords as ${NAME}, with a variable from a Secret in
+  # extraEnv. A change restarts the pods.
+  config: ""
+  # -- An existing Secret with the file as config.xml, and any key stores that it names by relative
+  # paths. Changes take effect within about two minutes, without a restart.
+  configSecret: ""
+  # -- An existing Secret with key and trust stores, mounted at /etc/troupemq/kafka.
+  filesSecret: ""
+  # -- TCP ports that the NetworkPolicy opens for outgoing connections.
+  egressPorts: [9092, 9093]
+
+# Bridges to other MQTT brokers; see docs/bridge.md.
+bridge:
+  # -- Runs the bridge. It needs `config` or `configSecret`.
+  enabled: false
+  # -- The XML of the extension's file. Write passwords as ${NAME}, with a variable from a Secret in
+  # extraEnv. A change restarts the pods.
+  config: ""
+  # -- An existing Secret with the file as config.xml, and any key stores that it names by relative
+  # paths. Changes take effect within about two minutes, without a restart.
+  configSecret: ""
+  # -- An existing Secret with key and trust stores, mounted at /etc/troupemq/bridge.
+  filesSecret: ""
+  # -- TCP ports that the NetworkPolicy opens for outgoing connections.
+  egressPorts: [1883, 8883]
+
+# The MongoDB sink; see docs/mongodb.md.
+mongodb:
+  # -- Runs the sink. It needs `existingSecret` and `sinks`.
+  enabled: false
+  # -- An existing Secret with the connection string.
+  existingSecret: ""
+  # -- The key of the connection string in that Secret.
+  secretKey: uri
+  # -- Each as {topic: ..., database: ..., collection: ...}.
+  sinks: []
+  # -- Extra elements inside <mongodb>.
+  extraConfig: ""
+  # -- TCP ports that the NetworkPolicy opens for outgoing connections.
+  egressPorts: [27017]
+
+# See docs/webhook.md.
+webhooks:
+  # -- Runs the webhooks in `endpoints`.
+  enabled: false
+  # -- Each has `name`, `topics` and `url`, and optionally `extraConfig` for elements inside
+  # <webhook>. `urlKey` (instead of `url`), `signatureKey` and `authorizationKey` name keys of its
+  # `existingSecret` that hold the URL, the signing secret and an Authorization header.
+  endpoints: []
+  # -- TCP ports that the NetworkPolicy opens for outgoing connections.
+  egressPorts: [443]
+
+# Server-sent events; see docs/sse.md. Like the KubeMQ ports, the port is on the client Services,
+# has the users of MQTT, and uses TLS if tls.enabled is set.
+sse:
+  # -- Opens the port.
+  enabled: false
+  # -- Pod and Service port.
+  port: 8090
+  # -- Origins of the web pages that may open streams, such as https://app.example.com.
+  allowedOrigins: []
+  # -- Extra elements inside <sse>.
+  extraConfig: ""
+
+# See docs/kubemq.md.
+kubemq:
+  grpc:
+    # -- Opens the port for KubeMQ's SDKs.
+    enabled: false
+    # -- Pod and Service port.
+    port: 50000
+  mqtt:
+    # -- Adds an MQTT listener with KubeMQ's topic grammar.
+    enabled: false
+    # -- Pod and Service port.
+    port: 1884
+  # -- Extra elements inside <kubemq>.
+  extraConfig: ""
+
+# The REST API and the web console; see docs/rest-api.md. They have their own Service, <name>-api,
+# and use TLS if tls.enabled is set.
+restApi:
+  # -- Opens the port.
+  enabled: false
+  # -- Pod and Service port.
+  port: 8888
+  # -- Name of the user, who has the role operator.
+  user: admin
+  # -- An existing Secret with the user's password in the key `password`. If empty, one is generated
+  # and kept across upgrades. Pods read it when they start.
+  existingSecret: ""
+  # -- DNS names for the API in addition to those of its Service, such as that of an Ingress.
+  allowedHosts: []
+  # -- Extra elements inside <auth>, such as <tokens> with variables from extraEnv.
+  extraAuth: ""
+
 # -- Extra elements inside <hivemq> in config.xml; see docs/configuration.md. Do not repeat sections
 # that the chart writes: listeners, http, prometheus, health-api, cluster, security/authentication,
-# shutdown, persistence and mqtt-addons. ${NAME} expands to a variable from extraEnv.
+# shutdown, persistence, mqtt-addons, and those of the services enabled above. ${NAME} expands to a
+# variable from extraEnv.
 extraConfig: ""
 # -- Extra environment variables, in Kubernetes format.
 extraEnv: []
@@ -312,13 +416,19 @@ loadBalancer:
 networkPolicy:
   # -- Creates a NetworkPolicy. Only pods of this release can reach the cluster port.
   enabled: true
-  # -- NetworkPolicyPeers allowed on the MQTT ports. Empty allows all.
+  # -- NetworkPolicyPeers allowed on the MQTT, SSE and KubeMQ ports. Empty allows all.
   clientsFrom: []
   # -- NetworkPolicyPeers allowed on the HTTP, health and metrics ports, in addition to pods in the
   # same namespace.
   metricsFrom: []
-  # -- Limits outgoing traffic to peers and DNS.
+  # -- NetworkPolicyPeers allowed on the REST API's port, in addition to pods in the same namespace.
+  apiFrom: []
+  # -- Limits outgoing traffic to peers, DNS and the `egressPorts` of the enabled connectors.
   restrictEgress: true
+  # -- NetworkPolicyPeers that those `egressPorts` may lead to. Empty allows all.
+  connectorsTo: []
+  # -- More NetworkPolicyEgressRules, for example for an authentication service or a JWKS URL.
+  extraEgress: []
 
 monitoring:
   serviceMonitor:

@@ -75,6 +75,9 @@
             {{- include "troupemq.listenerTls" . | nindent 12 }}
         </tls-websocket-listener>
         {{- end }}
+        {{- if ((.Values.kubemq).mqtt).enabled }}
+        {{- include "troupemq.kubemqListener" . | nindent 8 }}
+        {{- end }}
     </listeners>
 
     <!-- Metrics and the status page. -->
@@ -119,6 +122,7 @@
                 <user-name>{{ .Values.authentication.clientCertificate.userName }}</user-name>
             </client-certificate>
             {{- end }}
+            {{- with .Values.authentication.extraConfig }}{{ . | trim | nindent 12 }}{{ end }}
         </authentication>
         {{- end }}
     </security>
@@ -175,6 +179,9 @@
             <enabled>{{ .Values.addons.clientEvents }}</enabled>
         </client-lifecycle-topic>
     </mqtt-addons>
+    {{- with include "troupemq.serviceConfig" . | trim }}
+    {{- . | nindent 4 }}
+    {{- end }}
     {{- with .Values.extraConfig }}
 
     {{- . | trim | nindent 4 }}

@@ -69,6 +69,11 @@ labels:
 
 {{/* Client ports as a YAML list of name and port. */}}
 {{- define "troupemq.clientPorts" -}}
+{{- include "troupemq.mqttPorts" . }}
+{{- include "troupemq.servicePorts" . }}
+{{- end -}}
+
+{{- define "troupemq.mqttPorts" -}}
 {{- if include "troupemq.hasPlain" . }}
 {{- if .Values.listeners.mqtt.enabled }}
 - name: mqtt
@@ -130,7 +135,8 @@ all
 
 {{/* Checks that the values schema cannot express. */}}
 {{- define "troupemq.check" -}}
-{{- if not (trim (include "troupemq.clientPorts" .)) -}}
+{{- include "troupemq.checkServices" . -}}
+{{- if not (trim (include "troupemq.mqttPorts" .)) -}}
 {{- fail "no client listener is enabled: set listeners.mqtt.enabled, listeners.websocket.enabled or tls.enabled" -}}
 {{- end -}}
 {{- if and .Values.tls.enabled (not .Values.tls.secretName) (not .Values.tls.certManager.enabled) -}}
@@ -174,6 +180,9 @@ all
 {{- if and .Values.authentication.anonymous .Values.authentication.clientCertificate.enabled -}}
 {{- fail "authentication.anonymous and authentication.clientCertificate.enabled are mutually exclusive: enable only one" -}}
 {{- end -}}
+{{- if and .Values.authentication.anonymous .Values.authentication.extraConfig -}}
+{{- fail "authentication.anonymous and authentication.extraConfig are mutually exclusive: set only one" -}}
+{{- end -}}
 {{- if and .Values.cluster.secret .Values.cluster.existingSecret -}}
 {{- fail "cluster.secret and cluster.existingSecret are mutually exclusive: set only one" -}}
 {{- end -}}
@@ -197,7 +206,8 @@ all
 {{- end -}}
 {{- end -}}
 {{- $ports := dict -}}
-{{- range concat (include "troupemq.clientPorts" . | fromYamlArray) (list (dict "name" "cluster.port" "port" .Values.cluster.port) (dict "name" "http.port" "port" .Values.http.port) (dict "name" "health.port" "port" .Values.health.port)) (ternary (list (dict "name" "prometheus.port" "port" .Values.prometheus.port)) list .Values.prometheus.enabled) -}}
+{{- $api := include "troupemq.apiPort" . -}}
+{{- range concat (include "troupemq.clientPorts" . | fromYamlArray) (list (dict "name" "cluster.port" "port" .Values.cluster.port) (dict "name" "http.port" "port" .Values.http.port) (dict "name" "health.port" "port" .Values.health.port)) (ternary (list (dict "name" "prometheus.port" "port" .Values.prometheus.port)) list .Values.prometheus.enabled) (ternary list (list (dict "name" "restApi.port" "port" $api)) (empty $api)) -}}
 {{- $port := .port | int | toString -}}
 {{- if hasKey $ports $port -}}
 {{- fail (printf "port %s is used by both %s and %s: change one of them" $port (get $ports $port) .name) -}}

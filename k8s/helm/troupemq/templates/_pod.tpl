@@ -60,6 +60,7 @@ securityContext:
   value: {{ $name }}-seed:{{ .Values.cluster.port }}
 - name: TROUPEMQ_DEMOTE_DEAD_VOTERS_AFTER
   value: {{ dig "demoteDeadVotersAfterSeconds" 15 .Values.cluster | int | quote }}
+{{- include "troupemq.serviceEnv" . }}
 {{- with .Values.extraEnv }}
 {{- toYaml . | nindent 0 }}
 {{- end }}
@@ -72,6 +73,12 @@ config.xml: |
 {{- if .Values.declaredSharedSubscriptions }}
 declared-shared-subscriptions.xml: |
   {{- include "troupemq.declared" . | nindent 2 }}
+{{- end }}
+{{- range $name, $values := include "troupemq.extensions" . | fromYaml }}
+{{- with .config }}
+{{ $name }}.xml: |
+  {{- . | trim | nindent 2 }}
+{{- end }}
 {{- end }}
 {{ end -}}
 
@@ -110,6 +117,7 @@ roll back to it. Empty if the files come near the limit of 256 KiB for annotatio
   mountPath: /etc/troupemq/cluster-tls
   readOnly: true
 {{- end }}
+{{- include "troupemq.serviceMounts" . }}
 {{- with .Values.extraVolumeMounts }}
 {{- toYaml . | nindent 0 }}
 {{- end }}
@@ -147,6 +155,7 @@ roll back to it. Empty if the files come near the limit of 256 KiB for annotatio
     secretName: {{ include "troupemq.clusterTlsSecret" . }}
     defaultMode: 0440
 {{- end }}
+{{- include "troupemq.serviceVolumes" . }}
 {{- with .Values.extraVolumes }}
 {{- toYaml . | nindent 0 }}
 {{- end }}

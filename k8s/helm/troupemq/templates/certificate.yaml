@@ -25,6 +25,12 @@ spec:
     - {{ $name }}.{{ $namespace }}
     - {{ $name }}.{{ $namespace }}.svc
     - {{ $name }}.{{ $namespace }}.svc.cluster.local
+    {{- if include "troupemq.apiPort" . }}
+    - {{ $name }}-api
+    - {{ $name }}-api.{{ $namespace }}
+    - {{ $name }}-api.{{ $namespace }}.svc
+    - {{ $name }}-api.{{ $namespace }}.svc.cluster.local
+    {{- end }}
     # Individual pods.
     - "*.{{ $name }}-peers"
     - "*.{{ $name }}-peers.{{ $namespace }}.svc"

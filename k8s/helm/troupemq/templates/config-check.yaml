@@ -16,6 +16,9 @@ recreate a deleted pod from the new revision, which would take out a second node
 {{- if and (include "troupemq.hasUsers" .) (not .Values.authentication.existingSecret) }}
 {{- $needed = append $needed (lookup "v1" "Secret" $namespace (include "troupemq.usersSecret" .)) }}
 {{- end }}
+{{- if and (include "troupemq.apiPort" .) (not .Values.restApi.existingSecret) }}
+{{- $needed = append $needed (lookup "v1" "Secret" $namespace (include "troupemq.apiSecret" .)) }}
+{{- end }}
 {{- if .Values.tls.certManager.enabled }}
 {{- $needed = append $needed (lookup "v1" "Secret" $namespace (include "troupemq.tlsSecret" .)) }}
 {{- end }}

@@ -51,6 +51,17 @@ spec:
         - port: metrics
           protocol: TCP
         {{- end }}
+    {{- if include "troupemq.apiPort" . }}
+    # The REST API, from this namespace and any listed peers.
+    - from:
+        - podSelector: {}
+        {{- with .Values.networkPolicy.apiFrom }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      ports:
+        - port: api
+          protocol: TCP
+    {{- end }}
   {{- if .Values.networkPolicy.restrictEgress }}
   egress:
     - to:
@@ -66,5 +77,20 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
+    {{- with include "troupemq.egressPorts" . | fromYamlArray }}
+    # Connectors.
+    - ports:
+        {{- range . }}
+        - port: {{ . }}
+          protocol: TCP
+        {{- end }}
+      {{- with $.Values.networkPolicy.connectorsTo }}
+      to:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
+    {{- with .Values.networkPolicy.extraEgress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   {{- end }}
 {{- end }}

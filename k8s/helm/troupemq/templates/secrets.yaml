@@ -78,3 +78,20 @@ stringData:
         </roles>
     </file-rbac>
 {{- end }}
+{{- if and (include "troupemq.apiPort" .) (not .Values.restApi.existingSecret) }}
+{{- $api := lookup "v1" "Secret" .Release.Namespace (include "troupemq.apiSecret" .) | default dict }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "troupemq.apiSecret" . }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "troupemq.labels" . | nindent 4 }}
+  annotations:
+    # Older pods still need it during a rollout that turns the API off.
+    helm.sh/resource-policy: keep
+type: Opaque
+data:
+  password: {{ dig "data" "password" "" $api | default (randAlphaNum 32 | b64enc) }}
+{{- end }}

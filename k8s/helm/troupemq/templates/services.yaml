@@ -76,6 +76,9 @@ spec:
       port: {{ .port }}
       targetPort: {{ .name }}
       protocol: TCP
+      {{- if and (eq .name "kubemq-grpc") (not $.Values.tls.enabled) }}
+      appProtocol: grpc
+      {{- end }}
     {{- end }}
 {{- if .Values.loadBalancer.enabled }}
 ---
@@ -110,5 +113,30 @@ spec:
       port: {{ .port }}
       targetPort: {{ .name }}
       protocol: TCP
+      {{- if and (eq .name "kubemq-grpc") (not $.Values.tls.enabled) }}
+      appProtocol: grpc
+      {{- end }}
     {{- end }}
+{{- end }}
+{{- with include "troupemq.apiPort" . }}
+---
+# The REST API and the web console. It is separate, so that exposing MQTT does not expose it.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-api
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "troupemq.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: api
+spec:
+  type: ClusterIP
+  sessionAffinity: ClientIP
+  selector:
+    {{- include "troupemq.selector" $ | nindent 4 }}
+  ports:
+    - name: api
+      port: {{ . }}
+      targetPort: api
+      protocol: TCP
 {{- end }}

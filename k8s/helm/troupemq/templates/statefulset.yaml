@@ -80,6 +80,11 @@ spec:
               containerPort: {{ .port }}
               protocol: TCP
             {{- end }}
+            {{- with include "troupemq.apiPort" . }}
+            - name: api
+              containerPort: {{ . }}
+              protocol: TCP
+            {{- end }}
             - name: cluster
               containerPort: {{ .Values.cluster.port }}
               protocol: TCP

@@ -1,0 +1,273 @@
+{{/*
+The optional services: connectors, SSE, KubeMQ and the REST API. `--reuse-values` omits the values that an older chart
+lacked, so each is read with a default.
+*/}}
+
+{{/* The ports that clients use beside the MQTT listeners, as a YAML list of name and port. */}}
+{{- define "troupemq.servicePorts" -}}
+{{- if (.Values.sse).enabled }}
+- name: sse
+  port: {{ .Values.sse.port | default 8090 }}
+{{- end }}
+{{- if ((.Values.kubemq).mqtt).enabled }}
+- name: kubemq-mqtt
+  port: {{ .Values.kubemq.mqtt.port | default 1884 }}
+{{- end }}
+{{- if ((.Values.kubemq).grpc).enabled }}
+- name: kubemq-grpc
+  port: {{ .Values.kubemq.grpc.port | default 50000 }}
+{{- end }}
+{{- end -}}
+
+{{/* The REST API's port, or nothing if it is off. */}}
+{{- define "troupemq.apiPort" -}}
+{{- if (.Values.restApi).enabled }}{{ .Values.restApi.port | default 8888 }}{{ end -}}
+{{- end -}}
+
+{{- define "troupemq.apiSecret" -}}
+{{- default (printf "%s-api" (include "troupemq.fullname" .)) (.Values.restApi).existingSecret -}}
+{{- end -}}
+
+{{/* The enabled bridges, as a YAML map from `kafka` or `bridge` to its values. */}}
+{{- define "troupemq.extensions" -}}
+{{- $enabled := dict -}}
+{{- range $name, $values := pick .Values "kafka" "bridge" -}}
+{{- if ($values).enabled }}{{ $_ := set $enabled $name $values }}{{ end -}}
+{{- end -}}
+{{- toYaml $enabled -}}
+{{- end -}}
+
+{{/* The TCP ports that the enabled connectors connect to, as a YAML list. */}}
+{{- define "troupemq.egressPorts" -}}
+{{- $ports := list -}}
+{{- range $name, $default := dict "kafka" (list 9092 9093) "bridge" (list 1883 8883) "mongodb" (list 27017) "webhooks" (list 443) -}}
+{{- $values := get $.Values $name | default dict -}}
+{{- if $values.enabled -}}
+{{- range dig "egressPorts" $default $values }}{{ $ports = append $ports (int .) }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml (uniq $ports) -}}
+{{- end -}}
+
+{{/* A variable from a Secret, as XML text. Variables are inserted verbatim, and a URI may contain `&`. */}}
+{{- define "troupemq.secretText" -}}
+<![CDATA[{{ printf "${%s}" . }}]]>
+{{- end -}}
+
+{{- define "troupemq.secretVariable" }}
+- name: {{ index . 0 }}
+  valueFrom:
+    secretKeyRef:
+      name: {{ index . 1 }}
+      key: {{ index . 2 | quote }}
+{{- end -}}
+
+{{- define "troupemq.serviceEnv" -}}
+{{- if (.Values.mongodb).enabled }}
+{{- include "troupemq.secretVariable" (list "MONGODB_URI" .Values.mongodb.existingSecret (.Values.mongodb.secretKey | default "uri")) }}
+{{- end }}
+{{- if (.Values.webhooks).enabled }}
+{{- range $index, $webhook := .Values.webhooks.endpoints }}
+{{- range $kind, $key := dict "URL" .urlKey "SIGNATURE" .signatureKey "AUTHORIZATION" .authorizationKey }}
+{{- if $key }}
+{{- include "troupemq.secretVariable" (list (printf "WEBHOOK_%d_%s" $index $kind) $webhook.existingSecret $key) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if include "troupemq.apiPort" . }}
+{{- include "troupemq.secretVariable" (list "REST_API_PASSWORD" (include "troupemq.apiSecret" .) "password") }}
+{{- end }}
+{{- end -}}
+
+{{- define "troupemq.serviceMounts" -}}
+{{- range $name, $values := include "troupemq.extensions" . | fromYaml }}
+- name: {{ $name }}-config
+  mountPath: /etc/troupemq/extensions/hivemq-{{ $name }}-extension/conf
+  readOnly: true
+{{- if .filesSecret }}
+- name: {{ $name }}-files
+  mountPath: /etc/troupemq/{{ $name }}
+  readOnly: true
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{- define "troupemq.serviceVolumes" -}}
+{{- range $name, $values := include "troupemq.extensions" . | fromYaml }}
+- name: {{ $name }}-config
+  {{- if .configSecret }}
+  secret:
+    secretName: {{ .configSecret }}
+    defaultMode: 0440
+  {{- else if include "troupemq.configAnnotations" $ }}
+  downwardAPI:
+    items:
+      - path: config.xml
+        fieldRef:
+          fieldPath: metadata.annotations['config/{{ $name }}.xml']
+  {{- else }}
+  configMap:
+    name: {{ include "troupemq.fullname" $ }}-config
+    items:
+      - key: {{ $name }}.xml
+        path: config.xml
+  {{- end }}
+{{- with .filesSecret }}
+- name: {{ $name }}-files
+  secret:
+    secretName: {{ . }}
+    defaultMode: 0440
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The port and address of a listener for clients, with TLS if the MQTT listeners have it. Takes the root and the port's name. */}}
+{{- define "troupemq.serviceListener" -}}
+{{- $root := index . 0 -}}
+{{- range include "troupemq.servicePorts" $root | fromYamlArray -}}
+{{- if eq .name (index $ 1) -}}
+<port>{{ .port }}</port>
+<bind-address>{{ $root.Values.bindAddress }}</bind-address>
+{{- end -}}
+{{- end -}}
+{{- if $root.Values.tls.enabled }}
+{{ include "troupemq.listenerTls" $root }}
+{{- end -}}
+{{- end -}}
+
+{{- define "troupemq.kubemqListener" -}}
+{{- $element := ternary "tls-tcp-listener" "tcp-listener" .Values.tls.enabled -}}
+<{{ $element }}>
+    {{- include "troupemq.serviceListener" (list . "kubemq-mqtt") | nindent 4 }}
+    {{- include "troupemq.connectRate" . | nindent 4 }}
+    <topic-grammar>kubemq</topic-grammar>
+</{{ $element }}>
+{{- end -}}
+
+{{/* The sections of config.xml for the enabled services. */}}
+{{- define "troupemq.serviceConfig" -}}
+{{- if (.Values.sse).enabled }}
+<sse>
+    {{- include "troupemq.serviceListener" (list . "sse") | nindent 4 }}
+    {{- with .Values.sse.allowedOrigins }}
+    <cors>
+        {{- range . }}
+        <allowed-origin>{{ . | html }}</allowed-origin>
+        {{- end }}
+    </cors>
+    {{- end }}
+    {{- with .Values.sse.extraConfig }}{{ . | trim | nindent 4 }}{{ end }}
+</sse>
+{{- end }}
+{{- if or ((.Values.kubemq).grpc).enabled (.Values.kubemq).extraConfig }}
+<kubemq>
+    {{- if (.Values.kubemq.grpc).enabled }}
+    <grpc>
+        {{- include "troupemq.serviceListener" (list . "kubemq-grpc") | nindent 8 }}
+    </grpc>
+    {{- end }}
+    {{- with .Values.kubemq.extraConfig }}{{ . | trim | nindent 4 }}{{ end }}
+</kubemq>
+{{- end }}
+{{- if (.Values.mongodb).enabled }}
+<mongodb>
+    <uri>{{ include "troupemq.secretText" "MONGODB_URI" }}</uri>
+    {{- range .Values.mongodb.sinks }}
+    <mongo-sink>
+        <topic>{{ .topic | html }}</topic>
+        <database>{{ .database | html }}</database>
+        <collection>{{ .collection | html }}</collection>
+    </mongo-sink>
+    {{- end }}
+    {{- with .Values.mongodb.extraConfig }}{{ . | trim | nindent 4 }}{{ end }}
+</mongodb>
+{{- end }}
+{{- if (.Values.webhooks).enabled }}
+<webhooks>
+    {{- range $index, $_ := .Values.webhooks.endpoints }}
+    <webhook>
+        <name>{{ .name }}</name>
+        <url>{{ if .urlKey }}{{ include "troupemq.secretText" (printf "WEBHOOK_%d_URL" $index) }}{{ else }}{{ .url | html }}{{ end }}</url>
+        {{- range .topics }}
+        <topic>{{ . | html }}</topic>
+        {{- end }}
+        {{- if .signatureKey }}
+        <secret>{{ include "troupemq.secretText" (printf "WEBHOOK_%d_SIGNATURE" $index) }}</secret>
+        {{- end }}
+        {{- if .authorizationKey }}
+        <header>
+            <name>Authorization</name>
+            <value>{{ include "troupemq.secretText" (printf "WEBHOOK_%d_AUTHORIZATION" $index) }}</value>
+        </header>
+        {{- end }}
+        {{- with .extraConfig }}{{ . | trim | nindent 8 }}{{ end }}
+    </webhook>
+    {{- end }}
+</webhooks>
+{{- end }}
+{{- if include "troupemq.apiPort" . }}
+{{- $service := printf "%s-api" (include "troupemq.fullname" .) }}
+{{- $scheme := ternary "https" "http" .Values.tls.enabled }}
+<rest-api>
+    <enabled>true</enabled>
+    <listeners>
+        <{{ $scheme }}>
+            <port>{{ include "troupemq.apiPort" . }}</port>
+            <bind-address>{{ .Values.bindAddress }}</bind-address>
+            {{- if .Values.tls.enabled }}
+            <tls>
+                <keystore>
+                    <path>/etc/troupemq/tls/tls.crt</path>
+                    <private-key-path>/etc/troupemq/tls/tls.key</private-key-path>
+                </keystore>
+            </tls>
+            {{- end }}
+        </{{ $scheme }}>
+    </listeners>
+    <auth>
+        <users>
+            <user>
+                <name>{{ .Values.restApi.user | default "admin" }}</name>
+                <password>{{ include "troupemq.secretText" "REST_API_PASSWORD" }}</password>
+                <role>operator</role>
+            </user>
+        </users>
+        {{- with .Values.restApi.extraAuth }}{{ . | trim | nindent 8 }}{{ end }}
+    </auth>
+    <allowed-hosts>
+        {{- $namespaced := printf "%s.%s" $service .Release.Namespace }}
+        {{- range concat (list $service $namespaced (printf "%s.svc" $namespaced) (printf "%s.svc.cluster.local" $namespaced)) (.Values.restApi.allowedHosts | default list) }}
+        <host>{{ . }}</host>
+        {{- end }}
+    </allowed-hosts>
+</rest-api>
+{{- end }}
+{{- end -}}
+
+{{/* Checks that the values schema cannot express. */}}
+{{- define "troupemq.checkServices" -}}
+{{- range $name, $_ := include "troupemq.extensions" . | fromYaml -}}
+{{- if eq (empty .config) (empty .configSecret) -}}
+{{- fail (printf "%s.enabled needs the extension's file: set exactly one of %s.config and %s.configSecret" $name $name $name) -}}
+{{- end -}}
+{{- if regexMatch "password>[^<]*[^}<\\s][\\s]*</[a-z-]*password>" (.config | default "") -}}
+{{- fail (printf "%s.config contains a password, which anyone who can read the pods would see: write ${NAME} and add that variable from a Secret to extraEnv, or use %s.configSecret" $name $name) -}}
+{{- end -}}
+{{- end -}}
+{{- if and (.Values.mongodb).enabled (not (and .Values.mongodb.existingSecret .Values.mongodb.sinks)) -}}
+{{- fail "mongodb.enabled needs mongodb.existingSecret, a Secret with the connection string, and at least one entry in mongodb.sinks" -}}
+{{- end -}}
+{{- if (.Values.webhooks).enabled -}}
+{{- range .Values.webhooks.endpoints -}}
+{{- if eq (empty .url) (empty .urlKey) -}}
+{{- fail (printf "the webhook %s needs exactly one of url and urlKey" .name) -}}
+{{- end -}}
+{{- if and (or .urlKey .signatureKey .authorizationKey) (not .existingSecret) -}}
+{{- fail (printf "the webhook %s names the key of a Secret: set its existingSecret" .name) -}}
+{{- end -}}
+{{- else -}}
+{{- fail "webhooks.enabled needs at least one entry in webhooks.endpoints" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
