@@ -37,8 +37,9 @@ use crate::addon::supervisor::{AddonRenderer, Supervisor};
 use crate::addon::{AddonSettings, supervisor::SupervisorMailbox};
 use crate::admin::AdminHandle;
 use crate::cluster::{Cluster, ClusterError, Hooks};
-use crate::config::settings::{PersistenceMode, SHARDS};
+use crate::config::settings::{HttpListenerKind, PersistenceMode, SHARDS};
 use crate::config::{Config, Settings};
+use crate::edge::rest::ApiServer;
 use crate::edge::{HttpError, HttpHandle};
 use crate::internal_client::InternalClient;
 use crate::listener::open_files::{FileBudget, TooFewFiles};
@@ -101,6 +102,7 @@ pub struct Broker {
     arbiters: Vec<Arbiter>,
     listeners: Vec<Bound>,
     http: Vec<HttpHandle>,
+    api: Option<ApiServer>,
     health: Arc<health::NodeHealth>,
     shutdown: settings::Shutdown,
     /// `None` if the socket could not be opened.
@@ -202,6 +204,7 @@ impl Broker {
             arbiters,
             listeners: Vec::new(),
             http: Vec::new(),
+            api: None,
             health: Arc::clone(&health),
             shutdown: settings::shutdown(&settings.shutdown),
             admin: None,
@@ -221,11 +224,11 @@ impl Broker {
                 services::Parts { admin: Arc::clone(&admin), health: Arc::clone(&health), sampler: Arc::clone(&sampler), files };
             let failed = |StartError(text)| BrokerError::Runtime(std::io::Error::other(ServiceFailure(text)));
             authentication.remotes.start(&context).map_err(failed)?;
-            services::start(&context, &parts).await.map_err(failed)?;
+            broker.api = services::start(&context, &parts).await.map_err(failed)?;
             broker.services = Some(context);
         }
         broker.orphans = Some(actix_rt::spawn(client.finish_start()));
-        for http in &settings.http {
+        for http in settings.http.iter().filter(|http| config.is_none() || http.kind != HttpListenerKind::RestApi) {
             let address = SocketAddr::new(http.bind_address, http.port);
             let (element, surface) = settings::surface(http);
             let (metrics, health) = (Arc::clone(&metrics), Arc::clone(&health));

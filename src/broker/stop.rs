@@ -123,6 +123,9 @@ impl Broker {
         for http in &self.http {
             http.stop().await;
         }
+        if let Some(api) = &self.api {
+            api.stop().await;
+        }
         self.declared.abort();
         self.overload.abort();
         self.credentials.iter().chain(&self.keys).chain(&self.orphans).for_each(actix_rt::task::JoinHandle::abort);

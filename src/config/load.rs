@@ -127,6 +127,7 @@ impl Schema {
                 None => custom.push(Box::new(ResourceSettings { reject_when_full: true, ..ResourceSettings::default() })),
             }
         }
+        custom.push(Box::new(sections::rest_api::read(&root, &mut summary)));
         sections::exposure::check(&root, &settings.security);
         let added_authenticators = sections::authentication::added(&root);
         let extensions = self.extensions().iter().map(|extension| extension.load_into(&report, env, &home)).collect();

@@ -19,6 +19,7 @@ pub use crate::sections::listeners::{ConnectOverload, ListenerKind, ListenerSett
 pub use crate::sections::mqtt::{MqttSettings, RefuseConnections, ServerReference};
 pub use crate::sections::node_tls::NodeTlsSettings;
 pub use crate::sections::persistence::PersistenceMode;
+pub use crate::sections::rest_api::{ApiAccess, ApiRole, ApiToken, ApiUser, HttpsListenerSettings, RestApiSettings};
 pub use crate::sections::restrictions::{PreventedRule, PreventedSettings, RestrictionSettings};
 pub use crate::sections::security::SecuritySettings;
 pub use crate::sections::shutdown::ShutdownSettings;

@@ -18,6 +18,7 @@ pub mod caller;
 pub mod consumer;
 pub mod internal_client;
 pub mod listener;
+pub mod reload;
 pub mod service;
 pub mod settings;
 pub mod sys_topics;

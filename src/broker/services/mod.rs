@@ -15,6 +15,7 @@ use std::sync::Arc;
 use super::admin::NodeAdmin;
 use super::health::NodeHealth;
 use super::sample::Sampler;
+use crate::edge::rest::ApiServer;
 use crate::listener::open_files::FileBudget;
 use crate::service::{ServiceContext, StartError};
 
@@ -26,8 +27,9 @@ pub(super) struct Parts {
     pub(super) files: FileBudget,
 }
 
-/// Runs on the main thread, inside the actix `System`.
-pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<(), StartError> {
+/// Runs on the main thread, inside the actix `System`. The API's server also answers health probes,
+/// so the broker stops it last.
+pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Option<ApiServer>, StartError> {
     kafka::start(context)?;
     mongodb::start(context)?;
     bridge::start(context)?;

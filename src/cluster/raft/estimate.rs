@@ -36,6 +36,7 @@ pub fn command_bytes(command: &Command) -> usize {
             Command::Restore(restore) => restore.size_bytes(),
             Command::Retain { message } => message.size_bytes(),
             Command::Acknowledge { client, steps, .. } => client.len() + steps.len() * 16,
+            Command::Discard { client, seqs } => client.len() + seqs.len() * 9,
             Command::AcknowledgeShared { group, steps } => group_bytes(group) + steps.len() * 16,
             Command::AssignShared { group, assignments } | Command::AssignSharedFrom { group, assignments } => {
                 group_bytes(group) + assignments.iter().map(|assigned| FIXED + assigned.client.len()).sum::<usize>()

@@ -59,7 +59,7 @@ pub(super) const LOG_FOLDER: Variable = sets("HIVEMQ_LOG_FOLDER", "event-log/fol
 pub(super) const REST_API_ENABLED: Variable = sets(
     "HIVEMQ_REST_API_ENABLED",
     "rest-api",
-    "`true` opens the REST API port on all interfaces, with a warning. It serves metrics and health only.",
+    "`true` opens the REST API port on all interfaces, with a warning. Other machines get only metrics and health.",
 );
 pub(super) const CLUSTER_SECRET: Variable = sets("TROUPEMQ_CLUSTER_SECRET", "cluster/secret", "The cluster secret.");
 pub(super) const EXPECTED_NODES: Variable = sets(
@@ -87,7 +87,7 @@ pub(super) const SEED_SERVICE: Variable = sets(
      [operations.md](operations.md#stale-dns-answers).",
 );
 
-const NO_CONTROL_CENTER: &str = "has no effect: there is no control center in this version, and the status page has no login";
+const NO_CONTROL_CENTER: &str = "has no effect: the users of the web console are in <rest-api><auth>";
 
 pub(crate) const VARIABLES: &[Variable] = &[
     HOSTNAME,

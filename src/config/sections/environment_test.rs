@@ -138,7 +138,7 @@ fn the_rest_api_has_the_port_of_the_image_unless_the_file_speaks_of_it() {
     };
     let (http, reported) = listeners("", "true");
     assert_eq!(http, [(HttpListenerKind::RestApi, "0.0.0.0".to_owned(), 8888)]);
-    assert!(reported.len() == 1 && reported[0].contains("port 8888 serves metrics and health only"), "{reported:?}");
+    assert!(reported.len() == 1 && reported[0].contains("port 8888 serves only metrics and health"), "{reported:?}");
     assert_eq!(listeners("", "false"), (Vec::new(), Vec::new()));
     assert!(listeners("<rest-api><enabled>false</enabled></rest-api>", "true").0.is_empty());
     let twice = load(&file("<http><port>8888</port></http>"), &[("HIVEMQ_REST_API_ENABLED", "true")]).unwrap_err();

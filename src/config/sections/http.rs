@@ -1,7 +1,7 @@
 //! The HTTP listeners: `<http>`, `<prometheus>`, `<rest-api>`, `<health-api>` and `<control-center>`.
 //!
-//! `<prometheus>` holds what HiveMQ's Prometheus extension reads from its own file. No HTTP listener
-//! authenticates callers, so all of them bind to loopback by default.
+//! `<prometheus>` holds what HiveMQ's Prometheus extension reads from its own file. Metrics and health
+//! need no login, so all listeners bind to loopback by default.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -39,7 +39,8 @@ pub enum HttpListenerKind {
 const METRIC_PATH: &str = "/metrics";
 const REST_API_PORT: u16 = 8888;
 
-const NO_HTTPS: &str = "not supported yet: TLS is available for MQTT clients and between nodes only; remove the element, or terminate TLS in a proxy";
+const NO_HTTPS: &str =
+    "not supported: the web console is served by <rest-api>, which has HTTPS listeners; move the element there, or remove it";
 
 pub(super) fn section() -> Section {
     let prometheus = [
@@ -50,21 +51,13 @@ pub(super) fn section() -> Section {
             .default(METRIC_PATH),
     ];
     let rest_api = [
-        Rule::group("rest-api", "HiveMQ's REST API.")
-            .notice(Level::Warning, "the REST API is not part of this version; its listeners serve metrics and health only")
-            .when("rest-api/enabled"),
+        Rule::group("rest-api", "The REST API and the web console. The next chapter has HTTPS and access control."),
         Rule::flag("rest-api/enabled", false, "Opens the REST API's listeners."),
-        Rule::group("rest-api/auth", "Access control for the REST API.")
-            .notice(Level::Warning, NO_EFFECT)
-            .when("rest-api/enabled")
-            .unless("false"),
-        Rule::flag("rest-api/auth/enabled", false, ""),
-        https("rest-api").when("rest-api/enabled"),
     ];
     let health_api = [Rule::flag("health-api/enabled", false, "Opens listeners that serve HiveMQ's health paths only.")];
     let control_center = [
         Rule::group("control-center", "HiveMQ's control center.")
-            .notice(Level::Warning, "there is no control center in this version; its listeners serve metrics and health only")
+            .notice(Level::Warning, "its listeners serve metrics and health only; enable <rest-api> for the web console")
             .when("control-center/enabled"),
         Rule::flag("control-center/enabled", true, "Opens the control center's listeners."),
         Rule::any("control-center/users", "The control center's users.")
@@ -72,7 +65,7 @@ pub(super) fn section() -> Section {
             .when("control-center/enabled"),
         https("control-center").when("control-center/enabled"),
     ];
-    let intro = "HTTP listeners serve metrics, health and the status page. They do not authenticate callers, so they bind to loopback unless \
+    let intro = "HTTP listeners serve metrics, health and the status page. These need no login, so listeners bind to loopback unless \
                  `bind-address` says otherwise. Without a listener, HTTP is off.";
     Section::new("", "HTTP", intro)
         .rules([port("http", 8080), bind_address("http"), name("http")])
@@ -161,7 +154,7 @@ fn rest_api_from_environment(view: &View<'_>) -> Option<HttpListenerSettings> {
         return None;
     }
     let (bind_address, port) = (Ipv4Addr::UNSPECIFIED.into(), REST_API_PORT);
-    let message = format!("the REST API is not part of this version; port {port} serves metrics and health only");
+    let message = format!("port {port} serves only metrics and health to other machines; add <rest-api> with users or tokens");
     variable.report(view, Level::Warning, &message);
     view.listens_on(bind_address, port);
     let (name, metric_path) = (format!("http-listener-{port}"), METRIC_PATH.to_owned());

@@ -40,13 +40,29 @@ pub enum TopicGrammar {
 const GRAMMARS: &[(&str, TopicGrammar); 2] = &[("mqtt", TopicGrammar::Mqtt), ("kubemq", TopicGrammar::Kubemq)];
 
 /// An IP address, or a range of them such as `10.0.0.0/8`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Network {
     address: IpAddr,
     prefix_len: u32,
 }
 
 impl Network {
+    /// The range of `prefix_len` bits that contains `address`.
+    pub fn around(address: IpAddr, prefix_len: u32) -> Self {
+        let address = address.to_canonical();
+        let prefix_len = prefix_len.min(bits(address));
+        let host_bits = bits(address) - prefix_len;
+        let address = match address {
+            IpAddr::V4(ip) => IpAddr::V4((ip.to_bits() & u32::MAX.checked_shl(host_bits).unwrap_or(0)).into()),
+            IpAddr::V6(ip) => IpAddr::V6((ip.to_bits() & u128::MAX.checked_shl(host_bits).unwrap_or(0)).into()),
+        };
+        Self { address, prefix_len }
+    }
+
+    pub fn prefix_len(&self) -> u32 {
+        self.prefix_len
+    }
+
     /// An IPv4-mapped IPv6 address counts as its IPv4 address.
     pub fn contains(&self, address: IpAddr) -> bool {
         let common = match (self.address, address.to_canonical()) {
@@ -64,10 +80,21 @@ impl FromStr for Network {
     fn from_str(text: &str) -> Result<Self, ()> {
         let (address, prefix_len) = text.split_once('/').map_or((text, None), |(address, len)| (address, Some(len)));
         let address = address.parse::<IpAddr>().map_err(drop)?.to_canonical();
-        let bits = if address.is_ipv4() { 32 } else { 128 };
+        let bits = bits(address);
         let prefix_len = prefix_len.map_or(Ok(bits), str::parse).map_err(drop)?;
-        if prefix_len <= bits { Ok(Self { address, prefix_len }) } else { Err(()) }
+        if prefix_len <= bits { Ok(Self::around(address, prefix_len)) } else { Err(()) }
     }
+}
+
+impl std::fmt::Display for Network {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { address, prefix_len } = *self;
+        if prefix_len == bits(address) { write!(f, "{address}") } else { write!(f, "{address}/{prefix_len}") }
+    }
+}
+
+fn bits(address: IpAddr) -> u32 {
+    if address.is_ipv4() { 32 } else { 128 }
 }
 
 pub(super) fn rules() -> [Rule; 4] {

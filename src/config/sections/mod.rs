@@ -19,6 +19,7 @@ pub(crate) mod mqtt;
 pub(crate) mod node_tls;
 pub(crate) mod persistence;
 pub(crate) mod resources;
+pub(crate) mod rest_api;
 pub(crate) mod restrictions;
 pub(crate) mod security;
 pub(crate) mod shutdown;
@@ -41,6 +42,7 @@ pub(crate) fn all() -> Vec<Section> {
         listeners::section(),
         tls::section(),
         http::section(),
+        rest_api::section(),
         mqtt::section(),
         authentication::section(),
         jwt::section(),

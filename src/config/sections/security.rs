@@ -38,8 +38,8 @@ pub(super) fn section() -> Section {
         .prints(|s| s.security.allow_request_problem_information),
         Rule::group("control-center-audit-log", "HiveMQ's audit log for the control center.").notice(Level::Warning, NO_EFFECT),
         Rule::flag("control-center-audit-log/enabled", true, ""),
-        Rule::group("rest-api-audit-log", "HiveMQ's audit log for the REST API.").notice(Level::Warning, NO_EFFECT),
-        Rule::flag("rest-api-audit-log/enabled", true, ""),
+        Rule::group("rest-api-audit-log", "The audit log of the REST API and the web console."),
+        Rule::flag("rest-api-audit-log/enabled", true, "Writes changes, downloads and logins to `audit.log`, beside `event.log`."),
     ];
     Section::new("security", "Security", "Checks on what clients send, and limits on what they are sent.")
         .rules(rules.map(Rule::hivemq))

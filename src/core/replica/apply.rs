@@ -185,6 +185,7 @@ impl State {
             Command::SetLimits(limits) => self.set_limits(*limits),
             Command::RemoveSession { client, reason_code, will } => self.kick(scope, client, *reason_code, *will, true),
             Command::Kick { client, reason_code, will } => self.kick(scope, client, *reason_code, *will, false),
+            Command::Discard { client, seqs } => self.discard(scope, client, seqs),
             Command::Declare(declare) => self.declare(scope, declare),
             Command::Part(part) => self.take_part(scope, part),
             Command::Whole { command, cut } => return self.apply_whole(scope, command, cut),

@@ -154,6 +154,9 @@ pub enum Command {
     Channel(Box<ChannelCommand>),
     /// Adds parts of a backup. Outcome: `Done`.
     Restore(Box<Restore>),
+    /// Removes entries from a session's queue without reporting them, except those that may be in
+    /// flight. Outcome: `Done`.
+    Discard { client: ByteString, seqs: Vec<u64> },
 }
 
 /// The content of `Command::Declare`.
@@ -186,6 +189,8 @@ impl Command {
     pub const CLOCK_SKEW_SINCE: u16 = 5;
     /// The cluster version that introduced `SetLimits` and `ExpireUnheard`.
     pub const BYTE_LIMITS_SINCE: u16 = 5;
+    /// The cluster version that introduced `Discard`.
+    pub const DISCARD_SINCE: u16 = 6;
 
     /// The cluster version that this command requires. Every member decodes it, so it must not be
     /// proposed earlier.
@@ -203,6 +208,7 @@ impl Command {
             Self::Connect(connect) => connect.take_over.since(),
             Self::LendShared { .. } => Self::LEND_SHARED_SINCE,
             Self::ClockSkew { .. } => Self::CLOCK_SKEW_SINCE,
+            Self::Discard { .. } => Self::DISCARD_SINCE,
             Self::SetLimits(_) | Self::ExpireUnheard { .. } => Self::BYTE_LIMITS_SINCE,
             Self::Unheard(command) => Self::UNHEARD_SINCE.max(command.since()),
             Self::Disconnect { .. }
@@ -293,6 +299,7 @@ impl Command {
             | Self::AssignShared { .. }
             | Self::AssignSharedFrom { .. }
             | Self::LendShared { .. }
+            | Self::Discard { .. }
             | Self::RemoveGroup { .. }
             | Self::Take(_)
             | Self::TrimOutbox { .. }

@@ -159,6 +159,7 @@ pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
         | Command::Expire { .. }
         | Command::RemoveSession { .. }
         | Command::Kick { .. }
+        | Command::Discard { .. }
         | Command::Part(_)
         | Command::Declare(_)
         | Command::Unheard(_)

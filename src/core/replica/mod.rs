@@ -14,6 +14,7 @@ pub mod command;
 mod connect;
 pub mod consumer;
 mod digest;
+mod discard;
 mod ending;
 mod enqueue;
 pub mod event;

@@ -4,7 +4,12 @@
 //! applying a command. Clients choose the names, so the hash is randomly seeded, and the table's
 //! order must never affect a result. The id is stored only in the session.
 
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::OnceLock;
+
 use ahash::RandomState;
+use bytestring::ByteString;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
@@ -16,6 +21,8 @@ use super::session::Session;
 pub(super) struct Sessions {
     hasher: RandomState,
     by_client: HashTable<Box<Session>>,
+    /// The ids in order, for paging. It costs nothing until it is first used.
+    ordered: OnceLock<BTreeSet<ByteString>>,
 }
 
 impl PartialEq for Sessions {
@@ -47,6 +54,9 @@ impl Sessions {
         match place {
             Entry::Occupied(mut known) => **known.get_mut() = session,
             Entry::Vacant(place) => {
+                if let Some(ordered) = self.ordered.get_mut() {
+                    ordered.insert(session.client.clone());
+                }
                 place.insert(Box::new(session));
             }
         }
@@ -55,11 +65,21 @@ impl Sessions {
     pub(super) fn remove(&mut self, client: &str) -> Option<Box<Session>> {
         let hash = self.hasher.hash_one(client);
         let known = self.by_client.find_entry(hash, |session| session.client == client).ok()?;
+        if let Some(ordered) = self.ordered.get_mut() {
+            ordered.remove(client);
+        }
         Some(known.remove().0)
     }
 
     pub(super) fn len(&self) -> usize {
         self.by_client.len()
+    }
+
+    /// The sessions whose client ids follow `after`, in order.
+    pub(super) fn after<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a Session> + use<'a> {
+        let ordered = self.ordered.get_or_init(|| self.unordered().map(|session| session.client.clone()).collect());
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        ordered.range::<str, _>((start, Bound::Unbounded)).filter_map(|client| self.get(client))
     }
 
     /// All sessions in client id order.

@@ -163,6 +163,12 @@ impl State {
         Box::new(self.sessions.in_order().into_iter())
     }
 
+    /// The sessions whose client ids follow `after`, in order. The first call builds an index, and
+    /// later ones cost one search.
+    pub fn sessions_after<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a Session> + use<'a> {
+        self.sessions.after(after)
+    }
+
     /// All sessions in arbitrary order, for counting.
     pub fn sessions_to_count(&self) -> impl Iterator<Item = &Session> {
         self.sessions.unordered()

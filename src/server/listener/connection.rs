@@ -14,7 +14,7 @@ use super::stream::{PrefixedStream, Socket, StreamTransport};
 use super::websocket::{self, transport::WebSocketTransport};
 use super::{proxy, tls};
 use crate::actor::Transport;
-use crate::actor::mailbox::transport::{Accepted, ListenerName, PeerCertificate};
+use crate::actor::mailbox::transport::{Accepted, ListenerName, PeerCertificate, TransportDetails};
 use crate::config::settings::ListenerOptions;
 use crate::telemetry::RateLimited;
 
@@ -70,6 +70,7 @@ impl Endpoint {
     ) -> io::Result<Option<Opened>> {
         let mut accepted = self.accepted(&stream, peer);
         let (mut prefix, mut local) = (Bytes::new(), false);
+        let mut details = TransportDetails::default();
         if self.proxy_protocol {
             match with_timeout(self.idle_timeout, proxy::read(&mut stream)).await? {
                 proxy::Preamble::Absent(read) => prefix = read,
@@ -80,25 +81,35 @@ impl Endpoint {
                 }
                 // The proxy's own connection continues with the addresses of the socket.
                 proxy::Preamble::Header(header) if header.local => local = true,
-                proxy::Preamble::Header(header) => apply_proxy_header(&mut accepted, header, options.proxies_authenticate),
+                proxy::Preamble::Header(header) => {
+                    details.proxy = Some(super::described::proxy(&header));
+                    apply_proxy_header(&mut accepted, header, options.proxies_authenticate);
+                }
             }
         }
         // Most health checks close right after the header.
         if local && !matches!(with_timeout(self.idle_timeout, stream.peek(&mut [0])).await, Ok(1)) {
             return Ok(None);
         }
-        let opened = self.handshakes(PrefixedStream::new(prefix, stream), accepted, options).await;
+        let opened = self.handshakes(PrefixedStream::new(prefix, stream), accepted, details, options).await;
         if local { Ok(opened.ok()) } else { opened.map(Some) }
     }
 
     /// Performs the TLS handshake and the WebSocket upgrade.
-    async fn handshakes(&self, stream: PrefixedStream, mut accepted: Accepted, options: &ListenerOptions) -> io::Result<Opened> {
+    async fn handshakes(
+        &self,
+        stream: PrefixedStream,
+        mut accepted: Accepted,
+        mut details: TransportDetails,
+        options: &ListenerOptions,
+    ) -> io::Result<Opened> {
         let socket = match &self.tls {
             None => Socket::Plain(stream),
             Some(tls) => {
                 let (stream, certificate) =
                     tls.accept(stream).await.map_err(|error| classify_tls_error(error, accepted.peer()))?;
                 accepted.secure = true;
+                details.tls = Some(super::described::tls(stream.get_ref().1));
                 // A certificate presented to the broker overrides the proxy's information.
                 if let Some(certificate) = certificate {
                     accepted.certificate = Some(Box::new(certificate));
@@ -119,7 +130,7 @@ impl Endpoint {
                 Box::new(WebSocketTransport::new(socket))
             }
         };
-        Ok(Opened { transport, accepted })
+        Ok(Opened { transport: super::described::wrap(transport, details), accepted })
     }
 
     fn accepted(&self, stream: &TcpStream, peer: SocketAddr) -> Accepted {

@@ -7,6 +7,7 @@ mod admission;
 mod compat;
 mod connect_rate;
 pub mod connection;
+mod described;
 pub mod open_files;
 pub mod proxy;
 pub mod socket;

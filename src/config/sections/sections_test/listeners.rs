@@ -135,7 +135,7 @@ fn http_listeners_come_from_all_their_sections_once_enabled() {
     let off = check_text(&file(off));
     assert!(off.settings.is_some_and(|s| s.http.is_empty()) && off.warnings.is_empty(), "{:?}", off.warnings);
     let https = error(&file("<rest-api><enabled>true</enabled><listeners><https/></listeners></rest-api>"));
-    assert!(https.contains("<rest-api/listeners/https>: not supported yet"), "{https}");
+    assert!(https.contains("<rest-api/listeners/https>: the element <tls> is missing"), "{https}");
 }
 
 #[test]

@@ -73,7 +73,6 @@ fn schema_attributes_are_tolerated_and_others_warned_of() {
 #[test]
 fn what_has_no_effect_says_so() {
     let cases = [
-        ("security/rest-api-audit-log/enabled", "true", "security/rest-api-audit-log", Level::Warning),
         ("security/control-center-audit-log/enabled", "true", "security/control-center-audit-log", Level::Warning),
         ("overload-protection/enabled", "false", "overload-protection/enabled", Level::Warning),
         ("anonymous-usage-statistics/enabled", "true", "anonymous-usage-statistics", Level::Info),

@@ -130,7 +130,7 @@ impl FileState {
 pub async fn run(mut reloader: CredentialsReloader) {
     let period = Duration::from_secs(reloader.rbac.settings().reload_interval_s.into());
     loop {
-        actix_rt::time::sleep(period).await;
+        crate::reload::next_check(period).await;
         let checked = actix_rt::task::spawn_blocking(move || {
             _ = reloader.check();
             reloader

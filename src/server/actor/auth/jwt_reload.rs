@@ -66,7 +66,7 @@ fn log_errors(findings: &[Finding], what: &str) {
 pub async fn run(mut reloader: JwtKeyReloader) {
     let period = Duration::from_secs(reloader.jwt.settings().reload_interval_s.into());
     loop {
-        actix_rt::time::sleep(period).await;
+        crate::reload::next_check(period).await;
         let checked = actix_rt::task::spawn_blocking(move || {
             reloader.check();
             reloader

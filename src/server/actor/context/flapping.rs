@@ -20,6 +20,7 @@ use crate::telemetry::RateLimited;
 use crate::telemetry::event_log::Event;
 
 use super::ServerContext;
+use super::operator_bans::OperatorBans;
 
 static UNSTABLE: RateLimited = RateLimited::new(Duration::from_secs(5));
 
@@ -33,9 +34,9 @@ pub struct FlappingSettings {
     pub ban_addresses: bool,
 }
 
-/// A node's flapping detector. The default value is disabled.
+/// A node's flapping detector, and the bans of operators. The default value detects nothing.
 #[derive(Default)]
-pub struct FlappingDetector(Option<Detector>);
+pub struct FlappingDetector(Option<Detector>, OperatorBans);
 
 struct Detector {
     settings: FlappingSettings,
@@ -53,7 +54,13 @@ struct State {
 impl FlappingDetector {
     pub fn new(settings: FlappingSettings) -> Self {
         let state = State { unstable: Unstable::new(settings.limits), bans: Bans::default() };
-        Self(Some(Detector { settings, keys: RandomState::new(), state: Mutex::new(state), has_bans: AtomicBool::new(false) }))
+        let detector =
+            Detector { settings, keys: RandomState::new(), state: Mutex::new(state), has_bans: AtomicBool::new(false) };
+        Self(Some(detector), OperatorBans::default())
+    }
+
+    pub fn operator_bans(&self) -> &OperatorBans {
+        &self.1
     }
 
     /// Records a connect on any node.
@@ -66,8 +73,8 @@ impl FlappingDetector {
         at_ms: u64,
         leads: bool,
     ) {
-        let Some(detector) = &self.0 else { return };
-        if let Some((detection, ban)) = detector.connected(facts, took_over, at_ms)
+        if let Some(detector) = &self.0
+            && let Some((detection, ban)) = detector.connected(facts, took_over, at_ms)
             && leads
         {
             detector.report(node, facts, &detection, ban);
@@ -83,6 +90,9 @@ impl FlappingDetector {
 
     /// The reason to give to the client, if it is banned.
     pub fn ban_reason(&self, client_id: &str, address: Option<&str>) -> Option<String> {
+        if let Some(reason) = self.1.reason(client_id, address) {
+            return Some(reason);
+        }
         let detector = self.0.as_ref().filter(|detector| detector.has_bans.load(Ordering::Relaxed))?;
         let now_ms = clock::wall_ms();
         let ban = detector.state.lock().bans.find(client_id, address, now_ms)?;
@@ -94,7 +104,7 @@ impl FlappingDetector {
     }
 
     pub fn bans_len(&self) -> usize {
-        self.0.as_ref().map_or(0, |detector| detector.state.lock().bans.len(clock::wall_ms()))
+        self.0.as_ref().map_or(0, |detector| detector.state.lock().bans.len(clock::wall_ms())) + self.1.active()
     }
 
     /// Removes a ban. Returns true if there was one.

@@ -6,6 +6,8 @@ pub(crate) mod held_connects;
 pub(crate) mod live;
 pub mod memory;
 pub mod observers;
+pub mod operator_bans;
+pub mod packet_tap;
 pub(crate) mod peer_streams;
 pub mod prevented;
 pub(crate) mod recent_wills;
@@ -49,6 +51,7 @@ use held_connects::HeldConnects;
 use live::LiveSubscribers;
 use memory::Memory;
 use observers::Observers;
+use packet_tap::PacketTap;
 use peer_streams::PeerStreams;
 use prevented::Prevented;
 use recent_wills::RecentWills;
@@ -84,6 +87,7 @@ pub struct ServerContext {
     pub routing: Table,
     pub metrics: Arc<Metrics>,
     pub events: EventLog,
+    pub tap: PacketTap,
     pub guard: FlappingDetector,
     pub signals: SignalBus,
     pub renderer: Arc<dyn Renderer>,
@@ -161,6 +165,7 @@ impl ServerContext {
             routing: Table::new(),
             metrics,
             events: EventLog::default(),
+            tap: PacketTap::default(),
             guard: FlappingDetector::default(),
             renderer,
             groups: Groups::default(),

@@ -23,6 +23,7 @@ use crate::replica::{ConnectionRef, ShardId, State};
 use crate::signal::ConnectionFacts;
 
 use super::close_pacer::ClosePacer;
+use super::inspection::{self, Negotiated};
 use super::ledger::Ledger;
 use super::paused_reads::PausedReads;
 use super::queue::{Queue, QueueItem, QueueMailbox};
@@ -70,6 +71,7 @@ pub struct Local {
     pub(super) retained_watches: Watches,
     pub(crate) paused_reads: PausedReads,
     pub(crate) close_pacer: Rc<ClosePacer>,
+    pub(crate) negotiated: RefCell<Negotiated>,
 }
 
 impl Local {
@@ -85,6 +87,7 @@ impl Local {
             retained_watches: Watches::default(),
             paused_reads: PausedReads::default(),
             close_pacer: Rc::default(),
+            negotiated: RefCell::default(),
         })
     }
 
@@ -103,6 +106,7 @@ impl Local {
 
     /// Removes a connection and stops its queue actor.
     pub fn remove(&self, connection: u64) {
+        self.negotiated.borrow_mut().remove(connection);
         let gone = self.clients.borrow_mut().remove(&connection);
         if let Some(LocalClient { queue: Some(queue), .. }) = gone {
             queue.post(QueueItem::Stop);
@@ -225,6 +229,7 @@ pub struct Hub {
 impl Hub {
     /// Starts the hub of the current arbiter.
     pub fn start(local: Rc<Local>) -> HubMailbox {
+        inspection::attach(&local);
         let (inbox, pressure) = (Arc::new(Inbox::default()), Arc::clone(&local.node.hub_pressure));
         let bytes = Arc::clone(&local.node.memory().hub_inboxes);
         Self { _critical: Critical("a hub"), local, inbox: Arc::clone(&inbox), batch: Vec::new(), ticks: 0 }.start();

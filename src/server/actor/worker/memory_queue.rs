@@ -269,6 +269,12 @@ impl MemoryQueue {
         listed.set(self.queue.len() + in_flight, self.waiting_bytes + behind.unwritten_bytes, percent);
     }
 
+    /// Discards the waiting messages, except retained ones, and returns their number.
+    pub(super) fn purge(&mut self, local: &Local) -> usize {
+        let take = || self.take(local, QoS::AtMostOnce, End::Oldest).or_else(|| self.take(local, QoS::AtLeastOnce, End::Oldest));
+        std::iter::from_fn(take).count()
+    }
+
     /// Discards everything without reporting it.
     pub(super) fn clear(&mut self, local: &Local, connection: u64) {
         local.node().qos0_bytes.fetch_sub(self.queue.qos0_bytes(), Ordering::Relaxed);

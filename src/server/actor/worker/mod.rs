@@ -4,6 +4,7 @@ pub(crate) mod close_pacer;
 mod fast_path;
 pub(crate) mod fetch;
 pub mod hub;
+pub mod inspection;
 mod ledger;
 mod memory_queue;
 pub mod paused_reads;

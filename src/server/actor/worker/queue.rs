@@ -29,6 +29,7 @@ use crate::signal::{DropReason, Receiver};
 use super::fast_path::FastPath;
 use super::fetch::{self, Fetched};
 use super::hub::Local;
+use super::inspection::{QueueRequest, QueueView};
 use super::memory_queue::{MemoryQueue, Receiving};
 use super::retained::RetainedFeed;
 use retained::EntryStep;
@@ -73,6 +74,8 @@ pub(crate) struct QueueMailbox {
     pub(crate) fast_path: FastPath,
     /// The retained messages left to send. The client actor adds subscriptions to it.
     pub(crate) retained: RefCell<Option<Box<RetainedFeed>>>,
+    /// Requests of the admin service, which are served at the next barrier.
+    pub(super) requests: RefCell<crate::session::LazyBox<Vec<QueueRequest>>>,
 }
 
 impl QueueMailbox {
@@ -147,6 +150,7 @@ impl Queue {
             mailbox: Mailbox::new(Arc::clone(&inbox)),
             fast_path: FastPath::default(),
             retained: RefCell::default(),
+            requests: RefCell::default(),
         });
         let queue = Self {
             local,
@@ -193,6 +197,7 @@ impl Queue {
                 self.waiting.written(&self.local);
             }
             QueueItem::Barrier(seen) => {
+                self.serve_requests();
                 self.record_reading();
                 drop(seen);
             }
@@ -262,6 +267,19 @@ impl Queue {
             for delivery in self.waiting.take_expired(&self.local, now_ms) {
                 self.raise_expired(&delivery, now_ms);
             }
+        }
+    }
+
+    fn serve_requests(&mut self) {
+        let requests = self.own.requests.borrow_mut().take();
+        for QueueRequest { peek, purge, reply } in requests {
+            let queue = self.waiting.queue();
+            // Unacknowledged entries of the replicated queue are counted with that queue.
+            let is_stored = self.grant.as_ref().is_some_and(|grant| grant.may_have_entries);
+            let len = queue.len() + if is_stored { 0 } else { self.own.fast_path.in_flight() };
+            let first = queue.oldest(peek).cloned().collect();
+            let purged = if purge { self.waiting.purge(&self.local) } else { 0 };
+            drop(reply.send(QueueView { len, first, purged }));
         }
     }
 

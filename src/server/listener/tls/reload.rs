@@ -64,7 +64,7 @@ impl Reloader {
 pub async fn watch(listener: String, mut reloader: Reloader, current: Arc<Acceptor>, period: Duration, stop: CancellationToken) {
     loop {
         tokio::select! {
-            () = actix_rt::time::sleep(period) => {}
+            () = crate::reload::next_check(period) => {}
             () = stop.cancelled() => return,
         }
         // File reads and key derivation would block the arbiter.
