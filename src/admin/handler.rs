@@ -1,5 +1,6 @@
 //! The `Handler` trait, which `broker` implements, and progress reporting for commands.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -49,6 +50,24 @@ pub async fn run(handler: &dyn Handler, command: Command, progress: Progress) ->
     };
     outcome.map(Answer::Text)
 }
+
+/// Executes one command, and also returns its last progress lines.
+pub(crate) async fn run_collecting(handler: &dyn Handler, command: Command) -> (Result<Answer, String>, Vec<String>) {
+    let (progress, mut receiver) = Progress::new();
+    let collect = async {
+        let mut lines = VecDeque::new();
+        while let Some(line) = receiver.recv().await {
+            if lines.len() == COLLECTED_MAX {
+                lines.pop_front();
+            }
+            lines.push_back(line);
+        }
+        lines.into()
+    };
+    tokio::join!(run(handler, command, progress), collect)
+}
+
+const COLLECTED_MAX: usize = 20;
 
 /// Reports a command's progress to the admin client.
 #[derive(Debug, Clone)]

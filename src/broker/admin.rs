@@ -3,8 +3,8 @@
 mod queue_list;
 
 use std::fmt::Write;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -20,6 +20,7 @@ use crate::admin::{Handler, Outcome, Progress};
 use crate::auth::bans::BanTarget;
 use crate::auth::unstable::Cause;
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
+use crate::edge::admin::{self as service, Admin};
 use crate::replica::ShardId;
 
 use super::POLL;
@@ -40,12 +41,22 @@ pub(super) struct NodeAdmin {
     /// Allows one `leave` at a time.
     leaving: tokio::sync::Mutex<()>,
     left: watch::Sender<bool>,
+    /// Holds the bans of operators.
+    service: OnceLock<Weak<Admin>>,
 }
 
 impl NodeAdmin {
     /// `left` is set once the node is no longer a member.
     pub(super) fn new(node: Arc<ServerContext>, cluster: Cluster, health: Arc<NodeHealth>, left: watch::Sender<bool>) -> Self {
-        Self { node, cluster, health, leaving: tokio::sync::Mutex::default(), left }
+        Self { node, cluster, health, leaving: tokio::sync::Mutex::default(), left, service: OnceLock::new() }
+    }
+
+    pub(super) fn connect_service(&self, service: &Arc<Admin>) {
+        let _ = self.service.set(Arc::downgrade(service));
+    }
+
+    fn service(&self) -> Option<Arc<Admin>> {
+        self.service.get()?.upgrade()
     }
 
     /// Disconnects clients as for a restart. Any that remain after `DRAIN` are closed at shutdown.
@@ -176,7 +187,8 @@ impl Handler for NodeAdmin {
 
     fn bans(&self) -> Outcome {
         let bans = self.node.guard.bans();
-        if bans.is_empty() {
+        let of_operators = self.service().map(|service| service.operator_bans()).unwrap_or_default();
+        if bans.is_empty() && of_operators.is_empty() {
             return Ok("no bans on this node".to_owned());
         }
         let now_ms = wall_ms();
@@ -194,13 +206,22 @@ impl Handler for NodeAdmin {
             // Writing to a string cannot fail.
             _ = writeln!(text, "{kind} {}  {why}, {left_s} s left", name.escape_debug());
         }
-        if bans.len() > BANS_LISTED_MAX {
-            _ = writeln!(text, "and {} more", bans.len() - BANS_LISTED_MAX);
+        for ban in of_operators.iter().take(BANS_LISTED_MAX.saturating_sub(bans.len())) {
+            let kind = if ban.client_id.is_some() { "client id" } else { "address" };
+            let name = ban.client_id.as_deref().or(ban.address.as_deref()).unwrap_or_default();
+            let left = ban.expires_at.map(|until| format!("{} s left", until.0.saturating_sub(now_ms).div_ceil(1000)));
+            _ = writeln!(text, "{kind} {}  banned by an operator, {}", name.escape_debug(), left.as_deref().unwrap_or("no end"));
+        }
+        if bans.len() + of_operators.len() > BANS_LISTED_MAX {
+            _ = writeln!(text, "and {} more", bans.len() + of_operators.len() - BANS_LISTED_MAX);
         }
         Ok(text.trim_end().to_owned())
     }
 
     fn pardon(&self, client_id: Option<String>, address: Option<String>) -> Outcome {
+        let targets = [service::BanTarget::new(client_id.clone(), None), service::BanTarget::new(None, address.as_deref())];
+        let remove = |service: Arc<Admin>| targets.iter().flatten().filter(|target| service.remove_operator_ban(target)).count();
+        let of_operators = self.service().map_or(0, remove);
         let named =
             [client_id.map(|id| BanTarget::ClientId(id.into())), address.map(|address| BanTarget::Address(address.into()))];
         let mut found = false;
@@ -209,6 +230,7 @@ impl Handler for NodeAdmin {
         }
         match found {
             true => Ok("ban removed on this node; other nodes keep their own bans".to_owned()),
+            false if of_operators > 0 => Ok("ban removed; the other nodes follow within a second".to_owned()),
             false => Err("this node has no such ban; run `troupemq ban list` to see its bans".to_owned()),
         }
     }

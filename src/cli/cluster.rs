@@ -1,16 +1,16 @@
 //! `troupemq cluster`: sends a command to a node's admin socket and prints the response.
 
 use std::fmt::Write as _;
-use std::io;
+use std::io::{self, IsTerminal, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use serde::Serialize;
 
 use crate::admin::report::{GroupReport, MemberReport, StatusReport};
 use crate::admin::{self, Answer};
 use crate::cluster::Quorum;
+use crate::edge::rest::model::ClusterResponse;
 
 use super::{EXIT_CONFIG, write_line};
 
@@ -58,7 +58,8 @@ pub enum ClusterCommand {
     /// The node closes its clients as for a restart, hands over leadership, and no longer counts
     /// towards a majority. The command is refused if the remaining nodes would have no majority. Do
     /// not use it for a restart: a stopped node stays a member. The data directory is unusable
-    /// afterwards; to rejoin, start the node with an empty one.
+    /// afterwards; to rejoin, start the node with an empty one. On a terminal, the command asks for
+    /// confirmation.
     #[command(
         after_long_help = "Examples:\n  troupemq cluster leave --data /var/lib/troupemq\n\nExit status: 0 the node left and is stopping, 1 refused or unfinished (run the command again)."
     )]
@@ -125,10 +126,22 @@ Exit status: 0 success, 1 failure (for status: not ready), 2 usage error (for st
 
 /// Runs a command. Progress goes to standard error.
 pub fn run(arguments: ClusterArgs) -> ExitCode {
-    let json = arguments.command == ClusterCommand::Status { json: true };
-    let is_status = matches!(arguments.command, ClusterCommand::Status { .. });
-    let print_progress = |text: &str| write_line(&mut io::stderr(), text);
-    match admin::call(&arguments.data, command(arguments.command), print_progress) {
+    let ClusterArgs { data, command } = arguments;
+    run_with(command, |command, progress| admin::call(&data, command, progress).map_err(|error| error.to_string()))
+}
+
+/// Like [`run`], with another way to reach the node. `call` gets a function for progress lines.
+pub fn run_with(
+    chosen: ClusterCommand,
+    call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<Answer, String>,
+) -> ExitCode {
+    let json = chosen == ClusterCommand::Status { json: true };
+    let is_status = matches!(chosen, ClusterCommand::Status { .. });
+    if chosen == ClusterCommand::Leave && !confirm_leave() {
+        write_line(&mut io::stderr(), "troupemq: cancelled; nothing was done");
+        return ExitCode::FAILURE;
+    }
+    match call(command(chosen), &mut |text| write_line(&mut io::stderr(), text)) {
         Ok(Answer::Status(report)) => {
             let text = if json { to_json(&report) } else { table(&report) };
             write_line(&mut io::stdout(), text.trim_end());
@@ -158,20 +171,18 @@ fn command(command: ClusterCommand) -> admin::Command {
     }
 }
 
-fn quorum(report: &StatusReport) -> Option<Quorum> {
-    let is_reachable =
-        |name: &str| name == report.node || report.members.iter().any(|member| member.name == name && member.connected);
-    Quorum::weakest(report.groups.iter().map(|group| group.voters.clone()), is_reachable)
+/// Asks only on a terminal, so that scripts keep working.
+fn confirm_leave() -> bool {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return true;
+    }
+    _ = write!(io::stderr(), "The node will leave its cluster permanently, and its data will be unusable. Continue? [y/N] ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
 }
 
 fn to_json(report: &StatusReport) -> String {
-    #[derive(Serialize)]
-    struct Output<'a> {
-        #[serde(flatten)]
-        report: &'a StatusReport,
-        quorum: Option<Quorum>,
-    }
-    serde_json::to_string_pretty(&Output { report, quorum: quorum(report) }).unwrap_or_default()
+    serde_json::to_string_pretty(&ClusterResponse::from(report.clone())).unwrap_or_default()
 }
 
 /// Formats the report as text tables.
@@ -184,7 +195,7 @@ fn table(report: &StatusReport) -> String {
         Some(waiting) => _ = writeln!(out, "ready    no, for {} s: waiting for {}", waiting.for_ms / 1000, waiting.what),
         None => out.push_str("ready    no\n"),
     }
-    if let Some(Quorum { voters, reachable, margin, .. }) = quorum(report) {
+    if let Some(Quorum { voters, reachable, margin, .. }) = report.quorum() {
         _ = writeln!(out, "quorum   {reachable} of {voters} voters reachable, margin {margin}");
     }
     report.warnings.iter().for_each(|warning| _ = writeln!(out, "warning  {warning}"));

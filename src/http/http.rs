@@ -72,9 +72,9 @@ impl HttpHandle {
 }
 
 /// Longest time a client may take to send its request head.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const SHUTDOWN_TIMEOUT_S: u64 = 1;
-const BACKLOG: u32 = 1024;
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const SHUTDOWN_TIMEOUT_S: u64 = 1;
+pub(super) const BACKLOG: u32 = 1024;
 
 /// Starts a server on its own thread, so that scrapes and MQTT clients never wait for each other.
 /// Must be called inside an actix `System`. Connections beyond `connections_max` wait to be

@@ -12,7 +12,7 @@ use super::{ballast, directory, file_log, flushed_mark, identity, recover};
 const OTHERS: u32 = 0o007;
 const STICKY: u32 = 0o1000;
 /// Entries of a data directory that the storage does not create, but that do not make it shared.
-const EXPECTED: [&str; 3] = ["log", "admin.sock", "lost+found"];
+const EXPECTED: [&str; 4] = ["log", "admin", "admin.sock", "lost+found"];
 
 /// Makes the files that this process creates from now on inaccessible to other users. The storage
 /// engine has no option for file modes, so this changes the umask. Call it before starting threads.

@@ -1,8 +1,60 @@
-//! Starts the REST API and the console.
+//! Starts the admin service, and the REST API with the console if they are configured.
+
+mod channels;
+mod control;
+mod reload;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
 
 use super::Parts;
+use crate::broker::reachable;
+use crate::config::settings::{HttpListenerKind, PersistenceMode, RestApiSettings};
+use crate::edge::admin::{Admin, AdminSettings};
+use crate::edge::rest::{self, Access, ApiServer, Listener, Monitoring};
 use crate::service::{ServiceContext, StartError};
 
-pub(super) async fn start(_context: &ServiceContext, _parts: &Parts) -> Result<(), StartError> {
-    Ok(())
+/// In the data directory.
+const FOLDER: &str = "admin";
+const LOG_FOLDER: &str = "log";
+
+/// The admin service runs on every node, because other nodes ask it about its connections.
+#[allow(clippy::unused_async, reason = "async prevents a call outside a runtime, which would panic")]
+pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Option<ApiServer>, StartError> {
+    let node = &context.config().loaded.settings;
+    let api = context.config().section::<RestApiSettings>().cloned().unwrap_or_default();
+    let admin_settings = AdminSettings {
+        folder: context.data().join(FOLDER),
+        is_persistent: node.persistence == PersistenceMode::File,
+        log_folder: node.event_log.folder.clone().unwrap_or_else(|| context.data().join(LOG_FOLDER)),
+        audit_log: api.audit_log,
+        trace_bytes_max: api.trace_max_bytes,
+    };
+    let control = Arc::new(control::Control::new(context, parts));
+    let admin = Admin::start(context.client().clone(), control, admin_settings, context.stopping()).map_err(StartError)?;
+    parts.admin.connect_service(&admin);
+
+    let plain = node.http.iter().filter(|http| http.kind == HttpListenerKind::RestApi);
+    let plain = plain.map(|http| Listener { address: SocketAddr::new(http.bind_address, http.port), tls: None });
+    let secure = api.https.into_iter();
+    let secure = secure.map(|https| Listener { address: SocketAddr::new(https.bind_address, https.port), tls: Some(https.tls) });
+    let listeners: Vec<Listener> = plain.chain(secure).collect();
+    let access = Access::new(Arc::clone(&admin), api.access);
+    reload::start(context, Arc::clone(&access));
+    let modules = vec![rest::channel_routes(Arc::new(channels::KubeMq::new(context)))];
+    if listeners.is_empty() {
+        return Ok(None);
+    }
+
+    admin.prepare_listing();
+    let monitoring = Monitoring { sampled: parts.sampler.clone(), health: parts.health.clone() };
+    let server =
+        ApiServer::start(listeners, parts.files.http_connections_max, admin, access, monitoring, modules).map_err(StartError)?;
+    for endpoint in server.endpoints() {
+        let base = format!("{}://{}", if endpoint.is_secure { "https" } else { "http" }, reachable(endpoint.address));
+        context.announce("REST API", format!("{base}/api/v1/"));
+        context.announce("Web console", format!("{base}/console/"));
+        context.announce("Status and metrics", format!("{base}/"));
+    }
+    Ok(Some(server))
 }

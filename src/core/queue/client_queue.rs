@@ -153,6 +153,16 @@ impl ClientQueue {
         }
     }
 
+    /// The first `max` waiting deliveries, in order of arrival.
+    pub fn oldest(&self, max: usize) -> impl Iterator<Item = &Delivery> {
+        let mut first: Vec<(u64, &Delivery)> = Vec::new();
+        for list in [&self.qos0, &self.retained_qos0, &self.normal, &self.retained] {
+            first.extend(list.slots.iter().filter_map(|(number, delivery)| Some((*number, delivery.as_deref()?))).take(max));
+        }
+        first.sort_unstable_by_key(|(number, _)| *number);
+        first.into_iter().take(max).map(|(_, delivery)| delivery)
+    }
+
     /// All waiting deliveries, in no particular order.
     pub fn into_deliveries(self) -> impl Iterator<Item = Box<Delivery>> {
         let lists = [self.qos0, self.retained_qos0, self.normal, self.retained];

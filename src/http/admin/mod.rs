@@ -1,1 +1,190 @@
-//! Queries and commands for the whole cluster.
+//! The admin service, which answers for the whole cluster. It runs on every node, and the REST API
+//! is its network interface.
+//!
+//! Replicated state is read from the local replicas in small chunks (`scan`), so a shard is never
+//! locked for long. What only one node knows is requested from that node (`peers`). Bans, trace
+//! recordings and logins are kept outside the shards, in `records`.
+
+mod audit;
+mod bans;
+mod clients;
+mod connectors;
+mod control;
+mod cursor;
+mod diagnostics;
+mod files;
+mod peers;
+mod publish;
+mod queues;
+pub(crate) mod records;
+mod retained;
+mod scan;
+mod shared;
+mod traces;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use troupemq_cluster::{Cluster, MemberStatus, PeerMessage};
+use troupemq_core::replica::{NodeId, ShardId, State};
+use troupemq_server::actor::context::ServerContext;
+use troupemq_server::internal_client::InternalClient;
+use troupemq_telemetry::event_log::{EventLogFiles, Files};
+
+pub use bans::BanTarget;
+pub use clients::{ClientSearch, parse_network};
+pub use control::{ClusterCommand, NodeControl};
+pub use cursor::Cursor;
+pub use queues::QueueOwner;
+pub use scan::Listing;
+
+use crate::rest::ApiError;
+use crate::rest::model::StatusReport;
+use records::Records;
+use traces::Recordings;
+
+/// The interval at which records are passed to nodes that missed them, and traces are written.
+const TICK: Duration = Duration::from_millis(500);
+
+/// Where the service keeps its files.
+#[derive(Debug, Clone)]
+pub struct AdminSettings {
+    /// For records, traces and diagnostic archives. It is created when it is first needed.
+    pub folder: PathBuf,
+    /// Whether the records survive a restart.
+    pub is_persistent: bool,
+    /// The folder of `event.log` and `audit.log`.
+    pub log_folder: PathBuf,
+    pub audit_log: bool,
+    pub trace_bytes_max: u64,
+}
+
+/// The admin service of one node.
+pub struct Admin {
+    client: InternalClient,
+    node: Arc<ServerContext>,
+    cluster: Cluster,
+    name: String,
+    control: Arc<dyn NodeControl>,
+    settings: AdminSettings,
+    /// Runs the requests of other nodes, away from the threads of consensus.
+    runtime: Handle,
+    records: Records,
+    /// Orders the updates of the bans and traces that are derived from `records`.
+    applying: Mutex<()>,
+    recordings: Recordings,
+    audit: Mutex<Files>,
+    /// Allows one zip file to be built at a time, because it is built in memory.
+    zipping: tokio::sync::Mutex<()>,
+}
+
+impl Admin {
+    /// Starts the service on the current runtime. Its task ends when `stopping` is cancelled.
+    ///
+    /// # Errors
+    /// The stored records cannot be read.
+    pub fn start(
+        client: InternalClient,
+        control: Arc<dyn NodeControl>,
+        settings: AdminSettings,
+        stopping: CancellationToken,
+    ) -> Result<Arc<Self>, String> {
+        let node = Arc::clone(client.node());
+        let cluster = node.cluster().cloned().ok_or("the admin service was started before the cluster")?;
+        let audit =
+            EventLogFiles { folder: settings.log_folder.clone(), file_bytes_max: audit::FILE_BYTES_MAX, kept_max: audit::KEPT };
+        let admin = Arc::new(Self {
+            name: cluster.status().node_name,
+            records: Records::load(settings.is_persistent.then(|| settings.folder.join("records.json")), cluster.node())?,
+            applying: Mutex::default(),
+            recordings: Recordings::default(),
+            audit: Mutex::new(Files::named("audit", audit)),
+            zipping: tokio::sync::Mutex::default(),
+            runtime: Handle::current(),
+            client,
+            node,
+            cluster,
+            control,
+            settings,
+        });
+        admin.apply_records();
+        admin.serve_peers();
+        tokio::spawn(Arc::clone(&admin).run(stopping));
+        Ok(admin)
+    }
+
+    pub fn node(&self) -> &Arc<ServerContext> {
+        &self.node
+    }
+
+    pub fn node_name(&self) -> &str {
+        &self.name
+    }
+
+    /// This node's view of the cluster.
+    pub fn status(&self) -> StatusReport {
+        self.control.status()
+    }
+
+    async fn run(self: Arc<Self>, stopping: CancellationToken) {
+        let share = async {
+            loop {
+                tokio::time::sleep(TICK).await;
+                // A failure is logged, and the next tick tries again.
+                let _ = self.save_records().await;
+                self.push_records().await;
+            }
+        };
+        let trace = async {
+            loop {
+                tokio::time::sleep(TICK).await;
+                self.tick_traces().await;
+            }
+        };
+        stopping.run_until_cancelled(async { tokio::join!(share, trace) }).await;
+        self.node.tap.set(None);
+        self.flush_traces().await;
+    }
+
+    /// Refuses to answer from replicas that may be far behind the cluster.
+    pub fn check_current(&self) -> Result<(), ApiError> {
+        if !self.cluster.has_been_ready() {
+            return Err(ApiError::unavailable(format_args!("Node {} is still starting", self.name)));
+        }
+        if !self.cluster.reaches_majority() {
+            return Err(ApiError::unavailable(format_args!("Node {} reaches no majority of the cluster", self.name)));
+        }
+        Ok(())
+    }
+
+    /// Refuses a change that nodes of an older release would ignore.
+    fn check_upgraded(&self) -> Result<(), ApiError> {
+        let is_old =
+            |member: &MemberStatus| member.version.as_ref().is_some_and(|(_, (_, newest))| *newest < PeerMessage::CALLS_SINCE);
+        if self.cluster.members().iter().any(is_old) { Err(ApiError::not_active()) } else { Ok(()) }
+    }
+
+    /// Reads a local replica. `read` holds the shard's lock, so it must be short.
+    fn read<R>(&self, shard: ShardId, read: impl FnOnce(&State) -> R) -> Result<R, ApiError> {
+        self.cluster.read(shard, read).ok_or_else(|| ApiError::unavailable(format_args!("Shard {} is not available", shard.0)))
+    }
+
+    fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        (0..self.cluster.shards()).map(ShardId)
+    }
+
+    /// Returns a function that gives the name of a node.
+    fn node_names(&self) -> impl Fn(NodeId) -> String + use<> {
+        let members = self.cluster.members();
+        move |id| members.iter().find(|member| member.id == id).map_or_else(|| format!("{id:016x}"), |member| member.name.clone())
+    }
+}
+
+/// Runs blocking work on another thread.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::unavailable("The node is stopping"))
+}

@@ -1,1 +1,39 @@
-//! The REST API.
+//! The REST API: HiveMQ's routes and our own, over the admin service.
+//!
+//! `access` checks every request under `/api/` before it is routed, so a handler cannot forget the
+//! login, the role or the audit entry. Other parts of the crate add routes through a [`Module`].
+
+mod access;
+mod error;
+mod extract;
+pub mod model;
+mod openapi;
+mod routes;
+mod server;
+mod tls;
+
+use std::sync::Arc;
+
+use actix_web::web::ServiceConfig;
+use utoipa::openapi::OpenApi;
+
+pub use access::{Access, Caller, Operator};
+pub use error::ApiError;
+pub use extract::{BODY_BYTES_MAX, Body, Params};
+pub use routes::channels::{ChannelAdmin, Pending, routes as channel_routes};
+pub use server::{ApiServer, Endpoint, Listener, Monitoring};
+
+/// Routes, and their part of the OpenAPI document.
+#[derive(Clone)]
+pub struct Module {
+    openapi: Arc<OpenApi>,
+    routes: Arc<dyn Fn(&mut ServiceConfig) + Send + Sync>,
+}
+
+impl Module {
+    /// `routes` must register full paths. Under `/api/`, GET needs a viewer and the other methods
+    /// an operator.
+    pub fn new(openapi: OpenApi, routes: impl Fn(&mut ServiceConfig) + Send + Sync + 'static) -> Self {
+        Self { openapi: Arc::new(openapi), routes: Arc::new(routes) }
+    }
+}

@@ -1,5 +1,5 @@
-//! Writes and rotates the event log's files: `event.log` and a bounded number of older files, of
-//! which `event-1.log` is the newest.
+//! Writes and rotates the files of a log: `event.log` and a bounded number of older files, of which
+//! `event-1.log` is the newest.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -8,7 +8,9 @@ use std::path::PathBuf;
 
 use super::EventLogFiles;
 
-pub(super) struct Files {
+/// A log file and its rotated predecessors. Its methods block.
+pub struct Files {
+    stem: &'static str,
     settings: EventLogFiles,
     current: Option<Current>,
 }
@@ -22,22 +24,27 @@ struct Current {
 
 impl Files {
     pub(super) fn new(settings: EventLogFiles) -> Self {
-        Self { settings, current: None }
+        Self::named("event", settings)
     }
 
-    pub(super) fn path(&self) -> PathBuf {
-        self.settings.folder.join("event.log")
+    /// A log whose files are called `<stem>.log`, `<stem>-1.log` and so on.
+    pub fn named(stem: &'static str, settings: EventLogFiles) -> Self {
+        Self { stem, settings, current: None }
+    }
+
+    pub fn path(&self) -> PathBuf {
+        self.settings.folder.join(format!("{}.log", self.stem))
     }
 
     fn rotated(&self, number: usize) -> PathBuf {
-        self.settings.folder.join(format!("event-{number}.log"))
+        self.settings.folder.join(format!("{}-{number}.log", self.stem))
     }
 
     /// Appends whole lines. Creates the file again if it was moved or removed.
     ///
     /// # Errors
     /// The lines may be written partly or not at all. The next write starts on a new line.
-    pub(super) fn append(&mut self, text: &[u8]) -> io::Result<()> {
+    pub fn append(&mut self, text: &[u8]) -> io::Result<()> {
         let appended = self.try_append(text);
         if appended.is_err() {
             // The next write reopens the file and terminates a partial last line.

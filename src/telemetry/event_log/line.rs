@@ -63,16 +63,7 @@ pub enum Event<'a> {
 /// Appends the line for an event. A client-supplied field that matches `is_secret` is written as
 /// `UNKNOWN`.
 pub(super) fn write(out: &mut String, now_ms: u64, is_secret: IsSecret, event: &Event<'_>) {
-    // Writing to a string cannot fail. HiveMQ's log pattern is `%-24(%d)- %msg%n`.
-    SECOND.with_borrow_mut(|(second, text)| {
-        if text.is_empty() || *second != now_ms / 1000 {
-            *second = now_ms / 1000;
-            *text = Utc::of(*second).for_log();
-        }
-        out.push_str(text);
-    });
-    _ = write!(out, ",{:03} - ", now_ms % 1000);
-    let mut out = Line { text: out, is_secret };
+    let mut out = start(out, now_ms, is_secret);
     match event {
         Event::Connected { who, clean_start, session_expiry_s } => {
             out.client(who);
@@ -154,6 +145,39 @@ pub(super) fn write(out: &mut String, now_ms: u64, is_secret: IsSecret, event: &
         }
     }
     out.text.push('\n');
+}
+
+/// Appends the line for an event that `Event` has no variant for.
+pub(super) fn write_fields(
+    out: &mut String,
+    now_ms: u64,
+    is_secret: IsSecret,
+    name: &str,
+    who: &ClientInfo<'_>,
+    fields: &[(&str, &str)],
+) {
+    let mut out = start(out, now_ms, is_secret);
+    out.client(who);
+    out.put(format_args!(" {name}"));
+    for (key, value) in fields {
+        out.put(format_args!(", {key}: "));
+        out.field(Some(value));
+    }
+    out.raw("\n");
+}
+
+/// Begins a line with the time. HiveMQ's log pattern is `%-24(%d)- %msg%n`.
+fn start(out: &mut String, now_ms: u64, is_secret: IsSecret) -> Line<'_> {
+    SECOND.with_borrow_mut(|(second, text)| {
+        if text.is_empty() || *second != now_ms / 1000 {
+            *second = now_ms / 1000;
+            *text = Utc::of(*second).for_log();
+        }
+        out.push_str(text);
+    });
+    // Writing to a string cannot fail.
+    _ = write!(out, ",{:03} - ", now_ms % 1000);
+    Line { text: out, is_secret }
 }
 
 struct Line<'a> {

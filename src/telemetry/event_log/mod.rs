@@ -19,7 +19,7 @@ use parking_lot::{Condvar, Mutex};
 use prometheus::IntCounter;
 
 use super::RateLimited;
-use files::Files;
+pub use files::Files;
 pub use line::{ClientInfo, Event, IsSecret};
 
 #[doc(hidden)]
@@ -107,9 +107,18 @@ impl EventLog {
 
     /// Queues an event for writing. Never waits for the disk.
     pub fn record(&self, event: &Event<'_>) {
+        self.push(|out, now_ms, is_secret| line::write(out, now_ms, is_secret, event));
+    }
+
+    /// Like [`Self::record`], for an event of a service: `Client ID: x, IP: y <name>, key: value`.
+    pub fn record_fields(&self, name: &'static str, who: ClientInfo<'_>, fields: &[(&'static str, &str)]) {
+        self.push(|out, now_ms, is_secret| line::write_fields(out, now_ms, is_secret, name, &who, fields));
+    }
+
+    fn push(&self, write: impl FnOnce(&mut String, u64, IsSecret)) {
         let Some(handle) = &self.0 else { return };
         let mut line = String::with_capacity(192);
-        line::write(&mut line, (handle.clock)(), handle.is_secret, event);
+        write(&mut line, (handle.clock)(), handle.is_secret);
         let mut pending = handle.shared.pending.lock();
         if pending.text.len() + line.len() > PENDING_BYTES_MAX {
             pending.lost += 1;

@@ -1,5 +1,6 @@
-//! Writes a connection's events to `event.log`.
+//! Reports a connection's events to `event.log`, to trace recordings and to the admin service.
 
+use crate::actor::context::packet_tap::TappedPacket;
 use crate::mqtt::{Packet, ReasonCode};
 use crate::session::TooLarge;
 use crate::signal::Initiator;
@@ -14,7 +15,14 @@ impl Client {
     }
 
     pub(super) fn record_received(&mut self, packet: &Packet) {
+        if self.local.node().tap.is_on() {
+            self.trace(packet, true);
+        }
         match packet {
+            Packet::Connect(connect) if self.machine.protocol().is_none() => {
+                let (connection, transport) = (self.connection.connection, self.transport.take_details());
+                self.local.negotiated.borrow_mut().insert(connection, connect, &self.accepted.listener, transport);
+            }
             Packet::Auth(auth) => self.record(|who| Event::Auth { who, received: true, code: auth.reason_code }),
             Packet::Disconnect(disconnect) if self.local.node().events.is_on() => {
                 if let Some(reason) = &disconnect.properties.reason_string {
@@ -26,9 +34,24 @@ impl Client {
     }
 
     pub(super) fn record_sent(&self, packet: &Packet) {
-        if let Packet::Auth(auth) = packet {
-            self.record(|who| Event::Auth { who, received: false, code: auth.reason_code });
+        if self.local.node().tap.is_on() && !self.flags.peer_gone {
+            self.trace(packet, false);
         }
+        match packet {
+            Packet::Auth(auth) => self.record(|who| Event::Auth { who, received: false, code: auth.reason_code }),
+            Packet::Connack(connack) => {
+                if let Some(keep_alive_s) = connack.properties.server_keep_alive {
+                    self.local.negotiated.borrow_mut().set_keep_alive(self.connection.connection, keep_alive_s);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    #[cold]
+    fn trace(&self, packet: &Packet, received: bool) {
+        let (connection, client_id, peer) = (self.connection.connection, self.info().client_id, self.accepted.peer());
+        self.local.node().tap.pass(&TappedPacket { connection, client_id, peer, received, packet });
     }
 
     /// Logs a packet other than PUBLISH that exceeded the client's Maximum Packet Size.
@@ -57,14 +80,17 @@ impl Client {
 
     fn record<'a>(&'a self, event: impl FnOnce(ClientInfo<'a>) -> Event<'a>) {
         let events = &self.local.node().events;
-        if !events.is_on() {
-            return;
+        if events.is_on() {
+            events.record(&event(self.info()));
         }
+    }
+
+    fn info(&self) -> ClientInfo<'_> {
         let (client_id, ip) = match (&self.identity, &self.login) {
             (Some(identity), _) => (Some(&*identity.facts.client_id), identity.facts.client_ip.as_deref()),
             (None, Some(login)) => (Some(&**login.client_id()), login.ip()),
             (None, None) => (None, None),
         };
-        events.record(&event(ClientInfo { client_id, ip }));
+        ClientInfo { client_id, ip }
     }
 }

@@ -1,6 +1,7 @@
 //! The byte stream of a connection. `listener` implements it for TCP, TLS and WebSocket.
 
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::task::{Context, Poll};
 
 use bytestring::ByteString;
@@ -21,6 +22,10 @@ pub trait Transport {
     /// Whether the peer is known to have closed, without a system call. Unread bytes may remain.
     fn is_closed_by_peer(&self) -> bool {
         false
+    }
+    /// Hands over the details of the handshakes, once. A plain connection has none.
+    fn take_details(&mut self) -> Option<Box<TransportDetails>> {
+        None
     }
     /// Writes some of `bytes`.
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
@@ -70,11 +75,11 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    pub fn peer(&self) -> Option<std::net::SocketAddr> {
+    pub fn peer(&self) -> Option<SocketAddr> {
         self.peer_ip.map(|ip| (ip, self.peer_port).into())
     }
 
-    pub fn set_peer(&mut self, peer: Option<std::net::SocketAddr>) {
+    pub fn set_peer(&mut self, peer: Option<SocketAddr>) {
         (self.peer_ip, self.peer_port) = (peer.map(|peer| peer.ip()), peer.map_or(0, |peer| peer.port()));
     }
 }
@@ -93,4 +98,44 @@ pub struct PeerCertificate {
     pub common_name: Option<ByteString>,
     /// DNS names and IP addresses, possibly empty. `None` if only a proxy has seen the certificate.
     pub subject_alternative_names: Option<Vec<ByteString>>,
+}
+
+/// The results of the PROXY header and the TLS handshake, for the admin service.
+#[derive(Debug, Clone, Default)]
+pub struct TransportDetails {
+    pub proxy: Option<ProxyDetails>,
+    pub tls: Option<TlsDetails>,
+}
+
+#[derive(Debug, Clone)]
+pub struct ProxyDetails {
+    pub source: Option<SocketAddr>,
+    pub destination: Option<SocketAddr>,
+    /// The common name of a certificate that the proxy verified.
+    pub common_name: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+pub struct TlsDetails {
+    /// `TLSv1.2` or `TLSv1.3`.
+    pub version: &'static str,
+    /// As rustls names it.
+    pub cipher_suite: &'static str,
+    pub certificate: Option<Box<CertificateDetails>>,
+}
+
+/// A client's certificate. The names are those of its subject.
+#[derive(Debug, Clone)]
+pub struct CertificateDetails {
+    pub common_name: Option<String>,
+    pub organization: Option<String>,
+    pub organizational_unit: Option<String>,
+    pub country: Option<String>,
+    pub state: Option<String>,
+    /// In decimal.
+    pub serial: String,
+    /// Seconds since the Unix epoch.
+    pub valid_from_s: i64,
+    pub valid_until_s: i64,
+    pub version: u32,
 }

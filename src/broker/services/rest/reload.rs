@@ -1,0 +1,99 @@
+//! Handles SIGHUP: reloads what can change in a running node, and logs what needs a restart.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::config::settings::RestApiSettings;
+use crate::config::{self, Config};
+use crate::edge::rest::Access;
+use crate::service::ServiceContext;
+
+/// The settings that a reload applies, as `config check` names them.
+const RELOADED: [&str; 2] = ["rest-api/auth/", "rest-api/allowed-hosts/"];
+
+pub(super) fn start(context: &ServiceContext, access: Arc<Access>) {
+    let (running, file): (_, Option<PathBuf>) = (Arc::clone(context.config()), context.config_file().map(Path::to_owned));
+    let mut reloads = context.reloads();
+    actix_rt::spawn(context.stopping().run_until_cancelled_owned(async move {
+        while reloads.changed().await.is_ok() {
+            tracing::info!("received SIGHUP; reloading credentials, keys, certificates and the files of extensions");
+            troupemq_server::reload::request();
+            if let Some(file) = file.clone() {
+                let (running, access) = (Arc::clone(&running), Arc::clone(&access));
+                let _ = actix_rt::task::spawn_blocking(move || reload(&file, &running, &access)).await;
+            }
+        }
+    }));
+}
+
+fn reload(file: &Path, running: &Config, access: &Access) {
+    let loaded = match crate::cli::sections::schema().load(file, config::process_env) {
+        Ok(loaded) => loaded,
+        Err(errors) => {
+            errors.errors.iter().for_each(|error| tracing::error!("{error}"));
+            return tracing::error!(file = %file.display(), "the configuration is invalid; keeping the running one");
+        }
+    };
+    // Without its settings, a listener that is still open would serve loopback without a login.
+    if loaded.section::<RestApiSettings>().is_some_and(|api| api.enabled && access.reload(api.access.clone())) {
+        tracing::info!("reloaded the users, tokens and hosts of the REST API");
+    }
+    let mut changed = changed_names(&running.render(), &loaded.render());
+    // Secrets are masked in the text.
+    let (before, now) = (&running.loaded.settings, &loaded.loaded.settings);
+    for (section, differs) in [("cluster", before.cluster != now.cluster), ("listeners", before.listeners != now.listeners)] {
+        if differs && !changed.iter().any(|name| name.starts_with(section)) {
+            changed.push(section.to_owned());
+        }
+    }
+    if changed.is_empty() {
+        tracing::info!(file = %file.display(), "reloaded the configuration; no other setting has changed");
+    } else {
+        tracing::warn!(settings = changed.join(", "), "reloaded the configuration; these changes need a restart");
+    }
+}
+
+/// The names of the settings that differ between two outputs of `config check`, and are not reloaded.
+fn changed_names(before: &str, now: &str) -> Vec<String> {
+    let (before, now) = (settings(before), settings(now));
+    let mut names: Vec<String> =
+        before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name)).cloned().collect();
+    names.retain(|name| !RELOADED.iter().any(|prefix| name.starts_with(prefix)));
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+/// The values of each `heading/name`. Lines of a heading are indented. The files of extensions come
+/// last and are left out, because their connectors reload them.
+fn settings(text: &str) -> BTreeMap<String, Vec<&str>> {
+    let (mut settings, mut heading) = (BTreeMap::<String, Vec<&str>>::new(), "");
+    for line in text.lines() {
+        match line.strip_prefix(' ').and_then(|line| line.trim().split_once(' ')) {
+            Some(("file", _)) => break,
+            Some((name, value)) => settings.entry(format!("{heading}/{name}")).or_default().push(value.trim()),
+            None if line.starts_with(' ') => {}
+            None => heading = line,
+        }
+    }
+    settings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_changes_that_are_not_reloaded_are_named() {
+        let render = |size: u32, user: &str| {
+            let xml = format!(
+                "<hivemq><mqtt><queued-messages><max-queue-size>{size}</max-queue-size></queued-messages></mqtt><rest-api><enabled>true\
+                 </enabled><auth><users><user><name>{user}</name><password>p</password></user></users></auth></rest-api></hivemq>"
+            );
+            crate::cli::sections::schema().parse(xml.as_bytes(), "c.xml", &|_| None).unwrap().render()
+        };
+        assert_eq!(changed_names(&render(5, "ann"), &render(5, "bob")), [""; 0]);
+        assert_eq!(changed_names(&render(5, "ann"), &render(6, "ann")), ["mqtt/queued-messages/max-queue-size"]);
+    }
+}

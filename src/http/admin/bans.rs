@@ -1,0 +1,199 @@
+//! Bans. Those of operators are records, and hold on all nodes. Those for unstable clients are
+//! detected by each node, and are listed and removed here too.
+
+use std::collections::BTreeMap;
+
+use bytestring::ByteString;
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use troupemq_core::replica::State;
+use troupemq_server::actor::context::operator_bans::BanSet;
+use troupemq_session::auth::bans as detected;
+use troupemq_session::auth::unstable::Cause;
+
+use super::clients::{is_from, parse_network, sessions};
+use super::peers::Request;
+use super::records::Record;
+use super::scan::Scan;
+use super::{Admin, Cursor, Listing};
+use crate::rest::ApiError;
+use crate::rest::model::{Ban, BanCause, BanRequest, BanResponse, Timestamp};
+
+const PREFIX: &str = "ban/";
+const BANS_MAX: usize = 10_000;
+const CLIENT_ID_BYTES_MAX: usize = 1024;
+const REASON_CHARS_MAX: usize = 200;
+
+/// A client id, or a normalized address or network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BanTarget {
+    ClientId(String),
+    Address(String),
+}
+
+impl BanTarget {
+    /// Exactly one argument must be given.
+    pub fn new(client_id: Option<String>, address: Option<&str>) -> Result<Self, String> {
+        match (client_id, address) {
+            (Some(id), None) if id.is_empty() => Err("'clientId' is empty".to_owned()),
+            (Some(id), None) => Ok(Self::ClientId(id)),
+            (None, Some(address)) => match parse_network(address) {
+                Ok(network) => Ok(Self::Address(network.to_string())),
+                Err(error) => Err(format!("'address' is invalid: {error}")),
+            },
+            (None, None) | (Some(_), Some(_)) => Err("give either 'clientId' or 'address'".to_owned()),
+        }
+    }
+
+    fn key(&self) -> String {
+        match self {
+            Self::ClientId(id) => format!("{PREFIX}client/{id}"),
+            Self::Address(address) => format!("{PREFIX}address/{address}"),
+        }
+    }
+
+    fn of(ban: &Ban) -> Self {
+        ban.address.clone().map_or_else(|| Self::ClientId(ban.client_id.clone().unwrap_or_default()), Self::Address)
+    }
+
+    /// The client id and the address.
+    fn into_fields(self) -> (Option<String>, Option<String>) {
+        match self {
+            Self::ClientId(id) => (Some(id), None),
+            Self::Address(address) => (None, Some(address)),
+        }
+    }
+}
+
+fn until_ms(ban: &Ban) -> u64 {
+    ban.expires_at.map_or(u64::MAX, |at| at.0)
+}
+
+impl Admin {
+    /// The active bans of operators.
+    pub fn operator_bans(&self) -> Vec<Ban> {
+        let now_ms = Timestamp::now().0;
+        self.records.list(PREFIX, |_, record| match record {
+            Record::Ban(ban) if until_ms(ban) > now_ms => Some(ban.clone()),
+            _ => None,
+        })
+    }
+
+    pub(super) fn apply_bans(&self) {
+        let mut set = BanSet::default();
+        for ban in self.operator_bans() {
+            let until_ms = until_ms(&ban);
+            if let Some(network) = ban.address.and_then(|address| address.parse().ok()) {
+                set.ban_network(network, until_ms);
+            } else if let Some(client_id) = ban.client_id {
+                set.ban_client_id(client_id, until_ms);
+            }
+        }
+        self.node.guard.operator_bans().replace(set);
+    }
+
+    /// A page of all bans, addresses first.
+    pub async fn bans(&self, cursor: Option<&Cursor>, limit: usize) -> Result<Listing<Ban>, ApiError> {
+        let detected = self.ask_all::<Vec<Ban>>(&Request::DetectedBans).await.into_page(|bans| bans).items;
+        let bans: BTreeMap<String, Ban> =
+            detected.into_iter().chain(self.operator_bans()).map(|ban| (BanTarget::of(&ban).key(), ban)).collect();
+        let candidates = |start: &str| bans.keys().filter(|key| key.starts_with(start)).map(|key| key.as_str().into()).collect();
+        let after = cursor.map(|cursor| cursor.key(candidates)).transpose()?;
+        let mut rest = bans.into_iter().filter(|(key, _)| after.as_deref().is_none_or(|after| key.as_str() > after));
+        let (keys, items): (Vec<String>, Vec<Ban>) = rest.by_ref().take(limit).unzip();
+        Ok(Listing { items, next: rest.next().and(keys.last()).map(|key| Cursor::after(key)) })
+    }
+
+    /// Bans a client id or addresses on all nodes, and disconnects the clients that it covers.
+    pub async fn ban(&self, request: BanRequest, operator: &str) -> Result<BanResponse, ApiError> {
+        let invalid = |why: &str| ApiError::invalid(format_args!("The ban is invalid: {why}"));
+        if request.client_id.as_ref().is_some_and(|id| id.len() > CLIENT_ID_BYTES_MAX) {
+            return Err(invalid("'clientId' is longer than 1024 bytes; ban the address instead"));
+        }
+        if request.reason.as_ref().is_some_and(|reason| reason.chars().count() > REASON_CHARS_MAX) {
+            return Err(invalid("'reason' is longer than 200 characters"));
+        }
+        if request.duration_seconds == Some(0) {
+            return Err(invalid("'durationSeconds' must be at least 1"));
+        }
+        let target = BanTarget::new(request.client_id, request.address.as_deref()).map_err(|why| invalid(&why))?;
+        self.check_current()?;
+        self.check_upgraded()?;
+        if self.records.get(&target.key()).is_none() && self.operator_bans().len() >= BANS_MAX {
+            return Err(ApiError::conflict(format_args!("There are already {BANS_MAX} bans; remove some, or ban a network")));
+        }
+        let (now, (client_id, address)) = (Timestamp::now(), target.clone().into_fields());
+        let ban = Ban {
+            client_id,
+            address,
+            cause: BanCause::Operator,
+            reason: request.reason,
+            created_by: Some(operator.to_owned()),
+            created_at: now,
+            expires_at: request.duration_seconds.map(|seconds| Timestamp(now.0 + u64::from(seconds) * 1000)),
+        };
+        self.records.set(target.key(), Record::Ban(ban.clone()), until_ms(&ban));
+        let stored = self.commit_records().await;
+        let disconnected = self.disconnect_banned(&target).await?;
+        stored.map(|()| BanResponse { ban, disconnected })
+    }
+
+    async fn disconnect_banned(&self, target: &BanTarget) -> Result<usize, ApiError> {
+        let network = match target {
+            BanTarget::Address(address) => parse_network(address).map_err(ApiError::invalid)?,
+            BanTarget::ClientId(id) if self.is_connected(id) == Ok(true) => {
+                return self.kick(id.as_str().into(), true).await.map(|()| 1);
+            }
+            BanTarget::ClientId(_) => return Ok(0),
+        };
+        let read = |state: &State, after: Option<&str>| {
+            sessions(state, after, |session| (session.connection.is_some() && is_from(session, network)).then_some(()))
+        };
+        let (mut scan, mut count) = (Scan::new(self, str::cmp, None, read), 0);
+        while let Some(found) = scan.next().await? {
+            count += try_join_all(found.into_iter().map(|(client, ())| self.kick(client, true))).await?.len();
+        }
+        Ok(count)
+    }
+
+    /// Removes a ban of either kind on all nodes.
+    pub async fn unban(&self, target: BanTarget) -> Result<(), ApiError> {
+        let was_set = self.records.remove(&target.key());
+        let answers = self.ask_all::<bool>(&Request::RemoveDetectedBan(target.clone())).await.answers;
+        if !was_set && !answers.iter().any(|(_, _, removed)| *removed) {
+            let (client_id, address) = target.into_fields();
+            return Err(ApiError::not_found(client_id.or(address).unwrap_or_default()));
+        }
+        self.commit_records().await
+    }
+
+    /// Removes an operator's ban without waiting. The other nodes follow within a second.
+    pub fn remove_operator_ban(&self, target: &BanTarget) -> bool {
+        let removed = self.records.remove(&target.key());
+        self.apply_records();
+        removed
+    }
+
+    pub(super) fn detected_bans(&self) -> Vec<Ban> {
+        let view = |(target, ban): (detected::BanTarget, detected::Ban)| {
+            let (client_id, address) = match target {
+                detected::BanTarget::ClientId(id) => (Some(id.to_string()), None),
+                detected::BanTarget::Address(address) => (None, Some(address.to_string())),
+            };
+            let cause = match ban.cause {
+                Cause::Flapping => BanCause::Flapping,
+                Cause::Fight => BanCause::Takeovers,
+            };
+            let (created_at, expires_at) = (Timestamp(ban.since_ms), Some(Timestamp(ban.until_ms)));
+            Ban { client_id, address, cause, reason: None, created_by: None, created_at, expires_at }
+        };
+        self.node.guard.bans().into_iter().map(view).collect()
+    }
+
+    pub(super) fn remove_detected_ban(&self, target: &BanTarget) -> bool {
+        self.node.guard.unban(&match target {
+            BanTarget::ClientId(id) => detected::BanTarget::ClientId(ByteString::from(id.as_str())),
+            BanTarget::Address(address) => detected::BanTarget::Address(address.as_str().into()),
+        })
+    }
+}

@@ -1,0 +1,96 @@
+//! The parts of a node that only the composition root can reach, and the commands that use them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use troupemq_telemetry::logging;
+
+use super::Admin;
+use super::peers::{Request, TIMEOUT};
+use crate::rest::ApiError;
+use crate::rest::model::{CommandResponse, LogLevel, NodeItem, Page, StatusReport};
+
+/// A drain of many clients takes minutes. The command continues after this time.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// The commands of `troupemq cluster`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClusterCommand {
+    Drain,
+    Undrain,
+    Rebalance,
+    Leave,
+    Forget { member: String },
+    TransferLeadership { to: Option<String>, group: Option<String> },
+    AcceptLoss,
+}
+
+/// Implemented by the composition root.
+pub trait NodeControl: Send + Sync + 'static {
+    /// Must not block.
+    fn status(&self) -> StatusReport;
+
+    /// Resolves when the command has finished. An error says what to do.
+    fn run(&self, command: ClusterCommand) -> BoxFuture<'static, Result<CommandResponse, String>>;
+
+    /// The names and contents of this node's files in a diagnostic archive, without secrets. It
+    /// may block.
+    fn diagnostics(&self) -> Vec<(String, String)>;
+}
+
+impl Admin {
+    /// The cluster as the named node sees it.
+    pub async fn status_of(&self, node: Option<&str>) -> Result<StatusReport, ApiError> {
+        self.ask(self.find_node(node)?, &Request::Status, TIMEOUT).await
+    }
+
+    pub fn nodes(&self) -> Vec<NodeItem> {
+        let (StatusReport { members, groups, .. }, name_of) = (self.status(), self.node_names());
+        let mut clients: BTreeMap<String, u64> = BTreeMap::new();
+        for (node, count) in
+            self.shards().filter_map(|shard| self.cluster.read(shard, |state| state.connections_by_node())).flatten()
+        {
+            *clients.entry(name_of(node)).or_default() += count;
+        }
+        let item = |member: crate::rest::model::MemberReport| NodeItem {
+            clients: clients.get(&member.name).copied().unwrap_or(0),
+            leads: groups
+                .iter()
+                .filter(|group| group.leader.as_ref() == Some(&member.name))
+                .map(|group| group.name.clone())
+                .collect(),
+            member,
+        };
+        members.into_iter().map(item).collect()
+    }
+
+    /// Runs a command on the named node, or on this one.
+    pub async fn command(&self, node: Option<&str>, command: ClusterCommand) -> Result<CommandResponse, ApiError> {
+        self.ask(self.find_node(node)?, &Request::Command(command), COMMAND_TIMEOUT).await
+    }
+
+    pub async fn log_levels(&self) -> Page<LogLevel> {
+        self.ask_all(&Request::LogLevel(None)).await.into_page(|level| [level])
+    }
+
+    /// Changes the log filter of the named node, or of all nodes, until they restart.
+    pub async fn set_log_level(&self, node: Option<&str>, level: &str) -> Result<Page<LogLevel>, ApiError> {
+        logging::check_filter(level).map_err(|error| ApiError::invalid(format_args!("The field 'level' is invalid: {error}")))?;
+        let request = Request::LogLevel(Some(level.to_owned()));
+        match node {
+            Some(_) => Ok(Page::of(vec![self.ask(self.find_node(node)?, &request, TIMEOUT).await?])),
+            None => Ok(self.ask_all(&request).await.into_page(|level| [level])),
+        }
+    }
+
+    pub(super) fn local_log_level(&self, level: Option<&str>) -> Result<LogLevel, ApiError> {
+        if let Some(level) = level {
+            // Logged first, because the new filter may hide the line.
+            tracing::info!(filter = level, "changing the log level on an operator's request");
+            logging::set_filter(level).map_err(ApiError::conflict)?;
+        }
+        Ok(LogLevel { node: self.name.clone(), level: logging::filter().unwrap_or_default() })
+    }
+}

@@ -1,0 +1,164 @@
+//! Requests to the admin services of the other nodes. They are JSON, so that nodes of different
+//! releases can add fields.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use troupemq_core::replica::{ConnectionRef, NodeId};
+use troupemq_server::actor::context::calls::CallError;
+
+use super::files::AdminFile;
+use super::records::Entry;
+use super::{Admin, BanTarget, ClusterCommand};
+use crate::rest::ApiError;
+use crate::rest::model::Page;
+
+const SERVICE: &str = "admin";
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    Status,
+    Command(ClusterCommand),
+    /// Returns the log level, after changing it if one is given.
+    LogLevel(Option<String>),
+    Connection(ConnectionRef),
+    PeekQueue {
+        connection: ConnectionRef,
+        limit: usize,
+        payload_bytes_max: usize,
+    },
+    PurgeQueue(ConnectionRef),
+    FullestQueues(usize),
+    DetectedBans,
+    RemoveDetectedBan(BanTarget),
+    MergeRecords(Vec<(String, Entry)>),
+    ReadFile {
+        file: AdminFile,
+        offset: u64,
+    },
+    Diagnostics,
+    Archives,
+    AuditLog(usize),
+}
+
+/// The responses of all members, ordered by name.
+pub(super) struct Answers<T> {
+    pub(super) answers: Vec<(NodeId, String, T)>,
+    /// The members that gave none.
+    pub(super) missing: Vec<String>,
+}
+
+impl<T> Answers<T> {
+    pub(super) fn into_page<I: IntoIterator>(self, items: impl Fn(T) -> I) -> Page<I::Item> {
+        let items = self.answers.into_iter().flat_map(|(_, _, answer)| items(answer)).collect();
+        Page { items, links: None, missing_nodes: self.missing }
+    }
+}
+
+impl Admin {
+    pub(super) fn serve_peers(self: &Arc<Self>) {
+        let admin = Arc::clone(self);
+        self.node.serve_calls(SERVICE, move |_, body| {
+            let serving = Arc::clone(&admin);
+            // A task, so that a command continues if its caller stops waiting.
+            let task = admin.runtime.spawn(async move {
+                let request = serde_json::from_slice(&body).map_err(|error| format!("the request is unknown ({error})"))?;
+                serving.answer(request).await.map(Bytes::from).map_err(|error| error.to_string())
+            });
+            async move { task.await.unwrap_or_else(|_| Err("the node is stopping".to_owned())) }
+        });
+    }
+
+    /// Returns a `Result<_, ApiError>` as JSON.
+    async fn answer(&self, request: Request) -> serde_json::Result<Vec<u8>> {
+        fn json<T: Serialize>(result: &Result<T, ApiError>) -> serde_json::Result<Vec<u8>> {
+            serde_json::to_vec(result)
+        }
+        match request {
+            Request::Status => json(&Ok(self.status())),
+            Request::Command(command) => json(&self.control.run(command).await.map_err(ApiError::conflict)),
+            Request::LogLevel(level) => json(&self.local_log_level(level.as_deref())),
+            Request::Connection(connection) => json(&Ok(self.local_connection(connection).await)),
+            Request::PeekQueue { connection, limit, payload_bytes_max } => {
+                json(&Ok(self.peek_local_queue(connection, limit, payload_bytes_max).await))
+            }
+            Request::PurgeQueue(connection) => json(&Ok(self.purge_local_queue(connection).await)),
+            Request::FullestQueues(limit) => json(&Ok(self.fullest_local_queues(limit))),
+            Request::DetectedBans => json(&Ok(self.detected_bans())),
+            Request::RemoveDetectedBan(target) => json(&Ok(self.remove_detected_ban(&target))),
+            Request::MergeRecords(entries) => json(&self.merge_records(entries).await),
+            Request::ReadFile { file, offset } => json(&self.read_local_file(&file, offset).await),
+            Request::Diagnostics => json(&self.local_diagnostics().await),
+            Request::Archives => json(&self.local_archives().await),
+            Request::AuditLog(limit) => json(&self.local_audit_log(limit).await),
+        }
+    }
+
+    /// Sends a request to a node, which may be this one.
+    pub(super) async fn ask<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<T, ApiError> {
+        let body = serde_json::to_vec(request).map_err(ApiError::internal)?;
+        let failed = |why: &dyn std::fmt::Display| {
+            ApiError::unavailable(format_args!("No answer from {}: {why}", self.node_names()(node)))
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.node.call(node, SERVICE, body.into(), timeout) => response,
+            () = self.link_lost(node) => Err(CallError::Unreachable),
+        };
+        match response {
+            Ok(body) => serde_json::from_slice(&body).map_err(|error| failed(&error))?,
+            Err(CallError::OldRelease) => Err(ApiError::not_active()),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    /// Resolves some time after the link to a peer is lost, so that a long request does not wait
+    /// for a node that has died.
+    async fn link_lost(&self, node: NodeId) {
+        loop {
+            tokio::time::sleep(TIMEOUT).await;
+            if node != self.cluster.node() && !self.cluster.is_connected_to(node) {
+                return;
+            }
+        }
+    }
+
+    pub(super) async fn ask_all<T: DeserializeOwned>(&self, request: &Request) -> Answers<T> {
+        let own = self.cluster.node();
+        let peers = self.cluster.members().into_iter().filter(|member| member.id != own);
+        let mut nodes: Vec<(String, NodeId)> = peers.map(|member| (member.name, member.id)).collect();
+        nodes.push((self.name.clone(), own));
+        nodes.sort_unstable();
+        let responses = join_all(nodes.iter().map(|(_, id)| self.ask(*id, request, TIMEOUT))).await;
+        let mut all = Answers { answers: Vec::new(), missing: Vec::new() };
+        for ((name, id), response) in nodes.into_iter().zip(responses) {
+            match response {
+                Ok(answer) => all.answers.push((id, name, answer)),
+                Err(_) => all.missing.push(name),
+            }
+        }
+        all
+    }
+
+    /// The id of the named member, or of this node.
+    pub(super) fn find_node(&self, name: Option<&str>) -> Result<NodeId, ApiError> {
+        let Some(name) = name.filter(|name| *name != self.name) else { return Ok(self.cluster.node()) };
+        let members = self.cluster.members();
+        members.iter().find(|member| member.name == name).map(|member| member.id).ok_or_else(|| ApiError::not_found(name))
+    }
+
+    /// Whether a connection belongs to this process.
+    pub(super) fn is_local(&self, connection: ConnectionRef) -> bool {
+        self.node.is_local((connection.node, connection.incarnation, connection.connection))
+    }
+}

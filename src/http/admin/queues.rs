@@ -1,0 +1,226 @@
+//! Lists, reads and purges the queues of sessions and shared subscriptions.
+//!
+//! A connected client has two queues: the stored one of its session, and one in the memory of its
+//! node, for QoS 0 and for clean sessions.
+
+use bytestring::ByteString;
+use troupemq_core::replica::command::QueueStep;
+use troupemq_core::replica::session::{Queue, QueueEntry, QueueHead};
+use troupemq_core::replica::{Command, ConnectionRef, QueueRead, ShardId, State};
+use troupemq_mqtt::{GroupId, Message, QoS};
+use troupemq_server::actor::worker::inspection;
+
+use super::clients::{is_internal, sessions};
+use super::peers::{Request, TIMEOUT};
+use super::scan::{CHUNK_MAX, PAGE_BYTES_MAX, Scan};
+use super::{Admin, Cursor, Listing, blocking};
+use crate::rest::ApiError;
+use crate::rest::model::{MessageView, Page, QueueItem, QueueKind, Timestamp};
+
+/// The entries that one command of a purge removes.
+const PURGE_BATCH: usize = 1024;
+/// The size of the in-memory messages that one node sends to another.
+const REMOTE_BYTES_MAX: usize = 512 * 1024;
+
+#[derive(Debug, Clone)]
+pub enum QueueOwner {
+    Client(ByteString),
+    Group(GroupId),
+}
+
+impl QueueOwner {
+    fn queue<'a>(&self, state: &'a State) -> Option<(&'a Queue, &'a QueueHead)> {
+        match self {
+            Self::Client(id) => state.session(id).map(|session| (&session.queue, &session.queue_head)),
+            Self::Group(id) => state.group(id).map(|group| (&group.queue, &group.queue_head)),
+        }
+    }
+
+    fn read(&self, state: &State, after: u64, max: usize) -> QueueRead {
+        match self {
+            Self::Client(id) => state.read_queue(id, after, max),
+            Self::Group(id) => state.read_group_queue(id, after, max),
+        }
+    }
+}
+
+impl Admin {
+    /// The owner's shard, and its connection if it is a connected client.
+    fn locate(&self, owner: &QueueOwner) -> Result<(ShardId, Option<ConnectionRef>), ApiError> {
+        match owner {
+            QueueOwner::Client(id) => Ok((self.node.shard_of(id), self.session(id)?.connection)),
+            QueueOwner::Group(id) => self.check_group(id).map(|shard| (shard, None)),
+        }
+    }
+
+    /// The oldest messages of a queue. The last page ends with the oldest ones in memory.
+    pub async fn peek(
+        &self,
+        owner: &QueueOwner,
+        cursor: Option<&Cursor>,
+        limit: usize,
+        payload_bytes_max: usize,
+    ) -> Result<Listing<MessageView>, ApiError> {
+        let mut after = Cursor::number(cursor)?;
+        let (shard, connection) = self.locate(owner)?;
+        let (mut items, mut bytes, now_ms) = (Vec::new(), 0, Timestamp::now().0);
+        while let Some((through, entries)) =
+            self.read_entries(shard, owner, after, (limit + 1 - items.len()).min(CHUNK_MAX)).await?
+        {
+            for entry in entries {
+                if items.len() >= limit || bytes >= PAGE_BYTES_MAX {
+                    return Ok(Listing { items, next: Some(Cursor::after_number(after)) });
+                }
+                after = entry.seq;
+                if let Some(message) = entry.message.filter(|message| !message.is_expired(now_ms)) {
+                    let item = view(&message, entry.qos, entry.retain, payload_bytes_max);
+                    bytes += item.size_bytes();
+                    items.push(item);
+                }
+            }
+            after = through;
+        }
+        if let Some(connection) = connection.filter(|_| items.len() < limit) {
+            let request = Request::PeekQueue { connection, limit: limit - items.len(), payload_bytes_max };
+            // The in-memory queue ends with its node, so a node that is gone has none.
+            items.extend(self.ask::<Vec<MessageView>>(connection.node, &request, TIMEOUT).await.unwrap_or_default());
+        }
+        Ok(Listing { items, next: None })
+    }
+
+    /// The next entries, and the sequence number up to which they are complete. `None` at the end.
+    async fn read_entries(
+        &self,
+        shard: ShardId,
+        owner: &QueueOwner,
+        after: u64,
+        max: usize,
+    ) -> Result<Option<(u64, Vec<QueueEntry>)>, ApiError> {
+        let QueueRead { found, fetch, .. } = self.read(shard, |state| owner.read(state, after, max))?;
+        let Some(first) = found.first().map(|found| found.seq) else { return Ok(None) };
+        let mut entries: Vec<QueueEntry> = found.into_iter().map_while(|found| found.entry).collect();
+        if let Some(fetch) = fetch.filter(|_| entries.is_empty()) {
+            let read = blocking(move || fetch.run()).await?;
+            entries = read.map_err(|error| ApiError::unavailable(format_args!("The queue cannot be read: {error}")))?;
+        }
+        Ok(Some((entries.last().map_or(first, |entry| entry.seq), entries)))
+    }
+
+    /// Removes the messages that are queued now, except those in flight. Returns their number.
+    pub async fn purge(&self, owner: &QueueOwner) -> Result<usize, ApiError> {
+        let (shard, connection) = self.locate(owner)?;
+        if matches!(owner, QueueOwner::Client(_)) && self.cluster.cluster_version() < Command::DISCARD_SINCE {
+            return Err(ApiError::not_active());
+        }
+        let end = self.read(shard, |state| owner.queue(state).map_or(0, |(_, head)| head.next_seq))?;
+        let (mut after, mut removed) = (0, 0);
+        loop {
+            let read = |state: &State| owner.queue(state).map(|(queue, _)| queue.discardable(after, PURGE_BATCH));
+            let mut seqs = self.read(shard, read)?.unwrap_or_default();
+            seqs.retain(|seq| *seq < end);
+            let Some(last) = seqs.last() else { break };
+            (after, removed) = (*last, removed + seqs.len());
+            let command = match owner {
+                QueueOwner::Client(client) => Command::Discard { client: client.clone(), seqs },
+                QueueOwner::Group(group) => Command::AcknowledgeShared {
+                    group: group.clone(),
+                    steps: seqs.into_iter().map(|seq| (seq, QueueStep::Completed)).collect(),
+                },
+            };
+            self.cluster.submit(shard, command).await?;
+        }
+        if let Some(connection) = connection {
+            removed += self.ask::<usize>(connection.node, &Request::PurgeQueue(connection), TIMEOUT).await?;
+        }
+        Ok(removed)
+    }
+
+    /// The queues that are nearest to a limit, fullest first.
+    pub async fn fullest_queues(&self, limit: usize) -> Result<Page<QueueItem>, ApiError> {
+        self.check_current()?;
+        let mut page = self.ask_all::<Vec<QueueItem>>(&Request::FullestQueues(limit)).await.into_page(|queues| queues);
+        let read = |state: &State, after: Option<&str>| {
+            sessions(state, after, |session| {
+                stored(state, &session.client, QueueKind::Session, &session.queue, &session.queue_head)
+            })
+        };
+        let mut scan = Scan::new(self, str::cmp, None, read);
+        while let Some(found) = scan.next().await? {
+            page.items.extend(found.into_iter().map(|(_, queue)| queue));
+            if page.items.len() > limit * 2 + CHUNK_MAX {
+                keep_fullest(&mut page.items, limit);
+            }
+        }
+        for (name, id) in self.groups() {
+            let read = |state: &State| {
+                state
+                    .group(&id)
+                    .and_then(|group| stored(state, &name, QueueKind::SharedSubscription, &group.queue, &group.queue_head))
+            };
+            page.items.extend(self.read(self.node.shard_of(&name), read)?);
+        }
+        keep_fullest(&mut page.items, limit);
+        Ok(page)
+    }
+
+    pub(super) fn fullest_local_queues(&self, limit: usize) -> Vec<QueueItem> {
+        let queues = self.node.memory().queues().into_iter().filter(|queue| queue.messages > 0 && !is_internal(&queue.client));
+        let mut items: Vec<QueueItem> = queues
+            .map(|queue| QueueItem {
+                owner: queue.client.to_string(),
+                kind: QueueKind::InMemory,
+                messages: queue.messages,
+                max_messages: self.node.settings.queue.max_queue_size.into(),
+                bytes: queue.bytes as u64,
+                percent: queue.percent as u64,
+                node: Some(self.name.clone()),
+            })
+            .collect();
+        keep_fullest(&mut items, limit);
+        items
+    }
+
+    pub(super) async fn peek_local_queue(
+        &self,
+        connection: ConnectionRef,
+        limit: usize,
+        payload_bytes_max: usize,
+    ) -> Vec<MessageView> {
+        if !self.is_local(connection) {
+            return Vec::new();
+        }
+        let deliveries = inspection::queue(&self.node, connection.connection, limit, false).await.first;
+        let views = deliveries.iter().map(|delivery| view(&delivery.message, delivery.qos, delivery.retain, payload_bytes_max));
+        let mut bytes = 0;
+        views
+            .take_while(|view| {
+                let has_room = bytes < REMOTE_BYTES_MAX;
+                bytes += view.size_bytes();
+                has_room
+            })
+            .collect()
+    }
+
+    pub(super) async fn purge_local_queue(&self, connection: ConnectionRef) -> usize {
+        if self.is_local(connection) { inspection::queue(&self.node, connection.connection, 0, true).await.purged } else { 0 }
+    }
+}
+
+/// A message with the flags that its receiver gets.
+fn view(message: &Message, qos: QoS, retain: bool, payload_bytes_max: usize) -> MessageView {
+    MessageView { qos: qos as u8, retain, ..MessageView::of(message, payload_bytes_max) }
+}
+
+/// `None` if the queue is empty.
+fn stored(state: &State, owner: &str, kind: QueueKind, queue: &Queue, head: &QueueHead) -> Option<QueueItem> {
+    let (messages, bytes, max_messages) = (queue.entries.len(), queue.bytes(), u64::from(head.limit));
+    let percent = |used: u64, max: u64| used.saturating_mul(100) / max.max(1);
+    let of_bytes = state.limits().map_or(0, |limits| percent(bytes, limits.queue_bytes_max));
+    let percent = percent(messages as u64, max_messages).max(of_bytes);
+    (messages > 0).then(|| QueueItem { owner: owner.to_owned(), kind, messages, max_messages, bytes, percent, node: None })
+}
+
+fn keep_fullest(queues: &mut Vec<QueueItem>, limit: usize) {
+    queues.sort_by(|a, b| (b.percent, b.messages).cmp(&(a.percent, a.messages)).then_with(|| a.owner.cmp(&b.owner)));
+    queues.truncate(limit);
+}

@@ -1,0 +1,280 @@
+//! Bans, trace recordings and logins: small records that every node holds.
+//!
+//! They form a last-writer-wins map. A node stores a change, passes it to its peers at once, and
+//! later to those that missed it. It needs no majority, so operators can still log in and trace
+//! while the cluster is in trouble.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::ErrorKind;
+use std::ops::Bound;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use troupemq_core::replica::{Incarnation, NodeId};
+use troupemq_telemetry::{RateLimited, warn_limited};
+
+use super::peers::Request;
+use super::traces::TraceRecord;
+use super::{Admin, blocking, files};
+use crate::rest::ApiError;
+use crate::rest::model::{Ban, Timestamp};
+
+/// How long a removal is remembered. A node that was away for longer can bring the record back.
+const REMOVED_KEEP_MS: u64 = 30 * 24 * 3600 * 1000;
+const REMOVED_MAX: usize = 10_000;
+/// Entries in one request to a peer.
+const PUSH_BATCH: usize = 256;
+const PUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+static CANNOT_SAVE: RateLimited = RateLimited::new(Duration::from_secs(60));
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Record {
+    Ban(Ban),
+    Trace(TraceRecord),
+    Login(Login),
+}
+
+/// A login session. Its key is a digest of its token, so the record lets nobody log in.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Login {
+    pub(crate) user: String,
+    /// Ties the login to the user's password, so that a new password ends it.
+    pub(crate) password_tag: String,
+    pub(crate) expires_at_ms: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    /// Wall clock ms and the writer. The greater one wins.
+    version: (u64, NodeId),
+    keep_until_ms: u64,
+    /// `None` marks a removal.
+    record: Option<Record>,
+    /// This node's count of changes when it took the entry.
+    #[serde(skip)]
+    change: u64,
+}
+
+pub(crate) struct Records {
+    /// `None` if they are kept in memory only.
+    path: Option<PathBuf>,
+    own: NodeId,
+    map: Mutex<Map>,
+    /// The last change that is in the file. The lock orders the writes.
+    saved: tokio::sync::Mutex<u64>,
+    /// The last change that each peer's process has confirmed.
+    pushed: Mutex<HashMap<NodeId, (Incarnation, u64)>>,
+}
+
+#[derive(Default)]
+struct Map {
+    entries: BTreeMap<String, Entry>,
+    changes: u64,
+}
+
+impl Map {
+    /// Takes the entry if it is newer than the known one.
+    fn merge(&mut self, key: String, entry: Entry, now_ms: u64) -> bool {
+        let is_newer = entry.keep_until_ms > now_ms && self.entries.get(&key).is_none_or(|known| known.version < entry.version);
+        if is_newer {
+            self.changes += 1;
+            self.entries.insert(key, Entry { change: self.changes, ..entry });
+        }
+        is_newer
+    }
+
+    fn prune(&mut self, now_ms: u64) {
+        let mut removals: Vec<u64> =
+            self.entries.values().filter(|entry| entry.record.is_none()).map(|entry| entry.version.0).collect();
+        removals.sort_unstable();
+        let oldest_kept = removals.len().checked_sub(REMOVED_MAX).and_then(|excess| removals.get(excess)).copied().unwrap_or(0);
+        self.entries
+            .retain(|_, entry| entry.keep_until_ms > now_ms && (entry.record.is_some() || entry.version.0 >= oldest_kept));
+    }
+}
+
+impl Records {
+    pub(super) fn load(path: Option<PathBuf>, own: NodeId) -> Result<Self, String> {
+        let mut map = Map::default();
+        if let Some(path) = &path {
+            let failed = |error: &dyn std::fmt::Display| {
+                let remedy = "remove the file: the node then gets the bans, traces and logins from its peers, if it has any";
+                format!("cannot read {}: {error}; {remedy}", path.display())
+            };
+            let entries: BTreeMap<String, Entry> = match std::fs::read(path) {
+                Ok(json) => serde_json::from_slice(&json).map_err(|error| failed(&error))?,
+                Err(error) if error.kind() == ErrorKind::NotFound => BTreeMap::new(),
+                Err(error) => return Err(failed(&error)),
+            };
+            let now_ms = Timestamp::now().0;
+            for (key, entry) in entries {
+                map.merge(key, entry, now_ms);
+            }
+        }
+        Ok(Self { path, own, saved: tokio::sync::Mutex::new(map.changes), map: Mutex::new(map), pushed: Mutex::default() })
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<Record> {
+        self.map.lock().entries.get(key).filter(|entry| entry.keep_until_ms > Timestamp::now().0)?.record.clone()
+    }
+
+    /// The values that `select` returns for the records whose keys begin with `prefix`, in key order.
+    pub(crate) fn list<T>(&self, prefix: &str, select: impl Fn(&str, &Record) -> Option<T>) -> Vec<T> {
+        let (map, now_ms) = (self.map.lock(), Timestamp::now().0);
+        let entries = map.entries.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        let entries = entries.take_while(|(key, _)| key.starts_with(prefix)).filter(|(_, entry)| entry.keep_until_ms > now_ms);
+        entries.filter_map(|(key, entry)| select(key, entry.record.as_ref()?)).collect()
+    }
+
+    /// Sets a record. It disappears at `until_ms`, or when the one that it replaces would have.
+    pub(crate) fn set(&self, key: String, record: Record, until_ms: u64) {
+        self.write(key, Some(record), until_ms);
+    }
+
+    /// Returns whether there was such a record.
+    pub(crate) fn remove(&self, key: &str) -> bool {
+        let existed = self.get(key).is_some();
+        if existed {
+            self.write(key.to_owned(), None, 0);
+        }
+        existed
+    }
+
+    fn write(&self, key: String, record: Option<Record>, until_ms: u64) {
+        let (mut map, now_ms) = (self.map.lock(), Timestamp::now().0);
+        let (known_ms, known_until_ms) = map.entries.get(&key).map_or((0, 0), |known| (known.version.0, known.keep_until_ms));
+        // The entry must outlive the one it replaces, or a node that missed it would restore that one.
+        let keep_until_ms = until_ms.max(known_until_ms.min(now_ms.saturating_add(REMOVED_KEEP_MS)));
+        map.merge(key, Entry { version: (now_ms.max(known_ms + 1), self.own), keep_until_ms, record, change: 0 }, now_ms);
+        map.prune(now_ms);
+    }
+
+    /// The entries that changed after `change`, and the current count of changes.
+    fn changed_after(&self, change: u64) -> (Vec<(String, Entry)>, u64) {
+        let map = self.map.lock();
+        if map.changes == change {
+            return (Vec::new(), change);
+        }
+        let changed = map.entries.iter().filter(|(_, entry)| entry.change > change);
+        (changed.map(|(key, entry)| (key.clone(), entry.clone())).collect(), map.changes)
+    }
+}
+
+impl Admin {
+    pub(crate) fn records(&self) -> &Records {
+        &self.records
+    }
+
+    /// Puts this node's changes into effect here and on all reachable nodes, and stores them.
+    pub(crate) async fn commit_records(&self) -> Result<(), ApiError> {
+        self.apply_records();
+        tokio::join!(self.save_records(), self.push_records()).0
+    }
+
+    pub(super) fn apply_records(&self) {
+        let _ordered = self.applying.lock();
+        self.apply_bans();
+        self.apply_traces();
+    }
+
+    pub(super) async fn merge_records(&self, entries: Vec<(String, Entry)>) -> Result<(), ApiError> {
+        let has_changed = {
+            let (mut map, now_ms) = (self.records.map.lock(), Timestamp::now().0);
+            let taken = entries.into_iter().map(|(key, entry)| map.merge(key, entry, now_ms)).filter(|taken| *taken).count();
+            map.prune(now_ms);
+            taken > 0
+        };
+        if has_changed {
+            self.apply_records();
+        }
+        self.save_records().await
+    }
+
+    pub(super) async fn save_records(&self) -> Result<(), ApiError> {
+        let Some(path) = self.records.path.clone() else { return Ok(()) };
+        let mut saved = self.records.saved.lock().await;
+        let (entries, changes) = {
+            let map = self.records.map.lock();
+            if map.changes == *saved {
+                return Ok(());
+            }
+            (map.entries.clone(), map.changes)
+        };
+        if let Err(error) = blocking(move || files::replace(&path, &serde_json::to_vec(&entries)?)).await? {
+            warn_limited!(CANNOT_SAVE, %error, "cannot store bans, traces and logins in the data directory");
+            return Err(ApiError::unavailable(format_args!("The change is in effect, but this node cannot store it ({error})")));
+        }
+        *saved = changes;
+        Ok(())
+    }
+
+    pub(super) async fn push_records(&self) {
+        if self.records.map.lock().changes == 0 {
+            return;
+        }
+        let peers = self.cluster.members().into_iter().filter(|member| member.connected && member.id != self.records.own);
+        join_all(peers.map(|peer| self.push_to(peer.id, peer.incarnation))).await;
+    }
+
+    async fn push_to(&self, peer: NodeId, incarnation: Incarnation) {
+        // A new process may have lost its disk, so it gets everything.
+        let confirmed =
+            self.records.pushed.lock().get(&peer).filter(|(known, _)| *known == incarnation).map_or(0, |(_, change)| *change);
+        let (entries, changes) = self.records.changed_after(confirmed);
+        for batch in entries.chunks(PUSH_BATCH) {
+            if self.ask::<()>(peer, &Request::MergeRecords(batch.to_vec()), PUSH_TIMEOUT).await.is_err() {
+                return;
+            }
+        }
+        self.records.pushed.lock().insert(peer, (incarnation, changes));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn login(user: &str) -> Record {
+        Record::Login(Login { user: user.to_owned(), password_tag: String::new(), expires_at_ms: 0 })
+    }
+
+    fn pass(from: &Records, to: &Records) {
+        for (key, entry) in from.changed_after(0).0 {
+            to.map.lock().merge(key, entry, Timestamp::now().0);
+        }
+    }
+
+    #[test]
+    fn a_node_that_missed_a_removal_does_not_restore_the_record() {
+        let [one, other] = [1, 2].map(|node| Records::load(None, node).unwrap());
+        one.set("a".to_owned(), login("ann"), u64::MAX);
+        pass(&one, &other);
+        assert!(other.remove("a") && !other.remove("a"));
+        pass(&one, &other);
+        pass(&other, &one);
+        assert_eq!((one.get("a"), other.get("a")), (None, None));
+    }
+
+    #[test]
+    fn concurrent_writes_converge() {
+        let [one, other] = [1, 2].map(|node| Records::load(None, node).unwrap());
+        one.set("a".to_owned(), login("ann"), u64::MAX);
+        other.set("a".to_owned(), login("bob"), u64::MAX);
+        pass(&one, &other);
+        pass(&other, &one);
+        assert_eq!([one.get("a"), other.get("a")], [Some(login("bob")), Some(login("bob"))]);
+    }
+
+    #[test]
+    fn a_damaged_file_is_named() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("records.json");
+        std::fs::write(&path, "{").unwrap();
+        let error = Records::load(Some(path), 1).map(drop).unwrap_err();
+        assert!(error.contains("records.json") && error.contains("remove the file"), "{error}");
+    }
+}

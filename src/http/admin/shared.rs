@@ -1,0 +1,86 @@
+//! Lists and shows shared subscriptions.
+
+use bytestring::ByteString;
+use troupemq_core::replica::ShardId;
+use troupemq_mqtt::GroupId;
+
+use super::clients::is_internal;
+use super::scan::PAGE_BYTES_MAX;
+use super::{Admin, Cursor, Listing};
+use crate::rest::ApiError;
+use crate::rest::model::{SharedMember, SharedSubscription};
+
+const MEMBERS_LISTED_MAX: usize = 1_000;
+
+impl Admin {
+    /// All shared subscriptions with their full names, ordered by those.
+    pub(super) fn groups(&self) -> Vec<(ByteString, GroupId)> {
+        let mut groups = Vec::new();
+        self.node
+            .routing
+            .for_each_group(|group| groups.extend((!is_internal(&group.share)).then(|| (group.full(), group.clone()))));
+        groups.sort_unstable();
+        groups
+    }
+
+    /// The shard of a shared subscription that exists.
+    pub(super) fn check_group(&self, id: &GroupId) -> Result<ShardId, ApiError> {
+        self.check_current()?;
+        if is_internal(&id.share) || !self.node.routing.group_exists(id) {
+            return Err(ApiError::not_found(id.full()));
+        }
+        Ok(self.node.shard_of(&id.full()))
+    }
+
+    pub fn shared_subscriptions(&self, cursor: Option<&Cursor>, limit: usize) -> Result<Listing<SharedSubscription>, ApiError> {
+        self.check_current()?;
+        let groups = self.groups();
+        let candidates =
+            |start: &str| groups.iter().map(|(name, _)| name).filter(|name| name.starts_with(start)).cloned().collect();
+        let after = cursor.map(|cursor| cursor.key(candidates)).transpose()?;
+        let (mut items, mut bytes) = (Vec::<SharedSubscription>::new(), 0);
+        for (name, id) in groups.iter().filter(|(name, _)| after.as_ref().is_none_or(|after| name > after)) {
+            if items.len() >= limit || bytes >= PAGE_BYTES_MAX {
+                return Ok(Listing { next: items.last().map(|last| Cursor::after(&last.id)), items });
+            }
+            bytes += name.len() * 2;
+            items.push(self.describe_group(id, false)?);
+        }
+        Ok(Listing { items, next: None })
+    }
+
+    pub fn shared_subscription(&self, id: &GroupId) -> Result<SharedSubscription, ApiError> {
+        self.check_group(id)?;
+        self.describe_group(id, true)
+    }
+
+    fn describe_group(&self, id: &GroupId, with_members: bool) -> Result<SharedSubscription, ApiError> {
+        let (name, members) = (id.full(), self.node.routing.members(id));
+        let queue = self.read(self.node.shard_of(&name), |state| {
+            state.group(id).map(|group| (group.queue.entries.len(), group.queue.bytes()))
+        })?;
+        let (message_queue_size, queued_bytes) = queue.unwrap_or_default();
+        let listed = with_members.then(|| {
+            let name_of = self.node_names();
+            let clients = members.iter().filter(|member| !is_internal(&member.route.client)).take(MEMBERS_LISTED_MAX);
+            clients
+                .map(|member| SharedMember {
+                    client_id: member.route.client.to_string(),
+                    qos: member.options.qos.into(),
+                    node: member.route.state().connection.map(|(node, ..)| name_of(node)),
+                })
+                .collect()
+        });
+        Ok(SharedSubscription {
+            id: name.to_string(),
+            share_name: id.share.to_string(),
+            topic_filter: id.filter.to_string(),
+            declared: self.node.routing.is_declared(id),
+            member_count: members.len(),
+            connected_count: members.iter().filter(|member| member.route.state().connection.is_some()).count(),
+            message_queue_size,
+            queued_bytes,
+            members: listed,
+        })
+    }
+}

@@ -1,0 +1,142 @@
+//! The middleware that checks origin, credentials and role, and writes the audit log.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use actix_web::body::BoxBody;
+use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::http::Method;
+use actix_web::http::header::{self, HeaderValue};
+use actix_web::middleware::Next;
+use actix_web::{Error, HttpMessage, HttpRequest, ResponseError};
+
+use super::caller::Credential;
+use super::{Access, Caller, origin};
+use crate::rest::ApiError;
+use crate::rest::model::{AuditEntry, Timestamp};
+
+pub(in crate::rest) const COOKIE: &str = "troupemq_login";
+const LOGIN: &str = "/api/v1/auth/login";
+const LOGOUT: &str = "/api/v1/auth/logout";
+/// Longer paths and details are cut in the audit log.
+const AUDIT_TEXT_BYTES_MAX: usize = 1024;
+
+pub(in crate::rest) async fn guard(
+    access: Arc<Access>,
+    request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> Result<ServiceResponse, Error> {
+    // The path that the router sees, in which `%61` has become `a`.
+    let path = request.match_info().as_str().to_owned();
+    if is_monitoring(&path) {
+        return next.call(request).await;
+    }
+    let mut audit = None;
+    let mut response = match admit(&access, &request, &path, &mut audit).await {
+        Ok(()) => next.call(request).await?,
+        Err(error) => request.into_response(error.error_response()),
+    };
+    if let Some(mut audit) = audit {
+        audit.entry.status = Some(response.status().as_u16());
+    }
+    let headers = response.headers_mut();
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
+    headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("same-origin"));
+    if !headers.contains_key(header::CACHE_CONTROL) {
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
+    Ok(response)
+}
+
+/// Metrics, health and the status page need no login.
+fn is_monitoring(path: &str) -> bool {
+    matches!(path, "/" | "/metrics" | "/api/v1/health") || path.starts_with("/api/v1/health/")
+}
+
+async fn admit(access: &Arc<Access>, request: &ServiceRequest, path: &str, audit: &mut Option<Audit>) -> Result<(), ApiError> {
+    let (settings, headers) = (access.settings(), request.headers());
+    let host = request.uri().authority().map(actix_web::http::uri::Authority::as_str);
+    let host = host.or_else(|| headers.get(header::HOST).map(|host| host.to_str().unwrap_or("?")));
+    origin::check_host(&settings, host, request.app_config().local_addr().ip().to_canonical().is_loopback())?;
+    if !path.starts_with("/api/") {
+        return Ok(());
+    }
+    origin::check_site(&settings, host, headers)?;
+    if path == LOGIN {
+        return Ok(());
+    }
+    let caller = identify(access, request.request()).await?;
+    let entry = access.audit_entry(request.request(), &caller.name);
+    *audit = Some(Audit { access: Arc::clone(access), entry, caller: caller.clone() });
+    if path == LOGOUT {
+        caller.note("");
+    } else if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
+        caller.require_operator()?;
+    }
+    request.extensions_mut().insert(caller);
+    Ok(())
+}
+
+async fn identify(access: &Arc<Access>, request: &HttpRequest) -> Result<Caller, ApiError> {
+    let (headers, authentication) = (request.headers(), access.settings().authentication);
+    if authentication {
+        if let Some(value) = headers.get(header::AUTHORIZATION) {
+            return access.authorize(value.to_str().unwrap_or_default(), request).await;
+        }
+        let cookies = headers.get_all(header::COOKIE).filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(';'));
+        let token = cookies.filter_map(|cookie| cookie.trim().split_once('=')).find(|(name, _)| *name == COOKIE);
+        if let Some(caller) = token.and_then(|(_, token)| Caller::new(access, Credential::Token(token.to_owned()))) {
+            return Ok(caller);
+        }
+    }
+    // A proxy on this machine makes every caller look local.
+    let is_forwarded = ["forwarded", "x-forwarded-for", "x-real-ip", "via"].into_iter().any(|name| headers.contains_key(name));
+    let is_local = !is_forwarded && peer_ip(request).is_some_and(|address| address.is_loopback());
+    Caller::new(access, Credential::None { is_local }).ok_or_else(|| {
+        if authentication {
+            ApiError::unauthorized("Log in, or send a token as 'Authorization: Bearer <token>'")
+        } else {
+            ApiError::forbidden("The API has no users or tokens, so it only serves its own machine; add some in <rest-api><auth>")
+        }
+    })
+}
+
+pub(super) fn peer_ip(request: &HttpRequest) -> Option<IpAddr> {
+    request.peer_addr().map(|peer| peer.ip().to_canonical())
+}
+
+/// Writes the entry when it is dropped, so also if the caller disconnects during the request.
+struct Audit {
+    access: Arc<Access>,
+    entry: AuditEntry,
+    caller: Caller,
+}
+
+impl Drop for Audit {
+    fn drop(&mut self) {
+        let Some(note) = self.caller.note.lock().take() else { return };
+        self.entry.detail = (!note.is_empty()).then(|| cut(&note));
+        self.access.admin.audit(&self.entry);
+    }
+}
+
+impl Access {
+    /// An entry without the result.
+    pub(super) fn audit_entry(&self, request: &HttpRequest, user: &str) -> AuditEntry {
+        AuditEntry {
+            time: Timestamp::now(),
+            node: self.admin.node_name().to_owned(),
+            user: user.to_owned(),
+            address: peer_ip(request).map(|address| address.to_string()),
+            method: cut(request.method().as_str()),
+            path: cut(request.uri().path_and_query().map_or("", |path| path.as_str())),
+            status: None,
+            detail: None,
+        }
+    }
+}
+
+fn cut(text: &str) -> String {
+    text.get(..text.floor_char_boundary(AUDIT_TEXT_BYTES_MAX)).unwrap_or_default().to_owned()
+}

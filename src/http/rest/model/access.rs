@@ -1,0 +1,59 @@
+//! Logins and the audit log.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::Timestamp;
+
+/// A viewer may read. An operator may also make changes and download files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    Viewer,
+    Operator,
+}
+
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+pub struct LoginRequest {
+    #[serde(alias = "userName")]
+    pub username: String,
+    pub password: String,
+}
+
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LoginResponse {
+    /// A bearer token for all nodes. Browsers get it as a cookie too.
+    pub token: String,
+    pub expires_at: Timestamp,
+    pub session: LoginSession,
+}
+
+/// The caller's identity.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct LoginSession {
+    /// The name of the user or API token.
+    pub name: String,
+    pub role: Role,
+    /// Whether the caller has access without credentials.
+    pub anonymous: bool,
+    /// The node that answered.
+    pub node: String,
+}
+
+/// One line of `audit.log`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct AuditEntry {
+    pub time: Timestamp,
+    /// The node that received the request.
+    pub node: String,
+    pub user: String,
+    pub address: Option<String>,
+    pub method: String,
+    /// The path and query, as they were sent.
+    pub path: String,
+    /// Null if the caller disconnected before the response. The change may have been made.
+    pub status: Option<u16>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+}

@@ -1,0 +1,134 @@
+//! The state of the cluster, and its commands. The field names of the reports are the keys of
+//! `troupemq cluster status --json`.
+
+use serde::{Deserialize, Serialize};
+use troupemq_cluster::Quorum;
+use utoipa::ToSchema;
+
+/// The cluster as one node sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct StatusReport {
+    /// Name of the responding node.
+    pub node: String,
+    /// The node's TroupeMQ version.
+    pub version: String,
+    /// Null until the node has bootstrapped or joined a cluster.
+    pub cluster_id: Option<String>,
+    /// Whether the node accepts clients.
+    pub ready: bool,
+    /// The condition that keeps the node from being ready.
+    pub waiting_for: Option<Waiting>,
+    pub members: Vec<MemberReport>,
+    pub groups: Vec<GroupReport>,
+    /// Warnings for the operator, such as settings that differ between nodes.
+    pub warnings: Vec<String>,
+}
+
+/// A condition that the node is waiting for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Waiting {
+    pub what: String,
+    /// Start of the wait, in milliseconds since the Unix epoch.
+    pub since_ms: u64,
+    /// Length of the wait at the time of the report, in milliseconds.
+    pub for_ms: u64,
+}
+
+/// A cluster member, according to `meta` and this node's links.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct MemberReport {
+    pub name: String,
+    pub address: String,
+    pub incarnation: u64,
+    /// Whether `meta` records the member as alive.
+    pub alive: bool,
+    /// Whether this node has a link to the member, or is the member.
+    pub connected: bool,
+    /// Whether the member is draining and must not be given more work.
+    pub draining: bool,
+    /// The member's last reported TroupeMQ version, if any.
+    pub version: Option<String>,
+    /// The lowest and highest node protocol versions that the member supports.
+    #[schema(value_type = Option<Vec<u16>>)]
+    pub protocol: Option<(u16, u16)>,
+}
+
+/// A Raft group, according to this node's replica.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct GroupReport {
+    /// `meta` or the shard's number.
+    pub name: String,
+    /// Name of the leader, if it is reachable.
+    pub leader: Option<String>,
+    pub term: u64,
+    pub voters: Vec<String>,
+    pub learners: Vec<String>,
+    pub last_log_index: u64,
+    pub applied_index: u64,
+    /// Entries that this node knows to be committed but has not applied.
+    pub lag: u64,
+    /// Whether a membership change is in progress, so that `voters` is not yet committed.
+    pub changing: bool,
+}
+
+impl StatusReport {
+    /// The quorum of the group with the smallest margin. `None` if no voters are known.
+    pub fn quorum(&self) -> Option<Quorum> {
+        let is_reachable =
+            |name: &str| name == self.node || self.members.iter().any(|member| member.name == name && member.connected);
+        Quorum::weakest(self.groups.iter().map(|group| group.voters.clone()), is_reachable)
+    }
+}
+
+/// The same as `troupemq cluster status --json`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ClusterResponse {
+    #[serde(flatten)]
+    pub report: StatusReport,
+    pub quorum: Option<QuorumReport>,
+}
+
+/// The quorum of the group with the smallest margin.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct QuorumReport {
+    pub voters: usize,
+    pub reachable: usize,
+    /// How many more voters may fail. Negative without a majority.
+    pub margin: i64,
+    pub unreachable: Vec<String>,
+}
+
+impl From<StatusReport> for ClusterResponse {
+    fn from(report: StatusReport) -> Self {
+        let quorum = report.quorum();
+        let quorum = quorum.map(|Quorum { voters, reachable, margin, unreachable, .. }| QuorumReport {
+            voters,
+            reachable,
+            margin,
+            unreachable,
+        });
+        Self { report, quorum }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct NodeItem {
+    #[serde(flatten)]
+    pub member: MemberReport,
+    /// The clients that are connected to the node.
+    pub clients: u64,
+    /// The groups that the node leads.
+    pub leads: Vec<String>,
+}
+
+/// A cluster command that has finished.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct CommandResponse {
+    pub message: String,
+    /// The last progress lines.
+    pub progress: Vec<String>,
+}

@@ -1,0 +1,67 @@
+//! The JSON types of the API. Their doc comments are the descriptions in the OpenAPI document.
+
+mod access;
+mod channel;
+mod client;
+mod cluster;
+mod management;
+mod message;
+mod timestamp;
+mod trace;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+pub use access::*;
+pub use channel::*;
+pub use client::*;
+pub use cluster::*;
+pub use management::*;
+pub use message::*;
+pub use timestamp::Timestamp;
+pub use trace::*;
+
+/// One page of a list.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Page<T> {
+    pub items: Vec<T>,
+    /// Absent on the last page.
+    #[serde(rename = "_links", default, skip_serializing_if = "Option::is_none")]
+    pub links: Option<Links>,
+    /// Nodes that did not answer. The list lacks their items.
+    #[serde(rename = "missingNodes", default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_nodes: Vec<String>,
+}
+
+impl<T> Page<T> {
+    /// A list that has no further page.
+    pub fn of(items: Vec<T>) -> Self {
+        Self { items, links: None, missing_nodes: Vec::new() }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Links {
+    /// The path and query of the next page.
+    pub next: String,
+}
+
+/// The body of every error response.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Errors {
+    pub errors: Vec<Problem>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Problem {
+    /// The kind of error.
+    pub title: String,
+    /// The cause, and what to do.
+    pub detail: String,
+}
+
+/// The result of a request that removes messages.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
+pub struct Removed {
+    pub removed: usize,
+}

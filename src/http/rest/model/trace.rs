@@ -1,0 +1,112 @@
+//! Trace recordings.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::Timestamp;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub enum TraceEvent {
+    #[serde(rename = "MQTT_MESSAGE_CONNECT")]
+    Connect,
+    #[serde(rename = "MQTT_MESSAGE_CONNACK")]
+    Connack,
+    #[serde(rename = "MQTT_MESSAGE_SUBSCRIBE")]
+    Subscribe,
+    #[serde(rename = "MQTT_MESSAGE_SUBACK")]
+    Suback,
+    #[serde(rename = "MQTT_MESSAGE_PUBLISH")]
+    Publish,
+    #[serde(rename = "MQTT_MESSAGE_PUBACK")]
+    Puback,
+    #[serde(rename = "MQTT_MESSAGE_PUBREC")]
+    Pubrec,
+    #[serde(rename = "MQTT_MESSAGE_PUBREL")]
+    Pubrel,
+    #[serde(rename = "MQTT_MESSAGE_PUBCOMP")]
+    Pubcomp,
+    #[serde(rename = "MQTT_MESSAGE_UNSUBSCRIBE")]
+    Unsubscribe,
+    #[serde(rename = "MQTT_MESSAGE_UNSUBACK")]
+    Unsuback,
+    #[serde(rename = "MQTT_MESSAGE_PINGREQ")]
+    Pingreq,
+    #[serde(rename = "MQTT_MESSAGE_PINGRESP")]
+    Pingresp,
+    #[serde(rename = "MQTT_MESSAGE_DISCONNECT")]
+    Disconnect,
+    #[serde(rename = "MQTT_MESSAGE_AUTH")]
+    Auth,
+}
+
+/// A recording is `ABORTED` when it reaches its size limit on any node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum TraceState {
+    Scheduled,
+    InProgress,
+    Aborted,
+    Stopped,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TraceFilter {
+    /// A regular expression that must match the whole text.
+    #[schema(max_length = 1024)]
+    pub regex: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TraceRecording {
+    pub name: String,
+    pub start_at: Timestamp,
+    pub end_at: Timestamp,
+    pub client_id_filters: Vec<TraceFilter>,
+    pub topic_filters: Vec<TraceFilter>,
+    pub events: Vec<TraceEvent>,
+    pub state: TraceState,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TraceResponse {
+    pub trace_recording: TraceRecording,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NewTrace {
+    #[schema(required, nullable = false, pattern = "^[A-Za-z0-9_-]{3,100}$")]
+    pub name: Option<String>,
+    #[schema(required, nullable = false)]
+    pub start_at: Option<Timestamp>,
+    #[schema(required, nullable = false)]
+    pub end_at: Option<Timestamp>,
+    /// Without filters, all clients are recorded.
+    #[schema(max_items = 16)]
+    pub client_id_filters: Option<Vec<TraceFilter>>,
+    /// They apply to PUBLISH, SUBSCRIBE and UNSUBSCRIBE. Without filters, all topics are recorded.
+    #[schema(max_items = 16)]
+    pub topic_filters: Option<Vec<TraceFilter>>,
+    #[schema(required, nullable = false, min_items = 1)]
+    pub events: Option<Vec<TraceEvent>>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NewTraceRequest {
+    pub trace_recording: NewTrace,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
+pub struct TraceChange {
+    /// Only `STOPPED` is allowed.
+    pub state: TraceState,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TraceChangeRequest {
+    pub trace_recording: TraceChange,
+}

@@ -1,0 +1,110 @@
+//! The OpenAPI document, which is generated from the handlers. It also tells an unknown path from
+//! a wrong method.
+
+use actix_web::http::StatusCode;
+use actix_web::http::header::{ALLOW, ContentType, HeaderValue};
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse, ResponseError, get};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use utoipa::OpenApi;
+
+use super::model::Errors;
+use super::{ApiError, Module};
+
+#[derive(OpenApi)]
+#[openapi(
+    info(
+        title = "TroupeMQ REST API",
+        description = "Any node answers for the whole cluster. GET needs the role viewer. The other methods, downloads and the audit \
+                       log need the role operator. Ids in paths are URL-encoded."
+    ),
+    paths(get_openapi),
+    components(schemas(Errors))
+)]
+struct Base;
+
+/// The errors that the middleware, the extractors and the admin service can give on any route.
+const COMMON_ERRORS: [(&str, &str); 5] = [
+    ("400", "A parameter or the body is invalid."),
+    ("401", "The credentials are missing or wrong."),
+    ("403", "The role, the origin or the host name is not allowed."),
+    ("429", "There were too many failed logins."),
+    ("503", "The node is starting, has no majority, or waits for a node that is down or not upgraded."),
+];
+const BODY_ERRORS: [(&str, &str); 3] =
+    [("408", "The body arrived too slowly."), ("413", "The body is too large."), ("415", "The body is not `application/json`.")];
+
+pub(super) struct Document {
+    json: Bytes,
+    /// Each path template with its methods.
+    methods: Vec<(String, String)>,
+}
+
+impl Document {
+    pub(super) fn of(modules: &[Module]) -> Self {
+        let mut openapi = Base::openapi();
+        modules.iter().for_each(|module| openapi.merge(module.openapi.as_ref().clone()));
+        let mut document = serde_json::to_value(openapi).unwrap_or_default();
+        let mut methods = Vec::new();
+        for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
+            let Some(operations) = item.as_object_mut() else { continue };
+            operations.values_mut().for_each(|operation| complete(path, operation));
+            methods.push((path.clone(), operations.keys().map(|method| method.to_uppercase()).collect::<Vec<_>>().join(", ")));
+        }
+        document["components"]["securitySchemes"] = json!({
+            "token": { "type": "http", "scheme": "bearer", "description": "An API token, or the token of a login." },
+            "password": { "type": "http", "scheme": "basic" },
+        });
+        document["security"] = json!([{ "token": [] }, { "password": [] }]);
+        Self { json: document.to_string().into(), methods }
+    }
+
+    fn methods_of(&self, path: &str) -> Option<&str> {
+        let matches = |template: &str| {
+            template.split('/').count() == path.split('/').count()
+                && template
+                    .split('/')
+                    .zip(path.split('/'))
+                    .all(|(wanted, part)| wanted == part || (wanted.starts_with('{') && !part.is_empty()))
+        };
+        self.methods.iter().find(|(template, _)| matches(template)).map(|(_, methods)| methods.as_str())
+    }
+}
+
+/// Adds the errors that a handler does not list itself, and gives all errors their schema.
+fn complete(path: &str, operation: &mut Value) {
+    let has_body = operation.get("requestBody").is_some();
+    let has_cursor = operation
+        .get("parameters")
+        .and_then(Value::as_array)
+        .is_some_and(|all| all.iter().any(|parameter| parameter["name"] == "cursor"));
+    let Some(responses) = operation.get_mut("responses").and_then(Value::as_object_mut) else { return };
+    let not_found = path.contains('{').then_some(("404", "There is no such resource."));
+    let gone = has_cursor.then_some(("410", "The cursor is not valid anymore."));
+    let of_body = BODY_ERRORS.into_iter().filter(|_| has_body);
+    for (status, description) in COMMON_ERRORS.into_iter().chain(not_found).chain(gone).chain(of_body) {
+        responses.entry(status).or_insert_with(|| json!({ "description": description }));
+    }
+    for (_, response) in responses.iter_mut().filter(|(status, _)| status.starts_with(['4', '5'])) {
+        response["content"] = json!({ "application/json": { "schema": { "$ref": "#/components/schemas/Errors" } } });
+    }
+}
+
+/// This document
+#[utoipa::path(tag = "Management", responses((status = 200, description = "OpenAPI 3.1.", body = Object)))]
+#[get("/api/v1/openapi.json")]
+pub(super) async fn get_openapi(document: Data<Document>) -> HttpResponse {
+    HttpResponse::Ok().content_type(ContentType::json()).body(document.json.clone())
+}
+
+/// Answers a request that no handler took.
+pub(super) async fn no_route(request: HttpRequest, document: Data<Document>) -> HttpResponse {
+    let Some(methods) = document.methods_of(request.path()) else { return ApiError::not_found(request.path()).error_response() };
+    let detail = format!("The method {} is not allowed here; allowed: {methods}", request.method());
+    let mut response = ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed", detail).error_response();
+    if let Ok(methods) = HeaderValue::from_str(methods) {
+        response.headers_mut().insert(ALLOW, methods);
+    }
+    response
+}

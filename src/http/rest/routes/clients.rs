@@ -1,0 +1,126 @@
+//! Clients, their connections and their subscriptions. These routes are HiveMQ's.
+
+use actix_web::web::{Data, Json, Path};
+use actix_web::{HttpRequest, HttpResponse, delete, get};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::paging::{After, LIMIT_MAX, page, within};
+use super::{Answer, module, no_content};
+use crate::admin::{Admin, ClientSearch, Listing, parse_network};
+use crate::rest::model::{ClientItem, ClientResponse, ConnectionResponse, ConnectionState, Links, Page, Subscription};
+use crate::rest::{ApiError, Module, Params};
+
+const LIMIT_MIN: usize = 50;
+const LIMIT_DEFAULT: usize = 500;
+
+pub(super) fn routes() -> Module {
+    module!(list_clients, get_client, delete_client, get_connection, disconnect_client, list_subscriptions)
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase")]
+#[into_params(parameter_in = Query)]
+struct ClientQuery {
+    /// The most clients to return. The default is 500.
+    #[param(minimum = 50, maximum = 2500)]
+    limit: Option<usize>,
+    /// A part of the client id.
+    client_id: Option<String>,
+    /// A part of the user name.
+    username: Option<String>,
+    /// An IP address, or a network such as `192.0.2.0/24`.
+    address: Option<String>,
+    /// A topic that one of the client's subscriptions matches, or a filter that it subscribes to.
+    topic: Option<String>,
+    connected: Option<bool>,
+    /// The name of the node that has the connection.
+    node: Option<String>,
+    /// Whether the items have more than the id.
+    details: Option<bool>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase")]
+#[into_params(parameter_in = Query)]
+struct WillQuery {
+    /// Discards the client's will instead of publishing it.
+    prevent_will_message: Option<bool>,
+}
+
+/// List and search clients
+///
+/// The list includes offline sessions, and is ordered by client id. A page may be short or empty;
+/// only the last page has no `_links`.
+#[utoipa::path(
+    tag = "Clients",
+    params(ClientQuery, After),
+    responses((status = 200, description = "A page.", body = Page<ClientItem>))
+)]
+#[get("/api/v1/mqtt/clients")]
+async fn list_clients(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    query: Params<ClientQuery>,
+    after: Params<After>,
+) -> Answer<Page<ClientItem>> {
+    let ClientQuery { limit, client_id, username, address, topic, connected, node, details } = query.0;
+    let limit = within("limit", limit.unwrap_or(LIMIT_DEFAULT), LIMIT_MIN..=LIMIT_MAX)?;
+    // A form sends its empty fields too.
+    let [client_id, username, address, topic, node] =
+        [client_id, username, address, topic, node].map(|text| text.filter(|text| !text.is_empty()));
+    let address = address.as_deref().map(parse_network).transpose().map_err(|why| ApiError::invalid_query("address", why))?;
+    if let Some(topic) = &topic {
+        super::retained::check_filter("topic", topic)?;
+    }
+    let search = ClientSearch { client_id, username, address, topic, connected, node };
+    Ok(page(&request, limit, admin.clients(&search, after.get()?.as_ref(), limit, details.unwrap_or(false)).await?))
+}
+
+/// Show a client
+#[utoipa::path(tag = "Clients", responses((status = 200, description = "The client, without its password.", body = ClientResponse)))]
+#[get("/api/v1/mqtt/clients/{clientId}")]
+async fn get_client(admin: Data<Admin>, id: Path<String>) -> Answer<ClientResponse> {
+    Ok(Json(ClientResponse { client: admin.client(&id).await? }))
+}
+
+/// Delete a client's session
+///
+/// A connected client is disconnected with 0x98.
+#[utoipa::path(tag = "Clients", params(WillQuery), responses((status = 204, description = "The session has ended.")))]
+#[delete("/api/v1/mqtt/clients/{clientId}")]
+async fn delete_client(admin: Data<Admin>, id: Path<String>, query: Params<WillQuery>) -> Result<HttpResponse, ApiError> {
+    admin.delete_client(&id, query.prevent_will_message != Some(true)).await.map(|()| no_content())
+}
+
+/// Show whether a client is connected
+#[utoipa::path(tag = "Clients", responses((status = 200, description = "The state.", body = ConnectionResponse)))]
+#[get("/api/v1/mqtt/clients/{clientId}/connection")]
+async fn get_connection(admin: Data<Admin>, id: Path<String>) -> Answer<ConnectionResponse> {
+    Ok(Json(ConnectionResponse { connection: ConnectionState { connected: admin.is_connected(&id)? } }))
+}
+
+/// Disconnect a client
+///
+/// The client gets 0x98, and keeps its session. Nothing happens if it is offline.
+#[utoipa::path(tag = "Clients", params(WillQuery), responses((status = 204, description = "The client is not connected.")))]
+#[delete("/api/v1/mqtt/clients/{clientId}/connection")]
+async fn disconnect_client(admin: Data<Admin>, id: Path<String>, query: Params<WillQuery>) -> Result<HttpResponse, ApiError> {
+    admin.disconnect(&id, query.prevent_will_message != Some(true)).await.map(|()| no_content())
+}
+
+/// List a client's subscriptions
+///
+/// A page has up to 10,000.
+#[utoipa::path(tag = "Clients", params(After), responses((status = 200, description = "A page.", body = Page<Subscription>)))]
+#[get("/api/v1/mqtt/clients/{clientId}/subscriptions")]
+async fn list_subscriptions(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    id: Path<String>,
+    after: Params<After>,
+) -> Answer<Page<Subscription>> {
+    let Listing { items, next } = admin.subscriptions(&id, after.get()?.as_ref())?;
+    let links = next.map(|cursor| Links { next: format!("{}?cursor={cursor}", request.path()) });
+    Ok(Json(Page { links, ..Page::of(items) }))
+}

@@ -1,0 +1,68 @@
+//! The handlers. Each translates between HTTP and one method of the admin service. The first line
+//! of a handler's doc comment is its summary in the OpenAPI document.
+
+#![allow(unused_qualifications, reason = "utoipa expands `params(..)` to qualified paths")]
+
+mod auth;
+mod bans;
+pub(super) mod channels;
+mod clients;
+mod cluster;
+mod connectors;
+mod management;
+mod paging;
+mod queues;
+mod retained;
+mod traces;
+
+use actix_web::HttpResponse;
+use actix_web::http::header::ContentDisposition;
+use actix_web::web::Json;
+use utoipa::ToSchema;
+
+use super::{ApiError, Module};
+
+type Answer<T> = Result<Json<T>, ApiError>;
+
+/// Builds the module of some handlers, so that none is served without being documented.
+macro_rules! module {
+    ($($handler:ident),+ $(,)?) => {{
+        #[derive(utoipa::OpenApi)]
+        #[openapi(paths($($handler),+))]
+        struct Paths;
+        $crate::rest::Module::new(<Paths as utoipa::OpenApi>::openapi(), |routes| {
+            $(routes.service($handler);)+
+        })
+    }};
+}
+use module;
+
+pub(super) fn modules() -> Vec<Module> {
+    vec![
+        auth::routes(),
+        clients::routes(),
+        queues::routes(),
+        retained::routes(),
+        bans::routes(),
+        connectors::routes(),
+        cluster::routes(),
+        traces::routes(),
+        management::routes(),
+    ]
+}
+
+/// The content of a zip file.
+#[derive(ToSchema)]
+#[schema(value_type = String, format = Binary)]
+struct ZipFile(Vec<u8>);
+
+impl ZipFile {
+    fn download(self, name: &str) -> HttpResponse {
+        let attachment = ContentDisposition::attachment(format!("{name}.zip"));
+        HttpResponse::Ok().content_type("application/zip").insert_header(attachment).body(self.0)
+    }
+}
+
+fn no_content() -> HttpResponse {
+    HttpResponse::NoContent().finish()
+}

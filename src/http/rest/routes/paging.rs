@@ -1,0 +1,77 @@
+//! The parameters and links of paged lists.
+
+use std::ops::RangeInclusive;
+
+use actix_web::HttpRequest;
+use actix_web::web::Json;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use crate::admin::{Cursor, Listing};
+use crate::rest::ApiError;
+use crate::rest::model::{Links, Page};
+
+pub(super) const LIMIT_MAX: usize = 2500;
+const LIMIT_DEFAULT: usize = 100;
+const PAYLOAD_BYTES_DEFAULT: usize = 1024;
+pub(super) const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Limit {
+    /// The most items to return. The default is 100.
+    #[param(minimum = 1, maximum = 2500)]
+    limit: Option<usize>,
+}
+
+impl Limit {
+    pub(super) fn get(&self) -> Result<usize, ApiError> {
+        within("limit", self.limit.unwrap_or(LIMIT_DEFAULT), 1..=LIMIT_MAX)
+    }
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct After {
+    /// The position of the page, from `_links.next` of the previous one.
+    cursor: Option<String>,
+}
+
+impl After {
+    pub(super) fn get(&self) -> Result<Option<Cursor>, ApiError> {
+        self.cursor.as_deref().filter(|cursor| !cursor.is_empty()).map(str::parse).transpose()
+    }
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase")]
+#[into_params(parameter_in = Query)]
+pub(super) struct Preview {
+    /// Longer payloads are cut. The default is 1024.
+    #[param(maximum = 1_048_576)]
+    max_payload_bytes: Option<usize>,
+}
+
+impl Preview {
+    pub(super) fn get(&self) -> Result<usize, ApiError> {
+        within("maxPayloadBytes", self.max_payload_bytes.unwrap_or(PAYLOAD_BYTES_DEFAULT), 0..=PAYLOAD_BYTES_MAX)
+    }
+}
+
+pub(super) fn within(name: &str, value: usize, range: RangeInclusive<usize>) -> Result<usize, ApiError> {
+    if range.contains(&value) {
+        return Ok(value);
+    }
+    Err(ApiError::invalid_query(name, format_args!("it must be between {} and {}", range.start(), range.end())))
+}
+
+/// The link to the next page repeats the request's other parameters.
+pub(super) fn page<T>(request: &HttpRequest, limit: usize, Listing { items, next }: Listing<T>) -> Json<Page<T>> {
+    let link = |cursor: Cursor| {
+        let others =
+            request.query_string().split('&').filter(|pair| !matches!(pair.split('=').next(), Some("" | "cursor" | "limit")));
+        let first = format!("{}?cursor={cursor}&limit={limit}", request.path());
+        Links { next: others.fold(first, |link, pair| link + "&" + pair) }
+    };
+    Json(Page { links: next.map(link), ..Page::of(items) })
+}

@@ -1,0 +1,176 @@
+//! Lets the admin service look at a connection of this node: what its CONNECT negotiated, and its
+//! in-memory queue. The functions run on the connection's arbiter, so they need no locks.
+
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use ahash::AHashMap;
+use tokio::sync::oneshot;
+
+use crate::actor::context::ServerContext;
+use crate::actor::mailbox::transport::{ListenerName, TransportDetails};
+use crate::cluster::random;
+use crate::mqtt::Delivery;
+use crate::mqtt::packet::Connect;
+
+use super::hub::Local;
+use super::queue::QueueItem;
+
+thread_local! {
+    static LOCAL: RefCell<Weak<Local>> = const { RefCell::new(Weak::new()) };
+}
+
+/// Makes an arbiter's connections available to this module.
+pub(super) fn attach(local: &Rc<Local>) {
+    LOCAL.set(Rc::downgrade(local));
+}
+
+/// The details of a connection that are not replicated.
+#[derive(Debug, Clone)]
+pub struct ConnectionView {
+    pub keep_alive_s: u16,
+    pub clean_start: bool,
+    /// The client's Maximum Packet Size.
+    pub max_packet_size: Option<u32>,
+    pub listener: Option<Arc<ListenerName>>,
+    pub transport: Option<Box<TransportDetails>>,
+    /// Deliveries from the in-memory queue that wait or are unacknowledged.
+    pub queued: usize,
+}
+
+/// The result of a look at an in-memory queue.
+#[derive(Debug, Default)]
+pub struct QueueView {
+    /// Deliveries that wait or are unacknowledged.
+    pub len: usize,
+    /// The oldest waiting deliveries.
+    pub first: Vec<Delivery>,
+    pub purged: usize,
+}
+
+/// A request to a queue actor, which serves it at its next barrier.
+#[derive(Debug)]
+pub(crate) struct QueueRequest {
+    pub(crate) peek: usize,
+    pub(crate) purge: bool,
+    pub(crate) reply: oneshot::Sender<QueueView>,
+}
+
+/// `None` if the connection has ended.
+pub async fn connection(node: &ServerContext, connection: u64) -> Option<ConnectionView> {
+    let view = on_arbiter(node, connection, move |local| local.negotiated.borrow().view(connection)).await??;
+    Some(ConnectionView { queued: queue(node, connection, 0, false).await.len, ..view })
+}
+
+/// Returns up to `peek` waiting deliveries, and then discards all waiting ones if `purge` is set.
+pub async fn queue(node: &ServerContext, connection: u64, peek: usize, purge: bool) -> QueueView {
+    let (reply, view) = oneshot::channel();
+    let post = move |local: &Rc<Local>| {
+        if let Some(queue) = local.queue(connection) {
+            queue.requests.borrow_mut().get_mut().push(QueueRequest { peek, purge, reply });
+            queue.post(QueueItem::Barrier(oneshot::channel().0));
+        }
+    };
+    on_arbiter(node, connection, post).await;
+    view.await.unwrap_or_default()
+}
+
+async fn on_arbiter<T: Send + 'static>(
+    node: &ServerContext,
+    connection: u64,
+    run: impl FnOnce(&Rc<Local>) -> T + Send + 'static,
+) -> Option<T> {
+    let (sender, result) = oneshot::channel();
+    // The lowest byte of a connection's number is its arbiter.
+    let [arbiter, ..] = connection.to_le_bytes();
+    node.arbiter(arbiter.into())?.spawn_fn(move || {
+        if let Some(local) = LOCAL.with_borrow(Weak::upgrade) {
+            drop(sender.send(run(&local)));
+        }
+    });
+    result.await.ok()
+}
+
+/// What the CONNECTs of an arbiter's connections negotiated. The client actor has no room for it.
+#[derive(Debug)]
+pub(crate) struct Negotiated {
+    connections: AHashMap<u64, Entry>,
+    /// Only for connections with TLS or a PROXY header.
+    transports: AHashMap<u64, Box<TransportDetails>>,
+    listeners: Vec<Arc<ListenerName>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Entry {
+    /// 0 if the client set none.
+    max_packet_size: u32,
+    keep_alive_s: u16,
+    clean_start: bool,
+    /// An index into `listeners`.
+    listener: u8,
+}
+
+/// A table may keep this many unused slots.
+const SPARE_SLOTS: usize = 256;
+
+impl Default for Negotiated {
+    fn default() -> Self {
+        Self {
+            connections: AHashMap::with_hasher(random::hasher()),
+            transports: AHashMap::with_hasher(random::hasher()),
+            listeners: Vec::new(),
+        }
+    }
+}
+
+impl Negotiated {
+    pub(crate) fn insert(
+        &mut self,
+        connection: u64,
+        connect: &Connect,
+        listener: &Arc<ListenerName>,
+        transport: Option<Box<TransportDetails>>,
+    ) {
+        let index = self.listeners.iter().position(|known| known == listener).unwrap_or_else(|| {
+            self.listeners.push(Arc::clone(listener));
+            self.listeners.len() - 1
+        });
+        let entry = Entry {
+            max_packet_size: connect.properties.maximum_packet_size.unwrap_or(0),
+            keep_alive_s: connect.keep_alive,
+            clean_start: connect.clean_start,
+            listener: u8::try_from(index).unwrap_or(u8::MAX),
+        };
+        self.connections.insert(connection, entry);
+        self.transports.extend(transport.map(|transport| (connection, transport)));
+    }
+
+    /// Records the Server Keep Alive of a CONNACK.
+    pub(crate) fn set_keep_alive(&mut self, connection: u64, keep_alive_s: u16) {
+        if let Some(entry) = self.connections.get_mut(&connection) {
+            entry.keep_alive_s = keep_alive_s;
+        }
+    }
+
+    pub(super) fn remove(&mut self, connection: u64) {
+        self.connections.remove(&connection);
+        self.transports.remove(&connection);
+        if self.connections.capacity() > self.connections.len() * 8 + SPARE_SLOTS {
+            self.connections.shrink_to_fit();
+            self.transports.shrink_to_fit();
+        }
+    }
+
+    fn view(&self, connection: u64) -> Option<ConnectionView> {
+        let entry = self.connections.get(&connection)?;
+        Some(ConnectionView {
+            keep_alive_s: entry.keep_alive_s,
+            clean_start: entry.clean_start,
+            max_packet_size: Some(entry.max_packet_size).filter(|size| *size > 0),
+            listener: self.listeners.get(usize::from(entry.listener)).filter(|_| entry.listener < u8::MAX).cloned(),
+            transport: self.transports.get(&connection).cloned(),
+            queued: 0,
+        })
+    }
+}
