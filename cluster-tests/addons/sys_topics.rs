@@ -70,7 +70,11 @@ async fn the_topics_are_retained_need_their_own_permission_and_are_never_dead() 
     let _permit = acquire(Weight::Node);
     let users = [User::password("monitor", "pw", "sys"), User::password("device", "pw", "all")];
     let rbac = Rbac::new(&users, &[("sys", &["$SYS/#"]), ("all", &["#"])], "");
-    let node = Node::ready(Config { more: format!("<security>{}</security>{SECTION}", rbac.element()), ..Config::default() });
+    let node = Node::ready(Config {
+        more: format!("<security>{}</security>{SECTION}", rbac.element()),
+        addons: false,
+        ..Config::default()
+    });
     let login = |user: &str| Options::v5(user).username(user).password("pw");
     let mut device = Client::connect(node.mqtt(), &login("device")).await;
     assert_eq!(device.subscribe("$SYS/#", AtMostOnce).await, ReasonCode::NotAuthorized);

@@ -81,6 +81,16 @@ async fn a_takeover_or_a_failed_write_loses_no_waiting_message() {
     let _new = Client::connect(node.mqtt(), &Options::v5("device")).await;
     expect(&mut subscriber, 40).await;
 
+    let mut pinging = Client::connect(node.mqtt(), &Options::v3("pinging")).await;
+    let mut bytes = Vec::new();
+    for number in 0..2000 {
+        // A QoS 0 PUBLISH on `t`, and a PINGREQ.
+        bytes.extend([b"\x30\x07\x00\x01t", format!("{number:4}").as_bytes(), b"\xc0\x00"].concat());
+    }
+    pinging.send_bytes(&bytes).await.unwrap();
+    drop(pinging);
+    expect(&mut subscriber, 2000).await;
+
     // The first PUBACK after the close is answered with a reset.
     let mut closing = Client::connect(node.mqtt(), &Options::v3("closing")).await;
     flood(&mut closing, 40, AtLeastOnce).await;

@@ -170,6 +170,26 @@ async fn a_stream_that_opens_during_traffic_has_no_gap_and_no_duplicate() {
     publishing.abort();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retained_message_is_followed_by_its_direct_successor() {
+    let _permit = acquire(Weight::Node);
+    let (node, reader) = start("<last-message-cache>false</last-message-cache>");
+    let mut client = publisher(&node).await;
+    let publishing = tokio::spawn(async move {
+        for number in 0_u64.. {
+            client.publish_retained("n", number.to_string().as_bytes(), AtLeastOnce).await;
+        }
+    });
+    for _ in 0..30 {
+        let mut stream = reader.stream("topic=n").await;
+        let first: u64 = stream.data().await.parse().unwrap();
+        for step in 1..4 {
+            assert_eq!(stream.data().await, (first + step).to_string());
+        }
+    }
+    publishing.abort();
+}
+
 #[tokio::test]
 async fn bad_requests_get_a_status_and_a_reason() {
     let _permit = acquire(Weight::Node);

@@ -35,6 +35,16 @@ impl Cache {
         self.entries.len()
     }
 
+    /// Grows with each change and each use.
+    pub(super) fn turn(&self) -> u64 {
+        self.turn
+    }
+
+    /// Whether the topic's entry was stored after this turn.
+    pub(super) fn is_stored_after(&self, topic: &str, turn: u64) -> bool {
+        self.entries.get(topic).is_some_and(|entry| entry.stored_turn > turn)
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -58,7 +68,7 @@ impl Cache {
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Self::new(self.len_max, self.bytes_max);
+        *self = Self { turn: self.turn, ..Self::new(self.len_max, self.bytes_max) };
     }
 
     pub(super) fn remove(&mut self, topic: &str) {

@@ -57,10 +57,15 @@ async fn follow(mut subscription: LiveSubscription, router: &Router) -> LiveEnd 
     loop {
         tokio::select! {
             first = subscription.recv() => {
-                if let Err(end) = dispatch(first, &mut subscription, router) {
+                if let Err(end) = dispatch(Some(first), BATCH, &mut subscription, router) {
                     return end;
                 }
                 tokio::task::yield_now().await;
+            }
+            () = router.drain_wanted.notified() => {
+                if let Err(end) = router.drain(|| dispatch(None, subscription.queued(), &mut subscription, router)) {
+                    return end;
+                }
             }
             () = router.filters_changed.notified(), if pending.len() < PENDING_MAX => {
                 let mut unused = Vec::new();
@@ -91,10 +96,16 @@ async fn follow(mut subscription: LiveSubscription, router: &Router) -> LiveEnd 
     }
 }
 
-fn dispatch(first: Result<Arc<Message>, LiveEnd>, subscription: &mut LiveSubscription, router: &Router) -> Result<(), LiveEnd> {
+/// Passes on `first` and up to `more` waiting messages.
+fn dispatch(
+    first: Option<Result<Arc<Message>, LiveEnd>>,
+    more: usize,
+    subscription: &mut LiveSubscription,
+    router: &Router,
+) -> Result<(), LiveEnd> {
     let mono_ms = clock::now().mono_ms;
     router.metrics.dropped_overload.inc_by(subscription.take_dropped());
-    for message in std::iter::once(first).chain(std::iter::from_fn(|| subscription.try_recv())).take(BATCH) {
+    for message in first.into_iter().chain(std::iter::from_fn(|| subscription.try_recv()).take(more)) {
         router.dispatch(message?, mono_ms);
     }
     Ok(())

@@ -11,7 +11,7 @@ use troupemq_server::actor::context::ServerContext;
 
 use super::event::Event;
 use super::queue::Queue;
-use super::router::Router;
+use super::router::{Cached, Router};
 
 /// Retained messages read under one lock of a shard.
 const PAGE: usize = 128;
@@ -37,15 +37,18 @@ fn retained_of(node: &ServerContext, topic: &str, wall_ms: u64) -> Option<Vec<Ar
 }
 
 /// Whether a cached message is still the last value that this node can know. If not, it is removed.
-fn is_current(node: &ServerContext, router: &Router, cached: &Arc<Event>, wall_ms: u64) -> bool {
+fn is_current(node: &ServerContext, router: &Router, cached: &Cached, wall_ms: u64) -> bool {
+    let Cached { event: cached, is_watched } = cached;
     let message = &cached.message;
     let is_stored = message.retain && matches!(message.origin, Origin::Client(_));
-    let is_current = !message.is_expired(wall_ms)
-        && retained_of(node, &message.topic, wall_ms).is_none_or(|found| match found.first() {
+    let agrees_with_store = || {
+        retained_of(node, &message.topic, wall_ms).is_none_or(|found| match found.first() {
             Some(retained) => !supersedes(retained, message),
             // The retained message was deleted, unless it has yet to arrive.
             None => !cached.retain && (!is_stored || wall_ms < message.received_at_ms + IN_TRANSIT_MS),
-        });
+        })
+    };
+    let is_current = !message.is_expired(wall_ms) && (*is_watched || agrees_with_store());
     if !is_current {
         router.forget(cached);
     }
@@ -55,16 +58,20 @@ fn is_current(node: &ServerContext, router: &Router, cached: &Arc<Event>, wall_m
 /// The last value of a topic: the cached message, or else the retained one.
 pub(super) fn last_value(node: &ServerContext, router: &Router, topic: &str, wall_ms: u64) -> Option<Arc<Event>> {
     let cached = router.cached(topic).filter(|cached| is_current(node, router, cached, wall_ms));
-    cached.or_else(|| Some(Arc::new(Event::new(retained_of(node, topic, wall_ms)?.pop()?, QoS::ExactlyOnce, true))))
+    cached
+        .map(|cached| cached.event)
+        .or_else(|| Some(Arc::new(Event::new(retained_of(node, topic, wall_ms)?.pop()?, QoS::ExactlyOnce, true))))
 }
 
 /// The start of one stream.
 pub(super) struct Replay {
-    cached: VecDeque<Arc<Event>>,
+    cached: VecDeque<Cached>,
     /// The topics that need no retained message.
     replayed: HashSet<ByteString>,
     /// The shard to read next, and the last topic read from it.
     cursor: (u16, Option<ByteString>),
+    /// Retained messages that have not been compared with the stream's queue yet.
+    unchecked: Vec<Arc<Message>>,
     page: VecDeque<Arc<Message>>,
     recent: Recent,
 }
@@ -74,15 +81,18 @@ pub(super) enum Next {
     Retained(Arc<Event>),
     /// A step that gave no event.
     Pending,
+    /// Live copies of the next messages may be on their way. Wait for `Router::drained`.
+    Drain,
     Done,
 }
 
 impl Replay {
-    pub(super) fn new(cached: Vec<Arc<Event>>) -> Self {
+    pub(super) fn new(cached: Vec<Cached>) -> Self {
         Self {
             cached: cached.into(),
             replayed: HashSet::new(),
             cursor: (0, None),
+            unchecked: Vec::new(),
             page: VecDeque::new(),
             recent: Recent::default(),
         }
@@ -93,8 +103,13 @@ impl Replay {
             if !is_current(node, router, &cached, wall_ms) {
                 return Next::Pending;
             }
-            self.replayed.insert(cached.message.topic.clone());
-            return Next::Cached(cached);
+            self.replayed.insert(cached.event.message.topic.clone());
+            return Next::Cached(cached.event);
+        }
+        if !self.unchecked.is_empty() {
+            let waiting = queue.waiting();
+            let live: HashSet<&ByteString> = waiting.iter().map(|event| &event.message.topic).collect();
+            self.page = self.unchecked.drain(..).filter(|message| !live.contains(&message.topic)).collect();
         }
         if let Some(message) = self.page.pop_front() {
             self.recent.add(&message, wall_ms);
@@ -105,13 +120,12 @@ impl Replay {
         let range = cluster.read(ShardId(*shard), |state| state.retained_range(filter, after.as_deref(), PAGE, wall_ms));
         let range = range.unwrap_or_default();
         self.cursor = (shard + u16::from(range.through.is_none()), range.through);
-        if !range.messages.is_empty() {
-            let waiting = queue.waiting();
-            let live: HashSet<&ByteString> = waiting.iter().map(|event| &event.message.topic).collect();
-            let is_needed = |message: &Arc<Message>| !self.replayed.contains(&message.topic) && !live.contains(&message.topic);
-            self.page = range.messages.into_iter().filter(is_needed).collect();
+        self.unchecked = range.messages.into_iter().filter(|message| !self.replayed.contains(&message.topic)).collect();
+        if self.unchecked.iter().any(|message| wall_ms < message.received_at_ms + IN_TRANSIT_MS) {
+            Next::Drain
+        } else {
+            Next::Pending
         }
-        Next::Pending
     }
 
     pub(super) fn into_recent(self) -> Recent {

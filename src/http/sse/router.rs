@@ -25,6 +25,7 @@ use super::token_bucket::TokenBucket;
 
 /// A stream's first drop is logged, and then one in this many.
 const DROPS_PER_WARNING: u64 = 1000;
+const DRAIN_MAX: Duration = Duration::from_secs(1);
 
 /// The index only matches, so its options have no effect.
 const INDEX_OPTIONS: SubscriptionOptions = SubscriptionOptions {
@@ -42,6 +43,10 @@ pub(super) struct Router {
     index: Table,
     /// Notified when `State::changed` gains a filter.
     pub(super) filters_changed: Notify,
+    /// Notified when a stream waits in `drained`.
+    pub(super) drain_wanted: Notify,
+    /// The drains that the feed has begun, and those that it has finished.
+    drains: watch::Sender<(u64, u64)>,
     pub(super) metrics: SseMetrics,
     limits: Limits,
     streams_max: Option<usize>,
@@ -68,6 +73,15 @@ struct Filter {
     configured_qos: Option<QoS>,
     /// Whether all nodes know the subscription.
     is_subscribed: watch::Sender<bool>,
+    /// The cache's turn when the filter was added.
+    added_turn: u64,
+}
+
+/// A message from the cache.
+pub(super) struct Cached {
+    pub(super) event: Arc<Event>,
+    /// A filter has matched the topic ever since, so the cache has missed no later message.
+    pub(super) is_watched: bool,
 }
 
 /// A stream's place in the router. Dropping it frees the place.
@@ -82,7 +96,7 @@ pub(super) struct Listener {
 pub(super) struct Joined {
     pub(super) listener: Listener,
     /// The cached messages, oldest first.
-    pub(super) replay: Vec<Arc<Event>>,
+    pub(super) replay: Vec<Cached>,
     pub(super) is_subscribed: watch::Receiver<bool>,
 }
 
@@ -106,6 +120,8 @@ impl Router {
             state: Mutex::new(state),
             index: Table::new(),
             filters_changed: Notify::new(),
+            drain_wanted: Notify::new(),
+            drains: watch::Sender::default(),
             metrics,
             limits: Limits { len: settings.queue_len_max, bytes: settings.queue_bytes_max },
             streams_max: settings.streams_max,
@@ -128,7 +144,12 @@ impl Router {
             self.index.subscribe(0, filter, &subscription, INDEX_OPTIONS, None);
             state.changed.insert(filter.clone());
             self.filters_changed.notify_one();
-            Filter { queues: HashMap::new(), configured_qos: None, is_subscribed: watch::Sender::new(false) }
+            Filter {
+                queues: HashMap::new(),
+                configured_qos: None,
+                is_subscribed: watch::Sender::new(false),
+                added_turn: state.cache.turn(),
+            }
         })
     }
 
@@ -155,7 +176,32 @@ impl Router {
         let is_subscribed = entry.is_subscribed.subscribe();
         self.observe(&state);
         let listener = Listener { router: Arc::clone(self), id, filter: filter.clone(), queue };
-        Ok(Joined { listener, replay: state.cache.matching(filter), is_subscribed })
+        let replay = state.cache.matching(filter).into_iter().map(|event| self.describe(&state, event)).collect();
+        Ok(Joined { listener, replay, is_subscribed })
+    }
+
+    fn describe(&self, state: &State, event: Arc<Event>) -> Cached {
+        let topic = &event.message.topic;
+        let matches = self.index.matches(topic, None);
+        let mut filters = matches.clients.iter().filter_map(|found| state.filters.get(&found.route.client));
+        Cached { is_watched: filters.any(|filter| state.cache.is_stored_after(topic, filter.added_turn)), event }
+    }
+
+    /// Waits until the messages that have reached this node are in the queues.
+    pub(super) async fn drained(&self) {
+        let mut drains = self.drains.subscribe();
+        let (begun, _) = *drains.borrow();
+        self.drain_wanted.notify_one();
+        // The feed does not answer while it is interrupted, but then the stream ends anyway.
+        _ = tokio::time::timeout(DRAIN_MAX, drains.wait_for(|(_, finished)| *finished > begun)).await;
+    }
+
+    /// Runs the feed's answer to `drain_wanted`.
+    pub(super) fn drain<T>(&self, dispatch_waiting: impl FnOnce() -> T) -> T {
+        self.drains.send_modify(|(begun, _)| *begun += 1);
+        let outcome = dispatch_waiting();
+        self.drains.send_modify(|(begun, finished)| *finished = *begun);
+        outcome
     }
 
     pub(super) fn dispatch(&self, message: Arc<Message>, mono_ms: u64) {
@@ -166,7 +212,7 @@ impl Router {
         let filters = || matches.clients.iter().filter_map(|found| state.filters.get_key_value(&found.route.client));
         let queues = || filters().flat_map(|(filter, entry)| entry.queues.values().map(move |queue| (filter, queue)));
         let subscribed = filters().filter_map(|(_, entry)| entry.configured_qos).chain(queues().map(|(_, queue)| queue.qos));
-        // The last stream of the filter has just left, but an older cached value must still go.
+        // No filter matches if its last stream has just left. The message still replaces the cached one.
         let qos = subscribed.max().unwrap_or(message.qos);
         let event = Arc::new(Event::new(message, qos, false).counted_in(&self.event_bytes));
         state.cache.put(&event);
@@ -186,8 +232,10 @@ impl Router {
         self.observe(state);
     }
 
-    pub(super) fn cached(&self, topic: &str) -> Option<Arc<Event>> {
-        self.state.lock().cache.get(topic)
+    pub(super) fn cached(&self, topic: &str) -> Option<Cached> {
+        let mut state = self.state.lock();
+        let event = state.cache.get(topic)?;
+        Some(self.describe(&state, event))
     }
 
     /// Wraps a retained message, and caches it unless the cache has a later message of its topic.

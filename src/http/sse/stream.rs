@@ -134,6 +134,10 @@ impl<'a> Stream<'a> {
                     tokio::task::consume_budget().await;
                     continue;
                 }
+                Next::Drain => {
+                    router.drained().await;
+                    continue;
+                }
                 Next::Done => break,
             };
             self.encoder.push(&mut output, &event, is_replay, wall_ms);
