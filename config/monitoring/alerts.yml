@@ -158,6 +158,13 @@ groups:
         annotations:
           summary: "The queue of the connector {{ $labels.connector }} is at least 80% full"
           description: "A full queue drops messages and reports them on $dropped. Restore the other system, or raise the limit."
+      - alert: TroupeMQSseDropsMessages
+        expr: sum by (reason) (rate(troupemq_sse_dropped_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "SSE streams are missing messages ({{ $labels.reason }})"
+          description: "A client reads too slowly, or a limit of the SSE service is too low."
       - alert: TroupeMQConnectorRejects
         expr: sum by (connector) (increase(troupemq_connector_rejected_total[10m])) > 0
         labels: {severity: warning}

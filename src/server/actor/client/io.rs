@@ -190,7 +190,11 @@ impl IoLoop {
         if let Some(waker) = client.waker.clone().filter(|_| !client.local.node().is_stale()) {
             client.turn_packets = 0;
             let cx = &mut TaskContext::from_waker(&waker);
-            let _ = (0..READS_MAX).all(|_| Self::read_once(client, READ_BUFFER_BYTES, ctx, cx) > 0);
+            let reads = (0..READS_MAX).take_while(|_| Self::read_once(client, READ_BUFFER_BYTES, ctx, cx) > 0).count();
+            if client.has_rate_backlog(reads > 0) {
+                ctx.run_later(TIMEOUT_DELAY, Self::end_after_failed_write);
+                return client.wake();
+            }
         }
         client.on_closed(ctx);
         client.wake();
