@@ -84,7 +84,9 @@ async fn a_token_comes_in_the_query_a_header_or_a_cookie_and_ends_its_stream_whe
     assert_eq!(status(reader.get("/mqtt-sse").bearer_auth(&valid)).await, 200);
     assert_eq!(status(reader.get("/mqtt-sse").header("Cookie", format!("a=b; troupemq_auth={valid}"))).await, 200);
     assert_eq!(status(reader.get("/mqtt-sse").bearer_auth(token("other", 600))).await, 403);
-    assert_eq!(status(reader.get("/mqtt-sse").bearer_auth(token("sensors/#", -5))).await, 401);
+    for _ in 0..6 {
+        assert_eq!(status(reader.get("/mqtt-sse").bearer_auth(token("sensors/#", -5))).await, 401, "and not 429 for everyone");
+    }
     let short = format!("access_token={}", token("sensors/#", 3));
     reader.stream(&short).await.ends().await;
     assert_eq!(reader.status(&format!("/mqtt-sse?{short}")).await, 401);

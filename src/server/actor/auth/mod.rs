@@ -168,7 +168,12 @@ impl AuthService {
 
     /// Authenticates credentials that need only one step.
     pub(crate) async fn verify(self: &Arc<Self>, request: Request, address: Option<IpAddr>) -> Result<Arc<Principal>, Refusal> {
-        let login = self.open(&request, address).ok_or(Refusal::BUSY)?;
+        let mut login = self.open(&request, address).ok_or(Refusal::BUSY)?;
+        // Callers with tokens share a client id, and behind a proxy also an address. One's expired
+        // token must not block the others. The delay for the address still applies.
+        if login.subject.user_name.is_none() {
+            login.subject.user_key = None;
+        }
         match login.first_step(request).outcome().await.verdict {
             Verdict::Accept { principal, .. } => Ok(principal),
             Verdict::Refuse(refusal) => Err(refusal),
