@@ -134,3 +134,22 @@ async fn the_catch_up_of_another_incarnation_does_not_let_a_node_serve() {
     wait_for("the node to pause its clients", || cluster.is_stale(), String::new).await;
     wait_for("the node to catch up", || !cluster.is_stale(), String::new).await;
 }
+
+/// The wall clock may have changed while the node was down, which would make messages expire early.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_node_is_ready_only_after_it_has_measured_each_shards_time() {
+    log();
+    let plan = Plan::new(3, Mode::File);
+    let mut nodes = plan.start_all().await;
+    let stopped = nodes.remove(2);
+    stopped.cluster.shutdown().await;
+    drop(stopped);
+    let back = plan.start(2).await;
+    let is_known = || back.cluster.local_shards().iter().all(|shard| shard.clock.is_measured() || shard.leads());
+    let began = Instant::now();
+    while back.cluster.state().not_ready_because().is_some() {
+        assert!(began.elapsed() < Duration::from_secs(60), "{:?}", back.cluster.state().not_ready_because());
+        tokio::task::yield_now().await;
+    }
+    assert!(is_known());
+}

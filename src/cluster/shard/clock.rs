@@ -128,6 +128,12 @@ impl ShardClock {
         self.update(|estimate, now| estimate.limit(at_ms, now));
     }
 
+    /// Whether this node has led the shard or measured its time. Until then the skew rests on the
+    /// wall clock, which may have changed since the skew was stored.
+    pub(crate) fn is_measured(&self) -> bool {
+        self.estimate.lock().latest.is_some()
+    }
+
     /// The shard's time minus this node's wall clock.
     pub fn skew_ms(&self) -> i64 {
         if Reading::now().wall.abs_diff(self.wall.load(Ordering::Acquire)) > STEP_MS {

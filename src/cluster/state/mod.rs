@@ -385,6 +385,11 @@ impl ClusterState {
         if !self.was_ready.load(Ordering::Relaxed) && queries::is_raising(self) {
             return Some("the new cluster's protocol version".to_owned());
         }
+        // With a wrong skew, this node's clients would see messages expire early.
+        let is_known = |shard: &Arc<Shard>| shard.clock.is_measured() || shard.leads();
+        if !self.was_ready.load(Ordering::Relaxed) && !self.shards.iter().all(is_known) {
+            return Some("this node to measure the shards' time".to_owned());
+        }
         (!self.visibility.is_caught_up(self.incarnation()))
             .then(|| "this node to catch up with what the other nodes have acknowledged".to_owned())
     }

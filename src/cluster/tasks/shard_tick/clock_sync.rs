@@ -33,7 +33,7 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
                 // Older nodes compare shard time with their wall clocks, so it must not fall behind.
                 shard.clock.follow(wall_ms());
             }
-        } else if Instant::now() >= measure_at || shard.clock.skew_ms() != measured_ms {
+        } else if !shard.clock.is_measured() || Instant::now() >= measure_at || shard.clock.skew_ms() != measured_ms {
             let is_precise = measure(shard, group).await.is_some_and(|round_trip| round_trip <= ROUND_TRIP_MAX);
             measure_at = Instant::now() + if is_precise { MEASURE_INTERVAL } else { MEASURE_RETRY };
             measured_ms = shard.clock.skew_ms();
