@@ -271,7 +271,7 @@ async fn a_session_resumes_on_another_node_and_wills_reach_their_channels() {
 async fn permissions_apply_to_the_canonical_topic_and_follow_the_file() {
     let _permit = acquire(Weight::Node);
     let users = [User::password("ann", "secret", "own")];
-    let files = Rbac::new(&users, &[("own", &["events/own/#", "queues/own/#"])], "<password-type>PLAIN</password-type>");
+    let files = Rbac::new(&users, &[("own", &["events/own/#", "queues/own/#"])], "");
     let mut config = Config { more: format!("<security>{}</security>", files.element()), ..Config::default() };
     enable(&mut config, "", "");
     let node = Node::ready(config);

@@ -180,8 +180,12 @@ fn channel_rules(limits: &ChannelLimits) -> Vec<Rule> {
         Rule::number("max-channels", 1..=U32_MAX, "The most channels of each pattern.").default(limits.channels_max),
         Rule::bytes("max-message-size", 1024, "The largest gRPC message, and the largest stored message. At most 16 MiB.")
             .default(limits.message_bytes_max),
-        Rule::number("max-waiting", 1..=U32_MAX, "The most store subscriptions and waiting queue receivers on one node.")
-            .default(limits.waiting_max),
+        Rule::number(
+            "max-waiting",
+            1..=U32_MAX,
+            "The most store subscriptions and waiting queue receivers on one node, and again the most other gRPC subscriptions.",
+        )
+        .default(limits.waiting_max),
         Rule::group("store", "The retention of each events store channel. The oldest events are removed first."),
         Rule::number("store/max-age-seconds", 0..=U32_MAX, "The age at which an event is removed. 0 means no limit.")
             .default(limits.retention_age_s)

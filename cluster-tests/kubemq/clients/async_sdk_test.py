@@ -1,7 +1,6 @@
 """The asynchronous clients of the Python SDK, which spread their calls over several connections."""
 
 import asyncio
-import contextlib
 import unittest
 import uuid
 
@@ -16,20 +15,22 @@ def ignore(_message):
 
 class Async(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self):
+        asyncio.get_running_loop().set_debug(False)
         self.name = "c" + uuid.uuid4().hex[:12]
 
     async def client(self, kind, node):
         return await self.enterAsyncContext(kind(address=address("GRPC", node), client_id=f"async{node}"))
 
-    def consume(self, messages, handle):
+    def consume(self, subscribe, subscription, handle):
+        token = kubemq.AsyncCancellationToken()
+
         async def run():
-            async for message in messages:
+            async for message in subscribe(subscription, token):
                 await handle(message)
 
         async def stop():
-            task.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await task
+            token.cancel()
+            await task
 
         task = asyncio.create_task(run())
         self.addAsyncCleanup(stop)
@@ -38,7 +39,7 @@ class Async(unittest.IsolatedAsyncioTestCase):
         sender, receiver = await self.client(kubemq.AsyncPubSubClient, 0), await self.client(kubemq.AsyncPubSubClient, 1)
         live, replayed = asyncio.Queue(), asyncio.Queue()
         subscription = kubemq.EventsSubscription(channel=self.name, on_receive_event_callback=ignore)
-        self.consume(receiver.subscribe_to_events(subscription), live.put)
+        self.consume(receiver.subscribe_to_events, subscription, live.put)
         async with asyncio.timeout(SOON):
             while live.empty():
                 await sender.publish_event(kubemq.EventMessage(channel=self.name, body=b"live"))
@@ -49,7 +50,7 @@ class Async(unittest.IsolatedAsyncioTestCase):
             subscription = kubemq.EventsStoreSubscription(
                 channel=self.name, events_store_type=Start.StartFromFirst, on_receive_event_callback=ignore
             )
-            self.consume(receiver.subscribe_to_events_store(subscription), replayed.put)
+            self.consume(receiver.subscribe_to_events_store, subscription, replayed.put)
             events = [await replayed.get() for _ in stored]
         self.assertEqual([event.sequence for event in events], list(range(1, 201)))
         self.assertCountEqual([event.id for event in events], [message.id for message in stored])
@@ -79,7 +80,7 @@ class Async(unittest.IsolatedAsyncioTestCase):
             return requester.send_query(kubemq.QueryMessage(channel=self.name, body=body, timeout_in_seconds=seconds))
 
         subscription = kubemq.QueriesSubscription(channel=self.name, on_receive_query_callback=ignore)
-        self.consume(responder.subscribe_to_queries(subscription), answer)
+        self.consume(responder.subscribe_to_queries, subscription, answer)
         async with asyncio.timeout(SOON):
             while isinstance((await asyncio.gather(ask(b"probe", 1), return_exceptions=True))[0], kubemq.KubeMQError):
                 pass

@@ -1,5 +1,6 @@
 """Addresses and clients for the tests in this folder. `../mod.rs` starts the nodes."""
 
+import logging
 import os
 import queue
 import time
@@ -17,6 +18,9 @@ from paho.mqtt.properties import Properties
 
 SOON = 20
 QUIET = 0.4
+
+# The SDK warns of each connection without TLS.
+logging.disable(logging.WARNING)
 
 
 def address(kind, node):

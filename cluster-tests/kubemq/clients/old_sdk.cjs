@@ -14,7 +14,7 @@ const bytes = kubemq.Utils.stringToBytes;
 /** Resolves with the first value that the SDK passes to the callback. */
 function first(start) {
   return new Promise((resolve, reject) => {
-    start((error, value) => (error ? reject(error) : resolve(value))).catch(reject);
+    start((error, value) => (error ? reject(error) : value && resolve(value))).catch(reject);
   });
 }
 

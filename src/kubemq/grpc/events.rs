@@ -103,6 +103,7 @@ pub(super) async fn subscribe(mut access: Access, request: proto::Subscribe) -> 
     permissions.read(pattern, &name, &group)?;
     let (operations, ended) = (Arc::clone(&access.service.operations), access.subscription_ended(pattern, &name, &group));
     let Some(start) = start else {
+        access.service.admit_subscription()?;
         let subscribed = operations.subscribe_events(&name, &group, access.service.settings.subscriber_bytes_max).await;
         let event = move |message: Arc<Message>| {
             let name = channel::of(&message.topic);

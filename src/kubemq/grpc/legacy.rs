@@ -25,6 +25,7 @@ struct Held {
     sequence: u64,
     /// The request that received it.
     request_id: String,
+    client_id: String,
     deadline: Instant,
 }
 
@@ -46,7 +47,8 @@ pub(super) async fn run(
             }
         };
         let Some(request) = request else { return Ok(()) };
-        let permissions = access.login(&request.client_id).await?;
+        // The JavaScript SDK settles a message under the client id of its sender.
+        let permissions = access.login(held.as_ref().map_or(&request.client_id, |held| &held.client_id)).await?;
         let (request_id, kind) = (request.request_id.clone(), request.stream_request_type_data);
         let revoked = access.read_revoked(Pattern::Queues, &request.channel, "");
         let is_receive = request.stream_request_type_data() == Kind::ReceiveMessage;
@@ -148,7 +150,12 @@ async fn receive(
     let (Some(message), Some(transaction)) = (received.messages.first(), received.transaction) else {
         return Err(Failure::Invalid(138, "no new message in queue, wait time expired"));
     };
-    let held =
-        Held { transaction, sequence: message.sequence, request_id: request.request_id, deadline: Instant::now() + visibility };
+    let held = Held {
+        transaction,
+        sequence: message.sequence,
+        request_id: request.request_id,
+        client_id: request.client_id,
+        deadline: Instant::now() + visibility,
+    };
     Ok((convert::queue_message(&request.channel, message), held))
 }

@@ -8,6 +8,7 @@ mod checks;
 mod convert;
 mod downstream;
 mod events;
+mod intake;
 mod legacy;
 mod management;
 mod pipeline;

@@ -6,13 +6,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::caller::Callers;
+use troupemq_server::service::ServiceContext;
 
 use super::access::Access;
 use super::convert::signed;
@@ -26,6 +27,7 @@ const VERSION: &str = "2.6.0";
 /// How long a call waits for a node that is starting.
 const START_WAIT: Duration = Duration::from_secs(10);
 const START_POLL: Duration = Duration::from_millis(10);
+const DRAIN_POLL: Duration = Duration::from_millis(250);
 const NOT_READY: &str = "grpc server is not ready to accept requests";
 
 /// The messages of a streaming response.
@@ -37,19 +39,28 @@ pub(super) struct Service {
     pub(super) settings: GrpcSettings,
     pub(super) callers: Callers,
     stopping: CancellationToken,
+    draining: watch::Receiver<bool>,
     host: String,
     started_s: u64,
     started: Instant,
 }
 
 impl Service {
-    pub(super) fn new(operations: Arc<Operations>, settings: GrpcSettings, stopping: CancellationToken) -> Self {
+    pub(super) fn start(context: &ServiceContext, operations: Arc<Operations>, settings: GrpcSettings) -> Self {
+        let ((is_draining, draining), node, stopping) = (watch::channel(false), Arc::clone(context.node()), context.stopping());
+        context.spawn(async move {
+            while stopping.run_until_cancelled(sleep(DRAIN_POLL)).await.is_some() {
+                let now = node.cluster().is_some_and(|cluster| cluster.is_draining());
+                is_draining.send_if_modified(|known| std::mem::replace(known, now) != now);
+            }
+        });
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| "troupemq".to_owned());
         Self {
             callers: Callers::new(Arc::clone(operations.node()), "grpc"),
             operations,
             settings,
-            stopping,
+            stopping: context.stopping(),
+            draining,
             host: host.trim().to_owned(),
             started_s: clock::wall_ms() / 1000,
             started: Instant::now(),
@@ -72,20 +83,31 @@ impl Service {
         Ok(())
     }
 
+    /// Refuses a subscription to events or requests beyond the node's limit.
+    pub(super) fn admit_subscription(&self) -> Result<(), Status> {
+        let max = self.operations.settings.channels.waiting_max;
+        if self.operations.client.live_subscriptions() < max {
+            return Ok(());
+        }
+        Err(Status::resource_exhausted(format!("the limit of {max} subscriptions on this node is reached; raise <max-waiting>")))
+    }
+
     async fn admit<T>(self: &Arc<Self>, request: Request<T>) -> Result<(Access, T), Status> {
         self.ready().await?;
         Ok((Access::new(Arc::clone(self), &request)?, request.into_inner()))
     }
 
-    /// Resolves when open calls must end, so that their clients reconnect: the node stops, or has lost
-    /// its cluster. The status is never OK, after which the Python SDK would subscribe again in a loop.
+    /// Resolves when open calls must end, so that their clients reconnect: the node stops, drains, or has
+    /// lost its cluster. The status is never OK, after which the Python SDK would subscribe again in a loop.
     pub(super) fn interrupted(&self) -> impl Future<Output = Status> + Send + use<> {
         let (stopping, channels) = (self.stopping.clone(), self.operations.channels.clone());
+        let mut draining = self.draining.clone();
         let minority = self.operations.node().cluster().map(|cluster| cluster.minority().boxed());
         let minority = minority.unwrap_or_else(|| std::future::pending().boxed());
         async move {
             tokio::select! {
                 () = stopping.cancelled() => Status::unavailable("Error 409: server is in shutdown mode"),
+                true = draining.wait_for(|draining| *draining).map(|seen| seen.is_ok()) => Status::unavailable(NOT_READY),
                 () = minority => Status::unavailable("Error 302: connection not available, please retry"),
                 () = channels.incarnation_ended() => Status::unavailable("Error 302: connection not available, please retry"),
             }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use futures_util::{FutureExt, StreamExt};
 use parking_lot::RwLock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -18,23 +18,21 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Code;
-use tonic::codegen::http::{self, HeaderValue};
-use tonic::server::NamedService;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use troupemq_server::listener::tls::reload::{PERIOD, Reloader};
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
+use super::intake::Intake;
 use super::proto::{self, kubemq_server::KubemqServer};
 use super::service::Service;
 use crate::patterns::Operations;
 use crate::settings::GrpcSettings;
 
 const BACKLOG: u32 = 1024;
-const STREAMS_MAX: u32 = 1024;
-/// The time for a TLS handshake, and again for the first byte after it.
+const STREAMS_MAX: u32 = 16_384;
+/// The time for the HTTP/2 preface, and for a TLS handshake without a timeout of its own.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The server pings a silent client after this time, and closes the connection after as much again.
 /// That returns the queue messages of a client that has vanished.
@@ -69,14 +67,16 @@ pub(crate) fn start(context: &ServiceContext, operations: Arc<Operations>, setti
     let reflection = || tonic_reflection::server::Builder::configure().register_encoded_file_descriptor_set(proto::DESCRIPTOR);
     let invalid = |error| StartError(format!("the built-in gRPC descriptor is invalid: {error}"));
     let (connections_max, message_bytes_max) = (settings.connections_max, operations.settings.channels.message_bytes_max);
-    let service = Service::new(operations, settings, context.stopping());
+    let partial_bytes_max = context.node().settings.incomplete_bytes_max.max(2 * message_bytes_max);
+    let service = KubemqServer::new(Service::start(context, operations, settings)).max_decoding_message_size(message_bytes_max);
+    let service = Intake::new(service, partial_bytes_max);
     let router = Server::builder()
         .max_concurrent_streams(STREAMS_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .http2_keepalive_timeout(Some(KEEP_ALIVE))
-        .add_service(StandardCodes(KubemqServer::new(service).max_decoding_message_size(message_bytes_max)))
-        .add_service(reflection().build_v1().map_err(invalid)?)
-        .add_service(reflection().build_v1alpha().map_err(invalid)?);
+        .add_service(service.with(reflection().build_v1().map_err(invalid)?))
+        .add_service(service.with(reflection().build_v1alpha().map_err(invalid)?))
+        .add_service(service);
 
     let ((opened, incoming), stopping) = (mpsc::channel(1), context.stopping());
     context.spawn(async move { stopping.run_until_cancelled(accept(listener, tls, connections_max, opened)).await });
@@ -235,36 +235,5 @@ impl AsyncWrite for Connection {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.stream.as_mut().poll_shutdown(cx)
-    }
-}
-
-/// Reports an oversized request as RESOURCE_EXHAUSTED, as gRPC specifies. tonic uses OUT_OF_RANGE.
-#[derive(Clone)]
-struct StandardCodes<S>(S);
-
-impl<S: NamedService> NamedService for StandardCodes<S> {
-    const NAME: &'static str = S::NAME;
-}
-
-impl<S, R, B> tonic::codegen::Service<R> for StandardCodes<S>
-where
-    S: tonic::codegen::Service<R, Response = http::Response<B>>,
-{
-    type Response = S::Response;
-    type Error = S::Error;
-    type Future = futures_util::future::MapOk<S::Future, fn(S::Response) -> S::Response>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.0.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: R) -> Self::Future {
-        self.0.call(request).map_ok(|mut response| {
-            let status = response.headers_mut().get_mut(tonic::Status::GRPC_STATUS);
-            if let Some(status) = status.filter(|status| Code::from_bytes(status.as_bytes()) == Code::OutOfRange) {
-                *status = HeaderValue::from(Code::ResourceExhausted as i32);
-            }
-            response
-        })
     }
 }

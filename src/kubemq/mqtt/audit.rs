@@ -1,4 +1,4 @@
-//! KubeMQ's audit events. Each is counted and logged.
+//! KubeMQ's audit events. Each is counted, and written to the log and to `event.log`.
 
 use std::fmt::Write;
 
@@ -6,6 +6,8 @@ use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, Opts};
 use troupemq_server::actor::ServerContext;
 use troupemq_server::actor::mailbox::clock;
+use troupemq_telemetry::EventLog;
+use troupemq_telemetry::event_log::ClientInfo;
 
 /// The most log lines per second for each kind of event. The next line counts those left out.
 const LINES_PER_SECOND: u32 = 100;
@@ -47,6 +49,7 @@ impl Budget {
 }
 
 pub(super) struct Audit {
+    events: EventLog,
     kinds: [(IntCounter, Mutex<Budget>); NAMES.len()],
 }
 
@@ -55,12 +58,13 @@ impl Audit {
         let options = Opts::new("troupemq_kubemq_audit_events_total", "Audit events of connections with KubeMQ's topic grammar.");
         let counters = IntCounterVec::new(options, &["event"]).map_err(|error| error.to_string())?;
         node.metrics.register(Box::new(counters.clone())).map_err(|error| error.to_string())?;
-        Ok(Self { kinds: NAMES.map(|name| (counters.with_label_values(&[name]), Mutex::default())) })
+        Ok(Self { events: node.events.clone(), kinds: NAMES.map(|name| (counters.with_label_values(&[name]), Mutex::default())) })
     }
 
     pub(super) fn record(&self, event: AuditEvent, client_id: &str, ip: Option<&str>, fields: &[(&'static str, &str)]) {
         let (name, (counter, budget)) = (NAMES[event as usize], &self.kinds[event as usize]);
         counter.inc();
+        self.events.record_fields(name, ClientInfo { client_id: Some(client_id), ip }, fields);
         let Some(suppressed) = budget.lock().admit(clock::now().mono_ms / 1000) else { return };
         let mut line = name.to_owned();
         for (key, value) in [("client_id", client_id)].iter().chain(ip.map(|ip| ("ip", ip)).as_ref()).chain(fields) {

@@ -35,6 +35,34 @@ pub(super) struct Connection {
     session: Session,
     /// `None` until the first subscription to a store or a queue.
     feeds: Option<Rc<Feeds>>,
+    tally: Tally,
+}
+
+/// The latest events on one topic. They are counted together, because all threads share the counters.
+#[derive(Default)]
+struct Tally {
+    topic: String,
+    channel: String,
+    traffic: Traffic,
+}
+
+impl Tally {
+    fn add(&mut self, front: &Front, topic: &str, traffic: Traffic) {
+        if self.topic != topic {
+            self.flush(front);
+            topic.clone_into(&mut self.topic);
+            self.channel = channel::of(topic);
+        }
+        self.traffic.add(traffic);
+    }
+
+    fn flush(&mut self, front: &Front) {
+        let traffic = std::mem::take(&mut self.traffic);
+        if traffic != Traffic::default() {
+            front.metrics.count_events(traffic.incoming_messages, traffic.outgoing_messages);
+            front.operations.count(Pattern::Events, &self.channel, traffic);
+        }
+    }
 }
 
 impl Connection {
@@ -44,7 +72,7 @@ impl Connection {
         front.metrics.connections.inc();
         let session = Session { front, entry };
         session.audit(AuditEvent::AuthSuccess, &[]);
-        Self { session, feeds: None }
+        Self { session, feeds: None, tally: Tally::default() }
     }
 
     /// The answer to a PUBLISH that a channel stores.
@@ -119,23 +147,18 @@ impl PatternConnection for Connection {
         self.feeds.as_ref().is_some_and(|feeds| feeds.is_current(source.token))
     }
 
-    fn finished(&mut self, deliveries: &[(PatternSource, Finish)]) {
-        if let Some(feeds) = &self.feeds {
+    fn end_turn(&mut self, deliveries: &[(PatternSource, Finish)]) {
+        self.tally.flush(&self.session.front);
+        if let Some(feeds) = self.feeds.as_ref().filter(|_| !deliveries.is_empty()) {
             feeds.finished(deliveries);
         }
     }
 
-    fn note(&self, note: Note<'_>) {
-        let Front { metrics, operations, .. } = &*self.session.front;
+    fn note(&mut self, note: Note<'_>) {
+        let front @ Front { metrics, operations, .. } = &*self.session.front;
         match note {
-            Note::EventPublished(event) => {
-                metrics.count(Operation::PublishEvents, Status::Success);
-                operations.count(Pattern::Events, &channel::of(&event.topic), Traffic::incoming(event.payload.len()));
-            }
-            Note::EventDelivered(event) => {
-                metrics.count(Operation::DeliverEvents, Status::Success);
-                operations.count(Pattern::Events, &channel::of(&event.topic), Traffic::outgoing(event.payload.len()));
-            }
+            Note::EventPublished(event) => self.tally.add(front, &event.topic, Traffic::incoming(event.payload.len())),
+            Note::EventDelivered(event) => self.tally.add(front, &event.topic, Traffic::outgoing(event.payload.len())),
             Note::EventDropped => metrics.count(Operation::DeliverEvents, Status::Dropped),
             Note::Replied { delivered } => {
                 metrics.count(Operation::RpcResponse, if delivered { Status::Success } else { Status::Dropped });

@@ -83,6 +83,14 @@ impl MqttMetrics {
         self.operations[operation as usize][status as usize].inc();
     }
 
+    pub(super) fn count_events(&self, published: u64, delivered: u64) {
+        for (operation, count) in [(Operation::PublishEvents, published), (Operation::DeliverEvents, delivered)] {
+            if count > 0 {
+                self.operations[operation as usize][Status::Success as usize].inc_by(count);
+            }
+        }
+    }
+
     pub(super) fn duration(&self, pattern: Pattern) -> &Histogram {
         if pattern == Pattern::Commands { &self.command_seconds } else { &self.query_seconds }
     }

@@ -87,11 +87,11 @@ pub trait PatternConnection {
     /// Whether a delivery that had to wait may still be sent.
     fn is_current(&self, source: &PatternSource) -> bool;
 
-    /// Reports how deliveries ended, in order.
-    fn finished(&mut self, deliveries: &[(PatternSource, Finish)]);
+    /// Called after each batch of work, with the deliveries that ended in it, in order.
+    fn end_turn(&mut self, deliveries: &[(PatternSource, Finish)]);
 
     /// Counts and audits what the client actor did itself.
-    fn note(&self, note: Note<'_>);
+    fn note(&mut self, note: Note<'_>);
 }
 
 /// How a delivery ended.

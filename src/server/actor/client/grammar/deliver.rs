@@ -161,8 +161,10 @@ impl Client {
 
     /// Reports the deliveries that ended in this turn, in one batch.
     pub(in crate::actor::client) fn report_to_patterns(&mut self) {
-        if let Some(state) = self.grammar_state().filter(|state| !state.finished.is_empty()) {
-            state.connection.finished(&state.finished);
+        if self.has_grammar()
+            && let Some(state) = self.grammar_state()
+        {
+            state.connection.end_turn(&state.finished);
             state.finished.clear();
         }
     }
