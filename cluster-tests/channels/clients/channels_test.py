@@ -6,6 +6,7 @@ import os
 from kit import SOON, Case, Inbox, pb, until
 
 import kubemq
+from kubemq.pubsub.events_store_subscription import EventStoreStartPosition
 
 STORE, FROM_NEW, FROM_FIRST = 2, 1, 2
 
@@ -43,7 +44,7 @@ class Cluster(Channels):
             subscription = kubemq.EventsStoreSubscription(
                 channel=self.name,
                 group="g",
-                events_store_type=kubemq.EventStoreStartPosition.StartFromFirst,
+                events_store_type=EventStoreStartPosition.StartFromFirst,
                 on_receive_event_callback=lambda event, node=node: inbox.put((event.sequence, node)),
             )
             self.sdk(kubemq.PubSubClient, node).subscribe_to_events_store(subscription, self.token())

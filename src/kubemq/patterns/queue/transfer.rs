@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use troupemq_core::replica::channel::{ChannelCommand, ChannelKey, Pattern};
 use troupemq_core::replica::{ShardId, State};
 
 use crate::patterns::channels::{ChannelError, Channels, RETRY, Result};
 
 /// A follower does the work if nothing has moved for this long, because the leader may not serve
-/// KubeMQ.
-const FOLLOWER_WAIT: Duration = Duration::from_secs(1);
+/// KubeMQ. A shorter wait would repeat the uploads of a leader that is only slow.
+const FOLLOWER_WAIT: Duration = Duration::from_secs(5);
 
 /// Runs the transfers out of one shard.
 pub(in crate::patterns) async fn run_transfers(channels: &Channels, shard: ShardId) {
@@ -37,9 +37,9 @@ async fn next_round(channels: &Channels, shard: ShardId, is_helping: bool) -> Re
         return Ok(false);
     }
     local.channel_watchers.transfers().await;
-    if !is_helping && !local.leads() {
-        let first = channels.read(shard, State::first_transfer)?;
-        sleep(FOLLOWER_WAIT).await;
+    let (first, help_at) = (channels.read(shard, State::first_transfer)?, Instant::now() + FOLLOWER_WAIT);
+    while !is_helping && !local.leads() && Instant::now() < help_at {
+        sleep(RETRY).await;
         if channels.read(shard, State::first_transfer)? != first {
             return Ok(false);
         }
