@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 
-use crate::replica::{Event, ShardId, State};
-use crate::signal::Signal;
+use crate::mqtt::ReasonCode;
+use crate::replica::{ConnectionRef, Event, ShardId, State};
+use crate::routing::Table;
+use crate::signal::{ConnectionFacts, Initiator, Signal};
 
 /// Receives a node's events. The methods run on the broker's own threads, some under a shard's
 /// lock, so they must be short, must not block, and must not read a shard.
@@ -24,6 +26,15 @@ pub trait Observer: Send + Sync + 'static {
 
     /// A signal that only this node knows: a dead message, or a loss of an in-memory queue.
     fn local_signal(&self, _signal: &Signal) {}
+
+    /// A shard registered a connection of any node. `at_ms` is the time of the log entry.
+    fn connection_registered(&self, _facts: &ConnectionFacts, _connection: ConnectionRef, _at_ms: u64) {}
+
+    /// A shard released a connection of any node. These two methods are called in log order.
+    fn connection_released(&self, _client: &str, _connection: ConnectionRef) {}
+
+    /// An accepted connection of this node ended. Only this node knows why.
+    fn connection_closed(&self, _client: &str, _connection: ConnectionRef, _initiator: Initiator, _code: Option<ReasonCode>) {}
 }
 
 /// A node's observers. Without any, an event costs one atomic load.
@@ -44,6 +55,21 @@ impl Observers {
         if self.any.load(Ordering::Acquire) {
             self.list.read_recursive().iter().for_each(|observer| notify(observer.as_ref()));
         }
+    }
+
+    /// Reports the connection that an event registers or releases. Call it before the event changes
+    /// `routing`, because `SessionRemoved` does not name its connection.
+    pub fn before_event(&self, event: &Event, routing: &Table) {
+        self.each(|observer| match event {
+            Event::Connected { facts, connection, at_ms, .. } => observer.connection_registered(facts, *connection, *at_ms),
+            Event::Disconnected { client, connection } => observer.connection_released(client, *connection),
+            Event::SessionRemoved { client, .. } => {
+                if let Some((node, incarnation, connection)) = routing.client(client).and_then(|route| route.state().connection) {
+                    observer.connection_released(client, ConnectionRef { node, incarnation, connection });
+                }
+            }
+            _ => {}
+        });
     }
 
     /// Drops the observers, which may hold the `ServerContext`.
