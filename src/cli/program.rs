@@ -56,6 +56,7 @@ Examples:
 pub fn definition() -> clap::Command {
     let import = ImportArgs::augment_args(clap::Command::new("import"));
     let base = Cli::command().mut_subcommand("bench", PatternCommand::augment_subcommands);
+    let base = super::remote::add_url_options(base);
     AddedCommand::augment_subcommands(base.mut_subcommand("config", |config| config.subcommand(import)))
 }
 
@@ -71,7 +72,7 @@ pub fn parse() -> Invocation {
     } else if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
         AddedCommand::from_arg_matches(&matches).map(Invocation::Added)
     } else {
-        Cli::from_arg_matches(&matches).map(|cli| Invocation::Base(cli.command))
+        Cli::from_arg_matches(&matches).map(|cli| super::remote::invocation(cli.command, &matches))
     };
     parsed.unwrap_or_else(|error| error.format(&mut definition()).exit())
 }

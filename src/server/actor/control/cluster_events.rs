@@ -72,6 +72,7 @@ impl Hooks for NodeHooks {
             if let Event::Outbox { position, .. } = event {
                 outbox = Some(*position);
             }
+            self.0.observers.before_event(event, &self.0.routing);
             self.event(shard, event, leads);
         }
         self.0.renderer.count_unheard_lifecycle(&mut events.iter().filter_map(|event| self.bypassed_lifecycle(event)));
