@@ -3,6 +3,9 @@
 
 use std::fmt::{self, Display, Formatter, Write};
 
+use troupemq_cluster::Quorum;
+
+use super::console::name_order;
 use super::health::{ClusterHealth, DiskState, HealthSource, ListenerHealth, Status};
 use super::health_api;
 use crate::telemetry::utc::Utc;
@@ -17,7 +20,9 @@ pub(super) fn render(metrics: &Metrics, health: &dyn HealthSource) -> String {
 }
 
 fn write_page(page: &mut String, metrics: &Metrics, health: &dyn HealthSource) -> fmt::Result {
-    let cluster = health.cluster();
+    let mut cluster = health.cluster();
+    cluster.nodes.sort_by(|a, b| name_order(&a.name).cmp(&name_order(&b.name)));
+    cluster.groups.iter_mut().for_each(|group| group.voters.sort_by(|a, b| name_order(a).cmp(&name_order(b))));
     let node = Escaped(&cluster.node_name);
     write!(
         page,
@@ -47,11 +52,17 @@ fn write_readiness(page: &mut String, cluster: &ClusterHealth, health: &dyn Heal
         Status::Down if health.draining_since_ms().is_some() => "Shutting down",
         Status::Down => "Not ready",
     };
-    write!(page, "<p>{} {words}", Badge(status))?;
+    let down: Vec<&str> = cluster.nodes.iter().filter(|node| !node.alive).map(|node| node.name.as_str()).collect();
+    if status == Status::Up && !down.is_empty() {
+        write!(page, "<p><span class=\"badge degraded\">DEGRADED</span> {words}")?;
+    } else {
+        write!(page, "<p>{} {words}", Badge(status))?;
+    }
     if let Some(waiting) = cluster.waiting.as_ref().or(health.mqtt().waiting.as_ref()) {
         write!(page, ": waiting for {} since {}", Escaped(&waiting.what), utc(waiting.since_ms))?;
     }
     page.push_str("</p>");
+    write_margin(page, cluster, &down)?;
     let load = health.load();
     if let Some(cause) = load.cause {
         write!(page, "<p>Overload level {}: {}, since {}</p>", load.level, Escaped(cause), utc(load.since_ms))?;
@@ -69,26 +80,52 @@ fn write_readiness(page: &mut String, cluster: &ClusterHealth, health: &dyn Heal
     Ok(())
 }
 
+/// Says which nodes are down, and how many more may fail.
+fn write_margin(page: &mut String, cluster: &ClusterHealth, down: &[&str]) -> fmt::Result {
+    let voters = cluster.groups.iter().map(|group| group.voters.clone());
+    let quorum = Quorum::weakest(voters, |name| name == cluster.node_name || !down.contains(&name));
+    let Some(Quorum { margin, .. }) = quorum.filter(|_| cluster.nodes.len() > 1) else { return Ok(()) };
+    let all = cluster.nodes.len();
+    write!(page, "<p>{} of {all} nodes are up. ", all - down.len())?;
+    if !down.is_empty() {
+        write!(page, "Down: <strong>{}</strong>. ", Escaped(&down.join(", ")))?;
+    }
+    match margin {
+        ..0 => write!(page, "This node reaches no majority.</p>"),
+        0 => write!(page, "No margin: the cluster stops if another node fails.</p>"),
+        _ => write!(page, "Margin {margin}: the cluster keeps working if that many nodes fail.</p>"),
+    }
+}
+
 fn write_counters(page: &mut String, metrics: &Metrics) -> fmt::Result {
     let hivemq = &metrics.hivemq;
-    let tiles = [
+    let of_node = [
         ("Connections", hivemq.connections_current.get()),
-        ("Sessions", hivemq.sessions_current.get()),
-        ("Subscriptions", hivemq.subscriptions_current.get()),
-        ("Retained messages", hivemq.retained_current.get()),
-        ("Queued messages", hivemq.queued_current.get()),
         ("PUBLISH in", metrics.received_count(IncomingPacket::Publish)),
         ("PUBLISH out", metrics.sent_count(OutgoingPacket::Publish)),
         ("Dropped", metrics.addon_count(AddonCounter::Dropped)),
         ("Expired", metrics.addon_count(AddonCounter::Expired)),
         ("Dead", metrics.addon_count(AddonCounter::Dead)),
     ];
-    page.push_str("<section class=\"tiles\">");
+    let note = "Messages are counted since this node started. A dead message matched no subscription. That includes the \
+                broker's own events, such as those on $client-events, so it need not be a loss.";
+    write_tiles(page, "This node", &of_node, note)?;
+    let of_shards = [
+        ("Sessions", hivemq.sessions_current.get()),
+        ("Subscriptions", hivemq.subscriptions_current.get()),
+        ("Retained messages", hivemq.retained_current.get()),
+        ("Queued messages", hivemq.queued_current.get()),
+    ];
+    let note = "The web console, at /console/ on a listener of the REST API, has the cluster's totals, clients and failovers.";
+    write_tiles(page, "The shards that this node leads", &of_shards, note)
+}
+
+fn write_tiles(page: &mut String, title: &str, tiles: &[(&str, i64)], note: &str) -> fmt::Result {
+    write!(page, "<section><h2>{title}</h2><div class=\"tiles\">")?;
     for (name, value) in tiles {
-        write!(page, "<div><b>{}</b><span>{name}</span></div>", Grouped(value))?;
+        write!(page, "<div><b>{}</b><span>{name}</span></div>", Grouped(*value))?;
     }
-    page.push_str("</section>\n");
-    Ok(())
+    writeln!(page, "</div><p class=\"note\">{note}</p></section>")
 }
 
 fn write_listeners(page: &mut String, listeners: &[ListenerHealth]) -> fmt::Result {
@@ -239,6 +276,23 @@ mod tests {
         let waiting = render(&metrics, &Fixture::waiting());
         assert!(waiting.contains("Not ready: waiting for a majority of 3 nodes since 2025-08-28 10:40:00 UTC"), "{waiting}");
         assert!(render(&metrics, &Fixture::draining()).contains("Shutting down"));
+    }
+
+    #[test]
+    fn a_lost_node_is_shown_as_lost_margin() {
+        let (metrics, mut fixture) = (Metrics::new().unwrap(), Fixture::ready());
+        fixture.cluster.nodes.reverse();
+        fixture.cluster.groups.iter_mut().for_each(|group| group.voters.push("node-3".to_owned()));
+        let page = render(&metrics, &fixture);
+        assert!(page.contains("<span class=\"badge degraded\">DEGRADED</span> Ready for clients"), "{page}");
+        assert!(page.contains("2 of 3 nodes are up. Down: <strong>node-3</strong>. No margin"), "{page}");
+        assert!(page.find("<tr><td>node-1").unwrap() < page.find("<tr><td>node-3").unwrap());
+        fixture.cluster.nodes[0].alive = true;
+        let page = render(&metrics, &fixture);
+        assert!(
+            page.contains("<span class=\"badge up\">UP</span> Ready for clients</p><p>3 of 3 nodes are up. Margin 1"),
+            "{page}"
+        );
     }
 
     #[test]

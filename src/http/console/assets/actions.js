@@ -1,0 +1,111 @@
+// The dialogs and tables that several pages share.
+
+import * as api from "./api.js";
+import { h } from "./dom.js";
+import * as format from "./format.js";
+import { action, card, choice, code, dim, field, href, payload, table, time } from "./widgets.js";
+
+/** @import { Child } from "./dom.js" */
+/** @import { Message } from "./model.js" */
+/** @import { Context } from "./widgets.js" */
+
+const PACKETS = "CONNECT CONNACK SUBSCRIBE SUBACK PUBLISH PUBACK PUBREC PUBREL PUBCOMP UNSUBSCRIBE UNSUBACK PINGREQ PINGRESP DISCONNECT AUTH";
+/** How many messages of a queue are shown. */
+export const PEEK = 20;
+
+/**
+ * @param {Context} context
+ * @param {() => unknown} then
+ * @param {string} [clientId]
+ */
+export function banAction(context, then, clientId = "") {
+  return action(context, {
+    label: "Ban",
+    title: "Ban a client or an address",
+    body: () => [
+      h("p", {}, "Matching clients are disconnected, and all nodes refuse them until the ban ends. Their sessions stay."),
+      choice("Ban by", "by", [["clientId", "Client id"], ["address", "IP address or network"]]),
+      field("Client id, address or network", "target", { value: clientId, required: true }),
+      choice("Duration", "seconds", [["600", "10 minutes"], ["3600", "1 hour"], ["86400", "1 day"], ["", "Until it is removed"]], "3600"),
+      field("Note for other operators (optional)", "reason", { maxlength: 200 }),
+    ],
+    run: async ({ by, target, seconds, reason }) => {
+      const body = { [by]: target, durationSeconds: Number(seconds) || undefined, reason: reason || undefined };
+      const { disconnected } = await api.send("POST", "mqtt/bans", { body });
+      return `Banned ${target} and closed ${format.count(disconnected, "connection")}.`;
+    },
+    then,
+  });
+}
+
+/**
+ * @param {Context} context
+ * @param {() => unknown} then
+ * @param {string} [clientId]
+ */
+export function traceAction(context, then, clientId = "") {
+  const name = () => `trace-${new Date().toISOString().slice(0, 19).replaceAll(/[-:]/g, "").replace("T", "-")}`;
+  return action(context, {
+    label: "Trace",
+    title: "Record a trace",
+    harmless: true,
+    body: () => [
+      h("p", {}, "All nodes record the MQTT packets that match. Passwords are masked. An empty expression matches everything."),
+      field("Name", "name", { value: name(), required: true, pattern: "[A-Za-z0-9_\\-]{3,100}", title: "3 to 100 letters, digits, - and _" }),
+      field("Client id (regular expression)", "client", { value: clientId.replaceAll(/[\\^$.*+?()[\]{}|]/g, "\\$&") }),
+      field("Topic (regular expression)", "topic"),
+      choice("Duration", "minutes", [["1", "1 minute"], ["5", "5 minutes"], ["60", "1 hour"]], "5"),
+    ],
+    run: async ({ name, client, topic, minutes }) => {
+      const now = api.now();
+      const traceRecording = {
+        name,
+        startAt: new Date(now),
+        endAt: new Date(now + Number(minutes) * 60_000),
+        clientIdFilters: client ? [{ regex: client }] : [],
+        topicFilters: topic ? [{ regex: topic }] : [],
+        events: PACKETS.split(" ").map((packet) => `MQTT_MESSAGE_${packet}`),
+      };
+      await api.send("POST", "management/trace-recordings", { body: { traceRecording } });
+      return `Recording ${name}.`;
+    },
+    then,
+  });
+}
+
+/**
+ * The oldest messages of a queue.
+ * @param {Context} context
+ * @param {{path: string, owner: string, size: number, messages: Message[], ifEmpty: string, then: () => unknown}} queue
+ */
+export function queueCard(context, { path, owner, size, messages, ifEmpty, then }) {
+  const purge = action(context, {
+    label: "Purge",
+    title: ["Purge the queue of ", code(owner), "?"],
+    body: () => h("p", {}, "The queued messages are deleted and never delivered. This cannot be undone."),
+    run: async () => `Removed ${format.count((await api.send("DELETE", path)).removed, "message")}.`,
+    then,
+  });
+  const part = size > messages.length && messages.length > 0 && dim(`The oldest ${messages.length} of ${format.number(size)}`);
+  return card("Queue", messageTable(messages, ifEmpty), part, size > 0 && purge);
+}
+
+/**
+ * @param {Message[]} messages
+ * @param {Child} ifEmpty
+ */
+function messageTable(messages, ifEmpty) {
+  return table(messages, (message, index) => `${message.receivedAt} ${index}`, [
+    ["Topic", (message) => code(message.topic)],
+    ["Payload", payload, "wide"],
+    ["Size", (message) => format.bytes(message.payloadBytes), "number"],
+    ["QoS", (message) => message.qos, "number"],
+    ["Received", (message) => time(message.receivedAt)],
+    ["Expires", (message) => time(message.expiresAt)],
+  ], ifEmpty);
+}
+
+/** @param {string} id `$share/<name>/<filter>` */
+export function sharedLink(id) {
+  return h("a", { href: href("shared", { id }) }, code(id));
+}

@@ -1,0 +1,131 @@
+// Calls the REST API of the node that served the page.
+
+/** Relative to the page, so that the console also works under a reverse proxy's path prefix. */
+const BASE = new URL("../api/v1/", document.baseURI);
+const READ_TIMEOUT_MS = 15_000;
+
+/** A query value that is sent although it is empty. */
+export const EMPTY = { toString: () => "" };
+
+/** @typedef {Record<string, string | number | boolean | null | undefined | typeof EMPTY>} Query */
+
+/** How far the broker's clock is ahead of the browser's. */
+let skewMs = 0;
+
+/** The time by the broker's clock, in ms since the Unix epoch. */
+export function now() {
+  return Date.now() + skewMs;
+}
+
+export class ApiError extends Error {
+  /**
+   * @param {number} status The HTTP status, or 0 if the node did not answer.
+   * @param {string} message
+   */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/**
+ * @param {string} path
+ * @param {Query} [query] Empty values are left out.
+ */
+export function url(path, query = {}) {
+  const address = new URL(path, BASE);
+  for (const [name, value] of Object.entries(query)) if (value != null && value !== "") address.searchParams.set(name, String(value));
+  return address;
+}
+
+/**
+ * A tag for paths that encodes each inserted value as one segment.
+ * @param {TemplateStringsArray} parts
+ * @param {...string} values
+ */
+export function path(parts, ...values) {
+  // A browser resolves these segments even if they are encoded, so the request would go to another resource.
+  if (values.some((value) => value === "." || value === "..")) {
+    throw new ApiError(400, 'A browser cannot address the names "." and "..". Use curl --path-as-is.');
+  }
+  return String.raw({ raw: parts }, ...values.map(encodeURIComponent));
+}
+
+/**
+ * @param {URL} address
+ * @param {RequestInit} options
+ */
+export async function request(address, options) {
+  let response;
+  try {
+    response = await fetch(address, options);
+  } catch {
+    throw new ApiError(0, `${location.host} does not answer. If its node is down, open the console on another node.`);
+  }
+  // The Date header is cached and has whole seconds, so a small difference means nothing.
+  const difference = Date.parse(response.headers.get("Date") ?? "") - Date.now();
+  skewMs = Math.abs(difference) > 3000 ? difference : 0;
+  if (response.ok) return response;
+  if (response.status === 401 && !address.pathname.includes("/auth/")) dispatchEvent(new Event("loginrequired"));
+  const body = await response.json().catch(() => null);
+  const error = body?.errors?.[0];
+  throw new ApiError(response.status, error?.detail ?? error?.title ?? `The node answered with status ${response.status}.`);
+}
+
+/**
+ * @param {string} path
+ * @param {Query} [query]
+ * @returns {Promise<any>}
+ */
+export async function get(path, query) {
+  return (await request(url(path, query), { signal: AbortSignal.timeout(READ_TIMEOUT_MS) })).json();
+}
+
+/**
+ * Like `get`, but resolves with `null` if there is no such resource.
+ * @param {string} path
+ * @param {Query} [query]
+ */
+export function find(path, query) {
+  return get(path, query).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
+}
+
+/**
+ * Makes a change. Resolves with the JSON answer, or `null` if there is none.
+ * @param {"POST" | "PUT" | "PATCH" | "DELETE"} method
+ * @param {string} path
+ * @param {{query?: Query, body?: object}} [options]
+ * @returns {Promise<any>}
+ */
+export async function send(method, path, { query, body } = {}) {
+  const type = body instanceof Blob ? "application/octet-stream" : "application/json";
+  const content = body && { headers: { "Content-Type": type }, body: body instanceof Blob ? body : JSON.stringify(body) };
+  const text = await (await request(url(path, query), { method, ...content })).text();
+  return text ? JSON.parse(text) : null;
+}
+
+/**
+ * The cursor of the page after this one.
+ * @param {{_links?: {next?: string}}} page
+ */
+export function nextCursor(page) {
+  return page._links?.next ? new URL(page._links.next, BASE).searchParams.get("cursor") : null;
+}
+
+/**
+ * Reads at least one item of a list, if there is any. The broker bounds the work for each page, so a page of a search can be
+ * empty although more follow.
+ * @param {string} path
+ * @param {Query} query
+ * @returns {Promise<{items: any[], next: string | null}>}
+ */
+export async function page(path, query) {
+  const items = [];
+  let next = query.cursor ? String(query.cursor) : null;
+  do {
+    const answer = await get(path, { ...query, cursor: next });
+    items.push(...answer.items);
+    next = nextCursor(answer);
+  } while (next && items.length === 0);
+  return { items, next };
+}

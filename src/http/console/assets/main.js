@@ -1,0 +1,160 @@
+// Starts the console: login, navigation, the theme and the cluster's state in the header.
+
+import * as api from "./api.js";
+import { byId, h, patch } from "./dom.js";
+import * as format from "./format.js";
+import { healthTone } from "./health.js";
+import { badge, field, form, heading, href, messageOf, notice } from "./widgets.js";
+
+/** @import { Child } from "./dom.js" */
+/** @import { Overview, Session } from "./model.js" */
+/** @import { Context } from "./widgets.js" */
+
+/** @type {Record<string, {load: () => Promise<{default: (context: Context) => Child}>, under?: string}>} */
+const PAGES = {
+  overview: { load: () => import("./pages/overview.js") },
+  nodes: { load: () => import("./pages/nodes.js") },
+  failovers: { load: () => import("./pages/failovers.js") },
+  clients: { load: () => import("./pages/clients.js") },
+  client: { load: () => import("./pages/client.js"), under: "clients" },
+  bans: { load: () => import("./pages/bans.js") },
+  traces: { load: () => import("./pages/traces.js") },
+  undelivered: { load: () => import("./pages/undelivered.js") },
+  retained: { load: () => import("./pages/retained.js") },
+  shared: { load: () => import("./pages/shared.js") },
+  publish: { load: () => import("./pages/publish.js") },
+  connectors: { load: () => import("./pages/connectors.js") },
+  channels: { load: () => import("./pages/channels.js") },
+  backups: { load: () => import("./pages/backups.js") },
+};
+const THEMES = ["auto", "light", "dark"];
+const HEALTH_EVERY_MS = 2000;
+
+const main = byId("main");
+/** @type {Session | null} */
+let session = null;
+let visit = new AbortController();
+
+/** Ends the current page's timers, streams and dialogs. */
+function leave() {
+  visit.abort();
+  visit = new AbortController();
+  return visit.signal;
+}
+
+/** @param {Child} content */
+function show(content) {
+  main.replaceChildren(h("div", { class: "stack" }, content));
+  document.title = `${main.querySelector("h1")?.textContent ?? "Console"} – TroupeMQ`;
+}
+
+async function navigate() {
+  if (!session) return;
+  const signal = leave();
+  const [, name = "", search = ""] = /^#\/([^?]*)\??(.*)$/.exec(location.hash) ?? [];
+  const id = name || "overview";
+  const page = Object.hasOwn(PAGES, id) ? PAGES[id] : undefined;
+  for (const link of byId("navigation").querySelectorAll("a")) link.ariaCurrent = link.hash === href(page?.under ?? id) ? "page" : null;
+  byId("menu").ariaExpanded = "false";
+  if (!page) return show(heading("No such page", "Choose a page from the menu."));
+  try {
+    const { default: render } = await page.load();
+    if (!signal.aborted) show(render({ query: new URLSearchParams(search), signal, operator: session?.role === "operator" }));
+  } catch (error) {
+    if (!signal.aborted) showProblem(error);
+  }
+}
+
+/** @param {unknown} error */
+function showProblem(error) {
+  const reload = h("button", { onclick: () => location.reload() }, "Reload");
+  show([heading("The page cannot be shown", null), notice("bad", h("span", {}, messageOf(error)), reload)]);
+}
+
+/** @param {Session | null} next */
+function setSession(next) {
+  session = next;
+  document.body.classList.toggle("entered", next !== null);
+  const logOut = () => api.send("POST", "auth/logout").then(() => showLogin(), showProblem);
+  patch(
+    byId("account"),
+    next && h("span", {}, next.anonymous ? "No login" : next.name, ` (${next.role}) on ${next.node}`),
+    next && !next.anonymous && h("button", { onclick: logOut }, "Log out"),
+  );
+  patch(byId("health"));
+  showHealth();
+  return navigate();
+}
+
+/** @param {string} [why] */
+function showLogin(why) {
+  leave();
+  setSession(null);
+  const logIn = async (/** @type {Record<string, string>} */ body) => {
+    await setSession((await api.send("POST", "auth/login", { body })).session);
+    main.querySelector("h1")?.focus();
+  };
+  show(
+    form(
+      { class: "card login stack" },
+      logIn,
+      h("h1", {}, "Log in"),
+      h("p", { class: "dim" }, why ?? "Use an account from rest-api/auth/users in config.xml."),
+      field("User name", "username", { required: true, autocomplete: "username" }),
+      field("Password", "password", { required: true, type: "password", autocomplete: "current-password" }),
+      h("button", { class: "primary" }, "Log in"),
+    ),
+  );
+  main.querySelector("input")?.focus();
+}
+
+let isAskingHealth = false;
+
+async function showHealth() {
+  if (!session || document.hidden || isAskingHealth) return;
+  isAskingHealth = true;
+  let state;
+  try {
+    /** @type {Overview} */
+    const { health, nodes } = await api.get("management/overview");
+    const up = nodes.filter((node) => node.state === "UP").length;
+    state = badge(healthTone(health), `${up} of ${format.count(nodes.length, "node")} up`);
+  } catch {
+    state = badge("bad", "No answer");
+  }
+  isAskingHealth = false;
+  patch(byId("health"), session && h("a", { href: href("nodes") }, state));
+}
+
+/** @param {string} theme */
+function setTheme(theme) {
+  document.documentElement.dataset.theme = theme;
+  byId("theme").textContent = `Theme: ${theme}`;
+  byId("theme").onclick = () => {
+    const next = THEMES[(THEMES.indexOf(theme) + 1) % THEMES.length];
+    setTheme(next);
+    localStorage.setItem("theme", next);
+  };
+}
+
+function storedTheme() {
+  try {
+    return THEMES.find((theme) => theme === localStorage.getItem("theme"));
+  } catch {
+    return undefined; // The browser blocks storage.
+  }
+}
+
+setTheme(storedTheme() ?? "auto");
+byId("menu").onclick = () => (byId("menu").ariaExpanded = String(byId("menu").ariaExpanded !== "true"));
+byId("skip").onclick = (event) => {
+  event.preventDefault();
+  main.focus();
+};
+addEventListener("hashchange", async () => {
+  await navigate();
+  /** @type {HTMLElement | null} */ (main.querySelector("[autofocus]") ?? main.querySelector("h1"))?.focus();
+});
+addEventListener("loginrequired", () => session && showLogin("Your login has ended. Log in again to continue."));
+setInterval(showHealth, HEALTH_EVERY_MS);
+api.get("auth/session").then(setSession, (error) => (error.status === 401 ? showLogin() : showProblem(error)));

@@ -1,0 +1,98 @@
+// The JSON of the API, as far as the console reads it. /api/v1/openapi.json has all fields. Browsers never load this file.
+
+/**
+ * @template Item
+ * @typedef {{items: Item[], missingNodes?: string[], _links?: {next?: string}}} List
+ */
+/** @typedef {{name: string, role: "viewer" | "operator", anonymous: boolean, node: string}} Session */
+/** @typedef {Record<"messagesIn" | "messagesOut" | "bytesIn" | "bytesOut" | "dropped" | "expired" | "dead", number>} Rates */
+/**
+ * @typedef {object} Overview
+ * @property {string} node
+ * @property {"HEALTHY" | "DEGRADED" | "DOWN"} health
+ * @property {string} summary
+ * @property {string[]} warnings
+ * @property {Record<"connections" | "sessions" | "subscriptions" | "retained" | "queued", number>} totals
+ * @property {Rates} perSecond
+ * @property {ClusterNode[]} nodes
+ * @property {Group[]} groups
+ */
+/**
+ * @typedef {{name: string, address: string, state: "UP" | "DRAINING" | "STARTING" | "UNREACHABLE" | "DOWN", version?: string,
+ *   connections: number, leads: string[], reading?: {perSecond: Rates, uptimeSeconds: number, memoryBytes: number,
+ *   diskSizeBytes: number, diskFreeBytes: number}}} ClusterNode
+ */
+/**
+ * @typedef {{name: string, leader?: string, term: number, margin: number, voters: string[], learners: string[],
+ *   unreachable: string[], lag: number, sessions?: number, queued?: number, retained?: number}} Group
+ */
+/**
+ * @typedef {Record<keyof Rates | "queued" | "times", number[]> &
+ *   {stepSeconds: number, connections: Record<string, number[]>}} Series
+ */
+/** @typedef {{group: string, to?: string, at?: string}} LeaderChange */
+/**
+ * @typedef {{node: string, cause: "LOST" | "DRAINED" | "STOPPED", startedAt: string, declaredDeadAt?: string,
+ *   returnedAt?: string, removedAt?: string, leadership: LeaderChange[], leadershipRegained: LeaderChange[], observer: string,
+ *   majorityLost: boolean, clients: {disconnected: number, reconnected: number, reconnectedTo: Record<string, number>,
+ *   firstDisconnectedAt?: string, firstReconnectedAt?: string, medianReconnectedAt?: string, lastReconnectedAt?: string,
+ *   incomplete: boolean}}} Failover
+ */
+/**
+ * @typedef {{id: string, connected: boolean, node?: string, username?: string, sourceIp?: string, mqttVersion?: string,
+ *   connectedAt?: string, messageQueueSize: number, subscriptionCount: number}} ClientItem
+ */
+/**
+ * @typedef {{id: string, connected: boolean, sessionExpiryInterval: number, connectedAt?: string, messageQueueSize: number,
+ *   willPresent: boolean, restrictions?: {maxMessageSize?: number, maxQueueSize: number, queuedMessageStrategy: string},
+ *   connection?: {keepAlive?: number, mqttVersion: string, connectedListenerId?: string, connectedNodeId: string,
+ *   username?: string, cleanStart?: boolean, sourceIp?: string, tlsInformation?: {cipherSuite: string, tlsVersion: string,
+ *   certificateInformation?: {commonName?: string, validUntil: string}}}}} Client
+ */
+/**
+ * @typedef {{at: string, type: "CONNECTED" | "DISCONNECTED", node: string, sourceIp?: string, username?: string,
+ *   initiator?: string, reasonCode?: number, reason?: string, connectedMs?: number}} ClientEvent
+ */
+/**
+ * @typedef {{topicFilter: string, qos: string, retainHandling: string, retainAsPublished: boolean, noLocal: boolean,
+ *   subscriptionIdentifier?: number}} Subscription
+ */
+/** @typedef {{payload: string, payloadEncoding: "utf8" | "base64", payloadBytes: number}} Payload */
+/**
+ * @typedef {Payload & {topic: string, qos: number, retain: boolean, contentType?: string, responseTopic?: string,
+ *   userProperties?: {name: string, value: string}[], publisher?: string, receivedAt: string, expiresAt?: string}} Message
+ */
+/**
+ * @typedef {{kind: "DROPPED" | "EXPIRED" | "DEAD", reason: string, count: number, lastAt: string, examples: (Payload &
+ *   {at: string, topic: string, qos: number, publisher?: string, receiver?: string, receiverIsClient: boolean})[]}} Undelivered
+ */
+/** @typedef {{owner: string, kind: string, messages: number, bytes: number, percent: number}} Queue */
+/** @typedef {{name: string, topic: string, hasMessage: boolean, descendants: number, descendantsCapped: boolean}} TopicLevel */
+/**
+ * @typedef {{id: string, shareName: string, topicFilter: string, declared: boolean, memberCount: number, connectedCount: number,
+ *   messageQueueSize: number, queuedBytes: number, members?: {clientId: string, qos: string, node?: string}[]}} Shared
+ */
+/**
+ * @typedef {{clientId?: string, address?: string, cause: string, reason?: string, createdBy?: string, createdAt: string,
+ *   expiresAt?: string}} Ban
+ */
+/**
+ * @typedef {{name: string, startAt: string, endAt: string, state: string, clientIdFilters?: {regex: string}[],
+ *   topicFilters?: {regex: string}[]}} Trace
+ */
+/** @typedef {Record<"sessions" | "queuedMessages" | "retainedMessages" | "channels", number>} Contents */
+/**
+ * @typedef {{id: string, createdAt: string, state: string, node: string, bytes?: number, failReason?: string,
+ *   progress?: {phase: string, percent: number}, contents?: Contents, restored?: Contents}} Backup
+ */
+/**
+ * @typedef {{name: string, kind: string, node: string, state: string, since: string, backlog: number, backlogBytes: number,
+ *   backlogMax: number, oldestAgeMs?: number, lastError?: string, delivered: number, rejected: number, failures: number}} Connector
+ */
+/**
+ * @typedef {{type: string, name: string, active: boolean, lastActivityAt: string, incomingMessages: number,
+ *   outgoingMessages: number, messages: number, bytes: number, delayed: number, inFlight: number, consumers: number}} Channel
+ */
+/** @typedef {Payload & {sequence: number, clientId: string, metadata: string, receivedAt: string}} ChannelMessage */
+
+export {};

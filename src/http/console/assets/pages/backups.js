@@ -1,0 +1,75 @@
+// Creates, uploads, downloads and restores backups.
+
+import * as api from "../api.js";
+import { h } from "../dom.js";
+import * as format from "../format.js";
+import { action, badge, card, code, dim, download, field, heading, live, missing, table, time } from "../widgets.js";
+
+/** @import { Backup, Contents, List } from "../model.js" */
+
+/** @param {import("../widgets.js").Context} context */
+export default function backups(context) {
+  /** @returns {unknown} */
+  const then = () => region.refresh();
+  const create = action(context, {
+    label: "Create backup",
+    title: "Create a backup",
+    harmless: true,
+    body: () => h("p", {}, "The cluster keeps running. The file stays on one node, so download it to keep it safe."),
+    run: async () => `Started backup ${(await api.send("POST", "management/backups")).backup.id}.`,
+    then,
+  });
+  const upload = action(context, {
+    label: "Upload",
+    title: "Upload a backup",
+    harmless: true,
+    body: () => [h("p", {}, "The file is checked and listed. Nothing is restored yet."), field("Backup file", "file", { type: "file", required: true })],
+    run: async (_, data) => `Uploaded as ${(await api.send("POST", "management/files/backups", { body: /** @type {File} */ (data.get("file")) })).backup.id}.`,
+    then,
+  });
+  const actions = (/** @type {Backup} */ { id, state }) => {
+    if (state.endsWith("IN_PROGRESS")) return null;
+    const path = api.path`management/backups/${id}`;
+    const restore = action(context, {
+      label: "Restore",
+      title: `Restore ${id}?`,
+      body: () => h("p", {}, "Its contents are merged into the running cluster. Nothing is removed. Clients may get messages again that they received after the backup."),
+      run: () => api.send("POST", path).then(() => `Restoring ${id}.`),
+      then,
+    });
+    const remove = action(context, {
+      label: "Delete",
+      title: `Delete ${id}?`,
+      body: () => h("p", {}, "The backup file is deleted. This cannot be undone."),
+      run: () => api.send("DELETE", path).then(() => `Deleted ${id}.`),
+      then,
+    });
+    return [state !== "FAILED" && [download(context, api.path`management/files/backups/${id}`), restore], remove];
+  };
+  const region = live(context, () => api.get("management/backups"), (/** @type {List<Backup>} */ { items, missingNodes }) => [
+    missing(missingNodes),
+    card("Files", table(items, (backup) => backup.id, [
+      ["Id", (backup) => code(backup.id)],
+      ["State", state],
+      ["Created", (backup) => time(backup.createdAt)],
+      ["Node", (backup) => backup.node],
+      ["Size", (backup) => (backup.bytes == null ? dim("–") : format.bytes(backup.bytes)), "number"],
+      ["Contents", describe, "wide"],
+      context.operator && ["Actions", actions, "actions"],
+    ], "There are no backups. An operator can create one here, or with troupemq backup create.")),
+  ]);
+  return [heading("Backups", "Sessions, subscriptions, queues, retained messages, wills and channels.", upload, create), region.element];
+}
+
+/** @param {Backup} backup */
+function state({ state, progress }) {
+  if (progress) return [h("progress", { value: progress.percent, max: 100, "aria-label": "Progress" }), `${format.words(progress.phase)}, ${progress.percent} %`];
+  return badge(state.endsWith("FAILED") ? "bad" : "good", format.words(state));
+}
+
+/** @param {Backup} backup */
+function describe({ failReason, contents, restored }) {
+  const list = (/** @type {Contents} */ { sessions, queuedMessages, retainedMessages, channels }) =>
+    `${format.count(sessions, "session")}, ${format.number(queuedMessages)} queued, ${format.number(retainedMessages)} retained, ${format.count(channels, "channel")}`;
+  return [contents ? list(contents) : !failReason && dim("–"), restored && h("div", {}, dim(`Restored: ${list(restored)}`)), failReason && h("div", {}, failReason)];
+}

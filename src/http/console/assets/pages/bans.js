@@ -1,0 +1,39 @@
+// Banned client ids and addresses.
+
+import { banAction } from "../actions.js";
+import * as api from "../api.js";
+import { h } from "../dom.js";
+import * as format from "../format.js";
+import { action, card, clientLink, code, dim, heading, live, pager, table, time } from "../widgets.js";
+
+/** @import { Ban } from "../model.js" */
+
+/** @param {import("../widgets.js").Context} context */
+export default function bans(context) {
+  /** @returns {unknown} */
+  const then = () => region.refresh();
+  const remove = (/** @type {Ban} */ { clientId, address }) =>
+    action(context, {
+      label: "Remove",
+      title: ["Remove the ban of ", code(clientId ?? address), "?"],
+      harmless: true,
+      body: () => h("p", {}, "Matching clients may connect again."),
+      run: async () => {
+        await api.send("DELETE", "mqtt/bans", { query: { clientId, address } });
+        return `Removed the ban of ${clientId ?? address}.`;
+      },
+      then,
+    });
+  const banTable = (/** @type {Ban[]} */ items) =>
+    table(items, (ban) => JSON.stringify([ban.clientId, ban.address, ban.cause]), [
+      ["Client id or address", (ban) => (ban.clientId == null ? code(ban.address) : clientLink(ban.clientId))],
+      ["Banned by", (ban) => (ban.cause === "OPERATOR" ? format.visible(ban.createdBy ?? "An operator") : `The broker (${ban.cause.toLowerCase()})`)],
+      ["Note", (ban) => (ban.reason ? format.visible(ban.reason) : dim("–"))],
+      ["Since", (ban) => time(ban.createdAt)],
+      ["Until", (ban) => (ban.expiresAt ? time(ban.expiresAt) : "Removed by an operator")],
+      context.operator && ["Actions", remove, "actions"],
+    ], "Nothing is banned. An operator can ban a client id or an address here, or on a client's page.");
+  const load = () => api.page("mqtt/bans", { cursor: context.query.get("cursor") });
+  const region = live(context, load, ({ items, next }) => card("Active bans", [banTable(items), pager("bans", context.query, next)]), 5000);
+  return [heading("Bans", "All nodes refuse these client ids and addresses.", banAction(context, then)), region.element];
+}

@@ -1,0 +1,119 @@
+// One client: its connection, subscriptions, queue and recent events.
+
+import { PEEK, banAction, queueCard, sharedLink, traceAction } from "../actions.js";
+import * as api from "../api.js";
+import { h, patch } from "../dom.js";
+import * as format from "../format.js";
+import { action, badge, card, code, dim, facts, field, heading, href, live, missing, notice, table, time } from "../widgets.js";
+
+/** @import { Client, ClientEvent, List, Message, Subscription } from "../model.js" */
+
+const NEVER_EXPIRES = 0xffff_ffff;
+const SUBSCRIPTIONS_SHOWN = 200;
+
+/** @param {import("../widgets.js").Context} context */
+export default function client(context) {
+  const id = context.query.get("id") ?? "";
+  const path = api.path`mqtt/clients/${id}`;
+  const buttons = h("div", { class: "actions" });
+  /** @returns {unknown} */
+  const then = () => region.refresh();
+
+  /** @returns {Promise<[{client: Client} | null, List<Subscription> | null, List<Message> | null, List<ClientEvent>]>} */
+  const load = () =>
+    Promise.all([api.find(path), api.find(`${path}/subscriptions`), api.find(`${path}/queue`, { limit: PEEK }), api.get(`${path}/events`)]);
+
+  const will = () => field("Do not publish its will", "prevent", { type: "checkbox" });
+  const disconnect = () => action(context, {
+    label: "Disconnect",
+    title: ["Disconnect ", code(id), "?"],
+    body: () => [h("p", {}, "The connection is closed with the reason Administrative action. A persistent session stays, and the client may reconnect."), will()],
+    run: async ({ prevent }) => {
+      await api.send("DELETE", `${path}/connection`, { query: { preventWillMessage: Boolean(prevent) } });
+      return `Disconnected ${id}.`;
+    },
+    then,
+  });
+  const remove = () => action(context, {
+    label: "Delete session",
+    title: ["Delete the session of ", code(id), "?"],
+    body: () => [h("p", {}, "The client is disconnected. Its subscriptions and queued messages are deleted. This cannot be undone."), will()],
+    run: async ({ prevent }) => {
+      await api.send("DELETE", path, { query: { preventWillMessage: Boolean(prevent) } });
+      return `Deleted the session of ${id}.`;
+    },
+    then,
+  });
+
+  const region = live(context, load, ([found, subscriptions, queue, events]) => {
+    const client = found?.client;
+    patch(buttons, traceAction(context, () => (location.hash = href("traces")), id), banAction(context, then, id), client && remove(), client?.connected && disconnect());
+    const history = card("Recent events", eventTable(events.items));
+    if (!client) return [notice("plain", "This client id has no session. It never connected, or its session has ended."), missing(events.missingNodes), history];
+    const ifEmpty = client.messageQueueSize > 0 ? "The queued messages are in memory and cannot be shown." : "No messages are waiting for this client.";
+    const all = subscriptions?.items ?? [];
+    return [
+      card("Session", details(client), client.connected ? badge("good", "Connected") : badge("plain", "Offline")),
+      missing(events.missingNodes),
+      card("Subscriptions", subscriptionTable(all.slice(0, SUBSCRIPTIONS_SHOWN)), all.length > SUBSCRIPTIONS_SHOWN && dim(`The first ${SUBSCRIPTIONS_SHOWN} of ${format.number(all.length)}`)),
+      history,
+      queueCard(context, { path: `${path}/queue`, owner: id, size: client.messageQueueSize, messages: queue?.items ?? [], ifEmpty, then }),
+    ];
+  });
+  return [heading(code(id), h("a", { href: href("clients") }, "All clients"), buttons), region.element];
+}
+
+/** @param {Client} client */
+function details({ connection, connectedAt, sessionExpiryInterval, messageQueueSize, willPresent, restrictions }) {
+  const tls = connection?.tlsInformation;
+  const certificate = tls?.certificateInformation;
+  const seconds = (/** @type {number} */ value) => format.duration(value * 1000);
+  const expiry = sessionExpiryInterval === 0 ? "On disconnect" : `${seconds(sessionExpiryInterval)} after disconnect`;
+  return facts([
+    ["Node", connection?.connectedNodeId],
+    ["Connected at", connectedAt && time(connectedAt)],
+    ["Address", connection?.sourceIp],
+    connection && ["User", code(connection.username)],
+    ["Protocol", connection?.mqttVersion.replace("MQTTv", "MQTT ").replaceAll("_", ".")],
+    ["Listener", connection?.connectedListenerId],
+    connection?.keepAlive != null && ["Keep Alive", connection.keepAlive === 0 ? "Off" : seconds(connection.keepAlive)],
+    connection?.cleanStart != null && ["Clean Start", connection.cleanStart ? "Yes" : "No"],
+    ["Session expires", sessionExpiryInterval >= NEVER_EXPIRES ? "Never" : expiry],
+    ["Will", willPresent ? "Yes" : "No"],
+    ["Queued", format.number(messageQueueSize) + (restrictions ? ` of ${format.number(restrictions.maxQueueSize)}` : "")],
+    restrictions && ["When the queue is full", format.words(restrictions.queuedMessageStrategy)],
+    tls && ["TLS", `${tls.tlsVersion}, ${tls.cipherSuite}`],
+    certificate && ["Certificate", [code(certificate.commonName), " until ", time(certificate.validUntil)]],
+  ]);
+}
+
+/** @param {Subscription[]} subscriptions */
+function subscriptionTable(subscriptions) {
+  const options = (/** @type {Subscription} */ { noLocal, retainAsPublished, retainHandling, subscriptionIdentifier }) =>
+    [
+      noLocal && "No Local",
+      retainAsPublished && "Retain As Published",
+      retainHandling !== "SEND" && `Retained messages: ${format.words(retainHandling).toLowerCase()}`,
+      subscriptionIdentifier && `Identifier ${subscriptionIdentifier}`,
+    ].filter(Boolean).join(", ");
+  return table(subscriptions, (subscription) => subscription.topicFilter, [
+    ["Topic filter", ({ topicFilter }) => (topicFilter.startsWith("$share/") ? sharedLink(topicFilter) : code(topicFilter))],
+    ["QoS", (subscription) => format.qos(subscription.qos)],
+    ["Options", (subscription) => options(subscription) || dim("–")],
+  ], "The client has no subscriptions.");
+}
+
+/** @param {ClientEvent[]} events */
+function eventTable(events) {
+  const describe = (/** @type {ClientEvent} */ event) =>
+    event.type === "CONNECTED"
+      ? [`From ${event.sourceIp ?? "an unknown address"}`, event.username != null && [" as ", code(event.username)]]
+      : [event.reason, event.connectedMs != null && dim(` Connected for ${format.duration(event.connectedMs)}.`)];
+  const tone = (/** @type {ClientEvent} */ event) => (event.type === "CONNECTED" ? "good" : event.initiator === "CLIENT" ? "plain" : "warn");
+  return table(events, (event, index) => events.length - index, [
+    ["Time", (event) => time(event.at)],
+    ["Event", (event) => badge(tone(event), format.words(event.type))],
+    ["Node", (event) => event.node],
+    ["Details", describe, "wide"],
+  ], "No connects or disconnects of this client id are remembered. event.log has older ones.");
+}

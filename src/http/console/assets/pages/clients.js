@@ -1,0 +1,69 @@
+// Searches the clients, and lists the fullest queues.
+
+import { sharedLink } from "../actions.js";
+import * as api from "../api.js";
+import { h } from "../dom.js";
+import * as format from "../format.js";
+import { badge, card, choice, clientLink, code, dim, field, form, heading, href, live, meter, pager, table, time } from "../widgets.js";
+
+/** @import { ClientItem, List, Queue } from "../model.js" */
+
+const FIELDS = [
+  ["Client id contains", "clientId"],
+  ["User name", "username"],
+  ["Address or network", "address"],
+  ["Subscribed to topic", "topic"],
+  ["Node", "node"],
+];
+
+/** @param {import("../widgets.js").Context} context */
+export default function clients(context) {
+  const { query } = context;
+  const search = Object.fromEntries([...FIELDS.map(([, name]) => name), "connected"].map((name) => [name, query.get(name)]));
+  const isSearch = Object.values(search).some(Boolean);
+  const controls = form(
+    { class: "card fields", role: "search" },
+    (values) => (location.hash = href("clients", values)),
+    FIELDS.map(([label, name], index) => field(label, name, { value: query.get(name), autofocus: isSearch && index === 0 })),
+    choice("State", "connected", [["", "Any"], ["true", "Connected"], ["false", "Offline"]], query.get("connected")),
+    h("button", { class: "primary" }, "Search"),
+    isSearch && h("a", { class: "button", href: href("clients") }, "Clear"),
+  );
+  const id = query.get("clientId");
+  const none = isSearch
+    ? ["No session matches. Remove a condition", id ? [", or see the ", h("a", { href: href("client", { id }) }, "recent events of this client id")] : "", "."].flat()
+    : "There are no sessions. Connect an MQTT client, and it appears here.";
+  const load = () => api.page("mqtt/clients", { ...search, details: true, limit: 50, cursor: query.get("cursor") });
+  // A search may read all sessions, so it is repeated less often.
+  const list = live(context, load, ({ items, next }) => card("Sessions", [clientTable(items, none), pager("clients", query, next)]), isSearch ? 10_000 : 3000);
+  const queues = !isSearch && !query.has("cursor") && live(context, () => api.get("mqtt/queues", { limit: 5 }), fullest, 10_000);
+  return [heading("Clients", "Connected clients and offline sessions of the whole cluster."), controls, queues && queues.element, list.element];
+}
+
+/**
+ * @param {ClientItem[]} clients
+ * @param {import("../dom.js").Child} none
+ */
+function clientTable(clients, none) {
+  return table(clients, (client) => client.id, [
+    ["Client id", (client) => clientLink(client.id)],
+    ["State", (client) => (client.connected ? badge("good", "Connected") : badge("plain", "Offline"))],
+    ["Node", (client) => client.node ?? dim("–")],
+    ["User", (client) => code(client.username)],
+    ["Address", (client) => client.sourceIp ?? dim("–")],
+    ["Last connect", (client) => time(client.connectedAt)],
+    ["Subscriptions", (client) => format.number(client.subscriptionCount), "number"],
+    ["Queued", (client) => format.number(client.messageQueueSize), "number"],
+  ], none);
+}
+
+/** @param {List<Queue>} queues */
+function fullest({ items }) {
+  const filling = items.filter((queue) => queue.percent >= 10);
+  return filling.length > 0 && card("Fullest queues", table(filling, (queue) => `${queue.kind} ${queue.owner}`, [
+    ["Owner", (queue) => (queue.kind === "SHARED_SUBSCRIPTION" ? sharedLink(queue.owner) : clientLink(queue.owner))],
+    ["Messages", (queue) => format.number(queue.messages), "number"],
+    ["Size", (queue) => format.bytes(queue.bytes), "number"],
+    ["Of its limit", (queue) => [`${queue.percent} %`, meter(queue.percent, 100, "Use of the limit")], "number"],
+  ]));
+}

@@ -1,0 +1,76 @@
+// Dropped, expired and dead messages by reason.
+
+import { sharedLink } from "../actions.js";
+import * as api from "../api.js";
+import { h } from "../dom.js";
+import * as format from "../format.js";
+import { badge, card, clientLink, code, dim, empty, heading, live, missing, payload, table, tiles, time } from "../widgets.js";
+
+/** @import { List, Undelivered } from "../model.js" */
+
+const UNHEARD = "Broker Event Without Subscriber";
+const FIRST_EXAMPLES = 5;
+/** @type {Record<string, string>} */
+const ADVICE = {
+  "Client Message Queue Full": "The receiver is offline or too slow. Bring it back, or raise mqtt/queued-messages/max-queue-size.",
+  "QoS 0 Memory Exceeded": "Slow receivers have used up the memory for QoS 0 messages. Look for full queues under Clients.",
+  "QoS 0 Channel Not Writable": "The receiver does not read its socket fast enough. With QoS 1, messages would wait for it.",
+  "Maximum Packet Size Exceeded": "The message is larger than the Maximum Packet Size that the receiver set in its CONNECT.",
+  "Retained Message Limit Reached": "The message was not retained. Delete retained messages, or raise their limits.",
+  "Internal Error": "The receiver's node failed, or a connector rejected the message. The log has the cause.",
+  "No Matching Subscription": "No client subscribed to the topic. Check it for typing errors.",
+  [UNHEARD]: "No client subscribed to this add-on topic. No client's message was lost.",
+};
+const EXPIRED = "The Message Expiry Interval passed before the receiver took the message.";
+
+/** @param {import("../widgets.js").Context} context */
+export default function undelivered(context) {
+  const region = live(context, () => api.get("mqtt/undelivered"), (/** @type {List<Undelivered>} */ { items, missingNodes }) => {
+    const lost = items.filter((item) => item.reason !== UNHEARD);
+    const total = (/** @type {string} */ kind) => format.number(lost.reduce((sum, item) => sum + (item.kind === kind ? item.count : 0), 0));
+    return [
+      missing(missingNodes),
+      tiles([
+        ["Dropped", total("DROPPED"), "A limit kept it from a receiver"],
+        ["Expired", total("EXPIRED"), "It waited too long in a queue"],
+        ["Dead", total("DEAD"), "No subscription matched"],
+      ]),
+      lost.length === 0 && card("Reasons", empty("No message was dropped, expired or dead since the nodes started.")),
+      [...lost, ...items.filter((item) => item.reason === UNHEARD)].map(reason),
+    ];
+  });
+  return [heading("Undelivered messages", "Counted since each running node started, with the latest examples."), region.element];
+}
+
+/** @param {Undelivered} item */
+function reason({ kind, reason, count, lastAt, examples }) {
+  const shown = reason === UNHEARD ? 0 : FIRST_EXAMPLES;
+  const rest = examples.slice(shown);
+  return card(
+    reason,
+    [
+      h("p", { class: "dim" }, ADVICE[reason] ?? (kind === "EXPIRED" && EXPIRED)),
+      shown > 0 && exampleTable(kind, examples.slice(0, shown)),
+      rest.length > 0 && h("details", {}, h("summary", {}, shown > 0 ? `${rest.length} more` : format.count(rest.length, "example")), exampleTable(kind, rest)),
+    ],
+    dim("Last at ", time(lastAt)),
+    badge(kind === "DROPPED" ? "bad" : kind === "EXPIRED" ? "warn" : "plain", `${format.number(count)} ${kind.toLowerCase()}`),
+  );
+}
+
+/**
+ * @param {Undelivered["kind"]} kind
+ * @param {Undelivered["examples"]} examples
+ */
+function exampleTable(kind, examples) {
+  const receiver = (/** @type {Undelivered["examples"][0]} */ { receiver = "", receiverIsClient }) =>
+    receiverIsClient ? clientLink(receiver) : receiver.startsWith("$share/") ? sharedLink(receiver) : code(receiver);
+  return table(examples, (_, index) => index, [
+    ["Topic", (example) => code(example.topic)],
+    ["Time", (example) => time(example.at)],
+    ["Publisher", (example) => (example.publisher ? clientLink(example.publisher) : dim("–"))],
+    kind !== "DEAD" && ["Receiver", receiver],
+    ["QoS", (example) => example.qos],
+    ["Payload", (example) => (example.payloadBytes === undefined ? dim("Not read") : payload(example)), "wide"],
+  ]);
+}

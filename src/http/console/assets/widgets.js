@@ -1,0 +1,309 @@
+// The parts that pages are made of.
+
+import * as api from "./api.js";
+import { byId, h, patch } from "./dom.js";
+import * as format from "./format.js";
+
+/** @import { Attributes, Child } from "./dom.js" */
+/** @typedef {"good" | "warn" | "bad" | "plain"} Tone */
+/**
+ * What a page is given. `signal` aborts when the user leaves the page.
+ * @typedef {{query: URLSearchParams, signal: AbortSignal, operator: boolean}} Context
+ */
+/**
+ * @template Row
+ * @typedef {[title: string, cell: (row: Row) => Child, style?: "number" | "actions" | "wide"]} Column
+ */
+
+/**
+ * The address of a console page.
+ * @param {string} page
+ * @param {Record<string, string | null | undefined>} [query]
+ */
+export function href(page, query = {}) {
+  const search = new URLSearchParams();
+  for (const [name, value] of Object.entries(query)) if (value) search.set(name, value);
+  return `#/${page}${search.size > 0 ? `?${search}` : ""}`;
+}
+
+/**
+ * A region that loads its data, shows it, and reloads it while the page is visible. If a reload fails, the last data stays.
+ * @template Data
+ * @param {Context} context
+ * @param {() => Promise<Data>} load
+ * @param {(data: Data) => Child} render
+ * @param {number} [everyMs] 0 loads once.
+ */
+export function live({ signal }, load, render, everyMs = 2000) {
+  const problem = h("div", { role: "alert" });
+  const content = h("div", { class: "stack" }, h("p", { class: "empty", role: "status" }, "Loading…"));
+  /** @type {number | undefined} */
+  let timer;
+  /** @type {number | undefined} */
+  let loadedAt;
+  let latest = 0;
+  async function refresh() {
+    clearTimeout(timer);
+    if (signal.aborted) return;
+    const turn = ++latest;
+    if (!document.hidden || loadedAt === undefined) {
+      try {
+        const data = await load();
+        if (turn !== latest) return;
+        patch(content, render(data));
+        patch(problem);
+        loadedAt = Date.now();
+      } catch (error) {
+        if (turn !== latest) return;
+        if (loadedAt === undefined) patch(content);
+        const age = loadedAt !== undefined && ` The data below is from ${format.moment(loadedAt)}.`;
+        patch(problem, notice("bad", h("span", {}, messageOf(error), age), h("button", { onclick: refresh }, "Try again")));
+      }
+    }
+    if (everyMs > 0) timer = setTimeout(refresh, everyMs);
+  }
+  refresh();
+  return { element: h("div", { class: "live" }, problem, content), refresh };
+}
+
+/** @param {unknown} error */
+export function messageOf(error) {
+  const text = error instanceof Error ? error.message : String(error);
+  return text.charAt(0).toUpperCase() + text.slice(1) + (/[.!?]$/.test(text) ? "" : ".");
+}
+
+/**
+ * @param {Child} title
+ * @param {Child} description
+ * @param {...Child} actions
+ */
+export function heading(title, description, ...actions) {
+  return h(
+    "header",
+    { class: "heading" },
+    h("div", {}, h("h1", { tabindex: -1 }, title), description && h("p", {}, description)),
+    h("div", { class: "actions" }, ...actions),
+  );
+}
+
+/**
+ * @param {string} title
+ * @param {Child} content
+ * @param {...Child} actions
+ */
+export function card(title, content, ...actions) {
+  const top = h("header", {}, h("h2", {}, title), h("div", { class: "actions" }, ...actions));
+  return h("section", { class: "card", "data-key": title, "aria-label": title }, top, content);
+}
+
+/**
+ * @param {Tone} tone
+ * @param {...Child} content
+ */
+export function notice(tone, ...content) {
+  return h("div", { class: `notice ${tone}` }, ...content);
+}
+
+/** @param {...Child} advice What the user can do about it. */
+export function empty(...advice) {
+  return h("p", { class: "empty" }, ...advice);
+}
+
+/**
+ * @param {Tone} tone
+ * @param {string} text
+ */
+export function badge(tone, text) {
+  return h("span", { class: `badge ${tone}` }, text);
+}
+
+/**
+ * Text that a client chose, such as an id or a topic.
+ * @param {string | null | undefined} text
+ */
+export function code(text) {
+  return text == null ? dim("–") : h("code", {}, format.visible(text));
+}
+
+/** @param {...Child} content */
+export function dim(...content) {
+  return h("span", { class: "dim" }, ...content);
+}
+
+/** @param {string} id */
+export function clientLink(id) {
+  return h("a", { href: href("client", { id }) }, code(id));
+}
+
+/** @param {string | null | undefined} at */
+export function time(at) {
+  return at ? h("time", { datetime: at, title: at }, format.moment(at)) : dim("–");
+}
+
+/**
+ * A payload on one line. A long one can be opened.
+ * @param {import("./model.js").Payload} message
+ */
+export function payload(message) {
+  if (message.payloadBytes === 0) return dim("empty");
+  const { text, binary } = format.payload(message);
+  const line = [binary && dim("hex "), code(text.length > 60 ? `${text.slice(0, 60)}…` : text)];
+  return text.length > 60 ? h("details", { class: "payload" }, h("summary", {}, line), h("pre", {}, text)) : line;
+}
+
+/**
+ * @param {number} used
+ * @param {number} limit
+ * @param {string} label
+ */
+export function meter(used, limit, label) {
+  const max = Math.max(limit, 1);
+  return h("meter", { value: used, max, low: max * 0.7, high: max * 0.9, optimum: 0, "aria-label": label });
+}
+
+/**
+ * A table. At phone width, each row becomes a block of labelled values.
+ * @template Row
+ * @param {readonly Row[]} rows
+ * @param {(row: Row, index: number) => string | number} key Identifies a row across refreshes.
+ * @param {(Column<Row> | false)[]} columns
+ * @param {Child} [ifEmpty]
+ */
+export function table(rows, key, columns, ifEmpty) {
+  if (rows.length === 0) return empty(ifEmpty);
+  const shown = columns.filter((column) => column !== false);
+  const titles = shown.map(([title, , style]) =>
+    h("th", { scope: "col", class: style }, h("span", { class: style === "actions" && "unseen" }, title)),
+  );
+  const cells = (/** @type {Row} */ row) =>
+    shown.map(([title, cell, style]) => h("td", { class: style, "data-label": title }, h("div", {}, cell(row))));
+  const body = rows.map((row, index) => h("tr", { "data-key": key(row, index) }, cells(row)));
+  return h("div", { class: "table" }, h("table", {}, h("thead", {}, h("tr", {}, titles)), h("tbody", {}, body)));
+}
+
+/** @param {([string, Child] | false | undefined)[]} entries Those without a value are left out. */
+export function facts(entries) {
+  const entry = (/** @type {[string, Child]} */ [name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
+  return h("dl", { class: "facts" }, entries.map((pair) => pair && pair[1] != null && entry(pair)));
+}
+
+/** @param {[label: string, value: Child, note?: Child][]} entries */
+export function tiles(entries) {
+  const tile = entries.map(([label, value, note]) => h("div", {}, h("dt", {}, label), h("dd", {}, h("b", {}, value), dim(note))));
+  return h("dl", { class: "tiles" }, tile);
+}
+
+/**
+ * Links to the first and the next page of a list.
+ * @param {string} page
+ * @param {URLSearchParams} query
+ * @param {string | null} next
+ */
+export function pager(page, query, next) {
+  const link = (/** @type {string | null} */ cursor, /** @type {string} */ text) =>
+    h("a", { class: "button", href: href(page, { ...Object.fromEntries(query), cursor }) }, text);
+  if (!next && !query.has("cursor")) return null;
+  return h("nav", { class: "actions pager", "aria-label": "Pages" }, query.has("cursor") && link(null, "First page"), next && link(next, "Next page"));
+}
+
+/**
+ * @param {string} label
+ * @param {string} name
+ * @param {Attributes} [attributes]
+ */
+export function field(label, name, attributes = {}) {
+  const input = h("input", { name, autocomplete: "off", autocapitalize: "none", spellcheck: "false", ...attributes });
+  return attributes.type === "checkbox" ? h("label", { class: "check" }, input, label) : h("label", {}, label, input);
+}
+
+/**
+ * @param {string} label
+ * @param {string} name
+ * @param {[value: string, text: string][]} options
+ * @param {string | null} [selected]
+ */
+export function choice(label, name, options, selected) {
+  const items = options.map(([value, text]) => h("option", { value, selected: value === selected }, text));
+  return h("label", {}, label, h("select", { name }, items));
+}
+
+/**
+ * A form that shows the error of `submit`, and ignores a second submission while the first one runs.
+ * @param {Attributes} attributes
+ * @param {(values: Record<string, string>, data: FormData) => unknown} submit
+ * @param {...Child} content
+ */
+export function form(attributes, submit, ...content) {
+  const problem = h("div", { class: "problem", role: "alert" });
+  const element = h("form", attributes, ...content, problem);
+  element.onsubmit = async (event) => {
+    event.preventDefault();
+    if (element.ariaBusy) return;
+    element.ariaBusy = "true";
+    patch(problem);
+    try {
+      const data = new FormData(element);
+      await submit(Object.fromEntries([...data].map(([name, value]) => [name, String(value)])), data);
+    } catch (error) {
+      patch(problem, notice("bad", messageOf(error)));
+    }
+    element.ariaBusy = null;
+  };
+  return element;
+}
+
+/**
+ * A button for operators that asks before it makes a change. Viewers do not see it.
+ * @param {Context} context
+ * @param {object} options
+ * @param {string} options.label The text of both the button and its confirmation.
+ * @param {Child} options.title
+ * @param {() => Child} options.body The consequences, and any fields.
+ * @param {(values: Record<string, string>, data: FormData) => Promise<string>} options.run Resolves with a message.
+ * @param {() => unknown} [options.then]
+ * @param {boolean} [options.harmless]
+ */
+export function action(context, { label, title, body, run, then, harmless }) {
+  const ask = () => {
+    const dialog = h("dialog", { "aria-labelledby": "dialog-title" });
+    dialog.onclose = () => dialog.remove();
+    /** @type {(values: Record<string, string>, data: FormData) => Promise<void>} */
+    const submit = async (values, data) => {
+      toast(await run(values, data));
+      dialog.close();
+      then?.();
+    };
+    const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
+    const buttons = h("div", { class: "actions" }, cancel, h("button", { class: harmless ? "primary" : "danger" }, label));
+    dialog.append(form({ class: "stack" }, submit, h("h2", { id: "dialog-title" }, title), body(), buttons));
+    context.signal.addEventListener("abort", () => dialog.close());
+    document.body.append(dialog);
+    dialog.showModal();
+  };
+  return context.operator && h("button", { type: "button", onclick: ask }, label);
+}
+
+/**
+ * A download link for operators.
+ * @param {Context} context
+ * @param {string} path
+ */
+export function download(context, path) {
+  return context.operator && h("a", { class: "button", href: api.url(path).href, download: true }, "Download");
+}
+
+/**
+ * Reports that a change was made.
+ * @param {string} text
+ */
+export function toast(text) {
+  const message = h("p", {}, format.visible(text));
+  byId("toast").replaceChildren(message);
+  setTimeout(() => message.remove(), 6000);
+}
+
+/** @param {string[] | undefined} nodes The nodes whose data is missing from an answer. */
+export function missing(nodes) {
+  if (!nodes?.length) return null;
+  return notice("warn", `No answer from ${nodes.join(", ")}. What only ${nodes.length === 1 ? "that node" : "those nodes"} recorded is missing here.`);
+}

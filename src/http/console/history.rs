@@ -1,0 +1,73 @@
+//! The routes for chart samples, the failover timeline and undelivered messages.
+
+#![allow(unused_qualifications, reason = "utoipa expands `params(..)` to qualified paths")]
+
+use actix_web::get;
+use actix_web::web::{Data, Json};
+use serde::Deserialize;
+use troupemq_cluster::Cluster;
+use troupemq_server::actor::mailbox::clock;
+use utoipa::IntoParams;
+
+use super::record::Recorder;
+use super::record::samples::{SECONDS_MAX, Series};
+use super::record::timeline::{FAILOVERS_MAX, Failover};
+use super::record::undelivered::UndeliveredReason;
+use crate::rest::model::Page;
+use crate::rest::{ApiError, Params};
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct SampleQuery {
+    /// How far to go back.
+    #[param(minimum = 1, maximum = 3600, default = 300)]
+    seconds: Option<u32>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct FailoverQuery {
+    #[param(minimum = 1, maximum = 100, default = 100)]
+    limit: Option<usize>,
+}
+
+/// Get the recent history of traffic, connections and queues
+#[utoipa::path(tag = "Monitoring", params(SampleQuery), responses((status = 200, description = "About 300 points at most", body = Series)))]
+#[get("/api/v1/management/samples")]
+pub(super) async fn list_samples(recorder: Data<Recorder>, query: Params<SampleQuery>) -> Result<Json<Series>, ApiError> {
+    let seconds = query.seconds.unwrap_or(300);
+    if !(1..=SECONDS_MAX).contains(&seconds) {
+        return Err(ApiError::invalid_query("seconds", format_args!("it must be from 1 to {SECONDS_MAX}")));
+    }
+    let members = recorder.context.node().cluster().map(Cluster::members).unwrap_or_default();
+    let names = members.into_iter().map(|member| (member.id, member.name)).collect();
+    let series = recorder.samples.lock().series(seconds, &names, clock::wall_ms());
+    Ok(Json(series))
+}
+
+/// List the failovers
+///
+/// A failover is a period in which a node was lost, stopped or drained. The last 100 are kept in
+/// memory, for as long as any node runs.
+#[utoipa::path(tag = "Monitoring", params(FailoverQuery), responses((status = 200, description = "Newest first", body = Page<Failover>)))]
+#[get("/api/v1/management/failovers")]
+pub(super) async fn list_failovers(
+    recorder: Data<Recorder>,
+    query: Params<FailoverQuery>,
+) -> Result<Json<Page<Failover>>, ApiError> {
+    let limit = query.limit.unwrap_or(FAILOVERS_MAX);
+    if !(1..=FAILOVERS_MAX).contains(&limit) {
+        return Err(ApiError::invalid_query("limit", format_args!("it must be from 1 to {FAILOVERS_MAX}")));
+    }
+    let (mut failovers, missing_nodes) = recorder.failovers().await;
+    failovers.truncate(limit);
+    Ok(Json(Page { missing_nodes, ..Page::of(failovers) }))
+}
+
+/// List dropped, expired and dead messages by reason
+#[utoipa::path(tag = "Monitoring", responses((status = 200, description = "Each reason with up to 20 examples", body = Page<UndeliveredReason>)))]
+#[get("/api/v1/mqtt/undelivered")]
+pub(super) async fn list_undelivered(recorder: Data<Recorder>) -> Json<Page<UndeliveredReason>> {
+    let (reasons, missing_nodes) = recorder.undelivered().await;
+    Json(Page { missing_nodes, ..Page::of(reasons) })
+}

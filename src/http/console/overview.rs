@@ -1,0 +1,300 @@
+//! The state of the whole cluster in one answer, which costs the same for any number of clients.
+
+use actix_web::get;
+use actix_web::web::{Data, Json};
+use serde::{Deserialize, Serialize};
+use troupemq_cluster::{Cluster, GroupStatus, MemberStatus};
+use troupemq_core::replica::{NodeId, ShardId, State};
+use troupemq_server::actor::mailbox::clock;
+use utoipa::ToSchema;
+
+use super::record::samples::{Rates, Reading};
+use super::record::{Recorder, connections_by_node};
+use crate::rest::ApiError;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Overview {
+    /// The node that answered.
+    pub node: String,
+    pub health: Health,
+    /// The health in words, with the number of further failures that the cluster survives.
+    pub summary: String,
+    pub warnings: Vec<String>,
+    pub totals: ClusterTotals,
+    pub per_second: Rates,
+    /// Sorted by name.
+    pub nodes: Vec<OverviewNode>,
+    pub groups: Vec<OverviewGroup>,
+}
+
+/// `DEGRADED` means that the cluster works although a node is out of service. `DOWN` means that the
+/// answering node reaches no majority, or that a group has no leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+#[schema(as = OverviewHealth)]
+pub enum Health {
+    Healthy,
+    Degraded,
+    Down,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ClusterTotals {
+    pub connections: u64,
+    pub sessions: u64,
+    pub subscriptions: u64,
+    pub retained: u64,
+    pub queued: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct OverviewNode {
+    pub name: String,
+    pub address: String,
+    pub state: NodeState,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    pub connections: u64,
+    /// The groups that the node leads.
+    pub leads: Vec<String>,
+    /// Absent if the node has not reported recently.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reading: Option<Reading>,
+}
+
+/// An `UNREACHABLE` node has no link to the answering node, but is not declared dead yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum NodeState {
+    Up,
+    Draining,
+    Starting,
+    Unreachable,
+    Down,
+}
+
+impl NodeState {
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Draining => "draining",
+            Self::Starting => "starting",
+            Self::Unreachable => "unreachable",
+            Self::Down => "down",
+        }
+    }
+
+    fn of(member: &MemberStatus) -> Self {
+        match (member.alive, member.connected) {
+            (true, true) if member.draining => Self::Draining,
+            (true, true) => Self::Up,
+            (true, false) => Self::Unreachable,
+            (false, true) => Self::Starting,
+            (false, false) => Self::Down,
+        }
+    }
+}
+
+/// A Raft group. The counts are absent for `meta`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct OverviewGroup {
+    /// `meta` or a shard number.
+    pub name: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader: Option<String>,
+    pub term: u64,
+    /// How many more voters may fail. Negative without a majority.
+    pub margin: i64,
+    pub voters: Vec<String>,
+    pub learners: Vec<String>,
+    /// The voters that the answering node has no link to.
+    pub unreachable: Vec<String>,
+    /// Committed entries that the answering node has not applied.
+    pub lag: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sessions: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queued: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retained: Option<u64>,
+}
+
+/// Get the health, totals, rates, nodes and shards of the cluster
+#[utoipa::path(tag = "Monitoring", responses((status = 200, description = "The cluster as the answering node sees it", body = Overview)))]
+#[get("/api/v1/management/overview")]
+pub(super) async fn get_overview(recorder: Data<Recorder>) -> Result<Json<Overview>, ApiError> {
+    let cluster = recorder.context.node().cluster().ok_or_else(|| ApiError::unavailable("The node is starting"))?;
+    Ok(Json(overview(&recorder, cluster)))
+}
+
+fn overview(recorder: &Recorder, cluster: &Cluster) -> Overview {
+    let (status, mut members, now_ms) = (cluster.status(), cluster.members(), clock::wall_ms());
+    members.sort_by(|a, b| name_order(&a.name).cmp(&name_order(&b.name)));
+    let connections = connections_by_node(cluster, &members);
+    let mut totals = ClusterTotals { connections: connections.iter().map(|(_, count)| count).sum(), ..ClusterTotals::default() };
+    let mut groups: Vec<OverviewGroup> = status.groups.iter().map(|status| group(status, &members)).collect();
+    for group in &mut groups {
+        let Some(shard) = group.name.parse().ok().and_then(|shard| cluster.read(ShardId(shard), totals_of)) else { continue };
+        (group.sessions, group.queued, group.retained) = (Some(shard.sessions), Some(shard.queued), Some(shard.retained));
+        totals.sessions += shard.sessions;
+        totals.subscriptions += shard.subscriptions;
+        totals.retained += shard.retained;
+        totals.queued += shard.queued;
+    }
+    let mut warnings = cluster.warnings();
+    let samples = recorder.samples.lock();
+    let (per_second, queued_in_memory) = samples.sums(now_ms);
+    totals.queued += queued_in_memory;
+    let node = |(member, (_, connections)): (&MemberStatus, (NodeId, u64))| OverviewNode {
+        name: member.name.clone(),
+        address: member.address.clone(),
+        state: NodeState::of(member),
+        version: member.version.as_ref().map(|(program, _)| program.clone()),
+        connections,
+        leads: groups
+            .iter()
+            .filter(|group| group.leader.as_ref() == Some(&member.name))
+            .map(|group| group.name.clone())
+            .collect(),
+        reading: samples.reading(member.id, now_ms).filter(|_| member.connected).cloned(),
+    };
+    let nodes: Vec<OverviewNode> = members.iter().zip(connections).map(node).collect();
+    drop(samples);
+    warnings.extend(nodes.iter().flat_map(node_warnings));
+    let (health, summary) = assess(&nodes, &groups, status.waiting_for.map(|(what, _)| what).as_deref());
+    Overview { node: status.node_name, health, summary, warnings, totals, per_second, nodes, groups }
+}
+
+/// Sorts `node2` before `node10`.
+pub(crate) fn name_order(name: &str) -> (&str, usize, &str) {
+    (name.trim_end_matches(|c: char| c.is_ascii_digit()), name.len(), name)
+}
+
+/// Leaves out the sessions of connectors and live subscribers, which are not clients.
+fn totals_of(state: &State) -> ClusterTotals {
+    let internal_subscriptions: usize = state.internal_sessions().map(|session| session.subscriptions.len()).sum();
+    ClusterTotals {
+        connections: 0,
+        sessions: state.session_count().saturating_sub(state.internal_sessions().count()) as u64,
+        subscriptions: state.subscription_count().saturating_sub(internal_subscriptions) as u64,
+        retained: state.retained_count() as u64,
+        queued: state.queued_count() as u64,
+    }
+}
+
+fn group(status: &GroupStatus, members: &[MemberStatus]) -> OverviewGroup {
+    let member = |id: &NodeId| members.iter().find(|member| member.id == *id);
+    let name = |id: &NodeId| member(id).map_or_else(|| id.to_string(), |member| member.name.clone());
+    let is_lost = |id: &&NodeId| !member(id).is_some_and(|member| member.connected);
+    let unreachable: Vec<String> = status.voters.iter().filter(is_lost).map(name).collect();
+    let signed = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+    OverviewGroup {
+        name: status.name.clone(),
+        leader: status.leader.as_ref().filter(|id| !is_lost(id)).map(name),
+        term: status.term,
+        margin: signed(status.voters.len() - unreachable.len()) - signed(status.voters.len() / 2 + 1),
+        voters: status.voters.iter().map(name).collect(),
+        learners: status.learners.iter().map(name).collect(),
+        unreachable,
+        lag: status.lag,
+        ..OverviewGroup::default()
+    }
+}
+
+fn node_warnings(node: &OverviewNode) -> Vec<String> {
+    let (Some(reading), name) = (&node.reading, &node.name) else { return Vec::new() };
+    let mut warnings = Vec::new();
+    if reading.disk_full {
+        warnings
+            .push(format!("{name} has reached its disk reserve, so all nodes refuse stored messages: free or add disk space"));
+    } else if reading.disk_low {
+        warnings.push(format!("{name} is low on disk space: free or add some before stored messages are refused"));
+    }
+    if reading.overload_level > 0 {
+        warnings.push(format!("{name} is at overload level {} of 9 and slows its clients down", reading.overload_level));
+    }
+    warnings
+}
+
+fn assess(nodes: &[OverviewNode], groups: &[OverviewGroup], waiting_for: Option<&str>) -> (Health, String) {
+    let out_of_service = nodes.iter().filter(|node| node.state != NodeState::Up);
+    let problems: String = out_of_service.map(|node| format!("{} is {}. ", node.name, node.state.text())).collect();
+    let margin = groups.iter().map(|group| group.margin).min().unwrap_or(-1);
+    let leaderless: Vec<&str> = groups.iter().filter(|group| group.leader.is_none()).map(|group| group.name.as_str()).collect();
+    if nodes.is_empty() {
+        return (Health::Down, format!("This node is waiting for {}.", waiting_for.unwrap_or("its cluster")));
+    }
+    if margin < 0 {
+        return (Health::Down, format!("{problems}This node reaches no majority and cannot serve clients. Bring a node back."));
+    }
+    if !leaderless.is_empty() {
+        return (Health::Down, format!("{problems}These groups are electing a leader: {}.", leaderless.join(", ")));
+    }
+    let more = if problems.is_empty() { "" } else { " more" };
+    let tolerance = match margin {
+        0 if nodes.len() == 1 => "A single node has no replica to fail over to.".to_owned(),
+        0 => format!("No margin: the cluster stops if one{more} node fails."),
+        1 => format!("The cluster keeps working if one{more} node fails."),
+        _ => format!("The cluster keeps working if {margin}{more} nodes fail."),
+    };
+    match nodes.len() {
+        _ if !problems.is_empty() => (Health::Degraded, problems + &tolerance),
+        1 => (Health::Healthy, format!("The node is up. {tolerance}")),
+        count => (Health::Healthy, format!("All {count} nodes are up. {tolerance}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is a node, and capitals are up. The first one leads.
+    fn assessed(letters: &str) -> (Health, String) {
+        let member = |(id, letter): (u64, char)| {
+            let up = letter.is_uppercase();
+            MemberStatus { id, name: letter.to_string(), alive: up, connected: up, ..MemberStatus::default() }
+        };
+        let members: Vec<_> = (0..).zip(letters.chars()).map(member).collect();
+        let voters = members.iter().map(|member| member.id).collect();
+        let status = GroupStatus { name: "meta".to_owned(), leader: Some(0), voters, ..GroupStatus::default() };
+        let node = |member: &MemberStatus| OverviewNode {
+            name: member.name.clone(),
+            address: String::new(),
+            state: NodeState::of(member),
+            version: None,
+            connections: 0,
+            leads: Vec::new(),
+            reading: None,
+        };
+        assess(&members.iter().map(node).collect::<Vec<_>>(), &[group(&status, &members)], None)
+    }
+
+    #[test]
+    fn a_lost_node_is_lost_margin() {
+        for (letters, health, summary) in [
+            ("A", Health::Healthy, "The node is up. A single node has no replica to fail over to."),
+            ("ABC", Health::Healthy, "All 3 nodes are up. The cluster keeps working if one node fails."),
+            ("ABc", Health::Degraded, "c is down. No margin: the cluster stops if one more node fails."),
+            ("ABCDe", Health::Degraded, "e is down. The cluster keeps working if one more node fails."),
+            ("aBC", Health::Down, "a is down. These groups are electing a leader: meta."),
+            (
+                "Abc",
+                Health::Down,
+                "b is down. c is down. This node reaches no majority and cannot serve clients. Bring a node back.",
+            ),
+            ("", Health::Down, "This node is waiting for its cluster."),
+        ] {
+            assert_eq!(assessed(letters), (health, summary.to_owned()));
+        }
+    }
+
+    #[test]
+    fn names_are_sorted_by_their_numbers() {
+        let mut names = ["node10", "b", "node2", "a-1"];
+        names.sort_by_key(|name| name_order(name));
+        assert_eq!(names, ["a-1", "b", "node2", "node10"]);
+    }
+}

@@ -1,0 +1,170 @@
+//! Records what only the console needs: failovers, chart samples, connections and lost messages.
+//!
+//! The records are in memory and bounded. A node starts to record when it has an API listener, or
+//! hears from a node that has one. A node that starts copies the timeline and the samples of a peer.
+
+pub mod connections;
+mod peers;
+pub mod samples;
+pub mod timeline;
+pub mod undelivered;
+mod watch;
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use troupemq_core::replica::{ConnectionRef, Event, ShardId, consumer};
+use troupemq_core::signal::{ConnectionFacts, Initiator, Signal};
+use troupemq_mqtt::ReasonCode;
+use troupemq_server::actor::context::observers::Observer;
+use troupemq_server::actor::mailbox::clock;
+use troupemq_server::service::ServiceContext;
+
+use crate::rest::model::Timestamp;
+use connections::{Connections, End};
+use samples::Samples;
+use timeline::{ClientChange, Timeline};
+use undelivered::{Loss, Undelivered};
+pub use watch::connections_by_node;
+
+/// The most connects and disconnects that wait for the timeline, at 40 bytes each.
+const CHANGES_MAX: usize = 256 * 1024;
+
+pub struct Recorder {
+    pub context: ServiceContext,
+    pub samples: Mutex<Samples>,
+    pub timeline: Mutex<Timeline>,
+    connections: Mutex<Connections>,
+    losses: Mutex<Losses>,
+    changes: Mutex<Changes>,
+    hasher: RandomState,
+    is_recording: AtomicBool,
+    started_ms: u64,
+    started_mono_ms: u64,
+}
+
+#[derive(Default)]
+struct Losses {
+    local: Undelivered,
+    replicated: Undelivered,
+    /// This node's share of the cluster's dropped, expired and dead messages.
+    totals: [u64; 3],
+}
+
+/// The connects and disconnects that the timeline has not seen yet, oldest first.
+#[derive(Default)]
+struct Changes {
+    waiting: VecDeque<ClientChange>,
+    overflowed: bool,
+}
+
+impl Recorder {
+    pub fn start(context: &ServiceContext, is_listening: bool) -> Arc<Self> {
+        let now = clock::now();
+        let recorder = Arc::new(Self {
+            context: context.clone(),
+            samples: Mutex::default(),
+            timeline: Mutex::default(),
+            connections: Mutex::default(),
+            losses: Mutex::default(),
+            changes: Mutex::default(),
+            hasher: RandomState::new(),
+            is_recording: AtomicBool::new(false),
+            started_ms: now.wall_ms,
+            started_mono_ms: now.mono_ms,
+        });
+        peers::serve(&recorder);
+        if is_listening {
+            recorder.begin();
+        }
+        recorder
+    }
+
+    fn begin(self: &Arc<Self>) {
+        if !self.context.stopping().is_cancelled() && !self.is_recording.swap(true, Ordering::AcqRel) {
+            self.context.node().observers.add(Arc::<Self>::clone(self));
+            self.context.spawn(watch::run(Arc::clone(self)));
+        }
+    }
+
+    fn uptime_ms(&self) -> u64 {
+        clock::now().mono_ms.saturating_sub(self.started_mono_ms)
+    }
+
+    /// Whether the events that arrive now are recent. A starting node replays old ones, and those
+    /// without a time of their own cannot be dated.
+    fn is_current(&self) -> bool {
+        self.context.node().cluster().is_some_and(troupemq_cluster::Cluster::has_been_ready)
+    }
+
+    fn queue_change(&self, client: &str, connection: ConnectionRef, connected: bool) {
+        let (node, incarnation, client) = (connection.node, connection.incarnation, self.hasher.hash_one(client));
+        let mut changes = self.changes.lock();
+        if changes.waiting.len() < CHANGES_MAX {
+            changes.waiting.push_back(ClientChange { client, node, incarnation, connected, at_ms: clock::wall_ms() });
+        } else {
+            changes.overflowed = true;
+        }
+    }
+}
+
+impl Observer for Recorder {
+    fn applied(&self, _: ShardId, events: &[Event], leads: bool) {
+        for event in events {
+            match event {
+                Event::Outbox { event, .. } => {
+                    if let Some(loss) = Loss::of_event(event).filter(|loss| loss.at_ms >= self.started_ms) {
+                        let mut losses = self.losses.lock();
+                        losses.replicated.record(&loss);
+                        if leads {
+                            loss.count_in(&mut losses.totals);
+                        }
+                    }
+                }
+                Event::Close { client, connection, reason_code } if !consumer::is_internal(client) && self.is_current() => {
+                    let is_takeover = *reason_code == ReasonCode::SessionTakenOver;
+                    let initiator = if is_takeover { Initiator::SessionTakenOver } else { Initiator::Server };
+                    let end = End { initiator, reason_code: Some(reason_code.byte()) };
+                    self.connections.lock().ended(client, *connection, Some(end), clock::wall_ms());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn local_signal(&self, signal: &Signal) {
+        if let Some(loss) = Loss::of_signal(signal) {
+            let mut losses = self.losses.lock();
+            losses.local.record(&loss);
+            loss.count_in(&mut losses.totals);
+        }
+    }
+
+    fn connection_registered(&self, facts: &ConnectionFacts, connection: ConnectionRef, at_ms: u64) {
+        if !consumer::is_internal(&facts.client_id) && self.is_current() {
+            self.connections.lock().connected(connection, facts, at_ms);
+            self.queue_change(&facts.client_id, connection, true);
+        }
+    }
+
+    fn connection_released(&self, client: &str, connection: ConnectionRef) {
+        if !consumer::is_internal(client) && self.is_current() {
+            self.connections.lock().ended(client, connection, None, clock::wall_ms());
+            self.queue_change(client, connection, false);
+        }
+    }
+
+    fn connection_closed(&self, client: &str, connection: ConnectionRef, initiator: Initiator, code: Option<ReasonCode>) {
+        let end = End { initiator, reason_code: code.map(ReasonCode::byte) };
+        self.connections.lock().ended(client, connection, Some(end), clock::wall_ms());
+    }
+}
+
+/// The first `bytes_max` bytes of a text, and an ellipsis if there is more.
+fn clip(text: &str, bytes_max: usize) -> Cow<'_, str> {
+    if text.len() <= bytes_max { text.into() } else { format!("{}…", &text[..text.floor_char_boundary(bytes_max)]).into() }
+}

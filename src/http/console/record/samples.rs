@@ -1,0 +1,251 @@
+//! The history behind the charts. This module is pure.
+//!
+//! Each node sends its [`Reading`] to all others once a second, and every node keeps the sums. So
+//! the history of a node that dies stays in the charts.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use troupemq_core::replica::NodeId;
+
+/// The length of the history. There is one sample a second.
+pub const SECONDS_MAX: u32 = 3_600;
+/// Longer ranges are averaged down to about this many points.
+const POINTS_MAX: u32 = 300;
+/// An older reading no longer counts.
+const FRESH_MS: u64 = 2_500;
+
+/// Events per second.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Rates {
+    pub messages_in: f64,
+    pub messages_out: f64,
+    pub bytes_in: f64,
+    pub bytes_out: f64,
+    pub dropped: f64,
+    pub expired: f64,
+    pub dead: f64,
+}
+
+/// Running totals, in the order of the fields of [`Rates`].
+pub type Counters = [u64; 7];
+
+impl Rates {
+    pub fn between(before: Counters, after: Counters, elapsed_ms: u64) -> Self {
+        let rate = |index: usize| rounded(after[index].saturating_sub(before[index]) as f64 * 1000.0 / elapsed_ms.max(1) as f64);
+        Self {
+            messages_in: rate(0),
+            messages_out: rate(1),
+            bytes_in: rate(2),
+            bytes_out: rate(3),
+            dropped: rate(4),
+            expired: rate(5),
+            dead: rate(6),
+        }
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.messages_in = rounded(self.messages_in + other.messages_in);
+        self.messages_out = rounded(self.messages_out + other.messages_out);
+        self.bytes_in = rounded(self.bytes_in + other.bytes_in);
+        self.bytes_out = rounded(self.bytes_out + other.bytes_out);
+        self.dropped = rounded(self.dropped + other.dropped);
+        self.expired = rounded(self.expired + other.expired);
+        self.dead = rounded(self.dead + other.dead);
+    }
+}
+
+/// What only a node itself can measure.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[schema(as = NodeReading)]
+pub struct Reading {
+    pub per_second: Rates,
+    pub uptime_seconds: u64,
+    /// Whether the node accepts clients.
+    pub ready: bool,
+    /// 0 to 9.
+    pub overload_level: u8,
+    /// Resident memory. 0 where the system does not report it.
+    pub memory_bytes: u64,
+    pub disk_size_bytes: u64,
+    pub disk_free_bytes: u64,
+    /// Little space is left for stored messages.
+    pub disk_low: bool,
+    /// The disk reserve is reached, so all nodes refuse stored messages.
+    pub disk_full: bool,
+    /// Messages in the queues of non-persistent sessions.
+    pub queued_in_memory: u64,
+}
+
+/// The cluster in one second.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Sample {
+    pub at_ms: u64,
+    pub rates: Rates,
+    pub queued: u64,
+    pub connections: Vec<(NodeId, u64)>,
+}
+
+/// Chart data in columns of equal length, oldest value first. Rates are per second.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Series {
+    /// Each value is the mean over this many seconds.
+    pub step_seconds: u32,
+    /// The start of each step, in seconds since the Unix epoch. Steps without samples are left out.
+    pub times: Vec<u64>,
+    pub messages_in: Vec<f64>,
+    pub messages_out: Vec<f64>,
+    pub bytes_in: Vec<f64>,
+    pub bytes_out: Vec<f64>,
+    pub dropped: Vec<f64>,
+    pub expired: Vec<f64>,
+    pub dead: Vec<f64>,
+    pub queued: Vec<f64>,
+    /// Connections by node name.
+    pub connections: BTreeMap<String, Vec<f64>>,
+}
+
+#[derive(Debug, Default)]
+pub struct Samples {
+    history: VecDeque<Sample>,
+    /// Each node's last reading, and when it arrived.
+    readings: BTreeMap<NodeId, (Reading, u64)>,
+}
+
+impl Samples {
+    pub fn set_reading(&mut self, node: NodeId, reading: Reading, now_ms: u64) {
+        self.readings.insert(node, (reading, now_ms));
+    }
+
+    pub fn heard_ms(&self, node: NodeId) -> Option<u64> {
+        self.readings.get(&node).map(|(_, at_ms)| *at_ms)
+    }
+
+    pub fn reading(&self, node: NodeId, now_ms: u64) -> Option<&Reading> {
+        self.readings.get(&node).filter(|(_, at_ms)| now_ms < at_ms + FRESH_MS).map(|(reading, _)| reading)
+    }
+
+    /// The sums of all nodes' rates and of the messages in their in-memory queues.
+    pub fn sums(&self, now_ms: u64) -> (Rates, u64) {
+        let (mut rates, mut queued) = (Rates::default(), 0);
+        for reading in self.readings.keys().filter_map(|node| self.reading(*node, now_ms)) {
+            rates.add(&reading.per_second);
+            queued += reading.queued_in_memory;
+        }
+        (rates, queued)
+    }
+
+    /// Adds a sample. `connections` names every member.
+    pub fn take(&mut self, connections: Vec<(NodeId, u64)>, stored: u64, now_ms: u64) {
+        self.readings.retain(|node, _| connections.iter().any(|(member, _)| member == node));
+        // The wall clock may have been set back.
+        while self.history.back().is_some_and(|last| last.at_ms > now_ms) {
+            self.history.pop_back();
+        }
+        if self.history.len() >= SECONDS_MAX as usize {
+            self.history.pop_front();
+        }
+        let (rates, queued) = self.sums(now_ms);
+        self.history.push_back(Sample { at_ms: now_ms, rates, queued: stored + queued, connections });
+    }
+
+    pub fn history(&self) -> &VecDeque<Sample> {
+        &self.history
+    }
+
+    /// Takes over another node's samples from before this node's first one.
+    pub fn adopt(&mut self, samples: Vec<Sample>) {
+        for sample in samples.into_iter().rev() {
+            if self.history.len() < SECONDS_MAX as usize && self.history.front().is_none_or(|first| sample.at_ms < first.at_ms) {
+                self.history.push_front(sample);
+            }
+        }
+    }
+
+    pub fn series(&self, seconds: u32, names: &BTreeMap<NodeId, String>, now_ms: u64) -> Series {
+        let step_seconds = seconds.div_ceil(POINTS_MAX).max(1);
+        let step_of = |sample: &Sample| sample.at_ms / 1000 / u64::from(step_seconds);
+        let since_ms = now_ms.saturating_sub(u64::from(seconds) * 1000);
+        let samples: Vec<&Sample> = self.history.iter().filter(|sample| sample.at_ms >= since_ms).collect();
+        let steps: Vec<&[&Sample]> = samples.chunk_by(|a, b| step_of(a) == step_of(b)).collect();
+        let column = |value: &dyn Fn(&Sample) -> f64| -> Vec<f64> {
+            steps.iter().map(|step| rounded(step.iter().map(|sample| value(sample)).sum::<f64>() / step.len() as f64)).collect()
+        };
+        let connections = |node: NodeId| {
+            column(&|sample| sample.connections.iter().find(|(of, _)| *of == node).map_or(0.0, |(_, count)| *count as f64))
+        };
+        Series {
+            step_seconds,
+            times: steps.iter().map(|step| step_of(step[0]) * u64::from(step_seconds)).collect(),
+            messages_in: column(&|sample| sample.rates.messages_in),
+            messages_out: column(&|sample| sample.rates.messages_out),
+            bytes_in: column(&|sample| sample.rates.bytes_in.round()),
+            bytes_out: column(&|sample| sample.rates.bytes_out.round()),
+            dropped: column(&|sample| sample.rates.dropped),
+            expired: column(&|sample| sample.rates.expired),
+            dead: column(&|sample| sample.rates.dead),
+            queued: column(&|sample| sample.queued as f64),
+            connections: names.iter().map(|(node, name)| (name.clone(), connections(*node))).collect(),
+        }
+    }
+}
+
+/// Rounds to two decimals, which keeps the JSON short.
+fn rounded(value: f64) -> f64 {
+    (value * 100.0).round() / 100.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reading(messages_in: f64) -> Reading {
+        Reading { per_second: Rates { messages_in, ..Rates::default() }, ..Reading::default() }
+    }
+
+    fn names() -> BTreeMap<NodeId, String> {
+        [(1, "a".to_owned()), (2, "b".to_owned())].into()
+    }
+
+    #[test]
+    fn a_silent_node_stops_counting_and_keeps_its_history() {
+        let mut samples = Samples::default();
+        samples.set_reading(2, reading(5.0), 1_000);
+        for second in 1..=4 {
+            samples.set_reading(1, reading(1.0), second * 1_000);
+            samples.take(vec![(1, 7), (2, second)], 0, second * 1_000);
+        }
+        let series = samples.series(60, &names(), 4_000);
+        assert_eq!((series.times, series.messages_in), (vec![1, 2, 3, 4], vec![6.0, 6.0, 6.0, 1.0]));
+        assert_eq!(series.connections["b"], [1.0, 2.0, 3.0, 4.0]);
+    }
+
+    #[test]
+    fn an_hour_is_kept_and_averaged_down() {
+        let mut samples = Samples::default();
+        (0..7_200).for_each(|second| samples.take(vec![(1, second % 2)], 0, second * 1_000));
+        assert_eq!(samples.history().len(), 3_600);
+        let series = samples.series(SECONDS_MAX, &names(), 7_199_000);
+        assert_eq!((series.step_seconds, series.times.len(), series.connections["a"][0]), (12, 300, 0.5));
+    }
+
+    #[test]
+    fn samples_stay_in_order_after_adoption_and_after_a_clock_step() {
+        let (mut old, mut new) = (Samples::default(), Samples::default());
+        (1..=4).for_each(|second| old.take(Vec::new(), 0, second * 1_000));
+        [3_500, 9_000, 5_000].into_iter().for_each(|at_ms| new.take(Vec::new(), 0, at_ms));
+        new.adopt(old.history().iter().cloned().collect());
+        assert_eq!(new.history().iter().map(|sample| sample.at_ms).collect::<Vec<_>>(), [1_000, 2_000, 3_000, 3_500, 5_000]);
+    }
+
+    #[test]
+    fn rates_are_per_second() {
+        let rates = Rates::between([10, 0, 0, 0, 0, 0, 9], [40, 1, 0, 0, 0, 0, 0], 1_500);
+        assert_eq!((rates.messages_in, rates.messages_out, rates.dead), (20.0, 0.67, 0.0));
+    }
+}

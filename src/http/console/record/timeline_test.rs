@@ -1,0 +1,155 @@
+use super::*;
+
+const T: u64 = 1_000_000;
+
+/// Three nodes as node `own` sees them. Node 3 leads `meta` and shard 0.
+struct Bench {
+    view: View,
+    timeline: Timeline,
+}
+
+impl Bench {
+    fn new(own: NodeId) -> Self {
+        let member =
+            |id| MemberView { id, name: format!("n{id}"), incarnation: 1, alive: true, connected: true, ..MemberView::default() };
+        let leaders = vec![("meta".to_owned(), Some(3)), ("0".to_owned(), Some(3)), ("1".to_owned(), Some(2))];
+        let mut bench =
+            Self { view: View { own, members: (1..=3).map(member).collect(), leaders }, timeline: Timeline::default() };
+        bench.at(0, |_| {});
+        bench
+    }
+
+    fn at(&mut self, ms: u64, change: impl FnOnce(&mut View)) {
+        change(&mut self.view);
+        self.timeline.observe(&self.view, T + ms);
+    }
+
+    fn client(&mut self, ms: u64, client: u64, node: NodeId, connected: bool) {
+        self.timeline.client_changed(ClientChange { client, node, incarnation: 1, connected, at_ms: T + ms });
+    }
+
+    fn all(&self) -> Vec<Failover> {
+        self.timeline.failovers().cloned().collect()
+    }
+
+    fn only(&self) -> Failover {
+        let mut all = self.all();
+        assert_eq!(all.len(), 1, "{all:?}");
+        all.remove(0)
+    }
+}
+
+fn ms(at: Option<Timestamp>) -> Option<u64> {
+    at.map(|at| at.0 - T)
+}
+
+fn leaders(changes: &[LeaderChange]) -> Vec<(&str, Option<&str>, Option<u64>)> {
+    changes.iter().map(|change| (change.group.as_str(), change.to.as_deref(), ms(change.at))).collect()
+}
+
+fn restarted(member: &mut MemberView) {
+    (member.incarnation, member.alive, member.connected, member.draining) = (member.incarnation + 1, true, true, false);
+}
+
+#[test]
+fn a_killed_node_is_followed_until_it_leads_again() {
+    let mut bench = Bench::new(1);
+    bench.client(100, 9, 3, false);
+    bench.at(1_000, |view| (view.members[2].connected, view.leaders[0].1, view.leaders[1].1) = (false, None, None));
+    bench.at(1_200, |view| view.leaders[0].1 = Some(1));
+    assert_eq!(leaders(&bench.only().leadership), [("0", None, None), ("meta", Some("n1"), Some(1_200))]);
+    bench.at(1_300, |view| (view.leaders[1].1, view.members[2].alive) = (Some(2), false));
+    (1..=4).for_each(|client| bench.client(1_350, client, 3, false));
+    bench.client(1_360, 8, 2, false);
+    for (at, client, node) in [(1_400, 1, 1), (1_500, 2, 2), (1_600, 8, 1), (1_700, 1, 2), (2_000, 3, 2), (2_100, 9, 2)] {
+        bench.client(at, client, node, true);
+    }
+    bench.at(9_000, |view| restarted(&mut view.members[2]));
+    bench.at(12_000, |view| view.leaders[1].1 = Some(3));
+
+    let failover = bench.only();
+    assert_eq!((failover.node.as_str(), failover.cause, failover.majority_lost), ("n3", FailoverCause::Lost, false));
+    assert_eq!(
+        [Some(failover.started_at), failover.declared_dead_at, failover.returned_at].map(ms),
+        [1_000, 1_300, 9_000].map(Some)
+    );
+    assert_eq!(leaders(&failover.leadership), [("0", Some("n2"), Some(1_300)), ("meta", Some("n1"), Some(1_200))]);
+    assert_eq!(leaders(&failover.leadership_regained), [("0", Some("n3"), Some(12_000))]);
+    let clients = failover.clients;
+    assert_eq!((clients.disconnected, clients.reconnected), (4, 3));
+    assert_eq!(clients.reconnected_to, [("n1".to_owned(), 1), ("n2".to_owned(), 2)].into());
+    let times = [clients.first_reconnected_at, clients.median_reconnected_at, clients.last_reconnected_at];
+    assert_eq!(times.map(ms), [1_400, 1_500, 2_000].map(Some));
+}
+
+#[test]
+fn a_silent_node_is_dated_from_when_it_was_last_heard() {
+    let mut bench = Bench::new(1);
+    bench.at(1_000, |view| view.leaders[1].1 = Some(2));
+    bench.at(7_000, |view| (view.leaders[0].1, view.members[2].heard_ms) = (Some(1), Some(T + 5_000)));
+    bench.at(8_000, |view| view.members[2].connected = false);
+    let failover = bench.only();
+    assert_eq!(ms(Some(failover.started_at)), Some(5_000));
+    assert_eq!(leaders(&failover.leadership), [("meta", Some("n1"), Some(7_000))], "balancing is not part of it");
+}
+
+#[test]
+fn a_drain_becomes_a_stop_only_if_the_node_goes() {
+    let mut bench = Bench::new(1);
+    bench.at(1_000, |view| view.members[2].draining = true);
+    bench.client(900, 1, 3, false);
+    bench.at(2_000, |view| view.members[2].draining = false);
+    bench.client(2_500, 2, 3, false);
+    bench.at(3_000, |view| view.members[2].draining = true);
+    bench.at(4_000, |view| view.members[2].alive = false);
+    bench.at(5_000, |view| drop(view.members.pop()));
+    let summary = |failover: &Failover| (failover.cause, failover.clients.disconnected, ms(failover.removed_at));
+    let expected = [(FailoverCause::Drained, 1, None), (FailoverCause::Stopped, 0, Some(5_000))];
+    assert_eq!(bench.all().iter().map(summary).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn a_node_that_restarts_before_it_is_declared_dead_is_one_failover() {
+    let mut bench = Bench::new(1);
+    bench.at(1_000, |view| view.members[2].connected = false);
+    bench.at(1_300, |view| view.members[2].connected = true);
+    bench.at(1_600, |view| restarted(&mut view.members[2]));
+    bench.client(1_700, 1, 3, false);
+    let failover = bench.only();
+    assert_eq!((ms(failover.returned_at), failover.clients.disconnected), (Some(1_600), 1));
+}
+
+#[test]
+fn the_view_of_a_node_that_was_cut_off_is_left_out() {
+    let (mut first, mut second, mut cut_off) = (Bench::new(1), Bench::new(2), Bench::new(3));
+    first.at(1_000, |view| view.members[2].connected = false);
+    second.at(1_040, |view| view.members[2].connected = false);
+    cut_off.at(1_020, |view| (view.members[0].connected, view.members[1].connected) = (false, false));
+    assert_eq!(merge(vec![cut_off.all(), first.all(), second.all()]), first.all());
+    assert_eq!(merge(vec![cut_off.all()]).len(), 2, "the last node's view is all there is");
+}
+
+#[test]
+fn an_adopted_failover_is_completed_by_its_new_holder() {
+    let (mut peer, mut returned) = (Bench::new(1), Bench::new(3));
+    peer.at(1_000, |view| (view.members[2].connected, view.members[2].alive) = (false, false));
+    returned.timeline.adopt(peer.all());
+    returned.timeline.adopt(peer.all());
+    returned.at(5_000, |view| restarted(&mut view.members[2]));
+    assert_eq!(ms(returned.only().returned_at), Some(5_000));
+}
+
+#[test]
+fn failovers_and_awaited_clients_are_bounded() {
+    let mut bench = Bench::new(1);
+    bench.at(1_000, |view| view.members[2].connected = false);
+    (0..=AWAITED_MAX as u64).for_each(|client| bench.client(1_000, client, 3, false));
+    assert_eq!(bench.timeline.entries[0].awaited.len(), AWAITED_MAX);
+    assert_eq!((bench.only().clients.disconnected, bench.only().clients.incomplete), (AWAITED_MAX as u64 + 1, true));
+    bench.at(2_000 + AWAIT_MS, |_| {});
+    assert_eq!(bench.timeline.entries[0].awaited.capacity(), 0);
+    for round in 0..2 * FAILOVERS_MAX as u64 {
+        bench.at(3_000 + AWAIT_MS + round, |view| restarted(&mut view.members[2]));
+    }
+    assert_eq!(bench.all().len(), FAILOVERS_MAX);
+}
