@@ -1,0 +1,248 @@
+//! `troupemq backup`.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use reqwest::Method;
+use reqwest::blocking::Body;
+use reqwest::header::CONTENT_TYPE;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Error;
+use super::api::{Api, ApiArgs, LONG, parse, segment};
+use super::output::{self, or_dash, table};
+
+const POLL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Args)]
+#[command(after_long_help = EXAMPLES)]
+pub struct BackupArgs {
+    /// Print JSON instead of text
+    #[arg(long, global = true)]
+    json: bool,
+
+    #[command(flatten)]
+    api: ApiArgs,
+
+    #[command(subcommand)]
+    command: BackupCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum BackupCommand {
+    /// Take a backup and wait until it is complete
+    Create {
+        /// Also download it to this new file
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<PathBuf>,
+    },
+    /// List the backups that the nodes hold
+    List,
+    /// Merge a backup into the running cluster and wait until that is complete
+    ///
+    /// A file is uploaded and checked first. A damaged one changes nothing.
+    Restore {
+        /// A backup file on this machine, or the id of a backup that a node holds
+        #[arg(value_name = "FILE_OR_ID")]
+        backup: PathBuf,
+    },
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  troupemq backup create --output monday.backup
+  troupemq backup restore monday.backup --url http://new-cluster:8888
+
+A terminal shows the progress. Interrupting the command does not stop the cluster's work; see `backup list`.
+
+Exit status: 0 success, 1 failed, refused or no response, 2 usage error.";
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Backup {
+    id: String,
+    state: String,
+    node: String,
+    bytes: Option<u64>,
+    fail_reason: Option<String>,
+    progress: Option<Progress>,
+    contents: Option<Contents>,
+    restored: Option<Contents>,
+    skipped: Option<Contents>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Progress {
+    phase: String,
+    percent: u64,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Contents {
+    sessions: u64,
+    queued_messages: u64,
+    retained_messages: u64,
+    channels: u64,
+}
+
+impl std::fmt::Display for Contents {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { sessions, queued_messages, retained_messages, channels } = self;
+        write!(f, "sessions {sessions}, queued {queued_messages}, retained {retained_messages}, channels {channels}")
+    }
+}
+
+pub(super) fn run(arguments: &BackupArgs) -> Result<(), Error> {
+    let (api, json) = (Api::connect(&arguments.api)?, arguments.json);
+    match &arguments.command {
+        BackupCommand::Create { output } => create(&api, output.as_deref(), json),
+        BackupCommand::List => list(&api, json),
+        BackupCommand::Restore { backup } => restore(&api, backup, json),
+    }
+}
+
+fn create(api: &Api, path: Option<&Path>, json: bool) -> Result<(), Error> {
+    // A mistake in the path is reported before the cluster does any work.
+    let download = path.map(Download::prepare).transpose()?;
+    let (answer, backup) = finish(api, api.json(api.request(Method::POST, "management/backups"))?)?;
+    if let Some(download) = download {
+        download.run(api, &backup)?;
+    }
+    output::print(json, &answer, || {
+        let (size, contents) = (or_dash(backup.bytes.map(output::bytes)), or_dash(backup.contents));
+        let saved = path.map(|path| format!("\nsaved as {}", path.display())).unwrap_or_default();
+        Ok(format!("created backup {} on {} ({size}): {contents}{saved}", backup.id, backup.node))
+    })
+}
+
+fn list(api: &Api, json: bool) -> Result<(), Error> {
+    let found = json!({ "items": api.list("management/backups", &[], None)? });
+    output::print(json, &found, || {
+        let row = |it: Backup| {
+            let details = it.fail_reason.unwrap_or_else(|| or_dash(it.contents));
+            [it.id, it.state.to_lowercase().replace('_', " "), it.node, or_dash(it.bytes.map(output::bytes)), details]
+        };
+        Ok(table(
+            ["BACKUP", "STATE", "NODE", ">SIZE", "CONTENTS"],
+            parse::<Vec<_>>(&found["items"])?.into_iter().map(row),
+            "no backups",
+        ))
+    })
+}
+
+fn restore(api: &Api, source: &Path, json: bool) -> Result<(), Error> {
+    let neither = || Error::Failed(format!("{} is neither a file nor a backup; see `troupemq backup list`", source.display()));
+    let id = if source.exists() { upload(api, source)? } else { source.to_str().ok_or_else(neither)?.to_owned() };
+    let started = api.json(api.request(Method::POST, &format!("management/backups/{}", segment(&id)?)));
+    let started = started.map_err(|error| match error {
+        Error::Refused { status: 400 | 404, .. } if !source.exists() => neither(),
+        other => other,
+    })?;
+    let (answer, backup) = finish(api, started)?;
+    output::print(json, &answer, || {
+        let skipped = backup.skipped.filter(|skipped| *skipped != Contents::default());
+        let skipped = skipped.map(|skipped| format!("\nalready present or expired: {skipped}")).unwrap_or_default();
+        Ok(format!("restored backup {}: {}{skipped}", backup.id, or_dash(backup.restored)))
+    })
+}
+
+/// Returns the id of the uploaded backup.
+fn upload(api: &Api, path: &Path) -> Result<String, Error> {
+    let unreadable = |error: io::Error| Error::Usage(format!("cannot read {}: {error}", path.display()));
+    let file = File::open(path).map_err(unreadable)?;
+    let metadata = file.metadata().map_err(unreadable)?;
+    if metadata.is_dir() {
+        return Err(unreadable(io::ErrorKind::IsADirectory.into()));
+    }
+    // A node that refuses the caller closes the connection, which would look like a network fault.
+    if api.get("auth/session")?["role"] != "operator" {
+        return Err(Error::Failed("a restore needs the role operator; see --token and --user".to_owned()));
+    }
+    let reader = progress_bar("uploading", metadata.len()).wrap_read(file);
+    let body = if metadata.is_file() { Body::sized(reader, metadata.len()) } else { Body::new(reader) };
+    let request = api.request(Method::POST, "management/files/backups").header(CONTENT_TYPE, "application/octet-stream");
+    Ok(parse::<Backup>(&api.json(request.body(body).timeout(LONG))?["backup"])?.id)
+}
+
+/// Waits until a backup or restore has succeeded.
+#[expect(clippy::disallowed_methods, reason = "the API can only be polled")]
+fn finish(api: &Api, mut answer: Value) -> Result<(Value, Backup), Error> {
+    let bar = progress_bar("starting", 100);
+    loop {
+        let backup: Backup = parse(&answer["backup"])?;
+        if backup.state.ends_with("FAILED") {
+            let what = if backup.state == "FAILED" { "backup" } else { "the restore of" };
+            return Err(Error::Failed(format!("{what} {} failed: {}", backup.id, or_dash(backup.fail_reason))));
+        }
+        if !backup.state.ends_with("IN_PROGRESS") {
+            return Ok((answer, backup));
+        }
+        if let Some(progress) = &backup.progress {
+            bar.set_message(progress.phase.to_lowercase());
+            bar.set_position(progress.percent);
+        }
+        std::thread::sleep(POLL);
+        answer = api.get(&format!("management/backups/{}", segment(&backup.id)?))?;
+    }
+}
+
+/// It is drawn only if standard error is a terminal.
+fn progress_bar(phase: &'static str, length: u64) -> ProgressBar {
+    let style =
+        ProgressStyle::with_template("{msg:12} {wide_bar} {percent:>3} %").unwrap_or_else(|_| ProgressStyle::default_bar());
+    ProgressBar::new(length).with_style(style).with_message(phase).with_finish(ProgressFinish::AndClear)
+}
+
+/// A file that gets its name only when it is complete and on disk.
+struct Download<'a> {
+    path: &'a Path,
+    partial: PathBuf,
+    file: File,
+}
+
+impl<'a> Download<'a> {
+    fn prepare(path: &'a Path) -> Result<Self, Error> {
+        if path.symlink_metadata().is_ok() {
+            return Err(Error::Usage(format!("{} exists; give --output the name of a new file", path.display())));
+        }
+        let mut partial = path.as_os_str().to_owned();
+        partial.push(format!(".{}.partial", std::process::id()));
+        // A backup holds every payload, so only its owner may read it.
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial);
+        let file = file.map_err(|error| Error::Usage(format!("cannot create {}: {error}", path.display())))?;
+        Ok(Self { path, partial: partial.into(), file })
+    }
+
+    fn run(self, api: &Api, backup: &Backup) -> Result<(), Error> {
+        let response = api.send(api.request(Method::GET, &format!("management/files/backups/{}", segment(&backup.id)?)))?;
+        let mut reader = progress_bar("downloading", backup.bytes.unwrap_or(0)).wrap_read(response);
+        let saved = io::copy(&mut reader, &mut &self.file).and_then(|bytes| {
+            if backup.bytes.is_some_and(|expected| expected != bytes) {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            self.file.sync_all()?;
+            std::fs::rename(&self.partial, self.path)
+        });
+        saved.map_err(|error| {
+            Error::Failed(format!(
+                "cannot download to {}: {error}; backup {} is still on {}",
+                self.path.display(),
+                backup.id,
+                backup.node
+            ))
+        })
+    }
+}
+
+impl Drop for Download<'_> {
+    fn drop(&mut self) {
+        let _renamed = std::fs::remove_file(&self.partial);
+    }
+}

@@ -1,0 +1,222 @@
+//! `troupemq client`.
+
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::Error;
+use super::api::{Api, ApiArgs, parse, segment};
+use super::output::{self, or_dash, table, time, visible};
+use crate::edge::console::model::{ClientEvent, ClientEventType};
+use crate::edge::rest::model::{ClientDetails, ClientItem, MessageView, QosName, Subscription};
+
+/// `show` prints this many queued messages.
+const PEEKED: usize = 10;
+
+#[derive(Debug, Args)]
+#[command(after_long_help = EXAMPLES)]
+pub struct ClientArgs {
+    /// Print JSON instead of text
+    #[arg(long, global = true)]
+    json: bool,
+
+    #[command(flatten)]
+    api: ApiArgs,
+
+    #[command(subcommand)]
+    command: ClientCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ClientCommand {
+    /// List connected clients and offline sessions, sorted by id
+    List(Search),
+    /// Show a client's connection, subscriptions, queue and recent events
+    Show {
+        /// The client id
+        #[arg(value_name = "ID")]
+        id: String,
+    },
+    /// Close a client's connection, and keep a persistent session
+    Disconnect(Ending),
+    /// Close a client's connection, and delete its session with all subscriptions and queued messages
+    Delete(Ending),
+}
+
+#[derive(Debug, Args)]
+struct Search {
+    /// Only ids that contain this text
+    #[arg(long, value_name = "TEXT")]
+    client_id: Option<String>,
+    /// Only clients with this MQTT user name
+    #[arg(long, value_name = "NAME")]
+    username: Option<String>,
+    /// Only clients from this IP address or network
+    #[arg(long, value_name = "ADDRESS")]
+    address: Option<String>,
+    /// Only clients that subscribe to this topic
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Only clients that are connected to this node
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// Only connected clients
+    #[arg(long, conflicts_with = "offline")]
+    connected: bool,
+    /// Only offline sessions
+    #[arg(long)]
+    offline: bool,
+    /// Stop after this many clients
+    #[arg(long, value_name = "NUMBER")]
+    limit: Option<usize>,
+}
+
+#[derive(Debug, Args)]
+struct Ending {
+    /// The client id
+    #[arg(value_name = "ID")]
+    id: String,
+    /// Do not publish the client's will
+    #[arg(long)]
+    prevent_will: bool,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  troupemq client list --url https://broker.example:8443 --user ann
+  troupemq client list --topic plant/7/temperature --json | jq -r '.items[].id'
+  troupemq client show pump-7
+  troupemq client disconnect pump-7
+
+Exit status: 0 success, 1 no such client, refused or no response, 2 usage error.";
+
+pub(super) fn run(arguments: &ClientArgs) -> Result<(), Error> {
+    let (api, json) = (Api::connect(&arguments.api)?, arguments.json);
+    match &arguments.command {
+        ClientCommand::List(search) => list(&api, search, json),
+        ClientCommand::Show { id } => show(&api, id, json),
+        ClientCommand::Disconnect(ending) => end(&api, ending, "/connection", "disconnected", json),
+        ClientCommand::Delete(ending) => end(&api, ending, "", "deleted", json),
+    }
+}
+
+fn list(api: &Api, search: &Search, json: bool) -> Result<(), Error> {
+    let conditions = [
+        ("clientId", search.client_id.clone()),
+        ("username", search.username.clone()),
+        ("address", search.address.clone()),
+        ("topic", search.topic.clone()),
+        ("node", search.node.clone()),
+        ("connected", (search.connected || search.offline).then(|| search.connected.to_string())),
+        ("details", Some("true".to_owned())),
+        ("limit", Some(search.limit.unwrap_or(usize::MAX).clamp(50, 2500).to_string())),
+    ];
+    let query: Vec<_> = conditions.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let mut found = json!({});
+    found["items"] = Value::Array(api.list("mqtt/clients", &query, search.limit)?);
+    output::print(json, &found, || {
+        let row = |client: ClientItem| {
+            [
+                client.id,
+                state(client.connected == Some(true)),
+                or_dash(client.node),
+                or_dash(client.username),
+                or_dash(client.source_ip),
+                or_dash(client.connected_at.map(time)),
+                or_dash(client.subscription_count),
+                or_dash(client.message_queue_size),
+            ]
+        };
+        let titles = ["CLIENT", "STATE", "NODE", "USER", "ADDRESS", "LAST CONNECT", ">SUBSCRIPTIONS", ">QUEUED"];
+        Ok(table(titles, parse::<Vec<_>>(&found["items"])?.into_iter().map(row), "no clients"))
+    })
+}
+
+fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
+    let path = format!("mqtt/clients/{}", segment(id)?);
+    let events = api.list(&format!("{path}/events"), &[], None)?;
+    let found = api.get(&path).map_err(|error| no_session(error, id, events.first()))?;
+    let all = json!({
+        "client": found["client"],
+        "subscriptions": api.list(&format!("{path}/subscriptions"), &[], None)?,
+        "queue": api.list(&format!("{path}/queue"), &[("limit", PEEKED.to_string())], Some(PEEKED))?,
+        "events": events,
+    });
+    output::print(json, &all, || {
+        let subscriptions =
+            parse::<Vec<Subscription>>(&all["subscriptions"])?.into_iter().map(|it| [it.topic_filter, qos(it.qos)]);
+        let queued = |message: &MessageView| [message.topic.clone(), time(message.received_at), output::payload(message)];
+        let parts = [
+            details(parse(&all["client"])?),
+            table(["SUBSCRIPTION", "QOS"], subscriptions, "no subscriptions"),
+            table(["OLDEST QUEUED", "RECEIVED", "PAYLOAD"], parse::<Vec<_>>(&all["queue"])?.iter().map(queued), ""),
+            table(["TIME", "EVENT", "NODE", "DETAILS"], parse::<Vec<_>>(&all["events"])?.into_iter().map(event), ""),
+        ];
+        Ok(parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n"))
+    })
+}
+
+fn details(client: ClientDetails) -> String {
+    let connection = client.connection.as_ref();
+    let limit = client.restrictions.as_ref().map(|limits| format!(" of {}", limits.max_queue_size)).unwrap_or_default();
+    let expiry = match client.session_expiry_interval {
+        0 => "on disconnect".to_owned(),
+        0xFFFF_FFFF.. => "never".to_owned(),
+        seconds => format!("{seconds} s after disconnect"),
+    };
+    let facts = [
+        ("client", Some(client.id)),
+        ("state", Some(state(client.connected))),
+        ("node", connection.map(|it| it.connected_node_id.clone())),
+        ("since", client.connected_at.map(time)),
+        ("address", connection.and_then(|it| it.source_ip.clone())),
+        ("user", connection.and_then(|it| it.username.clone())),
+        ("protocol", connection.map(|it| it.mqtt_version.replace("MQTTv", "MQTT ").replace('_', "."))),
+        ("listener", connection.and_then(|it| it.connected_listener_id.clone())),
+        (
+            "TLS",
+            connection.and_then(|it| it.tls_information.as_ref()).map(|tls| format!("{}, {}", tls.tls_version, tls.cipher_suite)),
+        ),
+        ("Keep Alive", connection.and_then(|it| it.keep_alive).map(|seconds| format!("{seconds} s"))),
+        ("expires", Some(expiry)),
+        ("will", Some(if client.will_present { "yes" } else { "no" }.to_owned())),
+        ("queued", Some(format!("{}{limit}", client.message_queue_size))),
+    ];
+    facts.into_iter().filter_map(|(name, value)| Some(format!("{name:<11} {}", visible(&value?)))).collect::<Vec<_>>().join("\n")
+}
+
+fn event(event: ClientEvent) -> [String; 4] {
+    let (kind, details) = match event.kind {
+        ClientEventType::Connected => ("connected", event.source_ip.map(|address| format!("From {address}"))),
+        ClientEventType::Disconnected => ("disconnected", event.reason),
+    };
+    [time(event.at), kind.to_owned(), event.node, details.unwrap_or_default()]
+}
+
+fn end(api: &Api, Ending { id, prevent_will }: &Ending, part: &str, done: &str, json: bool) -> Result<(), Error> {
+    let request = api.request(Method::DELETE, &format!("mqtt/clients/{}{part}", segment(id)?));
+    api.send(request.query(&[("preventWillMessage", prevent_will)])).map_err(|error| no_session(error, id, None))?;
+    output::print(json, &json!({ "id": id, done: true }), || Ok(format!("{done} {}", visible(id))))
+}
+
+fn no_session(error: Error, id: &str, last_event: Option<&Value>) -> Error {
+    if !matches!(error, Error::Refused { status: 404, .. }) {
+        return error;
+    }
+    let last = last_event.and_then(|event| parse::<ClientEvent>(event).ok());
+    let end = last.and_then(|event| Some(format!("its last connection ended at {}: {}", time(event.at), event.reason?)));
+    Error::Failed(format!("client {id} has no session; {}", end.as_deref().unwrap_or("see `troupemq client list`")))
+}
+
+fn state(connected: bool) -> String {
+    if connected { "connected" } else { "offline" }.to_owned()
+}
+
+fn qos(name: QosName) -> String {
+    match name {
+        QosName::AtMostOnce => "0",
+        QosName::AtLeastOnce => "1",
+        QosName::ExactlyOnce => "2",
+    }
+    .to_owned()
+}

@@ -1,0 +1,187 @@
+//! `--url` for `cluster`, `ban` and `queues`, which otherwise use the local admin socket.
+//!
+//! Their argument structs are released and cannot gain fields. So the options are added to the
+//! parser's definition, and read from its matches.
+
+use std::process::ExitCode;
+
+use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches};
+use reqwest::Method;
+use serde_json::json;
+
+use super::api::{Api, ApiArgs, LONG, parse};
+use super::output::{self, or_dash, table, time};
+use super::{Error, RemoteCommand, exit_code};
+use crate::admin::{self, Answer};
+use crate::cli::Command;
+use crate::cli::cluster::{self, ClusterCommand};
+use crate::cli::node::BanCommand;
+use crate::cli::program::{AddedCommand, Invocation};
+use crate::edge::rest::model::{Ban, BanCause, CommandResponse, QueueItem};
+
+/// The ids of the added options that are not in [`ApiArgs`].
+const NODE: &str = "target_node";
+const JSON: &str = "json";
+
+/// A released command that goes to the REST API.
+#[derive(Debug)]
+pub struct WithUrl {
+    api: ApiArgs,
+    task: Task,
+}
+
+#[derive(Debug)]
+enum Task {
+    Cluster { command: ClusterCommand, node: Option<String> },
+    Ban { command: BanCommand, json: bool },
+    Queues { top: usize, json: bool },
+}
+
+pub(in crate::cli) fn add_url_options(program: clap::Command) -> clap::Command {
+    let node =
+        Arg::new(NODE).long("node").value_name("NODE").help("With --url: the node to act on; defaults to the one that answers");
+    let json = Arg::new(JSON).long("json").action(ArgAction::SetTrue).help("With --url: print JSON instead of text");
+    program.mut_subcommands(|command| {
+        let added = match command.get_name() {
+            "cluster" => node.clone(),
+            "ban" | "queues" => json.clone(),
+            _ => return command,
+        };
+        let help = "Use the REST API at this URL instead of the local node's socket";
+        let command = ApiArgs::augment_args(command).arg(added.global(true).help_heading("REST API"));
+        command
+            .mut_args(|argument| if argument.get_id() == "url" { argument.help(help).conflicts_with("data") } else { argument })
+    })
+}
+
+/// Sends a released command to the REST API if it has `--url`. `TROUPEMQ_URL` does not do that, so
+/// that it cannot redirect a script that manages the local node.
+pub(in crate::cli) fn invocation(command: Command, matches: &ArgMatches) -> Invocation {
+    let Some(("cluster" | "ban" | "queues", matches)) = matches.subcommand() else { return Invocation::Base(command) };
+    let api = ApiArgs::from_arg_matches(matches).unwrap_or_default();
+    let node = matches.try_get_one::<String>(NODE).ok().flatten().cloned();
+    let json = !matches!(command, Command::Cluster(_)) && matches.get_flag(JSON);
+    let is_remote = api.url.is_some() || node.is_some() || json;
+    let task = match command {
+        Command::Cluster(arguments) if is_remote => Task::Cluster { command: arguments.command, node },
+        Command::Ban(arguments) if is_remote => Task::Ban { command: arguments.command, json },
+        Command::Queues(arguments) if is_remote => Task::Queues { top: arguments.top, json },
+        local => return Invocation::Base(local),
+    };
+    Invocation::Added(AddedCommand::Remote(Box::new(RemoteCommand::Released(WithUrl { api, task }))))
+}
+
+pub(super) fn run(WithUrl { api, task }: WithUrl) -> ExitCode {
+    if api.url.is_none() {
+        let option = if matches!(task, Task::Cluster { .. }) { "--node" } else { "--json" };
+        return exit_code(Err(Error::Usage(format!(
+            "{option} needs the REST API; add --url, such as --url http://127.0.0.1:8888"
+        ))));
+    }
+    match task {
+        Task::Cluster { command, node } => cluster::run_with(command, |command, progress| {
+            let answer = Api::connect(&api).and_then(|api| call_cluster(&api, command, node.as_deref(), progress));
+            answer.map_err(|error| output::visible(&error.to_string()))
+        }),
+        Task::Ban { command, json } => exit_code(Api::connect(&api).and_then(|api| ban(&api, &command, json))),
+        Task::Queues { top, json } => exit_code(Api::connect(&api).and_then(|api| queues(&api, top, json))),
+    }
+}
+
+fn call_cluster(api: &Api, command: admin::Command, node: Option<&str>, progress: &mut dyn FnMut(&str)) -> Result<Answer, Error> {
+    let confirmed = || vec![("confirm", Some("true".to_owned()))];
+    let (name, query) = match command {
+        admin::Command::Status => {
+            let report = api.json(api.request(Method::GET, "cluster").query(&[("node", node)]))?;
+            return Ok(Answer::Status(parse(&report)?));
+        }
+        admin::Command::Drain => ("drain", Vec::new()),
+        admin::Command::Undrain => ("undrain", Vec::new()),
+        admin::Command::Rebalance => ("rebalance", Vec::new()),
+        admin::Command::Leave => ("leave", confirmed()),
+        admin::Command::AcceptLoss => ("accept-loss", confirmed()),
+        admin::Command::Forget { node } => ("forget", vec![("member", Some(node))]),
+        admin::Command::TransferLeadership { to, group } => ("transfer-leadership", vec![("to", to), ("group", group)]),
+        other => return Err(Error::Usage(format!("{other:?} is not a cluster command"))),
+    };
+    let request = api.request(Method::POST, &format!("cluster/{name}")).query(&query).query(&[("node", node)]);
+    let finished: CommandResponse = parse(&api.json(request.timeout(LONG))?)?;
+    finished.progress.iter().for_each(|line| progress(line));
+    Ok(Answer::Text(finished.message))
+}
+
+fn ban(api: &Api, command: &BanCommand, json: bool) -> Result<(), Error> {
+    if let BanCommand::Remove { client_id, address } = command {
+        let targets = [("clientId", client_id), ("address", address)];
+        for target in targets.iter().filter(|(_, value)| value.is_some()) {
+            api.send(api.request(Method::DELETE, "mqtt/bans").query(&[target]))?;
+        }
+        return output::print(json, &json!({ "removed": true }), || Ok("removed the ban on all nodes".to_owned()));
+    }
+    let found = json!({ "items": api.list("mqtt/bans", &[], None)? });
+    output::print(json, &found, || {
+        let row = |ban: Ban| {
+            let cause = match ban.cause {
+                BanCause::Operator => format!("by {}", or_dash(ban.created_by)),
+                BanCause::Flapping => "flapping".to_owned(),
+                BanCause::Takeovers => "takeovers".to_owned(),
+            };
+            [
+                or_dash(ban.client_id),
+                or_dash(ban.address),
+                cause,
+                or_dash(ban.expires_at.map(time)),
+                ban.reason.unwrap_or_default(),
+            ]
+        };
+        Ok(table(
+            ["CLIENT", "ADDRESS", "CAUSE", "UNTIL", "NOTE"],
+            parse::<Vec<_>>(&found["items"])?.into_iter().map(row),
+            "no bans",
+        ))
+    })
+}
+
+fn queues(api: &Api, top: usize, json: bool) -> Result<(), Error> {
+    let top = top.clamp(1, 1000);
+    let found = json!({ "items": api.list("mqtt/queues", &[("limit", top.to_string())], Some(top))? });
+    output::print(json, &found, || {
+        let row = |queue: QueueItem| {
+            let place = queue.node.map_or_else(|| "stored".to_owned(), |node| format!("in memory on {node}"));
+            let messages = format!("{} of {}", queue.messages, queue.max_messages);
+            [format!("{} %", queue.percent), messages, output::bytes(queue.bytes), queue.owner, place]
+        };
+        let queues: Vec<QueueItem> = parse(&found["items"])?;
+        Ok(table([">FULL", ">MESSAGES", ">SIZE", "OWNER", "PLACE"], queues.into_iter().map(row), "all queues are empty"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::Cli;
+    use crate::cli::program::definition;
+
+    fn is_remote(line: &str) -> Option<bool> {
+        let matches = definition().try_get_matches_from(line.split(' ')).ok()?;
+        Some(matches!(invocation(Cli::from_arg_matches(&matches).ok()?.command, &matches), Invocation::Added(_)))
+    }
+
+    #[test]
+    fn only_url_takes_a_released_command_off_the_local_socket() {
+        definition().debug_assert();
+        for (line, expected) in [
+            ("troupemq cluster status --json", Some(false)),
+            ("troupemq cluster forget node3 --data d", Some(false)),
+            ("troupemq cluster --url u status --json", Some(true)),
+            ("troupemq cluster forget node3 --url u --node node1", Some(true)),
+            ("troupemq ban list", Some(false)),
+            ("troupemq ban list --url u --json", Some(true)),
+            ("troupemq queues --url u --token t", Some(true)),
+            ("troupemq queues --url u --data d", None),
+            ("troupemq health --url http://127.0.0.1:1", Some(false)),
+        ] {
+            assert_eq!(is_remote(line), expected, "{line}");
+        }
+    }
+}

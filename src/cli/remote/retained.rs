@@ -1,0 +1,81 @@
+//! `troupemq retained`.
+
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::Error;
+use super::api::{Api, ApiArgs, LONG, parse};
+use super::output::{self, table, time};
+use crate::edge::rest::model::{MessageView, Removed};
+
+#[derive(Debug, Args)]
+#[command(after_long_help = EXAMPLES)]
+pub struct RetainedArgs {
+    /// Print JSON instead of text
+    #[arg(long, global = true)]
+    json: bool,
+
+    #[command(flatten)]
+    api: ApiArgs,
+
+    #[command(subcommand)]
+    command: RetainedCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum RetainedCommand {
+    /// List retained messages with the beginning of their payloads
+    List {
+        /// A topic, or a filter with + and #
+        #[arg(value_name = "FILTER", default_value = "#")]
+        filter: String,
+        /// Stop after this many messages
+        #[arg(long, value_name = "NUMBER")]
+        limit: Option<usize>,
+    },
+    /// Delete the retained message of a topic, or all that match a filter
+    Delete {
+        /// A topic, or a filter with + and #
+        #[arg(value_name = "FILTER")]
+        filter: String,
+    },
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  troupemq retained list 'plant/#'
+  troupemq retained delete plant/7/temperature
+
+Exit status: 0 success (also if nothing matches), 1 refused or no response, 2 usage error.";
+
+pub(super) fn run(arguments: &RetainedArgs) -> Result<(), Error> {
+    let api = Api::connect(&arguments.api)?;
+    match &arguments.command {
+        RetainedCommand::List { filter, limit } => {
+            let query = [("filter", filter.clone()), ("limit", limit.unwrap_or(usize::MAX).clamp(1, 2500).to_string())];
+            let mut found = json!({});
+            found["items"] = Value::Array(api.list("mqtt/retained", &query, *limit)?);
+            output::print(arguments.json, &found, || {
+                let row = |it: &MessageView| {
+                    [
+                        it.topic.clone(),
+                        it.qos.to_string(),
+                        it.payload_bytes.to_string(),
+                        time(it.received_at),
+                        output::payload(it),
+                    ]
+                };
+                let messages: Vec<MessageView> = parse(&found["items"])?;
+                Ok(table(["TOPIC", "QOS", ">BYTES", "RECEIVED", "PAYLOAD"], messages.iter().map(row), "no retained messages"))
+            })
+        }
+        RetainedCommand::Delete { filter } => {
+            let answer = api.json(api.request(Method::DELETE, "mqtt/retained").query(&[("filter", filter)]).timeout(LONG))?;
+            output::print(arguments.json, &answer, || {
+                let Removed { removed } = parse(&answer)?;
+                Ok(format!("deleted {removed} retained message{}", if removed == 1 { "" } else { "s" }))
+            })
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! `troupemq top`: the cluster's state, redrawn until Ctrl-C.
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use clap::Args;
+use rustix::termios;
+use serde_json::Value;
+
+use super::Error;
+use super::api::{Api, ApiArgs, parse};
+use super::output::{self, duration, or_dash, table, time, visible};
+use crate::edge::console::model::{Failover, FailoverCause, Health, Overview, OverviewNode, Reading};
+use crate::edge::rest::model::Timestamp;
+
+#[derive(Debug, Args)]
+#[command(after_long_help = EXAMPLES)]
+pub struct TopArgs {
+    /// Seconds between updates
+    #[arg(long, value_name = "SECONDS", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=3600))]
+    interval: u16,
+    /// Exit after this many updates
+    #[arg(short = 'n', long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+    /// Print one update and exit
+    #[arg(long, conflicts_with = "count")]
+    once: bool,
+    /// Print each update as one line of JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    api: ApiArgs,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  troupemq top --url http://127.0.0.1:8889
+  troupemq top --once --json | jq .health
+
+A terminal is redrawn; a pipe gets one update after another. If the node stops answering, the command keeps trying, unless \
+--count is set.
+
+Exit status: 0 success, 1 refused or no response, 2 usage error.";
+
+pub(super) fn run(arguments: &TopArgs) -> Result<(), Error> {
+    let api = Api::connect(&arguments.api)?;
+    let count = arguments.count.or_else(|| arguments.once.then_some(1));
+    let redraws = io::stdout().is_terminal() && !arguments.json && count != Some(1);
+    for update in 0..count.unwrap_or(u64::MAX) {
+        if update > 0 {
+            #[expect(clippy::disallowed_methods, reason = "the user sets the interval")]
+            std::thread::sleep(Duration::from_secs(arguments.interval.into()));
+        }
+        let text = match read(&api) {
+            Ok(state) if arguments.json => state.to_string(),
+            Ok(state) => frame(api.base(), &parse(&state)?, &parse::<Vec<_>>(&state["failovers"])?),
+            Err(error @ (Error::Unreachable(_) | Error::Refused { status: 503, .. })) if update > 0 && count.is_none() => {
+                if arguments.json {
+                    serde_json::json!({ "error": error.to_string() }).to_string()
+                } else {
+                    format!("{error}\n")
+                }
+            }
+            Err(error) => return Err(error),
+        };
+        if redraws { output::write(redrawn(&text).as_bytes()) } else { output::line(&text) }?;
+    }
+    Ok(())
+}
+
+/// The overview, with the last failovers.
+fn read(api: &Api) -> Result<Value, Error> {
+    let mut state = api.get("management/overview")?;
+    if let Some(fields) = state.as_object_mut() {
+        fields.insert("failovers".to_owned(), api.get("management/failovers?limit=3")?["items"].clone());
+    }
+    Ok(state)
+}
+
+/// Overwrites the screen line by line, which does not flicker, and cuts what does not fit.
+fn redrawn(text: &str) -> String {
+    let size = termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_row > 1 && size.ws_col > 1);
+    let (rows, columns) = size.map_or((usize::MAX, usize::MAX), |size| (usize::from(size.ws_row), usize::from(size.ws_col)));
+    let line = |line: &str| line.chars().take(columns - 1).collect::<String>() + "\x1b[K\n";
+    format!("\x1b[H{}\x1b[J", text.lines().take(rows - 1).map(line).collect::<String>())
+}
+
+fn frame(url: &str, overview: &Overview, failovers: &[Failover]) -> String {
+    let Overview { node, summary, totals, per_second, .. } = overview;
+    let health = match overview.health {
+        Health::Healthy => "HEALTHY",
+        Health::Degraded => "DEGRADED",
+        Health::Down => "DOWN",
+    };
+    let mut lines = vec![format!("{node} at {url}, {}", time(Timestamp::now())), format!("{health}: {summary}")];
+    lines.extend(overview.warnings.iter().map(|warning| format!("warning: {warning}")));
+    lines.extend([
+        String::new(),
+        format!(
+            "clients     {} connected, {} sessions, {} subscriptions",
+            totals.connections, totals.sessions, totals.subscriptions
+        ),
+        format!("messages    {} queued, {} retained", totals.queued, totals.retained),
+        format!(
+            "per second  {:.0} in, {:.0} out, {:.0} dropped, {:.0} expired, {:.0} dead",
+            per_second.messages_in, per_second.messages_out, per_second.dropped, per_second.expired, per_second.dead
+        ),
+    ]);
+    let head = lines.iter().map(|line| visible(line)).collect::<Vec<_>>().join("\n");
+    let titles = ["NODE", "STATE", ">CLIENTS", ">IN/S", ">OUT/S", ">MEMORY", ">DISK FREE", ">UPTIME", "LEADS"];
+    let nodes = table(titles, overview.nodes.iter().map(node_row), "no nodes");
+    let titles = ["FAILOVER", "NODE", "CAUSE", ">LEADERS", ">CLIENTS BACK", ">NODE BACK"];
+    format!("{head}\n\n{nodes}\n\n{}\n", table(titles, failovers.iter().map(failover_row), "no failovers"))
+}
+
+fn node_row(node: &OverviewNode) -> [String; 9] {
+    let measured = |value: fn(&Reading) -> String| or_dash(node.reading.as_ref().map(value));
+    [
+        node.name.clone(),
+        node.state.text().to_owned(),
+        node.connections.to_string(),
+        measured(|it| format!("{:.0}", it.per_second.messages_in)),
+        measured(|it| format!("{:.0}", it.per_second.messages_out)),
+        measured(|it| output::bytes(it.memory_bytes)),
+        measured(|it| output::bytes(it.disk_free_bytes)),
+        measured(
+            |it| if it.uptime_seconds < 10 { format!("{} s", it.uptime_seconds) } else { duration(it.uptime_seconds * 1000) },
+        ),
+        node.leads.join(","),
+    ]
+}
+
+fn failover_row(failover: &Failover) -> [String; 6] {
+    let after = |at: Option<Timestamp>| at.map(|at| duration(at.0.saturating_sub(failover.started_at.0)));
+    let cause = match failover.cause {
+        FailoverCause::Lost => "lost",
+        FailoverCause::Drained => "drained",
+        FailoverCause::Stopped => "stopped",
+    };
+    let elected: Option<Vec<Timestamp>> = failover.leadership.iter().map(|change| change.at).collect();
+    let clients = &failover.clients;
+    let last = after(clients.last_reconnected_at).map(|last| format!(" in {last}")).unwrap_or_default();
+    [
+        time(failover.started_at),
+        failover.node.clone(),
+        cause.to_owned(),
+        or_dash(after(elected.and_then(|times| times.into_iter().max()))),
+        format!("{} of {}{last}", clients.reconnected, clients.disconnected),
+        after(failover.returned_at)
+            .unwrap_or_else(|| if failover.removed_at.is_some() { "removed" } else { "not yet" }.to_owned()),
+    ]
+}
