@@ -21,8 +21,8 @@ use crate::kubernetes::guide::blocks_of;
 
 const WALKTHROUGH: &str = "docs/failover.md";
 const MARK: &str = "sh fail-over";
-/// The MQTT, WebSocket, HTTP and cluster ports that `config/cluster` gives the three nodes.
-const PORTS: [[u16; 3]; 4] = [[1883, 1884, 1885], [8000, 8001, 8002], [8080, 8081, 8082], [7001, 7002, 7003]];
+/// The MQTT, WebSocket, HTTP, cluster and REST API ports that `config/cluster` gives the three nodes.
+const PORTS: [[u16; 3]; 5] = [[1883, 1884, 1885], [8000, 8001, 8002], [8080, 8081, 8082], [7001, 7002, 7003], [8888, 8889, 8890]];
 const HTTP: [u16; 3] = PORTS[2];
 const START: Duration = Duration::from_secs(60);
 /// The number of Raft groups: the shards and `meta`.

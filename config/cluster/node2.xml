@@ -19,6 +19,17 @@
         <bind-address>127.0.0.1</bind-address>
     </http>
 
+    <!-- The REST API and the web console. On the loopback interface they need no login. -->
+    <rest-api>
+        <enabled>true</enabled>
+        <listeners>
+            <http>
+                <port>8889</port>
+                <bind-address>127.0.0.1</bind-address>
+            </http>
+        </listeners>
+    </rest-api>
+
     <cluster>
         <enabled>true</enabled>
         <node-name>node2</node-name>

@@ -1,0 +1,48 @@
+//! Drives the console in headless Chromium. `browser/console_checks.mjs` makes the assertions, and
+//! asks this test to kill and to start a node.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::Command;
+
+use super::{accounts, trio_with_api};
+use crate::harness::repository;
+use crate::harness::script::interop_skipped;
+use crate::interop::javascript::modules;
+
+/// The longest time between two lines of the script.
+const STEP: Duration = Duration::from_secs(120);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_manages_clients_and_watches_a_failover_in_chromium() {
+    if interop_skipped("the console in Chromium") {
+        return;
+    }
+    let (mut trio, apis) = trio_with_api(3, &accounts(), |config| {
+        config.mqtt = "<queued-messages><max-queue-size>50</max-queue-size></queued-messages>".to_owned();
+    });
+    let mut command = Command::new("node");
+    command.env("NODE_PATH", modules()).arg(repository().join("cluster-tests/console/browser/console_checks.mjs"));
+    command.arg(format!("http://{}", apis[0])).args(trio.all_mqtt().iter().map(|address| format!("mqtt://{address}")));
+    let mut script =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let (mut input, mut lines) = (script.stdin.take().unwrap(), BufReader::new(script.stdout.take().unwrap()).lines());
+    let mut said = Vec::new();
+    while let Some(line) = tokio::time::timeout(STEP, lines.next_line()).await.unwrap_or_else(|_| panic!("{said:#?}")).unwrap() {
+        match line.as_str() {
+            "kill node3" => trio.nodes[2].kill(),
+            "start node3" => trio.nodes[2].start(),
+            "kill node1" => trio.nodes[0].kill(),
+            _ => {
+                said.push(line);
+                continue;
+            }
+        }
+        input.write_all(b"done\n").await.unwrap();
+    }
+    let finished = script.wait_with_output().await.unwrap();
+    assert!(finished.status.success(), "{said:#?}\n{}", String::from_utf8_lossy(&finished.stderr));
+    assert_eq!(said.last().map(String::as_str), Some("all checks passed"));
+}

@@ -1,0 +1,275 @@
+// node console_checks.mjs API_URL MQTT_URL MQTT_URL MQTT_URL: uses the console of a three-node cluster as an operator would.
+//
+// It prints "kill NODE" or "start NODE" to have that done, and waits for a line on standard input.
+// TROUPEMQ_SCREENSHOTS names a folder for pictures of every page in light, dark and at phone width.
+// TROUPEMQ_CONSOLE_ASSETS names a folder to serve the console's files from, for changing them without a rebuild.
+
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import path from "node:path";
+import readline from "node:readline";
+
+import { MACHINES, MARKUP, startPlant } from "./plant.mjs";
+
+const { chromium } = createRequire(import.meta.url)("playwright-core");
+
+const [origin, ...brokers] = process.argv.slice(2);
+const { TROUPEMQ_CHROMIUM = "/usr/bin/chromium", TROUPEMQ_SCREENSHOTS, TROUPEMQ_CONSOLE_ASSETS } = process.env;
+const DESKTOP = { width: 1280, height: 800 };
+const PHONE = { width: 375, height: 740 };
+const FIRST_LOAD_BYTES_MAX = 300_000;
+
+const answers = readline.createInterface({ input: process.stdin })[Symbol.asyncIterator]();
+const browser = await chromium.launch({
+  executablePath: TROUPEMQ_CHROMIUM,
+  args: ["--no-sandbox", "--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"],
+});
+const page = await browser.newPage({ viewport: DESKTOP });
+page.setDefaultTimeout(30_000);
+const problems = [];
+page.on("pageerror", (error) => problems.push(error.stack));
+page.on("console", (message) => message.type() === "error" && !message.text().startsWith("Failed to load") && problems.push(message.text()));
+page.on("request", (request) => request.url().startsWith(`${origin}/`) || problems.push(`loaded ${request.url()}`));
+if (TROUPEMQ_CONSOLE_ASSETS) {
+  await page.route("**/console/assets/**", (route) => route.fulfill({ path: path.join(TROUPEMQ_CONSOLE_ASSETS, route.request().url().split("/assets/")[1]) }));
+}
+
+const main = page.getByRole("main");
+const sees = (text, within = main) => within.getByText(text).first().waitFor();
+const button = (name, within = main) => within.getByRole("button", { name, exact: true });
+const region = (name) => main.getByRole("region", { name, exact: true });
+const open = (name) => page.getByRole("navigation", { name: "Console" }).getByRole("link", { name, exact: true }).click();
+
+async function ask(request) {
+  console.log(request);
+  await answers.next();
+}
+
+/** Presses a button, and confirms its dialog. */
+async function confirm(name, within = main) {
+  await button(name, within).click();
+  await button(name, page.getByRole("dialog")).click();
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+}
+
+/** Checks that the current page fits a phone and ran no client's text, and takes its pictures. */
+async function inspect(name) {
+  const picture = (variant) => TROUPEMQ_SCREENSHOTS && page.screenshot({ path: path.join(TROUPEMQ_SCREENSHOTS, `${name}-${variant}.png`), fullPage: true });
+  await picture("light");
+  await page.emulateMedia({ colorScheme: "dark" });
+  await picture("dark");
+  await page.emulateMedia({ colorScheme: "light" });
+  await page.setViewportSize(PHONE);
+  const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
+  await picture("phone");
+  await page.setViewportSize(DESKTOP);
+  assert.ok(overflow <= 0, `${name} is ${overflow} px too wide for a phone`);
+  assert.equal(await main.locator("img").count(), 0, `${name} took text for markup`);
+  assert.doesNotMatch(await main.innerText(), /\bundefined\b|\bNaN\b|\bnull\b|\[object /, name);
+  assert.deepEqual(problems, [], name);
+  console.log(`ok ${name}`);
+}
+
+/** Uses only the keyboard. */
+async function logIn(user, password) {
+  await page.getByLabel("User name").fill("");
+  await page.keyboard.type(user);
+  await page.keyboard.press("Tab");
+  await page.keyboard.type(password);
+  await page.keyboard.press("Enter");
+}
+
+async function firstLoad() {
+  const sizes = [];
+  // Bodies count uncompressed, so the limit also holds for a client without gzip.
+  const measure = (response) => sizes.push(response.body().then((body) => body.length + JSON.stringify(response.headers()).length, () => 0));
+  page.on("response", measure);
+  await page.goto(`${origin}/console`);
+  await logIn("ann", "wrong");
+  await main.getByRole("alert").getByText(/password/i).waitFor();
+  await logIn("ann", "ann's password");
+  await sees("All 3 nodes are up");
+  await main.locator("svg path").first().waitFor({ state: "attached" });
+  page.off("response", measure);
+  const bytes = (await Promise.all(sizes)).reduce((sum, size) => sum + size);
+  assert.ok(bytes > 20_000 && bytes < FIRST_LOAD_BYTES_MAX, `${bytes} bytes`);
+  console.log(`ok the first load has ${bytes} bytes`);
+}
+
+async function emptyPages() {
+  for (const [name, advice] of [
+    ["Failover timeline", "No node has left"],
+    ["Clients", "Connect an MQTT client"],
+    ["Bans", "Nothing is banned"],
+    ["Traces", "There are no recordings"],
+    ["Undelivered", "No message was dropped"],
+    ["Retained", "There are no retained messages"],
+    ["Shared subscriptions", "There are no shared subscriptions"],
+    ["Connectors", /connector/],
+    ["Channels", /channel/],
+    ["Backups", "There are no backups"],
+  ]) {
+    await open(name);
+    await main.getByRole("heading", { level: 1, name }).waitFor();
+    await sees(advice, main.locator(".empty"));
+    if (name === "Connectors" || name === "Channels") await inspect(name.toLowerCase());
+  }
+}
+
+async function findAndDisconnect(plant) {
+  await open("Clients");
+  await sees(MARKUP);
+  await sees("tablet-warehouse", region("Fullest queues"));
+  await inspect("clients");
+  await page.getByLabel("Client id contains").fill("forklift");
+  await page.keyboard.press("Enter");
+  await main.getByRole("link", { name: "Clear" }).waitFor();
+  await main.getByRole("link", { name: "forklift-7" }).click();
+  await sees("fleet/forklift-7/orders", region("Subscriptions"));
+
+  const successor = await plant.connect("forklift-7", 2);
+  const closed = new Promise((resolve) => successor.once("disconnect", (packet) => resolve(packet.reasonCode)));
+  await sees("Another connection with the same client id took over.");
+  await inspect("client");
+  await button("Disconnect").focus();
+  await page.keyboard.press("Enter");
+  await page.getByRole("dialog").waitFor();
+  await inspect("dialog");
+  for (const key of ["Tab", "Tab", "Enter"]) await page.keyboard.press(key);
+  assert.equal(await closed, 0x98);
+  await sees("Offline", region("Session"));
+  await sees("An operator closed the connection");
+
+  await confirm("Ban");
+  await assert.rejects(plant.connect("forklift-7", 1), { code: 0x8a });
+  await confirm("Trace");
+  await sees("In progress");
+  await inspect("traces");
+  await open("Bans");
+  await sees("forklift-7");
+  await inspect("bans");
+  await confirm("Remove");
+  await sees("Nothing is banned");
+
+  await page.goto(`${origin}/console/#/client?id=tablet-warehouse`);
+  await sees("The oldest 20 of 50");
+  await inspect("queue");
+  await confirm("Purge");
+  await sees("No messages are waiting");
+  await page.goto(`${origin}/console/#/client?id=${encodeURIComponent(MARKUP)}`);
+  await sees(`$share/${MARKUP}/quiet`);
+  await inspect("hostile-client");
+}
+
+async function messages() {
+  await open("Undelivered");
+  await sees("7 dropped", region("Client Message Queue Full"));
+  await sees("alarms/oven-02/overheat", region("Expired In Client Queue"));
+  await sees("plnat/broadcast/shift", region("No Matching Subscription"));
+  await inspect("undelivered");
+
+  await open("Retained");
+  for (const level of ["plant", "hall-1", "press-01", "vendor"]) await main.locator("summary", { hasText: level }).click();
+  await button("config").click();
+  await sees('"firmware":"4.2.1"', region("Message"));
+  await inspect("retained");
+  await button(MARKUP).click();
+  await sees(`${MARKUP} = ${MARKUP}`, region("Message"));
+  await confirm("Delete");
+  await main.locator("summary", { hasText: "plant" }).waitFor();
+  assert.equal(await main.locator("summary", { hasText: "vendor" }).count(), 0);
+
+  await open("Shared subscriptions");
+  await sees("2 of 2");
+  await inspect("shared");
+  await main.getByRole("link", { name: "historians" }).click();
+  await sees("historian-2", region("Members"));
+  await inspect("shared-members");
+
+  await open("Publish and subscribe");
+  await page.getByLabel("Topic filter").fill("plant/#/wrong");
+  await button("Subscribe").click();
+  await sees("is not a topic filter");
+  await page.getByLabel("Topic filter").fill("plant/hall-1/press-01/#");
+  await button("Subscribe").click();
+  await sees("plant/hall-1/press-01/telemetry", region("Messages"));
+  await page.getByLabel("Topic", { exact: true }).fill("plant/hall-1/press-01/command");
+  await page.getByLabel("Payload").fill(MARKUP);
+  await button("Publish").click();
+  await sees(MARKUP, region("Messages"));
+  await inspect("publish");
+
+  await open("Backups");
+  await confirm("Create backup");
+  await sees("Completed");
+  const [download] = await Promise.all([page.waitForEvent("download"), main.getByRole("link", { name: "Download" }).click()]);
+  await button("Upload").click();
+  await page.getByLabel("Backup file").setInputFiles(await download.path());
+  await button("Upload", page.getByRole("dialog")).click();
+  await sees("Uploaded as", page.locator("#toast"));
+  await inspect("backups");
+}
+
+async function failover() {
+  await open("Failover timeline");
+  await sees("No node has left");
+  await ask("kill node3");
+  const entry = main.getByRole("article");
+  await sees("node3 was lost", entry);
+  await sees("Still down", entry);
+  await sees("The cluster declared node3 dead.", entry);
+  await sees(`${MACHINES / 3} clients of node3 disconnected.`, entry);
+  await sees(`${MACHINES / 3} clients reconnected: ${MACHINES / 6} on node1, ${MACHINES / 6} on node2.`, entry);
+  await sees("2 of 3 nodes up", page.getByRole("banner"));
+  await open("Nodes and shards");
+  await sees("node3 is down. No margin");
+  await sees("0, down from 1", region("Shards"));
+  await inspect("nodes");
+  await open("Overview");
+  await sees("node3 lost");
+  await inspect("overview");
+  await page.goto(`${origin}/console/#/client?id=robot-03`);
+  await sees("Its node node3 was lost.");
+
+  await open("Failover timeline");
+  await ask("start node3");
+  await sees("node3 is back in service.", entry);
+  await sees("3 of 3 nodes up", page.getByRole("banner"));
+  assert.equal(await entry.count(), 1);
+  await inspect("failovers");
+}
+
+async function viewer() {
+  await button("Log out", page).click();
+  await sees("Log in");
+  await inspect("login");
+  await logIn("vic", "vic's password");
+  await sees("node3 was lost");
+  await page.goto(`${origin}/console/#/client?id=robot-03`);
+  await sees("Connected", region("Session"));
+  assert.equal(await main.getByRole("button").count(), 0, "a viewer is offered no changes");
+
+  await ask("kill node1");
+  await sees("open the console on another node");
+  await sees("robot-03/command", region("Subscriptions"));
+  await inspect("no-answer");
+}
+
+let plant;
+try {
+  await firstLoad();
+  await emptyPages();
+  plant = await startPlant(brokers);
+  await findAndDisconnect(plant);
+  await messages();
+  await failover();
+  await viewer();
+  console.log("all checks passed");
+} catch (error) {
+  console.error(error, problems, (await page.locator("body").innerText()).slice(0, 4000));
+  process.exitCode = 1;
+} finally {
+  plant?.stop();
+  await browser.close();
+  process.exit();
+}

@@ -1,0 +1,175 @@
+//! The commands that use the REST API.
+
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+
+use serde_json::{Value, json};
+use troupemq_mqtt::{QoS, ReasonCode};
+
+use super::{OPERATOR_TOKEN, VIEWER_TOKEN, accounts, add_api, trio_with_api};
+use crate::harness::client::{Client, Options};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::script::{Finished, run};
+use crate::harness::{SOON, ports, program, wait};
+use crate::transports::pki::Pki;
+
+/// The command line of an operator of one node.
+struct Cli(SocketAddr);
+
+impl Cli {
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(program());
+        command.args(arguments).args(["--url", &format!("http://{}", self.0)]).env("TROUPEMQ_TOKEN", OPERATOR_TOKEN);
+        command
+    }
+
+    #[track_caller]
+    fn text(&self, arguments: &[&str]) -> String {
+        let finished = run(&mut self.command(arguments), SOON);
+        assert_eq!(finished.code, Some(0), "{arguments:?}: {finished:?}");
+        finished.stdout
+    }
+
+    #[track_caller]
+    fn json(&self, arguments: &[&str]) -> Value {
+        serde_json::from_str(&self.text(&[arguments, &["--json"]].concat())).expect("JSON")
+    }
+
+    #[track_caller]
+    fn fails(&self, arguments: &[&str], code: i32, cause: &str) {
+        assert_failed(&run(&mut self.command(arguments), SOON), code, cause);
+    }
+}
+
+#[track_caller]
+fn assert_failed(finished: &Finished, code: i32, cause: &str) {
+    assert!(finished.code == Some(code) && finished.stderr.contains(cause) && finished.stdout.is_empty(), "{finished:?}");
+}
+
+fn node_with_api() -> (Node, Cli) {
+    let mut config = Config::default();
+    let api = add_api(&mut config, &accounts());
+    (Node::ready(config), Cli(api))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_and_the_cluster_are_managed_through_any_node() {
+    let (trio, apis) = trio_with_api(3, &accounts(), |_| {});
+    let cli = Cli(apis[0]);
+    let odd = "hall/1 pump\n%2F\u{1b}[2J";
+    let mut pump = Client::connect(trio.mqtt(2), &Options::v5(odd).persistent().username("plant")).await;
+    pump.subscribe("plant/#", QoS::AtLeastOnce).await;
+    let _other = Client::connect(trio.mqtt(1), &Options::v3("other")).await;
+
+    let table = cli.text(&["client", "list"]);
+    assert!(table.lines().count() == 3 && table.contains("hall/1 pump\\n%2F\\u{1b}[2J  connected  node3  plant"), "{table}");
+    let found = cli.json(&["client", "list", "--topic", "plant/7"]);
+    assert_eq!((found["items"].as_array().unwrap().len(), &found["items"][0]["id"]), (1, &json!(odd)));
+    cli.text(&["client", "disconnect", odd]);
+    assert_eq!(pump.closed().await, Some(ReasonCode::AdministrativeAction));
+    cli.text(&["pub", "plant/7", "21.5"]);
+    let shown = cli.text(&["client", "show", odd]);
+    for part in ["state       offline", "queued      1", "plant/#", "21.5", "An operator closed the connection"] {
+        assert!(shown.contains(part), "{part}: {shown}");
+    }
+    assert_eq!(cli.json(&["queues"])["items"][0]["owner"], odd);
+    cli.text(&["client", "delete", odd]);
+    cli.fails(&["client", "show", odd], 1, "has no session; its last connection ended");
+    cli.fails(&["client", "delete", ".."], 2, "cannot be used in a URL");
+
+    assert_eq!(cli.json(&["cluster", "status", "--node", "node2"])["node"], "node2");
+    assert!(cli.text(&["cluster", "status"]).contains("3 of 3 voters reachable"));
+    cli.text(&["cluster", "drain", "--node", "node2"]);
+    let top =
+        wait::until("top shows the drain", SOON, || Some(cli.text(&["top", "--once"])).filter(|top| top.contains("0 of 1")));
+    assert!(top.contains("DEGRADED: node2 is draining.") && top.contains("drained"), "{top}");
+    cli.text(&["cluster", "undrain", "--node", "node2"]);
+    wait::until("top shows a healthy cluster", SOON, || (cli.json(&["top", "--once"])["health"] == "HEALTHY").then_some(()));
+    cli.fails(&["cluster", "forget", "node9"], 1, "node9");
+    assert_eq!(cli.text(&["ban", "list"]), "no bans\n");
+}
+
+#[test]
+fn messages_are_published_followed_retained_and_restored() {
+    let _permit = acquire(Weight::Cluster);
+    let ((_node, cli), (_empty, new_cli), folder) = (node_with_api(), node_with_api(), tempfile::tempdir().unwrap());
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let mut sub = cli.command(&["sub", "plant/#", "-t", "other", "--count", "3", "--timeout", "60"]);
+    let mut sub = sub.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut notices = BufReader::new(sub.stderr.take().unwrap()).lines();
+    assert_eq!(notices.next().unwrap().unwrap(), "subscribed; waiting for messages");
+    std::fs::write(path("binary"), [0xFF, 0, 0xFE]).unwrap();
+    assert_eq!(cli.text(&["pub", "plant/7/temperature", "-3.5", "--retain"]), "published\n");
+    cli.text(&["pub", "-t", "plant/7/key", "-f", &path("binary"), "-r"]);
+    cli.text(&["pub", "other", "-m", "two\n\nevent: end", "-q", "0"]);
+    let printed = sub.wait_with_output().unwrap();
+    assert!(printed.status.success());
+    assert_eq!(printed.stdout, b"plant/7/temperature -3.5\nplant/7/key \xFF\0\xFE\nother two\n\nevent: end\n");
+    cli.fails(&["sub", "quiet", "-C", "1", "-W", "2"], 1, "timed out after 0 of 1 messages");
+    cli.fails(&["pub", "a/#", "x"], 1, "topic");
+
+    assert!(cli.text(&["backup", "create", "--output", &path("first")]).contains("retained 2"));
+    cli.fails(&["backup", "create", "--output", &path("first")], 2, "exists");
+    assert_eq!(cli.text(&["retained", "delete", "plant/+/key"]), "deleted 1 retained message\n");
+    let table = cli.text(&["retained", "list"]);
+    assert!(table.lines().count() == 2 && table.contains("-3.5"), "{table}");
+
+    let whole = std::fs::read(path("first")).unwrap();
+    std::fs::write(path("cut"), &whole[..whole.len() - 1]).unwrap();
+    new_cli.fails(&["backup", "restore", &path("cut")], 1, "backup");
+    new_cli.fails(&["backup", "restore", &path("none")], 1, "is neither a file nor a backup");
+    assert_eq!(new_cli.text(&["retained", "list"]), "no retained messages\n");
+    assert_eq!(new_cli.json(&["backup", "restore", &path("first")])["backup"]["state"], "RESTORE_COMPLETED");
+    assert_eq!(new_cli.json(&["retained", "list", "plant/#"])["items"].as_array().unwrap().len(), 2);
+    let id = cli.json(&["backup", "list"])["items"][0]["id"].take();
+    assert!(cli.text(&["backup", "restore", id.as_str().unwrap()]).contains("retained 1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_has_all_pages() {
+    let _permit = acquire(Weight::Node);
+    let (node, cli) = node_with_api();
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    for number in 0..2_600 {
+        publisher.publish_retained(&format!("t/{number}"), b"x", QoS::AtMostOnce).await;
+    }
+    wait::until("all are listed", SOON, || (cli.text(&["retained", "list", "t/+"]).lines().count() == 2_601).then_some(()));
+    assert_eq!(cli.text(&["retained", "list", "--limit", "7"]).lines().count(), 8);
+}
+
+#[test]
+fn credentials_https_and_wrong_addresses_are_explained() {
+    let _permit = acquire(Weight::Node);
+    let (pki, port) = (Pki::new(), ports::reserve());
+    let more = format!(
+        "<rest-api><enabled>true</enabled><listeners><https><port>{port}</port><bind-address>127.0.0.1</bind-address><tls><keystore>\
+         <path>{}</path></keystore></tls></https></listeners>{}</rest-api>",
+        pki.path().join("server.pem").display(),
+        accounts()
+    );
+    let mut node = Node::ready(Config { more, ..Config::default() });
+    let (url, ca) = (format!("https://localhost:{port}"), pki.path().join("ca.pem"));
+    let troupemq = |arguments: &[&str]| {
+        let mut command = Command::new(program());
+        command.args(arguments).env("TROUPEMQ_URL", &url).env("TROUPEMQ_CA_FILE", &ca).env("TROUPEMQ_PASSWORD", "ann's password");
+        run(&mut command, SOON)
+    };
+    assert_eq!(troupemq(&["client", "list", "--user", "ann"]).stdout, "no clients\n");
+    assert_eq!(troupemq(&["client", "list", "--token", VIEWER_TOKEN]).stdout, "no clients\n");
+    assert_failed(&troupemq(&["client", "list"]), 1, "see --token and --user");
+    assert_failed(&troupemq(&["client", "list", "--user", "vic"]), 1, "password");
+    assert_failed(&troupemq(&["pub", "a", "b", "--token", VIEWER_TOKEN]), 1, "operator");
+    let stranger = Pki::new();
+    assert_failed(&troupemq(&["top", "--ca-file", stranger.path().join("ca.pem").to_str().unwrap()]), 1, "set --ca-file");
+    assert_failed(&troupemq(&["top", "--url", &format!("http://{}", node.http())]), 1, "set --url to a listener of <rest-api>");
+    assert_failed(&troupemq(&["queues", "--json"]), 2, "add --url");
+    let local = troupemq(&["queues", "--data", node.data().to_str().unwrap()]);
+    assert_eq!(local.stdout, "all queues are empty\n", "TROUPEMQ_URL must not redirect it: {local:?}");
+    let completions = troupemq(&["completions", "bash"]).stdout;
+    assert!(["disconnect", "--prevent-will", "--ca-file"].iter().all(|word| completions.contains(word)));
+    node.stop();
+    assert_failed(&troupemq(&["top"]), 1, &format!("no answer from {url}"));
+}

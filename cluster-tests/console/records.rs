@@ -1,0 +1,139 @@
+//! The API routes behind the console: timeline, client events, undelivered messages and samples.
+
+use std::net::SocketAddr;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use troupemq_mqtt::QoS;
+
+use super::{add_api, get, trio_with_api};
+use crate::harness::client::{Client, Options};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::{SOON, http, wait};
+
+/// Waits until the newest failover of `node` fulfils a condition.
+fn failover(api: SocketAddr, node: &str, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    wait::until(what, SOON, || {
+        let all = get(api, "management/failovers");
+        all["items"].as_array()?.iter().find(|failover| failover["node"] == node).filter(|failover| holds(failover)).cloned()
+    })
+}
+
+/// Waits until the client's last event is a disconnect whose reason starts with `reason`.
+fn ended(api: SocketAddr, client: &str, reason: &str) -> Value {
+    wait::until(&format!("{client}: {reason}"), SOON, || {
+        let event = get(api, &format!("mqtt/clients/{client}/events"))["items"][0].take();
+        event["reason"].as_str()?.starts_with(reason).then_some(event)
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_node_with_the_api_knows_the_ends_and_losses_of_the_whole_cluster() {
+    let (trio, apis) = trio_with_api(1, "", |config| {
+        config.addons = false;
+        config.mqtt = "<queued-messages><max-queue-size>2</max-queue-size></queued-messages>".to_owned();
+    });
+    let api = apis[0];
+    wait::until("all nodes report", SOON, || {
+        get(api, "management/overview")["nodes"].as_array()?.iter().all(|node| node["reading"].is_object()).then_some(())
+    });
+    let _silent = Client::connect(trio.mqtt(1), &Options::v3("silent").keep_alive(1)).await;
+    Client::connect(trio.mqtt(2), &Options::v5("reset")).await.reset();
+    let mut offline = Client::connect(trio.mqtt(1), &Options::v5("offline").persistent().username("ann")).await;
+    offline.subscribe("orders", QoS::AtLeastOnce).await;
+    offline.disconnect().await;
+    let event = ended(api, "offline", "The client sent DISCONNECT.");
+    assert_eq!((&event["node"], &event["initiator"], &event["username"]), (&json!("node2"), &json!("CLIENT"), &json!("ann")));
+    ended(api, "reset", "The network connection ended without DISCONNECT.");
+    assert_eq!(ended(api, "silent", "The client sent nothing for")["reasonCode"], 0x8D);
+
+    for node in 0..3 {
+        let mut publisher = Client::connect(trio.mqtt(node), &Options::v5("publisher")).await;
+        publisher.publish("orders", b"first", QoS::AtLeastOnce).await;
+        publisher.publish("orders", b"second", QoS::AtLeastOnce).await;
+        publisher.publish("nobody", &[0xFF; 1000], QoS::AtLeastOnce).await;
+        publisher.disconnect().await;
+    }
+    let reasons = wait::until("each loss is counted once", SOON, || {
+        let reasons = get(api, "mqtt/undelivered")["items"].take();
+        let counts: Vec<_> = reasons.as_array()?.iter().map(|reason| json!([reason["reason"], reason["count"]])).collect();
+        (counts == [json!(["Client Message Queue Full", 4]), json!(["No Matching Subscription", 3])]).then_some(reasons)
+    });
+    let (dropped, dead) = (&reasons[0]["examples"][0], &reasons[1]["examples"][0]);
+    assert_eq!((&dropped["receiver"], &dropped["payload"]), (&json!("offline"), &json!("second")));
+    assert_eq!((&dead["payloadEncoding"], &dead["payloadBytes"]), (&json!("base64"), &json!(1000)));
+    wait::until("the charts show the traffic and the queue", SOON, || {
+        let series = get(api, "management/samples?seconds=60");
+        let any =
+            |column: &str| series[column].as_array().is_some_and(|values| values.iter().any(|value| value.as_f64() > Some(0.0)));
+        (any("messagesIn") && any("dropped") && any("dead") && series["queued"].as_array()?.last()? == 2.0).then_some(())
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_timeline_tells_a_frozen_node_from_a_stopped_one_and_outlives_its_observers() {
+    let (mut trio, apis) = trio_with_api(3, "", |_| {});
+    let _frozen = Client::connect(trio.mqtt(2), &Options::v5("frozen")).await;
+    let _stopped = Client::connect(trio.mqtt(1), &Options::v5("stopped").persistent()).await;
+    wait::until("node3 leads meta", SOON, || {
+        trio.nodes[0].admin(&["transfer-leadership", "--to", "node3", "--group", "meta"]);
+        let groups = get(apis[0], "management/overview")["groups"].take();
+        groups.as_array()?.iter().any(|group| group["name"] == "meta" && group["leader"] == "node3").then_some(())
+    });
+
+    trio.nodes[2].signal(Signal::STOP);
+    let lost = failover(apis[0], "node3", "its client is counted", |failover| failover["clients"]["disconnected"] == 1);
+    assert_eq!(lost["cause"], "LOST");
+    let meta = lost["leadership"].as_array().unwrap().iter().find(|change| change["group"] == "meta");
+    assert!(meta.is_some_and(|change| change["to"] == "node1" || change["to"] == "node2"), "{lost}");
+    let overview = get(apis[0], "management/overview");
+    assert_eq!((&overview["health"], &overview["groups"][0]["margin"]), (&json!("DEGRADED"), &json!(0)), "{overview}");
+    let (_, page) = http::get_as(trio.nodes[0].http(), "/", "text/html").unwrap();
+    assert!(page.contains("DEGRADED") && page.contains("No margin"), "{page}");
+    ended(apis[0], "frozen", "Its node node3 was lost.");
+    trio.nodes[2].signal(Signal::CONT);
+    trio.wait_ready_one(2);
+    failover(apis[2], "node3", "node3 is back", |failover| failover["returnedAt"].is_string());
+
+    trio.nodes[1].stop();
+    let _back = Client::connect(trio.mqtt(0), &Options::v5("stopped").persistent()).await;
+    let stopped = failover(apis[0], "node2", "its client is back", |failover| failover["clients"]["reconnected"] == 1);
+    assert_eq!((&stopped["cause"], &stopped["clients"]["reconnectedTo"]), (&json!("STOPPED"), &json!({ "node1": 1 })));
+    trio.nodes[1].start();
+    wait::until("node2 has the samples from before its start", SOON, || {
+        let history = get(apis[1], "management/samples");
+        history["connections"]["node3"].as_array()?.contains(&json!(1.0)).then_some(())
+    });
+    trio.nodes[0].kill();
+    trio.nodes[2].kill();
+    let all = wait::until("node2 is alone", SOON, || {
+        let all = get(apis[1], "management/failovers")["items"].take();
+        (all[0]["majorityLost"] == true && all.as_array()?.len() >= 4).then_some(all)
+    });
+    let older: Vec<_> =
+        all.as_array().unwrap()[2..].iter().map(|failover| json!([failover["node"], failover["cause"]])).collect();
+    assert_eq!(older, [json!(["node2", "STOPPED"]), json!(["node3", "LOST"])], "{all:#}");
+}
+
+#[test]
+fn bad_parameters_are_refused_with_their_cause() {
+    let _permit = acquire(Weight::Node);
+    let mut config = Config::default();
+    let api = add_api(&mut config, "");
+    let _node = Node::ready(config);
+    for (path, cause) in [
+        ("management/samples?seconds=3601", "from 1 to 3600"),
+        ("management/samples?seconds=x", "'seconds' is invalid"),
+        ("management/failovers?limit=0", "from 1 to 100"),
+        ("mqtt/subscribe", "'topic' is missing"),
+        ("mqtt/subscribe?topic=a/%23/b", "is not a topic filter"),
+        ("mqtt/subscribe?topic=a&payloadBytes=9999999", "at most 1048576"),
+        (&format!("mqtt/subscribe?{}", "topic=a&".repeat(17)), "more than 16 times"),
+    ] {
+        let (status, body) = http::get(api, &format!("/api/v1/{path}")).unwrap();
+        assert!(status == 400 && body.contains(cause), "{path}: {status} {body}");
+    }
+    assert_eq!(get(api, "mqtt/clients/unknown/events")["items"], json!([]));
+}
