@@ -41,7 +41,8 @@ pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Opt
     let listeners: Vec<Listener> = plain.chain(secure).collect();
     let access = Access::new(Arc::clone(&admin), api.access);
     reload::start(context, Arc::clone(&access));
-    let modules = vec![rest::channel_routes(Arc::new(channels::KubeMq::new(context)))];
+    let console = crate::edge::console::start(context, !listeners.is_empty());
+    let modules = vec![rest::channel_routes(Arc::new(channels::KubeMq::new(context))), console];
     if listeners.is_empty() {
         return Ok(None);
     }

@@ -67,6 +67,13 @@ impl Client {
         if !self.admission.end() {
             return;
         }
+        if let Some(identity) = &self.identity {
+            let (initiator, code) = self.ended;
+            let is_shutdown = self.flags.node_stopping && initiator != Initiator::Client;
+            let (client, code) =
+                (&identity.facts.client_id, if is_shutdown { Some(ReasonCode::ServerShuttingDown) } else { code });
+            self.local.node().observers.each(|observer| observer.connection_closed(client, self.connection, initiator, code));
+        }
         let (listener, port) = (self.accepted.listener.kind, self.accepted.listener_port);
         self.record(|who| match self.ended {
             (Initiator::Client, _) => {
