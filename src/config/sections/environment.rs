@@ -102,6 +102,11 @@ pub(crate) const VARIABLES: &[Variable] = &[
     HOME,
     EXTENSION_FOLDER,
     LOG_FOLDER,
+    sets(
+        "HIVEMQ_BACKUP_FOLDER",
+        "",
+        "The folder of [backup files](backup.md#files). The default is `backup` in the data directory.",
+    ),
     REST_API_ENABLED,
     CLUSTER_SECRET,
     EXPECTED_NODES,
