@@ -1,1 +1,28 @@
-//! Backup and restore.
+//! Backup and restore of a running cluster, with HiveMQ's routes.
+//!
+//! A backup is one file on the node that made or received it. Every node answers for all files, and
+//! passes a restore or download on to the node that has the file.
+
+mod channels;
+mod error;
+mod export;
+mod file;
+mod folder;
+mod job;
+pub mod model;
+mod queued;
+mod restore;
+mod routes;
+mod service;
+
+use actix_web::web::Data;
+use troupemq_server::service::ServiceContext;
+use utoipa::OpenApi;
+
+use crate::rest::Module;
+
+/// Serves the other nodes' requests, and returns the routes.
+pub fn start(context: &ServiceContext) -> Module {
+    let backups = Data::from(service::Backups::start(context));
+    Module::new(routes::Document::openapi(), move |config| routes::configure(config.app_data(backups.clone())))
+}

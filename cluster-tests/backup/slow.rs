@@ -1,0 +1,98 @@
+//! A backup that is larger than the memory budget, restored into five nodes through a kill.
+
+use troupemq_mqtt::QoS;
+
+use super::api::{self, BACKUPS, lone_node, with_api};
+use super::{leave_subscribed, resume};
+use crate::harness::client::{Client, Options, publish};
+use crate::harness::config::{ClusterConfig, Config, SECRET};
+use crate::harness::large::{self, MIB};
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::trio::{Trio, alive};
+use crate::harness::{ports, wait};
+
+async fn fill(node: &Node, sessions: usize, messages: usize, bytes: usize) {
+    let mut publisher = large::connect(node.mqtt(), &Options::v5("publisher")).await;
+    for session in 0..sessions {
+        let name = format!("s{session}");
+        leave_subscribed(node.mqtt(), &name, &name).await;
+        for number in 0..messages {
+            publisher.start_publish(publish(&name, format!("{number:<bytes$}").as_bytes(), QoS::AtLeastOnce)).await.unwrap();
+        }
+        publisher.publish(&name, b"end", QoS::AtLeastOnce).await;
+    }
+}
+
+async fn check(node: &Node, session: usize, messages: usize) {
+    let mut client: Client = resume(node.mqtt(), &format!("s{session}")).await;
+    for number in 0..messages {
+        assert_eq!(client.text().await.trim_end(), number.to_string());
+    }
+    assert_eq!(client.text().await, "end");
+    client.nothing().await;
+}
+
+#[tokio::test]
+async fn a_backup_larger_than_the_memory_budget_streams_through_export_and_restore() {
+    const BUDGET: usize = 256 * MIB;
+    let _permit = acquire(Weight::Whole);
+    let small = |config: &mut Config| config.more += &format!("<resources><memory-budget>{BUDGET}</memory-budget></resources>");
+    let (old, new) = (lone_node(small), lone_node(small));
+    fill(&old, 20, 500, 40_000).await;
+    let file = api::download(&old, &api::create(&old));
+    assert!(file.len() > BUDGET + 100 * MIB);
+    api::restore(&new, &api::upload(&new, &file));
+    check(&new, 19, 500).await;
+    for node in [&old, &new] {
+        assert!(node.memory_bytes().0 < BUDGET, "peak of {} MiB", node.memory_bytes().0 / MIB);
+    }
+}
+
+#[tokio::test]
+async fn three_nodes_restore_into_five_and_an_interrupted_restore_is_completed_by_the_next() {
+    let (sessions, messages) = (40, 500);
+    let trio = Trio::ready_with(Weight::Whole, with_api);
+    fill(&trio.nodes[0], sessions, messages, 500).await;
+    let file = api::download(&trio.nodes[1], &api::create(&trio.nodes[2]));
+    drop(trio);
+
+    let _permit = acquire(Weight::Whole);
+    let all_ports: Vec<u16> = (0..5).map(|_| ports::reserve()).collect();
+    let member = |(port, number): (&u16, u32)| {
+        let (node_name, secret, all_ports) = (format!("node{number}"), SECRET.to_owned(), all_ports.clone());
+        let (transport, more) = Default::default();
+        let cluster =
+            ClusterConfig { node_name, port: *port, all_ports, secret, shards: 4, external_port: None, transport, more };
+        let mut config = Config { cluster: Some(cluster), ..Config::default() };
+        with_api(&mut config);
+        Node::new(config)
+    };
+    let mut nodes: Vec<Node> = all_ports.iter().zip(1..).map(member).collect();
+    let wait_ready = |nodes: &mut [Node]| {
+        nodes.iter_mut().for_each(Node::wait_ready);
+        wait::until("five nodes are up", large::LONG, || nodes.iter().all(|node| node.is_up() && alive(node) == 5).then_some(()));
+    };
+    nodes.iter_mut().for_each(Node::launch);
+    wait_ready(&mut nodes);
+
+    let backup = api::upload(&nodes[0], &file);
+    let path = format!("{BACKUPS}/{}", api::id_of(&backup));
+    api::start_restore(&nodes[1], api::id_of(&backup));
+    assert_eq!(api::json(&nodes[2], "POST", BACKUPS, b"", 503)["errors"][0]["detail"], "Another backup is already in progress.");
+    wait::until("a part is restored", large::LONG, || {
+        (api::json(&nodes[0], "GET", &path, b"", 200)["backup"]["restored"]["queuedMessages"].as_u64() > Some(3_000))
+            .then_some(())
+    });
+    nodes[0].kill();
+    nodes[0].launch();
+    wait_ready(&mut nodes);
+    let again = api::restore(&nodes[3], &backup);
+    assert!(
+        again["skipped"]["queuedMessages"].as_u64() > Some(0) && again["restored"]["queuedMessages"].as_u64() > Some(0),
+        "{again}"
+    );
+    for session in 0..sessions {
+        check(&nodes[session % 5], session, messages).await;
+    }
+}

@@ -1,0 +1,41 @@
+//! Why a backup cannot be made, read or restored.
+
+use std::io;
+
+use troupemq_cluster::SubmitError;
+use troupemq_core::replica::state::RecordError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BackupError {
+    #[error("the file is not a TroupeMQ backup: {0}")]
+    NotABackup(&'static str),
+    #[error(
+        "the backup has format version {found}, and this release reads version {known}; use the release that made it, or a later one"
+    )]
+    OtherVersion { found: u16, known: u16 },
+    #[error("the backup is damaged: its end is missing or has extra bytes; copy or download it again")]
+    Incomplete,
+    #[error("the backup is damaged: its checksum does not match; copy or download it again")]
+    Checksum,
+    #[error("the backup is damaged at byte {offset}: {what}")]
+    Damaged { offset: u64, what: &'static str },
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error("a shard is not available: {0}")]
+    Shard(#[from] SubmitError),
+    #[error("this node's replicas are catching up or have stopped; try again, or on another node")]
+    Replicas,
+    #[error("{0} has reached its disk reserve; free some space")]
+    DiskFull(&'static str),
+    #[error("the node is stopping")]
+    Stopping,
+}
+
+impl BackupError {
+    /// Whether the file is at fault.
+    pub(super) fn is_bad_file(&self) -> bool {
+        matches!(self, Self::NotABackup(_) | Self::OtherVersion { .. } | Self::Incomplete | Self::Checksum | Self::Damaged { .. })
+    }
+}

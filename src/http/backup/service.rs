@@ -1,0 +1,442 @@
+//! The backups of this node, its running job, and the requests that nodes send each other.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use time::OffsetDateTime;
+use troupemq_cluster::Cluster;
+use troupemq_cluster::clock::wall_ms;
+use troupemq_core::replica::NodeId;
+use troupemq_core::replica::backup::Restore;
+use troupemq_server::actor::context::calls::CallError;
+use troupemq_server::service::ServiceContext;
+
+use super::error::BackupError;
+use super::file::Archive;
+use super::folder::{Folder, Partial};
+use super::job::{Job, Status};
+use super::model::{Backup, BackupPhase, BackupProgress, BackupState};
+use super::{export, restore};
+use crate::rest::ApiError;
+use crate::rest::model::Timestamp;
+
+const SERVICE: &str = "backup";
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The bytes of a file in one response.
+const CHUNK_BYTES: usize = 256 * 1024;
+/// A failed backup is listed this long.
+const FAILED_LISTED_MS: u64 = 3_600_000;
+
+/// A request to one node, as JSON.
+#[derive(Debug, Serialize, Deserialize)]
+enum Request {
+    /// Response: `Listing`.
+    List,
+    /// Response: `Result<Backup, ApiError>`.
+    Restore { id: String },
+    /// Response: `Result<(), ApiError>`.
+    Delete { id: String },
+    /// Response: the next bytes of the file.
+    Read { id: String, offset: u64 },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Listing {
+    backups: Vec<Backup>,
+    /// The node runs a job, or is about to.
+    is_busy: bool,
+}
+
+/// The backups of the whole cluster.
+#[derive(Default)]
+pub(super) struct Survey {
+    /// By id, with the node that has the file.
+    pub backups: BTreeMap<String, (NodeId, Backup)>,
+    is_peer_busy: bool,
+    /// A live node has not answered.
+    is_incomplete: bool,
+}
+
+impl Survey {
+    /// The id for a time, or for the next second that has no backup.
+    fn free_id(&self, at_ms: u64) -> String {
+        let id = |second: u64| {
+            let at = i64::try_from(second).ok().and_then(|second| OffsetDateTime::from_unix_timestamp(second).ok());
+            let at = at.unwrap_or(OffsetDateTime::UNIX_EPOCH);
+            format!(
+                "{:04}{:02}{:02}-{:02}{:02}{:02}",
+                at.year(),
+                u8::from(at.month()),
+                at.day(),
+                at.hour(),
+                at.minute(),
+                at.second()
+            )
+        };
+        (at_ms.min(wall_ms()) / 1000..).map(id).find(|id| !self.backups.contains_key(id)).unwrap_or_default()
+    }
+}
+
+/// The last job for one backup.
+struct Activity {
+    state: BackupState,
+    started_ms: u64,
+    status: Arc<Mutex<Status>>,
+    fail_reason: Option<String>,
+}
+
+pub(super) struct Backups {
+    context: ServiceContext,
+    pub folder: Folder,
+    activities: Mutex<BTreeMap<String, Activity>>,
+    is_busy: AtomicBool,
+    /// Held from choosing an id until it is listed.
+    naming: tokio::sync::Mutex<()>,
+}
+
+/// The right to run a job on this node.
+struct Claim(Arc<Backups>);
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.0.is_busy.store(false, Ordering::Release);
+    }
+}
+
+impl Backups {
+    pub(super) fn start(context: &ServiceContext) -> Arc<Self> {
+        let backups = Arc::new(Self {
+            context: context.clone(),
+            folder: Folder::new(context.data(), context.node().id()),
+            activities: Mutex::default(),
+            is_busy: AtomicBool::new(false),
+            naming: tokio::sync::Mutex::new(()),
+        });
+        let served = Arc::clone(&backups);
+        context.node().serve_calls(SERVICE, move |_, body| {
+            let serving = served.context.runtime().spawn(Arc::clone(&served).serve(body));
+            async move { serving.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string()) }
+        });
+        backups
+    }
+
+    /// Asks every live node for its backups.
+    pub(super) async fn survey(&self) -> Result<Survey, ApiError> {
+        let cluster = self.cluster()?;
+        let nodes: Vec<NodeId> = [cluster.node()].into_iter().chain(cluster.peers()).collect();
+        let listings = join_all(nodes.iter().map(|node| self.call(*node, &Request::List, LIST_TIMEOUT))).await;
+        let mut survey = Survey::default();
+        for (node, listing) in nodes.into_iter().zip(listings) {
+            let Some(listing) = listing.as_ref().ok().and_then(|body| serde_json::from_slice::<Listing>(body).ok()) else {
+                survey.is_incomplete |= listing != Err(CallError::OldRelease);
+                continue;
+            };
+            survey.is_peer_busy |= listing.is_busy && node != cluster.node();
+            for backup in listing.backups {
+                // If several nodes have the file, the one with a job knows most.
+                let rank = |backup: &Backup| (backup.state.is_running(), backup.state != BackupState::Completed);
+                if survey.backups.get(&backup.id).is_none_or(|(_, known)| rank(known) < rank(&backup)) {
+                    survey.backups.insert(backup.id.clone(), (node, backup));
+                }
+            }
+        }
+        Ok(survey)
+    }
+
+    pub(super) async fn find(&self, id: &str) -> Result<(NodeId, Backup), ApiError> {
+        let mut survey = self.survey().await?;
+        match survey.backups.remove(id) {
+            Some(found) => Ok(found),
+            None if survey.is_incomplete => Err(ApiError::unavailable("A node that may have the backup does not answer")),
+            None => Err(ApiError::not_found(id)),
+        }
+    }
+
+    /// Starts a backup on this node.
+    pub(super) async fn create(self: &Arc<Self>) -> Result<Backup, ApiError> {
+        let _naming = self.naming.lock().await;
+        let (claim, survey) = self.claim().await?;
+        let created_at_ms = wall_ms();
+        let id = survey.free_id(created_at_ms);
+        let name = id.clone();
+        self.run(claim, id, BackupState::InProgress, move |backups, job| {
+            let (file, partial) = backups.folder.create()?;
+            let is_on_data_volume = backups.folder.is_on_data_volume();
+            let summary = export::run(job, file, created_at_ms, || backups.check_space(is_on_data_volume))?;
+            backups.folder.keep(&partial, &name)?;
+            tracing::info!(id = name, bytes = summary.bytes, contents = ?summary.counts, "the backup is complete");
+            Ok(())
+        })
+        .await
+    }
+
+    pub(super) async fn restore(&self, id: &str) -> Result<Backup, ApiError> {
+        self.ask(self.find(id).await?.0, &Request::Restore { id: id.to_owned() }).await
+    }
+
+    pub(super) async fn delete(&self, id: &str) -> Result<(), ApiError> {
+        self.ask(self.find(id).await?.0, &Request::Delete { id: id.to_owned() }).await
+    }
+
+    pub(super) async fn read(&self, node: NodeId, id: &str, offset: u64) -> Result<Bytes, CallError> {
+        self.call(node, &Request::Read { id: id.to_owned(), offset }, CALL_TIMEOUT).await
+    }
+
+    /// Verifies an uploaded file, and lists it.
+    pub(super) async fn adopt(self: &Arc<Self>, file: std::fs::File, partial: Partial) -> Result<Backup, ApiError> {
+        let verified = self.blocking(move |_| {
+            file.sync_all()?;
+            let archive = Archive::open(file)?;
+            archive.verify(|_| Ok(())).map(|_| archive.summary)
+        });
+        let summary = verified.await?;
+        let _naming = self.naming.lock().await;
+        let id = self.survey().await?.free_id(summary.created_at_ms);
+        let keep = move |backups: &Self| {
+            backups.folder.keep(&partial, &id)?;
+            backups.describe(&id).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound).into())
+        };
+        Ok(self.blocking(keep).await?)
+    }
+
+    /// A backup file must not use up the space that queued messages need.
+    pub(super) fn check_space(&self, is_on_data_volume: bool) -> Result<(), BackupError> {
+        let node = self.context.node();
+        let is_full = is_on_data_volume && node.disk.full_nodes().contains(&node.id());
+        if is_full { Err(BackupError::DiskFull("the volume of the backup folder")) } else { Ok(()) }
+    }
+
+    pub(super) async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T, BackupError> + Send + 'static,
+    ) -> Result<T, BackupError> {
+        let backups = Arc::clone(self);
+        self.context.runtime().spawn_blocking(move || work(&backups)).await.map_err(io::Error::other)?
+    }
+
+    async fn serve(self: Arc<Self>, body: Bytes) -> Result<Bytes, BackupError> {
+        let json = match serde_json::from_slice(&body).map_err(io::Error::other)? {
+            Request::List => serde_json::to_vec(&self.blocking(|backups| Ok(backups.list())).await?),
+            Request::Restore { id } => serde_json::to_vec(&self.restore_here(id).await),
+            Request::Delete { id } => serde_json::to_vec(&self.blocking(move |backups| Ok(backups.delete_here(&id))).await?),
+            Request::Read { id, offset } => {
+                let read = move |backups: &Self| {
+                    let mut chunk = vec![0; CHUNK_BYTES];
+                    let length = backups.folder.file(&id)?.read_at(&mut chunk, offset)?;
+                    chunk.truncate(length);
+                    Ok(chunk)
+                };
+                Ok(self.blocking(read).await?)
+            }
+        };
+        Ok(json.map_err(io::Error::other)?.into())
+    }
+
+    async fn restore_here(self: &Arc<Self>, id: String) -> Result<Backup, ApiError> {
+        if self.cluster()?.cluster_version() < Restore::SINCE {
+            return Err(ApiError::not_active());
+        }
+        let (claim, _) = self.claim().await?;
+        let name = id.clone();
+        let archive = match self.blocking(move |backups| backups.folder.open(&name)).await {
+            Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(ApiError::invalid("The backup has failed, so there is no file to restore"));
+            }
+            opened => opened?,
+        };
+        let name = id.clone();
+        self.run(claim, id, BackupState::RestoreInProgress, move |_, job| {
+            restore::run(job, &archive)?;
+            let Status { restored, skipped, .. } = *job.status.lock();
+            tracing::info!(id = name, ?restored, ?skipped, "the backup is restored");
+            Ok(())
+        })
+        .await
+    }
+
+    fn delete_here(&self, id: &str) -> Result<(), ApiError> {
+        let mut activities = self.activities.lock();
+        if activities.get(id).is_some_and(|activity| activity.state.is_running()) {
+            return Err(ApiError::conflict("The backup is being made or restored"));
+        }
+        activities.remove(id);
+        drop(activities);
+        match self.folder.delete(id) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ApiError::internal(error)),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// One job runs in the cluster at a time. The claim precedes the survey, so of two nodes that
+    /// start at once, at least one sees the other.
+    async fn claim(self: &Arc<Self>) -> Result<(Claim, Survey), ApiError> {
+        let busy = || {
+            let title = "The endpoint is temporarily not available";
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, title, "Another backup is already in progress.")
+        };
+        if !self.cluster()?.is_ready() {
+            return Err(ApiError::unavailable("The node is not ready"));
+        }
+        if self.is_busy.swap(true, Ordering::AcqRel) {
+            return Err(busy());
+        }
+        let claim = Claim(Arc::clone(self));
+        let survey = self.survey().await?;
+        if survey.is_peer_busy { Err(busy()) } else { Ok((claim, survey)) }
+    }
+
+    /// Starts a job in the background, and returns the backup as it was at the start.
+    async fn run(
+        self: &Arc<Self>,
+        claim: Claim,
+        id: String,
+        state: BackupState,
+        work: impl FnOnce(&Self, &Job) -> Result<(), BackupError> + Send + 'static,
+    ) -> Result<Backup, ApiError> {
+        let is_restore = state == BackupState::RestoreInProgress;
+        let job = Job {
+            node: Arc::clone(self.context.node()),
+            cluster: self.cluster()?.clone(),
+            runtime: self.context.runtime(),
+            stop: self.context.stopping(),
+            status: Status::start(if is_restore { BackupPhase::Verifying } else { BackupPhase::Exporting }),
+        };
+        let activity = Activity { state, started_ms: wall_ms(), status: Arc::clone(&job.status), fail_reason: None };
+        self.activities.lock().insert(id.clone(), activity);
+        let (backups, (started, at_start)) = (Arc::clone(self), tokio::sync::oneshot::channel());
+        self.context.spawn(async move {
+            let (name, status) = (id.clone(), Arc::clone(&job.status));
+            let result = backups.blocking(move |backups| {
+                // The job goes on if the caller has left.
+                let _ = started.send(backups.describe(&name));
+                work(backups, &job)
+            });
+            let fail_reason = result.await.err().map(|error| match status.lock().phase {
+                BackupPhase::Exporting => error.to_string(),
+                BackupPhase::Verifying => format!("{error}; nothing was changed"),
+                BackupPhase::Restoring => format!("{error}; a part was restored, and restoring again adds the rest"),
+            });
+            backups.finish(claim, &id, is_restore, fail_reason);
+        });
+        at_start.await.ok().flatten().ok_or_else(|| ApiError::unavailable("The node is stopping"))
+    }
+
+    fn finish(&self, claim: Claim, id: &str, is_restore: bool, fail_reason: Option<String>) {
+        if let Some(error) = &fail_reason {
+            tracing::error!(id, error, "the {} failed", if is_restore { "restore" } else { "backup" });
+        }
+        let mut activities = self.activities.lock();
+        // Under the lock, so that a caller who sees the end can start the next job.
+        drop(claim);
+        let Some(activity) = activities.get_mut(id) else { return };
+        activity.state = match (is_restore, fail_reason.is_some()) {
+            (false, false) => BackupState::Completed,
+            (false, true) => BackupState::Failed,
+            (true, false) => BackupState::RestoreCompleted,
+            (true, true) => BackupState::RestoreFailed,
+        };
+        activity.fail_reason = fail_reason;
+    }
+
+    fn list(&self) -> Listing {
+        let now_ms = wall_ms();
+        let mut activities = self.activities.lock();
+        activities.retain(|_, activity| activity.state != BackupState::Failed || now_ms < activity.started_ms + FAILED_LISTED_MS);
+        let mut ids: Vec<String> = activities.keys().cloned().collect();
+        drop(activities);
+        ids.extend(self.folder.ids());
+        ids.sort_unstable();
+        ids.dedup();
+        Listing {
+            backups: ids.iter().filter_map(|id| self.describe(id)).collect(),
+            is_busy: self.is_busy.load(Ordering::Acquire),
+        }
+    }
+
+    /// `None` if there is neither a file nor a job that makes one. Blocks on the disk.
+    fn describe(&self, id: &str) -> Option<Backup> {
+        let mut backup = Backup {
+            id: id.to_owned(),
+            created_at: Timestamp(0),
+            bytes: None,
+            state: BackupState::Completed,
+            fail_reason: None,
+            node: self.node_name(),
+            progress: None,
+            contents: None,
+            restored: None,
+            skipped: None,
+        };
+        if let Some(activity) = self.activities.lock().get(id) {
+            let status = *activity.status.lock();
+            (backup.created_at, backup.state) = (Timestamp(activity.started_ms), activity.state);
+            backup.fail_reason.clone_from(&activity.fail_reason);
+            backup.progress =
+                activity.state.is_running().then_some(BackupProgress { phase: status.phase, percent: status.percent() });
+            if status.phase == BackupPhase::Restoring {
+                (backup.restored, backup.skipped) = (Some(status.restored.into()), Some(status.skipped.into()));
+            }
+        }
+        if matches!(backup.state, BackupState::InProgress | BackupState::Failed) {
+            return Some(backup);
+        }
+        let file = self.folder.file(id);
+        let modified =
+            file.as_ref().ok().and_then(|file| file.metadata().ok()?.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok());
+        match file.map_err(BackupError::from).and_then(Archive::open).map(|archive| archive.summary) {
+            Ok(summary) => {
+                (backup.created_at, backup.bytes) = (Timestamp(summary.created_at_ms), Some(summary.bytes));
+                backup.contents = Some(summary.counts.into());
+            }
+            Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+                return backup.state.is_running().then_some(backup);
+            }
+            Err(error) => {
+                backup.created_at = Timestamp(modified.map_or(0, |since| since.as_secs().saturating_mul(1000)));
+                (backup.state, backup.fail_reason) = (BackupState::Failed, Some(error.to_string()));
+            }
+        }
+        Some(backup)
+    }
+
+    fn node_name(&self) -> String {
+        let own = |cluster: &Cluster| cluster.members().into_iter().find(|member| member.id == cluster.node());
+        self.context.node().cluster().and_then(own).map(|member| member.name).unwrap_or_default()
+    }
+
+    fn cluster(&self) -> Result<&Cluster, ApiError> {
+        self.context.node().cluster().ok_or_else(|| ApiError::unavailable("The node is starting"))
+    }
+
+    async fn call(&self, node: NodeId, request: &Request, timeout: Duration) -> Result<Bytes, CallError> {
+        let body = serde_json::to_vec(request).map_err(|error| CallError::Failed(error.to_string()))?;
+        self.context.node().call(node, SERVICE, body.into(), timeout).await
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, node: NodeId, request: &Request) -> Result<T, ApiError> {
+        let unavailable = |error| ApiError::unavailable(format_args!("The request to the node with the backup failed: {error}"));
+        let body = self.call(node, request, CALL_TIMEOUT).await.map_err(unavailable)?;
+        serde_json::from_slice::<Result<T, ApiError>>(&body).map_err(ApiError::internal)?
+    }
+}
+
+impl From<BackupError> for ApiError {
+    fn from(error: BackupError) -> Self {
+        match error {
+            error if error.is_bad_file() => Self::invalid(error),
+            BackupError::DiskFull(_) => Self::too_large(error),
+            error => Self::internal(error),
+        }
+    }
+}
