@@ -42,7 +42,8 @@ pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Opt
     let access = Access::new(Arc::clone(&admin), api.access);
     reload::start(context, Arc::clone(&access));
     let console = crate::edge::console::start(context, !listeners.is_empty());
-    let modules = vec![rest::channel_routes(Arc::new(channels::KubeMq::new(context))), console];
+    let modules =
+        vec![crate::edge::backup::start(context), rest::channel_routes(Arc::new(channels::KubeMq::new(context))), console];
     if listeners.is_empty() {
         return Ok(None);
     }
