@@ -1,1 +1,11 @@
-//! Tests of rest.
+//! Tests of the REST API, its access control, and SIGHUP.
+
+mod access;
+pub mod api;
+mod clients;
+mod management;
+mod messages;
+mod openapi;
+mod reload;
+mod slow;
+mod traces;
