@@ -76,6 +76,13 @@ fn tls_that_would_have_no_effect_is_an_error() {
         site.configure(&listeners, more);
         assert_says(&site.check(), 2, &["conf/config.xml:", "has no effect in this place", advice]);
     }
+    for more in [
+        "<security><authentication><ldap/></authentication></security>",
+        "<mosquitto-access><policy><acl_file/></policy></mosquitto-access>",
+    ] {
+        site.configure(&listener("tcp-listener", 1883, ""), more);
+        assert_says(&site.check(), 2, &["conf/config.xml:5:", "any protection that it asks for would be missing"]);
+    }
     site.configure(&listener("tcp-listener", 1883, "<tls><enabled>false</enabled></tls>"), "");
     assert_says(&site.check(), 0, &["unknown element"]);
 }

@@ -163,7 +163,7 @@ fn debians_file_alone_gives_an_open_broker_on_loopback() {
         checked.stdout.contains("MQTT over TCP on 127.0.0.1:1883") && !checked.stdout.contains("0.0.0.0:1883"),
         "{checked:?}"
     );
-    assert!(site.read(IMPORTED).contains("<mode>file</mode>") && !site.read(IMPORTED).contains("<policy>"));
+    assert!(site.read(IMPORTED).contains("<mode>file</mode>") && !site.read(IMPORTED).contains("<mosquitto-access>"));
     assert_says(&site.try_shell("troupemq config import mosquitto.conf"), 2, &["exists", "--force"]);
 }
 
@@ -271,6 +271,7 @@ fn mistakes_name_their_line_and_never_a_password() {
         ("password_file /nowhere/passwd", 2, "mosquitto.conf:1: password_file: /nowhere/passwd does not exist"),
         ("remote_password hunter2", 2, "put it after a `connection` line"),
         ("acl_file /mosquitto/config/acl", 2, "acl:2: found \"allow\""),
+        ("remote_password hunter2\u{fffd}", 2, "mosquitto.conf:1: remote_password: the value is not UTF-8"),
         ("<hivemq/>", 2, "is not a mosquitto.conf"),
         ("remote-password=hunter2", 0, "mosquitto.conf:1: remote-password: not carried over"),
     ] {

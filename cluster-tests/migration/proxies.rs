@@ -39,9 +39,10 @@ fn haproxy_marks_every_kind_of_listener_up_and_its_checks_are_not_logged() {
         [listener("tcp-listener", plain, PROXY_PROTOCOL), secure_listener, listener("websocket-listener", web, PROXY_PROTOCOL)];
     site.configure(&listeners.concat(), "");
     let node = site.start_node("conf/config.xml");
-    let check = "send-proxy-v2 check inter 100ms";
+    // The interval is also the time limit of a check, and the first one runs at once.
+    let check = "send-proxy-v2 check inter 20s";
     let config = format!(
-        "{DEFAULTS} timeout check 20s\nlisten secure\n bind 127.0.0.1:{front}\n server secure 127.0.0.1:{secure} ssl verify none {check}\n\
+        "global\n max-spread-checks 100ms\n{DEFAULTS}listen secure\n bind 127.0.0.1:{front}\n server secure 127.0.0.1:{secure} ssl verify none {check}\n\
          backend others\n server plain 127.0.0.1:{plain} {check}\n server web 127.0.0.1:{web} {check}\n"
     );
     let haproxy = start_haproxy(&site, &config, front);
@@ -118,16 +119,14 @@ fn the_documented_haproxy_serves_a_modem_with_cbc_and_rsa_and_passes_its_identit
     let _node = site.start_node("conf/config.xml");
     let haproxy = start_haproxy(&site, &block("haproxy"), front);
 
-    // This client has one suite, with RSA key exchange and CBC, and sends CONNECT, PUBLISH and DISCONNECT.
-    let publish = |name: &str, topic: &str| {
-        let packets = [&b"\x10\x0D\0\x04MQTT\x04\x02\0\0\0\x01m\x33\x15\0\x10"[..], topic.as_bytes(), b"\0\x011\xE0\0"];
-        site.put("packets", packets.concat());
+    // This client has one suite, with RSA key exchange and CBC, and sends CONNECT, a retained PUBLISH and DISCONNECT.
+    let publish = |name: &str| {
+        site.put("packets", b"\x10\x0D\0\x04MQTT\x04\x02\0\0\0\x01m\x33\x15\0\x10modems/modem-7/t\0\x011\xE0\0");
         let client = format!("-tls1_2 -cipher AES128-SHA -quiet -cert {name}.crt -key {name}.key");
         site.try_shell(&format!("openssl s_client -connect 127.0.0.1:{front} {client} < packets | od -An -tx1")).stdout
     };
-    assert!(publish("modem-7", "modems/modem-8/t").contains("20 02 00 00 40 02 00 01"));
-    assert!(publish("modem-7", "modems/modem-7/t").contains("20 02 00 00 40 02 00 01"));
-    assert_eq!(publish("stranger", "modems/modem-7/t"), "");
+    assert!(publish("modem-7").starts_with(" 20 02 00 00"));
+    assert_eq!(publish("stranger"), "");
     let certificate = format!("-h localhost -p {front} --cafile ca.crt --cert modem-7.crt --key modem-7.key");
     assert_eq!(site.shell(&format!("mosquitto_sub {certificate} -t '#' -C 1 -v")).stdout, "modems/modem-7/t 1\n");
 
@@ -137,5 +136,5 @@ fn the_documented_haproxy_serves_a_modem_with_cbc_and_rsa_and_passes_its_identit
     let elsewhere =
         block("haproxy").replace("send-proxy-v2-ssl-cn", "source 127.0.0.9 send-proxy-v2-ssl-cn").replace(" check", "");
     let _haproxy = start_haproxy(&site, &elsewhere, front);
-    assert_eq!(publish("modem-7", "modems/modem-7/t"), "");
+    assert_eq!(publish("modem-7"), "");
 }

@@ -179,6 +179,9 @@ impl Source {
     }
 
     fn add(&mut self, line: Line, output: &mut Output) {
+        if line.value.contains(char::REPLACEMENT_CHARACTER) {
+            output.error(&line, "the value is not UTF-8 text; save the file as UTF-8");
+        }
         let name = line.name.as_str();
         let of_listener = LISTENER_OPTIONS.contains(&name) || (self.per_listener_settings && SECURITY_OPTIONS.contains(&name));
         let of_bridge =

@@ -20,7 +20,6 @@ const PROTECTIVE: &[&str] = &[
     "cipher-suites",
     "cipher-suite",
     "protocols",
-    "crl",
     "hostname-verification",
     "authentication",
 ];
@@ -95,6 +94,12 @@ fn unknown(element: &Element, parent: &str, parent_enabled: bool, schema: &Schem
 /// Returns the error for an unknown element that configures TLS or authentication, also if it is
 /// misspelled or wraps such an element.
 fn lost_protection(element: &Element, parent: &str, schema: &Schema) -> Option<String> {
+    if (parent == "security/authentication" || parent.starts_with("mosquitto-access")) && !is_disabled(element) {
+        let allowed = allowed_children(schema, parent);
+        return Some(format!(
+            "unknown element, so any protection that it asks for would be missing; allowed: {allowed}; remove it or check its name"
+        ));
+    }
     let name = protective(element)?;
     // Nothing is served or sent in a part of the file that has no effect.
     let ignored = |rule: &Rule| rule.notice.is_some_and(|notice| notice.level == Level::Info);
@@ -121,9 +126,11 @@ fn protective(element: &Element) -> Option<&'static str> {
     }
     let letters = |name: &str| name.chars().filter(char::is_ascii_alphabetic).collect::<String>().to_ascii_lowercase();
     let own = letters(&element.name);
-    let misspelled_mode = own.starts_with("clientauth").then_some("client-authentication-mode");
+    let misspelled_mode =
+        ["clientauth", "clientcert", "requirecert"].iter().any(|part| own.contains(part)).then_some("client-authentication-mode");
     let store = ["keystore", "truststore"].into_iter().find(|store| own.contains(store));
     let found = PROTECTIVE.iter().copied().find(|name| letters(name) == own).or(store).or(misspelled_mode);
+    let found = found.or(own.starts_with("crl").then_some("crl"));
     found.or_else(|| element.children.iter().find_map(protective))
 }
 
