@@ -17,7 +17,11 @@ use super::servers::Mock;
 pub const USER: &str = "bridge";
 pub const PASSWORD: &str = "open-sesame-7";
 
+/// In fetched records, the first byte of this text is replaced with one that is not UTF-8.
+pub const GARBLED: &str = "garbled-on-the-way";
+
 pub const PRODUCE: i16 = 0;
+const FETCH: i16 = 1;
 pub const METADATA: i16 = 3;
 const FIND_COORDINATOR: i16 = 10;
 const SASL_HANDSHAKE: i16 = 17;
@@ -147,6 +151,9 @@ fn rewrite(key: i16, response: &mut Vec<u8>, port: u16, advertised_port: u16) {
         let mut entries: Vec<&[u8]> = response[10..].chunks_exact(6).filter(|entry| !is_sasl(entry)).collect();
         entries.extend([&[0, SASL_HANDSHAKE as u8, 0, 0, 0, 1][..], &[0, SASL_AUTHENTICATE as u8, 0, 0, 0, 0]]);
         *response = [&response[..6], &(entries.len() as u32).to_be_bytes(), &entries.concat()].concat();
+    } else if key == FETCH {
+        let places: Vec<usize> = memchr::memmem::find_iter(response, GARBLED).collect();
+        places.into_iter().for_each(|at| response[at] = 0xff);
     } else if [METADATA, FIND_COORDINATOR].contains(&key) {
         let endpoint = [&b"127.0.0.1\0\0"[..], &port.to_be_bytes()].concat();
         if let Some(at) = memchr::memmem::find(response, &endpoint) {

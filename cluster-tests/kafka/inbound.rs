@@ -2,9 +2,10 @@
 
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 
+use super::front::{Front, GARBLED};
 use super::servers::{self, Mock, Reader, Record};
 use super::support::{connect, subscriber, wait_drained, wait_logged, wait_running};
-use super::{from_kafka, kafka_file, start, to_kafka};
+use super::{EARLIEST, from_kafka, kafka_file, start, to_kafka};
 use crate::harness::script::interop_skipped;
 
 #[tokio::test]
@@ -69,4 +70,19 @@ async fn a_record_never_returns_to_its_topic() {
     wait_drained(&node, "kafka/twin");
     receiver.nothing().await;
     assert_eq!(node.metric("kafka_extension_total_success_count"), 4.0);
+}
+
+#[tokio::test]
+async fn a_header_whose_name_is_not_utf_8_is_left_out() {
+    if interop_skipped("Kafka") {
+        return;
+    }
+    let mock = Mock::new(1, &[("in", 1)]);
+    let front = Front::new(&mock);
+    let (node, _extension) = start(&kafka_file(&front.servers, "", "", &from_kafka("in", "in", EARLIEST)));
+    let mut receiver = subscriber(node.mqtt(), "in").await;
+    let headers = [GARBLED, "valid"].map(|name| (name.to_owned(), Some(b"1".to_vec()))).into();
+    servers::write(&mock.servers, "in", &[Record { headers, ..Record::new("k", "first") }, Record::new("k", "second")]);
+    assert_eq!(receiver.message().await.properties.user_properties, [("valid".into(), "1".into())]);
+    assert_eq!(receiver.text().await, "second");
 }

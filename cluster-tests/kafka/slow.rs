@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use rdkafka::types::RDKafkaRespErr::{RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE, RD_KAFKA_RESP_ERR_NO_ERROR};
 use troupemq_mqtt::QoS::AtLeastOnce;
 
 use super::front::{self, Front};
@@ -150,7 +151,7 @@ fn a_slow_kafka_gets_no_duplicates_and_no_storm_of_requests() {
 }
 
 #[tokio::test]
-async fn delivery_continues_when_partitions_lose_their_leader_or_the_topic_shrinks() {
+async fn delivery_continues_when_partitions_are_missing_for_a_moment_or_the_topic_shrinks() {
     let (wide, narrow) = (Mock::new(1, &[("out", 8)]), Mock::new(1, &[("out", 2)]));
     let front = Front::new(&wide);
     let (node, _extension) = start(&kafka_file(&front.servers, "", &to_kafka("out", &["#"], "out", ""), ""));
@@ -160,13 +161,13 @@ async fn delivery_continues_when_partitions_lose_their_leader_or_the_topic_shrin
             client.publish(&format!("t/{key}"), b"x", AtLeastOnce).await;
         }
     };
-    let lead = |leader| {
-        wide.with(move |cluster| (0..8).for_each(|partition| cluster.partition_leader("out", partition, leader).unwrap()))
-    };
     wait_running(&node, "kafka/out");
-    lead(None);
+    // With this error, the metadata lists no partitions.
+    wide.with(|cluster| cluster.topic_error("out", RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE).unwrap());
+    let requests = front.count(front::METADATA);
+    wait::until("the bridge has seen the error", SOON, || (front.count(front::METADATA) > requests + 1).then_some(()));
     publish_all().await;
-    lead(Some(1));
+    wide.with(|cluster| cluster.topic_error("out", RD_KAFKA_RESP_ERR_NO_ERROR).unwrap());
     wait_drained(&node, "kafka/out");
     assert_eq!(Reader::new(&wide.servers, "out").take(40).len(), 40);
 

@@ -37,6 +37,8 @@ const READ_BYTES: usize = 64 * 1024;
 const INBOX_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The ping interval if the Keep Alive is 0.
 const PING_DEFAULT: Duration = Duration::from_secs(60);
+/// A remote broker that answers pings, but no message for this long, gets a new connection.
+const PUBACK_WAIT: Duration = Duration::from_secs(60);
 /// After the broker has refused an incoming message, the link ends within this time, in order to get it again.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
 
@@ -89,6 +91,8 @@ pub(super) struct Link {
     has_suspects: bool,
     /// The batch index of each unacknowledged packet, or `None` for the notification.
     in_flight: HashMap<PacketId, Option<usize>>,
+    /// When a message was last sent or acknowledged.
+    progressed_at: Instant,
     /// QoS 0 messages of the job that may not have reached the socket.
     unflushed: Vec<usize>,
     /// The filter of each unacknowledged SUBSCRIBE.
@@ -120,6 +124,7 @@ impl Link {
             job_failure: None,
             has_suspects: false,
             in_flight: HashMap::new(),
+            progressed_at: Instant::now(),
             unflushed: Vec::new(),
             subscribing: HashMap::new(),
             inbox: Vec::new(),
@@ -177,13 +182,16 @@ impl Link {
                     if is_silent && self.inbox_bytes < INBOX_BYTES_MAX {
                         return Err(format!("no answer to a ping within {} s", period.as_secs()));
                     }
+                    if !self.in_flight.is_empty() && self.output.is_empty() && self.progressed_at.elapsed() > PUBACK_WAIT {
+                        return Err("the remote broker does not acknowledge messages; check the user's permissions".to_owned());
+                    }
                     is_silent = true;
                     self.send(&Packet::Pingreq);
                 }
                 written = write(&mut writer, &mut self.output), if must_flush => {
                     match written.map_err(|error| format!("the connection failed: {error}"))? {
                         // The ping waits behind a large message that is still moving.
-                        Written::Part if !self.output.is_empty() => is_silent = false,
+                        Written::Part if !self.output.is_empty() => (is_silent, self.progressed_at) = (false, Instant::now()),
                         Written::Part => {}
                         Written::Flushed => {
                             must_flush = false;
@@ -263,6 +271,7 @@ impl Link {
         match packet {
             Packet::Publish(publish) => self.receive(*publish),
             Packet::Puback(ack) => {
+                self.progressed_at = Instant::now();
                 if let Some(Some(index)) = self.in_flight.remove(&ack.packet_id) {
                     self.answered(index, ack.reason_code);
                 }
@@ -293,10 +302,16 @@ impl Link {
         if let Some(code) = suback.reason_codes.iter().find(|code| code.is_error()) {
             let reason =
                 format!("the remote broker refused the subscription to {filter}: {}; check the user's permissions", code.name());
-            self.state.send_replace(State::Impaired(reason));
+            self.impair(reason);
         } else if self.subscribing.is_empty() && *self.state.borrow() == State::Subscribing {
             self.state.send_replace(State::Up);
         }
+    }
+
+    /// Reports at once, because the sink is not checked while it has messages to write.
+    fn impair(&self, reason: String) {
+        self.reporter.get().into_iter().for_each(|reporter| reporter.failing(&reason));
+        self.state.send_replace(State::Impaired(reason));
     }
 
     fn send_job(&mut self) {
@@ -328,6 +343,7 @@ impl Link {
             return;
         }
         self.send(&packet);
+        self.progressed_at = Instant::now();
         match packet_id {
             Some(packet_id) => _ = self.in_flight.insert(packet_id, index),
             None => self.unflushed.extend(index),
@@ -404,7 +420,7 @@ impl Link {
                 }
                 Some((Err(error), _)) => {
                     let reason = format!("cannot store a message of the remote broker: {error}");
-                    self.state.send_replace(State::Impaired(reason.clone()));
+                    self.impair(reason.clone());
                     self.refusal = Some((reason, Instant::now() + REFUSAL_PAUSE));
                     (self.inbox, self.inbox_bytes) = (Vec::new(), 0);
                     return;

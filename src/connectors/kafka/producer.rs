@@ -94,6 +94,11 @@ impl Producer {
         }
     }
 
+    /// The number of records without a report.
+    pub fn outstanding(&self) -> usize {
+        self.native.context().round.lock().outstanding
+    }
+
     pub fn take_reports(&self) -> Vec<(usize, Report)> {
         std::mem::take(&mut self.native.context().round.lock().reports)
     }

@@ -16,14 +16,13 @@ use super::client::ROUND_BYTES_MAX;
 use super::health::{self, Health, PROBE_TIMEOUT};
 use super::mappings::Current;
 use super::metrics::Counters;
-use super::producer::{Producer, Report};
+use super::producer::Producer;
 use super::settings::{ToKafka, connector_name};
 
 const TICK: Duration = Duration::from_millis(250);
-/// A round that takes longer counts as a failure, even if the probes succeed.
-const ROUND_PATIENCE: Duration = Duration::from_secs(30);
-/// How long a stopped producer may take to report the requests that are in flight.
-const FATAL_WAIT: Duration = Duration::from_secs(10);
+/// How long Kafka may answer probes without acknowledging a record, before the producer is replaced.
+const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE_AFTER_ERROR: Duration = Duration::from_secs(12);
 /// How long rounds stay small after a refusal that no single record explains.
 const SMALL_ROUNDS_FOR: Duration = Duration::from_secs(60);
 
@@ -35,14 +34,26 @@ pub(super) struct KafkaSink {
     health: Arc<Health>,
     /// `None` at the start, and after a round with an error.
     producer: Option<Producer>,
+    /// Whether the last check failed.
+    was_down: bool,
     /// The reduced size of a round in bytes, and when it was set.
     small_rounds: Option<(usize, Instant)>,
+}
+
+/// How the wait for a round ended.
+#[derive(Clone, Copy)]
+enum Ending {
+    /// Every record has a report.
+    Reported,
+    /// The unsent records were taken back, because a message has expired.
+    Withdrawn,
+    Stalled,
 }
 
 impl KafkaSink {
     pub fn new(mapping: Arc<ToKafka>, current: Current, counters: Arc<Counters>, reporter: Arc<OnceLock<Reporter>>) -> Self {
         let health = Arc::new(Health::new(Arc::clone(&counters)));
-        Self { mapping, current, counters, reporter, health, producer: None, small_rounds: None }
+        Self { mapping, current, counters, reporter, health, producer: None, was_down: false, small_rounds: None }
     }
 
     async fn take_producer(&mut self) -> Result<Producer, Failure> {
@@ -79,15 +90,14 @@ impl KafkaSink {
         (round, bytes)
     }
 
-    /// Sends one round and records its results. `Ok(false)` means that records were taken back,
-    /// because one of them has expired.
+    /// Sends one round and records its results.
     async fn write_round(
         &mut self,
         batch: &[Item],
         round: &[usize],
         bytes: usize,
         verdicts: &mut [Verdict],
-    ) -> Result<bool, Failure> {
+    ) -> Result<(), Failure> {
         let producer = self.take_producer().await?;
         let (mut sent, mut errors) = (0, Vec::new());
         for &index in round {
@@ -107,9 +117,9 @@ impl KafkaSink {
         }
         self.counters.update(|counts| counts.taken += sent);
         let expires_ms = round.iter().filter_map(|&index| batch[index].message.expires_at_ms()).min();
-        let (reports, has_withdrawn) = self.wait(&producer, expires_ms).await;
+        let ending = self.wait(&producer, expires_ms).await;
         let mut acknowledged = 0;
-        for (index, report) in reports {
+        for (index, report) in producer.take_reports() {
             match report {
                 Ok(()) => (verdicts[index], acknowledged) = (Verdict::Done, acknowledged + 1),
                 Err(code) => errors.push((index, code)),
@@ -121,7 +131,7 @@ impl KafkaSink {
                 self.health.delivered();
             }
             self.producer = Some(producer);
-            return Ok(true);
+            return Ok(());
         }
         errors.retain(|(_, code)| !matches!(code, RDKafkaErrorCode::PurgeQueue | RDKafkaErrorCode::Fatal));
         match errors.iter().find(|(_, code)| !is_about_records(*code)).or(errors.first()) {
@@ -129,43 +139,55 @@ impl KafkaSink {
             Some(&(index, code)) if round.len() == 1 => {
                 verdicts[index] = self.reject(code, format!("Kafka refused the record: {code}"));
                 self.small_rounds = None;
-                Ok(true)
+                Ok(())
             }
             Some(_) => {
                 self.small_rounds = Some((bytes / 2, Instant::now()));
-                Ok(true)
+                Ok(())
             }
-            None if has_withdrawn => Ok(false),
-            None => Err(Failure::new(producer.fatal_error().unwrap_or_else(|| "the Kafka producer stopped".to_owned()))),
+            None => Err(Failure::new(self.explain(ending, &producer))),
         }
     }
 
     /// Waits for the reports, through an outage too: the same producer must retry, for Kafka to
-    /// recognize a record that it already has. Also returns whether records were taken back.
-    async fn wait(&self, producer: &Producer, expires_ms: Option<u64>) -> (Vec<(usize, Report)>, bool) {
-        let began = Instant::now();
-        let (mut reported, mut has_withdrawn, mut fatal_since) = (None, false, None);
+    /// recognize a record that it already has. But a server that has lost its state may refuse that
+    /// producer forever, so the wait ends if Kafka answers probes and acknowledges nothing.
+    async fn wait(&self, producer: &Producer, expires_ms: Option<u64>) -> Ending {
+        let (mut ending, mut reported, mut patience) = (Ending::Reported, None, PATIENCE);
+        let (mut outstanding, mut progressed_at) = (producer.outstanding(), Instant::now());
         while timeout(TICK, producer.finished()).await.is_err() {
-            if producer.fatal_error().is_some() && fatal_since.get_or_insert_with(Instant::now).elapsed() > FATAL_WAIT {
-                break;
+            let failure = self.health.verdict().and_then(Result::err);
+            if failure.is_some() || self.health.cause().is_some() || producer.fatal_error().is_some() {
+                patience = PATIENCE_AFTER_ERROR;
+            }
+            if std::mem::replace(&mut outstanding, producer.outstanding()) != outstanding || failure.is_some() {
+                progressed_at = Instant::now();
+            } else if progressed_at.elapsed() > patience {
+                return Ending::Stalled;
             }
             if expires_ms.is_some_and(|expires_ms| clock::wall_ms() >= expires_ms) {
                 producer.withdraw();
-                has_withdrawn = true;
+                ending = Ending::Withdrawn;
             }
-            let unacknowledged = || {
-                let hint = || "Kafka does not acknowledge records; check the topic's leaders and min.insync.replicas".to_owned();
-                (began.elapsed() > ROUND_PATIENCE).then(|| self.health.cause().unwrap_or_else(hint))
-            };
-            if let Some(reason) = self.health.verdict().and_then(Result::err).or_else(unacknowledged)
-                && reported.as_ref() != Some(&reason)
-                && let Some(reporter) = self.reporter.get()
+            if let Some((reason, reporter)) = failure.filter(|reason| reported.as_ref() != Some(reason)).zip(self.reporter.get())
             {
                 reporter.failing(&reason);
                 reported = Some(reason);
             }
         }
-        (producer.take_reports(), has_withdrawn)
+        ending
+    }
+
+    /// Why a round has unfinished records although Kafka refused none.
+    fn explain(&self, ending: Ending, producer: &Producer) -> String {
+        let known =
+            self.health.verdict().and_then(Result::err).or_else(|| self.health.cause()).or_else(|| producer.fatal_error());
+        let general = match ending {
+            Ending::Reported => "the Kafka producer stopped",
+            Ending::Withdrawn => "Kafka did not take a message before it expired",
+            Ending::Stalled => "Kafka does not acknowledge records; check the topic's leaders and min.insync.replicas",
+        };
+        known.unwrap_or_else(|| general.to_owned())
     }
 
     fn reject(&self, code: RDKafkaErrorCode, detail: String) -> Verdict {
@@ -198,19 +220,18 @@ impl Sink for KafkaSink {
             if round.is_empty() {
                 return Written { verdicts, failure: None };
             }
-            let failure = match self.write_round(batch, &round, bytes, &mut verdicts).await {
-                Ok(true) => continue,
-                Ok(false) => {
-                    let reason = self.health.verdict().and_then(Result::err).or_else(|| self.health.cause());
-                    Failure::new(reason.unwrap_or_else(|| "Kafka did not take a message before it expired".to_owned()))
-                }
-                Err(failure) => failure,
-            };
-            return Written { verdicts, failure: Some(failure) };
+            if let Err(failure) = self.write_round(batch, &round, bytes, &mut verdicts).await {
+                return Written { verdicts, failure: Some(failure) };
+            }
         }
     }
 
     async fn check(&mut self) -> Option<Result<(), Failure>> {
+        // Kafka may have lost its state during an outage. With nothing in flight, a new producer costs no duplicate.
+        let is_down = matches!(self.health.verdict(), Some(Err(_)));
+        if std::mem::replace(&mut self.was_down, is_down) && !is_down {
+            self.producer = None;
+        }
         match self.take_producer().await {
             Ok(producer) => self.producer = Some(producer),
             Err(failure) => return Some(Err(failure)),
