@@ -81,21 +81,16 @@ async fn a_takeover_or_a_failed_write_loses_no_waiting_message() {
     let _new = Client::connect(node.mqtt(), &Options::v5("device")).await;
     expect(&mut subscriber, 40).await;
 
-    let mut pinging = Client::connect(node.mqtt(), &Options::v3("pinging")).await;
-    let mut bytes = Vec::new();
-    for number in 0..2000 {
-        // A QoS 0 PUBLISH on `t`, and a PINGREQ.
-        bytes.extend([b"\x30\x07\x00\x01t", format!("{number:4}").as_bytes(), b"\xc0\x00"].concat());
+    // The broker's first answer after the close gets a reset. The client writes once, because its
+    // own kernel discards unsent bytes at that point.
+    let with_ping = |number: u16| [b"\x30\x07\x00\x01t", format!("{number:4}").as_bytes(), b"\xc0\x00"].concat();
+    let qos_1 = |number: u16| [b"\x32\x09\x00\x01t", &(number + 1).to_be_bytes()[..], format!("{number:4}").as_bytes()].concat();
+    for bytes in [(0..900).flat_map(with_ping).collect::<Vec<u8>>(), (0..900).flat_map(qos_1).collect()] {
+        let mut closing = Client::connect(node.mqtt(), &Options::v3("closing")).await;
+        closing.send_bytes(&bytes).await.unwrap();
+        drop(closing);
+        expect(&mut subscriber, 900).await;
     }
-    pinging.send_bytes(&bytes).await.unwrap();
-    drop(pinging);
-    expect(&mut subscriber, 2000).await;
-
-    // The first PUBACK after the close is answered with a reset.
-    let mut closing = Client::connect(node.mqtt(), &Options::v3("closing")).await;
-    flood(&mut closing, 40, AtLeastOnce).await;
-    drop(closing);
-    expect(&mut subscriber, 40).await;
 }
 
 #[tokio::test]

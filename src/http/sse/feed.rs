@@ -19,8 +19,10 @@ use super::router::Router;
 const MESSAGES_MAX: usize = 100_000;
 /// Messages passed on before the streams get a turn.
 const BATCH: usize = 64;
-/// Subscriptions that wait for the cluster at once.
-const PENDING_MAX: usize = 1024;
+/// Filters that are added or removed in one step.
+const CHANGES_MAX: usize = 1024;
+/// How long a step waits for the commands that were submitted before it.
+const SETTLE_MAX: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(20);
 /// A cluster needs a moment to raise its version after a start. Only a longer wait is reported.
 const QUIET_ATTEMPTS: u32 = 250;
@@ -35,7 +37,7 @@ pub(super) async fn run(client: InternalClient, router: Arc<Router>, reporter: R
             Ok(subscription) => {
                 attempts = 0;
                 reporter.running();
-                let end = follow(subscription, &router).await;
+                let end = follow(&client, subscription, &router).await;
                 router.interrupt();
                 reporter.failing(&format!("all streams were closed: {end}"));
             }
@@ -51,9 +53,10 @@ pub(super) async fn run(client: InternalClient, router: Arc<Router>, reporter: R
     }
 }
 
-async fn follow(mut subscription: LiveSubscription, router: &Router) -> LiveEnd {
-    // Each resolves to its filter if the cluster did not confirm it.
-    let mut pending: FuturesUnordered<BoxFuture<'static, Option<ByteString>>> = FuturesUnordered::new();
+async fn follow(client: &InternalClient, mut subscription: LiveSubscription, router: &Router) -> LiveEnd {
+    // The change of filters in progress. One at a time, so that a filter that is removed and added
+    // again delivers nothing before its gap.
+    let mut changing: FuturesUnordered<BoxFuture<'_, Vec<ByteString>>> = FuturesUnordered::new();
     loop {
         tokio::select! {
             first = subscription.recv() => {
@@ -67,33 +70,52 @@ async fn follow(mut subscription: LiveSubscription, router: &Router) -> LiveEnd 
                     return end;
                 }
             }
-            () = router.filters_changed.notified(), if pending.len() < PENDING_MAX => {
-                let mut unused = Vec::new();
-                for (filter, is_subscribed) in router.take_changes(PENDING_MAX) {
-                    let Some(is_subscribed) = is_subscribed else {
-                        unused.push(filter);
-                        continue;
-                    };
-                    let added = subscription.add_filter(&filter).ok();
-                    pending.push(Box::pin(async move {
-                        if let Some(added) = added && added.await {
-                            is_subscribed.send_replace(true);
-                            return None;
-                        }
-                        tokio::time::sleep(RETRY).await;
-                        Some(filter)
-                    }));
-                }
-                subscription.remove_filters(&unused);
+            () = router.filters_changed.notified(), if changing.is_empty() => {
+                changing.push(change_filters(client, &mut subscription, router));
             }
-            Some(failed) = pending.next() => {
-                if let Some(filter) = failed {
-                    subscription.remove_filters(&[&filter]);
-                    router.retry(filter);
-                }
+            Some(failed) = changing.next() => {
+                subscription.remove_filters(&failed);
+                failed.into_iter().for_each(|filter| router.retry(filter));
             }
         }
     }
+}
+
+/// Submits the changes, and lets the new streams start once they apply. The future returns the
+/// filters that the cluster did not confirm.
+fn change_filters<'a>(
+    client: &'a InternalClient,
+    subscription: &mut LiveSubscription,
+    router: &Router,
+) -> BoxFuture<'a, Vec<ByteString>> {
+    let (mut added, mut unused) = (Vec::new(), Vec::new());
+    for (filter, is_subscribed) in router.take_changes(CHANGES_MAX) {
+        match is_subscribed {
+            Some(is_subscribed) => added.push((subscription.add_filter(&filter).ok(), filter, is_subscribed)),
+            None => unused.push(filter),
+        }
+    }
+    subscription.remove_filters(&unused);
+    Box::pin(async move {
+        let (mut confirmed, mut failed) = (Vec::new(), Vec::new());
+        for (in_effect, filter, is_subscribed) in added {
+            if let Some(in_effect) = in_effect
+                && in_effect.await
+            {
+                confirmed.push(is_subscribed);
+            } else {
+                failed.push(filter);
+            }
+        }
+        // A retained message that was routed just before the subscription may not be stored yet,
+        // and the new stream would get it neither live nor from the store.
+        _ = tokio::time::timeout(SETTLE_MAX, client.wait_for_earlier_commands()).await;
+        confirmed.into_iter().for_each(|is_subscribed| _ = is_subscribed.send_replace(true));
+        if !failed.is_empty() {
+            tokio::time::sleep(RETRY).await;
+        }
+        failed
+    })
 }
 
 /// Passes on `first` and up to `more` waiting messages.
