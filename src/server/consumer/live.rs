@@ -100,7 +100,7 @@ impl InternalClient {
         let mut filters = filters.iter().map(|filter| parse(filter.as_ref())).collect::<Result<Vec<_>, _>>()?;
         filters.sort_unstable();
         filters.dedup();
-        let cluster = self.node().cluster().filter(|cluster| cluster.is_ready()).ok_or(SubscribeError::Unavailable)?;
+        let cluster = self.node().cluster().filter(|cluster| cluster.accepts_clients()).ok_or(SubscribeError::Unavailable)?;
         if cluster.cluster_version() < ConsumerCommand::SINCE {
             cluster.raise_version_early();
             return Err(SubscribeError::OldRelease);
