@@ -234,6 +234,9 @@ async fn all_groups_share_one_pool_and_unacknowledged_messages_go_to_another_con
     silent.nothing().await;
     worker.nothing().await;
     assert_eq!(operations(&node, "deliver_queues", "success"), 4.0);
+    let consumers = |group: &str| node.metrics().get(&format!("troupemq_kubemq_queue_consumers{{group=\"{group}\"}}")).copied();
+    assert_eq!(["silent", "lost", "refusing", "other"].map(consumers), [Some(1.0), None, None, Some(1.0)]);
+    assert!(node.stderr().contains("channel=\"jobs.a.b\" group=\"lost\""));
 }
 
 #[tokio::test]

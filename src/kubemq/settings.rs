@@ -197,7 +197,7 @@ fn channel_rules(limits: &ChannelLimits) -> Vec<Rule> {
             .default(limits.queue_messages_max),
         Rule::bytes("queues/max-bytes", 0, "A queue of this size refuses more. 0 means no limit.")
             .default(limits.queue_bytes_max),
-        Rule::number("queues/max-number-of-messages", 1..=10_000, "The most messages in one response.")
+        Rule::number("queues/max-number-of-messages", 1..=4096, "The most messages in one response.")
             .default(limits.receive_messages_max),
         Rule::number("queues/max-receive-count", 1..=I32_MAX, "The highest receive limit of a message, and the default.")
             .default(limits.receive_count_max),

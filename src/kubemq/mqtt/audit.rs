@@ -14,7 +14,8 @@ const LINES_PER_SECOND: u32 = 100;
 /// Longer values are cut.
 const VALUE_BYTES_MAX: usize = 256;
 
-const NAMES: [&str; 5] = ["auth.success", "auth.failure", "publish.error", "subscription.error", "rpc.timeout"];
+const NAMES: [&str; 6] =
+    ["auth.success", "auth.failure", "publish.error", "subscription.error", "rpc.timeout", "queue.subscribe"];
 
 /// In the order of `NAMES`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub(super) enum AuditEvent {
     PublishError,
     SubscriptionError,
     RpcTimeout,
+    /// Not in KubeMQ. It records the share group.
+    QueueSubscribe,
 }
 
 #[derive(Debug, Default)]

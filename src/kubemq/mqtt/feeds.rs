@@ -20,7 +20,7 @@ use troupemq_session::kubemq::{Pattern, Subscribed};
 use super::audit::AuditEvent;
 use super::connection::{Session, code_of};
 use super::message_of;
-use super::metrics::{Operation, Status};
+use super::metrics::{MqttMetrics, Operation, Status};
 use crate::patterns::channels::{self, ChannelError, Content};
 use crate::patterns::queue::{Receive, Settlement, Transaction};
 use crate::patterns::store::Start;
@@ -54,6 +54,15 @@ struct Lease {
     transaction: Rc<Transaction>,
     sequence: u64,
     deadline: Instant,
+}
+
+/// Counts a queue subscription under its group until it is dropped.
+struct Counted<'a>(&'a MqttMetrics, String);
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.consumer_left(&self.1);
+    }
 }
 
 pub(super) struct Feeds {
@@ -216,6 +225,9 @@ impl Feeds {
         if self.answer(&window, started, created).is_none() {
             return;
         }
+        let (metrics, group) = (&self.session.front.metrics, window.subscribed.canonical.share.as_deref().unwrap_or_default());
+        let _counted = Counted(metrics, metrics.consumer_joined(group));
+        self.session.audit(AuditEvent::QueueSubscribe, &[("channel", &name), ("group", group)]);
         loop {
             tokio::select! {
                 biased;

@@ -1,6 +1,9 @@
 //! The metrics of KubeMQ's MQTT connector, under KubeMQ's names.
 
-use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts};
+use std::collections::HashMap;
+
+use parking_lot::Mutex;
+use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
 use troupemq_session::kubemq::Pattern;
 use troupemq_telemetry::Metrics;
 
@@ -52,7 +55,16 @@ pub(super) enum Status {
     Dropped,
 }
 
+/// Clients choose the names of share groups, so further groups and longer names share one label.
+const GROUPS_MAX: usize = 256;
+const GROUP_BYTES_MAX: usize = 128;
+/// No share name has a `+`.
+const OTHER_GROUPS: &str = "+other";
+
 pub(super) struct MqttMetrics {
+    consumers: IntGaugeVec,
+    /// The gauges of the groups that have consumers.
+    groups: Mutex<HashMap<String, IntGauge>>,
     pub(super) connections: IntGauge,
     operations: [[IntCounter; STATUSES.len()]; OPERATIONS.len()],
     command_seconds: Histogram,
@@ -68,10 +80,15 @@ impl MqttMetrics {
         let options =
             HistogramOpts::new("kubemq_mqtt_operation_duration_seconds", "The time from a request to its response or timeout.");
         let durations = HistogramVec::new(options.buckets(BUCKETS_S.to_vec()), &["operation"]).map_err(text)?;
+        let options = Opts::new("troupemq_kubemq_queue_consumers", "Queue subscriptions of those connections, by share group.");
+        let consumers = IntGaugeVec::new(options, &["group"]).map_err(text)?;
+        metrics.register(Box::new(consumers.clone())).map_err(|error| error.to_string())?;
         metrics.register(Box::new(connections.clone())).map_err(|error| error.to_string())?;
         metrics.register(Box::new(operations.clone())).map_err(|error| error.to_string())?;
         metrics.register(Box::new(durations.clone())).map_err(|error| error.to_string())?;
         Ok(Self {
+            consumers,
+            groups: Mutex::default(),
             connections,
             operations: OPERATIONS.map(|operation| STATUSES.map(|status| operations.with_label_values(&[operation, status]))),
             command_seconds: durations.with_label_values(&["rpc_command"]),
@@ -88,6 +105,25 @@ impl MqttMetrics {
             if count > 0 {
                 self.operations[operation as usize][Status::Success as usize].inc_by(count);
             }
+        }
+    }
+
+    /// Counts a queue subscription, and returns the label to pass to `consumer_left`.
+    pub(super) fn consumer_joined(&self, group: &str) -> String {
+        let mut groups = self.groups.lock();
+        let has_label = groups.contains_key(group) || (groups.len() < GROUPS_MAX && group.len() <= GROUP_BYTES_MAX);
+        let label = if has_label { group } else { OTHER_GROUPS };
+        groups.entry(label.to_owned()).or_insert_with(|| self.consumers.with_label_values(&[label])).inc();
+        label.to_owned()
+    }
+
+    pub(super) fn consumer_left(&self, label: &str) {
+        let mut groups = self.groups.lock();
+        let Some(gauge) = groups.get(label) else { return };
+        gauge.dec();
+        if gauge.get() == 0 {
+            groups.remove(label);
+            _ = self.consumers.remove_label_values(&[label]);
         }
     }
 
