@@ -115,7 +115,7 @@ fn the_kubemq_scenes_are_part_of_bench_and_check_their_options() {
         (&["queue", "--qos", "0"], "--qos 1"),
         (&["queue", "--queues", "11"], "between 1 and 10"),
         (&["rpc", "--mqtt", "3.1.1"], "MQTT 5"),
-        (&["store", "--pairs", "0"], "publishers"),
+        (&["store", "--payload", "8"], "24 bytes or more"),
         (&["replay", "--events", "0"], "events"),
     ];
     for (arguments, says) in table {
