@@ -87,6 +87,7 @@ pub(crate) fn apply(root: &View<'_>, settings: &mut Settings) {
             dns::FOLDER if settings.cluster.dns.is_some() => {}
             dns::FOLDER => report(root, Level::Info, folder, "has no effect without a cluster that has <discovery><extension/>"),
             _ if is_file_rbac(folder, settings) => {}
+            rbac::FOLDER if !root.flag("security/authentication/file-rbac/enabled") => {}
             rbac::FOLDER if root.at("security/authentication/file-rbac").exists() => {
                 report(root, Level::Warning, folder, "is not read, because <file-rbac> in config.xml takes precedence");
             }

@@ -173,7 +173,9 @@ fn loading_reads_exactly_the_variables_of_the_table() {
         (name == "HIVEMQ_DNS_DISCOVERY_ADDRESS").then(|| "nodes".to_owned())
     };
     _ = from_bytes(text.as_bytes(), "c.xml", &answer);
-    let known: BTreeSet<_> = VARIABLES.iter().map(|variable| variable.name.to_owned()).collect();
+    let mut known: BTreeSet<_> = VARIABLES.iter().map(|variable| variable.name.to_owned()).collect();
+    // The backup service reads this one when it starts.
+    assert!(known.remove("HIVEMQ_BACKUP_FOLDER"));
     assert_eq!(asked.into_inner(), known);
 }
 
