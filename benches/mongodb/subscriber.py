@@ -21,7 +21,7 @@ def document(message: mqtt.MQTTMessage) -> dict[str, object]:
     return {
         "topic": message.topic,
         "payload": message.payload.decode(),
-        "receivedAt": datetime.datetime.now(datetime.timezone.utc),
+        "receivedAt": datetime.datetime.now(datetime.UTC),
         "receivedAtNanos": time.time_ns() % 1_000_000,
         "qos": message.qos,
         "retain": message.retain,

@@ -118,8 +118,9 @@ async fn a_value_that_was_retained_before_the_sink_existed_is_stored_once_with_r
 async fn the_example_stores_readings_and_connection_events() {
     let _permit = acquire(Weight::Node);
     let Some(mut mongo) = Mongo::any() else { return };
+    let uri = if mongo.uri.contains('?') { format!("{}&retryReads=true", mongo.uri) } else { mongo.uri.clone() };
     let own_database = |text: String| text.replace(">iot<", &format!(">{}<", mongo.database));
-    let node = example("mongodb.xml", own_database, &[("MONGODB_URI", &mongo.uri)]);
+    let node = example("mongodb.xml", own_database, &[("MONGODB_URI", &uri)]);
     publish_all(&node, "sensors/temperature", ["21.5"]).await;
     assert_eq!(mongo.payloads("readings", 1), ["21.5"]);
     assert!(mongo.payloads("connections", 2).iter().all(|event| event.contains("publisher")));

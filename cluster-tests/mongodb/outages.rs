@@ -66,6 +66,11 @@ async fn a_wrong_password_is_logged_once_and_never_printed() {
     mongo.eval("client.admin.command('updateUser', 'ann', pwd='hunter2')");
     mongo.use_uri(format!("mongodb://ann:hunter2@127.0.0.1:{port}"));
     assert_eq!(mongo.payloads("c", 1), ["waits"]);
+
+    mongo.eval("client.admin.command('updateUser', 'ann', roles=['readAnyDatabase'])");
+    publish_all(&node, "t", ["private"]).await;
+    wait::until("the missing privilege is shown", STORED, || connector::health(&node).contains("not authorized").then_some(()));
+    assert!(!connector::health(&node).contains("private") && !node.stderr().contains("private"));
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ from bson import json_util
 from pymongo import MongoClient
 from pymongo.command_cursor import CommandCursor
 from pymongo.cursor import Cursor
+from pymongo.errors import PyMongoError
 
 
 def typed(value):
@@ -25,7 +26,7 @@ def main():
             if isinstance(result, (Cursor, CommandCursor)):
                 result = list(result)
             answer = {"result": result}
-        except Exception as error:
+        except PyMongoError as error:
             answer = {"error": repr(error)}
         print(json_util.dumps(answer, default=repr), flush=True)
 

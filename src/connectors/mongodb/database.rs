@@ -204,7 +204,11 @@ impl From<Error> for Unavailable {
             }
             ErrorKind::Authentication { message, .. } => format!("MongoDB authentication failed: {message}"),
             ErrorKind::ServerSelection { message, .. } => format!("cannot reach a MongoDB primary: {}", servers(message)),
-            ErrorKind::Command(error) => format!("MongoDB refused the command: {} (code {})", error.message, error.code),
+            ErrorKind::Command(error) => {
+                // The server may quote the whole command, with its payloads.
+                let message = error.message.split(" {").next().unwrap_or_default();
+                format!("MongoDB refused the command: {message} (code {})", error.code)
+            }
             ErrorKind::DnsResolve { message, .. } => format!("cannot resolve the host in <uri>: {message}"),
             kind => format!("the connection to MongoDB failed: {kind}"),
         })
