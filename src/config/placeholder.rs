@@ -1,7 +1,8 @@
 //! Replaces `${NAME}` and `${ENV:NAME}` with environment variables before the XML is parsed.
 //!
 //! As in HiveMQ, values are inserted verbatim, also in comments and attributes, and are not scanned
-//! again. There is no syntax for a default value.
+//! again. There is no syntax for a default value. The exception is a whole secret with a plain `&`,
+//! which is escaped.
 
 use std::ops::Range;
 
@@ -60,7 +61,9 @@ pub(super) fn expand_except(
     while let Some((before, name, after)) = next_placeholder(rest, keep) {
         out.push_source(before);
         tail.push(before, report);
-        let value = resolve(name, out.line, tail.place(after), env, report);
+        let place = tail.place(after);
+        let value = resolve(name, out.line, place, env, report);
+        let value = if place == Place::AsSecret { value.map(escape_if_plain) } else { value };
         tail.fill();
         complete &= value.is_some();
         out.push_value(&value.unwrap_or_default());
@@ -72,6 +75,12 @@ pub(super) fn expand_except(
     }
     out.push_source(rest);
     complete.then_some(Expanded { text: out.text, source_lines: out.source_lines, substituted: out.substituted })
+}
+
+/// Escapes each `&` of a value that is not written as XML, such as a URI with several options.
+fn escape_if_plain(value: String) -> String {
+    let is_reference = |rest: &str| ["amp;", "lt;", "gt;", "quot;", "apos;", "#"].iter().any(|start| rest.starts_with(start));
+    if value.contains("<!") || value.split('&').skip(1).all(is_reference) { value } else { value.replace('&', "&amp;") }
 }
 
 /// Splits at the first `${...}` that closes on the same line, into (before, inside, after). Skips
@@ -248,6 +257,14 @@ mod tests {
             let (expanded, errors) = expand_with_errors(raw);
             assert_eq!(expanded.map(|e| e.text).as_deref(), Some(text), "{raw}");
             assert!(errors.is_empty(), "{raw}: {errors:?}");
+        }
+    }
+
+    #[test]
+    fn a_plain_ampersand_is_escaped_and_xml_is_left_alone() {
+        assert_eq!(escape_if_plain("/?tls=true&w=1".to_owned()), "/?tls=true&amp;w=1");
+        for xml in ["a&amp;b&#38;", "<![CDATA[a&b]]>"] {
+            assert_eq!(escape_if_plain(xml.to_owned()), xml);
         }
     }
 
