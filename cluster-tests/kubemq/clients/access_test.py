@@ -8,8 +8,9 @@ import pathlib
 import time
 
 import grpc
-import kubemq
 from kit import SOON, Case, address, kubemqStub, pb
+
+import kubemq
 
 CA, CERTIFICATE, KEY = (os.environ[f"KUBEMQ_{name}"] for name in ("CA", "CERTIFICATE", "KEY"))
 UNAUTHENTICATED, DENIED = grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED
@@ -57,10 +58,14 @@ class Access(Case):
         self.assertEqual([device.publish("queues/own/a", "x"), device.publish("queues/other", "x")], [0, 0x87])
         self.assertEqual([one.body for one in client.receive_queue_messages("own.a", 1, 10, auto_ack=True).messages], [b"x"])
         for channel, dead_letter in [("other", ""), ("own.a", "other")]:
-            message = kubemq.QueueMessage(channel=channel, body=b"x", max_receive_count=bool(dead_letter), max_receive_queue=dead_letter)
+            message = kubemq.QueueMessage(
+                channel=channel, body=b"x", max_receive_count=bool(dead_letter), max_receive_queue=dead_letter
+            )
             self.assertIn("Error 412", client.send_queue_message(message).error)
         self.assertIn("Error 412", client.receive_queue_messages("other", 1, 1).error)
-        self.secure(KEY, CERTIFICATE).SendQueueMessage(pb.QueueMessage(ClientID="c", Channel="other", Body=b"x"), **bearing(jwt("#")))
+        self.secure(KEY, CERTIFICATE).SendQueueMessage(
+            pb.QueueMessage(ClientID="c", Channel="other", Body=b"x"), **bearing(jwt("#"))
+        )
         self.assertEqual([channel.name for channel in client.list_queues_channels("")], ["own.a"])
         with self.assertRaisesRegex(Exception, "Error 412"):
             client.delete_queues_channel("other")
@@ -84,4 +89,10 @@ class Access(Case):
         request = pb.Subscribe(ClientID="c", Channel="own.>", SubscribeTypeData=1)
         stub = self.secure(KEY, CERTIFICATE)
         stub.Ping(pb.Empty())
-        self.fails(UNAUTHENTICATED, "the credentials have expired", stub.SubscribeToEvents, request, **bearing(jwt("events/own/#", seconds=3)))
+        self.fails(
+            UNAUTHENTICATED,
+            "the credentials have expired",
+            stub.SubscribeToEvents,
+            request,
+            **bearing(jwt("events/own/#", seconds=3)),
+        )

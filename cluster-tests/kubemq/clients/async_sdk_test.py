@@ -4,9 +4,10 @@ import asyncio
 import unittest
 import uuid
 
-import kubemq
 from kit import SOON, address
 from kubemq.pubsub.events_store_subscription import EventStoreStartPosition as Start
+
+import kubemq
 
 
 def ignore(_message):

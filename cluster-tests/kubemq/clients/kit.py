@@ -9,12 +9,13 @@ import urllib.request
 import uuid
 
 import grpc
-import kubemq
 import paho.mqtt.client as paho
-from kubemq.grpc import kubemq_pb2 as pb
 from kubemq.grpc.kubemq_pb2_grpc import kubemqStub
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
+
+import kubemq
+from kubemq.grpc import kubemq_pb2 as pb
 
 SOON = 20
 QUIET = 0.4

@@ -1,9 +1,10 @@
 """paho on one node meets the SDK on another, for every pattern and in both directions."""
 
-import kubemq
 import paho.mqtt.client as paho
 from kit import Case, Inbox, pb, until
 from kubemq.pubsub.events_store_subscription import EventStoreStartPosition as Start
+
+import kubemq
 
 TAGS = [("k", "v")]
 
@@ -62,7 +63,9 @@ class BothSides(Case):
 
     def test_commands(self):
         commands, device = self.respond_to_commands(self.sdk(kubemq.CQClient, 1), f"{self.name}.do"), self.mqtt(0)
-        self.assertEqual(self.ask(device, f"commands/{self.name}/do", "go", UserProperty=TAGS), (b"", [("kubemq-executed", "true")]))
+        self.assertEqual(
+            self.ask(device, f"commands/{self.name}/do", "go", UserProperty=TAGS), (b"", [("kubemq-executed", "true")])
+        )
         command = commands.next()
         self.assertEqual((command.body, command.tags, command.from_client_id), (b"go", {"k": "v"}, device.id))
         failed = [("kubemq-executed", "false"), ("kubemq-error", "it failed")]

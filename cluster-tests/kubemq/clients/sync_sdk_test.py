@@ -5,10 +5,11 @@ import hashlib
 import time
 
 import grpc
-import kubemq
 from kit import Case, Inbox, until
-from kubemq import CQClient, EventMessage, EventStoreMessage, PubSubClient, QueryMessage, QueueMessage, QueuesClient
 from kubemq.pubsub.events_store_subscription import EventStoreStartPosition as Start
+
+import kubemq
+from kubemq import CQClient, EventMessage, EventStoreMessage, PubSubClient, QueryMessage, QueueMessage, QueuesClient
 
 
 def bodies(messages):
@@ -162,7 +163,11 @@ class Requests(Case):
 
 class Management(Case):
     def test_channels_of_each_type_are_created_listed_and_deleted(self):
-        for kind, types in [(PubSubClient, ["events", "events_store"]), (QueuesClient, ["queues"]), (CQClient, ["commands", "queries"])]:
+        for kind, types in [
+            (PubSubClient, ["events", "events_store"]),
+            (QueuesClient, ["queues"]),
+            (CQClient, ["commands", "queries"]),
+        ]:
             one, other = self.sdk(kind, 0), self.sdk(kind, 1)
             for name in types:
                 listed = getattr(other, f"list_{name}_channels")

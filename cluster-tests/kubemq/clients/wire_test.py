@@ -20,7 +20,15 @@ def facts(file):
     """Every rpc, field and enum value of a descriptor."""
     for service in file.service:
         for rpc in service.method:
-            yield file.package, service.name, rpc.name, rpc.input_type, rpc.output_type, rpc.client_streaming, rpc.server_streaming
+            yield (
+                file.package,
+                service.name,
+                rpc.name,
+                rpc.input_type,
+                rpc.output_type,
+                rpc.client_streaming,
+                rpc.server_streaming,
+            )
     for message in file.message_type:
         for field in message.field:
             yield message.name, field.name, field.number, field.type, field.type_name, field.label
@@ -44,13 +52,29 @@ class BadInput(Case):
         event = {"ClientID": "c", "Channel": "a", "Body": b"x"}
         subscribe = {"ClientID": "c", "Channel": "a", "SubscribeTypeData": 2, "EventsStoreTypeData": 1}
         request = {**event, "RequestTypeData": 2, "Timeout": 100}
-        names = [({"ClientID": ""}, 101), ({"Channel": ""}, 102), ({"Channel": "a.*"}, 107), ({"Channel": "a b"}, 108), ({"Channel": "a."}, 119)]
+        names = [
+            ({"ClientID": ""}, 101),
+            ({"Channel": ""}, 102),
+            ({"Channel": "a.*"}, 107),
+            ({"Channel": "a b"}, 108),
+            ({"Channel": "a."}, 119),
+        ]
         starts = [({"EventsStoreTypeData": kind}, number) for kind, number in [(0, 111), (4, 112), (5, 113), (6, 114)]]
         for rpc, message, valid, cases in [
             (stub.SendEvent, pb.Event, event, [*names, ({"Body": b""}, 110), ({"Store": True, "Channel": ">"}, 107)]),
-            (stub.SubscribeToEvents, pb.Subscribe, subscribe, [*names, *starts, ({"SubscribeTypeData": 1}, 118), ({"SubscribeTypeData": 3}, 207)]),
+            (
+                stub.SubscribeToEvents,
+                pb.Subscribe,
+                subscribe,
+                [*names, *starts, ({"SubscribeTypeData": 1}, 118), ({"SubscribeTypeData": 3}, 207)],
+            ),
             (stub.SubscribeToRequests, pb.Subscribe, subscribe, [({}, 207), ({"SubscribeTypeData": 4, "Channel": ""}, 102)]),
-            (stub.SendRequest, pb.Request, request, [*names, ({"Timeout": 0}, 109), ({"Body": b""}, 115), ({"CacheKey": "k"}, 116)]),
+            (
+                stub.SendRequest,
+                pb.Request,
+                request,
+                [*names, ({"Timeout": 0}, 109), ({"Body": b""}, 115), ({"CacheKey": "k"}, 116)],
+            ),
             (stub.SendRequest, pb.Request, request, [({"RequestTypeData": 0}, 206), ({}, 301)]),
             (stub.SendResponse, pb.Response, {"ClientID": "c", "ReplyChannel": "r"}, [({}, 117), ({"ReplyChannel": ""}, 102)]),
         ]:
@@ -72,7 +96,13 @@ class BadInput(Case):
         def message(channel="q", **policy):
             return pb.QueueMessage(ClientID="c", Channel=channel, Body=b"x", Policy=pb.QueueMessagePolicy(**policy))
 
-        messages = [message("q.*"), message(ExpirationSeconds=43201), message(MaxReceiveCount=-1), message(DelaySeconds=43201), message()]
+        messages = [
+            message("q.*"),
+            message(ExpirationSeconds=43201),
+            message(MaxReceiveCount=-1),
+            message(DelaySeconds=43201),
+            message(),
+        ]
         batch = stub.SendQueueMessagesBatch(pb.QueueMessagesBatchRequest(BatchID="b", Messages=messages))
         self.assertEqual([result.Error[:9] for result in batch.Results], ["Error 120", "Error 133", "Error 134", "Error 135", ""])
         self.assertTrue(batch.HaveErrors and all(result.MessageID for result in batch.Results))
@@ -102,7 +132,9 @@ class Transactions(Case):
         self.assertEqual((got.RefRequestId, got.RequestTypeData, list(got.ActiveOffsets)), ("g", pb.Get, [1, 2, 3]))
 
         def request(kind, sequences=(), transaction=got.TransactionId, client="c"):
-            return pb.QueuesDownstreamRequest(ClientID=client, RequestTypeData=kind, RefTransactionId=transaction, SequenceRange=sequences)
+            return pb.QueuesDownstreamRequest(
+                ClientID=client, RequestTypeData=kind, RefTransactionId=transaction, SequenceRange=sequences
+            )
 
         for bad, text in [
             (request(pb.AckAll, transaction="nope"), UNKNOWN_TRANSACTION),
@@ -171,7 +203,9 @@ class Floods(Case):
         def manage(action, channel):
             tags = {"channel_type": "commands", "channel": channel}
             internal = "kubemq.cluster.internal.requests"
-            return stub.SendRequest(pb.Request(RequestTypeData=2, ClientID="c", Channel=internal, Metadata=action, Tags=tags, Timeout=10_000))
+            return stub.SendRequest(
+                pb.Request(RequestTypeData=2, ClientID="c", Channel=internal, Metadata=action, Tags=tags, Timeout=10_000)
+            )
 
         results = {f"{name}.{number}": manage("create-channel", f"{name}.{number}") for number in range(100)}
         created = [channel for channel, result in results.items() if result.Executed]

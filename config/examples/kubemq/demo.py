@@ -3,11 +3,12 @@
 import queue
 import sys
 
-import kubemq
 import paho.mqtt.client as paho
 from kubemq.pubsub.events_store_subscription import EventStoreStartPosition
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
+
+import kubemq
 
 WAIT_S = 10
 
