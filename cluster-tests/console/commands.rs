@@ -59,13 +59,13 @@ fn node_with_api() -> (Node, Cli) {
 async fn clients_and_the_cluster_are_managed_through_any_node() {
     let (trio, apis) = trio_with_api(3, &accounts(), |_| {});
     let cli = Cli(apis[0]);
-    let odd = "hall/1 pump\n%2F\u{1b}[2J";
+    let odd = "hall/1 pump?%2F\u{202e}é";
     let mut pump = Client::connect(trio.mqtt(2), &Options::v5(odd).persistent().username("plant")).await;
     pump.subscribe("plant/#", QoS::AtLeastOnce).await;
     let _other = Client::connect(trio.mqtt(1), &Options::v3("other")).await;
 
     let table = cli.text(&["client", "list"]);
-    assert!(table.lines().count() == 3 && table.contains("hall/1 pump\\n%2F\\u{1b}[2J  connected  node3  plant"), "{table}");
+    assert!(table.lines().count() == 3 && table.contains("hall/1 pump?%2F\\u{202e}é  connected  node3  plant"), "{table}");
     let found = cli.json(&["client", "list", "--topic", "plant/7"]);
     assert_eq!((found["items"].as_array().unwrap().len(), &found["items"][0]["id"]), (1, &json!(odd)));
     cli.text(&["client", "disconnect", odd]);
