@@ -58,6 +58,17 @@ async fn one_node_manages_the_others() {
     assert_eq!(super::access::log_in(&api, "ann", "anns-password").await.0, 200);
 }
 
+#[test]
+fn cluster_status_finds_nearby_nodes_and_gives_a_single_node_no_address() {
+    let _permit = acquire(Weight::Node);
+    let node = api::node("");
+    assert_eq!(node.status().unwrap()["members"][0]["address"], "");
+    let mut command = std::process::Command::new(crate::harness::program());
+    let above =
+        crate::harness::script::run(command.args(["cluster", "status", "--data"]).arg(node.data().parent().unwrap()), SOON);
+    assert!(above.stderr.contains(&format!("try --data {}", node.data().display())), "{above:?}");
+}
+
 #[tokio::test]
 async fn a_bad_request_gets_a_4xx_with_the_cause() {
     let _permit = acquire(Weight::Node);

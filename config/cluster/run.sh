@@ -72,8 +72,12 @@ while [ "${#alive[@]}" -gt 0 ]; do
     elif [ -z "$stopping" ] && [ "$code" -ge 128 ]; then
       # Killed by somebody who watches a fail-over: that is what the others are for.
       name=${names[$index]}
+      rm -f "$data/$name.pid"
       echo "$name was killed (signal $((code - 128))); the others go on. To start it again, in another terminal:"
-      echo "  $program start --config $here/$name.xml --data $data/$name"
+      echo "  sh -c 'echo \$\$ >$data/$name.pid; exec $program start --config $here/$name.xml --data $data/$name'"
+    elif [ -z "$stopping" ] && [ "$code" -eq 0 ]; then
+      echo "${names[$index]} has stopped or left the cluster; the others go on"
+      rm -f "$data/${names[$index]}.pid"
     elif [ -z "$stopping" ]; then
       echo "${names[$index]} ended by itself with status $code; the others are stopped too" >&2
       status=1

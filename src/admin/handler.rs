@@ -93,19 +93,27 @@ impl Progress {
         let _ = self.0.try_send(text);
     }
 
-    /// Returns a reporter for polling loops. It sends a text only if the text has changed or was
-    /// last sent at least `REPEAT_INTERVAL` ago.
+    /// Returns a reporter for polling loops. It sends a text when it changes, and the length of the
+    /// wait every `REPEAT_INTERVAL` while it does not.
     pub fn changes(self) -> impl Fn(String) + Send + Sync {
-        let last_sent: Mutex<Option<(String, Instant)>> = Mutex::default();
+        // The text, when it was sent, and the number of reminders since.
+        let last_sent: Mutex<Option<(String, Instant, u32)>> = Mutex::default();
         move |text| {
             let mut last_sent = last_sent.lock();
-            if last_sent.as_ref().is_none_or(|(last, at)| *last != text || at.elapsed() >= REPEAT_INTERVAL) {
-                self.report(text.clone());
-                *last_sent = Some((text, Instant::now()));
+            match last_sent.as_mut().filter(|(last, ..)| *last == text) {
+                Some((_, since, reminders)) if since.elapsed() >= REPEAT_INTERVAL * (*reminders + 1) => {
+                    *reminders += 1;
+                    self.report(format!("still waiting after {} s", since.elapsed().as_secs()));
+                }
+                Some(_) => {}
+                None => {
+                    self.report(text.clone());
+                    *last_sent = Some((text, Instant::now(), 0));
+                }
             }
         }
     }
 }
 
-/// Interval at which an unchanged progress line is repeated.
+/// Interval between reminders while the progress line does not change.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(5);

@@ -55,6 +55,11 @@ impl NodeAdmin {
         let _ = self.service.set(Arc::downgrade(service));
     }
 
+    /// Whether clustering is off, so that the node listens for no peers.
+    fn is_standalone(&self) -> bool {
+        self.service().is_some_and(|service| !service.settings().is_clustered)
+    }
+
     fn service(&self) -> Option<Arc<Admin>> {
         self.service.get()?.upgrade()
     }
@@ -378,7 +383,7 @@ impl NodeAdmin {
     fn member(&self, member: &MemberStatus) -> MemberReport {
         MemberReport {
             name: member.name.clone(),
-            address: member.address.clone(),
+            address: if self.is_standalone() { String::new() } else { member.address.clone() },
             incarnation: member.incarnation,
             alive: member.alive,
             connected: member.connected,

@@ -1,14 +1,15 @@
 //! `troupemq cluster`: sends a command to a node's admin socket and prints the response.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
 use crate::admin::report::{GroupReport, MemberReport, StatusReport};
-use crate::admin::{self, Answer};
+use crate::admin::{self, Answer, CallError};
 use crate::cluster::Quorum;
 use crate::edge::rest::model::ClusterResponse;
 
@@ -127,7 +128,19 @@ Exit status: 0 success, 1 failure (for status: not ready), 2 usage error (for st
 /// Runs a command. Progress goes to standard error.
 pub fn run(arguments: ClusterArgs) -> ExitCode {
     let ClusterArgs { data, command } = arguments;
-    run_with(command, |command, progress| admin::call(&data, command, progress).map_err(|error| error.to_string()))
+    run_with(command, |command, progress| admin::call(&data, command, progress).map_err(|error| with_hint(&error, &data)))
+}
+
+/// Names the data directories of `make cluster`, or those directly below the given one.
+fn with_hint(error: &CallError, data: &Path) -> String {
+    if !matches!(error, CallError::NoDirectory { .. } | CallError::NotRunning { .. }) {
+        return error.to_string();
+    }
+    let entries =
+        [data, Path::new("data-cluster")].into_iter().flat_map(|folder| std::fs::read_dir(folder).into_iter().flatten());
+    let nodes = entries.flatten().map(|entry| entry.path()).filter(|path| path != data && path.join("admin.sock").exists());
+    let options: BTreeSet<String> = nodes.map(|path| format!("--data {}", path.display())).collect();
+    if options.is_empty() { error.to_string() } else { format!("{error}; try {}", Vec::from_iter(options).join(" or ")) }
 }
 
 /// Like [`run`], with another way to reach the node. `call` gets a function for progress lines.
@@ -203,7 +216,7 @@ fn table(report: &StatusReport) -> String {
     let members = report.members.iter().map(|member| {
         [
             member.name.clone(),
-            member.address.clone(),
+            if member.address.is_empty() { "-".to_owned() } else { member.address.clone() },
             state(member).to_owned(),
             member.version.clone().unwrap_or_else(|| "-".to_owned()),
             member.protocol.map_or_else(|| "-".to_owned(), |(min, max)| format!("{min}..{max}")),

@@ -26,6 +26,7 @@ pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Opt
     let admin_settings = AdminSettings {
         folder: context.data().join(FOLDER),
         is_persistent: node.persistence == PersistenceMode::File,
+        is_clustered: node.cluster.enabled,
         log_folder: node.event_log.folder.clone().unwrap_or_else(|| context.data().join(LOG_FOLDER)),
         audit_log: api.audit_log,
         trace_bytes_max: api.trace_max_bytes,

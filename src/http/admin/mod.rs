@@ -50,13 +50,15 @@ use traces::Recordings;
 /// The interval at which records are passed to nodes that missed them, and traces are written.
 const TICK: Duration = Duration::from_millis(500);
 
-/// Where the service keeps its files.
+/// The settings of one node's service.
 #[derive(Debug, Clone)]
 pub struct AdminSettings {
     /// For records, traces and diagnostic archives. It is created when it is first needed.
     pub folder: PathBuf,
     /// Whether the records survive a restart.
     pub is_persistent: bool,
+    /// Whether the node listens for peers.
+    pub is_clustered: bool,
     /// The folder of `event.log` and `audit.log`.
     pub log_folder: PathBuf,
     pub audit_log: bool,
@@ -119,6 +121,10 @@ impl Admin {
 
     pub fn node(&self) -> &Arc<ServerContext> {
         &self.node
+    }
+
+    pub fn settings(&self) -> &AdminSettings {
+        &self.settings
     }
 
     pub fn node_name(&self) -> &str {

@@ -41,6 +41,7 @@ pub struct Waiting {
 #[serde(default)]
 pub struct MemberReport {
     pub name: String,
+    /// Where its peers reach it. Empty if clustering is off.
     pub address: String,
     pub incarnation: u64,
     /// Whether `meta` records the member as alive.
