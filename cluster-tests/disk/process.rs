@@ -24,7 +24,7 @@ async fn sighup_is_logged_and_disconnects_nobody() {
     let mut node = Node::ready(Config::default());
     let mut client = Client::connect(node.mqtt(), &Options::v5("client")).await;
     node.signal(Signal::HUP);
-    wait_for_log(&node, "ignored SIGHUP");
+    wait_for_log(&node, "received SIGHUP");
     client.ping().await;
     client.disconnect().await;
     assert!(node.stop().success());

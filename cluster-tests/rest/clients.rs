@@ -68,12 +68,11 @@ async fn any_node_shows_and_manages_a_client_of_another() {
 
     let mut client = Client::connect(trio.mqtt(2), &options.will("wills/a", "deleted", 600)).await;
     assert!(client.session_present());
-    eventually(&api, &path, |_, body| body["client"]["connected"] == true).await;
     assert_eq!(api.delete(&path).await.0, 204);
     assert_eq!(client.closed().await, Some(ReasonCode::AdministrativeAction));
     assert_eq!(watcher.text().await, "deleted", "the end of the session ends the will's delay");
     refused(api.get(&path).await, 404, &format!("Resource with id '{id}' not found"));
-    eventually(&Api::of(&trio.nodes[1]), &path, |status, _| status == 404).await;
+    assert_eq!(Api::of(&trio.nodes[1]).get(&path).await.0, 404);
 }
 
 #[tokio::test]
@@ -81,7 +80,6 @@ async fn a_ban_holds_on_all_nodes_and_reaches_one_that_was_away() {
     let mut trio = Trio::ready_with(Weight::Cluster, api::enable);
     let api = Api::of(&trio.nodes[0]);
     let mut client = Client::connect(trio.mqtt(1), &Options::v5("noisy")).await;
-    eventually(&api, "mqtt/clients/noisy", |status, _| status == 200).await;
     let (status, created) = api.post("mqtt/bans", &json!({"clientId": "noisy", "reason": "floods"})).await;
     assert_eq!((status, &created["disconnected"], &created["ban"]["cause"]), (201, &json!(1), &json!("OPERATOR")), "{created}");
     assert_eq!(client.closed().await, Some(ReasonCode::AdministrativeAction));

@@ -141,7 +141,7 @@ impl Admin {
     async fn disconnect_banned(&self, target: &BanTarget) -> Result<usize, ApiError> {
         let network = match target {
             BanTarget::Address(address) => parse_network(address).map_err(ApiError::invalid)?,
-            BanTarget::ClientId(id) if self.is_connected(id) == Ok(true) => {
+            BanTarget::ClientId(id) if self.is_connected(id).await == Ok(true) => {
                 return self.kick(id.as_str().into(), true).await.map(|()| 1);
             }
             BanTarget::ClientId(_) => return Ok(0),

@@ -140,7 +140,7 @@ impl Admin {
         limit: usize,
         with_details: bool,
     ) -> Result<Listing<ClientItem>, ApiError> {
-        self.check_current()?;
+        self.catch_up(self.shards().filter(|_| cursor.is_none())).await?;
         let node = search.node.as_deref().map(|name| self.find_node(Some(name))).transpose();
         let node = node.map_err(|_| ApiError::invalid_query("node", "no member has this name"))?;
         let after = cursor.map(|cursor| cursor.key(|start| self.client_ids_from(start))).transpose()?;
@@ -183,22 +183,22 @@ impl Admin {
         facts.username.as_deref().filter(|name| !troupemq_session::auth::jwt::is_token(name)).map(str::to_owned)
     }
 
-    pub(super) fn read_session<R>(&self, id: &str, read: impl FnOnce(&Session) -> R) -> Result<R, ApiError> {
-        self.check_current()?;
+    pub(super) async fn read_session<R>(&self, id: &str, read: impl FnOnce(&Session) -> R) -> Result<R, ApiError> {
+        self.catch_up([self.node.shard_of(id)]).await?;
         let found = self.read(self.node.shard_of(id), |state| state.session(id).filter(|_| !is_internal(id)).map(read))?;
         found.ok_or_else(|| ApiError::not_found(id))
     }
 
-    pub(super) fn session(&self, id: &str) -> Result<Summary, ApiError> {
-        self.read_session(id, Summary::of)
+    pub(super) async fn session(&self, id: &str) -> Result<Summary, ApiError> {
+        self.read_session(id, Summary::of).await
     }
 
-    pub fn is_connected(&self, id: &str) -> Result<bool, ApiError> {
-        self.read_session(id, |session| session.connection.is_some())
+    pub async fn is_connected(&self, id: &str) -> Result<bool, ApiError> {
+        self.read_session(id, |session| session.connection.is_some()).await
     }
 
     pub async fn client(&self, id: &str) -> Result<ClientDetails, ApiError> {
-        let session = self.session(id)?;
+        let session = self.session(id).await?;
         let mut client = ClientDetails {
             id: id.to_owned(),
             connected: session.connection.is_some(),
@@ -252,12 +252,14 @@ impl Admin {
         Some(LocalConnection { details, max_packet_size, queued: view.queued })
     }
 
-    pub fn subscriptions(&self, id: &str, cursor: Option<&Cursor>) -> Result<Listing<Subscription>, ApiError> {
+    pub async fn subscriptions(&self, id: &str, cursor: Option<&Cursor>) -> Result<Listing<Subscription>, ApiError> {
         let skipped = usize::try_from(Cursor::number(cursor)?).unwrap_or(usize::MAX);
-        let (records, total) = self.read_session(id, |session| {
-            let records = session.subscriptions.values().skip(skipped).take(SUBSCRIPTIONS_PER_PAGE);
-            (records.cloned().collect::<Vec<_>>(), session.subscriptions.len())
-        })?;
+        let (records, total) = self
+            .read_session(id, |session| {
+                let records = session.subscriptions.values().skip(skipped).take(SUBSCRIPTIONS_PER_PAGE);
+                (records.cloned().collect::<Vec<_>>(), session.subscriptions.len())
+            })
+            .await?;
         let mut bytes = 0;
         let items: Vec<Subscription> = (records.iter())
             .map(|record| Subscription::of(&record.filter, record.options, record.identifier))
@@ -272,7 +274,7 @@ impl Admin {
 
     /// Ends the client's connection, if it has one, and keeps its session.
     pub async fn disconnect(&self, id: &str, send_will: bool) -> Result<(), ApiError> {
-        let session = self.session(id)?;
+        let session = self.session(id).await?;
         if session.connection.is_some() {
             self.kick(session.client, send_will).await?;
         }
@@ -288,7 +290,7 @@ impl Admin {
     /// Ends the client's connection and its session.
     pub async fn delete_client(&self, id: &str, will: bool) -> Result<(), ApiError> {
         let command = Command::RemoveSession {
-            client: self.session(id)?.client,
+            client: self.session(id).await?.client,
             reason_code: ReasonCode::AdministrativeAction as u8,
             will,
         };

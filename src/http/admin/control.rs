@@ -68,7 +68,14 @@ impl Admin {
 
     /// Runs a command on the named node, or on this one.
     pub async fn command(&self, node: Option<&str>, command: ClusterCommand) -> Result<CommandResponse, ApiError> {
-        self.ask(self.find_node(node)?, &Request::Command(command), COMMAND_TIMEOUT).await
+        let (id, leaves) = (self.find_node(node)?, command == ClusterCommand::Leave);
+        let response = self.ask(id, &Request::Command(command), COMMAND_TIMEOUT).await;
+        // A node that has left may have no link for its response.
+        if response.is_err() && leaves && self.cluster.members().iter().all(|member| member.id != id) {
+            let message = format!("{} left the cluster; {}", node.unwrap_or(&self.name), self.cluster.members_left());
+            return Ok(CommandResponse { message, progress: Vec::new() });
+        }
+        response
     }
 
     pub async fn log_levels(&self) -> Page<LogLevel> {

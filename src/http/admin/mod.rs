@@ -26,11 +26,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use troupemq_cluster::{Cluster, MemberStatus, PeerMessage};
-use troupemq_core::replica::{NodeId, ShardId, State};
+use troupemq_core::replica::{Command, NodeId, Position, ShardId, State};
 use troupemq_server::actor::context::ServerContext;
 use troupemq_server::internal_client::InternalClient;
 use troupemq_telemetry::event_log::{EventLogFiles, Files};
@@ -49,6 +50,7 @@ use traces::Recordings;
 
 /// The interval at which records are passed to nodes that missed them, and traces are written.
 const TICK: Duration = Duration::from_millis(500);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings of one node's service.
 #[derive(Debug, Clone)]
@@ -163,6 +165,17 @@ impl Admin {
         }
         if !self.cluster.reaches_majority() {
             return Err(ApiError::unavailable(format_args!("Node {} reaches no majority of the cluster", self.name)));
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::check_current`], and waits until the local replicas have all changes that any
+    /// node has acknowledged. During an election it gives up, so that the last known state is shown.
+    async fn catch_up(&self, shards: impl IntoIterator<Item = ShardId>) -> Result<(), ApiError> {
+        self.check_current()?;
+        if !self.cluster.peers().is_empty() {
+            let no_op = |shard| self.cluster.submit(shard, Command::TrimOutbox { through: Position::default() });
+            let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, join_all(shards.into_iter().map(no_op))).await;
         }
         Ok(())
     }

@@ -46,10 +46,10 @@ impl QueueOwner {
 
 impl Admin {
     /// The owner's shard, and its connection if it is a connected client.
-    fn locate(&self, owner: &QueueOwner) -> Result<(ShardId, Option<ConnectionRef>), ApiError> {
+    async fn locate(&self, owner: &QueueOwner) -> Result<(ShardId, Option<ConnectionRef>), ApiError> {
         match owner {
-            QueueOwner::Client(id) => Ok((self.node.shard_of(id), self.session(id)?.connection)),
-            QueueOwner::Group(id) => self.check_group(id).map(|shard| (shard, None)),
+            QueueOwner::Client(id) => Ok((self.node.shard_of(id), self.session(id).await?.connection)),
+            QueueOwner::Group(id) => self.check_group(id).await.map(|shard| (shard, None)),
         }
     }
 
@@ -62,7 +62,7 @@ impl Admin {
         payload_bytes_max: usize,
     ) -> Result<Listing<MessageView>, ApiError> {
         let mut after = Cursor::number(cursor)?;
-        let (shard, connection) = self.locate(owner)?;
+        let (shard, connection) = self.locate(owner).await?;
         let (mut items, mut bytes, now_ms) = (Vec::new(), 0, Timestamp::now().0);
         while let Some((through, entries)) =
             self.read_entries(shard, owner, after, (limit + 1 - items.len()).min(CHUNK_MAX)).await?
@@ -108,7 +108,7 @@ impl Admin {
 
     /// Removes the messages that are queued now, except those in flight. Returns their number.
     pub async fn purge(&self, owner: &QueueOwner) -> Result<usize, ApiError> {
-        let (shard, connection) = self.locate(owner)?;
+        let (shard, connection) = self.locate(owner).await?;
         if matches!(owner, QueueOwner::Client(_)) && self.cluster.cluster_version() < Command::DISCARD_SINCE {
             return Err(ApiError::not_active());
         }
@@ -137,7 +137,7 @@ impl Admin {
 
     /// The queues that are nearest to a limit, fullest first.
     pub async fn fullest_queues(&self, limit: usize) -> Result<Page<QueueItem>, ApiError> {
-        self.check_current()?;
+        self.catch_up(self.shards()).await?;
         let mut page = self.ask_all::<Vec<QueueItem>>(&Request::FullestQueues(limit)).await.into_page(|queues| queues);
         let read = |state: &State, after: Option<&str>| {
             sessions(state, after, |session| {

@@ -24,16 +24,21 @@ impl Admin {
     }
 
     /// The shard of a shared subscription that exists.
-    pub(super) fn check_group(&self, id: &GroupId) -> Result<ShardId, ApiError> {
-        self.check_current()?;
+    pub(super) async fn check_group(&self, id: &GroupId) -> Result<ShardId, ApiError> {
+        let shard = self.node.shard_of(&id.full());
+        self.catch_up([shard]).await?;
         if is_internal(&id.share) || !self.node.routing.group_exists(id) {
             return Err(ApiError::not_found(id.full()));
         }
-        Ok(self.node.shard_of(&id.full()))
+        Ok(shard)
     }
 
-    pub fn shared_subscriptions(&self, cursor: Option<&Cursor>, limit: usize) -> Result<Listing<SharedSubscription>, ApiError> {
-        self.check_current()?;
+    pub async fn shared_subscriptions(
+        &self,
+        cursor: Option<&Cursor>,
+        limit: usize,
+    ) -> Result<Listing<SharedSubscription>, ApiError> {
+        self.catch_up(self.shards().filter(|_| cursor.is_none())).await?;
         let groups = self.groups();
         let candidates =
             |start: &str| groups.iter().map(|(name, _)| name).filter(|name| name.starts_with(start)).cloned().collect();
@@ -49,8 +54,8 @@ impl Admin {
         Ok(Listing { items, next: None })
     }
 
-    pub fn shared_subscription(&self, id: &GroupId) -> Result<SharedSubscription, ApiError> {
-        self.check_group(id)?;
+    pub async fn shared_subscription(&self, id: &GroupId) -> Result<SharedSubscription, ApiError> {
+        self.check_group(id).await?;
         self.describe_group(id, true)
     }
 

@@ -97,7 +97,7 @@ async fn delete_client(admin: Data<Admin>, id: Path<String>, query: Params<WillQ
 #[utoipa::path(tag = "Clients", responses((status = 200, description = "The state.", body = ConnectionResponse)))]
 #[get("/api/v1/mqtt/clients/{clientId}/connection")]
 async fn get_connection(admin: Data<Admin>, id: Path<String>) -> Answer<ConnectionResponse> {
-    Ok(Json(ConnectionResponse { connection: ConnectionState { connected: admin.is_connected(&id)? } }))
+    Ok(Json(ConnectionResponse { connection: ConnectionState { connected: admin.is_connected(&id).await? } }))
 }
 
 /// Disconnect a client
@@ -120,7 +120,7 @@ async fn list_subscriptions(
     id: Path<String>,
     after: Params<After>,
 ) -> Answer<Page<Subscription>> {
-    let Listing { items, next } = admin.subscriptions(&id, after.get()?.as_ref())?;
+    let Listing { items, next } = admin.subscriptions(&id, after.get()?.as_ref()).await?;
     let links = next.map(|cursor| Links { next: format!("{}?cursor={cursor}", request.path()) });
     Ok(Json(Page { links, ..Page::of(items) }))
 }

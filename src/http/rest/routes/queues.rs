@@ -62,7 +62,7 @@ async fn list_shared(
     after: Params<After>,
 ) -> Answer<Page<SharedSubscription>> {
     let limit = limit.get()?;
-    Ok(page(&request, limit, admin.shared_subscriptions(after.get()?.as_ref(), limit)?))
+    Ok(page(&request, limit, admin.shared_subscriptions(after.get()?.as_ref(), limit).await?))
 }
 
 /// Show a shared subscription and its members
@@ -74,7 +74,7 @@ async fn list_shared(
 )]
 #[get("/api/v1/mqtt/shared-subscriptions/{id}")]
 async fn get_shared(admin: Data<Admin>, id: Path<String>) -> Answer<SharedSubscriptionResponse> {
-    Ok(Json(SharedSubscriptionResponse { shared_subscription: admin.shared_subscription(&group(&id)?)? }))
+    Ok(Json(SharedSubscriptionResponse { shared_subscription: admin.shared_subscription(&group(&id)?).await? }))
 }
 
 /// Show a shared subscription's queued messages
