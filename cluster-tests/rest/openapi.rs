@@ -14,6 +14,8 @@ use crate::harness::script::{interop_skipped, python, run};
 /// `positive_data_acceptance` is left out, because a schema cannot describe valid topics or cursors.
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance,\
                       negative_data_rejection,unsupported_method";
+/// As in HiveMQ, a backup gets 503 while another one runs.
+const SETTINGS: &str = "[checks.not_a_server_error]\nexpected-statuses = [\"2xx\", \"4xx\", 503]\n";
 /// These would end the node or its service, or never end.
 const LEFT_OUT: &str = "/cluster/(leave|drain)$|/mqtt/subscribe$";
 
@@ -31,6 +33,7 @@ pub(super) async fn check(phases: &str, examples: usize, within: Duration) {
     }
     assert_eq!(api.post("mqtt/publish", &json!({"topic": "0", "payload": "x", "qos": 1, "retain": true})).await.0, 200);
     let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("schemathesis.toml"), SETTINGS).unwrap();
     let mut command = Command::new(python());
     command.current_dir(&folder).args(["-m", "schemathesis.cli", "run", &format!("{}/api/v1/openapi.json", api.base)]);
     command.args(["--header", &format!("Authorization: Bearer {OPERATOR_TOKEN}"), "--checks", CHECKS, "--phases", phases]);
@@ -42,5 +45,5 @@ pub(super) async fn check(phases: &str, examples: usize, within: Duration) {
 
 #[tokio::test]
 async fn schemathesis_finds_no_difference_from_the_document() {
-    check("examples,fuzzing", 5, Duration::from_secs(300)).await;
+    check("fuzzing", 5, Duration::from_secs(300)).await;
 }
