@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import * as format from "./format.js";
-import { badge, dim, href, notice, table } from "./widgets.js";
+import { badge, code, dim, href, notice, table } from "./widgets.js";
 
 /** @import { ClusterNode, Overview } from "./model.js" */
 /** @import { Column, Tone } from "./widgets.js" */
@@ -19,7 +19,13 @@ export function healthTone(health) {
 export function banner({ health, summary, warnings, nodes }) {
   const link = nodes.some((node) => node.state !== "UP") && h("a", { href: href("failovers") }, "Failover timeline");
   const state = notice(TONES[health], h("span", {}, h("b", {}, `${format.words(health)}. `), summary), link);
-  return h("div", { class: "stack" }, state, warnings.map((warning) => notice("warn", warning)));
+  return h("div", { class: "stack" }, state, warnings.map((warning) => notice("warn", sentence(warning))));
+}
+
+/** @param {string} warning It may begin with a node's name, and has commands in backticks. */
+function sentence(warning) {
+  const parts = warning.replace(/^(dead|setting|traffic)\b/, format.words).split("`");
+  return h("span", {}, parts.map((part, index) => (index % 2 === 1 ? code(part) : part)), ".");
 }
 
 /**

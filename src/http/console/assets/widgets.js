@@ -12,7 +12,7 @@ import * as format from "./format.js";
  */
 /**
  * @template Row
- * @typedef {[title: string, cell: (row: Row) => Child, style?: "number" | "actions" | "wide"]} Column
+ * @typedef {[title: string, cell: (row: Row) => Child, style?: "number" | "actions" | "wide" | "widest"]} Column
  */
 
 /**

@@ -70,6 +70,7 @@ function state({ state, progress }) {
 /** @param {Backup} backup */
 function describe({ failReason, contents, restored }) {
   const list = (/** @type {Contents} */ { sessions, queuedMessages, retainedMessages, channels }) =>
-    `${format.count(sessions, "session")}, ${format.number(queuedMessages)} queued, ${format.number(retainedMessages)} retained, ${format.count(channels, "channel")}`;
+    `${format.count(sessions, "session")}, ${format.number(queuedMessages)} queued, ${format.number(retainedMessages)} retained` +
+    (channels > 0 ? `, ${format.count(channels, "channel")}` : "");
   return [contents ? list(contents) : !failReason && dim("–"), restored && h("div", {}, dim(`Restored: ${list(restored)}`)), failReason && h("div", {}, failReason)];
 }

@@ -114,6 +114,6 @@ function eventTable(events) {
     ["Time", (event) => time(event.at)],
     ["Event", (event) => badge(tone(event), format.words(event.type))],
     ["Node", (event) => event.node],
-    ["Details", describe, "wide"],
+    ["Details", describe, "widest"],
   ], "No connects or disconnects of this client id are remembered. event.log has older ones.");
 }

@@ -18,7 +18,7 @@ const ADVICE = {
   "Maximum Packet Size Exceeded": "The message is larger than the Maximum Packet Size that the receiver set in its CONNECT.",
   "Retained Message Limit Reached": "The message was not retained. Delete retained messages, or raise their limits.",
   "Internal Error": "The receiver's node failed, or a connector rejected the message. The log has the cause.",
-  "No Matching Subscription": "No client subscribed to the topic. Check it for typing errors.",
+  "No Matching Subscription": "No client subscribed to the topic. Check it for typing errors. A message with the Retain flag was still retained.",
   [UNHEARD]: "No client subscribed to this add-on topic. No client's message was lost.",
 };
 const EXPIRED = "The Message Expiry Interval passed before the receiver took the message.";
