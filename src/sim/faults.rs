@@ -62,6 +62,7 @@ fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
         Scenario::LaggingNode => (&[World::lag], 3_000),
         Scenario::Takeovers => (&[World::lag, World::transfer_leadership], 3_000),
         Scenario::ShortCuts => (&[World::isolate_briefly, World::reset_links, World::cut_pair, World::blip], 3_000),
+        Scenario::LongCuts => (&[|world| world.isolate_for(4_500)], 8_000),
         Scenario::ClockSteps => (&[World::clock_ahead_and_back, World::transfer_leadership], 4_000),
         // A crash would leave the watcher of `$dropped` offline, and its queue is small too.
         Scenario::SmallBudgets => (&[World::transfer_leadership, World::blip], 3_000),

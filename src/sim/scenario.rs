@@ -44,6 +44,8 @@ pub enum Scenario {
     Consumers,
     /// KubeMQ's queues and stores, while the nodes are killed in turn and then all at once.
     Channels,
+    /// A node is isolated until it is declared dead, while messages for its clients expire.
+    LongCuts,
 }
 
 impl Scenario {

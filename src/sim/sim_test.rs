@@ -180,6 +180,17 @@ fn kills_expose_each_fault_in_queues_and_stores() {
 }
 
 #[test]
+fn a_node_that_was_declared_dead_skips_no_expired_message_silently() {
+    let options = Options { chaos_ms: 20_000, ..Options::default() };
+    for seed in [1, 4] {
+        let outcome = run_scenario(seed, Scenario::LongCuts, &options);
+        let report = Report { outcome: &outcome, options: &options, lines: 60 };
+        assert!(outcome.failure.is_none(), "{}", report.of_scenario(Scenario::LongCuts));
+        assert!(outcome.coverage.count("messages owed to clean sessions") > 100);
+    }
+}
+
+#[test]
 fn clean_sessions_miss_nothing_during_short_cuts() {
     assert!(passes(Scenario::ShortCuts, 1).count("messages owed to clean sessions") > 100);
 }

@@ -117,7 +117,7 @@ pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profi
         if scenario.includes(Scenario::LaggingNode) {
             all.push(at_home(Profile { role: Role::Prober, ..persistent(&format!("prober-{node}"), &[]) }));
         }
-        if scenario == Scenario::ShortCuts {
+        if matches!(scenario, Scenario::ShortCuts | Scenario::LongCuts) {
             all.push(at_home(clean(&format!("clean-{node}"), &[("t/#", ExactlyOnce)])));
         }
     }
@@ -142,7 +142,7 @@ fn publishers(scenario: Scenario, rng: &mut StdRng) -> Vec<Profile> {
     let mut publisher = |id: &str| Profile {
         topics: (0..2).map(|at| format!("t/{id}/{at}")).collect(),
         rate: if scenario == Scenario::Mixed { rng.random_range(1.0..4.0) } else { 6.0 },
-        expiry_one_in: if matches!(scenario, Scenario::ClockSteps | Scenario::Snapshots) { 3 } else { 12 },
+        expiry_one_in: if matches!(scenario, Scenario::ClockSteps | Scenario::Snapshots | Scenario::LongCuts) { 3 } else { 12 },
         large_one_in: match scenario {
             Scenario::SmallBudgets | Scenario::FullDisk => Some(1),
             Scenario::LargePayloads => Some(3),

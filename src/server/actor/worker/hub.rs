@@ -163,6 +163,7 @@ impl Local {
     fn deliver(self: &Rc<Self>, connection: u64, delivery: Box<Delivery>) {
         self.retained_watches.note(connection, &delivery.message);
         if let Some(LocalClient { mailbox, queue: Some(queue), .. }) = self.clients.borrow().get(&connection)
+            && (delivery.message.message_expiry_interval.is_none() || !self.node.is_stale())
             && queue.fast_path.pass(delivery.qos, delivery.message.size_bytes(), mailbox.len())
         {
             return mailbox.post(ClientItem::Deliver(delivery));

@@ -260,7 +260,17 @@ impl Queue {
         }
     }
 
+    /// Whether a message has expired, but must stay in its queue for now. A stale node may have been
+    /// declared dead. It could then neither report the message nor remove it from the replicated
+    /// queue, so the client would see a gap, or get the message after later ones.
+    fn holds_expired(&self, expires_at_ms: Option<u64>) -> bool {
+        expires_at_ms.is_some_and(|at_ms| at_ms <= clock::wall_ms()) && self.local.node().is_stale()
+    }
+
     fn expire(&mut self) {
+        if self.local.node().is_stale() {
+            return;
+        }
         let now_ms = clock::wall_ms();
         self.expire_entries(now_ms);
         if self.waiting.queue().next_expiry_ms().is_some_and(|due| due <= now_ms) {
@@ -296,7 +306,8 @@ impl Queue {
             self.deliver_entries(window - self.own.fast_path.in_flight(), &mut batch, ctx);
         }
         let now_ms = clock::wall_ms();
-        while !batch.is_full() {
+        let is_held = self.holds_expired(self.waiting.queue().next_expiry_ms());
+        while !batch.is_full() && !is_held {
             // Entries that remain from a persistent session are older than those in memory, so they
             // go first [MQTT-4.6.0-5].
             let quota = window.saturating_sub(self.own.fast_path.in_flight());
@@ -332,8 +343,8 @@ impl Queue {
         // causes `Queued`.
         self.may_have_entries = found.len() == allowed;
         let mut found = found.into_iter();
-        while let Some(Found { seq, entry, .. }) = found.next() {
-            if batch.is_full() {
+        while let Some(Found { seq, entry, expires_at_ms }) = found.next() {
+            if batch.is_full() || self.holds_expired(expires_at_ms) {
                 self.may_have_entries = true;
                 break;
             }
