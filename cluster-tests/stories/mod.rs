@@ -22,7 +22,8 @@ const EXAMPLES: [&str; 4] = ["connected-machinery", "fleet", "smart-car", "smart
 fn every_example_passes_the_check_without_a_word() {
     let there = std::fs::read_dir(kit::examples()).expect("examples").filter_map(|entry| {
         let entry = entry.expect("an entry");
-        entry.path().is_dir().then(|| entry.file_name().into_string().expect("a name"))
+        // The other folders belong to optional features, whose own tests run them.
+        entry.path().join("conf/declared-shared-subscriptions.xml").is_file().then(|| entry.file_name().into_string().expect("a name"))
     });
     let mut there: Vec<String> = there.collect();
     there.sort();
