@@ -26,7 +26,7 @@ async fn three_nodes_restore_into_one_with_sessions_queues_retained_messages_and
     let mut packet = publish("data/1", b"first", QoS::ExactlyOnce);
     (packet.properties.user_properties, packet.properties.message_expiry_interval) = (vec![("k".into(), "v".into())], Some(600));
     publisher.try_publish(packet).await.unwrap();
-    let payload = large::payload(3 * large::MIB);
+    let payload = large::payload(large::MIB + 8);
     large::publish_large(&mut publisher, "data/large", &payload, QoS::AtLeastOnce, false).await;
     publisher.publish_retained("state", b"on", QoS::AtLeastOnce).await;
     publish_all(&trio.nodes[0], "jobs", numbers(0..5)).await;

@@ -81,8 +81,9 @@ async fn three_nodes_restore_into_five_and_an_interrupted_restore_is_completed_b
     api::start_restore(&nodes[1], api::id_of(&backup));
     assert_eq!(api::json(&nodes[2], "POST", BACKUPS, b"", 503)["errors"][0]["detail"], "Another backup is already in progress.");
     wait::until("a part is restored", large::LONG, || {
-        (api::json(&nodes[0], "GET", &path, b"", 200)["backup"]["restored"]["queuedMessages"].as_u64() > Some(3_000))
-            .then_some(())
+        let backup = api::json(&nodes[0], "GET", &path, b"", 200)["backup"].take();
+        assert_eq!(backup["state"], "RESTORE_IN_PROGRESS", "{backup}");
+        (backup["restored"]["queuedMessages"].as_u64() > Some(3_000)).then_some(())
     });
     nodes[0].kill();
     nodes[0].launch();

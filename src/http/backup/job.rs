@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use troupemq_cluster::{Cluster, SubmitError};
-use troupemq_core::replica::backup::Counts;
+use troupemq_core::replica::backup::{Counts, Step};
 use troupemq_core::replica::{Command, Outcome, Position, ShardId};
 use troupemq_server::actor::ServerContext;
 use troupemq_server::actor::flow::disk_budget::{Charge, Retention};
@@ -18,7 +18,7 @@ use super::error::BackupError;
 use super::model::BackupPhase;
 
 /// How long a job waits for a leader, for disk space or for the replicas.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Until garbage is collected, a message is on disk this many times.
 const DISK_WRITES: u64 = 4;
@@ -80,7 +80,7 @@ impl Job {
         }
     }
 
-    /// Submits a command, again if it is known not to have been applied.
+    /// Submits a command, again if it was not applied or if applying it twice does no harm.
     pub(super) fn submit(&self, shard: ShardId, command: &Command, everywhere: bool) -> Result<Outcome, BackupError> {
         self.wait_for(SubmitError::Unavailable.into(), || {
             let submitted = async {
@@ -93,6 +93,7 @@ impl Job {
             match self.block_on(submitted)? {
                 Ok(outcome) => Ok(Some(outcome)),
                 Err(SubmitError::Unavailable | SubmitError::Overloaded) => Ok(None),
+                Err(SubmitError::Unknown) if is_idempotent(command) => Ok(None),
                 Err(error @ SubmitError::Unknown) => Err(error.into()),
             }
         })
@@ -113,5 +114,14 @@ impl Job {
     /// Runs a future, unless the node stops first.
     pub(super) fn block_on<T>(&self, future: impl Future<Output = T>) -> Result<T, BackupError> {
         self.runtime.block_on(self.stop.run_until_cancelled(future)).ok_or(BackupError::Stopping)
+    }
+}
+
+fn is_idempotent(command: &Command) -> bool {
+    match command {
+        Command::Restore(restore) => {
+            !restore.steps.iter().any(|step| matches!(step, Step::Entry { .. } | Step::GroupEntry { .. } | Step::Will { .. }))
+        }
+        command => matches!(command, Command::TrimOutbox { .. }),
     }
 }
