@@ -213,7 +213,7 @@ lint: $(LINT)/.done ## Check the format and run the linters
 
 $(LINT)/.done: .ci/lint/requirements.txt .ci/lint/package.json .ci/lint/package-lock.json .ci/lint/eslint.config.mjs
 	@command -v npm >/dev/null || $(MAKE) -s test-commands TEST_COMMANDS='node:nodejs npm:npm'
-	@echo "lint needs: ruff, mypy, shellcheck and eslint in $(LINT)"
+	@echo "lint needs: ruff, mypy, shellcheck, eslint and typescript in $(LINT)"
 	@rm -rf $(LINT) && python3 -m venv $(LINT) && cp $^ $(LINT)
 	@cd $(LINT) && bin/pip install -q --disable-pip-version-check -r requirements.txt && npm ci --silent --no-audit --no-fund
 	@touch "$@"
