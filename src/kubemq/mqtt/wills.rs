@@ -22,11 +22,7 @@ use crate::patterns::queue::Policy;
 
 pub(super) fn start(context: &ServiceContext, operations: &Arc<Operations>) -> Result<(), StartError> {
     let (spec, operations) = (ConsumerSpec::new("kubemq-wills", "kubemq", [format!("{WILL_PREFIX}#")]), Arc::clone(operations));
-    let (consumer, stopping) = (context.consume(spec, move || Wills(Arc::clone(&operations)))?, context.stopping());
-    context.spawn(async move {
-        stopping.cancelled().await;
-        consumer.stop().await;
-    });
+    context.consume(spec, move || Wills(Arc::clone(&operations)))?;
     Ok(())
 }
 
