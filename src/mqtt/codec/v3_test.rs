@@ -69,6 +69,20 @@ fn a_full_connect_of_each_version_is_read() {
 }
 
 #[test]
+fn the_bridge_bit_is_read_and_written_in_mqtt_3_only() {
+    for (version, start) in [(V3_1, &b"\0\x06MQIsdp\x83"[..]), (V3_1_1, b"\0\x04MQTT\x84")] {
+        let bytes = packet(0x10, &[start, b"\x02\0\x3C\0\x01c"].concat());
+        let decoded = read(&bytes, None).unwrap();
+        assert!(matches!(&decoded, Packet::Connect(connect) if connect.protocol == version && connect.is_bridge()));
+        assert_eq!(connect_version(&bytes), Some(version));
+        let mut written = BytesMut::new();
+        encode(&decoded, version, &mut written);
+        assert_eq!(written, bytes);
+    }
+    assert_eq!(class(&read(&packet(0x10, b"\0\x04MQTT\x85\x02\0\x3C\0\0\x01c"), None)), "version");
+}
+
+#[test]
 fn connect_is_checked() {
     let with = |flags: u8, rest: &[u8]| [&connect_start(flags), rest].concat();
     check(
@@ -102,7 +116,7 @@ fn connect_is_checked() {
             ("level 6", "version", 0x10, b"\0\x04MQTT\x06\x02\0\x3c\0\0"),
             ("level 3 of MQTT", "version", 0x10, b"\0\x04MQTT\x03\x02\0\x3c\0\0"),
             ("level 4 of MQIsdp", "version", 0x10, b"\0\x06MQIsdp\x04\x02\0\x3c\0\0"),
-            ("bridge bit", "version", 0x10, b"\0\x04MQTT\x84\x02\0\x3c\0\0"),
+            ("bridge bit", "ok", 0x10, b"\0\x04MQTT\x84\x02\0\x3c\0\0"),
             ("other case", "version", 0x10, b"\0\x04mqtt\x04\x02\0\x3c\0\0"),
             ("other length", "version", 0x10, b"\0\x05MQTT \x04\x02\0\x3c\0\0"),
             ("ill-formed name", "version", 0x10, b"\0\x02\xFF\xFE\x04\x02\0\x3c\0\0"),
