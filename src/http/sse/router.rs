@@ -49,6 +49,7 @@ pub(super) struct Router {
     drains: watch::Sender<(u64, u64)>,
     pub(super) metrics: SseMetrics,
     limits: Limits,
+    has_cache: bool,
     streams_max: Option<usize>,
     streams_per_filter_max: Option<usize>,
     /// The size of all events in queues and in the cache.
@@ -124,6 +125,7 @@ impl Router {
             drains: watch::Sender::default(),
             metrics,
             limits: Limits { len: settings.queue_len_max, bytes: settings.queue_bytes_max },
+            has_cache: settings.cache_len_max > 0,
             streams_max: settings.streams_max,
             streams_per_filter_max: settings.streams_per_filter_max,
             event_bytes: Arc::default(),
@@ -171,7 +173,14 @@ impl Router {
         state.streams += 1;
         state.next_stream += 1;
         let (id, queue) = (state.next_stream, Arc::new(Queue::new(qos)));
+        // Without the cache, a retained message that was dispatched just now is only in the store,
+        // and maybe not yet. The feed waits for such messages when it confirms a filter.
+        let must_confirm = !self.has_cache && state.changed.insert(filter.clone());
         let entry = self.entry(&mut state, filter);
+        if must_confirm {
+            entry.is_subscribed = watch::Sender::new(false);
+            self.filters_changed.notify_one();
+        }
         entry.queues.insert(id, Arc::clone(&queue));
         let is_subscribed = entry.is_subscribed.subscribe();
         self.observe(&state);
