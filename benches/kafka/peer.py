@@ -12,9 +12,10 @@ from confluent_kafka import KafkaError, Message, Producer
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
-BATCH = 2000
+# The broker sends a client at most this many unacknowledged messages.
+BATCH = 50
 # A batch is also written after this many seconds without a new message.
-PAUSE = 0.002
+PAUSE = 0.02
 
 
 def kafka() -> None:

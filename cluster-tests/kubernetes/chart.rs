@@ -82,7 +82,7 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
         ("cluster: {bootstrap: never}", "'auto', 'all', 'majority', 'manual'"),
         ("cluster: {bootstrap: all, expectedNodes: 5}", "cluster.expectedNodes exceeds replicas"),
         ("kafka: {enabled: true}", "set exactly one of kafka.config and kafka.configSecret"),
-        ("bridge: {enabled: true, config: x, configSecret: y}", "set exactly one of bridge.config and bridge.configSecret"),
+        ("bridge: {enabled: true, config: a, configSecret: b}", "set exactly one of bridge.config and bridge.configSecret"),
         ("kafka: {enabled: true, config: '<password>hunter2</password>'}", "kafka.config contains a password"),
         ("mongodb: {enabled: true, existingSecret: x}", "at least one entry in mongodb.sinks"),
         ("webhooks: {enabled: true}", "at least one entry in webhooks.endpoints"),
