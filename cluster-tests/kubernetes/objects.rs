@@ -251,6 +251,12 @@ fn pods_found_a_cluster_only_with_a_majority_of_all_replicas() {
     });
 }
 
+/// The port in a line that `config check` prints for SSE or gRPC.
+fn service_port(line: &str) -> Option<u16> {
+    let (name, value) = line.trim().split_once(' ')?;
+    ["port", "grpc/port"].contains(&name).then(|| value.trim().parse().ok()).flatten()
+}
+
 #[test]
 fn the_program_takes_the_config_xml_of_every_pod() {
     let pki = Pki::new();
@@ -282,6 +288,7 @@ fn the_program_takes_the_config_xml_of_every_pod() {
                 line.contains(" on 0.0.0.0:") || line.contains(" on [::]:") || line.trim().starts_with("transport/tcp")
             })
             .filter_map(|line| line.split(&[' ', ',', '/'][..]).find_map(|word| word.rsplit_once(':')?.1.parse().ok()))
+            .chain(checked.stdout.lines().filter_map(service_port))
             .collect();
         let ports = list(&manifest.container()["ports"]).iter();
         let ports: BTreeSet<u16> = ports.map(|port| number(&port["containerPort"]) as u16).collect();

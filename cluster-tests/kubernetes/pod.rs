@@ -89,6 +89,7 @@ fn env(manifest: &Manifest, pod: &str) -> Vec<(String, String)> {
         match manifest.find(kind, name) {
             Some(object) => contents(object).remove(key).unwrap_or_else(|| panic!("no {key} in {kind} {name}")),
             None if key == "uri" => "mongodb://user:word@mongodb.example/?w=majority&appName=broker".to_owned(),
+            None if key == "signature" => format!("whsec_{}", STANDARD.encode(CLUSTER_SECRET)),
             None if key == "url" => "https://backend.example/in?a=1&token=2".to_owned(),
             None if kind == "Secret" => CLUSTER_SECRET.to_owned(),
             None => panic!("no {kind} {name}"),

@@ -62,7 +62,7 @@ mongodb:
 webhooks:
   enabled: true
   endpoints:
-    - {name: events, url: 'https://backend.example/in?a=1&b=2', topics: [$client-events/#], existingSecret: hook, signatureKey: key}
+    - {name: events, url: 'https://backend.example/in?a=1&b=2', topics: [$client-events/#], existingSecret: hook, signatureKey: signature}
     - {name: alarms, topics: [a, b], existingSecret: hook, urlKey: url, authorizationKey: header}
 sse: {enabled: true, allowedOrigins: ['https://app.example'], extraConfig: <payload-envelope>true</payload-envelope>}
 kubemq: {grpc: {enabled: true}, mqtt: {enabled: true}, extraConfig: <default-pattern>events</default-pattern>}
