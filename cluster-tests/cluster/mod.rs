@@ -27,4 +27,5 @@ mod storm;
 mod takeover;
 mod upgrade;
 mod upgrade_records;
+mod upgrade_services;
 mod visible;

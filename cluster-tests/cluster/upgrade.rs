@@ -33,7 +33,7 @@ const TOOL: Duration = Duration::from_secs(60);
 const VERSION_RAISED: Duration = Duration::from_secs(150);
 const VOTES_AGAIN: Duration = Duration::from_secs(60);
 
-fn fixture(name: &str) -> PathBuf {
+pub(super) fn fixture(name: &str) -> PathBuf {
     repository().join("cluster-tests/fixtures").join(name)
 }
 
@@ -203,7 +203,7 @@ async fn fixture_is_served(name: &str) -> Trio {
     trio
 }
 
-fn unpack(name: &str, node: &Node) {
+pub(super) fn unpack(name: &str, node: &Node) {
     let archive = fixture(name).join(format!("{}.tar.gz", node.name));
     fs::create_dir_all(node.data()).unwrap();
     tool(Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(node.data()));
@@ -259,13 +259,16 @@ async fn make_the_fixture() {
     fs::remove_dir_all(&state).unwrap();
     fs::rename(&earlier, &state).unwrap();
     fs::create_dir_all(&folder).unwrap();
-    for node in &trio.nodes {
-        for file in ["lock", "ballast"] {
-            fs::remove_file(node.data().join(file)).unwrap();
-        }
-        let archive = folder.join(format!("{}.tar.gz", node.name));
-        tool(Command::new("tar").arg("-I").arg("gzip -9n").arg("-cSf").arg(&archive).arg("-C").arg(node.data()).arg("."));
+    trio.nodes.iter().for_each(|node| pack(node, &folder));
+}
+
+/// Archives the data directory of a killed node.
+pub(super) fn pack(node: &Node, folder: &Path) {
+    for file in ["lock", "ballast"] {
+        fs::remove_file(node.data().join(file)).unwrap();
     }
+    let archive = folder.join(format!("{}.tar.gz", node.name));
+    tool(Command::new("tar").arg("-I").arg("gzip -9n").arg("-cSf").arg(&archive).arg("-C").arg(node.data()).arg("."));
 }
 
 fn old_program() -> Option<PathBuf> {

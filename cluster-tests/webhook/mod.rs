@@ -1,6 +1,6 @@
 //! Webhooks against an HTTP server on loopback.
 
-mod receiver;
+pub mod receiver;
 mod slow;
 
 use std::process::Command;
