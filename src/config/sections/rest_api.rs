@@ -315,7 +315,9 @@ mod tests {
     use crate::Schema;
 
     fn load(inside: &str) -> Result<RestApiSettings, String> {
-        let xml = format!("<hivemq><rest-api><enabled>true</enabled><listeners><http/></listeners>{inside}</rest-api></hivemq>");
+        let mqtt = "<listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>";
+        let xml =
+            format!("<hivemq>{mqtt}<rest-api><enabled>true</enabled><listeners><http/></listeners>{inside}</rest-api></hivemq>");
         let config = Schema::new().parse(xml.as_bytes(), "c.xml", &|_| None).map_err(|errors| errors.to_string())?;
         assert!(!config.render().contains("s3cret"));
         Ok(config.section::<RestApiSettings>().unwrap().clone())

@@ -14,6 +14,7 @@ use crate::rest::model::{CommandResponse, LogLevel, NodeItem, Page, StatusReport
 
 /// A drain of many clients takes minutes. The command continues after this time.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
+const LEVEL_CHARS_MAX: usize = 1024;
 
 /// The commands of `troupemq cluster`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +85,9 @@ impl Admin {
 
     /// Changes the log filter of the named node, or of all nodes, until they restart.
     pub async fn set_log_level(&self, node: Option<&str>, level: &str) -> Result<Page<LogLevel>, ApiError> {
+        if level.chars().count() > LEVEL_CHARS_MAX {
+            return Err(ApiError::invalid(format_args!("The field 'level' is longer than {LEVEL_CHARS_MAX} characters")));
+        }
         logging::check_filter(level).map_err(|error| ApiError::invalid(format_args!("The field 'level' is invalid: {error}")))?;
         let request = Request::LogLevel(Some(level.to_owned()));
         match node {

@@ -88,7 +88,8 @@ mod tests {
     fn only_changes_that_are_not_reloaded_are_named() {
         let render = |size: u32, user: &str| {
             let xml = format!(
-                "<hivemq><mqtt><queued-messages><max-queue-size>{size}</max-queue-size></queued-messages></mqtt><rest-api><enabled>true\
+                "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>\
+                 <mqtt><queued-messages><max-queue-size>{size}</max-queue-size></queued-messages></mqtt><rest-api><enabled>true\
                  </enabled><auth><users><user><name>{user}</name><password>p</password></user></users></auth></rest-api></hivemq>"
             );
             crate::cli::sections::schema().parse(xml.as_bytes(), "c.xml", &|_| None).unwrap().render()

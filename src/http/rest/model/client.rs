@@ -250,7 +250,7 @@ pub struct BanRequest {
     /// An IP address, or a network such as `192.0.2.0/24`.
     pub address: Option<String>,
     /// Without it, the ban lasts until it is removed.
-    #[schema(minimum = 1)]
+    #[schema(format = Int64, minimum = 1, maximum = 4294967295u32)]
     pub duration_seconds: Option<u32>,
     /// A note for other operators. The client does not see it.
     #[schema(max_length = 200)]

@@ -169,6 +169,7 @@ pub struct PublishRequest {
     #[serde(default)]
     pub retain: bool,
     /// In seconds.
+    #[schema(format = Int64, maximum = 4294967295u32)]
     pub message_expiry_interval: Option<u32>,
     pub content_type: Option<String>,
     pub response_topic: Option<String>,
