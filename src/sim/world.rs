@@ -27,8 +27,9 @@ const STEP_MS: u64 = 5;
 /// Time limits for the cluster to become ready, and to become idle after all faults have ended.
 const READY_MS_MAX: u64 = 60_000;
 const REST_MS_MAX: u64 = 180_000;
-/// The system counts as idle after this long without a delivery.
-const REST_MS: u64 = 8_000;
+/// The system counts as idle after this long without a delivery. A dispatcher takes up to 10 s to
+/// resend an entry that a broken link lost.
+const REST_MS: u64 = 11_000;
 /// An idle cluster must acknowledge a message within this time.
 const ACCEPT_MS_MAX: u64 = 5_000;
 
