@@ -143,3 +143,37 @@ spec:
           annotations:
             summary: "More than one login per second is failing"
             description: "Query sum by (cause) (rate(troupemq_login_failures_total[5m])) for the causes. log/event.log has the addresses."
+        - alert: TroupeMQConnectorFailing
+          expr: max by (connector) (troupemq_connector_failing{namespace="mqtt",service="troupemq-peers"}) == 1
+          for: 2m
+          labels: {severity: warning}
+          annotations:
+            summary: "The connector {{ $labels.connector }} is failing"
+            description: "Its messages are queued meanwhile. The log and /api/v1/health/connectors have the last error."
+        - alert: TroupeMQConnectorBehind
+          expr: max by (connector) (troupemq_connector_oldest_message_age_seconds{namespace="mqtt",service="troupemq-peers"}) > 300
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "The connector {{ $labels.connector }} is more than five minutes behind"
+            description: "The other system is away, or slower than the publishers."
+        - alert: TroupeMQConnectorQueueNearlyFull
+          expr: max by (connector) (troupemq_connector_backlog_messages{namespace="mqtt",service="troupemq-peers"} / troupemq_connector_backlog_limit_messages{namespace="mqtt",service="troupemq-peers"}) > 0.8
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: "The queue of the connector {{ $labels.connector }} is at least 80% full"
+            description: "A full queue drops messages and reports them on $dropped. Restore the other system, or raise the limit."
+        - alert: TroupeMQSseDropsMessages
+          expr: sum by (reason) (rate(troupemq_sse_dropped_total{namespace="mqtt",service="troupemq-peers"}[5m])) > 0
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            summary: "SSE streams are missing messages ({{ $labels.reason }})"
+            description: "A client reads too slowly, or a limit of the SSE service is too low."
+        - alert: TroupeMQConnectorRejects
+          expr: sum by (connector) (increase(troupemq_connector_rejected_total{namespace="mqtt",service="troupemq-peers"}[10m])) > 0
+          labels: {severity: warning}
+          annotations:
+            summary: "The connector {{ $labels.connector }} could not pass on some messages"
+            description: "The log has the cause."
