@@ -159,11 +159,12 @@ fn each_reason_why_nothing_arrives_is_one_log_line_and_a_state() {
     guarded.state().requires_login = true;
     let login =
         "<authentication><plain><username>bridge</username><password>not-the-password</password></plain></authentication>";
+    let closed = format!("127.0.0.1:{closed_port}");
     let cases = [
-        ("port", format!("127.0.0.1:{closed_port}"), "", "out", "Connection refused".to_owned()),
-        ("advertised", astray.servers.clone(), "", "out", format!("127.0.0.1:{closed_port}")),
-        ("topic", mock.servers.clone(), "", "missing", "the Kafka topic missing does not exist".to_owned()),
-        ("password", guarded.servers.clone(), login, "out", "Invalid username or password".to_owned()),
+        ("port", &closed, "", "out", "Connection refused".to_owned()),
+        ("advertised", &astray.servers, "", "out", format!("127.0.0.1:{closed_port}")),
+        ("topic", &mock.servers, "", "missing", "the Kafka topic missing does not exist".to_owned()),
+        ("password", &guarded.servers, login, "out", "Invalid username or password".to_owned()),
     ];
     let nodes = cases.iter().map(|(id, servers, cluster, topic, _)| {
         start(&kafka_file(servers, cluster, &to_kafka(id, &["n"], topic, ""), &from_kafka("in", topic, "")))

@@ -23,7 +23,11 @@ fn every_example_passes_the_check_without_a_word() {
     let there = std::fs::read_dir(kit::examples()).expect("examples").filter_map(|entry| {
         let entry = entry.expect("an entry");
         // The other folders belong to optional features, whose own tests run them.
-        entry.path().join("conf/declared-shared-subscriptions.xml").is_file().then(|| entry.file_name().into_string().expect("a name"))
+        entry
+            .path()
+            .join("conf/declared-shared-subscriptions.xml")
+            .is_file()
+            .then(|| entry.file_name().into_string().expect("a name"))
     });
     let mut there: Vec<String> = there.collect();
     there.sort();

@@ -14,6 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 type FileStates = [Option<(u64, u64, i64, i64)>; 2];
 
 /// Returns one authenticator per policy. A thread reloads the files until they are dropped.
+#[expect(clippy::disallowed_methods, reason = "the thread polls the files at a fixed interval")]
 pub(super) fn start(access: Option<&MosquittoAccess>) -> io::Result<Vec<Box<dyn Authenticator>>> {
     let mut watched: Vec<_> = access.iter().flat_map(|access| &access.policies).map(Watched::new).collect();
     let links = watched.iter().map(|watched| Box::new(watched.policy.clone()) as Box<dyn Authenticator>).collect();

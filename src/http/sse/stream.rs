@@ -52,7 +52,6 @@ pub(super) async fn run(service: &Service, opened: Box<Opened>) {
         },
     }
     if !stream.is_writing {
-        drop(stream);
         Box::pin(socket.finish()).await;
     }
 }

@@ -58,11 +58,12 @@ async fn store(plan: &ReplayPlan, names: &Names, run: u32, client: &mut Client) 
     while acknowledged < plan.events {
         // Refills a quarter of the window at a time, so that one write carries many events.
         if sent - acknowledged <= window * 3 / 4 {
-            for sequence in sent..plan.events.min(acknowledged + window) {
+            let end = plan.events.min(acknowledged + window);
+            for sequence in sent..end {
                 let packet_id = u16::try_from(1 + sequence % u64::from(u16::MAX)).unwrap_or(1);
                 template.append(&Message { packet_id, dup: false, topic: 0, stream: 0, sequence, at_ns: 0 }, &mut out);
-                sent += 1;
             }
+            sent = end;
             client.stream.write_all(&out).await?;
             out.clear();
         }

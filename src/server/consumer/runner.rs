@@ -86,7 +86,6 @@ impl Runner<'_> {
 
     /// Writes batches until messages must be retried, and returns the sink's reason if it gave
     /// one. Returns `None` if the runner must end.
-    #[expect(clippy::option_option, reason = "three outcomes with one caller")]
     async fn write_all(
         &self,
         sink: &mut impl Sink,
