@@ -2,7 +2,8 @@
 
 mod read;
 mod rules;
-#[cfg(all(test, feature = "kafka"))]
+#[cfg(test)]
+#[cfg(feature = "kafka")]
 mod settings_test;
 
 use std::sync::Arc;
