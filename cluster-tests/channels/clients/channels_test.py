@@ -4,9 +4,9 @@ import collections
 import os
 
 from kit import SOON, Case, Inbox, pb, until
+from kubemq.pubsub.events_store_subscription import EventStoreStartPosition
 
 import kubemq
-from kubemq.pubsub.events_store_subscription import EventStoreStartPosition
 
 STORE, FROM_NEW, FROM_FIRST = 2, 1, 2
 

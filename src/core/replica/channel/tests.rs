@@ -425,7 +425,7 @@ fn a_large_body_travels_in_parts_and_is_stored_once() {
 #[test]
 fn a_backup_restores_messages_once() {
     let mut rig = Rig::new();
-    (0..3).for_each(|_| drop(rig.append("e", Retention { messages: 2, ..Retention::default() })));
+    (0..3).for_each(|_| _ = rig.append("e", Retention { messages: 2, ..Retention::default() }));
     rig.send_all(&["rejected", "leased", "requeued", "waiting"]);
     rig.send("late", Delivery { delay_s: 1, ..Delivery::default() });
     let (lease, _) = rig.receive(1, 3, 0);
