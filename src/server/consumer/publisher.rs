@@ -108,11 +108,15 @@ impl Publisher {
                 tokio::time::sleep(PAUSED_POLL).await;
                 continue;
             }
-            let matches = node.routing.matches(&message.topic, message.publisher());
-            match backpressure::admit(node, &message, &matches, Offer { has_turn: self.turn > 0, via_outbox: false }) {
-                Ok(()) => break publish::publish_to(node, &message, &matches, true, Some(&self.sequence)),
-                Err(turn) => self.turn = turn.await.unwrap_or(1),
-            }
+            let turn = {
+                let _routing = message.retain.then(|| node.live.routing_retained.read());
+                let matches = node.routing.matches(&message.topic, message.publisher());
+                match backpressure::admit(node, &message, &matches, Offer { has_turn: self.turn > 0, via_outbox: false }) {
+                    Ok(()) => break publish::publish_to(node, &message, &matches, true, Some(&self.sequence)),
+                    Err(turn) => turn,
+                }
+            };
+            self.turn = turn.await.unwrap_or(1);
         };
         self.turn = self.turn.saturating_sub(1);
         // The caller may be a loop that never has to wait.

@@ -71,6 +71,12 @@ impl RetainOrder {
         Some((before, self.add(&mut all, key)))
     }
 
+    /// One future per publisher and topic, which resolves when the messages that are pending now
+    /// are no longer.
+    pub(crate) fn pending(&self) -> Vec<Done> {
+        self.0.lock().values().map(|(_, done)| done.clone()).collect()
+    }
+
     fn add(&self, all: &mut AHashMap<Key, (u64, Done)>, key: Key) -> PendingRetain {
         let (sender, receiver) = oneshot::channel();
         let number = all.get(&key).map_or(0, |(number, _)| number + 1);
