@@ -42,6 +42,29 @@ async fn a_stream_on_any_node_sees_a_message_from_any_node_once() {
     late.nothing().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_filter_has_no_gap_after_a_retained_message_from_another_node() {
+    let trio = Trio::ready_with(Weight::Cluster, |config| config.more = section(""));
+    let reader = Reader::of(&trio.nodes[0]);
+    // QoS 2 of a persistent session reaches the retained store through an outbox.
+    for (topic, qos) in [("direct", AtLeastOnce), ("outbox", ExactlyOnce)] {
+        let mut client = Client::connect(trio.mqtt(1), &Options::v5(topic).persistent()).await;
+        let publishing = tokio::spawn(async move {
+            for number in 0_u64.. {
+                client.publish_retained(topic, number.to_string().as_bytes(), qos).await;
+            }
+        });
+        for _ in 0..10 {
+            let mut stream = reader.stream(&format!("topic={topic}")).await;
+            let first: u64 = stream.data().await.parse().unwrap();
+            for step in 1..3 {
+                assert_eq!(stream.data().await, (first + step).to_string(), "{topic}");
+            }
+        }
+        publishing.abort();
+    }
+}
+
 mod slow {
     use super::*;
 

@@ -171,10 +171,9 @@ async fn a_stream_that_opens_during_traffic_has_no_gap_and_no_duplicate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn on_a_subscribed_filter_a_retained_message_is_followed_by_its_direct_successor() {
+async fn a_retained_message_is_followed_by_its_direct_successor() {
     let _permit = acquire(Weight::Node);
     let (node, reader) = start("<last-message-cache>false</last-message-cache>");
-    let _subscribed = reader.stream("topic=n").await;
     let mut client = publisher(&node).await;
     let publishing = tokio::spawn(async move {
         for number in 0_u64.. {

@@ -5,6 +5,8 @@ use crate::listener::open_files::FileBudget;
 use crate::service::{ServiceContext, StartError};
 
 pub(super) fn start(context: &ServiceContext, files: FileBudget) -> Result<(), StartError> {
+    // Also without `<sse>`, because another node may have it.
+    context.client().serve_retained_barrier();
     match context.config().section::<SseSettings>() {
         Some(settings) if settings.is_enabled() => sse::start(context, settings, files),
         _ => Ok(()),

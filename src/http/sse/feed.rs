@@ -21,8 +21,6 @@ const MESSAGES_MAX: usize = 100_000;
 const BATCH: usize = 64;
 /// Filters that are added or removed in one step.
 const CHANGES_MAX: usize = 1024;
-/// How long a step waits for the commands that were submitted before it.
-const SETTLE_MAX: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(20);
 /// A cluster needs a moment to raise its version after a start. Only a longer wait is reported.
 const QUIET_ATTEMPTS: u32 = 250;
@@ -71,6 +69,10 @@ async fn follow(client: &InternalClient, mut subscription: LiveSubscription, rou
                 }
             }
             () = router.filters_changed.notified(), if changing.is_empty() => {
+                // Messages for a filter that was removed must not reach a stream that adds it again.
+                if let Err(end) = dispatch(None, subscription.queued(), &mut subscription, router) {
+                    return end;
+                }
                 changing.push(change_filters(client, &mut subscription, router));
             }
             Some(failed) = changing.next() => {
@@ -107,9 +109,7 @@ fn change_filters<'a>(
                 failed.push(filter);
             }
         }
-        // A retained message that was routed just before the subscription may not be stored yet,
-        // and the new stream would get it neither live nor from the store.
-        _ = tokio::time::timeout(SETTLE_MAX, client.wait_for_earlier_commands()).await;
+        client.wait_for_retained().await;
         confirmed.into_iter().for_each(|is_subscribed| _ = is_subscribed.send_replace(true));
         if !failed.is_empty() {
             tokio::time::sleep(RETRY).await;

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use troupemq_mqtt::QoS;
 
 use super::event::Event;
+use super::router::Cached;
 
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
@@ -22,6 +23,8 @@ pub(super) struct Queue {
 
 #[derive(Default)]
 struct State {
+    /// The cached messages that precede `events`. `None` once the stream has started.
+    replay: Option<Vec<Cached>>,
     events: VecDeque<Arc<Event>>,
     bytes: usize,
     waker: Option<Waker>,
@@ -32,8 +35,21 @@ struct State {
 }
 
 impl Queue {
-    pub(super) fn new(qos: QoS) -> Self {
-        Self { qos, state: Mutex::default() }
+    pub(super) fn new(qos: QoS, replay: Vec<Cached>) -> Self {
+        Self { qos, state: Mutex::new(State { replay: Some(replay), ..State::default() }) }
+    }
+
+    /// Replaces the replay and discards the events, unless the stream has started.
+    pub(super) fn restart(&self, replay: &[Cached]) {
+        let mut state = self.state.lock();
+        if state.replay.is_some() {
+            (state.replay, state.events, state.bytes) = (Some(replay.to_vec()), VecDeque::new(), 0);
+        }
+    }
+
+    /// Returns the cached messages that the stream begins with.
+    pub(super) fn start(&self) -> Vec<Cached> {
+        self.state.lock().replay.take().unwrap_or_default()
     }
 
     /// Adds an event, or drops it and returns how many this queue has dropped. The limit on the
@@ -99,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_blocked_stream_drops_the_newest_message() {
-        let (queue, limits) = (Queue::new(QoS::AtLeastOnce), Limits { len: 256, bytes: usize::MAX });
+        let (queue, limits) = (Queue::new(QoS::AtLeastOnce, Vec::new()), Limits { len: 256, bytes: usize::MAX });
         queue.set_blocked(true);
         (1..=256).for_each(|number| queue.push(&event(&number.to_string()), limits).unwrap());
         assert_eq!(queue.push(&event("257"), limits), Err(1));
@@ -110,8 +126,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_stream_that_has_not_started_is_restarted() {
+        let (queue, limits) = (Queue::new(QoS::AtLeastOnce, Vec::new()), Limits { len: 256, bytes: usize::MAX });
+        queue.push(&event("1"), limits).unwrap();
+        queue.restart(&[Cached { event: event("2"), is_watched: true }]);
+        queue.push(&event("3"), limits).unwrap();
+        assert_eq!(queue.start()[0].event.message.payload, "2");
+        queue.restart(&[]);
+        assert_eq!(queue.pop().unwrap().message.payload, "3");
+    }
+
+    #[test]
     fn bytes_are_limited_but_one_message_always_fits() {
-        let (queue, limits) = (Queue::new(QoS::AtLeastOnce), Limits { len: 256, bytes: 1000 });
+        let (queue, limits) = (Queue::new(QoS::AtLeastOnce, Vec::new()), Limits { len: 256, bytes: 1000 });
         assert_eq!(queue.push(&event(&"x".repeat(5000)), limits), Ok(()));
         assert_eq!(queue.push(&event("x"), limits), Err(1));
     }

@@ -43,6 +43,10 @@ fn is_current(node: &ServerContext, router: &Router, cached: &Cached, wall_ms: u
     let is_stored = message.retain && matches!(message.origin, Origin::Client(_));
     let agrees_with_store = || {
         retained_of(node, &message.topic, wall_ms).is_none_or(|found| match found.first() {
+            // The times cannot order two messages that are this close, but the store has.
+            Some(retained) if is_stored && retained.received_at_ms + SKEW_MS >= message.received_at_ms => {
+                is_copy(retained, message)
+            }
             Some(retained) => !supersedes(retained, message),
             // The retained message was deleted, unless it has yet to arrive.
             None => !cached.retain && (!is_stored || wall_ms < message.received_at_ms + IN_TRANSIT_MS),
@@ -155,8 +159,29 @@ impl Recent {
         }
     }
 
-    /// Whether a live message is one that the stream has sent as retained.
+    /// Whether a live message is one that the stream has sent as retained, or one that this replaced.
+    /// The store can be ahead of the live messages from another node.
     pub(super) fn was_sent(&mut self, live: &Message) -> bool {
-        self.sent.get(&live.topic).is_some_and(|sent| is_copy(sent, live)) && self.sent.remove(&live.topic).is_some()
+        let Some(sent) = self.sent.get(&live.topic) else { return false };
+        if is_copy(sent, live) {
+            self.sent.remove(&live.topic);
+            return true;
+        }
+        live.retain && live.publisher() == sent.publisher() && live.received_at_ms + SKEW_MS < sent.received_at_ms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::event::test_message;
+    use super::*;
+
+    #[test]
+    fn a_retained_message_is_followed_neither_by_its_copy_nor_by_an_older_one() {
+        let message = |payload, at_ms| Message { retain: true, ..test_message("a", payload, at_ms) };
+        let mut recent = Recent::default();
+        recent.add(&Arc::new(message("2", 20)), 25);
+        let live = [message("1", 10), message("2", 20), message("2", 21), message("3", 30)];
+        assert_eq!(live.map(|live| recent.was_sent(&live)), [true, true, false, false]);
     }
 }

@@ -1,7 +1,8 @@
 //! Passes the node's messages to the last-value cache and to the streams.
 //!
 //! One lock covers both. A new stream takes its replay and joins under that lock, so each message is
-//! either in its replay or in its queue.
+//! either in its replay or in its queue. If its filter is new, the replay is taken again when the feed
+//! subscribes, because until then messages arrive only while another filter happens to match them.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -74,11 +75,12 @@ struct Filter {
     configured_qos: Option<QoS>,
     /// Whether all nodes know the subscription.
     is_subscribed: watch::Sender<bool>,
-    /// The cache's turn when the filter was added.
-    added_turn: u64,
+    /// The cache's turn when the feed began to subscribe. `None` before that.
+    added_turn: Option<u64>,
 }
 
 /// A message from the cache.
+#[derive(Clone)]
 pub(super) struct Cached {
     pub(super) event: Arc<Event>,
     /// A filter has matched the topic ever since, so the cache has missed no later message.
@@ -96,8 +98,6 @@ pub(super) struct Listener {
 /// A stream that has joined.
 pub(super) struct Joined {
     pub(super) listener: Listener,
-    /// The cached messages, oldest first.
-    pub(super) replay: Vec<Cached>,
     pub(super) is_subscribed: watch::Receiver<bool>,
 }
 
@@ -146,12 +146,7 @@ impl Router {
             self.index.subscribe(0, filter, &subscription, INDEX_OPTIONS, None);
             state.changed.insert(filter.clone());
             self.filters_changed.notify_one();
-            Filter {
-                queues: HashMap::new(),
-                configured_qos: None,
-                is_subscribed: watch::Sender::new(false),
-                added_turn: state.cache.turn(),
-            }
+            Filter { queues: HashMap::new(), configured_qos: None, is_subscribed: watch::Sender::new(false), added_turn: None }
         })
     }
 
@@ -172,7 +167,7 @@ impl Router {
         }
         state.streams += 1;
         state.next_stream += 1;
-        let (id, queue) = (state.next_stream, Arc::new(Queue::new(qos)));
+        let (id, queue) = (state.next_stream, Arc::new(Queue::new(qos, self.replay(&state, filter))));
         // Without the cache, a retained message that was dispatched just now is only in the store,
         // and maybe not yet. The feed waits for such messages when it confirms a filter.
         let must_confirm = !self.has_cache && state.changed.insert(filter.clone());
@@ -185,15 +180,19 @@ impl Router {
         let is_subscribed = entry.is_subscribed.subscribe();
         self.observe(&state);
         let listener = Listener { router: Arc::clone(self), id, filter: filter.clone(), queue };
-        let replay = state.cache.matching(filter).into_iter().map(|event| self.describe(&state, event)).collect();
-        Ok(Joined { listener, replay, is_subscribed })
+        Ok(Joined { listener, is_subscribed })
+    }
+
+    /// The cached messages that match a filter, oldest first.
+    fn replay(&self, state: &State, filter: &str) -> Vec<Cached> {
+        state.cache.matching(filter).into_iter().map(|event| self.describe(state, event)).collect()
     }
 
     fn describe(&self, state: &State, event: Arc<Event>) -> Cached {
         let topic = &event.message.topic;
         let matches = self.index.matches(topic, None);
-        let mut filters = matches.clients.iter().filter_map(|found| state.filters.get(&found.route.client));
-        Cached { is_watched: filters.any(|filter| state.cache.is_stored_after(topic, filter.added_turn)), event }
+        let mut turns = matches.clients.iter().filter_map(|found| state.filters.get(&found.route.client)?.added_turn);
+        Cached { is_watched: turns.any(|turn| state.cache.is_stored_after(topic, turn)), event }
     }
 
     /// Waits until the messages that have reached this node are in the queues.
@@ -271,23 +270,39 @@ impl Router {
     /// Returns up to `max` filters that were added or removed. A filter that is in use comes with
     /// the flag that lets its streams start.
     pub(super) fn take_changes(&self, max: usize) -> Vec<(ByteString, Option<watch::Sender<bool>>)> {
-        let State { changed, filters, .. } = &mut *self.state.lock();
-        let taken: Vec<_> = changed.extract_if(|_| true).take(max).collect();
-        if changed.is_empty() {
-            changed.shrink_to(64);
+        let mut state = self.state.lock();
+        let taken: Vec<_> = state.changed.extract_if(|_| true).take(max).collect();
+        if state.changed.is_empty() {
+            state.changed.shrink_to(64);
         } else {
             self.filters_changed.notify_one();
         }
         let with_flag = |filter: ByteString| {
-            let flag = filters.get(&filter).map(|entry| entry.is_subscribed.clone());
+            let flag = self.begin_subscribing(&mut state, &filter);
             (filter, flag)
         };
         taken.into_iter().map(with_flag).collect()
     }
 
-    /// Makes `take_changes` return a filter again.
+    /// Restarts the streams that wait for a new filter. Returns its flag, or `None` if it is unused.
+    fn begin_subscribing(&self, state: &mut State, filter: &ByteString) -> Option<watch::Sender<bool>> {
+        let entry = state.filters.get(filter)?;
+        if entry.added_turn.is_none() {
+            let replay = self.replay(state, filter);
+            entry.queues.values().for_each(|queue| queue.restart(&replay));
+        }
+        let entry = state.filters.get_mut(filter)?;
+        entry.added_turn.get_or_insert_with(|| state.cache.turn());
+        Some(entry.is_subscribed.clone())
+    }
+
+    /// Makes `take_changes` return a filter again, as a new one.
     pub(super) fn retry(&self, filter: ByteString) {
-        self.state.lock().changed.insert(filter);
+        let mut state = self.state.lock();
+        if let Some(entry) = state.filters.get_mut(&filter) {
+            entry.added_turn = None;
+        }
+        state.changed.insert(filter);
         self.filters_changed.notify_one();
     }
 

@@ -150,11 +150,12 @@ async fn open(service: &Service, request: &Request, caller: Caller) -> Result<An
     if request.method == "HEAD" {
         return Ok(Response::stream(false).header("Content-Length", "0").into());
     }
-    let Joined { listener, replay, mut is_subscribed } = service.router.join(&filter.filter, qos).map_err(full)?;
+    let Joined { listener, mut is_subscribed } = service.router.join(&filter.filter, qos).map_err(full)?;
     if !matches!(tokio::time::timeout(SUBSCRIBE_TIMEOUT, is_subscribed.wait_for(|is| *is)).await, Ok(Ok(_))) {
         return Err(Response::unavailable("the cluster did not confirm the subscription in time"));
     }
-    let stream = Some((caller, listener, Box::new(Replay::new(replay))));
+    let replay = Box::new(Replay::new(listener.queue.start()));
+    let stream = Some((caller, listener, replay));
     Ok(Answer { response: Response::stream(!request.is_http_1_0), stream })
 }
 

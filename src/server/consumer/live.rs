@@ -1,13 +1,15 @@
 //! Live subscriptions. The node's one live session subscribes to each filter while a subscriber
 //! needs it, so further subscribers of a filter cost the cluster nothing.
 
+mod barrier;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytestring::ByteString;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared, join_all};
+use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 
 use crate::actor::context::ServerContext;
@@ -112,17 +114,6 @@ impl InternalClient {
             }
         }
         Ok(subscription)
-    }
-
-    /// Passes a command without effect through every shard, and waits until all nodes have applied
-    /// it. This node's earlier commands then apply everywhere, as do those of other nodes that
-    /// reached the leaders first. It gives up on a shard that has no leader.
-    pub async fn wait_for_earlier_commands(&self) {
-        let Some(cluster) = self.node().cluster() else { return };
-        let (client, connection) = (session_of(cluster).1, self.node().connection_ref(0));
-        let nothing = || Command::Unsubscribe { client: client.clone(), connection, filters: Vec::new() };
-        let submitted: Vec<_> = (0..cluster.shards()).map(|shard| cluster.submit_everywhere(ShardId(shard), nothing())).collect();
-        join_all(submitted).await;
     }
 
     /// The number of live subscriptions on this node.

@@ -136,6 +136,9 @@ pub(crate) struct LiveSubscribers {
     next_member: AtomicUsize,
     /// The number of the live session's connection, or 0 if there is none.
     pub(crate) connection: Mutex<u64>,
+    /// A publisher outside the arbiters holds the read lock from matching a retained message until
+    /// it has submitted it.
+    pub(crate) routing_retained: RwLock<()>,
 }
 
 impl Default for LiveSubscribers {
@@ -147,6 +150,7 @@ impl Default for LiveSubscribers {
             next_id: AtomicUsize::new(0),
             next_member: AtomicUsize::new(0),
             connection: Mutex::new(0),
+            routing_retained: RwLock::new(()),
         }
     }
 }

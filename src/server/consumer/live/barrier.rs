@@ -1,0 +1,97 @@
+//! Closes the gap between the retained store and a new live subscription.
+//!
+//! A retained message that was matched before the subscription took effect is not delivered live.
+//! So the subscriber must not read the store until that message is in it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::session_of;
+use crate::actor::context::ServerContext;
+use crate::cluster::Cluster;
+use crate::internal_client::InternalClient;
+use crate::replica::{Command, NodeId, Position, ShardId};
+
+const SERVICE: &str = "retained-barrier";
+/// The longest wait. It covers a failover.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+const PEER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const OUTBOX_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+impl InternalClient {
+    /// Lets other nodes wait for this node's retained messages. Every node must call this once.
+    pub fn serve_retained_barrier(&self) {
+        let node = Arc::clone(self.node());
+        self.node().serve_calls(SERVICE, move |_, _| {
+            let node = Arc::clone(&node);
+            async move {
+                flush(&node).await;
+                Ok(Bytes::new())
+            }
+        });
+    }
+
+    /// Waits until this node's replicas hold the retained messages that any node has matched so far,
+    /// and all nodes have applied this node's earlier commands. It gives up on a node that is dead or
+    /// unreachable, and on a shard that has no leader.
+    pub async fn wait_for_retained(&self) {
+        let node = self.node();
+        let Some(cluster) = node.cluster() else { return };
+        let stored = async {
+            let peers = cluster.peers().into_iter().map(|peer| flush_peer(node, cluster, peer));
+            join(flush(node), join_all(peers)).await;
+            wait_for_outboxes(node, cluster).await;
+        };
+        _ = timeout(WAIT_MAX, stored).await;
+    }
+}
+
+async fn flush_peer(node: &ServerContext, cluster: &Cluster, peer: NodeId) {
+    let died = async {
+        while cluster.peers().contains(&peer) {
+            sleep(PEER_POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        _ = node.call(peer, SERVICE, Bytes::new(), WAIT_MAX) => {}
+        () = died => {}
+    }
+}
+
+/// Waits until all nodes have applied the commands for the messages that this node has matched.
+async fn flush(node: &ServerContext) {
+    let Some(cluster) = node.cluster() else { return };
+    // A connection matches and submits without yielding, so a task on its arbiter runs after both.
+    let arbiters = (0..node.hubs().len()).filter_map(|number| node.arbiter(number)).map(|arbiter| {
+        let (ran, waiting) = oneshot::channel::<()>();
+        arbiter.spawn_fn(move || drop(ran));
+        waiting
+    });
+    let arbiters: Vec<_> = arbiters.collect();
+    join_all(arbiters).await;
+    drop(node.live.routing_retained.write());
+    join_all(node.detours.pending()).await;
+    // A node's commands apply in the order of submission, and this one has no effect.
+    let (client, connection) = (session_of(cluster).1, node.connection_ref(0));
+    let nothing = || Command::Unsubscribe { client: client.clone(), connection, filters: Vec::new() };
+    let submitted: Vec<_> = (0..cluster.shards()).map(|shard| cluster.submit_everywhere(ShardId(shard), nothing())).collect();
+    join_all(submitted).await;
+}
+
+/// Waits until the topics' shards have consumed the retained messages that are in the outboxes now.
+/// Wills and the QoS 2 messages of persistent sessions take this path.
+async fn wait_for_outboxes(node: &ServerContext, cluster: &Cluster) {
+    for source in (0..cluster.shards()).map(ShardId) {
+        for (position, message) in cluster.read(source, |state| state.to_retain_after(Position::default())).unwrap_or_default() {
+            let shard = node.shard_of(&message.topic);
+            while cluster.read(shard, |state| state.taken(source) < position) == Some(true) {
+                sleep(OUTBOX_POLL_INTERVAL).await;
+            }
+        }
+    }
+}
