@@ -76,6 +76,23 @@ async fn a_filter_needs_a_permission_that_covers_it_for_as_long_as_the_stream_la
 }
 
 #[tokio::test]
+async fn a_stream_ends_when_a_mosquitto_acl_withdraws_its_filter() {
+    let _permit = acquire(Weight::Node);
+    let folder = tempfile::tempdir().unwrap();
+    let acl = folder.path().join("acl");
+    std::fs::write(&acl, "topic a/#\ntopic b/#\n").unwrap();
+    let policy = format!("<policy><acl-file>{}</acl-file><allow-anonymous>true</allow-anonymous></policy>", acl.display());
+    let more = format!("<mosquitto-access>{policy}</mosquitto-access>{}", section(""));
+    let node = Node::ready(Config { more, ..Config::default() });
+    let reader = Reader::of(&node);
+    let (withdrawn, mut kept) = (reader.stream("topic=a/%23").await, reader.stream("topic=b/%23").await);
+    std::fs::write(&acl, "topic a/#\ntopic b/#\ntopic deny a/secret\n").unwrap();
+    withdrawn.ends().await;
+    super::publisher(&node).await.publish("b/1", b"still", AtLeastOnce).await;
+    assert_eq!(kept.data().await, "still");
+}
+
+#[tokio::test]
 async fn a_token_comes_in_the_query_a_header_or_a_cookie_and_ends_its_stream_when_it_expires() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config { more: jwt_section() + &section(""), ..Config::default() });

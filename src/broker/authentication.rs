@@ -70,7 +70,7 @@ pub(super) fn build(
 ) -> std::io::Result<Authentication> {
     let security = &all.security;
     let settings = &security.authentication;
-    let policies = super::mosquitto::start(config.and_then(Config::section))?;
+    let policies = super::mosquitto::Policies::load(config.and_then(Config::section));
     if settings.is_off() && policies.is_empty() && !config.and_then(Config::section).is_some_and(HttpAuthSettings::is_enabled) {
         return Ok(Authentication::default());
     }
@@ -89,7 +89,7 @@ pub(super) fn build(
     if let Some(rbac) = &rbac {
         links.push(Box::new(rbac.clone()));
     }
-    links.extend(policies);
+    links.extend(policies.authenticators());
     if let (None, Some(keys)) = (&rbac, &keys) {
         links.push(Box::new(keys.jwt().fallback()));
     }
@@ -98,6 +98,7 @@ pub(super) fn build(
     let remotes = remotes.map_err(|StartError(text)| std::io::Error::other(super::ServiceFailure(text)))?.unwrap_or_default();
     let gate = AuthService::new(chain, Arc::clone(metrics))?.with_events(events.clone()).with_rbac(rbac);
     let gate = Arc::new(gate.with_remotes(remotes.in_order()));
+    policies.watch(Arc::downgrade(&gate))?;
     let watch = watch.map(|watch| watch.notifying(Arc::clone(&gate)));
     Ok(Authentication { gate: Some(gate), watch, keys, remotes })
 }

@@ -1,9 +1,11 @@
 //! Starts the authenticators of `<mosquitto-access>`, and reloads their files.
 
 use std::os::unix::fs::MetadataExt;
+use std::sync::Weak;
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use crate::actor::auth::AuthService;
 use crate::auth::Authenticator;
 use crate::auth::mosquitto::MosquittoPolicy;
 use crate::config::mosquitto::{MosquittoAccess, Policy, PolicyFiles};
@@ -13,20 +15,37 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The inode, length and change time of each file of a policy.
 type FileStates = [Option<(u64, u64, i64, i64)>; 2];
 
-/// Returns one authenticator per policy. A thread reloads the files until they are dropped.
-#[expect(clippy::disallowed_methods, reason = "the thread polls the files at a fixed interval")]
-pub(super) fn start(access: Option<&MosquittoAccess>) -> io::Result<Vec<Box<dyn Authenticator>>> {
-    let mut watched: Vec<_> = access.iter().flat_map(|access| &access.policies).map(Watched::new).collect();
-    let links = watched.iter().map(|watched| Box::new(watched.policy.clone()) as Box<dyn Authenticator>).collect();
-    if !watched.is_empty() {
+/// The policies of `<mosquitto-access>`, with the state of their files.
+pub(super) struct Policies(Vec<Watched>);
+
+impl Policies {
+    pub(super) fn load(access: Option<&MosquittoAccess>) -> Self {
+        Self(access.iter().flat_map(|access| &access.policies).map(Watched::new).collect())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn authenticators(&self) -> impl Iterator<Item = Box<dyn Authenticator>> {
+        self.0.iter().map(|watched| Box::new(watched.policy.clone()) as Box<dyn Authenticator>)
+    }
+
+    /// Reloads the files on a thread until the authenticators are dropped. MQTT connections check each
+    /// message, but the other callers of `service` must be told about a change.
+    #[expect(clippy::disallowed_methods, reason = "the thread polls the files at a fixed interval")]
+    pub(super) fn watch(mut self, service: Weak<AuthService>) -> io::Result<()> {
+        if self.is_empty() {
+            return Ok(());
+        }
         thread::Builder::new().name("mosquitto-files".to_owned()).spawn(move || {
-            while watched.iter().any(|watched| watched.policy.is_in_use()) {
+            while self.0.iter().any(|watched| watched.policy.is_in_use()) {
                 thread::sleep(POLL_INTERVAL);
-                watched.iter_mut().for_each(Watched::poll);
+                self.0.iter_mut().for_each(|watched| watched.poll(&service));
             }
         })?;
+        Ok(())
     }
-    Ok(links)
 }
 
 struct Watched {
@@ -48,7 +67,7 @@ impl Watched {
 
     /// Reloads only files that have not changed for one interval. Half of an ACL file may lack a
     /// `deny` rule.
-    fn poll(&mut self) {
+    fn poll(&mut self, service: &Weak<AuthService>) {
         let states = states(self.policy.policy());
         if std::mem::replace(&mut self.polled, states) != states || self.loaded == states {
             return;
@@ -58,6 +77,9 @@ impl Watched {
             Ok((files, warnings)) => {
                 warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
                 if self.policy.replace(files) {
+                    if let Some(service) = service.upgrade() {
+                        service.notify_callers();
+                    }
                     tracing::info!("reloaded the password and ACL files");
                 }
             }

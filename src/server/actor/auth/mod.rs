@@ -114,7 +114,7 @@ pub struct AuthService {
     rbac: Option<FileRbac>,
     /// The connections to notify after a reload of `rbac`.
     watchers: Mutex<AHashMap<u64, ClientMailbox>>,
-    /// The number of reloads of `rbac`, for callers that are not MQTT connections.
+    /// The number of reloads of credentials and ACL files, for callers that are not MQTT connections.
     reloads: watch::Sender<u64>,
 }
 
@@ -194,9 +194,14 @@ impl AuthService {
         }
     }
 
+    /// Makes the callers that are not MQTT connections check their credentials and permissions again.
+    pub fn notify_callers(&self) {
+        self.reloads.send_modify(|reloads| *reloads += 1);
+    }
+
     /// Makes all connections check their permissions, which they do whenever their timer fires.
     fn notify_watchers(&self) {
-        self.reloads.send_modify(|reloads| *reloads += 1);
+        self.notify_callers();
         let mailboxes: Vec<ClientMailbox> = self.watchers.lock().values().cloned().collect();
         mailboxes.iter().for_each(|mailbox| mailbox.post(ClientItem::Timeout));
     }
