@@ -115,6 +115,8 @@ async fn passwords_and_acl_mean_the_same_as_in_mosquitto() {
     let broker = local(port);
     let mosquitto = site.start_server("mosquitto", "mosquitto -c conf.d/local.conf", port);
     let expected = observe(broker).await;
+    let unnamed = Options::v3("unnamed").username("").password("");
+    assert!(accepts(broker, &unnamed).await, "an empty user name is anonymous");
     assert_eq!(
         expected[1],
         [vec!["devices/bob-id/a", "inbox/bob"], vec!["home/hall/temperature", "home/safe/temperature", "devices/bob-id/a"]]
@@ -130,6 +132,7 @@ async fn passwords_and_acl_mean_the_same_as_in_mosquitto() {
     );
     let _node = site.start_node(IMPORTED);
     assert_eq!(observe(broker).await, expected);
+    assert!(accepts(broker, &unnamed).await);
     assert!(accepts(broker, &login("dan", Options::v5)).await);
     for user in ["ann", "bob", "dan", "eve"] {
         assert!(!accepts(broker, &login(user, Options::v5).password("admin-word")).await, "{user}");
@@ -193,6 +196,7 @@ fn listeners_keep_their_tls_and_their_own_access_rules() {
     for (arguments, accepted) in [
         (format!("-p {open} -t a"), true),
         (format!("-p {closed} -t a"), false),
+        (format!("-p {closed} -t a -u '' -P ''"), false),
         (format!("-p {closed} -t a -u ann -P word"), true),
         (format!("{pump} -t pump/a -u ann"), true),
         (format!("{pump} -t ann/a -u ann"), false),
@@ -205,6 +209,43 @@ fn listeners_keep_their_tls_and_their_own_access_rules() {
         "-H Upgrade:websocket -H Connection:Upgrade -H Sec-WebSocket-Version:13 -H Sec-WebSocket-Key:AAECAwQFBgcICQoLDA0ODw==";
     let response = site.try_shell(&format!("curl -si -m 1 {upgrade} http://127.0.0.1:{web}/any/path"));
     assert!(response.stdout.starts_with("HTTP/1.1 101"), "{response:?}");
+}
+
+#[test]
+fn the_intermediate_certificate_in_cafile_is_sent_to_clients() {
+    if interop_skipped("mosquitto") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let (site, port) = (Site::new(), reserve());
+    site.self_signed("root");
+    site.shell(
+        "issue() {
+           openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$1 -keyout $1.key -out csr
+           echo $3 > ext
+           openssl x509 -req -in csr -CA $2.crt -CAkey $2.key -CAcreateserial -extfile ext -out $1.crt
+         }
+         issue between root basicConstraints=critical,CA:TRUE
+         issue localhost between subjectAltName=DNS:localhost",
+    );
+    site.put(
+        "mosquitto.conf",
+        format!(
+            "user root\nlistener {port} 127.0.0.1\nallow_anonymous true\ncertfile localhost.crt\nkeyfile localhost.key\ncafile between.crt\n"
+        ),
+    );
+    let publish = format!("mosquitto_pub -h localhost -p {port} --cafile root.crt -t a -m 1 -q 1");
+    let mosquitto = site.start_server("mosquitto", "mosquitto -c mosquitto.conf", port);
+    site.shell(&publish);
+    drop(mosquitto);
+
+    assert_says(&site.try_shell(IMPORT), 0, &["mosquitto.conf:4: certfile: copied to conf/chain"]);
+    let _node = site.start_node(IMPORTED);
+    site.shell(&publish);
+
+    site.shell("cat localhost.crt between.crt > fullchain.pem");
+    site.shell(IMPORT);
+    assert!(site.read(IMPORTED).contains("/fullchain.pem</path>"));
 }
 
 #[tokio::test]

@@ -35,6 +35,10 @@ const REASONS: &[(&[&str], &str)] = &[
     (&["persistence_*", "autosave_*"], "the node writes each change to its own data folder; choose that with --data"),
     (&["plugin_opt_*", "auth_opt_*", "auth_plugin_deny_special_chars"], "plugins cannot run here"),
     (&["psk_file", "bridge_identity"], "TLS with pre-shared keys is not supported"),
+    (
+        &["cafile", "capath", "ciphers*", "tls_version"],
+        "without certfile and keyfile the listener serves plain text, as in Mosquitto",
+    ),
     (&["dhparamfile"], "not needed, because the key exchange uses elliptic curves"),
     (&["max_queued_bytes", "max_inflight_bytes", "memory_limit"], "set the limits in bytes in <resources>"),
     (&["max_inflight_messages"], "MQTT 5 clients set their own Receive Maximum, and the node has a fixed limit for the others"),

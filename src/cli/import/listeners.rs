@@ -5,8 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, ToSocketAddrs};
 use super::output::Output;
 use super::source::{self, Block, Line, Options, Source};
 use super::xml::Xml;
+use crate::config::Level;
 use crate::config::mosquitto::split_word;
 use crate::config::tls::suites;
+use crate::listener::tls::lacks_intermediate;
 
 const DEFAULT_PORT: u16 = 1883;
 
@@ -124,6 +126,9 @@ fn listener(
 
 fn address(head: &Line, host: &str, options: &mut Options, output: &mut Output) -> Option<IpAddr> {
     let domain = options.take(&["socket_domain"]).map(|line| split_word(&line.value).0.to_owned()).unwrap_or_default();
+    if host == "::" || (host.is_empty() && domain == "ipv6") {
+        output.note(head, "`::` accepts IPv4 too, so remove any listener on 0.0.0.0 with the same port");
+    }
     if host.is_empty() {
         // `::` accepts IPv4 too.
         let both = domain == "ipv6" || (domain != "ipv4" && has_ipv6());
@@ -154,7 +159,9 @@ fn tls(head: &Line, options: &mut Options, output: &mut Output) -> Option<(Xml, 
     };
     let mut tls = Xml::new("tls");
     // The files are not copied, so that renewed certificates are picked up.
-    tls.set_some("keystore/path", certificate.path(output).as_ref().map(|path| path.display()));
+    let chain = completed_chain(&certificate, options, output);
+    let is_completed = chain.is_some();
+    tls.set_some("keystore/path", chain.or_else(|| Some(certificate.path(output)?.display().to_string())));
     tls.set_some("keystore/private-key-path", key.path(output).as_ref().map(|path| path.display()));
     let required = options.flag("require_certificate", output).unwrap_or_default();
     if required {
@@ -168,12 +175,38 @@ fn tls(head: &Line, options: &mut Options, output: &mut Output) -> Option<(Xml, 
         tls.set("client-authentication-mode", "REQUIRED");
     } else {
         for line in options.take_all(&["cafile", "capath", "crlfile"]) {
-            output.skip(&line, "no client certificate is requested; intermediate certificates for clients belong into certfile");
+            if !(is_completed && line.name == "cafile") {
+                output
+                    .skip(&line, "no client certificate is requested; the server's intermediate certificates belong in certfile");
+            }
         }
     }
     minimum_version(options.take(&["tls_version"]), &mut tls, output);
     cipher_suites(options, &mut tls, output);
     Some((tls, required))
+}
+
+/// Mosquitto also sends the intermediate certificates in `cafile`. If it has any for `certfile`, returns the
+/// path of a file with the whole chain.
+fn completed_chain(certificate: &Line, options: &Options, output: &mut Output) -> Option<String> {
+    let cafile = options.0.iter().rfind(|line| line.name == "cafile")?;
+    // A missing file is reported where the line is carried over.
+    let quiet = &mut Output::default();
+    let (own_path, cafile_path) = (certificate.path(quiet)?, cafile.path(quiet)?);
+    let (own, authorities) = (quiet.read(certificate, &own_path)?, quiet.read(cafile, &cafile_path)?);
+    if !lacks_intermediate(&own, &authorities) {
+        return None;
+    }
+    // ACME clients such as Certbot keep this file current.
+    let full = own_path.with_file_name("fullchain.pem");
+    if quiet.read(certificate, &full).is_some_and(|full| full.len() > own.len() && full.starts_with(&own)) {
+        output.note(certificate, &format!("using {}, which also has the intermediate certificates", full.display()));
+        return Some(full.display().to_string());
+    }
+    let name = output.add_beside_config("chain", [own, authorities].join(&b'\n'));
+    let message = format!("copied to conf/{name} with the intermediate certificates of cafile; renew the certificate there");
+    output.report(certificate.diagnostic(Level::Warning, &message));
+    Some(name)
 }
 
 /// Returns the path of a trust store with the certificates of these files and directories. `conf` is

@@ -21,6 +21,7 @@ use crate::actor::mailbox::transport::PeerCertificate;
 
 #[doc(hidden)]
 pub use super::compat::Current;
+pub use certificate::lacks_intermediate;
 
 /// Concurrent handshakes per arbiter, each with tens of kilobytes of buffers. Further ones wait,
 /// within their timeout. A client counts only once it has sent a byte.

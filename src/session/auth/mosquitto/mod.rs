@@ -59,7 +59,9 @@ const REFUSED: Answer = Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS));
 
 impl Authenticator for MosquittoPolicy {
     fn begin(&self, request: &Request, _: &dyn Fn() -> String) -> Answer {
-        let Request { client_id, user_name, .. } = request;
+        let client_id = &request.client_id;
+        // Firmware often sends an unset user name as an empty one, which Mosquitto treats as anonymous.
+        let user_name = request.user_name.as_ref().filter(|name| !name.is_empty());
         let policy = &self.0.policy;
         if !policy.covers(&request.listener) || request.method.is_some() {
             return Answer::Pass;
@@ -75,7 +77,7 @@ impl Authenticator for MosquittoPolicy {
         }
         let files = self.0.files.read();
         let (Some(passwords), Some(user)) = (&files.passwords, user_name) else {
-            return if policy.allow_anonymous { self.admit(user_name.as_deref(), client_id) } else { REFUSED };
+            return if policy.allow_anonymous { self.admit(user_name.map(|name| &**name), client_id) } else { REFUSED };
         };
         // An unknown user is checked against another user's hash, so that timing does not reveal names.
         let known = passwords.get(&**user);
