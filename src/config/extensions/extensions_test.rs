@@ -69,7 +69,9 @@ fn warnings(config: &Config) -> String {
 #[test]
 fn an_extension_that_controls_access_stops_the_start_unless_it_is_disabled() {
     let descriptor = "<hivemq-extension>\n<id>gate</id><name>Device Authentication</name></hivemq-extension>";
-    for name in ["hivemq-enterprise-security-extension", "acmeAuthPlugin", "hivemq-deny-wildcard-extension", "gate"] {
+    for name in
+        ["hivemq-enterprise-security-extension", "acmeAuthPlugin", "OAuth2Plugin", "hivemq-deny-wildcard-extension", "gate"]
+    {
         let content = if name == "gate" { descriptor } else { "" };
         let home = Installation::new(LOCAL, &[(&format!("{name}/{DESCRIPTOR}"), content)]);
         let error = home.load(&[]).unwrap_err().to_string();

@@ -152,10 +152,10 @@ fn not_running(root: &View<'_>, folder: &Path, name: &str) {
 }
 
 fn controls_access(name: &str) -> bool {
-    // A capital after a small letter starts a word too.
+    // A capital after a small letter or a digit starts a word too.
     let mut spaced = String::new();
     for c in name.chars() {
-        if c.is_uppercase() && spaced.ends_with(char::is_lowercase) {
+        if c.is_uppercase() && spaced.ends_with(|last: char| last.is_lowercase() || last.is_ascii_digit()) {
             spaced.push(' ');
         }
         spaced.push(c);
