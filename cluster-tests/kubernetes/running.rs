@@ -211,7 +211,7 @@ fn scraped(pods: &Pods) {
         assert!(!series.is_empty() || text(&rule["expr"]).starts_with("up{"), "{rule}");
         asked.extend(series);
     }
-    let missing: Vec<&&str> = asked.iter().filter(|series| !there.contains(**series)).collect();
+    let missing = crate::node::monitoring::unknown(&asked, &there);
     assert!(missing.is_empty() && asked.len() >= 8, "{missing:?} of {asked:?}");
 }
 

@@ -11,7 +11,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::{SOON, http, repository, wait};
+use crate::harness::{SOON, http, ports, repository, wait};
 
 const ALERTS: &str = "config/monitoring/alerts.yml";
 /// Each Kubernetes rule file, with its label selector and the delimiters around Prometheus
@@ -22,8 +22,8 @@ const KUBERNETES: [(&str, &str, [&str; 2]); 2] = [
 ];
 pub const FILES: [&str; 5] = [ALERTS, "config/monitoring/dashboard.json", "docs/monitoring.md", KUBERNETES[0].0, KUBERNETES[1].0];
 
-/// Series that exist only with a configured feature, whose own tests check them.
-const OPTIONAL: &[&str] = &["troupemq_connector_", "troupemq_kafka_", "troupemq_mongodb_", "troupemq_sse_"];
+/// Series that exist only with a configured feature.
+const OPTIONAL: &[&str] = &["troupemq_connector_", "troupemq_sse_"];
 
 /// If set, the rule files are written instead of compared. `make alert-rules` sets it.
 const WRITE: &str = "TROUPEMQ_WRITE_ALERT_RULES";
@@ -64,6 +64,21 @@ fn every_series_that_is_watched_is_there_from_the_start() {
         let missing: Vec<_> =
             unknown(&named, &served).into_iter().filter(|name| !name.starts_with("troupemq_peer_link_")).collect();
         assert!(missing.is_empty(), "{file} names what is not served: {missing:?}");
+    }
+}
+
+#[test]
+fn the_series_of_optional_features_are_there_once_they_are_configured() {
+    let _permit = acquire(Weight::Node);
+    let (sse, closed) = (ports::reserve(), ports::reserve());
+    let webhook = format!("<webhook><name>hook</name><url>http://127.0.0.1:{closed}/</url><topic>t</topic></webhook>");
+    let more = format!("<sse><port>{sse}</port></sse><webhooks>{webhook}</webhooks>");
+    let samples = Node::ready(Config { more, ..Config::default() }).metrics();
+    let served: BTreeSet<&str> = samples.keys().map(|key| key.split('{').next().unwrap_or(key)).collect();
+    for text in [ALERTS, "docs/connectors.md"].map(read) {
+        let optional: Vec<_> =
+            series(&text).into_iter().filter(|name| OPTIONAL.iter().any(|prefix| name.starts_with(prefix))).collect();
+        assert!(optional.len() > 5 && optional.iter().all(|name| served.contains(name)), "{optional:?}");
     }
 }
 
