@@ -106,6 +106,12 @@ async fn the_timeline_tells_a_frozen_node_from_a_stopped_one_and_outlives_its_ob
         let history = get(apis[1], "management/samples");
         history["connections"]["node3"].as_array()?.contains(&json!(1.0)).then_some(())
     });
+    // A node's loss is recorded only if the recorder has seen that node serve.
+    let _clients =
+        (Client::connect(trio.mqtt(1), &Options::v5("a")).await, Client::connect(trio.mqtt(1), &Options::v5("b")).await);
+    wait::until("node2 has recorded the cluster since it is ready", SOON, || {
+        get(apis[1], "management/samples")["connections"]["node2"].as_array()?.contains(&json!(2.0)).then_some(())
+    });
     trio.nodes[0].kill();
     trio.nodes[2].kill();
     let all = wait::until("node2 is alone", SOON, || {
