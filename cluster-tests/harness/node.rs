@@ -278,12 +278,18 @@ impl Node {
 
     /// Peak and current resident memory, in bytes.
     pub fn memory_bytes(&self) -> (usize, usize) {
+        (self.status_bytes("VmHWM:"), self.status_bytes("VmRSS:"))
+    }
+
+    /// The resident memory that is mapped from files, which is mostly the program.
+    pub fn mapped_bytes(&self) -> usize {
+        self.status_bytes("RssFile:")
+    }
+
+    fn status_bytes(&self, name: &str) -> usize {
         let status = self.proc_file("status");
-        let of = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("a line of the status");
-            line.trim().trim_end_matches(" kB").parse::<usize>().expect("a number") * 1024
-        };
-        (of("VmHWM:"), of("VmRSS:"))
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("a line of the status");
+        line.trim().trim_end_matches(" kB").parse::<usize>().expect("a number") * 1024
     }
 
     /// Resident memory of the process, bytes.

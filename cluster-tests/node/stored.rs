@@ -87,9 +87,9 @@ async fn queued_messages_take_little_memory_and_come_in_order_after_a_kill() {
 
     node.kill();
     node.start();
-    let (peak, _) = node.memory_bytes();
-    // Startup loads the program and the journals, but not all messages.
-    assert!(peak < 40 * MIB + ALL * SESSIONS * PAYLOAD_BYTES, "{} MiB at the start", peak / MIB);
+    let peak = node.memory_bytes().0.saturating_sub(node.mapped_bytes());
+    // Startup loads the journals, but not all messages.
+    assert!(peak < 20 * MIB + ALL * SESSIONS * PAYLOAD_BYTES, "{} MiB at the start", peak / MIB);
     for (number, options) in sessions.iter().enumerate() {
         let mut client = Client::connect(node.mqtt(), options).await;
         assert!(client.session_present());
