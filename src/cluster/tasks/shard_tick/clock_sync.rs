@@ -23,9 +23,15 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
     let Some(group) = node.group_of(shard.id) else { return };
     let mut views = group.watch();
     let (mut measure_at, mut measured_ms, mut logged_ms) = (Instant::now(), 0, 0);
+    let mut leader = None;
     loop {
         if views.wait_for(|view| view.reachable).await.is_err() {
             return;
+        }
+        // A leader that has restarted may not have counted all of its downtime, so its time can be
+        // behind this node's estimate.
+        if std::mem::replace(&mut leader, group.view().leader) != leader {
+            measure_at = Instant::now();
         }
         let is_stored = node.cluster_version() >= Command::CLOCK_SKEW_SINCE;
         if group.is_leader() {
