@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use troupemq_config::settings::TlsSettings;
-use troupemq_config::{CustomSection, Rule, Section, View};
+use troupemq_config::{CustomSection, Level, Rule, Section, View};
 use troupemq_mqtt::QoS;
 use troupemq_session::SessionSettings;
 use troupemq_session::kubemq::{DefaultPattern, Grammar};
@@ -174,6 +174,26 @@ fn mqtt_rules(defaults: &KubeMqSettings) -> Vec<Rule> {
     ]
 }
 
+/// KubeMQ's settings for its MQTT ports, which are listeners here.
+fn listener_rules() -> [Rule; 4] {
+    [
+        Rule::any("enable", "KubeMQ's switch for MQTT.")
+            .notice(
+                Level::Error,
+                "cannot turn the topic grammar off; remove this element, and <topic-grammar> from the listeners",
+            )
+            .unless("true"),
+        Rule::any("port", "KubeMQ's MQTT port.").notice(
+            Level::Warning,
+            "opens no port; use a <tcp-listener> with <topic-grammar>kubemq</topic-grammar>, or <kubemq><grpc><port> for gRPC",
+        ),
+        Rule::any("tls-port", "KubeMQ's port for MQTT over TLS.")
+            .notice(Level::Warning, "opens no port; use a <tls-tcp-listener> with <topic-grammar>kubemq</topic-grammar>"),
+        Rule::any("ws-port", "KubeMQ's port for MQTT over WebSocket.")
+            .notice(Level::Warning, "opens no port; use a <websocket-listener> with <topic-grammar>kubemq</topic-grammar>"),
+    ]
+}
+
 fn channel_rules(limits: &ChannelLimits) -> Vec<Rule> {
     let seconds = |path, default: u32, text| Rule::number(path, 1..=I32_MAX, text).default(default).unit("s");
     vec![
@@ -271,7 +291,13 @@ impl CustomSection for KubeMqSettings {
     fn section() -> Section {
         let defaults = Self::default();
         Section::new("kubemq", "KubeMQ", INTRO)
-            .rules(mqtt_rules(&defaults).into_iter().chain(channel_rules(&defaults.channels)).chain(grpc_rules()))
+            .rules(
+                mqtt_rules(&defaults)
+                    .into_iter()
+                    .chain(channel_rules(&defaults.channels))
+                    .chain(grpc_rules())
+                    .chain(listener_rules()),
+            )
             .examples(EXAMPLE, &["<kubemq><default-pattern>queues</default-pattern></kubemq>"])
     }
 
