@@ -154,6 +154,21 @@ class Transactions(Case):
         self.assertEqual([(one.Body, one.Attributes.ReceiveCount) for one in stream.ask(get).Messages], [(b"a", 1), (b"c", 1)])
         self.assertEqual(stream.finish(), [])
 
+    def test_a_settlement_needs_no_client_id_on_its_own_stream(self):
+        stub = self.stub()
+        self.fill(stub, b"a", b"b")
+        own, other = Stream(stub.QueuesDownstream), Stream(stub.QueuesDownstream)
+        got = own.ask(pb.QueuesDownstreamRequest(ClientID="c", RequestTypeData=pb.Get, Channel=self.name))
+
+        def request(kind):
+            return pb.QueuesDownstreamRequest(RequestTypeData=kind, RefTransactionId=got.TransactionId, SequenceRange=[1])
+
+        self.assertEqual(other.ask(request(pb.AckRange)).Error, UNKNOWN_TRANSACTION)
+        own.send(request(pb.AckRange))
+        self.assertEqual(list(own.ask(request(pb.ActiveOffsets)).ActiveOffsets), [2])
+        self.assertIn("Error 101", own.ask(pb.QueuesDownstreamRequest(RequestTypeData=pb.Get, Channel=self.name)).Error)
+        self.assertEqual([own.finish(), other.finish()], [[], []])
+
     def test_the_legacy_stream_holds_a_message_for_its_visibility(self):
         stub = self.stub()
         self.fill(stub, b"a")

@@ -3,6 +3,7 @@
 //! Settlements are submitted in the order they arrive, and get a reply only if they fail. `Get`
 //! requests wait concurrently. A transaction belongs to the stream that opened it, and its open messages
 //! go back when that ends. A caller with the same client id can settle it through any stream and node.
+//! Only `Get` needs a client id. Other requests without one have that of the stream's latest `Get`.
 
 use std::future::ready;
 use std::time::Duration;
@@ -47,6 +48,8 @@ struct Downstream {
     settling: FuturesUnordered<BoxFuture<'static, Outcome>>,
     transactions: Vec<Transaction>,
     prune_at: usize,
+    /// The client id of the latest `Get`.
+    receiver: String,
 }
 
 /// Runs until the client half-closes and all its requests are handled.
@@ -56,7 +59,8 @@ pub(super) async fn run(
     replies: mpsc::Sender<Result<Response, Status>>,
 ) -> Result<(), Status> {
     let (gets, settling) = (FuturesUnordered::new(), FuturesUnordered::new());
-    let mut stream = Downstream { access, gets, settling, transactions: Vec::new(), prune_at: PRUNE_STEP };
+    let mut stream =
+        Downstream { access, gets, settling, transactions: Vec::new(), prune_at: PRUNE_STEP, receiver: String::new() };
     let mut is_open = true;
     loop {
         let (reply, opened) = tokio::select! {
@@ -92,9 +96,14 @@ impl Downstream {
         self.prune_at = self.transactions.len() * 2 + PRUNE_STEP;
     }
 
-    async fn handle(&mut self, request: Request) -> Result<(), Status> {
-        let permissions = self.access.login(&request.client_id).await?;
+    async fn handle(&mut self, mut request: Request) -> Result<(), Status> {
         let kind = request.request_type_data();
+        match (kind == Kind::Get, request.client_id.is_empty()) {
+            (true, false) => self.receiver.clone_from(&request.client_id),
+            (false, true) => request.client_id.clone_from(&self.receiver),
+            _ => {}
+        }
+        let permissions = self.access.login(&request.client_id).await?;
         let reply = Response {
             transaction_id: request.ref_transaction_id.clone(),
             ref_request_id: request.request_id.clone(),
