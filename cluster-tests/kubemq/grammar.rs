@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use serde_json::{Value, json};
 use troupemq_mqtt::packet::{Publish, PublishAck, RetainHandling, SubscriptionOptions};
@@ -237,6 +238,67 @@ async fn all_groups_share_one_pool_and_unacknowledged_messages_go_to_another_con
     let consumers = |group: &str| node.metrics().get(&format!("troupemq_kubemq_queue_consumers{{group=\"{group}\"}}")).copied();
     assert_eq!(["silent", "lost", "refusing", "other"].map(consumers), [Some(1.0), None, None, Some(1.0)]);
     assert!(node.stderr().contains("channel=\"jobs.a.b\" group=\"lost\""));
+}
+
+#[tokio::test]
+async fn a_message_that_is_too_large_for_a_consumer_waits_for_another() {
+    let _permit = acquire(Weight::Node);
+    let node = single("");
+    let (mut sender, large) = (v5(&node, "sender").await, "x".repeat(500));
+    let mut limited = Client::connect(grammar_address(&node), &Options::v5("limited").maximum_packet_size(200)).await;
+    limited.subscribe("$share/g/queues/jobs", QOS1).await;
+    let began = Instant::now();
+    sender.publish("queues/jobs", large.as_bytes(), QOS1).await;
+    sender.publish("queues/jobs", b"small", QOS1).await;
+    assert_eq!(limited.text().await, "small");
+    let failures = wait::until("three deliveries have failed", SOON, || {
+        Some(operations(&node, "deliver_queues", "error")).filter(|count| *count >= 3.0)
+    });
+    assert!(failures <= 1.0 + 2.0 * began.elapsed().as_secs_f64(), "{failures} deliveries in {:?}", began.elapsed());
+    assert!(node.stderr().contains("exceeds the client's Maximum Packet Size"));
+
+    let mut worker = v5(&node, "worker").await;
+    worker.subscribe("$share/g/queues/jobs", QOS1).await;
+    assert_eq!(worker.text().await, large);
+}
+
+#[tokio::test]
+async fn at_the_disk_reserve_stores_and_queues_refuse_messages_but_can_be_drained() {
+    let _permit = acquire(Weight::Node);
+    let mut node = single("");
+    assert_eq!(v5(&node, "sender").await.publish("queues/jobs", b"earlier", QOS1).await.byte(), 0x00);
+    node.stop();
+    node.config.more += "<resources><disk-reserve>1000000GiB</disk-reserve></resources>";
+    node.start();
+    wait::until("the node has sampled its disk", SOON, || node.stderr().contains("the disk reserve is reached").then_some(()));
+
+    let mut sender = v5(&node, "sender").await;
+    let is_refused = async || (sender.publish("store/probe", b"x", QOS1).await.byte() == 0x97).then_some(());
+    wait::until_async("the sample is in effect", SOON, is_refused).await;
+    assert_eq!(sender.publish("queues/jobs", b"later", QOS1).await.byte(), 0x97);
+    assert_eq!(node.metric("troupemq_disk_refused_messages_total"), 2.0);
+    assert!(node.stderr().contains("a node has reached its disk reserve"));
+
+    let mut worker = v5(&node, "worker").await;
+    worker.subscribe("$share/g/queues/jobs", QOS1).await;
+    assert_eq!(worker.text().await, "earlier");
+    worker.nothing().await;
+    worker.subscribe("events/live", QOS1).await;
+    assert_eq!(sender.publish("events/live", b"event", QOS1).await.byte(), 0x00);
+    assert_eq!(worker.text().await, "event");
+}
+
+#[test]
+fn kubemqs_port_settings_point_to_listeners() {
+    let _permit = acquire(Weight::Node);
+    let mut node = single("<enable>true</enable><port>0</port><tls-port/><ws-port>0</ws-port>");
+    for listener in ["tcp-listener", "tls-tcp-listener", "websocket-listener"] {
+        assert!(node.stderr().contains(&format!("opens no port; use a <{listener}>")), "{}", node.stderr());
+    }
+    node.stop();
+    node.config.more = node.config.more.replace("<enable>true", "<enable>false");
+    let said = node.refused().stderr;
+    assert!(said.contains("<kubemq/enable>: cannot turn the topic grammar off"), "{said}");
 }
 
 #[tokio::test]

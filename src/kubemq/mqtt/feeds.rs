@@ -29,8 +29,9 @@ use crate::patterns::store::Start;
 const WINDOW_BYTES: usize = 1024 * 1024;
 /// The longest wait of one receive from a queue.
 const RECEIVE_WAIT_S: u32 = 60;
-/// After a timeout, the subscription pauses for this long, so that another consumer gets the message.
-const TIMEOUT_PAUSE: Duration = Duration::from_millis(500);
+/// After a timeout, or a message that is too large for the client, the subscription pauses for this
+/// long, so that another consumer gets the message.
+const YIELD_PAUSE: Duration = Duration::from_millis(500);
 /// The pause after a receive has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -40,7 +41,7 @@ struct Window {
     messages: Cell<usize>,
     bytes: Cell<usize>,
     freed: Notify,
-    timed_out: Notify,
+    must_yield: Notify,
 }
 
 /// A delivery that has not finished.
@@ -109,7 +110,7 @@ impl Feeds {
             messages: Cell::new(0),
             bytes: Cell::new(0),
             freed: Notify::new(),
-            timed_out: Notify::new(),
+            must_yield: Notify::new(),
         });
         let (started, answer) = oneshot::channel();
         let task = if subscribed.pattern == Some(Pattern::Queues) {
@@ -152,6 +153,11 @@ impl Feeds {
             let (status, how) = match finish {
                 Finish::Accepted => (Status::Success, Settlement::Ack),
                 Finish::Rejected => (Status::Error, Settlement::Reject),
+                Finish::TooLarge => {
+                    window.must_yield.notify_one();
+                    self.audit(&window, &"a message exceeds the client's Maximum Packet Size");
+                    (Status::Error, Settlement::Reject)
+                }
                 Finish::Unsent => (Status::Dropped, Settlement::Release),
             };
             if window.subscribed.pattern == Some(Pattern::Store) {
@@ -185,7 +191,7 @@ impl Feeds {
         token
     }
 
-    fn audit(&self, window: &Window, error: &ChannelError) {
+    fn audit(&self, window: &Window, error: &impl ToString) {
         self.session
             .audit(AuditEvent::SubscriptionError, &[("filter", &window.subscribed.written), ("error", &error.to_string())]);
     }
@@ -231,7 +237,7 @@ impl Feeds {
         loop {
             tokio::select! {
                 biased;
-                () = window.timed_out.notified() => sleep(TIMEOUT_PAUSE).await,
+                () = window.must_yield.notified() => sleep(YIELD_PAUSE).await,
                 leased = self.lease(&window, &name) => {
                     if let Err(error) = leased {
                         if !error.is_transient() {
@@ -286,7 +292,7 @@ impl Feeds {
         while let Some(first) = leases.first_entry().filter(|first| first.get().deadline <= now) {
             let (token, lease) = first.remove_entry();
             if let Some(unfinished) = self.unfinished.borrow().get(&token) {
-                unfinished.window.timed_out.notify_one();
+                unfinished.window.must_yield.notify_one();
             }
             self.session.front.metrics.count(Operation::DeliverQueues, Status::Error);
             overdue.push((lease, Settlement::Reject));

@@ -99,8 +99,10 @@ pub trait PatternConnection {
 pub enum Finish {
     /// The client acknowledged it, or it was sent at QoS 0.
     Accepted,
-    /// The client answered with an error, or the message exceeds its Maximum Packet Size.
+    /// The client answered with an error.
     Rejected,
+    /// The message exceeds the client's Maximum Packet Size.
+    TooLarge,
     /// It was not sent, because its subscription or its time had ended.
     Unsent,
 }

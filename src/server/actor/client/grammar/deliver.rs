@@ -149,7 +149,7 @@ impl Client {
 
     pub(in crate::actor::client) fn pattern_not_delivered(&mut self, delivery: &Delivery) {
         if let Some(source) = patterns::source_of(&delivery.source) {
-            self.finish(source, Finish::Rejected);
+            self.finish(source, Finish::TooLarge);
         }
     }
 
