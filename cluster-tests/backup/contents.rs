@@ -84,6 +84,31 @@ async fn a_restore_merges_with_what_is_there_and_its_repetition_adds_nothing() {
     assert_eq!(returned.text().await, "new");
 }
 
+/// A backup from after the DISCONNECT has the session without its Will, which is also what an
+/// interrupted restore leaves.
+#[tokio::test]
+async fn a_second_restore_adds_the_wills_that_the_first_did_not_reach_and_a_third_adds_none() {
+    let _permit = acquire(Weight::Cluster);
+    let (old, new) = (lone_node(|_| {}), lone_node(|_| {}));
+    leave_subscribed(old.mqtt(), "watcher", "wills").await;
+    let device = Client::connect(old.mqtt(), &persistent("device").will("wills", "device", 0)).await;
+    let transient = Client::connect(old.mqtt(), &Options::v5("transient").will("wills", "transient", 0)).await;
+    let whole = api::download(&old, &api::create(&old));
+    device.disconnect().await;
+    transient.disconnect().await;
+    let partial = crate::harness::wait::until("a backup without Wills", crate::harness::SOON, || {
+        Some(api::create(&old)).filter(|backup| backup["contents"]["wills"] == 0)
+    });
+    let wills_restored = |node, file: &[u8]| api::restore(node, &api::upload(node, file))["restored"]["wills"].take();
+    assert_eq!(wills_restored(&new, &api::download(&old, &partial)), 0);
+    assert_eq!(wills_restored(&new, &whole), 2);
+    assert_eq!(wills_restored(&new, &whole), 0);
+    let mut wills = texts(&mut resume(new.mqtt(), "watcher").await, 2).await;
+    wills.sort();
+    assert_eq!(wills, ["device", "transient"]);
+    assert_eq!(wills_restored(&old, &whole), 1, "the original session has cancelled its Will");
+}
+
 /// QoS 2 messages of a persistent publisher pass through an outbox to the shards of their receivers.
 #[tokio::test]
 async fn a_backup_under_load_has_each_acknowledged_message_once() {

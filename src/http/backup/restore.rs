@@ -12,6 +12,7 @@ use troupemq_cluster::clock::wall_ms;
 use troupemq_core::replica::backup::{Counts, EntryItem, Held, Item, Owner, Part, Restore, SessionItem, Shared, Step, WillItem};
 use troupemq_core::replica::session::{QueueEntry, Session};
 use troupemq_core::replica::{Command, Outcome, ShardId, State, consumer};
+use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::Message;
 
 use super::channels::ChannelImport;
@@ -27,12 +28,14 @@ const COMMAND_BYTES_MAX: usize = 256 * 1024;
 /// Limit on the shared content that is kept in memory for later items.
 const CACHED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-pub(super) fn run(job: &Job, archive: &Archive) -> Result<(), BackupError> {
+/// `is_repeated` means that a restore of this backup is known to have completed.
+pub(super) fn run(job: &Job, archive: &Archive, is_repeated: bool) -> Result<(), BackupError> {
     let shared = archive.verify(|fraction| job.advance(BackupPhase::Verifying, fraction))?;
     job.catch_up()?;
     let mut restorer = Restorer {
         job,
         archive,
+        is_repeated,
         shared,
         cache: HashMap::new(),
         cached_bytes: 0,
@@ -52,12 +55,13 @@ pub(super) fn run(job: &Job, archive: &Archive) -> Result<(), BackupError> {
 struct Restorer<'a> {
     job: &'a Job,
     archive: &'a Archive,
+    is_repeated: bool,
     shared: Vec<Frame>,
     cache: HashMap<u64, Shared>,
     cached_bytes: u64,
     /// The next command of each shard.
     batches: Vec<Batch>,
-    /// The clients whose sessions this restore has created.
+    /// The clients whose sessions this restore has created, or an interrupted one before it.
     created: HashSet<ByteString>,
     queue: Option<CurrentQueue>,
     channels: ChannelImport,
@@ -152,12 +156,20 @@ impl Restorer<'_> {
             Some(at_ms) => Some(at_ms.saturating_sub(wall_ms())),
             None => (interval_s != u32::MAX).then_some(u64::from(interval_s) * 1000),
         };
-        if expires_in_ms == Some(0) || self.read(client, |state| state.session(client).is_some())? {
+        if expires_in_ms == Some(0) {
+            return Ok(None);
+        }
+        // Every connection has a listener. So a session with these facts was restored, and its client
+        // has not connected since.
+        let facts = Arc::new(ConnectionFacts { node_ip: None, listener_port: None, ..ConnectionFacts::clone(&session.facts) });
+        if let Some(was_restored) = self.read(client, |state| state.session(client).map(|present| present.facts == facts))? {
+            if was_restored && !self.is_repeated {
+                self.created.insert(client.clone());
+            }
             return Ok(None);
         }
         self.created.insert(client.clone());
-        let step = Step::Session { facts: Arc::clone(&session.facts), session_expiry_interval_s: interval_s, expires_in_ms };
-        Ok(Some((client.clone(), step)))
+        Ok(Some((client.clone(), Step::Session { facts, session_expiry_interval_s: interval_s, expires_in_ms })))
     }
 
     fn entry(&mut self, item: &EntryItem) -> Result<Option<Step>, BackupError> {
@@ -173,7 +185,7 @@ impl Restorer<'_> {
             Owner::Session(client) => {
                 let entry = QueueEntry {
                     // Packet Identifiers follow from positions, so two queues' positions must not mix.
-                    seq: if before.is_empty() { item.seq } else { 0 },
+                    seq: if before.is_empty() || self.created.contains(client) { item.seq } else { 0 },
                     qos: item.qos,
                     retain: item.retain,
                     retained_origin: item.retained_origin,
@@ -197,10 +209,10 @@ impl Restorer<'_> {
     }
 
     /// A session that the cluster already had belongs to a later connection, which has cancelled or
-    /// replaced the Will.
+    /// replaced the Will. A completed restore has already published it.
     fn will(&self, item: &WillItem) -> Result<Option<Step>, BackupError> {
         let client = &item.client;
-        if !self.created.contains(client) && self.read(client, |state| state.session(client).is_some())? {
+        if !self.created.contains(client) && (self.is_repeated || self.read(client, |state| state.session(client).is_some())?) {
             return Ok(None);
         }
         let due_in_ms =

@@ -69,6 +69,13 @@ pub(super) struct Survey {
 }
 
 impl Survey {
+    /// Whether a backup was restored completely. It is found by its time, because each upload gets a new id.
+    fn has_restored(&self, created_at_ms: u64) -> bool {
+        self.backups
+            .values()
+            .any(|(_, backup)| backup.state == BackupState::RestoreCompleted && backup.created_at.0 == created_at_ms)
+    }
+
     /// The id for a time, or for the next second that has no backup.
     fn free_id(&self, at_ms: u64) -> String {
         let id = |second: u64| {
@@ -247,7 +254,7 @@ impl Backups {
         if self.cluster()?.cluster_version() < Restore::SINCE {
             return Err(ApiError::not_active());
         }
-        let (claim, _) = self.claim().await?;
+        let (claim, survey) = self.claim().await?;
         let name = id.clone();
         let archive = match self.blocking(move |backups| backups.folder.open(&name)).await {
             Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
@@ -255,9 +262,9 @@ impl Backups {
             }
             opened => opened?,
         };
-        let name = id.clone();
+        let (name, is_repeated) = (id.clone(), survey.has_restored(archive.summary.created_at_ms));
         self.run(claim, id, BackupState::RestoreInProgress, move |_, job| {
-            restore::run(job, &archive)?;
+            restore::run(job, &archive, is_repeated)?;
             let Status { restored, skipped, .. } = *job.status.lock();
             tracing::info!(id = name, ?restored, ?skipped, "the backup is restored");
             Ok(())
