@@ -92,6 +92,26 @@ async fn clients_and_the_cluster_are_managed_through_any_node() {
     assert_eq!(cli.text(&["ban", "list"]), "no bans\n");
 }
 
+#[tokio::test]
+async fn a_ban_is_removed_if_the_client_id_or_the_address_has_one() {
+    let _permit = acquire(Weight::Node);
+    let (node, cli) = node_with_api();
+    let api = crate::rest::api::Api::of(&node).with_token(OPERATOR_TOKEN);
+    let ban = api.request(reqwest::Method::POST, "mqtt/bans").json(&json!({ "address": "192.0.2.7" }));
+    assert!(ban.send().await.unwrap().status().is_success());
+    let remove = ["ban", "remove", "--client-id", "other", "--address", "192.0.2.7"];
+    assert_eq!(cli.text(&remove), "removed the ban on all nodes\n");
+    assert_eq!(cli.text(&["ban", "list"]), "no bans\n");
+    cli.fails(&remove, 1, "no such ban");
+}
+
+#[test]
+fn the_start_banner_names_the_status_page_once() {
+    let _permit = acquire(Weight::Node);
+    let banner = node_with_api().0.stdout();
+    assert_eq!(["Status and metrics", "Web console"].map(|line| banner.matches(line).count()), [1, 1], "{banner}");
+}
+
 #[test]
 fn messages_are_published_followed_retained_and_restored() {
     let _permit = acquire(Weight::Cluster);

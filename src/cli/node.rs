@@ -26,7 +26,8 @@ pub enum BanCommand {
     List,
     /// Remove a ban
     ///
-    /// Affects only this node. Each node keeps its own bans, based on the same connection events.
+    /// Each node keeps its own bans of unstable clients, so use --url to remove such a ban on all nodes. An operator's ban
+    /// is always removed on all nodes.
     #[command(group = clap::ArgGroup::new("target").args(["client_id", "address"]).required(true).multiple(true))]
     Remove {
         /// The banned client id

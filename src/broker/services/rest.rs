@@ -53,11 +53,15 @@ pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Opt
     let monitoring = Monitoring { sampled: parts.sampler.clone(), health: parts.health.clone() };
     let server =
         ApiServer::start(listeners, parts.files.http_connections_max, admin, access, monitoring, modules).map_err(StartError)?;
+    let has_status_page =
+        node.http.iter().any(|http| matches!(http.kind, HttpListenerKind::Http | HttpListenerKind::ControlCenter));
     for endpoint in server.endpoints() {
         let base = format!("{}://{}", if endpoint.is_secure { "https" } else { "http" }, reachable(endpoint.address));
         context.announce("REST API", format!("{base}/api/v1/"));
         context.announce("Web console", format!("{base}/console/"));
-        context.announce("Status and metrics", format!("{base}/"));
+        if !has_status_page {
+            context.announce("Status and metrics", format!("{base}/"));
+        }
     }
     Ok(Some(server))
 }

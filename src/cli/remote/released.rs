@@ -113,8 +113,17 @@ fn call_cluster(api: &Api, command: admin::Command, node: Option<&str>, progress
 fn ban(api: &Api, command: &BanCommand, json: bool) -> Result<(), Error> {
     if let BanCommand::Remove { client_id, address } = command {
         let targets = [("clientId", client_id), ("address", address)];
+        // As on the local socket, it is enough that one of the two is banned.
+        let mut is_removed = false;
         for target in targets.iter().filter(|(_, value)| value.is_some()) {
-            api.send(api.request(Method::DELETE, "mqtt/bans").query(&[target]))?;
+            match api.send(api.request(Method::DELETE, "mqtt/bans").query(&[target])) {
+                Ok(_) => is_removed = true,
+                Err(Error::Refused { status: 404, .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if !is_removed {
+            return Err(Error::Failed("the cluster has no such ban; see `troupemq ban list` with the same --url".to_owned()));
         }
         return output::print(json, &json!({ "removed": true }), || Ok("removed the ban on all nodes".to_owned()));
     }

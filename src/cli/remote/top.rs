@@ -77,12 +77,29 @@ fn read(api: &Api) -> Result<Value, Error> {
     Ok(state)
 }
 
-/// Overwrites the screen line by line, which does not flicker, and cuts what does not fit.
+/// Overwrites the screen line by line, which does not flicker.
 fn redrawn(text: &str) -> String {
     let size = termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_row > 1 && size.ws_col > 1);
     let (rows, columns) = size.map_or((usize::MAX, usize::MAX), |size| (usize::from(size.ws_row), usize::from(size.ws_col)));
-    let line = |line: &str| line.chars().take(columns - 1).collect::<String>() + "\x1b[K\n";
-    format!("\x1b[H{}\x1b[J", text.lines().take(rows - 1).map(line).collect::<String>())
+    let lines = fitted(text, columns - 1).into_iter().take(rows - 1);
+    format!("\x1b[H{}\x1b[J", lines.map(|line| line + "\x1b[K\n").collect::<String>())
+}
+
+/// Wraps the first paragraph, whose sentences end with advice, and cuts the tables below it.
+fn fitted(text: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    for sentence in text.lines().take_while(|line| !line.is_empty()) {
+        let mut line = String::new();
+        for word in sentence.split_inclusive(' ') {
+            if !line.is_empty() && line.chars().count() + word.trim_end().chars().count() > width {
+                lines.push(std::mem::take(&mut line));
+            }
+            line.push_str(word);
+        }
+        lines.push(line);
+    }
+    let tables = text.lines().skip_while(|line| !line.is_empty());
+    lines.iter().map(|line| line.trim_end()).chain(tables).map(|line| line.chars().take(width).collect()).collect()
 }
 
 fn frame(url: &str, overview: &Overview, failovers: &[Failover]) -> String {
@@ -149,4 +166,15 @@ fn failover_row(failover: &Failover) -> [String; 6] {
         after(failover.returned_at)
             .unwrap_or_else(|| if failover.removed_at.is_some() { "removed" } else { "not yet" }.to_owned()),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::fitted;
+
+    #[test]
+    fn a_narrow_terminal_wraps_warnings_and_cuts_tables() {
+        let text = "DOWN\nwarning: start node3 now\n\nNODE   STATE  CLIENTS\n";
+        assert_eq!(fitted(text, 14), ["DOWN", "warning: start", "node3 now", "", "NODE   STATE  "]);
+    }
 }
