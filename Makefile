@@ -97,7 +97,7 @@ test: test-needs test-build ## Run the tests: units, real clients, real clusters
 
 test-slow: test-needs test-build ## Run the tests that take long: large backlogs, kill storms, long timers
 	@if $(HAS_NEXTEST); then \
-	  $(UNDER_TEST) $(CARGO) nextest run --workspace --profile slow; \
+	  $(UNDER_TEST) $(CARGO) nextest run --workspace --ignore-default-filter -E 'not default()'; \
 	else \
 	  $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --workspace ::slow::; \
 	fi
