@@ -193,6 +193,7 @@ fn two_nodes_with_one_name_are_told_in_both_logs_and_the_first_is_not_disturbed(
     let told = |node: &Node| node.stderr().contains("the name node2 is used by another running node").then_some(());
     wait::until("the log of the second says so", SOON, || told(&second));
     wait::until("the log of the first says so", SOON, || told(&trio.nodes[1]));
+    wait::until("the second opens its admin socket", SOON, || second.status());
     assert_eq!(second.admin(&["status"]).code, Some(1), "it is not ready");
     std::thread::sleep(Duration::from_secs(3));
     for node in &trio.nodes {
