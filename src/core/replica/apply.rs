@@ -1,7 +1,8 @@
 //! Applies a Raft entry: advances the shard's time, skips resent commands and dispatches the rest.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
+use ahash::RandomState;
 use bytestring::ByteString;
 
 use super::command::{Batch, Command, Proposal};
@@ -29,7 +30,7 @@ pub(super) struct Scope {
     /// A queue refused the current command's message.
     pub refused: bool,
     pub reported: Reported,
-    queued: BTreeSet<ByteString>,
+    queued: HashSet<ByteString, RandomState>,
     queued_groups: BTreeSet<GroupId>,
 }
 
@@ -40,13 +41,15 @@ impl Scope {
 
     /// Emits `Queued` at most once per session and log entry.
     pub(super) fn emit_queued(&mut self, client: &ByteString) {
-        if self.queued.insert(client.clone()) {
+        if !self.queued.contains(client) {
+            self.queued.insert(client.clone());
             self.emit(Event::Queued { client: client.clone() });
         }
     }
 
     pub(super) fn emit_group_queued(&mut self, group: &GroupId) {
-        if self.queued_groups.insert(group.clone()) {
+        if !self.queued_groups.contains(group) {
+            self.queued_groups.insert(group.clone());
             self.emit(Event::GroupQueued { group: group.clone() });
         }
     }
@@ -87,9 +90,10 @@ impl State {
             bypass_outbox: false,
             refused: false,
             reported: Reported::default(),
-            queued: BTreeSet::new(),
+            queued: HashSet::default(),
             queued_groups: BTreeSet::new(),
         };
+        scope.out.answers.reserve(proposal.batches.iter().map(|batch| batch.commands.len()).sum());
         for batch in &proposal.batches {
             self.apply_batch(&mut scope, batch);
         }

@@ -6,13 +6,13 @@ use bytestring::ByteString;
 
 use super::apply::Scope;
 use super::command::{QueueStep, Target};
+use super::dirty::DirtyRecords;
 use super::event::Outcome;
 use super::expiry::{DueKey, DueTimes};
 use super::ids::ConnectionRef;
 use super::limits::Bounds;
 use super::payload_store::PayloadStore;
-use super::record::DirtyRecords;
-use super::record_key::{QueueOwner, RecordKey};
+use super::record_key::QueueOwner;
 use super::session::{Queue, QueueEntry};
 use super::slot::Slot;
 use super::state::State;
@@ -71,7 +71,7 @@ impl State {
         scope.refused |= pushed == Pushed::Refused && !retained_origin;
         if pushed != Pushed::Refused {
             self.due.change(before_ms, session.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Session(client.clone())));
-            self.dirty.mark(RecordKey::QueueHead(client.clone()));
+            self.dirty.session_queue(client);
             scope.emit_queued(client);
             if session.queue.became_nearly_full(&session.queue_head, bytes_before, bounds) {
                 self.nearly_full = Some(QueueOwner::Session(client.clone()));
@@ -88,16 +88,16 @@ impl State {
         (message, qos): (&Arc<Message>, QoS),
         owner: impl Fn() -> QueueOwner,
     ) {
-        let (seq, discarded) = match pushed {
-            Pushed::Queued { seq } => (seq, Vec::new()),
-            Pushed::QueuedInstead { seq, discarded } => (seq, discarded),
+        let discarded = match pushed {
+            Pushed::Queued => Vec::new(),
+            Pushed::QueuedInstead { discarded } => discarded,
             Pushed::Refused => {
                 return self.report_dropped(scope, message.clone(), qos, owner().receiver(), DropReason::ClientMessageQueueFull);
             }
         };
         self.queued_count += 1;
         self.payloads.entry_added(message.size_bytes() as u64);
-        self.dirty.created(RecordKey::Entry(owner(), seq));
+        self.dirty.entry_created();
         for slot in discarded {
             let (owner, qos) = (owner(), slot.qos());
             let receiver = self.receiver_of(&owner, slot.seq());
@@ -113,7 +113,7 @@ impl State {
     pub(super) fn forget_entry(&mut self, owner: &QueueOwner, slot: &Slot) {
         self.queued_count -= 1;
         self.payloads.release(slot);
-        self.dirty.gone(RecordKey::Entry(owner.clone(), slot.seq()));
+        self.dirty.entry_gone(owner, slot);
     }
 
     /// Applies delivery steps from the session's current connection.
@@ -195,12 +195,12 @@ pub(super) fn apply_steps(
     let mut results = StepResults::default();
     for (seq, step) in steps {
         let Some(index) = queue.find(*seq) else { continue };
-        let key = RecordKey::Entry(owner.clone(), *seq);
+        let Some(slot) = queue.entries.get(index) else { continue };
         // Every step ends the entry's need for its message.
-        queue.entries.get(index).into_iter().for_each(|slot| payloads.release(slot));
+        payloads.release(slot);
         let loss = match step {
             QueueStep::Received => {
-                dirty.mark(key);
+                dirty.entry_changed(owner, slot);
                 queue.forget_message(index);
                 continue;
             }
@@ -209,7 +209,7 @@ pub(super) fn apply_steps(
             QueueStep::Dropped(reason) => Some(Loss::Dropped(*reason)),
         };
         let Some(entry) = queue.take(index) else { continue };
-        dirty.gone(key);
+        dirty.entry_gone(owner, &entry);
         results.removed += 1;
         if let Some(loss) = loss {
             results.lost.push((entry, loss));

@@ -50,7 +50,7 @@ impl State {
         let bytes_before = group.queue.bytes();
         let pushed = group.queue.push(&mut group.queue_head, entry, bounds);
         scope.refused |= pushed == Pushed::Refused;
-        self.dirty.mark(RecordKey::Group(id.clone()));
+        self.dirty.group_queue(id);
         if pushed != Pushed::Refused {
             self.due.change(before_ms, group.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Group(id.clone())));
             scope.emit_group_queued(id);
@@ -153,7 +153,7 @@ impl State {
         }
         let Some(group) = self.groups.remove(id) else { return };
         self.due.change(group.queue.next_expiry_ms(), None, || DueKey::Queue(QueueOwner::Group(id.clone())));
-        self.dirty.gone(RecordKey::Group(id.clone()));
+        self.dirty.group_gone(id);
         for entry in &group.queue.entries {
             self.forget_entry(&QueueOwner::Group(id.clone()), entry);
         }

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::mqtt::GroupId;
+
 /// A node, by the hash of its stable name.
 pub type NodeId = u64;
 
@@ -18,7 +20,16 @@ impl ShardId {
     ///
     /// The hash is part of the data format: FNV-1a 64, XORed with its upper half, modulo `shards`.
     pub fn of(key: &str, shards: u16) -> Self {
-        let hash = key.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3));
+        Self::of_bytes(key.bytes(), shards)
+    }
+
+    /// The shard that owns a shared subscription's queue.
+    pub fn of_group(group: &GroupId, shards: u16) -> Self {
+        Self::of_bytes("$share/".bytes().chain(group.share.bytes()).chain([b'/']).chain(group.filter.bytes()), shards)
+    }
+
+    fn of_bytes(key: impl Iterator<Item = u8>, shards: u16) -> Self {
+        let hash = key.fold(0xcbf2_9ce4_8422_2325_u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3));
         let mixed = hash ^ (hash >> 32);
         Self(u16::try_from(mixed % u64::from(shards.max(1))).unwrap_or(0))
     }
@@ -44,6 +55,12 @@ mod tests {
         for (key, shards, owner) in cases {
             assert_eq!(ShardId::of(key, shards), ShardId(owner), "{key}");
         }
+    }
+
+    #[test]
+    fn a_group_belongs_to_the_owner_of_its_full_name() {
+        let group = crate::mqtt::GroupId { share: "g".into(), filter: "t/+".into() };
+        assert_eq!(ShardId::of_group(&group, u16::MAX), ShardId::of(&group.full(), u16::MAX));
     }
 
     #[test]

@@ -101,6 +101,10 @@ pub enum Cut {
 
 /// Separates a large payload from a command. Several of the command's messages may share it.
 pub fn cut(mut command: Command) -> Cut {
+    if matches!(&command, Command::Enqueue { message, .. } | Command::Retain { message } if message.payload.len() <= INLINE_BYTES_MAX)
+    {
+        return Cut::Small(command);
+    }
     if let Command::Channel(inner) = &mut command
         && let Some(body) = inner.take_large_body()
     {

@@ -9,11 +9,13 @@
 mod apply;
 mod assigned;
 pub mod backup;
+mod changes;
 pub mod channel;
 pub mod command;
 mod connect;
 pub mod consumer;
 mod digest;
+mod dirty;
 mod discard;
 mod ending;
 mod enqueue;
@@ -53,6 +55,8 @@ mod apply_test;
 #[cfg(test)]
 mod assigned_test;
 #[cfg(test)]
+mod changes_test;
+#[cfg(test)]
 mod connect_test;
 #[cfg(test)]
 mod consumer_test;
@@ -76,13 +80,13 @@ mod sharing_test;
 mod testing;
 
 pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
+pub use dirty::Unwritten;
 pub use event::{Event, OutboxEvent, Outcome, Position};
 pub use expiry::ExpiryBatch;
 pub use ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 pub use limits::StoredLimits;
 pub use on_disk::{ReadError, StoredRecords};
 pub use queue_read::{Fetch, Found, QueueRead};
-pub use record::Unwritten;
 pub use record_key::is_queue_entry;
 pub use report::CONTENT_OMITTED;
 pub use state::State;

@@ -19,6 +19,7 @@ use std::sync::atomic::AtomicU64;
 use ahash::RandomState;
 use bytes::Bytes;
 
+use super::changes::NewEntries;
 use super::large_payload::with_payload;
 use super::loaded::{Buffer, Loaded};
 use super::payload_store::PayloadId;
@@ -103,7 +104,7 @@ impl DiskReader {
     /// Reads one batch of a queue's stored entries, from `first` up to `last`, without the
     /// payloads that they refer to.
     pub(super) fn entries(&self, owner: &QueueOwner, first: u64, last: u64) -> Result<Vec<Read>, ReadError> {
-        let key = |seq| RecordKey::Entry(owner.clone(), seq).encode();
+        let key = |seq| owner.entry_key(seq);
         let (first, last) = (key(first), key(last));
         let mut read: Vec<Read> = Vec::new();
         let mut failed = None;
@@ -260,7 +261,7 @@ impl ReadAhead {
         }
         let mut read = disk.entries(owner, seq, last)?.into_iter();
         let found = read.next().filter(|(entry, _)| entry.seq == seq && entry.message.is_some());
-        let found = found.ok_or_else(|| missing(&RecordKey::Entry(owner.clone(), seq).encode()))?;
+        let found = found.ok_or_else(|| missing(&owner.entry_key(seq)))?;
         let bytes: usize = read.as_slice().iter().map(|(entry, _)| entry.size_bytes()).sum();
         if self.entries + read.len() >= READ_AHEAD_MAX || self.bytes + bytes >= READ_AHEAD_BYTES_MAX {
             self.clear();
@@ -302,7 +303,7 @@ impl State {
     pub fn written(&mut self) {
         let Some(disk) = &self.disk else { return };
         self.is_writing = false;
-        for (owner, seq) in std::mem::take(&mut self.just_written) {
+        for NewEntries { owner, first } in std::mem::take(&mut self.just_written) {
             let (queue, is_served) = match &owner {
                 QueueOwner::Session(client) => {
                     let Some(session) = self.sessions.get_mut(client) else { continue };
@@ -313,12 +314,12 @@ impl State {
                     (&mut group.queue, true)
                 }
             };
-            let Some(index) = queue.find(seq) else { continue };
-            let Some(slot) = queue.entries.get_mut(index) else { continue };
-            if is_served && index < RESIDENT_FIRST {
-                slot.keep_within(&disk.budget);
-            } else {
-                slot.evict();
+            for (index, slot) in queue.entries.iter_mut().enumerate().skip(first).filter(|(_, slot)| slot.is_written()) {
+                if is_served && index < RESIDENT_FIRST {
+                    slot.keep_within(&disk.budget);
+                } else {
+                    slot.evict();
+                }
             }
         }
         for client in std::mem::take(&mut self.disconnected) {

@@ -14,11 +14,11 @@ use ahash::RandomState;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
+use super::dirty::DirtyRecords;
 use super::ids::{Incarnation, NodeId};
 use super::large_payload::{PART_BYTES, PAYLOAD_BYTES_MAX};
 use super::loaded::{Buffer, Loaded};
 use super::on_disk::{DiskReader, ReadError};
-use super::record::DirtyRecords;
 use super::record_key::RecordKey;
 use super::slot::{Slot, StoredAs};
 use crate::mqtt::Message;

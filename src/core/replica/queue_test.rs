@@ -503,14 +503,13 @@ fn messages_of_retained_origin_have_a_limit_of_their_own() {
     };
     let (mut queue, mut head) = (Queue::default(), QueueHead::new(0, false));
     for _ in 0..RETAINED_ORIGIN_MAX {
-        assert!(matches!(queue.push(&mut head, entry.clone(), Bounds::NONE), Pushed::Queued { .. }));
+        assert!(matches!(queue.push(&mut head, entry.clone(), Bounds::NONE), Pushed::Queued));
     }
     assert_eq!(queue.push(&mut head, entry.clone(), Bounds::NONE), Pushed::Refused);
     head.discard_oldest = true;
     let pushed = queue.push(&mut head, entry, Bounds::NONE);
-    assert!(
-        matches!(pushed, Pushed::QueuedInstead { seq: 100_001, discarded } if discarded.len() == 1 && discarded[0].seq() == 1)
-    );
+    assert!(matches!(pushed, Pushed::QueuedInstead { discarded } if discarded.len() == 1 && discarded[0].seq() == 1));
+    assert_eq!(queue.entries.back().map(|last| last.seq()), Some(100_001));
     assert_eq!((queue.entries.len(), queue.retained_count), (100_000, 100_000));
 }
 

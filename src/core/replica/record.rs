@@ -1,21 +1,17 @@
-//! Encodes the state as key-value records, incrementally or as a snapshot, and loads it back.
+//! Encodes the state as key-value records, and loads it back.
 //!
 //! A value is one byte of format version followed by the fields in bincode. A released format never
 //! changes: a new one is added, and the old one stays readable. A stored payload has one record per
 //! part (see `payload_store`), which holds the format version, the total length (u64, big-endian)
 //! and the bytes.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-use ahash::RandomState;
 use bytes::Bytes;
 use bytestring::ByteString;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::channel::ChannelRecord;
 use super::command::SubscriptionRecord;
 use super::event::OutboxEvent;
 use super::expiry::DueKey;
@@ -64,113 +60,7 @@ const RECORD_BYTES_USUAL: usize = 128;
 /// Limits decoding, so that a corrupt length cannot cause a huge allocation.
 const RECORD_BYTES_MAX: usize = 1 << 29;
 
-/// Limit on the capacity reserved for dirty keys after a write.
-const DIRTY_RESERVED_MAX: usize = 1024;
-
-/// Keys of the records that changed since the last write. A record that is created and deleted
-/// between two writes never reaches the disk.
-#[derive(Debug, Default)]
-pub(super) struct DirtyRecords {
-    keys: HashMap<RecordKey, Written, RandomState>,
-    /// Queue entries removed since the last write.
-    entries_gone: usize,
-}
-
-/// How much the state differs from what was last written.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Unwritten {
-    /// Records that were created, changed or deleted.
-    pub records: usize,
-    /// Queue entries removed since the last write. A high count suggests that the current entries
-    /// will also be removed soon.
-    pub passed: usize,
-}
-
-/// Whether a record may exist on disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Written {
-    Maybe,
-    Never,
-}
-
-impl DirtyRecords {
-    pub(super) fn keys(&self) -> impl Iterator<Item = &RecordKey> {
-        self.keys.keys()
-    }
-
-    pub(super) fn contains(&self, key: &RecordKey) -> bool {
-        self.keys.contains_key(key)
-    }
-
-    /// The record may have changed.
-    pub(super) fn mark(&mut self, key: RecordKey) {
-        self.keys.entry(key).or_insert(Written::Maybe);
-    }
-
-    /// Marks a record that did not exist before.
-    pub(super) fn created(&mut self, key: RecordKey) {
-        self.keys.entry(key).or_insert(Written::Never);
-    }
-
-    /// Marks a deleted record.
-    pub(super) fn gone(&mut self, key: RecordKey) {
-        self.entries_gone += usize::from(matches!(key, RecordKey::Entry(..) | RecordKey::Channel(ChannelRecord::Message(..))));
-        match self.keys.entry(key) {
-            Entry::Occupied(known) if *known.get() == Written::Never => {
-                known.remove();
-            }
-            Entry::Occupied(_) => {}
-            Entry::Vacant(unknown) => {
-                unknown.insert(Written::Maybe);
-            }
-        }
-    }
-
-    /// Marks all records of a session as deleted.
-    pub(super) fn session_gone(&mut self, session: &Session) {
-        let client = &session.client;
-        self.gone(RecordKey::Session(client.clone()));
-        self.gone(RecordKey::QueueHead(client.clone()));
-        if session.window != 0 {
-            self.gone(RecordKey::Window(client.clone()));
-        }
-        for filter in session.subscriptions.keys() {
-            self.gone(RecordKey::Subscription(client.clone(), filter.clone()));
-        }
-        for packet_id in session.received.iter() {
-            self.gone(RecordKey::Received(client.clone(), *packet_id));
-        }
-        for entry in &session.queue.entries {
-            self.gone(RecordKey::Entry(QueueOwner::Session(client.clone()), entry.seq()));
-        }
-    }
-}
-
 impl State {
-    /// Returns the records changed since the last call, in key order; `None` means deleted.
-    ///
-    /// Write them in one atomic batch with the applied index, then call `written` if the state has
-    /// a disk. Call this periodically even if nothing is stored, or the dirty keys accumulate.
-    pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-        self.share_payloads();
-        self.is_writing = self.disk.is_some();
-        let DirtyRecords { keys, .. } = std::mem::take(&mut self.dirty);
-        // The next batch is probably as large, and growing the table rehashes every key.
-        self.dirty.keys.reserve(keys.len().min(DIRTY_RESERVED_MAX));
-        if self.disk.is_some() {
-            let entry = |key: &RecordKey| if let RecordKey::Entry(owner, seq) = key { Some((owner.clone(), *seq)) } else { None };
-            self.just_written.extend(keys.keys().filter_map(entry));
-        }
-        let mut changes: Vec<_> = keys.keys().map(|key| (key.encode(), self.value(key))).collect();
-        changes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        changes
-    }
-
-    /// How much differs from what was last written.
-    pub fn unwritten(&self) -> Unwritten {
-        Unwritten { records: self.dirty.keys.len(), passed: self.dirty.entries_gone }
-    }
-
     /// All records, for a snapshot. An owner precedes the records that belong to it.
     pub fn records(&self) -> Box<dyn Iterator<Item = Record> + '_> {
         let sorted = self.sessions.in_order();
@@ -376,7 +266,7 @@ impl State {
     }
 
     /// The value of a record; `None` where the state has no such record.
-    fn value(&self, key: &RecordKey) -> Option<Vec<u8>> {
+    pub(super) fn value(&self, key: &RecordKey) -> Option<Vec<u8>> {
         match key {
             RecordKey::Head => Some(encode(&self.head)),
             RecordKey::PayloadPart(id, ordinal) => {
@@ -405,7 +295,7 @@ impl State {
             RecordKey::Group(id) => self.groups.get(id).map(encode),
             RecordKey::Entry(owner, seq) => {
                 let queue = self.queue_of(owner)?;
-                self.slot_value(key, queue.entries.get(queue.find(*seq)?)?)
+                self.slot_value(owner, queue.entries.get(queue.find(*seq)?)?)
             }
             RecordKey::Retained(topic) => self.retained.get(topic).map(|message| retained_value(message, self.reference_of(key))),
             RecordKey::Outbox(position) => self.outbox_event(*position).map(|event| event_value(event, self.reference_of(key))),
@@ -413,16 +303,13 @@ impl State {
     }
 
     fn entry_records<'a>(&'a self, queue: &'a Queue, owner: QueueOwner) -> impl Iterator<Item = Record> + 'a {
-        queue.entries.iter().filter_map(move |slot| {
-            let key = RecordKey::Entry(owner.clone(), slot.seq());
-            Some((key.encode(), self.slot_value(&key, slot)?))
-        })
+        queue.entries.iter().filter_map(move |slot| Some((owner.entry_key(slot.seq()), self.slot_value(&owner, slot)?)))
     }
 
-    fn slot_value(&self, key: &RecordKey, slot: &Slot) -> Option<Vec<u8>> {
+    pub(super) fn slot_value(&self, owner: &QueueOwner, slot: &Slot) -> Option<Vec<u8>> {
         match slot.entry() {
             Some(entry) => Some(encode_referring(entry, self.payloads.id_of(slot), |entry| entry.message.as_mut())),
-            None => self.stored_value(key),
+            None => self.stored_value(&RecordKey::Entry(owner.clone(), slot.seq())),
         }
     }
 
@@ -473,7 +360,7 @@ impl State {
 const PAYLOAD_MISSING: &str = "its payload is missing or incomplete";
 const NO_MESSAGE: &str = "it has a payload and no message";
 
-fn retained_value(message: &Arc<Message>, id: Option<PayloadId>) -> Vec<u8> {
+pub(super) fn retained_value(message: &Arc<Message>, id: Option<PayloadId>) -> Vec<u8> {
     encode_referring(Arc::clone(message), id, |message| Some(message))
 }
 

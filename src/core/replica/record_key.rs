@@ -74,6 +74,26 @@ pub fn is_queue_entry(key: &[u8]) -> bool {
     matches!(key.first(), Some(&SESSION_ENTRY | &GROUP_ENTRY))
 }
 
+impl QueueOwner {
+    /// The record that holds the queue's head.
+    pub(super) fn head_key(&self) -> RecordKey {
+        match self {
+            Self::Session(client) => RecordKey::QueueHead(client.clone()),
+            Self::Group(group) => RecordKey::Group(group.clone()),
+        }
+    }
+
+    /// The encoded key of an entry.
+    pub(super) fn entry_key(&self, seq: u64) -> Vec<u8> {
+        match self {
+            Self::Session(client) => joined(SESSION_ENTRY, &[client.as_ref(), &seq.to_be_bytes()]),
+            Self::Group(GroupId { share, filter }) => {
+                joined(GROUP_ENTRY, &[&length(share), share.as_ref(), filter.as_ref(), &seq.to_be_bytes()])
+            }
+        }
+    }
+}
+
 impl RecordKey {
     pub(super) fn encode(&self) -> Vec<u8> {
         match self {
@@ -92,16 +112,13 @@ impl RecordKey {
                 joined(SUBSCRIPTION, &fields)
             }
             Self::Received(client, packet_id) => joined(RECEIVED, &[client.as_ref(), &packet_id.to_be_bytes()]),
-            Self::Entry(QueueOwner::Session(client), seq) => joined(SESSION_ENTRY, &[client.as_ref(), &seq.to_be_bytes()]),
+            Self::Entry(owner, seq) => owner.entry_key(*seq),
             Self::Assigned(client, seq) => joined(ASSIGNED, &[client.as_ref(), &seq.to_be_bytes()]),
             Self::Window(client) => joined(WINDOW, &[client.as_ref()]),
             Self::RetainedCursor(client, filter) => joined(RETAINED_CURSOR, &[&length(client), client.as_ref(), filter.as_ref()]),
             Self::Consumer(client) => joined(CONSUMER, &[client.as_ref()]),
             Self::Group(GroupId { share, filter }) => joined(GROUP, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Declared(GroupId { share, filter }) => joined(DECLARED, &[&length(share), share.as_ref(), filter.as_ref()]),
-            Self::Entry(QueueOwner::Group(GroupId { share, filter }), seq) => {
-                joined(GROUP_ENTRY, &[&length(share), share.as_ref(), filter.as_ref(), &seq.to_be_bytes()])
-            }
             Self::Channel(record) => record.encode(CHANNEL),
             Self::Retained(topic) => joined(RETAINED, &[topic.as_ref()]),
             Self::Outbox(Position { index, ordinal }) => joined(OUTBOX, &[&index.to_be_bytes(), &ordinal.to_be_bytes()]),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::expiry::DueKey;
-use super::record_key::RecordKey;
 use super::state::State;
 use crate::mqtt::Message;
 
@@ -21,12 +20,12 @@ impl State {
         let former = self.retained.insert(message.clone());
         let former_due_ms = former.and_then(|former| former.expires_at_ms());
         self.due.change(former_due_ms, message.expires_at_ms(), || DueKey::Retained(topic.clone()));
-        self.dirty.mark(RecordKey::Retained(topic.clone()));
+        self.dirty.retained(topic, Some(Arc::clone(message)));
     }
 
     pub(super) fn remove_retained(&mut self, topic: &ByteString) {
         let Some(former) = self.retained.remove(topic) else { return };
         self.due.change(former.expires_at_ms(), None, || DueKey::Retained(topic.clone()));
-        self.dirty.mark(RecordKey::Retained(topic.clone()));
+        self.dirty.retained(topic, None);
     }
 }

@@ -9,12 +9,13 @@ use std::sync::Arc;
 
 use ahash::RandomState;
 
+use super::changes::NewEntries;
 use super::event::OutboxEvent;
 use super::large_payload::{PAYLOAD_BYTES_MAX, message_of_event};
 use super::payload_store::{PayloadId, Place, place};
 use super::record::{decode_entry, encode};
 use super::record_key::{QueueOwner, RecordKey};
-use super::slot::{Slot, StoredAs};
+use super::slot::Slot;
 use super::state::State;
 use crate::mqtt::Message;
 use crate::signal::namespace::{Namespace, is_in_namespace};
@@ -63,8 +64,9 @@ fn is_report(message: &Message) -> bool {
 
 impl State {
     /// Gives the changed records their references, and removes the payloads that have none left.
-    pub(super) fn share_payloads(&mut self) {
-        let holders = self.holders();
+    pub(super) fn share_payloads(&mut self, queues: &[NewEntries]) {
+        let mut holders = self.holding_entries(queues);
+        self.add_other_holders(&mut holders);
         let mut counts: HashMap<Share, usize, RandomState> = HashMap::default();
         for Holder { message, may_recur, .. } in &holders {
             *counts.entry(Share::Content(place(&message.payload))).or_default() += usize::from(*may_recur);
@@ -93,25 +95,41 @@ impl State {
         self.payloads.collect(&mut self.dirty);
     }
 
-    /// The changed records that may share their message. All others are marked as inline.
-    fn holders(&mut self) -> Vec<Holder> {
-        let dirty = std::mem::take(&mut self.dirty);
+    /// The new queue entries that may share their message. All others are marked as inline.
+    fn holding_entries(&mut self, queues: &[NewEntries]) -> Vec<Holder> {
         // A restore brings a payload once for each queue.
         let has_restored = std::mem::take(&mut self.has_restored);
         let mut holders = Vec::new();
-        for key in dirty.keys() {
+        for NewEntries { owner, first } in queues {
+            let queue = match owner {
+                QueueOwner::Session(client) => self.sessions.get_mut(client).map(|session| &mut session.queue),
+                QueueOwner::Group(group) => self.groups.get_mut(group).map(|group| &mut group.queue),
+            };
+            for slot in queue.into_iter().flat_map(|queue| queue.entries.range_mut(*first..)) {
+                let Some(message) = slot.message().filter(|message| !is_small(message)).cloned() else {
+                    self.payloads.entry_written(slot, None);
+                    continue;
+                };
+                let may_recur =
+                    slot.is_retained_origin() || (has_restored && slot.bytes() >= APART_BYTES_MIN as u64) || is_report(&message);
+                holders.push(Holder { key: RecordKey::Entry(owner.clone(), slot.seq()), message, may_recur });
+            }
+        }
+        holders
+    }
+
+    /// Like `holding_entries`, for retained messages and outbox events.
+    fn add_other_holders(&mut self, holders: &mut Vec<Holder>) {
+        let dirty = std::mem::take(&mut self.dirty);
+        for (key, change) in dirty.changes() {
             let (message, may_recur) = match key {
-                RecordKey::Entry(owner, seq) => {
-                    let slot = self.slot_of(owner, *seq).filter(|slot| slot.stored_as() == StoredAs::UNWRITTEN);
-                    let Some(slot) = slot else { continue };
-                    (slot.message(), slot.is_retained_origin() || (has_restored && slot.bytes() >= APART_BYTES_MIN as u64))
-                }
-                RecordKey::Retained(topic) => (self.retained.get(topic), false),
+                RecordKey::Retained(_) => (change.retained.as_ref(), false),
                 RecordKey::Outbox(position) => {
                     let event = self.outbox_event(*position);
                     (event.and_then(message_of_event), matches!(event, Some(OutboxEvent::Dropped(_) | OutboxEvent::Expired(_))))
                 }
                 RecordKey::Head
+                | RecordKey::Entry(..)
                 | RecordKey::PayloadPart(..)
                 | RecordKey::ClockSkew(_)
                 | RecordKey::Limits
@@ -133,7 +151,6 @@ impl State {
             }
         }
         self.dirty = dirty;
-        holders
     }
 
     fn share_of(&self, holder: &Holder, counts: &HashMap<Share, usize, RandomState>) -> Option<Share> {
@@ -174,11 +191,6 @@ impl State {
         if let Some(slot) = queue.and_then(|queue| queue.find(*seq).and_then(|index| queue.entries.get_mut(index))) {
             self.payloads.entry_written(slot, id);
         }
-    }
-
-    fn slot_of(&self, owner: &QueueOwner, seq: u64) -> Option<&Slot> {
-        let queue = self.queue_of(owner)?;
-        queue.entries.get(queue.find(seq)?)
     }
 
     fn slots(&self) -> impl Iterator<Item = &Slot> {
@@ -230,7 +242,7 @@ impl State {
         let sessions = self.sessions.unordered().map(|session| (QueueOwner::Session(session.client.clone()), &session.queue));
         for (owner, queue) in sessions.chain(self.groups.iter().map(|(id, group)| (QueueOwner::Group(id.clone()), &group.queue)))
         {
-            for slot in queue.entries.iter().filter(|slot| slot.stored_as() != StoredAs::UNWRITTEN) {
+            for slot in queue.entries.iter().filter(|slot| slot.is_written()) {
                 let key = RecordKey::Entry(owner.clone(), slot.seq());
                 let value = disk.get(&key).map_err(|error| error.0)?;
                 let (_, reference) = decode_entry(&key.encode(), &value).map_err(|error| error.to_string())?;

@@ -41,7 +41,10 @@ impl StoredAs {
 enum Rest {
     /// The message is on disk and expires, in shard time.
     Expires(u64),
-    /// The message, while it is in memory.
+    /// The message and RETAIN of an unwritten entry without Subscription Identifiers. It saves an
+    /// allocation for most entries.
+    Plain(Arc<Message>, bool),
+    /// Any other entry whose message is in memory.
     Whole(Box<Whole>),
 }
 
@@ -70,7 +73,11 @@ impl Slot {
     /// A whole entry.
     pub(super) fn new(entry: QueueEntry) -> Self {
         let (packed, bytes) = (pack(&entry), clamped(entry.size_bytes()));
-        let rest = entry.message.is_some().then(|| Rest::Whole(Box::new(Whole { entry, _charge: None })));
+        let rest = if entry.subscription_ids.is_empty() {
+            entry.message.map(|message| Rest::Plain(message, entry.retain))
+        } else {
+            entry.message.is_some().then(|| Rest::Whole(Box::new(Whole { entry, _charge: None })))
+        };
         Self { packed, bytes, stored_as: StoredAs::UNWRITTEN, rest: rest.map(Box::new) }
     }
 
@@ -87,6 +94,11 @@ impl Slot {
 
     pub(super) fn stored_as(&self) -> StoredAs {
         self.stored_as
+    }
+
+    /// Whether the entry has a record on disk.
+    pub(super) fn is_written(&self) -> bool {
+        self.stored_as != StoredAs::UNWRITTEN
     }
 
     pub(super) fn set_stored_as(&mut self, stored_as: StoredAs) {
@@ -119,33 +131,33 @@ impl Slot {
     pub fn expires_at_ms(&self) -> Option<u64> {
         match self.rest.as_deref()? {
             Rest::Expires(at_ms) => Some(*at_ms),
+            Rest::Plain(message, _) => message.expires_at_ms(),
             Rest::Whole(whole) => expiry_of(&whole.entry),
         }
     }
 
     /// Whether the message is on disk only.
     pub fn is_stub(&self) -> bool {
-        self.has_message() && self.whole().is_none()
-    }
-
-    fn whole(&self) -> Option<&Whole> {
-        match self.rest.as_deref()? {
-            Rest::Expires(_) => None,
-            Rest::Whole(whole) => Some(whole),
-        }
+        self.has_message() && self.message().is_none()
     }
 
     /// The message, where it is in memory.
     pub(super) fn message(&self) -> Option<&Arc<Message>> {
-        self.whole()?.entry.message.as_ref()
+        match self.rest.as_deref()? {
+            Rest::Expires(_) => None,
+            Rest::Plain(message, _) => Some(message),
+            Rest::Whole(whole) => whole.entry.message.as_ref(),
+        }
     }
 
     /// The whole entry; `None` if its message is on disk only.
     pub fn entry(&self) -> Option<QueueEntry> {
-        match self.whole() {
-            Some(whole) => Some(whole.entry.clone()),
-            None if self.has_message() => None,
-            None => Some(self.without_message()),
+        match self.rest.as_deref() {
+            Some(Rest::Whole(whole)) => Some(whole.entry.clone()),
+            Some(Rest::Plain(message, retain)) => {
+                Some(QueueEntry { retain: *retain, message: Some(Arc::clone(message)), ..self.without_message() })
+            }
+            Some(Rest::Expires(_)) | None => (!self.has_message()).then(|| self.without_message()),
         }
     }
 
@@ -153,6 +165,7 @@ impl Slot {
     pub(super) fn into_message(self) -> Option<Arc<Message>> {
         match *self.rest? {
             Rest::Expires(_) => None,
+            Rest::Plain(message, _) => Some(message),
             Rest::Whole(whole) => whole.entry.message,
         }
     }
@@ -160,27 +173,26 @@ impl Slot {
     /// Forgets the message: the entry waits for PUBCOMP and can't expire any more.
     pub(super) fn forget_message(&mut self) {
         self.packed &= !HAS_MESSAGE;
-        (self.bytes, self.stored_as) = (0, StoredAs::UNWRITTEN);
-        self.rest = None;
+        (self.bytes, self.rest) = (0, None);
+        if self.is_written() {
+            self.stored_as = StoredAs::INLINE;
+        }
     }
 
     /// Keeps a written message in memory if `budget` allows it, and evicts it otherwise.
     pub(super) fn keep_within(&mut self, budget: &Arc<Budget>) {
-        let Some(Rest::Whole(whole)) = self.rest.as_deref_mut() else { return };
-        let bytes = whole.entry.message.as_ref().map_or(0, |message| message.size_bytes());
-        match budget.charge(bytes) {
-            Some(charge) => whole._charge = Some(charge),
-            None => self.evict(),
+        let Some(bytes) = self.message().map(|message| message.size_bytes()) else { return };
+        match (budget.charge(bytes), self.entry(), self.rest.as_deref_mut()) {
+            (Some(charge), Some(entry), Some(rest)) => *rest = Rest::Whole(Box::new(Whole { entry, _charge: Some(charge) })),
+            _ => self.evict(),
         }
     }
 
     /// Drops the in-memory copy of a written message.
     pub(super) fn evict(&mut self) {
-        let Some(rest) = self.rest.as_deref_mut() else { return };
-        let Rest::Whole(whole) = rest else { return };
-        match expiry_of(&whole.entry) {
-            Some(at_ms) => *rest = Rest::Expires(at_ms),
-            None => self.rest = None,
+        match (self.expires_at_ms(), self.rest.as_deref_mut()) {
+            (Some(at_ms), Some(rest)) => *rest = Rest::Expires(at_ms),
+            _ => self.rest = None,
         }
     }
 

@@ -8,7 +8,9 @@ use std::sync::{Arc, OnceLock};
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
+use super::changes::NewEntries;
 use super::channel::ChannelTable;
+use super::dirty::DirtyRecords;
 use super::event::{OutboxEvent, Position};
 use super::expiry::DueTimes;
 use super::ids::{Incarnation, NodeId, ShardId};
@@ -16,7 +18,6 @@ use super::limits::StoredLimits;
 use super::on_disk::{DiskReader, ReadAhead, ReadError};
 use super::outbox::OutboxBytes;
 use super::payload_store::PayloadStore;
-use super::record::DirtyRecords;
 use super::record_key::QueueOwner;
 use super::retained::RetainedTree;
 use super::retained_cursor::RetainedCursor;
@@ -68,7 +69,7 @@ pub struct State {
     /// The disk; `None`: everything is in memory.
     pub(super) disk: Option<DiskReader>,
     /// Queue entries among the changes that `take_changes` last returned.
-    pub(super) just_written: Vec<(QueueOwner, u64)>,
+    pub(super) just_written: Vec<NewEntries>,
     /// `take_changes` was called, and `written` not yet.
     pub(super) is_writing: bool,
     /// Sessions whose connections ended since the last `written`.

@@ -19,12 +19,9 @@ const SPARE_MIN: usize = 256;
 /// The result of pushing an entry.
 #[derive(Debug, PartialEq)]
 pub(super) enum Pushed {
-    Queued {
-        seq: u64,
-    },
+    Queued,
     /// Queued, after discarding the oldest discardable entries.
     QueuedInstead {
-        seq: u64,
         discarded: Vec<Slot>,
     },
     Refused,
@@ -48,11 +45,10 @@ impl Queue {
                 return Pushed::Refused;
             }
         }
-        let seq = head.next_seq;
+        entry.seq = head.next_seq;
         head.next_seq += 1;
-        entry.seq = seq;
         self.append(Slot::new(entry));
-        if discarded.is_empty() { Pushed::Queued { seq } } else { Pushed::QueuedInstead { seq, discarded } }
+        if discarded.is_empty() { Pushed::Queued } else { Pushed::QueuedInstead { discarded } }
     }
 
     /// The bytes that count for `StoredLimits::queue_bytes_max`.
@@ -143,9 +139,14 @@ impl Queue {
         self.entries.binary_search_by_key(&seq, Slot::seq).ok()
     }
 
+    /// The index from which all entries are unwritten. The entries before it are all written.
+    pub(super) fn first_unwritten(&self) -> usize {
+        self.entries.iter().rposition(Slot::is_written).map_or(0, |last| last + 1)
+    }
+
     /// Up to `max` entries with `seq > after`.
     pub(super) fn after(&self, after: u64, max: usize) -> impl Iterator<Item = &Slot> {
-        let start = self.entries.partition_point(|entry| entry.seq() <= after);
+        let start = self.find(after).map_or_else(|| self.entries.partition_point(|entry| entry.seq() <= after), |at| at + 1);
         self.entries.range(start..).take(max)
     }
 

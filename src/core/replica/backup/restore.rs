@@ -236,7 +236,8 @@ impl State {
                 session.queue.append(Slot::new(entry.clone()));
                 self.queued_count += 1;
                 self.payloads.entry_added(0);
-                self.dirty.created(RecordKey::Entry(QueueOwner::Session(client.clone()), entry.seq));
+                self.dirty.session_queue(client);
+                self.dirty.entry_created();
             }
             None => {}
         }

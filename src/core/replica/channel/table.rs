@@ -14,9 +14,9 @@ use super::message::Traffic;
 use super::queue::{self, Queue};
 use super::record::{ChannelRecord, UnwrittenValues};
 use super::transfer::Transfer;
+use crate::replica::dirty::DirtyRecords;
 use crate::replica::expiry::DueKey;
 use crate::replica::ids::{Incarnation, NodeId, ShardId};
-use crate::replica::record::DirtyRecords;
 use crate::replica::state::State;
 
 /// The approximate memory of a channel without messages.
