@@ -34,10 +34,10 @@ const APPLY_ENTRIES_MAX: usize = 64;
 /// limits rise only while messages pass through queues.
 pub const UNWRITTEN_RECORDS_MAX: usize = 1024;
 const UNWRITTEN_BYTES_MAX: usize = 256 * 1024;
-/// The limits while messages pass through queues. With 2,000 messages in flight in a shared
-/// subscription, as many records are new and as many are deleted. Writing them takes about 10 ms,
-/// during which the group applies nothing.
-const PASSING_RECORDS_MAX: usize = 4096;
+/// The limits while messages pass through queues. They must exceed the messages in flight, or most of
+/// those are written and then deleted. Writing this many takes about 20 ms, during which the group
+/// applies nothing.
+const PASSING_RECORDS_MAX: usize = 16 * 1024;
 const PASSING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Records, and KiB, added to the limits for each message that passed through.
 const FOR_EACH_PASSED: usize = 8;

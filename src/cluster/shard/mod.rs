@@ -3,6 +3,7 @@
 pub mod channel_watch;
 pub mod clock;
 pub mod meta;
+mod retained_totals;
 pub mod submit;
 
 use std::io;
@@ -27,6 +28,7 @@ use crate::warn_limited;
 
 use channel_watch::ChannelWatchers;
 use clock::ShardClock;
+use retained_totals::RetainedTotals;
 use submit::Submitter;
 
 /// Limits warnings about queues that are nearly full.
@@ -51,6 +53,7 @@ pub struct Shard {
     /// Copies of the state's byte counts, which are read without its lock.
     stored_bytes: AtomicU64,
     outbox_bytes: AtomicUsize,
+    retained: RetainedTotals,
     hooks: Arc<dyn Hooks>,
     visibility: Arc<Visibility>,
     disk: Disk,
@@ -137,6 +140,7 @@ impl Shard {
             node,
             stored_bytes: state.stored_bytes().into(),
             outbox_bytes: state.outbox_bytes().into(),
+            retained: RetainedTotals::of(&state),
             state: RwLock::new(state),
             submitter: Arc::new(Submitter::new(id, node, incarnation)),
             clock,
@@ -173,6 +177,12 @@ impl Shard {
         self.outbox_bytes.load(Ordering::Relaxed)
     }
 
+    /// The number and bytes of the retained messages, without taking the state's lock. `None` while the
+    /// outbox holds messages that will be retained.
+    pub fn retained_totals(&self) -> Option<(usize, usize)> {
+        self.retained.get()
+    }
+
     pub fn outbox_bytes_max(&self) -> usize {
         self.disk.resident_bytes_max.saturating_mul(OUTBOX_PER_RESIDENT).max(OUTBOX_BYTES_MIN)
     }
@@ -185,6 +195,7 @@ impl Shard {
     fn copy_byte_counts(&self, state: &State) {
         self.stored_bytes.store(state.stored_bytes(), Ordering::Relaxed);
         self.outbox_bytes.store(state.outbox_bytes(), Ordering::Relaxed);
+        self.retained.copy(state);
     }
 
     /// Sets this shard's gauges.

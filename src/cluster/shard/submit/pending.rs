@@ -229,7 +229,8 @@ impl Pending {
             self.progress_ms = now_ms;
         }
         let bytes = command_bytes(&command);
-        let publisher = publisher(&command);
+        let is_behind_bulk =
+            !self.bulk.is_empty() && publisher(&command).is_some_and(|publisher| self.bulk_publishers.contains_key(publisher));
         self.commands += 1;
         self.bytes += bytes;
         let unsent = Unsent { command, waiter, bytes, submitted_ms: now_ms };
@@ -238,11 +239,12 @@ impl Pending {
             self.ahead += 1;
             return Ok(());
         }
-        if body.is_empty() && publisher.as_ref().is_none_or(|publisher| !self.bulk_publishers.contains_key(publisher)) {
+        if body.is_empty() && !is_behind_bulk {
             self.unsent.push_back(unsent);
             return Ok(());
         }
         self.bulk_bytes += body.len();
+        let publisher = publisher(&unsent.command).cloned();
         if let Some(publisher) = &publisher {
             *self.bulk_publishers.entry(publisher.clone()).or_default() += 1;
         }
@@ -282,8 +284,8 @@ impl Pending {
     }
 
     fn number_batch(&mut self) -> Sent {
-        let mut commands = Vec::new();
-        let mut waiters = Vec::new();
+        let mut commands = Vec::with_capacity(self.unsent.len().min(COMMANDS_MAX));
+        let mut waiters = Vec::with_capacity(commands.capacity());
         let mut bytes = 0;
         let mut submitted_ms = u64::MAX;
         while let Some(next) = self.unsent.front() {
@@ -368,7 +370,7 @@ impl Pending {
     /// Completes commands that were applied locally. A command up to `applied_seq` without an
     /// answer was skipped by a snapshot, and fails with `Unknown`.
     pub fn complete(&mut self, answers: Vec<Answer>, applied_seq: u64, now_ms: u64) -> Replies {
-        let mut replies = Replies::new();
+        let mut replies = Replies::with_capacity(answers.len());
         let mut applied_seq = applied_seq;
         for answer in answers {
             if answer.node != self.node || answer.incarnation != self.incarnation {
@@ -493,12 +495,12 @@ fn is_acknowledgement(command: &Command) -> bool {
 }
 
 /// The publisher whose message order a command must keep.
-fn publisher(command: &Command) -> Option<ByteString> {
+fn publisher(command: &Command) -> Option<&ByteString> {
     match command {
-        Command::Enqueue { message, .. } | Command::Retain { message } => message.publisher().cloned(),
-        Command::Receive { client, .. } => Some(client.clone()),
+        Command::Enqueue { message, .. } | Command::Retain { message } => message.publisher(),
+        Command::Receive { client, .. } => Some(client),
         Command::Whole { command, .. } => publisher(command),
-        Command::Channel(command) => command.adds_to().cloned(),
+        Command::Channel(command) => command.adds_to(),
         _ => None,
     }
 }

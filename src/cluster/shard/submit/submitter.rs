@@ -94,7 +94,7 @@ impl Submitter {
         if self.closed.load(Ordering::Acquire) {
             return Err(SubmitError::Unavailable);
         }
-        if leader.leaderless_ms(monotonic_ms()) > LEADERLESS_MS && !is_end {
+        if !leader.reachable && leader.leaderless_ms(monotonic_ms()) > LEADERLESS_MS && !is_end {
             return Err(SubmitError::Unavailable);
         }
         self.push(command, Some(waiter(answer)))?;

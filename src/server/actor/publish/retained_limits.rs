@@ -34,8 +34,14 @@ pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Ca
     if message.payload.is_empty() {
         return Capacity::There(node.retaining.reserve(0, 0));
     }
-    let former = cluster.read(node.shard_of(&message.topic), |state| state.retained_size(&message.topic)).flatten();
     let size = message.size_bytes();
+    // Far below the limits, the message counts as new, which saves a search for the one it replaces.
+    let as_new = is_far_below_limits(node, cluster, size).then(|| node.retaining.reserve(1, size));
+    // Checked again, because other threads may have reserved meanwhile.
+    if let Some(reserved) = as_new.filter(|_| is_far_below_limits(node, cluster, 0)) {
+        return Capacity::There(reserved);
+    }
+    let former = cluster.read(node.shard_of(&message.topic), |state| state.retained_size(&message.topic)).flatten();
     let (messages, bytes) = former.map_or((1, size), |former| (0, size.saturating_sub(former)));
     let reserved = node.retaining.reserve(messages, bytes);
     if messages == 0 && bytes == 0 {
@@ -62,6 +68,17 @@ pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Ca
         return Capacity::Full;
     }
     Capacity::There(reserved)
+}
+
+/// Whether retained and pending messages take at most half of each limit, and no outbox holds more.
+fn is_far_below_limits(node: &ServerContext, cluster: &Cluster, more_bytes: usize) -> bool {
+    let (mut messages, mut bytes) = node.retaining.reserved();
+    for shard in cluster.local_shards() {
+        let Some(retained) = shard.retained_totals() else { return false };
+        (messages, bytes) = (messages + retained.0, bytes + retained.1);
+    }
+    let limits = node.settings.retained;
+    (messages as u64) < limits.messages_max / 2 && (bytes + more_bytes) as u64 <= limits.bytes_max / 2
 }
 
 /// Whether the limits leave no room for this message now.
