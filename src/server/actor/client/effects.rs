@@ -2,10 +2,8 @@
 
 use std::cell::RefCell;
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use actix::Context;
@@ -27,11 +25,6 @@ use super::deregister::{self, Claim, NotRegistered, Registering};
 use super::publishes::PublishRequest;
 use super::state::Lifecycle;
 use super::{Client, buffers, reauthorize, takeover};
-
-/// Handles the result of a deferred request.
-type Continuation = Box<dyn FnOnce(&mut Client, &mut Context<Client>)>;
-/// A pending asynchronous request.
-pub(super) type Deferred = Pin<Box<dyn Future<Output = Continuation>>>;
 
 static NEAR_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -84,54 +77,13 @@ impl Client {
     /// actor, in one batch each.
     pub(super) fn report_progress(&mut self, ctx: &mut Context<Self>) {
         if let Some(extras) = self.extras.existing() {
-            for done in std::mem::take(&mut extras.shared_done).chunk_by(|(one, _), (next, _)| one == next) {
-                let [(group, _), ..] = done else { continue };
-                shared::report(self.local.node(), group, done.iter().map(|(_, seq)| *seq).collect());
-            }
+            extras.shared.report(|group, seqs| shared::report(self.local.node(), group, seqs));
         }
         self.report_to_patterns();
         self.submit_steps(ctx);
         if self.completed > 0 {
             let completed = std::mem::take(&mut self.completed);
             self.local.completed(self.connection.connection, completed as usize);
-        }
-    }
-
-    /// Calls `then` with the future's result. Results are handled in request order, so
-    /// acknowledgements leave in the order the packets arrived [MQTT-4.6.0-2] to [MQTT-4.6.0-4].
-    pub(super) fn defer<T: 'static>(
-        &mut self,
-        future: impl Future<Output = T> + 'static,
-        then: impl FnOnce(T, &mut Self, &mut Context<Self>) + 'static,
-    ) {
-        self.deferred.get_mut().push_back(Box::pin(async move {
-            let answer = future.await;
-            Box::new(move |client: &mut Self, ctx: &mut Context<Self>| then(answer, client, ctx)) as Continuation
-        }));
-    }
-
-    /// Like `defer`, for a follow-up request that keeps the position of the one just completed.
-    pub(super) fn defer_first<T: 'static>(
-        &mut self,
-        future: impl Future<Output = T> + 'static,
-        then: impl FnOnce(T, &mut Self, &mut Context<Self>) + 'static,
-    ) {
-        self.defer(future, then);
-        self.deferred.get_mut().rotate_right(1);
-    }
-
-    /// Handles completed requests in order, up to the first pending one.
-    pub(super) fn poll_deferred(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
-        while let Some(deferred) = self.deferred.existing()
-            && let Some(front) = deferred.front_mut()
-        {
-            let Poll::Ready(go_on) = front.as_mut().poll(cx) else { break };
-            deferred.pop_front();
-            if deferred.is_empty() && (deferred.capacity() > 32 || !self.admission.is_accepted()) {
-                // Many connections never make another request.
-                self.deferred.clear();
-            }
-            go_on(self, ctx);
         }
     }
 
@@ -395,17 +347,13 @@ impl Client {
                 self.completed += 1;
             }
             (Source::Local, AckOutcome::Completed(_)) => self.completed += 1,
-            (Source::Share { group, seq }, AckOutcome::Completed(_) | AckOutcome::Sent) => self.shared_done(group, seq),
+            (Source::Share { group, seq }, AckOutcome::Completed(_) | AckOutcome::Sent) => {
+                self.extras.get_mut().shared.finish(&group, seq)
+            }
             (Source::Local, AckOutcome::Sent | AckOutcome::Received)
             | (Source::Share { .. }, AckOutcome::Received)
             | (Source::Member { .. }, _) => {}
         }
-    }
-
-    fn shared_done(&mut self, group: crate::mqtt::GroupId, seq: u64) {
-        let extras = self.extras.get_mut();
-        extras.shared.retain(|(known, at)| *at != seq || *known != group);
-        extras.shared_done.push((group, seq));
     }
 
     pub(super) fn not_delivered(&mut self, delivery: &Delivery, step: QueueStep) {
@@ -427,7 +375,7 @@ impl Client {
             // have given the entry to several members.
             Source::Share { group, seq } => {
                 if let Some(extras) = self.extras.existing() {
-                    extras.shared.retain(|(known, at)| at != seq || known != group);
+                    extras.shared.release(group, *seq);
                 }
                 shared::discard(self.local.node(), group.clone(), *seq, step, self.connection);
             }
@@ -442,7 +390,7 @@ impl Client {
                 // The member was already chosen, so the signal names it.
                 let full = group.full();
                 self.raise(delivery, step, |identity| Receiver::member(full.clone(), identity.client().clone()));
-                self.shared_done(group.clone(), *seq);
+                self.extras.get_mut().shared.finish(group, *seq);
             }
             Source::Local | Source::Queue { .. } | Source::Member { .. } => self.not_delivered(delivery, step),
         }

@@ -9,6 +9,7 @@
 //! passes messages to the machine, and `output` encodes packets.
 
 mod buffers;
+mod deferred;
 mod deliver;
 pub mod deregister;
 mod effects;
@@ -25,6 +26,7 @@ mod publishes;
 mod rate_limit;
 mod reauthorize;
 pub mod retained;
+mod shared_entries;
 mod startup;
 mod state;
 pub mod takeover;
@@ -57,7 +59,7 @@ use crate::actor::worker::paused_reads;
 use crate::actor::worker::queue::QueueItem;
 use crate::auth::Principal;
 use crate::cluster::PublishSequence;
-use crate::mqtt::{Delivery, GroupId, Packet, QoS, ReasonCode, Source};
+use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source};
 use crate::replica::ConnectionRef;
 use crate::replica::command::QueueStep;
 use crate::session::{Effect, LazyBox, Machine, Now};
@@ -102,10 +104,7 @@ thread_local! {
 /// State that few clients need.
 #[derive(Debug, Default)]
 struct ClientExtras {
-    /// Unfinished entries of shared subscriptions given to this client, at most `window` per group.
-    shared: Vec<(GroupId, u64)>,
-    /// Finished entries that are not yet reported to their dispatchers.
-    shared_done: Vec<(GroupId, u64)>,
+    shared: shared_entries::SharedEntries,
     /// Pending takeover flushes. The senders are dropped once there is nothing left to read.
     takeover_flushes: Vec<oneshot::Sender<()>>,
     /// The Reason String of the client's DISCONNECT.
@@ -179,7 +178,7 @@ pub struct Client {
     /// Bytes of the client's messages that are not stored yet.
     storing_bytes: usize,
     /// Pending asynchronous requests, oldest first.
-    deferred: LazyBox<VecDeque<effects::Deferred>>,
+    deferred: LazyBox<VecDeque<deferred::Deferred>>,
     /// Wakes the actor's task.
     waker: Option<Waker>,
 }
@@ -286,18 +285,18 @@ impl Client {
             }
             ClientItem::Deliver(delivery) => {
                 if let Source::Share { group, seq } = &delivery.source {
-                    let shared = self.extras.get().map(|extras| extras.shared.as_slice()).unwrap_or_default();
-                    if shared.iter().any(|(known, at)| at == seq && known == group) {
+                    let shared = &mut self.extras.get_mut().shared;
+                    let held = shared.held(group);
+                    if held.contains(seq) {
                         return; // a duplicate that the dispatcher sent after its timeout
                     }
-                    let held = shared.iter().filter(|(known, _)| known == group).count();
                     // The window is unknown (0) until registration completes. Nothing is refused
                     // until then, because the dispatcher reads a refusal as a full window.
-                    if delivery.qos != QoS::AtMostOnce && self.window > 0 && held >= usize::from(self.window) {
+                    if delivery.qos != QoS::AtMostOnce && self.window > 0 && held.len() >= usize::from(self.window) {
                         shared::refuse(self.local.node(), group, *seq, self.connection);
                         return;
                     }
-                    self.extras.get_mut().shared.push((group.clone(), *seq));
+                    shared.hold(group, *seq);
                 }
                 self.deliver(*delivery);
             }

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use actix::Context;
 
+use crate::actor::mailbox::byte_budget::Charge;
 use crate::actor::mailbox::clock;
 use crate::actor::publish::{self, Published, retained_limits};
-use crate::cluster::PublishSequence;
+use crate::cluster::{PublishSequence, SubmitError};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, PublishRefusal, ReasonCode, SubscriptionIds};
 use crate::replica::{Command, State};
@@ -15,6 +16,7 @@ use crate::session::Ticket;
 use crate::signal::{DropReason, Receiver};
 
 use super::Client;
+use super::deferred::Deferred;
 use super::will_order::EarlierWills;
 
 /// Reading from a client pauses while more than this many bytes of its messages wait to be stored.
@@ -31,6 +33,14 @@ pub(super) struct PublishRequest {
     pub(super) ticket: Ticket,
     pub(super) message: Arc<Message>,
     pub(super) receive: Option<PacketId>,
+}
+
+/// A message that waits to be stored.
+pub(super) struct Storing {
+    ticket: Ticket,
+    /// Its share of `Client::storing_bytes`.
+    bytes: usize,
+    _charge: Option<Charge>,
 }
 
 impl Client {
@@ -119,23 +129,27 @@ impl Client {
                 let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
                 self.storing_bytes += bytes;
                 let charge = self.local.node().memory().storing.charge(message.payload.len());
-                self.defer(stored, move |stored, client, ctx| {
-                    client.storing_bytes -= bytes;
-                    drop(charge);
-                    match stored {
-                        // No acknowledgement can carry this code. The shard closes the connection.
-                        Ok(ReasonCode::SessionTakenOver) => client.count_refusal(PublishRefusal::NotStored),
-                        Ok(code) => client.answer_publish(ticket, code),
-                        Err(_) => {
-                            client.not_stored();
-                            // Earlier results are handled, and later ones must not overtake this one.
-                            client.machine.close_now(&mut client.effects);
-                        }
-                    }
-                    client.run_effects(ctx);
-                });
+                self.deferred.push_back(Deferred::Publish(stored, Storing { ticket, bytes, _charge: charge }));
             }
         }
+    }
+
+    /// Handles the result of storing a message. The caller runs the effects of a success.
+    pub(super) fn stored(&mut self, storing: Storing, result: Result<ReasonCode, SubmitError>, ctx: &mut Context<Self>) {
+        self.storing_bytes -= storing.bytes;
+        match result {
+            // No acknowledgement can carry this code. The shard closes the connection.
+            Ok(ReasonCode::SessionTakenOver) => self.count_refusal(PublishRefusal::NotStored),
+            Ok(code) if !code.is_error() => return self.answer_publish(storing.ticket, code),
+            Ok(code) => self.answer_publish(storing.ticket, code),
+            Err(_) => {
+                self.not_stored();
+                // Earlier results are handled, and later ones must not overtake this one.
+                self.machine.close_now(&mut self.effects);
+            }
+        }
+        // A refusal may end the connection, which must happen before the next result is handled.
+        self.run_effects(ctx);
     }
 
     fn submit(

@@ -206,7 +206,7 @@ impl Client {
             if delivery.qos != QoS::AtMostOnce {
                 shared::refuse(self.local.node(), group, *seq, self.connection);
                 if let Some(extras) = self.extras.existing() {
-                    extras.shared.retain(|(known, at)| at != seq || known != group);
+                    extras.shared.release(group, *seq);
                 }
                 return None;
             }

@@ -92,7 +92,7 @@ impl EarlierWills {
     /// stores its position only once a second.
     fn add(&mut self, node: &ServerContext, will: RecentWill) {
         let matches = node.routing.matches(&will.topic, Some(&self.client));
-        let mut shards: Vec<ShardId> = matches.groups.iter().map(|found| node.shard_of(&found.group.full())).collect();
+        let mut shards: Vec<ShardId> = matches.groups.iter().map(|found| node.shard_of_group(&found.group)).collect();
         shards.extend(will.retain.then(|| node.shard_of(&will.topic)));
         for found in &matches.clients {
             let state = found.route.state();

@@ -299,6 +299,11 @@ impl ServerContext {
         ShardId::of(key, self.cluster().map_or(1, Cluster::shards))
     }
 
+    /// The shard that owns a shared subscription's queue.
+    pub fn shard_of_group(&self, group: &GroupId) -> ShardId {
+        ShardId::of_group(group, self.cluster().map_or(1, Cluster::shards))
+    }
+
     /// Allocates a connection reference. Its lowest 8 bits are the arbiter's index, so a delivery
     /// finds the arbiter without a lookup.
     pub fn new_connection(&self, arbiter: usize) -> ConnectionRef {

@@ -48,7 +48,7 @@ impl Hooks for NodeHooks {
             routing.set_declared(group, true);
         }
         routing.for_each_group(|group| {
-            if self.0.shard_of(&group.full()) == shard && routing.is_declared(group) && !state.is_declared(group) {
+            if self.0.shard_of_group(group) == shard && routing.is_declared(group) && !state.is_declared(group) {
                 routing.set_declared(group, false);
             }
         });

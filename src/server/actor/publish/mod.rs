@@ -14,12 +14,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use futures_util::future::try_join_all;
+use futures_util::future::{TryFutureExt, try_join_all};
 use smallvec::{SmallVec, smallvec};
 
 use crate::actor::context::ServerContext;
 use crate::actor::context::live::LIVE_ARBITER;
 use crate::actor::context::state::Reserved;
+use crate::actor::flow::disk_budget::Charge;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{HubItem, LocalTarget, LocalTargets};
 use crate::cluster::{Cluster, PeerMessage, PublishSequence, SubmitError};
@@ -91,26 +92,46 @@ pub(crate) fn publish_to(
     if topic_name::is_reserved(&message.topic) {
         node.renderer.enqueued(message, clients + groups);
     }
-    let mut stored: Vec<Submitted> = Vec::new();
+    let mut stored: SmallVec<[Submitted; 1]> = SmallVec::new();
     match retained {
         Some(Some(reserved)) => stored.push(retain(node, cluster, message, reserved, sequence)),
         Some(None) => {}
         None => retained_limits::raise_not_retained(node, message),
     }
-    for (shard, targets) in plan.shards.drain(..).filter(|_| may_store) {
-        let command = Command::Enqueue { message: Arc::clone(message), targets };
-        stored.push(Box::pin(cluster.submit_in_sequence(shard, command, sequence)));
-    }
+    let mut enqueued = plan.shards.drain(..).filter(|_| may_store).map(|(shard, targets)| {
+        cluster.submit_in_sequence(shard, Command::Enqueue { message: Arc::clone(message), targets }, sequence)
+    });
+    let first = enqueued.next();
+    stored.extend(enqueued.map(|submitted| Box::pin(submitted) as Submitted));
     hand_to_hubs(node, message, &mut plan.local);
     stored.extend(plan.nodes.into_iter().filter_map(|peer| forward::send(node, cluster, peer, message, matches)));
     if !matches.any {
         node.signals.dead(message, clock::wall_ms());
     }
-    if stored.is_empty() || is_injected(InjectedFault::PubackBeforeStored) {
+    if (first.is_none() && stored.is_empty()) || is_injected(InjectedFault::PubackBeforeStored) {
         return Published::Done(code);
     }
+    // Most messages need one command, which is awaited without further allocations.
+    match first {
+        Some(only) if stored.is_empty() => return once_stored(only.map_ok(|outcome| [outcome]), code, charge),
+        Some(first) => stored.push(Box::pin(first)),
+        None => {}
+    }
+    match stored.into_inner() {
+        Ok([only]) => once_stored(only.map_ok(|outcome| [outcome]), code, charge),
+        Err(several) => once_stored(try_join_all(several), code, charge),
+    }
+}
+
+/// Resolves with the last refusal among the outcomes, or else with `code`.
+fn once_stored<T: IntoIterator<Item = Outcome>>(
+    outcomes: impl Future<Output = Result<T, SubmitError>> + Send + 'static,
+    code: ReasonCode,
+    charge: Option<Charge>,
+) -> Published {
     Published::Stored(Box::pin(async move {
-        let code = worst(try_join_all(stored).await?, code);
+        let refused = |code, outcome| if let Outcome::Refused(refused) = outcome { refused } else { code };
+        let code = outcomes.await?.into_iter().fold(code, refused);
         disk_reserve::settle(charge).await;
         Ok(code)
     }))
@@ -362,7 +383,7 @@ impl Plan {
         let queue = &node.settings.queue;
         let target =
             Target::Group { group: found.group.clone(), queue_limit: queue.max_queue_size, discard_oldest: queue.discard_oldest };
-        self.add_target(node.shard_of(&found.group.full()), target);
+        self.add_target(node.shard_of_group(&found.group), target);
         true
     }
 
@@ -395,10 +416,4 @@ fn send_to_node(node: &ServerContext, cluster: &Cluster, peer: NodeId, message: 
 
 fn code_of(matches: &Matches) -> ReasonCode {
     if matches.any { ReasonCode::Success } else { ReasonCode::NoMatchingSubscribers }
-}
-
-/// The reason code for the publisher: the last refusal, or else `code`.
-fn worst(outcomes: Vec<Outcome>, code: ReasonCode) -> ReasonCode {
-    let refused = |outcome| if let Outcome::Refused(refused) = outcome { Some(refused) } else { None };
-    outcomes.into_iter().filter_map(refused).next_back().unwrap_or(code)
 }

@@ -289,7 +289,7 @@ impl OutboxConsumer {
         let Scanned { command, direct, not_retained, reserved, uncounted, refused, capacities, .. } = scanned;
         let dead_known = match &**event {
             OutboxEvent::Returned { group, message } => {
-                if self.node.shard_of(&group.full()) == self.shard {
+                if self.node.shard_of_group(group) == self.shard {
                     command.enqueue.push((Arc::clone(message), vec![Target::Returned { group: group.clone() }]));
                 }
                 return;
@@ -359,7 +359,7 @@ impl OutboxConsumer {
         let Some(message) = self.node.renderer.render_outbox(event, now_ms) else { return };
         let matches = self.node.routing.matches(&message.topic, message.publisher());
         if let Some(rendered) = rendered {
-            let groups = matches.groups.iter().map(|found| self.node.shard_of(&found.group.full()).0);
+            let groups = matches.groups.iter().map(|found| self.node.shard_of_group(&found.group).0);
             rendered.concerns(matches.clients.iter().map(|found| found.route.shard).chain(groups));
         }
         let mut targets: Vec<Target> = matches
@@ -369,7 +369,7 @@ impl OutboxConsumer {
             .filter_map(|found| publish::session_target(&message, found))
             .collect();
         for found in &matches.groups {
-            if self.node.shard_of(&found.group.full()) != self.shard {
+            if self.node.shard_of_group(&found.group) != self.shard {
                 continue;
             }
             if message.qos.min(found.qos) == QoS::AtMostOnce {

@@ -54,7 +54,7 @@ impl Watched {
     fn shard(&self, node: &ServerContext) -> Option<ShardId> {
         match self {
             Self::Client(route) => route.state().persistent.then_some(ShardId(route.shard)),
-            Self::Group(group, _) => Some(node.shard_of(&group.full())),
+            Self::Group(group, _) => Some(node.shard_of_group(group)),
         }
     }
 }

@@ -75,7 +75,7 @@ fn is_any_queue_full(node: &ServerContext, message: &Message, matches: &Matches)
     let session_is_full =
         |found: &ClientMatch| holds(node, ShardId(found.route.shard), |state| state.would_reject(&found.route.client, message));
     let group_is_full = |found: &GroupMatch| {
-        holds(node, node.shard_of(&found.group.full()), |state| state.group_would_reject(&found.group, message))
+        holds(node, node.shard_of_group(&found.group), |state| state.group_would_reject(&found.group, message))
     };
     sessions(message, matches).any(session_is_full) || groups(message, matches).any(group_is_full)
 }

@@ -62,7 +62,7 @@ pub async fn run(node: Arc<ServerContext>) {
 async fn declare(node: &ServerContext, cluster: &Cluster) -> bool {
     let mut by_shard: BTreeMap<ShardId, Vec<GroupId>> = (0..cluster.shards()).map(|shard| (ShardId(shard), Vec::new())).collect();
     for group in &node.settings.declared {
-        by_shard.entry(node.shard_of(&group.full())).or_default().push(group.clone());
+        by_shard.entry(node.shard_of_group(group)).or_default().push(group.clone());
     }
     let mut done = true;
     for (shard, mut groups) in by_shard {

@@ -8,6 +8,7 @@
 
 mod assign;
 pub mod declared;
+mod offered;
 mod prefetch;
 
 use std::collections::BTreeMap;
@@ -33,16 +34,17 @@ use crate::mqtt::{Delivery, GroupId, Message, QoS, Source};
 use crate::queue::{Dispatcher, PrefetchWindow};
 use crate::replica::command::{Assignment, QueueStep};
 use crate::replica::large_payload::INLINE_BYTES_MAX;
-use crate::replica::session::{QueueEntry, Session};
+use crate::replica::session::Session;
 use crate::replica::{Command, ConnectionRef, Fetch, Found, Position, QueueRead, ShardId, State};
 use crate::routing::Member;
 
 use assign::Moving;
+use offered::Offered;
 
 /// The most entries that one member may hold.
 const MEMBER_WINDOW: u32 = 32;
 /// Entries read ahead from the replica.
-const AHEAD_MAX: usize = 256;
+const AHEAD_MAX: usize = 512;
 /// Approximate byte limit for those entries. A larger entry is read alone.
 const AHEAD_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Retry delay for an entry that a member refused or that could not be sent to its node.
@@ -82,7 +84,7 @@ pub fn leadership(node: &Arc<ServerContext>, shard: ShardId, leads: bool) {
 /// Reports entries that a local member has finished to the dispatcher, on any node.
 pub fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
     let Some(cluster) = node.cluster() else { return };
-    let shard = node.shard_of(&group.full());
+    let shard = node.shard_of_group(group);
     let reached = match cluster.leader(shard) {
         Some(leader) if leader == cluster.node() => return done(node, group, seqs),
         Some(leader) => {
@@ -104,7 +106,7 @@ pub fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
 pub fn discard(node: &Arc<ServerContext>, group: GroupId, seq: u64, step: QueueStep, connection: ConnectionRef) {
     let Some(cluster) = node.cluster() else { return };
     let command = Command::AcknowledgeShared { group: group.clone(), steps: vec![(seq, step)] };
-    let submitted = cluster.submit(node.shard_of(&group.full()), command);
+    let submitted = cluster.submit(node.shard_of_group(&group), command);
     let node = Arc::clone(node);
     tokio::spawn(async move {
         match submitted.await {
@@ -117,7 +119,7 @@ pub fn discard(node: &Arc<ServerContext>, group: GroupId, seq: u64, step: QueueS
 /// Returns an entry that a local connection cannot take, so that another member gets it.
 pub fn refuse(node: &ServerContext, group: &GroupId, seq: u64, connection: ConnectionRef) {
     let Some(cluster) = node.cluster() else { return };
-    match cluster.leader(node.shard_of(&group.full())) {
+    match cluster.leader(node.shard_of_group(group)) {
         Some(leader) if leader == cluster.node() => refused(node, group, seq, connection),
         // If this message is lost, the dispatcher sends the entry again later.
         Some(leader) => {
@@ -147,7 +149,7 @@ pub async fn take_stored(
     (group, seq): (GroupId, u64),
     delivery: impl FnOnce(Arc<Message>, Source) -> Delivery,
 ) {
-    let shard = node.shard_of(&group.full());
+    let shard = node.shard_of_group(&group);
     let until = Instant::now() + STORED_WAIT_MAX;
     let message = loop {
         let read = |state: &State| state.read_group_queue(&group, seq.saturating_sub(1), 1);
@@ -187,7 +189,7 @@ fn submit_steps(node: &ServerContext, group: &GroupId, steps: Vec<(u64, QueueSte
     }
     let Some(cluster) = node.cluster() else { return };
     let command = Command::AcknowledgeShared { group: group.clone(), steps };
-    if cluster.submit_nowait(node.shard_of(&group.full()), command).is_err() {
+    if cluster.submit_nowait(node.shard_of_group(group), command).is_err() {
         tracing::debug!(group = %group.full(), "acknowledged entries could not be stored and may be delivered again");
     }
 }
@@ -202,7 +204,7 @@ pub struct SharedSubscription {
     batch: Vec<GroupItem>,
     dispatcher: Dispatcher,
     /// Entries that were offered and are not finished.
-    entries: BTreeMap<u64, QueueEntry>,
+    entries: Offered,
     /// Entries that were read from disk.
     fetched: Fetched,
     members: AHashMap<(u64, u64, u64), Member>,
@@ -229,8 +231,10 @@ pub struct SharedSubscription {
 impl SharedSubscription {
     fn start_for(node: &Arc<ServerContext>, group: GroupId) -> GroupMailbox {
         let inbox = Arc::new(Inbox::default());
-        let shard = node.shard_of(&group.full());
+        let shard = node.shard_of_group(&group);
         let arbiter = node.arbiter(usize::from(shard.0));
+        // Every delivery clones the id. A copy keeps those counter updates apart from the publishers'.
+        let group = GroupId { share: (&*group.share).into(), filter: (&*group.filter).into() };
         let actor = Self {
             _critical: Critical("a shared subscription"),
             node: Arc::clone(node),
@@ -239,7 +243,7 @@ impl SharedSubscription {
             inbox: Arc::clone(&inbox),
             batch: Vec::new(),
             dispatcher: Dispatcher::new(),
-            entries: BTreeMap::new(),
+            entries: Offered::default(),
             fetched: Fetched::default(),
             members: AHashMap::new(),
             windows: AHashMap::new(),
@@ -267,20 +271,7 @@ impl SharedSubscription {
         let all = self.node.routing.members(&self.group);
         let was_declared = std::mem::replace(&mut self.declared, self.node.routing.is_declared(&self.group));
         let is_unused = all.is_empty() && !self.declared;
-        self.members = all.into_iter().filter_map(|m| m.route.state().connection.map(|c| (c, m))).collect();
-        self.windows.retain(|key, _| self.members.contains_key(key));
-        for (key, member) in &self.members {
-            self.windows.entry(*key).or_insert_with(|| window(&self.node, member));
-        }
-        let window = |(key, member): (&(u64, u64, u64), &Member)| {
-            let known = self.windows.get(key).filter(|_| member.options.qos != QoS::AtMostOnce);
-            (*key, known.copied().unwrap_or(MEMBER_WINDOW))
-        };
-        let mut connected: Vec<_> = self.members.iter().map(window).collect();
-        connected.sort_unstable();
-        for seq in self.dispatcher.set_members(&connected) {
-            self.remote.remove(&seq);
-        }
+        self.set_members(all);
         if is_unused {
             self.remove_queue(was_declared, ctx);
             return;
@@ -294,9 +285,34 @@ impl SharedSubscription {
         }
     }
 
+    /// Keeps the connected members, and tells the dispatcher if they have changed.
+    fn set_members(&mut self, all: Vec<Member>) {
+        let connected: Vec<_> = all.into_iter().filter_map(|member| Some((member.route.state().connection?, member))).collect();
+        let is_known = |(key, member): &(_, Member)| {
+            self.members.get(key).is_some_and(|known| known.options == member.options && known.identifier == member.identifier)
+        };
+        if connected.len() == self.members.len() && connected.iter().all(is_known) {
+            return;
+        }
+        self.members = connected.into_iter().collect();
+        self.windows.retain(|key, _| self.members.contains_key(key));
+        for (key, member) in &self.members {
+            self.windows.entry(*key).or_insert_with(|| window(&self.node, member));
+        }
+        let window = |(key, member): (&(u64, u64, u64), &Member)| {
+            let known = self.windows.get(key).filter(|_| member.options.qos != QoS::AtMostOnce);
+            (*key, known.copied().unwrap_or(MEMBER_WINDOW))
+        };
+        let mut connected: Vec<_> = self.members.iter().map(window).collect();
+        connected.sort_unstable();
+        for seq in self.dispatcher.set_members(&connected) {
+            self.remote.remove(&seq);
+        }
+    }
+
     fn forget(&mut self, seq: u64) {
         self.dispatcher.done(seq);
-        self.entries.remove(&seq);
+        self.entries.remove(seq);
         self.remote.remove(&seq);
     }
 
@@ -331,9 +347,7 @@ impl SharedSubscription {
     }
 
     fn read_ahead(&mut self, ctx: &mut Context<Self>) {
-        let held = self.entries.values().filter_map(|entry| entry.message.as_ref());
-        let mut bytes = held.map(|message| message.size_bytes()).sum::<usize>();
-        if self.members.is_empty() || self.entries.len() >= AHEAD_MAX || bytes >= AHEAD_BYTES_MAX {
+        if self.members.is_empty() || self.entries.len() >= AHEAD_MAX || self.entries.bytes() >= AHEAD_BYTES_MAX {
             return;
         }
         let (after, want) = (self.dispatcher.offered(), AHEAD_MAX - self.entries.len());
@@ -341,7 +355,7 @@ impl SharedSubscription {
         let read = cluster.read(self.shard, |state| state.read_group_queue(&self.group, after, want));
         let QueueRead { queue, found, fetch } = read.unwrap_or_default();
         let mut found = found.into_iter();
-        while bytes < AHEAD_BYTES_MAX
+        while self.entries.bytes() < AHEAD_BYTES_MAX
             && let Some(Found { seq, entry, .. }) = found.next()
         {
             let Some(entry) = entry.or_else(|| self.fetched.take(queue, seq)) else {
@@ -352,14 +366,11 @@ impl SharedSubscription {
                 }
                 return;
             };
-            if let Some(message) = &entry.message {
-                bytes += message.size_bytes();
-                if message.expires_at_ms().is_some() {
-                    self.prefetch.saw_expiry();
-                }
+            if entry.message.as_ref().is_some_and(|message| message.expires_at_ms().is_some()) {
+                self.prefetch.saw_expiry();
             }
             self.dispatcher.offer([seq]);
-            self.entries.insert(seq, entry);
+            self.entries.insert(seq, entry.message);
         }
     }
 
@@ -387,12 +398,12 @@ impl SharedSubscription {
         let mut refused = None;
         let (mut assignments, mut busy) = (Vec::new(), AHashSet::new());
         for handed in self.dispatcher.dispatch(through) {
-            let Some(entry) = self.entries.get(&handed.seq) else {
-                self.dispatcher.done(handed.seq);
-                continue;
-            };
-            let Some(message) = entry.message.clone() else {
-                self.finish(handed.seq, QueueStep::Completed);
+            let Some(message) = self.entries.message(handed.seq) else {
+                if self.entries.contains(handed.seq) {
+                    self.finish(handed.seq, QueueStep::Completed);
+                } else {
+                    self.dispatcher.done(handed.seq);
+                }
                 continue;
             };
             let Some(member) = self.members.get(&handed.member) else { continue };
@@ -422,11 +433,11 @@ impl SharedSubscription {
                     subscription_ids: member.identifier.into_iter().collect(),
                 });
                 self.moving.insert(handed.seq, Moving { client, shard, is_stored: false });
-                self.entries.remove(&handed.seq);
+                self.entries.remove(handed.seq);
                 continue;
             }
             let delivery = self.delivery(handed.seq, message, member);
-            if !self.hand_over(handed.member, member.route.client.clone(), delivery) {
+            if !self.hand_over(handed.member, &member.route.client, delivery) {
                 self.dispatcher.give_back(handed.seq);
                 refused = Some(RETRY);
             } else if !self.node.is_local(handed.member) {
@@ -454,7 +465,8 @@ impl SharedSubscription {
     fn restart(&mut self) {
         self.dispatcher = Dispatcher::new();
         self.prefetch.forget_holders();
-        self.entries.clear();
+        self.entries = Offered::default();
+        self.members.clear();
         self.remote.clear();
         self.moving.clear();
     }
@@ -468,18 +480,17 @@ impl SharedSubscription {
             // yet the leader.
             if !self.is_queued(seq) {
                 self.dispatcher.done(seq);
-                self.entries.remove(&seq);
+                self.entries.remove(seq);
                 self.remote.remove(&seq);
                 continue;
             }
             let handed = self.dispatcher.holder(seq).and_then(|key| Some((key, self.members.get(&key)?)));
-            let message = self.entries.get(&seq).and_then(|entry| entry.message.clone());
+            let message = self.entries.message(seq);
             let (Some((key, member)), Some(message)) = (handed, message) else {
                 self.remote.remove(&seq);
                 continue;
             };
-            let (client, delivery) = (member.route.client.clone(), self.delivery(seq, message, member));
-            if self.hand_over(key, client, delivery) {
+            if self.hand_over(key, &member.route.client, self.delivery(seq, message, member)) {
                 self.remote.insert(seq, Instant::now());
             }
         }
@@ -502,13 +513,14 @@ impl SharedSubscription {
         }
     }
 
-    fn hand_over(&self, member: (u64, u64, u64), client: ByteString, delivery: Delivery) -> bool {
+    fn hand_over(&self, member: (u64, u64, u64), client: &ByteString, delivery: Delivery) -> bool {
         if self.node.is_local(member) {
             let Some(hub) = self.node.hub_of(member.2) else { return false };
             hub.post(HubItem::Dispatch { connection: member.2, delivery: Box::new(delivery) });
             return true;
         }
         let Source::Share { group, seq } = delivery.source else { return false };
+        let client = client.clone();
         let connection = ConnectionRef { node: member.0, incarnation: member.1, connection: member.2 };
         if delivery.message.payload.len() > INLINE_BYTES_MAX {
             let dispatch = PeerMessage::DispatchStored {

@@ -81,7 +81,7 @@ impl SharedSubscription {
         let missing = self.node.cluster().and_then(|cluster| cluster.read(self.shard, read)).unwrap_or_default();
         for seq in &missing {
             self.dispatcher.done(*seq);
-            self.entries.remove(seq);
+            self.entries.remove(*seq);
         }
         !missing.is_empty()
     }

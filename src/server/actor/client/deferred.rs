@@ -1,0 +1,82 @@
+//! A client's pending asynchronous requests. Their results are handled in request order, so
+//! acknowledgements leave in the order the packets arrived [MQTT-4.6.0-2] to [MQTT-4.6.0-4].
+
+use std::pin::Pin;
+use std::task::{Context as TaskContext, Poll};
+
+use actix::Context;
+
+use crate::actor::publish::Stored;
+
+use super::Client;
+use super::publishes::Storing;
+
+/// A longer list is freed once it is empty.
+const KEPT_MAX: usize = 128;
+
+/// Handles the result of a request.
+type Continuation = Box<dyn FnOnce(&mut Client, &mut Context<Client>)>;
+
+/// A pending request.
+pub(super) enum Deferred {
+    /// A message that is being stored. It is the most common request, and needs no further allocation.
+    Publish(Stored, Storing),
+    Other(Pin<Box<dyn Future<Output = Continuation>>>),
+}
+
+impl Client {
+    /// Calls `then` with the future's result, after the results of all earlier requests.
+    pub(super) fn defer<T: 'static>(
+        &mut self,
+        future: impl Future<Output = T> + 'static,
+        then: impl FnOnce(T, &mut Self, &mut Context<Self>) + 'static,
+    ) {
+        self.deferred.push_back(Deferred::Other(Box::pin(async move {
+            let answer = future.await;
+            Box::new(move |client: &mut Self, ctx: &mut Context<Self>| then(answer, client, ctx)) as Continuation
+        })));
+    }
+
+    /// Like `defer`, for a follow-up request that keeps the position of the one just completed.
+    pub(super) fn defer_first<T: 'static>(
+        &mut self,
+        future: impl Future<Output = T> + 'static,
+        then: impl FnOnce(T, &mut Self, &mut Context<Self>) + 'static,
+    ) {
+        self.defer(future, then);
+        self.deferred.get_mut().rotate_right(1);
+    }
+
+    /// Handles completed requests in order, up to the first pending one.
+    pub(super) fn poll_deferred(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
+        let mut has_stored = false;
+        while let Some(deferred) = self.deferred.existing()
+            && let Some(front) = deferred.front_mut()
+        {
+            match front {
+                Deferred::Publish(stored, _) => {
+                    let Poll::Ready(result) = stored.as_mut().poll(cx) else { break };
+                    let Some(Deferred::Publish(_, storing)) = deferred.pop_front() else { break };
+                    self.stored(storing, result, ctx);
+                    has_stored = true;
+                }
+                Deferred::Other(_) if std::mem::take(&mut has_stored) => self.run_effects(ctx),
+                Deferred::Other(request) => {
+                    let Poll::Ready(go_on) = request.as_mut().poll(cx) else { break };
+                    deferred.pop_front();
+                    if deferred.is_empty() && self.sequence.is_none() {
+                        // Many connections never make another request.
+                        self.deferred.clear();
+                    }
+                    go_on(self, ctx);
+                }
+            }
+        }
+        if has_stored {
+            if self.deferred.get().is_some_and(|deferred| deferred.is_empty() && deferred.capacity() > KEPT_MAX) {
+                self.deferred.clear();
+            }
+            self.run_effects(ctx);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The entries of shared subscriptions that were given to one client.
+
+use crate::mqtt::GroupId;
+
+/// A client's entries, by group. A group is listed while it has entries.
+#[derive(Debug, Default)]
+pub(super) struct SharedEntries(Vec<OfGroup>);
+
+#[derive(Debug)]
+struct OfGroup {
+    group: GroupId,
+    /// Unfinished entries, at most the client's window.
+    held: Vec<u64>,
+    /// Finished entries that are not yet reported to the dispatcher.
+    done: Vec<u64>,
+}
+
+impl SharedEntries {
+    /// The unfinished entries of a group.
+    pub(super) fn held(&self, group: &GroupId) -> &[u64] {
+        self.0.iter().find(|of| of.group == *group).map_or(&[], |of| &of.held)
+    }
+
+    pub(super) fn hold(&mut self, group: &GroupId, seq: u64) {
+        self.of(group).held.push(seq);
+    }
+
+    /// Forgets an entry without reporting it as finished.
+    pub(super) fn release(&mut self, group: &GroupId, seq: u64) {
+        self.of(group).held.retain(|held| *held != seq);
+    }
+
+    pub(super) fn finish(&mut self, group: &GroupId, seq: u64) {
+        let of = self.of(group);
+        of.held.retain(|held| *held != seq);
+        of.done.push(seq);
+    }
+
+    /// Passes each group's finished entries to `report`.
+    pub(super) fn report(&mut self, mut report: impl FnMut(&GroupId, Vec<u64>)) {
+        self.0.retain_mut(|of| {
+            if !of.done.is_empty() {
+                report(&of.group, std::mem::take(&mut of.done));
+            }
+            !of.held.is_empty()
+        });
+    }
+
+    fn of(&mut self, group: &GroupId) -> &mut OfGroup {
+        let index = self.0.iter().position(|of| of.group == *group).unwrap_or_else(|| {
+            self.0.push(OfGroup { group: group.clone(), held: Vec::new(), done: Vec::new() });
+            self.0.len() - 1
+        });
+        &mut self.0[index]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finished_entries_are_reported_once_per_group_and_released_ones_never() {
+        let [one, other] = ["one", "other"].map(|share| GroupId { share: share.into(), filter: "t".into() });
+        let mut entries = SharedEntries::default();
+        for seq in 1..=3 {
+            entries.hold(&one, seq);
+        }
+        entries.hold(&other, 1);
+        entries.finish(&one, 3);
+        entries.release(&other, 1);
+        entries.finish(&one, 1);
+        let mut reported = Vec::new();
+        for _ in 0..2 {
+            entries.report(|group, seqs| reported.push((group.clone(), seqs)));
+        }
+        assert_eq!(reported, [(one.clone(), vec![3, 1])]);
+        assert_eq!((entries.held(&one), entries.0.len()), (&[2][..], 1));
+    }
+}
