@@ -138,8 +138,10 @@ impl State {
         if !session_ends {
             session.expires_at_ms = after(scope.now_ms, session.session_expiry_interval_s);
             self.due.change(None, session.expires_at_ms, || DueKey::Session(client.clone()));
+            let before_ms = session.queue.next_expiry_ms();
             session.queue.set_begun(session.queue_head.sent_seq);
-            self.due.shield(&mut session.queue, 0, client);
+            session.queue.shield(0);
+            self.due.change(before_ms, session.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Session(client.clone())));
             self.dirty.mark(RecordKey::Session(client.clone()));
             self.dirty.mark(RecordKey::QueueHead(client.clone()));
         }

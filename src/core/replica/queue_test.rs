@@ -541,3 +541,19 @@ fn a_message_to_retain_is_found_in_the_outbox_until_it_is_cut_and_after_a_restar
     bench.run(Command::TrimOutbox { through: last });
     assert!(topics(&bench.state, Position::default()).is_empty());
 }
+
+#[test]
+fn a_qos_2_message_sent_beyond_the_window_does_not_expire_with_or_without_a_restart() {
+    let mut bench = Bench::new();
+    bench.run(Command::connect(connect("c", FIRST), 2, 3));
+    let Target::Session { client, retain, subscription_ids, retained_origin, .. } = to_session("c") else { panic!() };
+    let target = Target::Session { client, qos: QoS::ExactlyOnce, retain, subscription_ids, retained_origin };
+    bench.run(Command::Enqueue { message: expiring("t", Some(1), bench.now_ms), targets: vec![target; 4] });
+    let mut end = disconnect("c", FIRST, false);
+    let Command::Disconnect { sent_seq, .. } = &mut end else { panic!() };
+    *sent_seq = 3;
+    bench.run(end);
+    assert_eq!(bench.state.due, bench.reloaded().due);
+    bench.pass(2000);
+    assert_eq!(bench.queued_seqs("c"), [1, 2, 3]);
+}

@@ -156,9 +156,16 @@ impl Queue {
         last.checked_sub(1).and_then(|index| self.entries.get(index)).map_or(0, Slot::seq)
     }
 
-    /// Records how far messages were sent. Call it only while the sent entries are shielded, so
-    /// that the expiry index stays valid.
+    /// Records how far messages were sent. Those with QoS 2 no longer expire.
     pub(super) fn set_begun(&mut self, sent_seq: u64) {
+        if !self.expiring.is_empty() {
+            let start = self.entries.partition_point(|entry| entry.seq() <= self.begun_seq);
+            let sent = self.entries.range(start..).take_while(|entry| entry.seq() <= sent_seq);
+            for key in sent.filter(|entry| entry.qos() == QoS::ExactlyOnce).filter_map(|entry| expiry_key(entry, self.begun_seq))
+            {
+                self.expiring.remove(&key);
+            }
+        }
         self.begun_seq = self.begun_seq.max(sent_seq);
     }
 
