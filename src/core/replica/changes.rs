@@ -32,9 +32,9 @@ impl State {
             changes.extend(slots.map(|slot| (owner.entry_key(slot.seq()), self.slot_value(owner, slot))));
         }
         for (key, change) in dirty.changes() {
-            let value = match key {
-                RecordKey::Retained(_) => change.retained.as_ref().map(|message| retained_value(message, self.reference_of(key))),
-                other => self.value(other),
+            let value = match &change.retained {
+                Some(message) => Some(retained_value(message, self.reference_of(key))),
+                None => self.value(key),
             };
             changes.push((key.encode(), value));
         }

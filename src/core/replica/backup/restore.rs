@@ -16,7 +16,7 @@ use crate::replica::event::{Event, OutboxEvent};
 use crate::replica::expiry::DueKey;
 use crate::replica::ids::{ConnectionRef, ShardId};
 use crate::replica::limits::Bounds;
-use crate::replica::record_key::{QueueOwner, RecordKey};
+use crate::replica::record_key::RecordKey;
 use crate::replica::retained_cursor::RetainedCursor;
 use crate::replica::session::{Queue, QueueEntry, QueueHead, Session};
 use crate::replica::slot::Slot;
