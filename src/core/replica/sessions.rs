@@ -3,6 +3,9 @@
 //! This is a hash table because name comparisons in an ordered tree take nearly half the time of
 //! applying a command. Clients choose the names, so the hash is randomly seeded, and the table's
 //! order must never affect a result. The id is stored only in the session.
+//!
+//! A table that grows rehashes all its entries while the shard applies nothing. So the sessions are
+//! spread over [`PARTS`] tables, which grow one at a time.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -16,13 +19,28 @@ use hashbrown::hash_table::Entry;
 use super::ids::ConnectionRef;
 use super::session::Session;
 
+const PARTS: usize = 64;
+
 /// All sessions of a shard.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Sessions {
     hasher: RandomState,
-    by_client: HashTable<Box<Session>>,
+    parts: Box<[HashTable<Box<Session>>; PARTS]>,
+    len: usize,
     /// The ids in order, for paging. It costs nothing until it is first used.
     ordered: OnceLock<BTreeSet<ByteString>>,
+}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        let parts = Box::new(std::array::from_fn(|_| HashTable::new()));
+        Self { hasher: RandomState::new(), parts, len: 0, ordered: OnceLock::new() }
+    }
+}
+
+/// The part for a hash. It uses the middle bits, because a table uses the lowest and the highest.
+fn part_of(hash: u64) -> usize {
+    (hash >> 32) as usize % PARTS
 }
 
 impl PartialEq for Sessions {
@@ -33,12 +51,13 @@ impl PartialEq for Sessions {
 
 impl Sessions {
     pub(super) fn get(&self, client: &str) -> Option<&Session> {
-        self.by_client.find(self.hasher.hash_one(client), |session| session.client == client).map(|session| &**session)
+        let hash = self.hasher.hash_one(client);
+        self.parts[part_of(hash)].find(hash, |session| session.client == client).map(|session| &**session)
     }
 
     pub(super) fn get_mut(&mut self, client: &str) -> Option<&mut Session> {
         let hash = self.hasher.hash_one(client);
-        self.by_client.find_mut(hash, |session| session.client == client).map(|session| &mut **session)
+        self.parts[part_of(hash)].find_mut(hash, |session| session.client == client).map(|session| &mut **session)
     }
 
     /// The client's session, if `connection` is its current one.
@@ -49,8 +68,8 @@ impl Sessions {
     /// Inserts a session, replacing any with the same client id.
     pub(super) fn insert(&mut self, session: Session) {
         let hash = self.hasher.hash_one(&*session.client);
-        let place =
-            self.by_client.entry(hash, |known| known.client == session.client, |known| self.hasher.hash_one(&*known.client));
+        let part = &mut self.parts[part_of(hash)];
+        let place = part.entry(hash, |known| known.client == session.client, |known| self.hasher.hash_one(&*known.client));
         match place {
             Entry::Occupied(mut known) => **known.get_mut() = session,
             Entry::Vacant(place) => {
@@ -58,21 +77,23 @@ impl Sessions {
                     ordered.insert(session.client.clone());
                 }
                 place.insert(Box::new(session));
+                self.len += 1;
             }
         }
     }
 
     pub(super) fn remove(&mut self, client: &str) -> Option<Box<Session>> {
         let hash = self.hasher.hash_one(client);
-        let known = self.by_client.find_entry(hash, |session| session.client == client).ok()?;
+        let known = self.parts[part_of(hash)].find_entry(hash, |session| session.client == client).ok()?;
         if let Some(ordered) = self.ordered.get_mut() {
             ordered.remove(client);
         }
+        self.len -= 1;
         Some(known.remove().0)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.by_client.len()
+        self.len
     }
 
     /// The sessions whose client ids follow `after`, in order.
@@ -91,11 +112,63 @@ impl Sessions {
 
     /// All sessions in arbitrary order, which must not affect the replicated state.
     pub(super) fn unordered(&self) -> impl Iterator<Item = &Session> {
-        self.by_client.iter().map(|session| &**session)
+        self.parts.iter().flatten().map(|session| &**session)
     }
 
     /// Visits all sessions in arbitrary order, which must not affect the replicated state.
     pub(super) fn for_each_mut(&mut self, mut visit: impl FnMut(&mut Session)) {
-        self.by_client.iter_mut().for_each(|session| visit(session));
+        self.parts.iter_mut().flatten().for_each(|session| visit(session));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::mqtt::ProtocolVersion;
+    use crate::signal::{ConnectionFacts, TlsNames};
+
+    fn session(number: usize) -> Session {
+        let client = ByteString::from(format!("client-{number}"));
+        let facts = Arc::new(ConnectionFacts {
+            client_id: client.clone(),
+            client_id_assigned: false,
+            client_ip: None,
+            node_ip: None,
+            listener_port: None,
+            secure: false,
+            protocol: ProtocolVersion::V5,
+            username: None,
+            tls: TlsNames::default(),
+            connected_at_ms: 0,
+        });
+        Session {
+            client,
+            connection: None,
+            facts,
+            lifecycle: false,
+            session_expiry_interval_s: 1,
+            will: None,
+            will_due_ms: None,
+            expires_at_ms: None,
+            subscriptions: Default::default(),
+            received: Default::default(),
+            queue: Default::default(),
+            queue_head: Default::default(),
+            window: 0,
+        }
+    }
+
+    #[test]
+    fn no_table_holds_more_than_a_small_share_of_the_sessions() {
+        const COUNT: usize = PARTS * 200;
+        let mut sessions = Sessions::default();
+        (0..COUNT).chain(0..10).for_each(|number| sessions.insert(session(number)));
+        assert!(sessions.parts.iter().all(|part| part.len() < 2 * COUNT / PARTS));
+        assert_eq!((sessions.len(), sessions.unordered().count()), (COUNT, COUNT), "a replaced session counts once");
+        assert!((0..COUNT).all(|number| sessions.remove(&format!("client-{number}")).is_some()));
+        assert!(sessions.remove("client-0").is_none());
+        assert_eq!(sessions.len(), 0);
     }
 }
