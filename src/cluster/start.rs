@@ -6,11 +6,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::mpsc;
 use tracing::{Instrument, Span};
 
 use crate::config::settings::MembershipPolicy;
+use crate::env::blocking::blocking;
 use crate::env::socket::Listener;
 use crate::error::ClusterError;
 use crate::group::network::Network;
@@ -28,7 +29,7 @@ use crate::protocol::version::VERSION_MIN;
 use crate::raft::PeerNode;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::state_machine::Machine;
-use crate::replica::{NodeId, ShardId};
+use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::settings::ClusterSettings;
 use crate::shard::Shard;
 use crate::shard::meta::Meta;
@@ -104,28 +105,17 @@ impl ClusterState {
                 .await?,
         ];
         let visibility = Arc::new(Visibility::new(id, settings.shards, transport.clone()));
-        let mut shards = Vec::new();
+        let shards = load_shards(&settings, identity.incarnation, &storage, &hooks, &visibility).await?;
         let mut proposers = Vec::new();
-        for number in 0..settings.shards {
-            let group = number + 1;
+        for (group, shard) in (1..).zip(&shards) {
             let store = storage.state(group)?;
-            let shard = Shard::load(
-                ShardId(number),
-                id,
-                identity.incarnation,
-                Arc::clone(&store),
-                QUEUE_MEMORY_BYTES / usize::from(settings.shards.max(1)),
-                Arc::clone(&hooks),
-                Arc::clone(&visibility),
-            )?;
-            let machine: Arc<dyn Machine> = Arc::clone(&shard) as _;
+            let machine: Arc<dyn Machine> = Arc::clone(shard) as _;
             let started = Group::start(group, network(group), Arc::clone(&config), storage.log(group)?, store, machine)
                 .instrument(group_span(group))
                 .await?;
             let (proposer, batches) = Proposer::new();
             tokio::spawn(proposer::run(started.raft.clone(), Arc::clone(&shard.clock), batches).instrument(group_span(group)));
             groups.push(started);
-            shards.push(shard);
             proposers.push(proposer);
         }
         let (controls, control_queue) = mpsc::channel(CONTROLS_MAX);
@@ -198,6 +188,27 @@ impl ClusterState {
             }
         });
     }
+}
+
+/// Loads the stored state of all shards, each on its own thread.
+async fn load_shards(
+    settings: &ClusterSettings,
+    incarnation: Incarnation,
+    storage: &Arc<Storage>,
+    hooks: &Arc<dyn Hooks>,
+    visibility: &Arc<Visibility>,
+) -> Result<Vec<Arc<Shard>>, ClusterError> {
+    let resident_bytes_max = QUEUE_MEMORY_BYTES / usize::from(settings.shards.max(1));
+    let load = |number| {
+        let (storage, hooks, visibility) = (Arc::clone(storage), Arc::clone(hooks), Arc::clone(visibility));
+        blocking(move || {
+            let store = storage.state(number + 1)?;
+            Shard::load(ShardId(number), visibility.own, incarnation, store, resident_bytes_max, hooks, visibility)
+        })
+    };
+    // Wait for all of them even if one fails, so that no thread still uses the storage afterwards.
+    let loaded = join_all((0..settings.shards).map(load)).await;
+    loaded.into_iter().map(|shard| Ok(shard.map_err(|_| ClusterError::Stopped)??)).collect()
 }
 
 /// The span of a Raft group's tasks. It is disabled at the default log level.
