@@ -175,6 +175,7 @@ impl Caller {
         let SnapshotData::Reading(mut reader) = data else {
             return Err(NetworkError::from_string("the snapshot has no records to send").into());
         };
+        // The reader holds the log, so it must exist until the peer has installed the snapshot.
         let chunks = self.send_chunks(transfer, &mut reader).await?;
         let end = Request::SnapshotEnd { transfer, chunks, vote, meta };
         match self.call(RPCTypes::InstallSnapshot, end, SNAPSHOT_INSTALL_TIMEOUT).await? {

@@ -19,6 +19,7 @@ use crate::replica::state::Record;
 use crate::storage::state::Incoming;
 use crate::storage::{StateStore, StorageError};
 
+use super::log_hold::HoldGuard;
 use super::type_config::{SnapshotMeta, TypeConfig};
 
 /// Record bytes per chunk. A larger record is sent alone.
@@ -66,6 +67,7 @@ impl fmt::Debug for Received {
 pub struct ChunkReader {
     first: Option<Part>,
     rest: mpsc::Receiver<Part>,
+    hold: Option<HoldGuard>,
 }
 
 impl ChunkReader {
@@ -86,7 +88,13 @@ impl ChunkReader {
         });
         // Once the first part arrives, the reader's view of the store is fixed.
         let first = rest.recv().await;
-        Self { first, rest }
+        Self { first, rest, hold: None }
+    }
+
+    /// Holds the log for as long as this reader exists.
+    pub fn holding(mut self, hold: HoldGuard) -> Self {
+        self.hold = Some(hold);
+        self
     }
 
     /// A simulated node has no second thread, so it reads everything at once.
@@ -101,7 +109,7 @@ impl ChunkReader {
         let first = chunks.pop_front();
         let (parts, rest) = mpsc::channel(chunks.len().max(1));
         chunks.into_iter().for_each(|part| drop(parts.try_send(part)));
-        Self { first, rest }
+        Self { first, rest, hold: None }
     }
 
     /// The next chunk, or `None` after the last.

@@ -21,6 +21,7 @@ use crate::storage::state::{Changes, Incoming};
 use crate::storage::{LogStore, StateStore, StorageError};
 
 use super::encoding;
+use super::log_hold::LogHold;
 use super::log_store::RaftLog;
 use super::snapshot::{ChunkReader, SnapshotBuilder, SnapshotData};
 use super::type_config::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
@@ -84,6 +85,7 @@ pub struct AppliedState {
     machine: Arc<dyn Machine>,
     store: Arc<dyn StateStore>,
     log: Arc<dyn LogStore>,
+    log_hold: Arc<LogHold>,
     progress: Mutex<Progress>,
     /// The last change of leader among the applied entries, as (earlier, later).
     succession: Mutex<Option<(LeaderId, LeaderId)>>,
@@ -186,6 +188,10 @@ impl AppliedState {
         Arc::clone(&self.store)
     }
 
+    pub fn log_hold(&self) -> &LogHold {
+        &self.log_hold
+    }
+
     fn write_locked(&self, progress: &mut Progress) -> io::Result<()> {
         if !progress.is_ahead {
             return Ok(());
@@ -227,7 +233,8 @@ impl StateMachine {
         let flushed = Arc::clone(&store);
         blocking(move || flushed.flush()).await?.map_err(io::Error::other)?;
         let progress = Mutex::new(Progress { applied, ..Progress::default() });
-        Ok(Self { state: Arc::new(AppliedState { machine, store, log, progress, succession: Mutex::default() }), serving })
+        let state = AppliedState { machine, store, log, log_hold: Arc::default(), progress, succession: Mutex::default() };
+        Ok(Self { state: Arc::new(state), serving })
     }
 
     /// A handle for periodic writes. openraft owns the state machine itself.
@@ -281,6 +288,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self::SnapshotBuilder> {
+        if force || self.state.log_hold.admit_snapshot() { Some(self.get_snapshot_builder().await) } else { None }
+    }
+
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
         SnapshotBuilder { store: Arc::clone(&self.state.store), written: Some(self.state.write()) }
     }
@@ -310,7 +321,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             return Ok(None);
         }
         let snapshot = if self.serving.load(Ordering::Acquire) {
-            SnapshotData::Reading(ChunkReader::open(Arc::clone(&self.state.store)).await)
+            let reader = ChunkReader::open(Arc::clone(&self.state.store)).await;
+            SnapshotData::Reading(reader.holding(self.state.log_hold.acquire()))
         } else {
             SnapshotData::MetaOnly
         };

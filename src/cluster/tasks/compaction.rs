@@ -152,6 +152,7 @@ async fn purge_logs(node: &ClusterState, space: &DiskSpace, through: &[u64]) {
 
 async fn purge_log(group: &Group, through: u64, is_urgent: bool) {
     if !group.purge_log(through).await && is_urgent {
+        group.applied_state().log_hold().allow_next_snapshot();
         // A purge stops at the last snapshot, so this can take two rounds. An error means that the
         // group has stopped.
         let trigger = group.raft.trigger();

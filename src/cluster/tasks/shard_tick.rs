@@ -228,9 +228,11 @@ struct Logged {
 /// hold gigabytes.
 async fn snapshot_by_bytes(group: &Group, logged: &mut Logged) {
     let appended = group.appended_bytes();
-    if appended.saturating_sub(logged.bytes) < SNAPSHOT_LOG_BYTES {
+    let grown = appended.saturating_sub(logged.bytes);
+    if grown < SNAPSHOT_LOG_BYTES {
         return;
     }
+    group.applied_state().log_hold().record_growth(grown);
     let purge_through = logged.index;
     *logged = Logged { bytes: appended, index: group.metrics().last_applied.map_or(0, |id| id.index()) };
     let trigger = group.raft.trigger();
