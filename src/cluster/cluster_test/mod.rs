@@ -8,6 +8,7 @@ mod retained;
 mod sessions;
 mod several;
 mod single;
+mod snapshots;
 mod versions;
 mod visibility;
 mod wire;

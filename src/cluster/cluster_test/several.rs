@@ -278,7 +278,7 @@ async fn leadership_is_spread_when_all_is_calm() {
 }
 
 /// Makes the node forget all log entries it has a snapshot for.
-async fn purge(node: &TestNode) {
+pub async fn purge(node: &TestNode) {
     for group in node.cluster.groups() {
         let applied = group.status().applied_index;
         group.raft.trigger().snapshot().await.unwrap();

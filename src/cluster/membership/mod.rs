@@ -64,6 +64,8 @@ use bootstrap::{Source, cast_vote, on_cluster_seen};
 
 /// Interval of membership checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval of checks while a node waits for its replicas before it registers.
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A membership change that takes longer is started again.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum lag of a learner that becomes a voter, in entries.
@@ -99,7 +101,10 @@ pub async fn keep_member(node: Arc<ClusterState>) {
         allow_votes(&node).await;
         store_other_members(&node).await;
         finish_changes(&node);
-        if !node.is_established() && node.meta_group().view().reachable {
+        // Acknowledgements wait for every live node, so a node registers only once it can apply new
+        // entries promptly. Until then it serves no clients.
+        let is_catching_up = !node.is_established() && !node.replicas_are_current();
+        if !node.is_established() && !is_catching_up {
             let member = Member {
                 name: node.settings.node_name.clone(),
                 address: node.settings.advertised.clone(),
@@ -116,7 +121,14 @@ pub async fn keep_member(node: Arc<ClusterState>) {
             biased;
             _ = timeout(POLL_INTERVAL, leader.changed()) => {}
             changed = meta_changed.changed() => if changed.is_err() { return },
+            () = wait_for_replicas(&node), if is_catching_up => {}
         }
+    }
+}
+
+async fn wait_for_replicas(node: &ClusterState) {
+    while !node.replicas_are_current() {
+        tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
     }
 }
 

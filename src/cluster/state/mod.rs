@@ -333,6 +333,11 @@ impl ClusterState {
         self.meta.member(self.id).is_some_and(|own| own.alive && own.incarnation == self.incarnation())
     }
 
+    /// Whether every replica on this node follows a leader and has applied nearly all its entries.
+    pub fn replicas_are_current(&self) -> bool {
+        self.groups.iter().all(|group| group.view().reachable_leader().is_some() && !is_behind(group))
+    }
+
     /// The Raft members of `meta`.
     pub fn raft_members(&self) -> BTreeMap<NodeId, PeerNode> {
         members(&self.meta_group().metrics())
@@ -373,7 +378,7 @@ impl ClusterState {
                     )
                 });
             }
-            if !group.view().caught_up || group.lag() > READY_LAG_ENTRIES {
+            if is_behind(group) {
                 return Some(format!("group {name} to catch up"));
             }
         }
@@ -456,6 +461,10 @@ impl ClusterState {
 const GRACE_MS: u64 = 3_000;
 /// Maximum lag of a ready replica, in entries.
 const READY_LAG_ENTRIES: u64 = 256;
+
+fn is_behind(group: &Group) -> bool {
+    !group.view().caught_up || group.lag() > READY_LAG_ENTRIES
+}
 
 /// The members listed in a group's metrics.
 pub fn members(metrics: &openraft::RaftMetrics<TypeConfig>) -> BTreeMap<NodeId, PeerNode> {
