@@ -139,7 +139,7 @@ bench-program: build
 	@install -D target/release/troupemq target/bench/troupemq
 
 # benches/side_by_side/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. A whole run writes benches/RESULTS.md.
-bench: bench-program test-commands ## Measure side by side with mosquitto
+bench: bench-program test-commands ## Compare with mosquitto, or with PEERS="/path/flashmq /path/mosquitto"
 	$(BENCH) side_by_side
 
 # KILLS=50 for the figures to quote; benches/cluster/settings.rs lists all variables.

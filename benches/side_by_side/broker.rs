@@ -1,8 +1,8 @@
 //! Runs a broker as a process on a free port, and kills it on drop.
 
 pub mod config;
+pub mod program;
 
-use std::env;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -16,84 +16,22 @@ use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use troupemq::load::{Client, Session, Target, TargetPlan};
 
+use self::program::{BrokerProgram, Kind};
 use crate::Failure;
+use crate::common::environment::{bench_directory, keeps_directories};
 use crate::common::{nodes, proc};
-use crate::settings::{bench_directory, keeps_directories, profile_directory};
 
 const READY_WITHIN: Duration = Duration::from_secs(30);
 const LOG: &str = "broker.log";
-const MOSQUITTO_PROGRAM: &str = "/usr/sbin/mosquitto";
 
 /// All running processes and their directories, for cleanup on a signal, when no destructor runs.
 static RUNNING: Mutex<Vec<(Arc<Mutex<Child>>, PathBuf)>> = Mutex::new(Vec::new());
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Troupemq,
-    Mosquitto,
-}
-
-impl Kind {
-    pub const ALL: [Self; 2] = [Self::Troupemq, Self::Mosquitto];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Troupemq => "TroupeMQ",
-            Self::Mosquitto => "mosquitto",
-        }
-    }
-
-    /// The broker's configuration, as the report describes it.
-    pub fn mode(self) -> &'static str {
-        match self {
-            Self::Troupemq => {
-                "persistence mode `file` (every connection registered through the Raft log), all four add-on topics enabled, including lifecycle events (without subscribers), queues of up to 1,000,000 messages"
-            }
-            Self::Mosquitto => "`persistence false`, nothing written to disk, no lifecycle events",
-        }
-    }
-
-    /// # Errors
-    ///
-    /// Fails if the program is missing, and says how to get it.
-    pub fn check_installed(self) -> Result<(), Failure> {
-        let program = self.program()?;
-        if program.is_file() {
-            return Ok(());
-        }
-        let remedy = match self {
-            Self::Troupemq => "build it first: cargo build --release (or name a program in TROUPEMQ_BENCH_BROKER)",
-            Self::Mosquitto => "install it first: apt-get install mosquitto (or name a program in TROUPEMQ_BENCH_MOSQUITTO)",
-        };
-        Err(format!("{} not found at {}; {remedy}", self.name(), program.display()).into())
-    }
-
-    /// The name and version that the program prints.
-    pub fn version(self) -> Result<String, Failure> {
-        let argument = match self {
-            Self::Troupemq => "version",
-            Self::Mosquitto => "-h",
-        };
-        let output = Command::new(self.program()?).arg(argument).stdin(Stdio::null()).output()?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let line = text.lines().next().unwrap_or_default().replace(" version ", " ");
-        Ok(if line.is_empty() { self.name().to_owned() } else { line })
-    }
-
-    pub fn program(self) -> Result<PathBuf, Failure> {
-        let (variable, default) = match self {
-            Self::Troupemq => ("TROUPEMQ_BENCH_BROKER", profile_directory()?.join("troupemq")),
-            Self::Mosquitto => ("TROUPEMQ_BENCH_MOSQUITTO", PathBuf::from(MOSQUITTO_PROGRAM)),
-        };
-        Ok(env::var_os(variable).filter(|value| !value.is_empty()).map_or(default, PathBuf::from))
-    }
-}
 
 /// A running broker.
 pub struct Broker {
     pub address: SocketAddr,
     pub pid: u32,
-    kind: Kind,
+    program: BrokerProgram,
     child: Arc<Mutex<Child>>,
     /// Configuration, data and log. Removed on drop, unless they are to be kept.
     directory: TempDir,
@@ -105,18 +43,20 @@ impl Broker {
     /// # Errors
     ///
     /// Fails if the broker exits or does not respond in time. The message includes its log.
-    pub fn start(kind: Kind) -> Result<Self, Failure> {
+    pub fn start(program: &BrokerProgram) -> Result<Self, Failure> {
         let directory =
             tempfile::Builder::new().prefix("broker-").disable_cleanup(keeps_directories()).tempdir_in(bench_directory()?)?;
         let port = free_port()?;
-        match kind {
-            Kind::Troupemq => fs::write(directory.path().join("config.xml"), config::troupemq(port, free_port()?))?,
-            Kind::Mosquitto => fs::write(directory.path().join("mosquitto.conf"), config::mosquitto(port))?,
-        }
-        let child = launch(kind, &directory)?;
+        let config = match program.kind {
+            Kind::Troupemq => config::troupemq(port, free_port()?),
+            Kind::Mosquitto => config::mosquitto(port),
+            Kind::Flashmq => config::flashmq(port, proc::open_files_max()?),
+        };
+        fs::write(directory.path().join(config::file_name(program.kind)), config)?;
+        let child = launch(program, &directory)?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let pid = child.lock().unwrap().id();
-        let broker = Self { address, pid, kind, child, directory };
+        let broker = Self { address, pid, program: program.clone(), child, directory };
         broker.wait_until_ready()?;
         Ok(broker)
     }
@@ -124,17 +64,9 @@ impl Broker {
     /// SIGKILL, and a new start with the same data.
     pub fn kill_and_start(&mut self) -> Result<(), Failure> {
         self.end();
-        self.child = launch(self.kind, &self.directory)?;
+        self.child = launch(&self.program, &self.directory)?;
         self.pid = self.child.lock().unwrap().id();
         self.wait_until_ready()
-    }
-
-    pub fn cpu_time(&self) -> Result<Duration, Failure> {
-        proc::cpu_time(self.pid)
-    }
-
-    pub fn user_bytes(&self) -> Result<u64, Failure> {
-        proc::user_bytes(self.pid)
     }
 
     fn end(&self) {
@@ -214,15 +146,14 @@ fn end(child: &Mutex<Child>) {
     let _ = child.wait();
 }
 
-fn launch(kind: Kind, directory: &TempDir) -> Result<Arc<Mutex<Child>>, Failure> {
+fn launch(program: &BrokerProgram, directory: &TempDir) -> Result<Arc<Mutex<Child>>, Failure> {
     let path = directory.path();
     let log = File::options().create(true).append(true).open(path.join(LOG))?;
-    let mut command = Command::new(kind.program()?);
-    match kind {
-        Kind::Troupemq => {
-            command.args(["start", "--log", "warn", "--config"]).arg(path.join("config.xml")).arg("--data").arg(path.join("data"))
-        }
-        Kind::Mosquitto => command.arg("-c").arg(path.join("mosquitto.conf")),
+    let config = path.join(config::file_name(program.kind));
+    let mut command = Command::new(&program.path);
+    match program.kind {
+        Kind::Troupemq => command.args(["start", "--log", "warn", "--config"]).arg(config).arg("--data").arg(path.join("data")),
+        Kind::Mosquitto | Kind::Flashmq => command.arg("-c").arg(config),
     };
     let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
     let child = Arc::new(Mutex::new(child));

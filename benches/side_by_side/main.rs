@@ -1,12 +1,11 @@
-//! Compares TroupeMQ with Debian's mosquitto, using the load generator of `troupemq bench`. The
-//! scenes are connects, pairs, fan-out, fan-in, a shared subscription, retained messages, and
-//! offline sessions with and without kill -9. Some also run on three TroupeMQ nodes.
+//! Compares the CPU time of TroupeMQ with that of FlashMQ and mosquitto under the same loads.
+//! `scene.rs` lists the scenes, `goals.rs` the targets, and `settings.rs` the environment variables.
 //!
-//! `target/release/troupemq` must exist (`cargo build --release`). Each scene gets a fresh broker,
-//! the brokers alternate, and the table shows the median of the rounds. A full run writes
-//! `benches/RESULTS.md` and `benches/storm.svg`. A partial or quick run (`--quick` or
-//! `TROUPEMQ_BENCH_QUICK=1`) writes them to `target/bench`. `settings.rs` lists the environment
-//! variables.
+//! `target/release/troupemq` must exist (`cargo build --release`). Each round gets a fresh broker,
+//! the brokers take turns, and the tables show the median of the rounds. A full run writes
+//! `benches/RESULTS.md` and `benches/storm.svg`. A partial or quick run writes them to
+//! `target/bench`. The exit status is 1 if a round of TroupeMQ failed, for example by losing a
+//! message, and 2 if the benchmark could not run.
 
 // Like a test, a benchmark prints and may panic on a broken assumption.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -16,61 +15,64 @@
 mod broker;
 #[path = "../common/mod.rs"]
 mod common;
+mod devices;
+mod events;
+mod figure;
+mod fleet;
 mod goals;
 mod plot;
 mod report;
+mod results;
 mod scene;
 mod settings;
+mod table;
 mod watch;
 
-use std::error::Error;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use broker::Kind;
+use broker::Broker;
+use broker::program::BrokerProgram;
+use common::Failure;
+use figure::Round;
 use report::Report;
 use settings::Settings;
-
-/// An error message for the user.
-type Failure = Box<dyn Error + Send + Sync>;
 
 const EXIT_CANNOT_RUN: u8 = 2;
 
 fn main() -> ExitCode {
     broker::kill_all_on_signal();
-    let settings = match Settings::read() {
-        Ok(settings) => settings,
-        Err(error) => return cannot_run(&error),
-    };
-    match run(&settings) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => cannot_run(&error),
+    match run() {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("side_by_side: {error}");
+            broker::kill_all();
+            ExitCode::from(EXIT_CANNOT_RUN)
+        }
     }
 }
 
-fn run(settings: &Settings) -> Result<(), Failure> {
-    let kinds: Vec<Kind> = Kind::ALL.into_iter().filter(|kind| settings.only.is_none_or(|only| only == *kind)).collect();
-    for kind in &kinds {
-        kind.check_installed()?;
-    }
+/// Returns false if a round of TroupeMQ failed.
+fn run() -> Result<bool, Failure> {
     let began = Instant::now();
-    let mut report = Report::new(settings, &kinds)?;
-    for scene in scene::SCENES.iter().filter(|scene| settings.wants(scene.name)) {
-        let rounds = scene.rounds(settings);
-        for round in 1..=rounds {
-            for kind in kinds.iter().filter(|kind| scene.nodes == 1 || **kind == Kind::Troupemq) {
-                eprintln!("{} · round {round} of {rounds} · {}", scene.title, kind.name());
-                let (outcome, watched) = watch::play(scene, *kind, settings)
-                    .map_err(|error| format!("{} with {}: {error}", scene.title, kind.name()))?;
-                report.add(scene, *kind, round, &outcome, &watched)?;
+    let settings = Settings::read()?;
+    let scenes = scene::select(settings.scenes.as_deref())?;
+    let programs = BrokerProgram::find_all(settings.only)?;
+    let mut report = Report::new(&settings, &programs)?;
+    for program in &programs {
+        Broker::start(program).map_err(|error| format!("cannot start {}: {error}", program.path.display()))?;
+    }
+    for (scene, with_peers) in scenes {
+        for number in 1..=settings.rounds {
+            for program in programs.iter().filter(|program| with_peers || !program.is_peer()) {
+                let (rounds, seconds) = (settings.rounds, began.elapsed().as_secs());
+                eprintln!("[{seconds} s] {} · round {number} of {rounds} · {}", scene.name, program.label);
+                // A failed round is reported, and does not cost the results of the others.
+                let round = scene.play(program, &settings).unwrap_or_else(|error| Round::failed(&error));
+                report.add(scene, program, number, round)?;
             }
         }
     }
     report.finish(began.elapsed())
-}
-
-fn cannot_run(error: &Failure) -> ExitCode {
-    eprintln!("side_by_side: {error}");
-    broker::kill_all();
-    ExitCode::from(EXIT_CANNOT_RUN)
 }

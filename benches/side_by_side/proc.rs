@@ -19,6 +19,15 @@ pub fn cpu_time(pid: u32) -> Result<Duration, Failure> {
     Ok(Duration::from_millis(ticks * TICK_MS))
 }
 
+/// Like [`cpu_time`], but precise enough for a scene that takes a tenth of a second. The scheduler
+/// counts nanoseconds, but only for threads that still exist, so the larger of the two is closer.
+pub fn precise_cpu_time(pid: u32) -> Result<Duration, Failure> {
+    let of_thread =
+        |thread: fs::DirEntry| fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse::<u64>().ok();
+    let ns = fs::read_dir(format!("/proc/{pid}/task"))?.flatten().filter_map(of_thread).sum();
+    Ok(Duration::from_nanos(ns).max(cpu_time(pid)?))
+}
+
 /// CPU time of this process.
 pub fn own_cpu_time() -> Result<Duration, Failure> {
     cpu_time(process::id())

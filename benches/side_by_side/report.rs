@@ -1,297 +1,223 @@
-//! Writes the results as a Markdown table and as JSON lines.
+//! Writes `RESULTS.md`, the plot, the table for the README, and every reading as JSON lines.
 
-use std::env;
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
-use troupemq::load::{BUSY_MAX, Outcome, Slice, show};
+use troupemq::load::show;
 use troupemq::mqtt::ProtocolVersion;
 use troupemq::telemetry::utc::Utc;
 
-use crate::Failure;
-use crate::broker::Kind;
+use crate::broker::config;
+use crate::broker::program::BrokerProgram;
+use crate::common::environment::{self, bench_directory};
 use crate::common::machine::Machine;
-use crate::goals::{self, Bound};
+use crate::figure::Round;
 use crate::plot::{self, Storm};
-use crate::scene::{Combine, Figure, Scene};
-use crate::settings::{Settings, bench_directory};
-use crate::watch::Watched;
+use crate::results::Results;
+use crate::scene::Scene;
+use crate::settings::Settings;
+use crate::{Failure, table};
 
 /// The scene that is plotted.
 const DRAWN: &str = "connect";
+const READINGS: &str = "side_by_side.json";
+const README_TABLE: &str = "readme-table.md";
 
-pub struct Report {
-    versions: Vec<(Kind, String)>,
-    head: Vec<String>,
-    rows: Vec<Row>,
+pub struct Report<'a> {
+    settings: &'a Settings,
+    programs: &'a [BrokerProgram],
+    /// The time, machine and command of the run.
+    head: String,
+    results: Results<'a>,
     /// The faults observed, each with its scene and broker.
     faults: Vec<String>,
-    storms: Vec<(Kind, Vec<Slice>)>,
-    clients: usize,
-    file: File,
+    troupemq_failed: bool,
+    /// The scenes and brokers for which the load generator may have limited the rate.
+    limited: Vec<String>,
+    storms: Vec<Storm>,
+    readings: File,
     directory: PathBuf,
-    /// The directory for the table and the plot.
-    kept: PathBuf,
-    quick: bool,
 }
 
-/// One figure of one scene over all rounds of all brokers.
-struct Row {
-    scene: &'static str,
-    title: &'static str,
-    name: &'static str,
-    unit: &'static str,
-    combine: Combine,
-    readings: Vec<(Kind, f64)>,
-}
-
-impl Report {
-    pub fn new(settings: &Settings, kinds: &[Kind]) -> Result<Self, Failure> {
-        let machine = Machine::read();
-        let versions = kinds.iter().map(|kind| Ok((*kind, kind.version()?))).collect::<Result<Vec<_>, Failure>>()?;
-        let directory = bench_directory()?;
-        let mut file = File::create(directory.join("side_by_side.json"))?;
-        let command = command_line();
+impl<'a> Report<'a> {
+    pub fn new(settings: &'a Settings, programs: &'a [BrokerProgram]) -> Result<Self, Failure> {
+        let Machine { processor, cores, kernel, load_average } = Machine::read();
+        let (directory, command) = (bench_directory()?, command_line(settings, programs));
+        let mut readings = File::create(directory.join(READINGS))?;
+        let broker = |program: &BrokerProgram| json!({"name": program.kind.name(), "version": program.label, "mode": config::summary(program.kind)});
         let facts = json!({
-            "kind": "run", "command": command, "processor": machine.processor, "cores": machine.cores, "kernel": machine.kernel,
-            "load_average": machine.load_average, "quick": settings.quick, "rounds": settings.rounds, "mqtt": settings.version.name(),
-            "brokers": versions.iter().map(|(kind, version)| json!({"name": kind.name(), "version": version, "mode": kind.mode()})).collect::<Vec<_>>(),
+            "kind": "run", "command": command, "processor": processor, "cores": cores, "kernel": kernel,
+            "load_average": load_average, "quick": settings.quick, "rounds": settings.rounds, "mqtt": settings.version.name(),
+            "brokers": programs.iter().map(broker).collect::<Vec<_>>(),
         });
-        writeln!(file, "{facts}")?;
-        let kept =
-            if settings.is_whole() { PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("benches") } else { directory.clone() };
+        writeln!(readings, "{facts}")?;
+        let now = Utc::of(SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs())).for_log();
         Ok(Self {
-            head: head(settings, &machine, &versions, &command),
-            versions,
-            rows: Vec::new(),
+            settings,
+            programs,
+            head: format!(
+                "{now} UTC, {processor}, {cores} cores, Linux {kernel}, load average {load_average} at the start. \
+                 Command: `{command}`. Each figure is the median of {} round(s).",
+                settings.rounds
+            ),
+            results: Results::default(),
             faults: Vec::new(),
+            troupemq_failed: false,
+            limited: Vec::new(),
             storms: Vec::new(),
-            clients: settings.clients,
-            file,
+            readings,
             directory,
-            kept,
-            quick: settings.quick,
         })
     }
 
-    pub fn add(&mut self, scene: &Scene, kind: Kind, round: usize, outcome: &Outcome, watched: &Watched) -> Result<(), Failure> {
-        let mut figures = (scene.figures)(outcome, watched);
-        let busiest = outcome.tool.busiest.unwrap_or_default();
-        figures.push(Figure { name: "load tool", unit: "of its busiest thread", value: busiest, combine: Combine::LoadTool });
-        let line =
-            json!({"kind": "round", "scene": scene.name, "broker": kind.name(), "round": round, "load_tool": outcome.json()});
-        writeln!(self.file, "{line}")?;
-        for figure in &figures {
-            let line = json!({"kind": "figure", "scene": scene.name, "broker": kind.name(), "round": round, "name": figure.name,
-                "unit": figure.unit, "value": figure.value});
-            writeln!(self.file, "{line}")?;
-            eprintln!("    {:<34} {:>12} {}", figure.name, show(figure.value), figure.unit);
-            self.row(scene, figure).readings.push((kind, figure.value));
+    pub fn add(&mut self, scene: &'static Scene, program: &'a BrokerProgram, number: usize, round: Round) -> Result<(), Failure> {
+        let broker = &program.label;
+        let line = json!({"kind": "round", "scene": scene.name, "broker": broker, "round": number, "faults": round.faults,
+            "bottleneck": round.bottleneck});
+        writeln!(self.readings, "{line}")?;
+        for (figure, value) in &round.values {
+            let line = json!({"kind": "figure", "scene": scene.name, "broker": broker, "round": number, "name": figure.name,
+                "unit": figure.unit, "value": value});
+            writeln!(self.readings, "{line}")?;
+            eprintln!("    {:<28} {:>12} {}", figure.name, show(*value), figure.unit);
         }
-        if let Some(bottleneck) = outcome.tool.bottleneck() {
+        self.results.add(scene, program, &round);
+        if let Some(bottleneck) = &round.bottleneck {
             eprintln!("    warning: {bottleneck}");
-        }
-        for fault in &outcome.faults {
-            eprintln!("    {fault}");
-            self.faults.push(format!("{}, {}, round {round}: {fault}.", scene.title, kind.name()));
-        }
-        if scene.name == DRAWN {
-            // Only the last round is plotted.
-            self.storms.retain(|(of, _)| *of != kind);
-            self.storms.push((kind, outcome.series.clone()));
-        }
-        Ok(())
-    }
-
-    /// Prints and saves the table.
-    pub fn finish(mut self, took: Duration) -> Result<(), Failure> {
-        let mut text = String::from("# Results of `make bench`\n\n");
-        text += &self.head.join("\n\n");
-        text += "\n\n";
-        text += &self.table()?;
-        text += "\n\"Must\" and \"goal\" are the project's targets; \"2 x\" is twice mosquitto's figure of the same run. Figures without a target are for information.\n\n";
-        text += &self.cpu_table();
-        if !self.storms.is_empty() {
-            let storms: Vec<Storm> =
-                self.storms.iter().map(|(kind, slices)| Storm { name: kind.name().into(), slices: slices.clone() }).collect();
-            let title = format!("{} clients connect, clean start", show(self.clients as f64));
-            fs::write(self.kept.join("storm.svg"), plot::svg(&title, &storms))?;
-            text += "![connects per second and p99 over the storm](storm.svg)\n\n";
-        }
-        text += &self.remarks();
-        _ = writeln!(text, "- The run took {} s.", took.as_secs());
-        fs::write(self.kept.join("RESULTS.md"), &text)?;
-        println!("{text}");
-        println!(
-            "- Saved in `{}`; every reading is in `{}`.",
-            self.kept.display(),
-            self.directory.join("side_by_side.json").display()
-        );
-        Ok(())
-    }
-
-    fn row(&mut self, scene: &Scene, figure: &Figure) -> &mut Row {
-        let position = self.rows.iter().position(|row| row.scene == scene.name && row.name == figure.name);
-        let position = position.unwrap_or_else(|| {
-            let (name, unit, combine) = (figure.name, figure.unit, figure.combine);
-            self.rows.push(Row { scene: scene.name, title: scene.title, name, unit, combine, readings: Vec::new() });
-            self.rows.len() - 1
-        });
-        &mut self.rows[position]
-    }
-
-    fn table(&mut self) -> Result<String, Failure> {
-        let columns: String = self.versions.iter().map(|(_, version)| format!(" {version} |")).collect();
-        let mut text = format!("| Scene | Figure |{columns} Ratio | Must | Goal | Reached |\n");
-        _ = writeln!(text, "| --- | --- |{} ---: | ---: | ---: | --- |", " ---: |".repeat(self.versions.len()));
-        for row in self.rows.iter().filter(|row| row.combine != Combine::LoadTool) {
-            let (ours, theirs) = (row.combined(Kind::Troupemq), row.combined(Kind::Mosquitto));
-            let cells: String = self
-                .versions
-                .iter()
-                .map(|(kind, _)| format!(" {} |", row.combined(*kind).map_or("-".to_owned(), show)))
-                .collect();
-            let ratio = match (row.combine, ours, theirs) {
-                (Combine::HigherIsBetter | Combine::LowerIsBetter, Some(ours), Some(theirs)) if theirs != 0.0 => {
-                    Some(ours / theirs)
-                }
-                _ => None,
-            };
-            let shown = ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}"));
-            let bounds = goals::of(row.scene, row.name);
-            let (must, goal) = bounds.map_or_else(Default::default, |(must, goal)| (must.shown(), goal.shown()));
-            // A quick run gets no verdict.
-            let verdict = ours.filter(|_| !self.quick).map_or("", |ours| goals::verdict(row.scene, row.name, ours, theirs));
-            let better = if row.combine == Combine::LowerIsBetter { ", lower is better" } else { "" };
-            let unit = if row.unit.is_empty() { String::new() } else { format!(", {}", row.unit) };
-            _ = writeln!(text, "| {} | {}{unit}{better} |{cells} {shown} | {must} | {goal} | {verdict} |", row.title, row.name);
-            let line = json!({"kind": "summary", "scene": row.scene, "name": row.name, "unit": row.unit, "troupemq": ours,
-                "mosquitto": theirs, "ratio": ratio, "reached": verdict});
-            writeln!(self.file, "{line}")?;
-        }
-        Ok(text)
-    }
-
-    /// The CPU targets relative to mosquitto, which depend less on the machine than absolute times.
-    fn cpu_table(&self) -> String {
-        let line = |row: &Row| {
-            let reference = goals::reference_cpu(row.scene, row.name)?;
-            let (Bound::AtMost(must), Bound::AtMost(goal)) = goals::of(row.scene, row.name)? else { return None };
-            let theirs = row.combined(Kind::Mosquitto)?;
-            let (ratio, slower) = (row.combined(Kind::Troupemq)? / theirs, theirs / reference);
-            let reached = goals::verdict(row.scene, row.name, ratio * reference, None);
-            let (title, must, goal) = (row.title, must / reference, goal / reference);
-            Some(format!("| {title} | {slower:.2} | {ratio:.2} | <= {must:.2} | <= {goal:.2} | {reached} |\n"))
-        };
-        let lines: String = self.rows.iter().filter_map(line).collect();
-        if self.quick || lines.is_empty() {
-            return String::new();
-        }
-        format!(
-            "The CPU targets were set on a reference machine. The table below divides each by mosquitto's \
-             CPU time on that machine, and compares it with the ratio in this run.\n\n\
-             | Server CPU | mosquitto: this / reference machine | TroupeMQ / mosquitto | Must | Goal | Reached as a ratio |\n\
-             | --- | ---: | ---: | ---: | ---: | --- |\n{lines}\n"
-        )
-    }
-
-    /// The notes below the table.
-    fn remarks(&self) -> String {
-        let mut text = String::new();
-        for fault in &self.faults {
-            _ = writeln!(text, "- {fault}");
-        }
-        for row in self.rows.iter().filter(|row| row.combine == Combine::LoadTool) {
-            for (kind, _) in &self.versions {
-                if let Some(share) = row.combined(*kind).filter(|share| *share >= BUSY_MAX) {
-                    let (title, share) = (row.title, share * 100.0);
-                    _ = writeln!(
-                        text,
-                        "- {title}, {}: a thread of the load tool was busy {share:.0} % of the time; it may have been the bottleneck.",
-                        kind.name()
-                    );
-                }
+            let place = format!("{} with {broker}", scene.title);
+            if !self.limited.contains(&place) {
+                self.limited.push(place);
             }
         }
-        if self.quick {
-            text += "- Quick run with small numbers and one round. This is a smoke test; do not quote its figures.\n";
+        for fault in &round.faults {
+            eprintln!("    FAILED: {fault}");
+            self.faults.push(format!("{}, {broker}, round {number}: {fault}.", scene.title));
+            self.troupemq_failed |= !program.is_peer();
         }
+        if scene.name == DRAWN && number == self.settings.rounds {
+            self.storms.push(Storm { name: broker.clone(), slices: round.series });
+        }
+        Ok(())
+    }
+
+    /// Prints and saves the results. Returns false if a round of TroupeMQ failed.
+    pub fn finish(mut self, took: Duration) -> Result<bool, Failure> {
+        for row in &self.results.rows {
+            let best = row.best_peer();
+            let line = json!({"kind": "summary", "scene": row.scene.name, "name": row.figure.name, "unit": row.figure.unit,
+                "troupemq": row.ours(), "best_peer": best.map(|(peer, _)| &peer.label),
+                "peer": best.map(|(_, value)| value), "ratio": row.ratio()});
+            writeln!(self.readings, "{line}")?;
+        }
+        let kept =
+            if self.settings.is_whole() { Path::new(env!("CARGO_MANIFEST_DIR")).join("benches") } else { self.directory.clone() };
+        if !self.storms.is_empty() {
+            let title = format!("{} clients connect, clean start", show(self.settings.clients as f64));
+            fs::write(kept.join("storm.svg"), plot::svg(&title, &self.storms))?;
+        }
+        let text = self.markdown(took);
+        fs::write(kept.join("RESULTS.md"), &text)?;
+        fs::write(self.directory.join(README_TABLE), table::for_readme(&self.results))?;
+        println!("{text}\nSaved RESULTS.md in {}.", kept.display());
+        println!("Saved {README_TABLE} and {READINGS} in {}.", self.directory.display());
+        Ok(!self.troupemq_failed)
+    }
+
+    fn markdown(&self, took: Duration) -> String {
+        // A quick run gets no verdicts.
+        let with_verdicts = !self.settings.quick;
+        let mut text = format!("# Results of `make bench`\n\n{} The run took {} s.\n", self.head, took.as_secs());
+        text += "[Performance](../docs/performance.md#comparison-with-other-brokers) describes the method.\n";
+        if self.settings.quick {
+            text += "\nQuick run with small numbers. This is a smoke test; do not quote its figures.\n";
+        }
+        let mut section = |title: &str, introduction: &str, body: String| {
+            if !body.is_empty() {
+                _ = write!(text, "\n## {title}\n\n{introduction}\n\n{body}");
+            }
+        };
+        section(
+            "Against the best peer",
+            "Server CPU time per connect or message, unless the row names another figure. The ratio is TroupeMQ's figure \
+             divided by the best peer's, so lower is better.",
+            table::against_peers(&self.results, with_verdicts),
+        );
+        section(
+            "Variants of the persistent storm",
+            "TroupeMQ alone, divided by its own figure on one node without a subscriber. For rates, higher is better.",
+            table::against_baseline(&self.results, with_verdicts),
+        );
+        let mut figures = table::all_figures(&self.results, self.programs);
+        if !self.storms.is_empty() {
+            figures += "\n![connects per second and p99 over the storm](storm.svg)\n";
+        }
+        section(
+            "All figures",
+            "The latency of a connect runs from SYN to CONNACK, or to SUBACK if the client subscribes.",
+            figures,
+        );
+        section("Checks", "A round with a fault does not count for a median.", self.checks());
+        section("Load and configuration", &self.load(), self.configurations());
         text
     }
-}
 
-impl Row {
-    /// The figure of the table; `None` for a broker that did not run.
-    fn combined(&self, kind: Kind) -> Option<f64> {
-        let mut values: Vec<f64> = self.readings.iter().filter(|(of, _)| *of == kind).map(|(_, value)| *value).collect();
-        if values.is_empty() {
-            return None;
+    fn checks(&self) -> String {
+        let mut lines = self.faults.clone();
+        if lines.is_empty() {
+            lines.push("No round had a fault: every client connected, and every message and event arrived.".to_owned());
         }
-        if self.combine == Combine::Total {
-            return Some(values.iter().sum());
+        if !self.limited.is_empty() {
+            lines.push(format!("The load generator may have limited the rate in: {}.", self.limited.join("; ")));
         }
-        values.sort_by(f64::total_cmp);
-        let (lower, upper) = (values[(values.len() - 1) / 2], values[values.len() / 2]);
-        Some(f64::midpoint(lower, upper))
+        lines.iter().map(|line| format!("- {line}\n")).collect()
+    }
+
+    fn configurations(&self) -> String {
+        self.programs.iter().map(|program| format!("- {}: {}.\n", program.label, config::summary(program.kind))).collect()
+    }
+
+    fn load(&self) -> String {
+        let settings = self.settings;
+        let version = if settings.version == ProtocolVersion::V5 { "MQTT 5" } else { "MQTT 3.1.1" };
+        let Settings { payload_bytes, handshakes, window, fleet_s, .. } = settings;
+        let [clients, pairs, fan, shared, retained, sessions, messages, fleet] = [
+            settings.clients,
+            settings.pairs,
+            settings.fan,
+            settings.shared_publishers,
+            settings.retained,
+            settings.sessions,
+            settings.messages,
+            settings.fleet,
+        ]
+        .map(|number| show(number as f64));
+        format!(
+            "{version}, {payload_bytes} bytes per message. Storms: {clients} clients with {handshakes} concurrent handshakes. \
+             Pairs: {pairs}, with {window} messages in flight each; the fixed rate is {} messages per second. Fan-out: 1 to \
+             {fan}. Fan-in: {fan} to 1. Shared subscription: {shared} publishers and 10 members. These four are measured for {} s. \
+             Offline queues: {sessions} sessions with {messages} messages each. Retained: {retained} messages. Fleet: {fleet} \
+             devices for {fleet_s} s.",
+            show(settings.rate),
+            settings.measure.as_secs(),
+        )
     }
 }
 
-fn head(settings: &Settings, machine: &Machine, versions: &[(Kind, String)], command: &str) -> Vec<String> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
-    let version = if settings.version == ProtocolVersion::V5 { "MQTT 5" } else { "MQTT 3.1.1" };
-    let number = |number: usize| show(number as f64);
-    let mut lines = vec![
-        format!(
-            "{} UTC, {}, {} cores, Linux {}, load average {} at the start. Command: `{command}`. Each figure is the median of {} round(s), or of {} runs for single-node connect storms. The \
-             brokers alternate, and each scene starts a fresh one on loopback. The load tool and the brokers \
-             share the cores, without pinning.",
-            Utc::of(now).for_log(),
-            machine.processor,
-            machine.cores,
-            machine.kernel,
-            machine.load_average,
-            settings.rounds,
-            settings.rounds * crate::scene::STORMS_PER_ROUND
-        ),
-        format!(
-            "{version}, {} bytes per message. Connect: {} clients from {} addresses with {} concurrent handshakes, or \
-             {} clients all at once. Pairs: {} pairs with {} messages in flight each, for {} s; the fixed \
-             rate is {} messages per second. Fan-out: 1 to {}. Fan-in: {} to 1. Shared subscription: {} \
-             publishers and 10 members. In the last three, a message counts as in flight until it is \
-             received. Retained: {} messages to a new subscriber of `#`. Offline: {} sessions with {} \
-             messages each.",
-            settings.payload_bytes,
-            number(settings.clients),
-            settings.sources.len(),
-            settings.handshakes,
-            number(settings.burst),
-            number(settings.pairs),
-            settings.window,
-            settings.measure.as_secs(),
-            show(settings.rate),
-            number(settings.fan),
-            number(settings.fan),
-            number(settings.shared_publishers),
-            number(settings.retained),
-            number(settings.sessions),
-            number(settings.messages),
-        ),
-    ];
-    lines.push(versions.iter().map(|(kind, version)| format!("{version}: {}.", kind.mode())).collect::<Vec<_>>().join(" "));
-    lines
-}
-
-/// The command that repeats this run.
-fn command_line() -> String {
-    let quick = if env::args().any(|argument| argument == "--quick") { "TROUPEMQ_BENCH_QUICK=1 " } else { "" };
-    let mut variables: Vec<String> = env::vars()
-        .filter(|(name, _)| name.starts_with("TROUPEMQ_BENCH_") && !name.ends_with("_BROKER") && !name.ends_with("_MOSQUITTO"))
-        .map(|(name, value)| format!("{name}={value} "))
-        .collect();
-    variables.sort();
-    format!("{quick}{}make bench", variables.concat())
+/// The command that repeats this run, without this machine's paths.
+fn command_line(settings: &Settings, programs: &[BrokerProgram]) -> String {
+    let mut variables = environment::variables(&[]);
+    variables
+        .retain(|variable| !variable.starts_with("TROUPEMQ_BENCH_MOSQUITTO=") && !variable.starts_with("TROUPEMQ_BENCH_QUICK="));
+    let quick = if settings.quick { "TROUPEMQ_BENCH_QUICK=1 " } else { "" };
+    let mut command = format!("{quick}{}make bench", variables.concat());
+    if environment::text("PEERS").is_some() {
+        let peers = programs.iter().filter(|program| program.is_peer());
+        let paths: Vec<String> = peers.map(|peer| format!("/path/to/{}", peer.kind.name().to_lowercase())).collect();
+        _ = write!(command, " PEERS=\"{}\"", paths.join(" "));
+    }
+    command
 }

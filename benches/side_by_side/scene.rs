@@ -2,167 +2,143 @@
 
 use std::time::Duration;
 
-use troupemq::load::{ConnectPace, ConnectPlan, FlowPlan, OfflinePlan, Outcome, RetainedPlan, Scene as Load, Shape};
-use troupemq::mqtt::QoS;
+use troupemq::load::{ConnectPace, ConnectPlan, FlowPlan, Mark, OfflinePlan, Outcome, RetainedPlan, Scene as Load, Shape};
+use troupemq::mqtt::QoS::{self, AtLeastOnce, AtMostOnce, ExactlyOnce};
 
+use crate::broker::program::BrokerProgram;
+use crate::devices::SESSION_S;
+use crate::figure::{self, Round};
 use crate::settings::Settings;
-use crate::watch::Watched;
+use crate::watch::{Stage, Subject};
+use crate::{Failure, devices, events, fleet};
 
-/// One reading.
-pub struct Figure {
-    pub name: &'static str,
-    pub unit: &'static str,
-    pub value: f64,
-    pub combine: Combine,
-}
+/// Missing messages count as lost after this long without progress.
+pub const DRAIN: Duration = Duration::from_secs(10);
 
-/// How the rounds are combined into one figure.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Combine {
-    /// The median. The variant says which direction is better.
-    HigherIsBetter,
-    LowerIsBetter,
-    /// The sum, for faults that must never occur.
-    Total,
-    /// The utilisation of the load tool's busiest thread. It is not in the table, but a high value
-    /// produces a warning.
-    LoadTool,
-}
+type Play = fn(&mut Stage<'_>) -> Result<Round, Failure>;
 
 pub struct Scene {
     pub name: &'static str,
     pub title: &'static str,
-    /// The number of TroupeMQ nodes. Cluster scenes do not run with mosquitto.
-    pub nodes: usize,
-    /// Kills the broker with SIGKILL once all is acknowledged, and starts it again.
-    pub kills: bool,
-    pub plan: fn(&Settings) -> Load,
-    pub figures: fn(&Outcome, &Watched) -> Vec<Figure>,
+    nodes: usize,
+    /// False if the scene needs a cluster or an add-on topic.
+    with_peers: bool,
+    /// The scene with the same load on one plain node.
+    pub baseline: Option<&'static str>,
+    /// Optional scenes run only on request, so that a default run takes under ten minutes.
+    is_optional: bool,
+    play: Play,
 }
 
-/// A storm on one node lasts half a second and its rate varies by a quarter, so each round repeats
-/// it.
-pub const STORMS_PER_ROUND: usize = 5;
+static SCENES: [Scene; 24] = [
+    one("connect", "Connect, clean start", |stage| storm(stage, 0)),
+    one("connect-subscribe", "Connect and subscribe, persistent session", devices::storm),
+    Scene {
+        with_peers: false,
+        baseline: Some("connect-subscribe"),
+        ..one("connect-events", "Connect and subscribe, with a subscriber on `$client-events/#`", events::storm)
+    },
+    Scene {
+        baseline: Some("connect-subscribe"),
+        ..three("three-connect-subscribe", "Three nodes: connect and subscribe, persistent session", devices::storm)
+    },
+    one("pairs-0", "Pairs, QoS 0", |stage| messages(stage, pairs(stage.settings, AtMostOnce))),
+    one("pairs-1", "Pairs, QoS 1", |stage| messages(stage, pairs(stage.settings, AtLeastOnce))),
+    one("pairs-2", "Pairs, QoS 2", |stage| messages(stage, pairs(stage.settings, ExactlyOnce))),
+    one("paced-1", "Pairs, QoS 1, fixed rate", |stage| messages(stage, paced(stage.settings))),
+    one("fanout-1", "Fan-out, QoS 1", |stage| messages(stage, fan_out(stage.settings, AtLeastOnce))),
+    one("fanin-1", "Fan-in, QoS 1", |stage| messages(stage, fan_in(stage.settings))),
+    one("shared-1", "Shared subscription, QoS 1", |stage| messages(stage, shared(stage.settings))),
+    one("pairs-persistent", "Pairs, persistent sessions, QoS 1", |stage| {
+        messages(stage, persistent(pairs(stage.settings, AtLeastOnce)))
+    }),
+    one("fanout-persistent", "Fan-out, persistent sessions, QoS 1", |stage| {
+        messages(stage, persistent(fan_out(stage.settings, AtLeastOnce)))
+    }),
+    one("offline", "Offline queues, QoS 1", offline),
+    one("retained-0", "Retained messages, delivered with QoS 0", |stage| retained(stage, AtMostOnce)),
+    three("fleet", "Three nodes: fleet", fleet::play),
+    optional(one("connect-kept", "Connect, persistent session", |stage| storm(stage, SESSION_S))),
+    optional(one("burst", "Connect, all at once", |stage| connects(stage, stage.settings.burst, ConnectPace::Burst, 0))),
+    optional(one("fanout-0", "Fan-out, QoS 0", |stage| messages(stage, fan_out(stage.settings, AtMostOnce)))),
+    optional(one("retained-1", "Retained messages, delivered with QoS 1", |stage| retained(stage, AtLeastOnce))),
+    optional(one("offline-kill", "Offline queues, SIGKILL after the last PUBACK", offline_kill)),
+    optional(three("three-connect", "Three nodes: connect, clean start", |stage| storm(stage, 0))),
+    optional(three("three-connect-kept", "Three nodes: connect, persistent session", |stage| storm(stage, SESSION_S))),
+    optional(three("three-pairs-1", "Three nodes: pairs across nodes, QoS 1", |stage| {
+        messages(stage, pairs(stage.settings, AtLeastOnce))
+    })),
+];
+
+const fn one(name: &'static str, title: &'static str, play: Play) -> Scene {
+    Scene { name, title, nodes: 1, with_peers: true, baseline: None, is_optional: false, play }
+}
+
+const fn three(name: &'static str, title: &'static str, play: Play) -> Scene {
+    Scene { nodes: 3, with_peers: false, ..one(name, title, play) }
+}
+
+const fn optional(scene: Scene) -> Scene {
+    Scene { is_optional: true, ..scene }
+}
 
 impl Scene {
-    pub fn rounds(&self, settings: &Settings) -> usize {
-        let is_storm = matches!((self.plan)(settings), Load::Connect(plan) if plan.pace != ConnectPace::Burst);
-        settings.rounds * if is_storm && self.nodes == 1 { STORMS_PER_ROUND } else { 1 }
+    /// Starts the broker, plays one round, and stops the broker.
+    pub fn play(&self, program: &BrokerProgram, settings: &Settings) -> Result<Round, Failure> {
+        (self.play)(&mut Stage::new(Subject::start(program, self.nodes)?, settings))
     }
 }
 
-const fn one(
-    name: &'static str,
-    title: &'static str,
-    plan: fn(&Settings) -> Load,
-    figures: fn(&Outcome, &Watched) -> Vec<Figure>,
-) -> Scene {
-    Scene { name, title, nodes: 1, kills: false, plan, figures }
+pub fn named(name: &str) -> Option<&'static Scene> {
+    SCENES.iter().find(|scene| scene.name == name)
 }
 
-pub const SCENES: [Scene; 18] = [
-    one(
-        "connect",
-        "Connect, clean start",
-        |settings| connect(settings, 0),
-        |outcome, watched| {
-            let mut all = connects(outcome, watched);
-            all.push(lower(Figure::MEMORY, "KiB", watched.grown_bytes() / 1024.0 / value(outcome, "connected").max(1.0)));
-            all
-        },
-    ),
-    one("connect-kept", "Connect, session kept 3,600 s", |settings| connect(settings, SESSION_S), connects),
-    one("burst", "Connect, all at once", burst, connects),
-    one("pairs-0", "Pairs, QoS 0", |settings| pairs(settings, QoS::AtMostOnce), messages),
-    one("pairs-1", "Pairs, QoS 1", |settings| pairs(settings, QoS::AtLeastOnce), messages),
-    one("pairs-2", "Pairs, QoS 2", |settings| pairs(settings, QoS::ExactlyOnce), messages),
-    one("paced-1", "Pairs, QoS 1, fixed rate", paced, paced_messages),
-    one("fanout-0", "Fan-out, QoS 0", |settings| fan_out(settings, QoS::AtMostOnce), messages),
-    one("fanout-1", "Fan-out, QoS 1", |settings| fan_out(settings, QoS::AtLeastOnce), messages),
-    one("fanin-1", "Fan-in, QoS 1", fan_in, messages),
-    one("shared-1", "Shared subscription, QoS 1", shared, messages),
-    one("retained-0", "Retained to a new subscriber, QoS 0", |settings| retained(settings, QoS::AtMostOnce), retained_figures),
-    one("retained-1", "Retained to a new subscriber, QoS 1", |settings| retained(settings, QoS::AtLeastOnce), retained_figures),
-    one("offline", "Offline sessions, QoS 1", offline, |outcome, watched| {
-        vec![
-            higher(Figure::FILL, "per second", value(outcome, "fill_per_s")),
-            higher(Figure::DRAIN, "per second", value(outcome, "drain_per_s")),
-            lower(Figure::QUEUED_BYTES, "bytes", watched.grown_bytes() / value(outcome, "acknowledged").max(1.0)),
-            total(Figure::LOST_ACKNOWLEDGED, value(outcome, "lost")),
-            total(Figure::DISORDER, value(outcome, "doubled") + value(outcome, "out_of_order")),
-        ]
-    }),
-    Scene {
-        kills: true,
-        ..one("offline-kill", "Offline sessions, kill -9 after the last PUBACK", offline, |outcome, _| {
-            vec![
-                total(Figure::LOST_ACKNOWLEDGED, value(outcome, "lost")),
-                total(Figure::DISORDER, value(outcome, "doubled") + value(outcome, "out_of_order")),
-            ]
-        })
-    },
-    Scene { nodes: 3, ..one("three-connect", "Three nodes: connect, clean start", |settings| connect(settings, 0), connects) },
-    Scene {
-        nodes: 3,
-        ..one(
-            "three-connect-kept",
-            "Three nodes: connect, session kept 3,600 s",
-            |settings| connect(settings, SESSION_S),
-            connects,
-        )
-    },
-    Scene {
-        nodes: 3,
-        ..one("three-pairs-1", "Three nodes: pairs across nodes, QoS 1", |settings| pairs(settings, QoS::AtLeastOnce), messages)
-    },
-];
-
-const SESSION_S: u32 = 3600;
-/// Missing messages count as lost after this long without progress.
-const DRAIN: Duration = Duration::from_secs(10);
-
-impl Figure {
-    pub const CONNECTS: &'static str = "connects";
-    pub const CONNECT_P50: &'static str = "SYN to CONNACK, p50";
-    pub const CONNECT_P99: &'static str = "SYN to CONNACK, p99";
-    pub const CPU_CONNECT: &'static str = "server CPU of connects";
-    pub const MEMORY: &'static str = "user memory per idle connection";
-    pub const MESSAGES: &'static str = "messages received";
-    pub const CPU_MESSAGE: &'static str = "server CPU of messages";
-    pub const P50: &'static str = "latency, p50";
-    pub const P99: &'static str = "latency, p99";
-    pub const RETAINED: &'static str = "retained messages received";
-    pub const FILL: &'static str = "queued";
-    pub const DRAIN: &'static str = "drained";
-    pub const QUEUED_BYTES: &'static str = "user memory per queued message";
-    pub const LOST: &'static str = "messages lost";
-    pub const LOST_ACKNOWLEDGED: &'static str = "acknowledged messages lost";
-    pub const DISORDER: &'static str = "messages out of order or twice";
-    pub const NOT_CONNECTED: &'static str = "clients not connected";
+/// The scenes to run, each with whether the peers take part. A baseline that was not asked for runs
+/// with TroupeMQ alone.
+pub fn select(names: Option<&[String]>) -> Result<Vec<(&'static Scene, bool)>, Failure> {
+    if let Some(unknown) = names.into_iter().flatten().find(|name| *name != "all" && named(name).is_none()) {
+        let known: Vec<&str> = SCENES.iter().map(|scene| scene.name).collect();
+        return Err(format!("TROUPEMQ_BENCH_SCENES names {unknown:?}; allowed: all, {}", known.join(", ")).into());
+    }
+    let wanted = |scene: &Scene| match names {
+        None => !scene.is_optional,
+        Some(names) => names.iter().any(|name| name == "all" || name == scene.name),
+    };
+    let is_baseline = |scene: &Scene| SCENES.iter().any(|other| wanted(other) && other.baseline == Some(scene.name));
+    let selected = SCENES.iter().filter(|scene| wanted(scene) || is_baseline(scene));
+    Ok(selected.map(|scene| (scene, scene.with_peers && wanted(scene))).collect())
 }
 
-fn connect(settings: &Settings, session_expiry_s: u32) -> Load {
-    let pace = ConnectPace::Handshakes(settings.handshakes);
-    Load::Connect(ConnectPlan {
-        clients: settings.clients,
-        pace,
-        session_expiry_s,
-        hold: settings.settle,
-        keep: false,
-        retry: None,
-    })
+fn storm(stage: &mut Stage<'_>, session_expiry_s: u32) -> Result<Round, Failure> {
+    connects(stage, stage.settings.clients, ConnectPace::Handshakes(stage.settings.handshakes), session_expiry_s)
 }
 
-fn burst(settings: &Settings) -> Load {
-    let hold = Duration::ZERO;
-    Load::Connect(ConnectPlan {
-        clients: settings.burst,
-        pace: ConnectPace::Burst,
-        session_expiry_s: 0,
-        hold,
-        keep: false,
-        retry: None,
-    })
+fn connects(stage: &mut Stage<'_>, clients: usize, pace: ConnectPace, session_expiry_s: u32) -> Result<Round, Failure> {
+    let plan = ConnectPlan { clients, pace, session_expiry_s, hold: Duration::ZERO, keep: false, retry: None };
+    let outcome = stage.run(Load::Connect(plan))?;
+    let (connected, times) = (value(&outcome, "connected"), outcome.times("connect").unwrap_or_default());
+    let values = vec![
+        (figure::CPU_CONNECT, stage.cpu_us(Mark::Begin, Mark::Held) / connected),
+        (figure::CONNECTS, value(&outcome, "connects_per_s")),
+        (figure::P50, times.p50),
+        (figure::P99, times.p99),
+        (figure::CONNECTION_MEMORY, stage.grown_bytes(Mark::Ready, Mark::Held) / 1024.0 / connected),
+    ];
+    Ok(Round::checked(outcome, values))
+}
+
+fn messages(stage: &mut Stage<'_>, plan: FlowPlan) -> Result<Round, Failure> {
+    let is_paced = plan.rate.is_some();
+    let outcome = stage.run(Load::Flow(plan))?;
+    let mut values = vec![
+        (figure::CPU_MESSAGE, stage.cpu_us(Mark::Begin, Mark::End) / value(&outcome, "measured_messages")),
+        (figure::MESSAGES, value(&outcome, "received_per_s")),
+    ];
+    if is_paced {
+        let times = outcome.times("latency").unwrap_or_default();
+        values.extend([(figure::P50, times.p50), (figure::P99, times.p99)]);
+    }
+    Ok(Round::checked(outcome, values))
 }
 
 fn flow(settings: &Settings, shape: Shape, qos: QoS) -> FlowPlan {
@@ -182,33 +158,38 @@ fn flow(settings: &Settings, shape: Shape, qos: QoS) -> FlowPlan {
     }
 }
 
-fn pairs(settings: &Settings, qos: QoS) -> Load {
-    Load::Flow(flow(settings, Shape::Pairs { pairs: settings.pairs }, qos))
+fn pairs(settings: &Settings, qos: QoS) -> FlowPlan {
+    flow(settings, Shape::Pairs { pairs: settings.pairs }, qos)
 }
 
-fn paced(settings: &Settings) -> Load {
-    let plan = flow(settings, Shape::Pairs { pairs: settings.pairs }, QoS::AtLeastOnce);
-    Load::Flow(FlowPlan { rate: Some(settings.rate), in_flight: 1000, ..plan })
+fn paced(settings: &Settings) -> FlowPlan {
+    FlowPlan { rate: Some(settings.rate), in_flight: 1000, ..pairs(settings, AtLeastOnce) }
 }
 
-fn fan_out(settings: &Settings, qos: QoS) -> Load {
-    let shape = Shape::FanOut { publishers: 1, subscribers: settings.fan };
-    Load::Flow(FlowPlan { until_received: true, ..flow(settings, shape, qos) })
+fn fan_out(settings: &Settings, qos: QoS) -> FlowPlan {
+    FlowPlan { until_received: true, ..flow(settings, Shape::FanOut { publishers: 1, subscribers: settings.fan }, qos) }
 }
 
 /// Each publisher has one message in flight.
-fn fan_in(settings: &Settings) -> Load {
+fn fan_in(settings: &Settings) -> FlowPlan {
     let shape = Shape::FanIn { publishers: settings.fan, subscribers: 1 };
-    Load::Flow(FlowPlan { until_received: true, in_flight: 1, ..flow(settings, shape, QoS::AtLeastOnce) })
+    FlowPlan { until_received: true, in_flight: 1, ..flow(settings, shape, AtLeastOnce) }
 }
 
-fn shared(settings: &Settings) -> Load {
+fn shared(settings: &Settings) -> FlowPlan {
     let shape = Shape::Shared { publishers: settings.shared_publishers, members: 10 };
-    Load::Flow(FlowPlan { until_received: true, ..flow(settings, shape, QoS::AtLeastOnce) })
+    FlowPlan { until_received: true, ..flow(settings, shape, AtLeastOnce) }
 }
 
-fn retained(settings: &Settings, qos: QoS) -> Load {
-    Load::Retained(RetainedPlan {
+/// A PUBACK only says that the message is queued. Publishers wait for its delivery, or else the
+/// queues would grow and the CPU time would include messages that are not counted.
+fn persistent(plan: FlowPlan) -> FlowPlan {
+    FlowPlan { session_expiry_s: SESSION_S, until_received: true, ..plan }
+}
+
+fn retained(stage: &mut Stage<'_>, qos: QoS) -> Result<Round, Failure> {
+    let settings = stage.settings;
+    let outcome = stage.run(Load::Retained(RetainedPlan {
         messages: settings.retained,
         publishers: 10,
         subscribers: 1,
@@ -219,15 +200,22 @@ fn retained(settings: &Settings, qos: QoS) -> Load {
         receive_maximum: None,
         keep: true,
         drain: DRAIN,
-    })
+    }))?;
+    let values = vec![
+        (figure::CPU_STORE, stage.cpu_us(Mark::Ready, Mark::Filled) / value(&outcome, "retained")),
+        (figure::CPU_DELIVER, stage.cpu_us(Mark::Begin, Mark::End) / value(&outcome, "received")),
+        (figure::STORED, value(&outcome, "fill_per_s")),
+        (figure::DELIVERED, value(&outcome, "received_per_s")),
+    ];
+    Ok(Round::checked(outcome, values))
 }
 
-fn offline(settings: &Settings) -> Load {
+fn offline_load(settings: &Settings) -> Load {
     Load::Offline(OfflinePlan {
         sessions: settings.sessions,
         messages: settings.messages,
         publishers: 10,
-        qos: QoS::AtLeastOnce,
+        qos: AtLeastOnce,
         payload_bytes: settings.payload_bytes,
         in_flight: 100,
         receive_maximum: None,
@@ -235,49 +223,26 @@ fn offline(settings: &Settings) -> Load {
     })
 }
 
-fn connects(outcome: &Outcome, watched: &Watched) -> Vec<Figure> {
-    let times = outcome.times("connect").unwrap_or_default();
-    vec![
-        higher(Figure::CONNECTS, "per second", value(outcome, "connects_per_s")),
-        lower(Figure::CPU_CONNECT, "s per 10,000", watched.cpu_s() / (times.count.max(1) as f64) * 10_000.0),
-        lower(Figure::CONNECT_P50, "ms", times.p50),
-        lower(Figure::CONNECT_P99, "ms", times.p99),
-        total(Figure::NOT_CONNECTED, value(outcome, "not_connected") + value(outcome, "lost")),
-    ]
+fn offline(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+    let outcome = stage.run(offline_load(stage.settings))?;
+    let queued = value(&outcome, "acknowledged");
+    let values = vec![
+        (figure::CPU_STORE, stage.cpu_us(Mark::Begin, Mark::Filled) / queued),
+        (figure::CPU_DELIVER, stage.cpu_us(Mark::Filled, Mark::Drained) / value(&outcome, "received")),
+        (figure::STORED, value(&outcome, "fill_per_s")),
+        (figure::DELIVERED, value(&outcome, "drain_per_s")),
+        (figure::MESSAGE_MEMORY, stage.grown_bytes(Mark::Ready, Mark::Filled) / queued),
+    ];
+    Ok(Round::checked(outcome, values))
 }
 
-fn messages(outcome: &Outcome, watched: &Watched) -> Vec<Figure> {
-    vec![
-        higher(Figure::MESSAGES, "per second", value(outcome, "received_per_s")),
-        lower(Figure::CPU_MESSAGE, "s per million", watched.cpu_s() / value(outcome, "measured_messages").max(1.0) * 1e6),
-        total(Figure::LOST, value(outcome, "lost")),
-        total(Figure::DISORDER, value(outcome, "doubled") + value(outcome, "out_of_order")),
-    ]
-}
-
-fn paced_messages(outcome: &Outcome, watched: &Watched) -> Vec<Figure> {
-    let times = outcome.times("latency").unwrap_or_default();
-    let mut all = messages(outcome, watched);
-    all.extend([lower(Figure::P50, "ms", times.p50), lower(Figure::P99, "ms", times.p99)]);
-    all
-}
-
-fn retained_figures(outcome: &Outcome, _: &Watched) -> Vec<Figure> {
-    vec![higher(Figure::RETAINED, "per second", value(outcome, "received_per_s")), total(Figure::LOST, value(outcome, "lost"))]
+fn offline_kill(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+    stage.kills_when_filled = true;
+    let outcome = stage.run(offline_load(stage.settings))?;
+    let values = vec![(figure::LOST, value(&outcome, "lost"))];
+    Ok(Round::checked(outcome, values))
 }
 
 fn value(outcome: &Outcome, key: &str) -> f64 {
     outcome.figure(key).unwrap_or_default()
-}
-
-fn higher(name: &'static str, unit: &'static str, value: f64) -> Figure {
-    Figure { name, unit, value, combine: Combine::HigherIsBetter }
-}
-
-fn lower(name: &'static str, unit: &'static str, value: f64) -> Figure {
-    Figure { name, unit, value, combine: Combine::LowerIsBetter }
-}
-
-fn total(name: &'static str, value: f64) -> Figure {
-    Figure { name, unit: "all rounds", value, combine: Combine::Total }
 }

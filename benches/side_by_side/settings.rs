@@ -1,14 +1,21 @@
-//! The size of a run, from environment variables with the prefix `TROUPEMQ_BENCH`:
+//! The brokers, scenes and size of a run.
+//!
+//! `PEERS="/path/flashmq /path/mosquitto"` names the programs to compare with. The default is
+//! Debian's mosquitto. The other environment variables have the prefix `TROUPEMQ_BENCH`:
 //!
 //! - `_QUICK=1`: small numbers
-//! - `_BROKER`, `_MOSQUITTO`: the programs to run
-//! - `_ONLY=troupemq|mosquitto`: run only one broker
-//! - `_SCENES=connect,pairs-1`: the scenes to run (names in `scene.rs`)
+//! - `_BROKER`: the TroupeMQ program
+//! - `_MOSQUITTO`: the peer to use without `PEERS`
+//! - `_ONLY=troupemq|mosquitto|flashmq`: run only one kind of broker
+//! - `_SCENES=connect,pairs-1`: the scenes to run (names in `scene.rs`), or `all` to add the
+//!   optional scenes to the default ones
 //! - `_MQTT=3|5`: the protocol version
 //! - `_KEEP=1`: keep each broker's configuration, data and log in `target/bench`
-//! - `_ROUNDS`, `_MEASURE_S`: the number and length of measurements
-//! - `_CLIENTS`, `_HANDSHAKES`: clients and concurrent handshakes in the storm
+//! - `_ROUNDS`, `_MEASURE_S`: the number of measurements, and the length of the timed ones
+//! - `_SETTLE_MS`: the pause after a storm, fill or drain, before CPU time and memory are read
+//! - `_CLIENTS`, `_HANDSHAKES`: clients and concurrent handshakes in the storms
 //! - `_BURST`: clients that connect at once
+//! - `_FLEET`, `_FLEET_S`: devices in the fleet, and the seconds measured
 //! - `_PAIRS`, `_WINDOW`, `_RATE`: pairs, their messages in flight, and the fixed rate
 //! - `_FAN`: subscribers in the fan-out, and publishers in the fan-in
 //! - `_SHARED`: publishers to a shared subscription with ten members
@@ -16,7 +23,6 @@
 //! - `_SESSIONS`, `_MESSAGES`: offline sessions, and messages for each
 //! - `_LOAD_THREADS`: threads of the load generator
 
-use std::env;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -24,9 +30,8 @@ use troupemq::load::{parse_sources, raise_file_limit};
 use troupemq::mqtt::ProtocolVersion;
 
 use crate::Failure;
-use crate::broker::Kind;
-use crate::common::environment::text;
-pub use crate::common::environment::{Program, bench_directory, keeps_directories, profile_directory};
+use crate::broker::program::Kind;
+use crate::common::environment::{self, is_quick, text};
 
 /// File descriptors that a broker needs in addition to its connections.
 const BROKER_FILES: usize = 800;
@@ -34,7 +39,8 @@ const BROKER_FILES: usize = 800;
 pub struct Settings {
     pub quick: bool,
     pub only: Option<Kind>,
-    scenes: Option<Vec<String>>,
+    /// The names in `TROUPEMQ_BENCH_SCENES`.
+    pub scenes: Option<Vec<String>>,
     pub version: ProtocolVersion,
     pub rounds: usize,
     /// Connections of the connect scenes.
@@ -43,6 +49,10 @@ pub struct Settings {
     pub handshakes: usize,
     /// Clients that connect at once.
     pub burst: usize,
+    /// Devices in the fleet.
+    pub fleet: usize,
+    /// The seconds measured in the fleet, after one of warm-up.
+    pub fleet_s: usize,
     /// Loopback addresses that the clients connect from.
     pub sources: Vec<IpAddr>,
     pub pairs: usize,
@@ -60,24 +70,19 @@ pub struct Settings {
     pub payload_bytes: usize,
     pub warm_up: Duration,
     pub measure: Duration,
-    /// The pause before memory is read.
+    /// The pause before CPU time and memory are read, so that deferred work counts.
     pub settle: Duration,
     pub load_threads: usize,
 }
 
 impl Settings {
     pub fn read() -> Result<Self, Failure> {
-        let quick = env::args().any(|argument| argument == "--quick") || setting("QUICK").is_some_and(|value| value == "1");
+        let quick = is_quick();
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         let pick = |full: usize, small: usize| if quick { small } else { full };
         let settings = Self {
             quick,
-            only: match setting("ONLY").as_deref() {
-                None => None,
-                Some("troupemq") => Some(Kind::Troupemq),
-                Some("mosquitto") => Some(Kind::Mosquitto),
-                Some(other) => return Err(format!("TROUPEMQ_BENCH_ONLY is {other:?}; allowed: troupemq, mosquitto").into()),
-            },
+            only: setting("ONLY").map(|name| kind_named(&name)).transpose()?,
             scenes: setting("SCENES").map(|names| names.split(',').map(|name| name.trim().to_owned()).collect()),
             version: match setting("MQTT").as_deref() {
                 None | Some("5") => ProtocolVersion::V5,
@@ -85,12 +90,14 @@ impl Settings {
                 Some(other) => return Err(format!("TROUPEMQ_BENCH_MQTT is {other:?}; allowed: 3, 5").into()),
             },
             rounds: number("ROUNDS", pick(3, 1))?,
-            clients: number("CLIENTS", pick(19_000, 300))?,
+            clients: number("CLIENTS", pick(15_000, 300))?,
             handshakes: number("HANDSHAKES", 96)?,
             burst: number("BURST", pick(2_000, 200))?,
+            fleet: number("FLEET", pick(15_000, 150))?,
+            fleet_s: number("FLEET_S", pick(5, 1))?,
             sources: parse_sources("127.0.0.1..127.0.0.8")?,
             pairs: number("PAIRS", pick(500, 20))?,
-            window: u16::try_from(number("WINDOW", 16)?)?,
+            window: u16::try_from(number("WINDOW", 16)?).map_err(|_| "TROUPEMQ_BENCH_WINDOW must be at most 65,535")?,
             rate: number("RATE", pick(5_000, 500))? as f64,
             fan: number("FAN", pick(1_000, 50))?,
             shared_publishers: number("SHARED", pick(100, 10))?,
@@ -98,25 +105,17 @@ impl Settings {
             sessions: number("SESSIONS", pick(100, 10))?,
             messages: number("MESSAGES", pick(1_000, 200))?,
             payload_bytes: 64,
-            warm_up: Duration::from_millis(if quick { 300 } else { 1_500 }),
-            measure: Duration::from_secs(u64::try_from(number("MEASURE_S", pick(8, 1))?)?),
-            settle: Duration::from_millis(if quick { 300 } else { 3_000 }),
+            warm_up: Duration::from_millis(if quick { 300 } else { 500 }),
+            measure: Duration::from_secs(u64::try_from(number("MEASURE_S", pick(2, 1))?)?),
+            settle: Duration::from_millis(u64::try_from(number("SETTLE_MS", pick(1_000, 100))?)?),
             load_threads: number("LOAD_THREADS", cores.min(4))?,
         };
-        if settings.rounds == 0 {
-            return Err("TROUPEMQ_BENCH_ROUNDS is 0".into());
-        }
         // Raise the limit before starting a broker, which needs as many files as this process.
-        raise_file_limit(settings.clients.max(2 * settings.pairs).max(settings.burst) + BROKER_FILES)?;
+        raise_file_limit(settings.clients.max(2 * settings.pairs).max(settings.burst).max(settings.fleet) + BROKER_FILES)?;
         Ok(settings)
     }
 
-    /// Whether the scene of this name is to run.
-    pub fn wants(&self, scene: &str) -> bool {
-        self.scenes.as_ref().is_none_or(|names| names.iter().any(|name| name == scene))
-    }
-
-    /// Whether all scenes run, so that the table may replace the one in the repository.
+    /// Whether the default scenes run at full size, so that the table may replace the one in the repository.
     pub fn is_whole(&self) -> bool {
         !self.quick && self.only.is_none() && self.scenes.is_none()
     }
@@ -127,5 +126,13 @@ fn setting(name: &str) -> Option<String> {
 }
 
 fn number(name: &str, default: usize) -> Result<usize, Failure> {
-    crate::common::environment::number(&format!("TROUPEMQ_BENCH_{name}"), default)
+    match environment::number(&format!("TROUPEMQ_BENCH_{name}"), default)? {
+        0 => Err(format!("TROUPEMQ_BENCH_{name} must be at least 1").into()),
+        number => Ok(number),
+    }
+}
+
+fn kind_named(name: &str) -> Result<Kind, Failure> {
+    let kind = Kind::ALL.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name));
+    Ok(kind.ok_or_else(|| format!("TROUPEMQ_BENCH_ONLY is {name:?}; allowed: troupemq, mosquitto, flashmq"))?)
 }

@@ -1,5 +1,4 @@
-//! Runs a scene against a broker, and samples the broker's CPU time and memory at the scene's
-//! marks.
+//! Starts the broker or cluster of a round, and samples its CPU time and memory.
 
 use std::thread;
 use std::time::Duration;
@@ -7,16 +6,20 @@ use std::time::Duration;
 use troupemq::load::{self, Common, Mark, Observer, Outcome, Plan, TargetPlan};
 
 use crate::Failure;
-use crate::broker::{Broker, Kind, config};
-use crate::common::nodes::{Shape, Trio};
-use crate::scene::Scene;
-use crate::settings::{Program, Settings};
+use crate::broker::program::BrokerProgram;
+use crate::broker::{Broker, config};
+use crate::common::environment::Program;
+use crate::common::nodes::{Node, Shape, Trio};
+use crate::common::proc;
+use crate::settings::Settings;
 
 /// The time resolution of the plot.
 const SLICE: Duration = Duration::from_millis(25);
 /// Longer than any scene, so that no client pings, but not zero, so that the broker runs its
 /// timers.
 const KEEP_ALIVE_S: u16 = 600;
+/// The pause before a load starts, in which the broker finishes the work of the setup.
+const BEFORE_LOAD: Duration = Duration::from_millis(100);
 
 /// The broker or cluster that a scene runs against.
 pub enum Subject {
@@ -24,92 +27,17 @@ pub enum Subject {
     Three(Trio),
 }
 
-/// The samples taken during a scene.
-#[derive(Debug, Default)]
-pub struct Watched {
-    cpu: [Duration; 2],
-    bytes: [u64; 2],
-}
-
-impl Watched {
-    /// CPU seconds of all the subject's processes during the measurement.
-    pub fn cpu_s(&self) -> f64 {
-        self.cpu[1].saturating_sub(self.cpu[0]).as_secs_f64()
-    }
-
-    /// User memory between the first mark and the last.
-    pub fn grown_bytes(&self) -> f64 {
-        self.bytes[1].saturating_sub(self.bytes[0]) as f64
-    }
-}
-
-/// Starts the broker, runs the scene, and stops the broker.
-pub fn play(scene: &Scene, kind: Kind, settings: &Settings) -> Result<(Outcome, Watched), Failure> {
-    let subject = match scene.nodes {
-        1 => Subject::One(Broker::start(kind)?),
-        nodes => {
-            let program = Program { name: kind.name(), path: kind.program()? };
-            let trio =
-                Trio::start_as(&program, &Shape { nodes, queue_max: 1_000_000, more: config::ADDONS, ..Shape::default() })?;
-            trio.wait_spread()?;
-            Subject::Three(trio)
-        }
-    };
-    let plan = Plan {
-        target: TargetPlan {
-            servers: subject.servers(),
-            version: settings.version,
-            keep_alive: KEEP_ALIVE_S,
-            sources: settings.sources.clone(),
-            ..TargetPlan::default()
-        },
-        common: Common { threads: settings.load_threads, handshakes: settings.handshakes, slice: SLICE, ..Common::default() },
-        scene: (scene.plan)(settings),
-    };
-    let mut watch = Watch { subject, settle: settings.settle, kills: scene.kills, read: Watched::default() };
-    let outcome = load::run(&plan, &mut watch)?;
-    Ok((outcome, watch.read))
-}
-
-struct Watch {
-    subject: Subject,
-    settle: Duration,
-    kills: bool,
-    read: Watched,
-}
-
-impl Watch {
-    fn look(&mut self, mark: Mark) -> Result<(), Failure> {
-        match mark {
-            Mark::Ready => {
-                thread::sleep(self.settle);
-                self.read.bytes[0] = self.subject.user_bytes()?;
-            }
-            Mark::Begin => self.read.cpu[0] = self.subject.cpu_time()?,
-            Mark::End => self.read.cpu[1] = self.subject.cpu_time()?,
-            Mark::Held => self.read.bytes[1] = self.subject.user_bytes()?,
-            Mark::Filled if self.kills => {
-                if let Subject::One(broker) = &mut self.subject {
-                    broker.kill_and_start()?;
-                }
-            }
-            Mark::Filled => {
-                thread::sleep(self.settle);
-                self.read.bytes[1] = self.subject.user_bytes()?;
-            }
-            Mark::Connected | Mark::Drained => {}
-        }
-        Ok(())
-    }
-}
-
-impl Observer for Watch {
-    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
-        self.look(mark).map_err(|error| load::Failure::Local { what: "look at the broker", reason: error.to_string() })
-    }
-}
-
 impl Subject {
+    pub fn start(program: &BrokerProgram, nodes: usize) -> Result<Self, Failure> {
+        if nodes == 1 {
+            return Ok(Self::One(Broker::start(program)?));
+        }
+        let program = Program { name: program.kind.name(), path: program.path.clone() };
+        let trio = Trio::start_as(&program, &Shape { nodes, queue_max: 1_000_000, more: config::ADDONS, ..Shape::default() })?;
+        trio.wait_spread()?;
+        Ok(Self::Three(trio))
+    }
+
     fn servers(&self) -> Vec<String> {
         match self {
             Self::One(broker) => vec![broker.address.to_string()],
@@ -117,18 +45,88 @@ impl Subject {
         }
     }
 
-    fn cpu_time(&self) -> Result<Duration, Failure> {
+    fn pids(&self) -> Vec<u32> {
         match self {
-            Self::One(broker) => broker.cpu_time(),
-            Self::Three(trio) => Ok(trio.cpu_time()),
+            Self::One(broker) => vec![broker.pid],
+            Self::Three(trio) => trio.nodes.iter().filter_map(Node::pid).collect(),
+        }
+    }
+}
+
+/// CPU time and user memory of all the subject's processes at a mark.
+struct Sample {
+    mark: Mark,
+    cpu: Duration,
+    bytes: u64,
+}
+
+/// A running subject and the samples taken during one round.
+pub struct Stage<'a> {
+    pub settings: &'a Settings,
+    /// Kills a single broker with SIGKILL at [`Mark::Filled`], and starts it again.
+    pub kills_when_filled: bool,
+    subject: Subject,
+    samples: Vec<Sample>,
+}
+
+impl<'a> Stage<'a> {
+    pub fn new(subject: Subject, settings: &'a Settings) -> Self {
+        Self { settings, kills_when_filled: false, subject, samples: Vec::new() }
+    }
+
+    pub fn target(&self) -> TargetPlan {
+        TargetPlan {
+            servers: self.subject.servers(),
+            version: self.settings.version,
+            keep_alive: KEEP_ALIVE_S,
+            sources: self.settings.sources.clone(),
+            ..TargetPlan::default()
         }
     }
 
-    fn user_bytes(&self) -> Result<u64, Failure> {
-        match self {
-            Self::One(broker) => broker.user_bytes(),
-            // The table has no memory figure for a cluster.
-            Self::Three(_) => Ok(0),
+    /// Runs a scene of the load generator, with a sample at each of its marks.
+    pub fn run(&mut self, scene: load::Scene) -> Result<Outcome, Failure> {
+        let (threads, handshakes) = (self.settings.load_threads, self.settings.handshakes);
+        let common = Common { threads, handshakes, slice: SLICE, ..Common::default() };
+        Ok(load::run(&Plan { target: self.target(), common, scene }, self)?)
+    }
+
+    /// Takes a sample. After a storm, fill or drain it pauses first, so that the sample includes
+    /// work that the broker defers until after its acknowledgements.
+    pub fn sample(&mut self, mark: Mark) -> Result<(), Failure> {
+        match (mark, &mut self.subject) {
+            (Mark::Filled, Subject::One(broker)) if self.kills_when_filled => broker.kill_and_start()?,
+            (Mark::Ready, _) => thread::sleep(BEFORE_LOAD),
+            (Mark::Held | Mark::Filled | Mark::Drained, _) => thread::sleep(self.settings.settle),
+            (Mark::Begin | Mark::End | Mark::Connected, _) => {}
         }
+        let mut sample = Sample { mark, cpu: Duration::ZERO, bytes: 0 };
+        for pid in self.subject.pids() {
+            sample.cpu += proc::precise_cpu_time(pid)?;
+            sample.bytes += proc::user_bytes(pid).map_err(|error| format!("the broker has exited: {error}"))?;
+        }
+        self.samples.push(sample);
+        Ok(())
+    }
+
+    /// CPU time in microseconds between two marks. NaN if the round did not reach them.
+    pub fn cpu_us(&self, from: Mark, to: Mark) -> f64 {
+        self.between(from, to).map_or(f64::NAN, |(from, to)| to.cpu.saturating_sub(from.cpu).as_secs_f64() * 1e6)
+    }
+
+    /// The growth of user memory between two marks. NaN if the round did not reach them.
+    pub fn grown_bytes(&self, from: Mark, to: Mark) -> f64 {
+        self.between(from, to).map_or(f64::NAN, |(from, to)| to.bytes.saturating_sub(from.bytes) as f64)
+    }
+
+    fn between(&self, from: Mark, to: Mark) -> Option<(&Sample, &Sample)> {
+        let at = |mark| self.samples.iter().find(|sample| sample.mark == mark);
+        at(from).zip(at(to))
+    }
+}
+
+impl Observer for Stage<'_> {
+    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
+        self.sample(mark).map_err(|error| load::Failure::Local { what: "sample the broker", reason: error.to_string() })
     }
 }

@@ -1,5 +1,24 @@
-//! The configuration of each broker. Both allow 100 QoS 1 or 2 messages in flight and a million
-//! queued per client, so that no configured limit decides a scene.
+//! The configuration of each broker. All accept anonymous clients, set `TCP_NODELAY`, log nothing
+//! per client or message, and have limits that no scene reaches.
+
+use super::program::Kind;
+
+pub fn file_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Troupemq => "config.xml",
+        Kind::Mosquitto => "mosquitto.conf",
+        Kind::Flashmq => "flashmq.conf",
+    }
+}
+
+/// The configuration as the report describes it.
+pub fn summary(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Troupemq => "persistence mode `file`, all four add-on topics enabled, queues of up to 1,000,000 messages",
+        Kind::Mosquitto => "`persistence false`, queues of up to 1,000,000 messages",
+        Kind::Flashmq => "no `storage_dir`, one thread per core, queues of up to 65,535 messages",
+    }
+}
 
 /// All four add-on topics.
 pub const ADDONS: &str = "    <mqtt-addons>
@@ -44,7 +63,28 @@ max_inflight_messages 100
 max_queued_messages 1000000
 log_dest stderr
 log_type error
-log_type warning
+"
+    )
+}
+
+/// 65,535 pending messages is the highest limit that FlashMQ accepts. It sets its own limit of open
+/// files, so it is given the one that the other brokers inherit.
+pub fn flashmq(port: u16, open_files: usize) -> String {
+    let open_files = open_files.min(1_000_000);
+    format!(
+        "allow_anonymous true
+log_level error
+rlimit_nofile {open_files}
+max_qos_msg_pending_per_client 65535
+max_qos_bytes_pending_per_client 1073741824
+client_max_write_buffer_size 1073741824
+listen {{
+    protocol mqtt
+    inet_protocol ip4
+    inet4_bind_address 127.0.0.1
+    port {port}
+    tcp_nodelay true
+}}
 "
     )
 }

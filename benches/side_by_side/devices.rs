@@ -1,0 +1,101 @@
+//! Devices that each connect with a persistent session and subscribe to a topic of their own.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::runtime::{self, Runtime};
+use troupemq::load::{Client, Mark, Session, Target};
+use troupemq::mqtt::QoS;
+
+use crate::Failure;
+use crate::common::report::Times;
+use crate::figure::{self, Figure, Round};
+use crate::watch::Stage;
+
+/// A session expiry longer than any scene.
+pub const SESSION_S: u32 = 3600;
+/// A device's client id is this prefix and its number.
+pub const ID_PREFIX: &str = "device-";
+
+pub fn topic(number: usize) -> String {
+    format!("fleet/{number}/commands")
+}
+
+/// The devices of one load thread. A connection works only in the runtime that opened it.
+pub struct Group {
+    pub clients: Vec<(usize, Client)>,
+    pub runtime: Runtime,
+}
+
+/// Connected and subscribed devices.
+pub struct Devices {
+    pub groups: Vec<Group>,
+    per_second: f64,
+    /// From each device's SYN to its SUBACK.
+    times: Times,
+}
+
+impl Devices {
+    /// Connects `count` devices to the servers in turn, in a closed loop. Fails unless each gets
+    /// its CONNACK and SUBACK.
+    pub fn connect(stage: &Stage<'_>, count: usize) -> Result<Self, Failure> {
+        let target = Arc::new(Target::find(&stage.target())?);
+        let threads = stage.settings.load_threads;
+        let handshakes = stage.settings.handshakes.div_ceil(threads);
+        let began = Instant::now();
+        let spawn = |first| {
+            let target = Arc::clone(&target);
+            std::thread::spawn(move || connect_group(&target, (first..count).step_by(threads), handshakes))
+        };
+        let running: Vec<_> = (0..threads).map(spawn).collect();
+        let finished: Vec<_> = running.into_iter().map(std::thread::JoinHandle::join).collect();
+        let per_second = count as f64 / began.elapsed().as_secs_f64();
+        let mut devices = Self { groups: Vec::new(), per_second, times: Times::default() };
+        for result in finished {
+            let (group, times) = result.map_err(|_| "a load thread panicked")??;
+            devices.groups.push(group);
+            devices.times.extend(times);
+        }
+        Ok(devices)
+    }
+
+    /// The figures of the storm, which ran between [`Mark::Ready`] and [`Mark::Held`].
+    pub fn storm_values(&self, stage: &Stage<'_>) -> Vec<(Figure, f64)> {
+        vec![
+            (figure::CPU_CONNECT, stage.cpu_us(Mark::Ready, Mark::Held) / self.times.len() as f64),
+            (figure::CONNECTS, self.per_second),
+            (figure::P50, self.times.at(0.5)),
+            (figure::P99, self.times.at(0.99)),
+        ]
+    }
+}
+
+/// The scene in which all devices connect and subscribe.
+pub fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+    stage.sample(Mark::Ready)?;
+    let devices = Devices::connect(stage, stage.settings.clients)?;
+    stage.sample(Mark::Held)?;
+    Ok(Round::of(devices.storm_values(stage)))
+}
+
+pub fn new_runtime() -> Result<Runtime, Failure> {
+    Ok(runtime::Builder::new_current_thread().enable_all().build()?)
+}
+
+fn connect_group(target: &Target, numbers: impl Iterator<Item = usize>, handshakes: usize) -> Result<(Group, Times), Failure> {
+    let open = |number: usize| async move {
+        let began = Instant::now();
+        let mut client = Client::open(target, number, &format!("{ID_PREFIX}{number}"), &Session::kept(SESSION_S)).await?;
+        client.subscribe(&topic(number), QoS::AtLeastOnce).await?;
+        Ok::<_, Failure>((number, client, began.elapsed()))
+    };
+    let runtime = new_runtime()?;
+    let opened: Vec<_> = runtime.block_on(stream::iter(numbers).map(open).buffer_unordered(handshakes).try_collect())?;
+    let (mut clients, mut times) = (Vec::new(), Times::default());
+    for (number, client, took) in opened {
+        clients.push((number, client));
+        times.push(took);
+    }
+    Ok((Group { clients, runtime }, times))
+}

@@ -1,0 +1,70 @@
+//! The storm of devices while a persistent session reads their events from `$client-events/#`.
+
+use std::thread;
+use std::time::Instant;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+use troupemq::load::{Client, Mark, Session, Target};
+use troupemq::mqtt::{Packet, QoS, codec};
+
+use crate::Failure;
+use crate::devices::{Devices, ID_PREFIX, SESSION_S, new_runtime};
+use crate::figure::{self, Round};
+use crate::scene::DRAIN;
+use crate::watch::Stage;
+
+const TOPIC_PREFIX: &str = "$client-events/all/client-id/";
+const INBOX_BYTES: usize = 64 * 1024;
+
+pub fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+    let count = stage.settings.clients;
+    let (target, runtime) = (Target::find(&stage.target())?, new_runtime()?);
+    let mut reader = runtime.block_on(Client::open(&target, 0, "events", &Session::kept(SESSION_S)))?;
+    runtime.block_on(reader.subscribe("$client-events/#", QoS::AtLeastOnce))?;
+    stage.sample(Mark::Ready)?;
+    let (devices, connected_at, last_event_at) = thread::scope(|scope| {
+        let reading = scope.spawn(|| runtime.block_on(read(&mut reader, count)));
+        (Devices::connect(stage, count), Instant::now(), reading.join())
+    });
+    let devices = devices?;
+    let last_event_at = last_event_at.map_err(|_| "the reader of the events panicked")??;
+    stage.sample(Mark::Held)?;
+    let mut values = devices.storm_values(stage);
+    values.push((figure::EVENT_DELAY, last_event_at.saturating_duration_since(connected_at).as_secs_f64() * 1000.0));
+    Ok(Round::of(values))
+}
+
+/// Reads until each of the devices has had its event, and returns that time.
+async fn read(client: &mut Client, devices: usize) -> Result<Instant, Failure> {
+    client.inbox.grow_to(INBOX_BYTES);
+    let mut seen = vec![false; devices];
+    let mut missing = devices;
+    loop {
+        let mut acknowledgements = Vec::new();
+        while let Some((frame, bytes)) = client.inbox.take()? {
+            let Packet::Publish(event) = codec::decode(frame, Bytes::copy_from_slice(bytes), Some(client.version))? else {
+                continue;
+            };
+            if let Some(id) = event.packet_id {
+                let [high, low] = id.get().to_be_bytes();
+                acknowledgements.extend([0x40, 2, high, low]);
+            }
+            let Some(number) = device_of(&event.topic).filter(|number| *number < devices) else { continue };
+            if std::mem::replace(&mut seen[number], true) {
+                return Err(format!("a second event for device {number}, which connected once").into());
+            }
+            missing -= 1;
+        }
+        client.stream.write_all(&acknowledgements).await?;
+        if missing == 0 {
+            return Ok(Instant::now());
+        }
+        let filled = timeout(DRAIN, client.inbox.fill(&mut client.stream)).await;
+        filled.map_err(|_| format!("{missing} of {devices} connect events did not arrive"))??;
+    }
+}
+
+fn device_of(topic: &str) -> Option<usize> {
+    topic.strip_prefix(TOPIC_PREFIX)?.strip_prefix(ID_PREFIX)?.parse().ok()
+}

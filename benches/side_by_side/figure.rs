@@ -1,0 +1,78 @@
+//! What one round of a scene yields.
+
+use troupemq::load::{Outcome, Slice};
+
+use crate::Failure;
+
+/// A quantity that scenes measure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Figure {
+    pub name: &'static str,
+    pub unit: &'static str,
+    pub combine: Combine,
+}
+
+/// How the rounds are combined into one value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Combine {
+    /// The median. The variant says which direction is better.
+    HigherIsBetter,
+    LowerIsBetter,
+    /// The sum.
+    Total,
+}
+
+pub const CPU_CONNECT: Figure = lower("CPU per connect", "µs");
+pub const CPU_MESSAGE: Figure = lower("CPU per message", "µs");
+pub const CPU_STORE: Figure = lower("CPU per stored message", "µs");
+pub const CPU_DELIVER: Figure = lower("CPU per delivered message", "µs");
+pub const CONNECTS: Figure = higher("connects", "per second");
+pub const MESSAGES: Figure = higher("messages received", "per second");
+pub const STORED: Figure = higher("messages stored", "per second");
+pub const DELIVERED: Figure = higher("messages delivered", "per second");
+pub const P50: Figure = lower("latency, p50", "ms");
+pub const P99: Figure = lower("latency, p99", "ms");
+pub const EVENT_DELAY: Figure = lower("last event after the storm", "ms");
+pub const CONNECTION_MEMORY: Figure = lower("memory per idle connection", "KiB");
+pub const MESSAGE_MEMORY: Figure = lower("memory per queued message", "bytes");
+pub const LOST: Figure = Figure { name: "acknowledged messages lost", unit: "all rounds", combine: Combine::Total };
+
+const fn lower(name: &'static str, unit: &'static str) -> Figure {
+    Figure { name, unit, combine: Combine::LowerIsBetter }
+}
+
+const fn higher(name: &'static str, unit: &'static str) -> Figure {
+    Figure { name, unit, combine: Combine::HigherIsBetter }
+}
+
+/// One scene, played once against one broker.
+#[derive(Debug, Default)]
+pub struct Round {
+    pub values: Vec<(Figure, f64)>,
+    /// What went wrong, such as lost messages. A round with a fault does not count for a median.
+    pub faults: Vec<String>,
+    /// Why the load generator may have limited the rates.
+    pub bottleneck: Option<String>,
+    pub series: Vec<Slice>,
+}
+
+impl Round {
+    pub fn of(values: Vec<(Figure, f64)>) -> Self {
+        Self { values, ..Self::default() }
+    }
+
+    /// A round that the load generator played and checked.
+    pub fn checked(outcome: Outcome, values: Vec<(Figure, f64)>) -> Self {
+        let refused = outcome.figure("refused").filter(|count| *count > 0.0);
+        let mut faults = outcome.faults;
+        faults.extend(refused.map(|count| format!("{count} messages refused")));
+        if faults.is_empty() && values.iter().any(|(_, value)| !value.is_finite()) {
+            faults.push("nothing arrived during the measurement".to_owned());
+        }
+        Self { values, faults, bottleneck: outcome.tool.bottleneck(), series: outcome.series }
+    }
+
+    pub fn failed(error: &Failure) -> Self {
+        Self { faults: vec![error.to_string()], ..Self::default() }
+    }
+}

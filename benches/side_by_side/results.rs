@@ -1,0 +1,72 @@
+//! Collects the values of all rounds, and computes medians and ratios.
+
+use crate::broker::program::BrokerProgram;
+use crate::figure::{Combine, Figure, Round};
+use crate::scene::Scene;
+
+#[derive(Default)]
+pub struct Results<'a> {
+    pub rows: Vec<Row<'a>>,
+}
+
+/// One figure of one scene over all rounds of all brokers.
+pub struct Row<'a> {
+    pub scene: &'static Scene,
+    pub figure: Figure,
+    values: Vec<(&'a BrokerProgram, f64)>,
+}
+
+impl<'a> Results<'a> {
+    pub fn add(&mut self, scene: &'static Scene, program: &'a BrokerProgram, round: &Round) {
+        for &(figure, value) in &round.values {
+            if !round.faults.is_empty() && figure.combine != Combine::Total {
+                continue;
+            }
+            match self.rows.iter_mut().find(|row| row.scene.name == scene.name && row.figure == figure) {
+                Some(row) => row.values.push((program, value)),
+                None => self.rows.push(Row { scene, figure, values: vec![(program, value)] }),
+            }
+        }
+    }
+
+    pub fn row(&self, scene: &str, figure: Figure) -> Option<&Row<'a>> {
+        self.rows.iter().find(|row| row.scene.name == scene && row.figure == figure)
+    }
+}
+
+impl<'a> Row<'a> {
+    /// The median or total; `None` for a broker without a round that counts.
+    pub fn of(&self, program: &BrokerProgram) -> Option<f64> {
+        let mut values: Vec<f64> = self.values.iter().filter(|(of, _)| *of == program).map(|(_, value)| *value).collect();
+        if values.is_empty() {
+            return None;
+        }
+        if self.figure.combine == Combine::Total {
+            return Some(values.iter().sum());
+        }
+        values.sort_by(f64::total_cmp);
+        Some(f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]))
+    }
+
+    pub fn ours(&self) -> Option<f64> {
+        self.of(self.values.iter().find(|(program, _)| !program.is_peer())?.0)
+    }
+
+    pub fn best_peer(&self) -> Option<(&'a BrokerProgram, f64)> {
+        let peers = self.values.iter().filter(|(program, _)| program.is_peer());
+        let peers = peers.filter_map(|&(program, _)| Some((program, self.of(program)?)));
+        match self.figure.combine {
+            Combine::HigherIsBetter => peers.max_by(|one, other| one.1.total_cmp(&other.1)),
+            Combine::LowerIsBetter | Combine::Total => peers.min_by(|one, other| one.1.total_cmp(&other.1)),
+        }
+    }
+
+    /// TroupeMQ's value divided by the best peer's.
+    pub fn ratio(&self) -> Option<f64> {
+        ratio(self.ours(), self.best_peer().map(|(_, value)| value))
+    }
+}
+
+pub fn ratio(ours: Option<f64>, other: Option<f64>) -> Option<f64> {
+    Some(ours? / other.filter(|other| *other > 0.0)?)
+}
