@@ -155,6 +155,46 @@ async fn passwords_and_acl_mean_the_same_as_in_mosquitto() {
     assert_eq!(ann.text().await, "allowed");
 }
 
+#[tokio::test]
+async fn forbidden_messages_take_no_space_in_an_offline_queue() {
+    let _permit = acquire(Weight::Node);
+    let (site, [port, open]) = (Site::new(), [(); 2].map(|()| reserve()));
+    site.put("acl", ACL);
+    site.put(
+        "mosquitto.conf",
+        format!(
+            "per_listener_settings true\nmax_queued_messages 3\nlistener {port} 127.0.0.1\nallow_anonymous true\nacl_file acl\n\
+             listener {open} 127.0.0.1\nallow_anonymous true\n"
+        ),
+    );
+    site.shell(IMPORT);
+    let _node = site.start_node(IMPORTED);
+    let readers = [
+        (port, login("bob", Options::v5), ["home/hall/temperature", "devices/bob-id/a"]),
+        (port, Options::v3("unnamed").username("").password(""), ["public/news", "public/news"]),
+        (open, login("bob", Options::v5).named("unrestricted"), ["other", "other"]),
+    ]
+    .map(|(port, options, topics)| (local(port), options.persistent(), topics));
+    for (address, options, _) in &readers {
+        let mut reader = Client::connect(*address, options).await;
+        reader.subscribe("#", QoS::AtLeastOnce).await;
+        reader.disconnect().await;
+    }
+    // QoS 2 of a persistent publisher is routed from an outbox, and QoS 1 directly.
+    let mut admin = Client::connect(local(port), &login("admin", Options::v5).persistent()).await;
+    for (qos, readable) in [(QoS::AtLeastOnce, "home/hall/temperature"), (QoS::ExactlyOnce, "devices/bob-id/a")] {
+        for topic in ["other", "other", "other", "public/secret", readable, "public/news"] {
+            admin.publish(topic, b"m", qos).await;
+        }
+    }
+    for (address, options, topics) in &readers {
+        let mut reader = Client::connect(*address, options).await;
+        for topic in topics {
+            assert_eq!(reader.message().await.topic, *topic, "{}", options.client_id());
+        }
+    }
+}
+
 #[test]
 fn debians_file_alone_gives_an_open_broker_on_loopback() {
     let site = Site::new();

@@ -96,8 +96,11 @@ pub(super) fn build(
     let chain = Chain::new(links, security.allow_anonymous);
     let remotes = config.map(|config| Remotes::new(config, keys.as_ref().map(JwtKeyReloader::jwt), rbac.as_ref())).transpose();
     let remotes = remotes.map_err(|StartError(text)| std::io::Error::other(super::ServiceFailure(text)))?.unwrap_or_default();
+    let has_others = keys.is_some() || settings.client_certificate.is_some() || remotes.http.is_some();
+    let acls =
+        policies.session_acls(&all.listeners, |name| has_others || rbac.as_ref().is_some_and(|rbac| rbac.covers_listener(name)));
     let gate = AuthService::new(chain, Arc::clone(metrics))?.with_events(events.clone()).with_rbac(rbac);
-    let gate = Arc::new(gate.with_remotes(remotes.in_order()));
+    let gate = Arc::new(gate.with_remotes(remotes.in_order()).with_session_acls(acls));
     policies.watch(Arc::downgrade(&gate))?;
     let watch = watch.map(|watch| watch.notifying(Arc::clone(&gate)));
     Ok(Authentication { gate: Some(gate), watch, keys, remotes })

@@ -7,8 +7,9 @@ use std::{fs, io, thread};
 
 use crate::actor::auth::AuthService;
 use crate::auth::Authenticator;
-use crate::auth::mosquitto::MosquittoPolicy;
+use crate::auth::mosquitto::{MosquittoPolicy, SessionAcls};
 use crate::config::mosquitto::{MosquittoAccess, Policy, PolicyFiles};
+use crate::config::settings::ListenerSettings;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -29,6 +30,15 @@ impl Policies {
 
     pub(super) fn authenticators(&self) -> impl Iterator<Item = Box<dyn Authenticator>> {
         self.0.iter().map(|watched| Box::new(watched.policy.clone()) as Box<dyn Authenticator>)
+    }
+
+    /// `is_shared` tells whether another authenticator can admit clients on a listener. A session does
+    /// not record its authenticator, so only deliveries are checked there.
+    pub(super) fn session_acls(&self, listeners: &[ListenerSettings], is_shared: impl Fn(&str) -> bool) -> Option<SessionAcls> {
+        SessionAcls::new(listeners.iter().map(|ListenerSettings { name, port, .. }| {
+            let policy = self.0.iter().map(|watched| &watched.policy).find(|policy| policy.policy().covers(name));
+            (*port, policy.filter(|_| !is_shared(name)).cloned())
+        }))
     }
 
     /// Reloads the files on a thread until the authenticators are dropped. MQTT connections check each

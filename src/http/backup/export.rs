@@ -9,7 +9,7 @@ use troupemq_core::replica::backup::{Exporter, InTransit, Item, Transfers};
 use troupemq_core::replica::{OutboxEvent, ShardId, Target};
 use troupemq_mqtt::{Message, Origin, QoS};
 use troupemq_server::actor::ServerContext;
-use troupemq_server::actor::publish::session_target;
+use troupemq_server::actor::publish::{self, session_target};
 
 use super::error::BackupError;
 use super::file::{Summary, Writer};
@@ -102,7 +102,7 @@ fn add_in_transit(node: &ServerContext, in_transit: InTransit<'_>, exporter: &mu
 }
 
 fn route(node: &ServerContext, message: &Arc<Message>, is_due: impl Fn(&str) -> bool, exporter: &mut Exporter<'_>) {
-    let matches = node.routing.matches(&message.topic, message.publisher());
+    let matches = publish::matches(node, message);
     for target in matches.clients.iter().filter_map(|found| session_target(message, found)) {
         if matches!(&target, Target::Session { client, .. } if is_due(client)) {
             exporter.add_arriving(message, target);

@@ -110,7 +110,7 @@ impl Publisher {
             }
             let turn = {
                 let _routing = message.retain.then(|| node.live.routing_retained.read());
-                let matches = node.routing.matches(&message.topic, message.publisher());
+                let matches = publish::matches(node, &message);
                 match backpressure::admit(node, &message, &matches, Offer { has_turn: self.turn > 0, via_outbox: false }) {
                     Ok(()) => break publish::publish_to(node, &message, &matches, true, Some(&self.sequence)),
                     Err(turn) => turn,

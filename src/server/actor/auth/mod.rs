@@ -28,6 +28,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox};
 use crate::auth::failures::Failures;
 use crate::auth::jwt::is_token;
+use crate::auth::mosquitto::SessionAcls;
 use crate::auth::principal::Refreshed;
 use crate::auth::{Answer, Chain, Exchange, FileRbac, Principal, Refusal, Request, Verdict};
 use crate::telemetry::RateLimited;
@@ -112,6 +113,7 @@ pub struct AuthService {
     events: EventLog,
     /// The source of roles that can change while a client is connected.
     rbac: Option<FileRbac>,
+    session_acls: Option<SessionAcls>,
     /// The connections to notify after a reload of `rbac`.
     watchers: Mutex<AHashMap<u64, ClientMailbox>>,
     /// The number of reloads of credentials and ACL files, for callers that are not MQTT connections.
@@ -130,6 +132,7 @@ impl AuthService {
             metrics,
             events: EventLog::default(),
             rbac: None,
+            session_acls: None,
             watchers: Mutex::default(),
             reloads: watch::Sender::new(0),
         })
@@ -154,6 +157,17 @@ impl AuthService {
     pub fn with_remotes(mut self, remotes: Vec<Arc<dyn RemoteAuthenticator>>) -> Self {
         self.remotes = remotes;
         self
+    }
+
+    /// Sets the ACLs that are checked before a message is queued for a persistent session.
+    #[must_use]
+    pub fn with_session_acls(mut self, acls: Option<SessionAcls>) -> Self {
+        self.session_acls = acls;
+        self
+    }
+
+    pub(crate) fn session_acls(&self) -> Option<&SessionAcls> {
+        self.session_acls.as_ref()
     }
 
     /// Follows the number of reloads of the credentials.

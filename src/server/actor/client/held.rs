@@ -9,6 +9,7 @@ use std::task::{Context as TaskContext, Poll};
 use actix::Context;
 
 use crate::actor::mailbox::byte_budget::Charge;
+use crate::actor::publish;
 use crate::actor::publish::backpressure::{self, Offer, Turn};
 
 use super::Client;
@@ -48,7 +49,7 @@ impl Client {
 
     fn try_route(&mut self, request: PublishRequest, has_turn: bool) -> Result<(), (PublishRequest, Turn)> {
         let (node, message) = (self.local.node(), &request.message);
-        let matches = node.routing.matches(&message.topic, message.publisher());
+        let matches = publish::matches(node, message);
         if let Err(turn) = backpressure::admit(node, message, &matches, Offer { has_turn, via_outbox: request.receive.is_some() })
         {
             return Err((request, turn));
@@ -98,7 +99,7 @@ impl Client {
         let Some(held) = self.extras.existing().and_then(|extras| extras.held.take()) else { return };
         self.local.node().metrics.hivemq.backpressure_active.dec();
         for (request, _) in held.messages {
-            let matches = self.local.node().routing.matches(&request.message.topic, request.message.publisher());
+            let matches = publish::matches(self.local.node(), &request.message);
             self.route(request, &matches);
         }
     }

@@ -6,6 +6,7 @@ mod disk_reserve;
 pub(crate) mod forward;
 pub mod outbox_consumer;
 pub(crate) mod probe;
+mod readable;
 pub mod retained_limits;
 mod stored_limits;
 
@@ -33,6 +34,7 @@ use crate::routing::{ClientMatch, GroupMatch, Matches, Member};
 use crate::signal::{DropReason, Receiver};
 
 use disk_reserve::Admission;
+pub use readable::matches;
 use retained_limits::Capacity;
 
 /// Resolves when a message is stored as durably as its QoS requires.
@@ -60,7 +62,7 @@ pub fn publish(
     can_reject: bool,
     sequence: Option<&Arc<PublishSequence>>,
 ) -> Published {
-    publish_to(node, message, &node.routing.matches(&message.topic, message.publisher()), can_reject, sequence)
+    publish_to(node, message, &matches(node, message), can_reject, sequence)
 }
 
 /// Like `publish`, for a message that has been matched.
@@ -199,7 +201,7 @@ pub fn receive(
     can_reject: bool,
     sequence: &Arc<PublishSequence>,
 ) -> Published {
-    let matches = node.routing.matches(&message.topic, message.publisher());
+    let matches = matches(node, message);
     if stored_limits::refuses_qos2(node, message, &matches, client, packet_id) {
         return Published::Done(ReasonCode::QuotaExceeded);
     }

@@ -357,7 +357,7 @@ impl OutboxConsumer {
             return;
         }
         let Some(message) = self.node.renderer.render_outbox(event, now_ms) else { return };
-        let matches = self.node.routing.matches(&message.topic, message.publisher());
+        let matches = publish::matches(&self.node, &message);
         if let Some(rendered) = rendered {
             let groups = matches.groups.iter().map(|found| self.node.shard_of_group(&found.group).0);
             rendered.concerns(matches.clients.iter().map(|found| found.route.shard).chain(groups));

@@ -27,26 +27,42 @@ impl AclGrant {
     }
 
     pub fn may_write(&self, topic: &str) -> bool {
-        self.decide(Access::Write, |_, filter| topic_filter::matches(filter, topic))
+        self.subject().decide(&self.policy, Access::Write, |_, filter| topic_filter::matches(filter, topic))
     }
 
     pub fn may_read(&self, topic: &str) -> bool {
-        self.decide(Access::Read, |_, filter| topic_filter::matches(filter, topic))
+        self.subject().may_read(&self.policy, topic)
     }
 
     /// Whether one rule allows reading every topic that matches `asked`, and none before it denies any.
     pub fn may_read_all(&self, asked: &str) -> bool {
-        self.decide(Access::Read, |access, filter| match access {
+        self.subject().decide(&self.policy, Access::Read, |access, filter| match access {
             Access::Deny => overlap(filter, asked),
             _ => topic_filter::covers(filter, asked),
         })
     }
 
-    fn decide(&self, wanted: Access, applies: impl Fn(Access, &str) -> bool) -> bool {
-        let files = self.policy.0.files.read();
+    fn subject(&self) -> Subject<'_> {
+        Subject { user_name: self.user_name.as_deref(), client_id: &self.client_id }
+    }
+}
+
+/// The names that select and fill the rules.
+pub(super) struct Subject<'a> {
+    pub(super) user_name: Option<&'a str>,
+    pub(super) client_id: &'a str,
+}
+
+impl Subject<'_> {
+    pub(super) fn may_read(&self, policy: &MosquittoPolicy, topic: &str) -> bool {
+        self.decide(policy, Access::Read, |_, filter| topic_filter::matches(filter, topic))
+    }
+
+    fn decide(&self, policy: &MosquittoPolicy, wanted: Access, applies: impl Fn(Access, &str) -> bool) -> bool {
+        let files = policy.0.files.read();
         let Some(acl) = &files.acl else { return false };
-        let own = match &self.user_name {
-            Some(user) => acl.users.get(&**user).map_or(&[][..], Vec::as_slice),
+        let own = match self.user_name {
+            Some(user) => acl.users.get(user).map_or(&[][..], Vec::as_slice),
             None => &acl.anonymous,
         };
         let relevant = |rule: &&AclRule| [wanted, Access::ReadWrite, Access::Deny].contains(&rule.access);
@@ -69,8 +85,8 @@ impl AclGrant {
         let mut filter = first.to_owned();
         for piece in rest.split('%') {
             let (name, text) = match piece.split_at_checked(1) {
-                Some(("c", text)) => (&*self.client_id, text),
-                Some(("u", text)) => (self.user_name.as_deref()?, text),
+                Some(("c", text)) => (self.client_id, text),
+                Some(("u", text)) => (self.user_name?, text),
                 _ => ("%", piece),
             };
             filter.extend([name, text]);

@@ -1,6 +1,7 @@
 //! Authenticates clients as Mosquitto does with a password file and an ACL file.
 
 mod grant;
+mod sessions;
 
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use bytestring::ByteString;
 use parking_lot::RwLock;
 
 pub use grant::AclGrant;
+pub use sessions::SessionAcls;
 
 use super::{Answer, Authenticator, Principal, Refusal, Request, Verdict, password};
 use crate::config::mosquitto::{Policy, PolicyFiles};

@@ -1,0 +1,28 @@
+//! Applies a Mosquitto ACL to a stored session, whose client may be offline or on another node.
+
+use super::MosquittoPolicy;
+use super::grant::Subject;
+use crate::signal::ConnectionFacts;
+
+/// The policies that can apply to a session, by the port of its last connection.
+pub struct SessionAcls(Vec<(u16, Option<MosquittoPolicy>)>);
+
+impl SessionAcls {
+    /// Takes the port of each listener, with its policy if no other authenticator can admit its
+    /// clients. Returns `None` if no such policy has an ACL.
+    pub fn new(listeners: impl IntoIterator<Item = (u16, Option<MosquittoPolicy>)>) -> Option<Self> {
+        let has_acl = |policy: &MosquittoPolicy| policy.policy().acl_file.is_some();
+        let listeners: Vec<_> = listeners.into_iter().map(|(port, policy)| (port, policy.filter(has_acl))).collect();
+        listeners.iter().any(|(_, policy)| policy.is_some()).then_some(Self(listeners))
+    }
+
+    /// Whether every listener that the client may have used forbids it to read the topic. A restored
+    /// session has no port, and another node may have other ports. Then all listeners count.
+    pub fn denies(&self, facts: &ConnectionFacts, topic: &str) -> bool {
+        let subject =
+            Subject { user_name: facts.username.as_deref().filter(|name| !name.is_empty()), client_id: &facts.client_id };
+        let port = facts.listener_port.filter(|port| self.0.iter().any(|(own, _)| own == port));
+        let mut candidates = self.0.iter().filter(|(own, _)| port.is_none_or(|port| port == *own));
+        candidates.all(|(_, policy)| policy.as_ref().is_some_and(|policy| !subject.may_read(policy, topic)))
+    }
+}
