@@ -1,11 +1,11 @@
 //! `troupemq config import`, compared with Mosquitto on the same files.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 
 use troupemq_mqtt::QoS;
 
 use super::site::{Site, assert_says, local};
-use crate::harness::client::{Client, Options};
+use crate::harness::client::{Client, ConnectError, Options};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::ports::reserve;
 use crate::harness::script::interop_skipped;
@@ -192,6 +192,30 @@ async fn forbidden_messages_take_no_space_in_an_offline_queue() {
         for topic in topics {
             assert_eq!(reader.message().await.topic, *topic, "{}", options.client_id());
         }
+    }
+}
+
+#[tokio::test]
+async fn an_ipv4_and_an_ipv6_listener_share_a_port() {
+    let _permit = acquire(Weight::Node);
+    let (site, [first, second]) = (Site::new(), [(); 2].map(|()| reserve()));
+    site.put(
+        "mosquitto.conf",
+        format!(
+            "per_listener_settings true\nlistener {first} 127.0.0.1\nallow_anonymous true\nlistener {first} ::\n\
+             listener {second}\nsocket_domain ipv6\nlistener {second} 127.0.0.1\nallow_anonymous true\n"
+        ),
+    );
+    site.shell(&format!("{IMPORT}; troupemq config check {IMPORTED}"));
+    // Some containers have no IPv6.
+    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
+        return;
+    }
+    let _node = site.start_node(IMPORTED);
+    for port in [first, second] {
+        assert!(accepts(local(port), &Options::v5("four")).await);
+        let refused = Client::try_connect((Ipv6Addr::LOCALHOST, port).into(), &Options::v5("six")).await;
+        assert!(matches!(refused, Err(ConnectError::Refused(_))), "the IPv6 listener allows no anonymous client");
     }
 }
 

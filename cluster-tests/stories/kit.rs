@@ -28,11 +28,22 @@ pub struct Files {
 
 impl Files {
     pub fn copy(name: &str) -> Self {
+        Self::with_keys(&examples().join(name), &["conf/tls.crt", "conf/tls.key"])
+    }
+
+    /// Copies the whole folder, with the files that `tls.xml` needs.
+    pub fn copy_all() -> Self {
+        let files = Self::with_keys(&examples(), &["tls.crt", "tls.key"]);
+        fs::copy(files.pki.path().join("ca.pem"), files.path().join("ca.crt")).expect("a file");
+        files
+    }
+
+    fn with_keys(from: &Path, keys: &[&str]) -> Self {
         let directory = tempfile::Builder::new().prefix("story-").tempdir().expect("a directory");
-        copy(&examples().join(name), directory.path());
+        copy(from, directory.path());
         let files = Self { directory, pki: Pki::new() };
-        for name in ["tls.crt", "tls.key"] {
-            fs::copy(files.pki.path().join("server.pem"), files.conf().join(name)).expect("a file");
+        for name in keys {
+            fs::copy(files.pki.path().join("server.pem"), files.path().join(name)).expect("a file");
         }
         files
     }

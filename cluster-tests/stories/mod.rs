@@ -43,3 +43,27 @@ fn every_example_passes_the_check_without_a_word() {
         assert!(files.path().join("README.md").is_file(), "{name} tells its story");
     }
 }
+
+#[test]
+fn the_examples_of_optional_features_pass_the_check() {
+    let files = kit::Files::copy_all();
+    let entries = std::fs::read_dir(files.path()).expect("examples").map(|entry| entry.expect("an entry").path());
+    let mut checked = 0;
+    for path in entries.filter(|path| !EXAMPLES.iter().any(|name| path.ends_with(name))) {
+        let candidates = [path.join("conf/config.xml"), path.join("config.xml"), path];
+        let Some(config) = candidates.iter().find(|path| path.is_file() && path.extension().is_some_and(|end| end == "xml"))
+        else {
+            continue;
+        };
+        let mut command = Command::new(program());
+        command.args(["config", "check"]).arg(config).envs([
+            ("MONGODB_URI", "mongodb://127.0.0.1"),
+            ("WEBHOOK_URL", "http://127.0.0.1/events"),
+            ("WEBHOOK_SECRET", "a-secret-that-is-long-enough-to-sign-with"),
+        ]);
+        let finished = run(&mut command, Duration::from_secs(30));
+        assert_eq!(finished.code, Some(0), "{}: {}", config.display(), finished.stderr);
+        checked += 1;
+    }
+    assert_eq!(checked, 7);
+}

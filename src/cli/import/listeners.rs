@@ -110,7 +110,13 @@ fn listener(
         (false, true) => "websocket-listener",
         (true, true) => "tls-websocket-listener",
     };
-    let mut xml = Xml::with(element, [Xml::text("port", port), Xml::text("bind-address", address(head, host, options, output)?)]);
+    let domain = options.take(&["socket_domain"]).map(|line| split_word(&line.value).0.to_owned()).unwrap_or_default();
+    let address = address(head, host, &domain, output)?;
+    let mut xml = Xml::with(element, [Xml::text("port", port), Xml::text("bind-address", address)]);
+    // Mosquitto's IPv6 sockets accept no IPv4. Only a listener without host and domain has a socket for each.
+    if address == Ipv6Addr::UNSPECIFIED && (domain == "ipv6" || !host.is_empty()) {
+        xml.set("ipv6-only", true);
+    }
     if websocket {
         xml.set("path", "*");
     }
@@ -124,11 +130,7 @@ fn listener(
     Some(Listener { name: format!("{element}-{port}"), xml, implicit: false, requires_certificate, block })
 }
 
-fn address(head: &Line, host: &str, options: &mut Options, output: &mut Output) -> Option<IpAddr> {
-    let domain = options.take(&["socket_domain"]).map(|line| split_word(&line.value).0.to_owned()).unwrap_or_default();
-    if host == "::" || (host.is_empty() && domain == "ipv6") {
-        output.note(head, "`::` accepts IPv4 too, so remove any listener on 0.0.0.0 with the same port");
-    }
+fn address(head: &Line, host: &str, domain: &str, output: &mut Output) -> Option<IpAddr> {
     if host.is_empty() {
         // `::` accepts IPv4 too.
         let both = domain == "ipv6" || (domain != "ipv4" && has_ipv6());

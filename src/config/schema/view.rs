@@ -35,6 +35,8 @@ pub(crate) struct Endpoint {
     pub(crate) address: IpAddr,
     /// 0 selects any free port.
     pub(crate) port: u16,
+    /// Whether `::` leaves IPv4 to other sockets.
+    pub(crate) ipv6_only: bool,
     /// Whether clients can connect without a certificate.
     pub(crate) serves_clients: bool,
     pub(crate) line: u32,
@@ -159,13 +161,13 @@ impl<'a> View<'a> {
 
     /// Declares that this element opens a port, so that conflicts are reported.
     pub fn listens_on(&self, address: IpAddr, port: u16) {
-        self.add_endpoint(address, port, false);
+        self.add_endpoint(address, port, false, false);
     }
 
     /// Like [`Self::listens_on`], for a port where clients log in. Outside loopback, such a port
     /// requires an authenticator or `allow-anonymous`.
     pub fn serves_clients_on(&self, address: IpAddr, port: u16) {
-        self.add_endpoint(address, port, true);
+        self.add_endpoint(address, port, true, false);
     }
 
     /// Reports an error at this element. Pass text from the file through [`Self::quote`].
@@ -268,9 +270,10 @@ impl<'a> View<'a> {
         self.rule()?.default.as_deref()
     }
 
-    fn add_endpoint(&self, address: IpAddr, port: u16, serves_clients: bool) {
+    pub(crate) fn add_endpoint(&self, address: IpAddr, port: u16, serves_clients: bool, ipv6_only: bool) {
         let substituted = self.element.is_some_and(|element| element.children.iter().any(Element::is_substituted));
-        let endpoint = Endpoint { address, port, serves_clients, line: self.line, path: self.path.clone(), substituted };
+        let endpoint =
+            Endpoint { address, port, ipv6_only, serves_clients, line: self.line, path: self.path.clone(), substituted };
         self.context.endpoints.borrow_mut().push(endpoint);
     }
 }

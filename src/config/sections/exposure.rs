@@ -26,7 +26,7 @@ fn check_ports(root: &View<'_>, endpoints: &[Endpoint]) {
     let mut by_port: HashMap<u16, Vec<&Endpoint>> = HashMap::new();
     for this in endpoints.iter().filter(|endpoint| endpoint.port != 0) {
         let earlier = by_port.entry(this.port).or_default();
-        if let Some(other) = earlier.iter().find(|other| overlap(other.address, this.address)) {
+        if let Some(other) = earlier.iter().find(|other| conflict(other, this)) {
             let found = if this.substituted || other.substituted {
                 format!("found a port that line {} uses on the same address", other.line)
             } else {
@@ -36,6 +36,12 @@ fn check_ports(root: &View<'_>, endpoints: &[Endpoint]) {
         }
         earlier.push(this);
     }
+}
+
+fn conflict(a: &Endpoint, b: &Endpoint) -> bool {
+    let is_ipv4 = |endpoint: &Endpoint| endpoint.address.to_canonical().is_ipv4();
+    let are_separate = (a.ipv6_only && is_ipv4(b)) || (b.ipv6_only && is_ipv4(a));
+    !are_separate && overlap(a.address, b.address)
 }
 
 /// An unspecified address covers its whole family, and `::` covers IPv4 too.

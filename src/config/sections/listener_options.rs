@@ -13,6 +13,8 @@ use crate::schema::{Rule, View, path};
 #[non_exhaustive]
 pub struct ListenerOptions {
     pub topic_grammar: TopicGrammar,
+    /// Whether a listener on `::` refuses IPv4.
+    pub ipv6_only: bool,
     /// The most plaintext bytes in a TLS record that the broker sends. `None` means 16,384.
     pub tls_record_size_max: Option<usize>,
     /// The peers that may send a PROXY header or `X-Forwarded-For`. If there is none, any peer may send
@@ -97,8 +99,9 @@ fn bits(address: IpAddr) -> u32 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-pub(super) fn rules() -> [Rule; 4] {
+pub(super) fn rules() -> [Rule; 5] {
     [
+        Rule::flag("*/ipv6-only", false, "A listener on `::` then accepts no IPv4, so that an IPv4 listener can have the same port.").each(ALL),
         Rule::choice(
             "*/topic-grammar",
             GRAMMARS,
@@ -143,6 +146,8 @@ pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> Listen
     let kind = path::name(listener.path());
     let mut options = ListenerOptions { topic_grammar: listener.choice("topic-grammar", GRAMMARS), ..ListenerOptions::default() };
     print(&listener.at("topic-grammar"));
+    options.ipv6_only = listener.flag("ipv6-only");
+    print(&listener.at("ipv6-only"));
     if WITH_TLS.contains(&kind) && listener.at("tls/max-record-size").exists() {
         options.tls_record_size_max = listener.optional("tls/max-record-size");
         print(&listener.at("tls/max-record-size"));

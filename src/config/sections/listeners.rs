@@ -132,11 +132,12 @@ fn listener(view: &View<'_>, names: &mut Names) -> ListenerSettings {
     let port = view.optional("port").unwrap_or(0);
     let name = names.unique(view, format!("{element}-{port}"));
     let tls = if WITH_TLS.contains(&element) { tls::read(view).map(Arc::new) } else { None };
-    if tls.as_ref().is_some_and(|tls| tls.client_authentication == ClientAuthentication::Required) {
-        view.listens_on(bind_address, port);
-    } else {
-        view.serves_clients_on(bind_address, port);
+    let needs_certificate = tls.as_ref().is_some_and(|tls| tls.client_authentication == ClientAuthentication::Required);
+    let ipv6_only = view.flag("ipv6-only");
+    if ipv6_only && bind_address.to_canonical().is_ipv4() {
+        view.at("ipv6-only").error("needs an IPv6 <bind-address>, such as ::; set one, or remove this element");
     }
+    view.add_endpoint(bind_address, port, !needs_certificate, ipv6_only);
     let connect_overload = connect_overload(&view.at("connect-overload-protection"));
     ListenerSettings { kind, name, bind_address, port, tls, proxy_protocol: view.flag("proxy-protocol"), connect_overload }
 }

@@ -120,7 +120,7 @@ pub fn start_with(
     let tls = start_tls(settings, &options, &stop)?;
     let wanted = SocketAddr::new(settings.bind_address, settings.port);
     let failed = |address| move |source| ListenerError::Bind { name: settings.name.clone(), address, source };
-    let mut sockets = socket::bind_shared(wanted, arbiters.len().max(1)).map_err(failed(wanted))?;
+    let mut sockets = socket::bind(wanted, arbiters.len().max(1), options.ipv6_only).map_err(failed(wanted))?;
     let address = sockets.first().map_or(Ok(wanted), |s| s.local_addr()).map_err(failed(wanted))?;
     let admission = Arc::new(Admission::new(settings.name.clone(), settings.connect_overload));
     let kind = match (&settings.kind, &settings.tls) {

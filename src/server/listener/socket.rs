@@ -24,20 +24,25 @@ const ACCEPT_EVERY: Duration = Duration::from_micros(500);
 
 /// Binds `count` sockets to one address. With port 0, all get the same free port.
 pub fn bind_shared(address: SocketAddr, count: usize) -> io::Result<Vec<StdListener>> {
-    // SO_REUSEPORT would let a second broker of the same user share the port unnoticed. An
-    // exclusive bind detects that first.
-    let probe = socket(address, false)?;
-    let bound = probe.local_addr()?.as_socket().unwrap_or(address);
-    drop(probe);
-    (0..count).map(|_| socket(bound, true).map(StdListener::from)).collect()
+    bind(address, count, false)
 }
 
-fn socket(address: SocketAddr, share: bool) -> io::Result<Socket> {
+/// Like [`bind_shared`]. With `ipv6_only`, `::` accepts no IPv4.
+pub(super) fn bind(address: SocketAddr, count: usize, ipv6_only: bool) -> io::Result<Vec<StdListener>> {
+    // SO_REUSEPORT would let a second broker of the same user share the port unnoticed. An
+    // exclusive bind detects that first.
+    let probe = socket(address, false, ipv6_only)?;
+    let bound = probe.local_addr()?.as_socket().unwrap_or(address);
+    drop(probe);
+    (0..count).map(|_| socket(bound, true, ipv6_only).map(StdListener::from)).collect()
+}
+
+fn socket(address: SocketAddr, share: bool, ipv6_only: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(share)?;
     if address.is_ipv6() {
-        socket.set_only_v6(false)?;
+        socket.set_only_v6(ipv6_only)?;
     }
     socket.bind(&address.into())?;
     if share {

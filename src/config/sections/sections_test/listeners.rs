@@ -54,6 +54,10 @@ fn listeners_that_cannot_be_are_refused() {
             format!("<tcp-listener><port>1</port>{local}</tcp-listener>\n<tcp-listener><port>1</port>{local}</tcp-listener>"),
             "c.xml:4: <listeners/tcp-listener>: found port 1 on 127.0.0.1, in use by line 3 on 127.0.0.1",
         ),
+        (
+            format!("<tcp-listener><port>1</port>{local}<ipv6-only>true</ipv6-only></tcp-listener>"),
+            "c.xml:3: <listeners/tcp-listener/ipv6-only>: needs an IPv6 <bind-address>",
+        ),
     ];
     for (inside, message) in cases {
         let found = error(&listeners(&inside));
