@@ -107,6 +107,20 @@ fn a_purge_reports_each_message_of_a_consumer_as_dropped() {
 }
 
 #[test]
+fn the_wait_for_retained_messages_lasts_until_they_are_stored() {
+    on_a_node(async |_, client| {
+        let message = consumer::new_message("t", Bytes::new(), QoS::ExactlyOnce, consumer::origin("test"));
+        let pending = client.node().detours.enter(&message).unwrap();
+        let mut waiting = std::pin::pin!(client.wait_for_retained());
+        tokio::time::pause();
+        assert!(tokio::time::timeout(Duration::from_secs(20), &mut waiting).await.is_err());
+        tokio::time::resume();
+        drop(pending);
+        waiting.await;
+    });
+}
+
+#[test]
 fn live_subscribers_get_one_copy_each_and_a_group_shares_its_messages() {
     on_a_node(async |_, client| {
         let mut all = client.subscribe(&["t/#", "t/+"], limits()).await.unwrap();

@@ -7,20 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, try_join_all};
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::session_of;
 use crate::actor::context::ServerContext;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SubmitError};
 use crate::internal_client::InternalClient;
 use crate::replica::{Command, NodeId, Position, ShardId};
 
 const SERVICE: &str = "retained-barrier";
-/// The longest wait. It covers a failover.
-const WAIT_MAX: Duration = Duration::from_secs(10);
-const PEER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A peer that has not answered within this time is asked again. It covers a failover.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const OUTBOX_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl InternalClient {
@@ -29,43 +29,48 @@ impl InternalClient {
         let node = Arc::clone(self.node());
         self.node().serve_calls(SERVICE, move |_, _| {
             let node = Arc::clone(&node);
-            async move {
-                flush(&node).await;
-                Ok(Bytes::new())
-            }
+            async move { flush(&node).await.map(|()| Bytes::new()).map_err(|error| error.to_string()) }
         });
     }
 
     /// Waits until this node's replicas hold the retained messages that any node has matched so far,
-    /// and all nodes have applied this node's earlier commands. It gives up on a node that is dead or
-    /// unreachable, and on a shard that has no leader.
+    /// and all nodes have applied this node's earlier commands. It gives up only on a node that is
+    /// declared dead, so the caller needs its own time limit.
     pub async fn wait_for_retained(&self) {
         let node = self.node();
         let Some(cluster) = node.cluster() else { return };
-        let stored = async {
-            let peers = cluster.peers().into_iter().map(|peer| flush_peer(node, cluster, peer));
-            join(flush(node), join_all(peers)).await;
-            wait_for_outboxes(node, cluster).await;
+        let own = async {
+            while flush(node).await.is_err() {
+                sleep(POLL_INTERVAL).await;
+            }
         };
-        _ = timeout(WAIT_MAX, stored).await;
+        let peers = cluster.peers().into_iter().map(|peer| flush_peer(node, cluster, peer));
+        join(own, join_all(peers)).await;
+        wait_for_outboxes(node, cluster).await;
     }
 }
 
 async fn flush_peer(node: &ServerContext, cluster: &Cluster, peer: NodeId) {
     let died = async {
         while cluster.peers().contains(&peer) {
-            sleep(PEER_POLL_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let flushed = async {
+        while node.call(peer, SERVICE, Bytes::new(), CALL_TIMEOUT).await.is_err() {
+            sleep(POLL_INTERVAL).await;
         }
     };
     tokio::select! {
-        _ = node.call(peer, SERVICE, Bytes::new(), WAIT_MAX) => {}
+        () = flushed => {}
         () = died => {}
     }
 }
 
 /// Waits until all nodes have applied the commands for the messages that this node has matched.
-async fn flush(node: &ServerContext) {
-    let Some(cluster) = node.cluster() else { return };
+async fn flush(node: &ServerContext) -> Result<(), SubmitError> {
+    // A node that has not been ready has matched nothing.
+    let Some(cluster) = node.cluster().filter(|cluster| cluster.has_been_ready()) else { return Ok(()) };
     // A connection matches and submits without yielding, so a task on its arbiter runs after both.
     let arbiters = (0..node.hubs().len()).filter_map(|number| node.arbiter(number)).map(|arbiter| {
         let (ran, waiting) = oneshot::channel::<()>();
@@ -80,7 +85,7 @@ async fn flush(node: &ServerContext) {
     let (client, connection) = (session_of(cluster).1, node.connection_ref(0));
     let nothing = || Command::Unsubscribe { client: client.clone(), connection, filters: Vec::new() };
     let submitted: Vec<_> = (0..cluster.shards()).map(|shard| cluster.submit_everywhere(ShardId(shard), nothing())).collect();
-    join_all(submitted).await;
+    try_join_all(submitted).await.map(drop)
 }
 
 /// Waits until the topics' shards have consumed the retained messages that are in the outboxes now.
