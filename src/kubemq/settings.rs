@@ -198,8 +198,12 @@ fn channel_rules(limits: &ChannelLimits) -> Vec<Rule> {
     let seconds = |path, default: u32, text| Rule::number(path, 1..=I32_MAX, text).default(default).unit("s");
     vec![
         Rule::number("max-channels", 1..=U32_MAX, "The most channels of each pattern.").default(limits.channels_max),
-        Rule::bytes("max-message-size", 1024, "The largest gRPC message, and the largest stored message. At most 16 MiB.")
-            .default(limits.message_bytes_max),
+        Rule::bytes(
+            "max-message-size",
+            1024,
+            "The largest gRPC message, at most 16 MiB. A stored message may have 511/512 of it.",
+        )
+        .default(limits.message_bytes_max),
         Rule::number(
             "max-waiting",
             1..=U32_MAX,

@@ -117,6 +117,22 @@ class BadInput(Case):
         self.fails(EXHAUSTED, "too large", Stream(stub.QueuesUpstream).ask, pb.QueuesUpstreamRequest(Messages=[large]))
         self.assertTrue(stub.SendEvent(pb.Event(ClientID="c", Channel="a", Body=bytes(4 * MIB - 100))).Sent)
 
+    def test_the_largest_queue_message_fits_into_a_response_of_4_mib(self):
+        stub, name, limit = self.stub(), self.name.ljust(1024, "x"), 4 * MIB - 8192
+
+        def send(size):
+            policy = pb.QueueMessagePolicy(MaxReceiveCount=5, MaxReceiveQueue="d" * 1024)
+            message = pb.QueueMessage(MessageID="m", ClientID="c", Channel=name, Body=bytes(size - 2), Policy=policy)
+            return stub.SendQueueMessage(message)
+
+        self.assertIn(f"the message has {limit + 1} bytes, and the limit is {limit}", send(limit + 1).Error)
+        self.assertEqual([send(size).Error for size in (MIB, limit, limit)], ["", "", ""])
+        receive = pb.ReceiveQueueMessagesRequest(ClientID="c", Channel=name, MaxNumberOfMessages=3, WaitTimeSeconds=1)
+        get = pb.QueuesDownstreamRequest(RequestID="g", ClientID="c", RequestTypeData=pb.Get, Channel=name, AutoAck=True)
+        responses = [stub.ReceiveQueueMessages(receive) for _ in range(2)] + [Stream(stub.QueuesDownstream).ask(get)]
+        self.assertEqual([[len(one.Body) + 2 for one in response.Messages] for response in responses], [[MIB], [limit], [limit]])
+        self.assertLessEqual(max(response.ByteSize() for response in responses), 4 * MIB)
+
 
 class Transactions(Case):
     def fill(self, stub, *bodies):

@@ -17,6 +17,10 @@ use super::{ChannelError, Channels, MESSAGE_BYTES_CEILING, Result};
 const WRITES: u64 = 4;
 /// The disk space and memory of a message, without its content.
 const OVERHEAD_BYTES: usize = 256;
+/// One of this many parts of the size limit is kept for what a response adds to a message: attributes,
+/// ids and up to three channel names. SDKs refuse a response above the limit, which would lose a
+/// message that is acknowledged on receipt.
+const ATTRIBUTE_PARTS: usize = 512;
 /// Delays an acknowledgement while disk space is used faster than it is sampled.
 const SLOW_DOWN: Duration = Duration::from_millis(100);
 /// The indexes of stored messages may take one of this many parts of the memory budget.
@@ -81,7 +85,8 @@ impl Channels {
         sequence: Option<&Arc<PublishSequence>>,
         command: &dyn Fn(Arc<Content>, u32) -> ChannelCommand,
     ) -> Result<impl Future<Output = Result<(u64, u64)>> + Send + use<>> {
-        let (bytes, max) = (content.size_bytes(), self.limits().message_bytes_max.min(MESSAGE_BYTES_CEILING));
+        let limit = self.limits().message_bytes_max.min(MESSAGE_BYTES_CEILING);
+        let (bytes, max) = (content.size_bytes(), limit - limit / ATTRIBUTE_PARTS);
         if bytes > max {
             return Err(ChannelError::MessageTooLarge { bytes, max });
         }
