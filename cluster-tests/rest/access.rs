@@ -37,9 +37,11 @@ async fn every_route_needs_a_login_and_every_change_an_operator() {
         }
     }
     assert!(checked > 50, "{checked}");
-    for path in ["/%61pi/v1/mqtt/clients", "/api/v1/%6Dqtt/clients", "/api/v1/unknown"] {
+    for path in ["/%61pi/v1/mqtt/clients", "/api/v1/%6Dqtt/clients", "/api/v1/unknown", "/api/mqtt/connections"] {
         refused(api.get(path).await, 401, "Log in");
     }
+    let proxied = viewer.request(Method::GET, "/api/mqtt/connections").header("x-forwarded-for", "192.0.2.1");
+    assert_eq!(answer(proxied).await.1["data"]["total"], 0);
     refused(api.with_token("wrong").get("mqtt/clients").await, 401, "token is unknown");
     for path in ["/", "/metrics", "/api/v1/health/", "/api/v1/health/readiness"] {
         assert_eq!(answer(api.request(Method::GET, path).header("host", "any.example")).await.0, 200, "{path}");

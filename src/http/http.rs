@@ -2,6 +2,7 @@
 //!
 //! A listener serves all of them, only metrics, or only health. The server is read-only and exposes
 //! no secrets. It has no authentication, so access depends on the configured bind address.
+//! KubeMQ's list of connections names clients, so only this machine gets it.
 
 use std::io;
 use std::net::SocketAddr;

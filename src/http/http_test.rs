@@ -58,6 +58,22 @@ async fn metrics_are_sampled_and_sent_as_text_0_0_4() {
 }
 
 #[actix_web::test]
+async fn kubemqs_connections_are_listed_only_to_this_machine() {
+    for surface in [Surface::All, Surface::Metrics { path: "/metrics".to_owned() }] {
+        for (peer, header, status) in [
+            ("127.0.0.1:1", ("host", "localhost:8080"), StatusCode::OK),
+            ("[::ffff:127.0.0.1]:1", ("host", "127.0.0.1"), StatusCode::OK),
+            ("192.0.2.1:1", ("host", "localhost"), StatusCode::FORBIDDEN),
+            ("127.0.0.1:1", ("x-forwarded-for", "192.0.2.1"), StatusCode::FORBIDDEN),
+            ("127.0.0.1:1", ("host", "other.example"), StatusCode::FORBIDDEN),
+        ] {
+            let request = TestRequest::get().uri("/api/mqtt/connections").peer_addr(peer.parse().unwrap()).insert_header(header);
+            assert_eq!(call_on(&surface, Fixture::ready(), request).await.status(), status, "{peer} {header:?}");
+        }
+    }
+}
+
+#[actix_web::test]
 async fn the_root_is_a_page_for_browsers_and_metrics_for_scrapers() {
     let scrape = "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5,*/*;q=0.1";
     let response = call(Fixture::ready(), TestRequest::get().uri("/").insert_header((ACCEPT, scrape))).await;

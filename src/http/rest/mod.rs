@@ -17,6 +17,7 @@ use std::sync::Arc;
 use actix_web::web::ServiceConfig;
 use utoipa::openapi::OpenApi;
 
+pub(crate) use access::may_view;
 pub use access::{Access, Caller, Operator};
 pub use error::ApiError;
 pub use extract::{BODY_BYTES_MAX, Body, Params};

@@ -9,6 +9,7 @@ use actix_web::http::Method;
 use actix_web::http::header::{self, HeaderValue};
 use actix_web::middleware::Next;
 use actix_web::{Error, HttpMessage, HttpRequest, ResponseError};
+use troupemq_config::settings::ApiAccess;
 
 use super::caller::Credential;
 use super::{Access, Caller, origin};
@@ -56,8 +57,7 @@ fn is_monitoring(path: &str) -> bool {
 
 async fn admit(access: &Arc<Access>, request: &ServiceRequest, path: &str, audit: &mut Option<Audit>) -> Result<(), ApiError> {
     let (settings, headers) = (access.settings(), request.headers());
-    let host = request.uri().authority().map(actix_web::http::uri::Authority::as_str);
-    let host = host.or_else(|| headers.get(header::HOST).map(|host| host.to_str().unwrap_or("?")));
+    let host = host(request.request());
     origin::check_host(&settings, host, request.app_config().local_addr().ip().to_canonical().is_loopback())?;
     if !path.starts_with("/api/") {
         return Ok(());
@@ -90,16 +90,32 @@ async fn identify(access: &Arc<Access>, request: &HttpRequest) -> Result<Caller,
             return Ok(caller);
         }
     }
-    // A proxy on this machine makes every caller look local.
-    let is_forwarded = ["forwarded", "x-forwarded-for", "x-real-ip", "via"].into_iter().any(|name| headers.contains_key(name));
-    let is_local = !is_forwarded && peer_ip(request).is_some_and(|address| address.is_loopback());
-    Caller::new(access, Credential::None { is_local }).ok_or_else(|| {
+    Caller::new(access, Credential::None { is_local: is_local(request) }).ok_or_else(|| {
         if authentication {
             ApiError::unauthorized("Log in, or send a token as 'Authorization: Bearer <token>'")
         } else {
             ApiError::forbidden("The API has no users or tokens, so it only serves its own machine; add some in <rest-api><auth>")
         }
     })
+}
+
+/// Whether a request may see data about clients. On a listener of the API, `guard` has decided. The
+/// other listeners have no logins, so they serve only this machine, and no page of another site.
+pub(crate) fn may_view(request: &HttpRequest) -> bool {
+    request.extensions().contains::<Caller>()
+        || (is_local(request) && origin::check_host(&ApiAccess::default(), host(request), true).is_ok())
+}
+
+fn host(request: &HttpRequest) -> Option<&str> {
+    let host = request.uri().authority().map(actix_web::http::uri::Authority::as_str);
+    host.or_else(|| request.headers().get(header::HOST).map(|host| host.to_str().unwrap_or("?")))
+}
+
+fn is_local(request: &HttpRequest) -> bool {
+    // A proxy on this machine makes every caller look local.
+    let is_forwarded =
+        ["forwarded", "x-forwarded-for", "x-real-ip", "via"].into_iter().any(|name| request.headers().contains_key(name));
+    !is_forwarded && peer_ip(request).is_some_and(|address| address.is_loopback())
 }
 
 pub(super) fn peer_ip(request: &HttpRequest) -> Option<IpAddr> {

@@ -20,6 +20,7 @@ use troupemq_config::settings::{ApiAccess, ApiRole, ApiUser};
 use troupemq_session::auth::password;
 
 pub use caller::{Caller, Operator};
+pub(crate) use guard::may_view;
 pub(super) use guard::{COOKIE, guard};
 
 use super::ApiError;
