@@ -128,8 +128,9 @@ impl Deliveries {
         }
         session.seen.insert(message, packet_id);
         // A resent message is routed again, so it may arrive after later ones. This happens if the
-        // client subscribed in between, or if the first copy expired in the queue.
-        let is_late = session.subscribed_ms.is_some_and(|at| at >= published.first_sent_ms);
+        // client subscribed in between, or if the first copy expired in the queue. A subscription
+        // receives messages before its SUBACK, which may still be pending.
+        let is_late = session.subscribed_ms.is_none_or(|at| at >= published.first_sent_ms);
         // It also happens to a non-persistent session, which can lose the first copy when a link
         // fails.
         if published.sends > 1 && (is_late || published.expiry_s.is_some() || !self.persistent[client]) {
