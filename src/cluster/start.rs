@@ -18,7 +18,7 @@ use crate::group::network::Network;
 use crate::group::restart_lease::RestartLease;
 use crate::group::{Group, raft_config};
 use crate::hooks::Hooks;
-use crate::leadership::{balancer, drain, fast_election, transfer};
+use crate::leadership::{balancer, drain, early_election, fast_election, transfer};
 use crate::membership::bootstrap::{self, Source};
 use crate::membership::removal::{self, remove_from_led};
 use crate::membership::{self, Empty, addresses, dead_voters, failure_detector, liveness, node_info, versions};
@@ -174,6 +174,7 @@ impl ClusterState {
             self.spawn(addresses::run(Arc::clone(self)));
             self.spawn(addresses::probe_seed_service(Arc::clone(self)));
             self.spawn(fast_election::run(Arc::clone(self)));
+            self.spawn(early_election::run(Arc::clone(self)));
         }
     }
 

@@ -5,6 +5,8 @@ pub mod failover;
 pub mod network;
 pub mod placement;
 pub mod restart_lease;
+mod short_lease;
+mod silent_leader;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,16 +19,16 @@ use openraft::type_config::alias::CommittedLeaderIdOf;
 use openraft::vote::RaftLeaderId;
 use openraft::{Config, Instant, OptionalSend, RaftMetrics, SnapshotPolicy};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::env::clock::monotonic_ms;
 use crate::error::ClusterError;
 use crate::protocol::control::LeaderId;
-use crate::protocol::ids::group_name;
+use crate::protocol::ids::{META_GROUP, group_name};
 use crate::raft::log_store::RaftLog;
-use crate::raft::rpc::{Request, Response, execute};
+use crate::raft::rpc::{Request, Response};
 use crate::raft::state_machine::{AppliedState, Machine, StateMachine};
 use crate::raft::transfers::Transfers;
 use crate::raft::type_config::LogId;
@@ -35,12 +37,14 @@ use crate::replica::{NodeId, ShardId};
 use crate::settings::ClusterSettings;
 use crate::status::GroupStatus;
 use crate::storage::{LogStore, StateStore};
+use crate::transport::Transport;
 
 use empty_replica::{TermReport, TermReports};
 use failover::Failovers;
 use network::Network;
 use placement::preferred_leader;
 use restart_lease::RestartLease;
+use short_lease::ShortLease;
 
 /// Entries between snapshots. A snapshot is only a state flush, so frequent ones are cheap and keep
 /// the log short.
@@ -110,8 +114,15 @@ pub struct Group {
     term_reports: Mutex<TermReports>,
     /// A membership change is in progress.
     changing: Arc<AtomicBool>,
-    /// The leader lease: no other node can lead for this long after a majority responded.
+    transport: Option<Arc<Transport>>,
+    /// The Raft lease: no other node can lead for this long after a majority responded, unless the
+    /// short lease ends first.
     lease_ms: u64,
+    /// `None` for `meta`.
+    short_lease: Option<ShortLease>,
+    /// Locked while this replica votes against a silent leader. Appends are refused meanwhile,
+    /// because an acknowledgement would renew that leader's lease.
+    deposing: RwLock<()>,
     restart_lease: RestartLease,
     failovers: Mutex<Failovers>,
 }
@@ -163,6 +174,8 @@ impl Group {
         let node = network.node;
         let may_vote = Arc::clone(&network.may_vote);
         let lease_ms = config.election_timeout_max;
+        let silence_ms = (config.election_timeout_min + config.heartbeat_interval).min(lease_ms);
+        let transport = network.transport.clone();
         let transfers = Transfers::new(index, Arc::clone(&state));
         let serving = Arc::new(AtomicBool::new(false));
         let (stored, log) = (Arc::clone(&log), RaftLog::new(log));
@@ -199,7 +212,10 @@ impl Group {
             counts_from: AtomicU64::new(0),
             term_reports: Mutex::default(),
             changing: Arc::default(),
+            transport,
             lease_ms,
+            short_lease: (index != META_GROUP).then(|| ShortLease::new(silence_ms)),
+            deposing: RwLock::default(),
             restart_lease,
             failovers: Mutex::default(),
         }))
@@ -375,7 +391,7 @@ impl Group {
                 "this replica lost its data and does not know yet whether that leader is deposed".to_owned(),
             );
         }
-        let response = execute(&self.raft, &self.transfers, from, request).await;
+        let response = self.execute_with_short_lease(from, request).await;
         if !matches!(response, Response::Refused(_)) {
             let mut contact = self.contact.lock();
             if let Some(term) = term.filter(|term| (*term, Some(from)) >= (contact.term, contact.leader)) {
@@ -425,6 +441,8 @@ impl Group {
             // openraft's metrics change on every tick (25 per second with the default heartbeat),
             // even when idle.
             let patience = if is_stable && moves { PROGRESS_POLL_INTERVAL } else { POLL_INTERVAL };
+            let lease_ends = self.short_lease.as_ref().and_then(|lease| lease.remaining_ms(monotonic_ms()));
+            let patience = lease_ends.map_or(patience, |ms| patience.min(Duration::from_millis(ms)));
             let changed_at_all = async { if is_stable { leadership.changed().await } else { metrics.changed().await } };
             let is_over = tokio::select! {
                 biased;
@@ -452,7 +470,9 @@ impl Group {
             Some(_) if leading => {
                 let acked_ms = self.acked_ms_ago(metrics);
                 let contact_ms = now_ms.saturating_sub(acked_ms);
-                (acked_ms < self.lease_ms.saturating_mul(2), acked_ms < self.lease_ms, contact_ms)
+                let renew = |lease: &ShortLease| lease.renew(contact_ms, self.heard_by_all_ms(metrics), now_ms);
+                let leased = acked_ms < self.lease_ms && self.short_lease.as_ref().is_none_or(renew);
+                (acked_ms < self.lease_ms.saturating_mul(2), leased, contact_ms)
             }
             Some(leader) if leader != self.node => {
                 let contact = self.contact.lock();
@@ -472,6 +492,13 @@ impl Group {
         }
     }
 
+    /// Monotonic time at or after which every other voter received something from this node, or 0.
+    fn heard_by_all_ms(&self, metrics: &RaftMetrics<TypeConfig>) -> u64 {
+        let Some(transport) = &self.transport else { return 0 };
+        let others = metrics.membership_config.voter_ids().filter(|voter| *voter != self.node);
+        others.map(|voter| transport.heard_by_ms(voter)).min().unwrap_or(0)
+    }
+
     /// Age of the newest append that a majority acknowledged. 0 for a single voter.
     fn acked_ms_ago(&self, metrics: &RaftMetrics<TypeConfig>) -> u64 {
         if metrics.membership_config.voter_ids().all(|voter| voter == self.node) {
@@ -481,7 +508,7 @@ impl Group {
         ago.map_or(u64::MAX, |ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// Monotonic time at which this node's leader lease ends. 0 if it does not lead.
+    /// Monotonic time at which this node's Raft lease ends. 0 if it does not lead.
     pub fn led_until_ms(&self) -> u64 {
         let metrics = self.metrics();
         if !metrics.state.is_leader() || metrics.current_leader != Some(self.node) {

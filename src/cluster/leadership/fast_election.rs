@@ -12,7 +12,7 @@
 //! stopping or draining node stands only if no other can win, since it would transfer leadership
 //! again at once.
 //!
-//! A silent leader may still be running, so its lease is always waited for.
+//! A silent leader may still be running, so `early_election` waits for its lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 /// * 3: more `Control` messages, and the cluster version (`membership::versions`).
 /// * 4: `Command::Unheard` and `PeerMessage::Load`.
 /// * 5: acknowledged peer deliveries, shared payloads and byte limits.
-/// * 6: durable consumers, KubeMQ channels, and calls between nodes.
+/// * 6: durable consumers, KubeMQ channels, calls between nodes, and short leases for shard leaders.
 pub const VERSION_MIN: u16 = 2;
 
 pub const VERSION_MAX: u16 = 6;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::env::clock::monotonic_ms;
 use crate::env::random;
@@ -23,6 +23,7 @@ use super::bulk::Bulk;
 use super::frame::{Class, Inbound, Outbound, frame, read_frame};
 use super::handshake::{self, HandshakeError, Introduction};
 use super::peer::Peer;
+use super::pings::Pings;
 use super::relay::{self, Connection};
 use super::{CallError, Transport, hints, tls};
 
@@ -34,7 +35,9 @@ const QUEUE_BYTES_MAX: usize = 32 * 1024 * 1024;
 const WRITE_FRAMES_MAX: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-const PING_INTERVAL: Duration = Duration::from_millis(500);
+const MESSAGES_PING_INTERVAL: Duration = Duration::from_millis(500);
+/// Short, so that a busy node misses many pings before its peers find it silent.
+const CONSENSUS_PING_INTERVAL: Duration = Duration::from_millis(100);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
@@ -59,6 +62,7 @@ pub(super) struct Link {
     relayed: AtomicBool,
     encrypted: AtomicBool,
     contact_ms: AtomicU64,
+    heard_ms: AtomicU64,
     /// Bytes written since the process started.
     sent_bytes: AtomicU64,
 }
@@ -81,6 +85,11 @@ impl Link {
     /// Time since anything was received on this connection.
     pub fn silent_ms(&self) -> u64 {
         monotonic_ms().saturating_sub(self.contact_ms.load(Ordering::Relaxed))
+    }
+
+    /// The send time of the newest ping that the peer answered, or 0.
+    pub fn heard_ms(&self) -> u64 {
+        self.heard_ms.load(Ordering::Relaxed)
     }
 
     /// The last attempt to connect found nothing listening.
@@ -408,9 +417,11 @@ async fn use_connection(
 ) -> (io::Result<()>, Option<Connection>) {
     let link = peer.link(class);
     let leave = Notify::new();
+    let pings = Pings::default();
+    let ping_interval = if class == Class::Consensus { CONSENSUS_PING_INTERVAL } else { MESSAGES_PING_INTERVAL };
     let mut next = None;
-    let mut reading = std::pin::pin!(read_answers(transport, peer, link, read));
-    let mut writing = std::pin::pin!(write_frames(link, queue, write, &leave));
+    let mut reading = std::pin::pin!(read_answers(transport, peer, link, read, &pings));
+    let mut writing = std::pin::pin!(write_frames(link, queue, write, &leave, &pings, ping_interval));
     let mut better = std::pin::pin!(relay::better(transport, peer, class, relayed));
     let mut late = std::pin::pin!(tokio::time::sleep(Duration::MAX));
     loop {
@@ -448,7 +459,13 @@ fn notify_down(transport: &Transport, peer: &Peer) {
     }
 }
 
-async fn read_answers(transport: &Transport, peer: &Peer, link: &Link, read: impl AsyncRead + Unpin) -> io::Result<()> {
+async fn read_answers(
+    transport: &Transport,
+    peer: &Peer,
+    link: &Link,
+    read: impl AsyncRead + Unpin,
+    pings: &Pings,
+) -> io::Result<()> {
     let mut read = BufReader::with_capacity(16 * 1024, read);
     loop {
         let inbound = timeout(transport.silence, read_frame(&mut read))
@@ -458,7 +475,7 @@ async fn read_answers(transport: &Transport, peer: &Peer, link: &Link, read: imp
         link.contact_ms.store(monotonic_ms(), Ordering::Relaxed);
         match inbound {
             Inbound::Answer { id, response } => link.answered(id, response),
-            Inbound::Pong => {}
+            Inbound::Pong => _ = link.heard_ms.fetch_max(pings.answer().unwrap_or(0), Ordering::Relaxed),
         }
     }
 }
@@ -469,13 +486,13 @@ async fn write_frames(
     queue: &mut mpsc::Receiver<Vec<u8>>,
     write: impl AsyncWrite + Unpin,
     leave: &Notify,
+    pings: &Pings,
+    ping_interval: Duration,
 ) -> io::Result<()> {
     let mut write = BufWriter::with_capacity(64 * 1024, write);
     let ping = frame(&Outbound::Ping)?;
-    let mut pings = interval(PING_INTERVAL);
-    pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ping_due = std::pin::pin!(tokio::time::sleep(ping_interval));
     let mut frames = Vec::with_capacity(WRITE_FRAMES_MAX);
-    let mut pinged = Instant::now();
     loop {
         let bulk_waits = !link.bulk.lock().is_empty();
         tokio::select! {
@@ -488,7 +505,7 @@ async fn write_frames(
             () = std::future::ready(()), if bulk_waits => {}
             () = link.bulk_notify.notified() => {}
             () = leave.notified() => return Ok(()),
-            _ = pings.tick() => {}
+            () = &mut ping_due => {}
         }
         for bytes in frames.drain(..) {
             write.write_all(&bytes).await?;
@@ -500,9 +517,12 @@ async fn write_frames(
             write.write_all(&bytes).await?;
             link.sent_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         }
-        if pinged.elapsed() >= PING_INTERVAL {
-            pinged = Instant::now();
-            write.write_all(&ping).await?;
+        let now = Instant::now();
+        if now >= ping_due.deadline() {
+            ping_due.as_mut().reset(now + ping_interval);
+            if pings.record(monotonic_ms()) {
+                write.write_all(&ping).await?;
+            }
         }
         write.flush().await?;
     }

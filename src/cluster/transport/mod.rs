@@ -11,7 +11,9 @@ pub mod frame;
 pub mod handshake;
 mod hints;
 mod link;
+mod pauses;
 mod peer;
+mod pings;
 mod relay;
 mod seed;
 mod server;
@@ -29,6 +31,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+use crate::env::clock::monotonic_ms;
 use crate::env::random;
 use crate::env::socket::{Listener, Stream};
 use crate::protocol::control::{Control, PeerAddress, Progress};
@@ -42,6 +45,7 @@ use crate::telemetry::{PeerLinkSample, RateLimited};
 
 use frame::{Class, Outbound};
 use handshake::{HandshakeError, Introduction, Refusal, Versions};
+use pauses::Pauses;
 use peer::Peer;
 pub use tls::Tls;
 
@@ -49,7 +53,7 @@ pub use tls::Tls;
 const NON_MEMBER_MS_MAX: u64 = 60_000;
 /// Pings keep a working link from being silent for this long.
 pub const QUIET_MS: u64 = 700;
-/// How long `responds` waits: four pings.
+/// How long `responds` waits.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Minimum time between two identical warnings.
@@ -119,6 +123,7 @@ pub struct Transport {
     tls: Option<Arc<Tls>>,
     /// A connection that is silent for this long is closed.
     silence: Duration,
+    pub pauses: Pauses,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     receiver: OnceLock<Arc<dyn Receiver>>,
     /// Peers learned before `start`.
@@ -161,6 +166,7 @@ impl Transport {
             secret: secret.to_owned(),
             tls: tls.map(Arc::new),
             silence,
+            pauses: Pauses::default(),
             peers: RwLock::default(),
             receiver: OnceLock::new(),
             early: Mutex::default(),
@@ -335,6 +341,17 @@ impl Transport {
     /// Time since anything was received from a peer. `None` if nothing ever was.
     pub fn silent_ms(&self, node: NodeId) -> Option<u64> {
         self.peer(node)?.silent_ms()
+    }
+
+    /// How long a peer has been silent since this process was last paused. 0 if nothing was ever
+    /// received from it.
+    pub fn observed_silence_ms(&self, node: NodeId) -> u64 {
+        self.silent_ms(node).unwrap_or(0).min(self.pauses.running_ms(monotonic_ms()))
+    }
+
+    /// Monotonic time at or after which the peer received something from this node, or 0.
+    pub fn heard_by_ms(&self, node: NodeId) -> u64 {
+        self.peer(node).map_or(0, |peer| peer.consensus.heard_ms())
     }
 
     /// Waits for new traffic from a peer. Returns false if none arrives. A link to a paused or cut

@@ -30,8 +30,8 @@ use super::{Transport, hints};
 pub(super) const RELAYED_MAX: usize = 64;
 /// Timeout of one attempt, which includes two connects.
 const ATTEMPT: Duration = Duration::from_millis(1_500);
-/// Silence after which a link looks for a relay. Consensus resends lost data, so two missed pings
-/// suffice. Messages wait longer, because switching may lose some that a short outage would only
+/// Silence after which a link looks for a relay. Consensus resends lost data, so it switches
+/// first. Messages wait longer, because switching may lose some that a short outage would only
 /// delay.
 const SUSPECT_CONSENSUS_MS: u64 = 1_000;
 const SUSPECT_MESSAGES_MS: u64 = 1_500;

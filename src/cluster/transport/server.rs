@@ -34,7 +34,7 @@ const CALLS_MAX: usize = 256;
 /// Maximum responses queued for one connection.
 const ANSWERS_MAX: usize = 1024;
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// A process with contact within this time (three pings) is running, so another process with its
+/// A process with contact within this time is running, so another process with its
 /// name is refused.
 const ACTIVE_MS: u64 = 1_500;
 
