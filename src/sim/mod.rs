@@ -113,4 +113,6 @@ fn settings() -> Settings {
 }
 
 #[cfg(test)]
+mod silence_test;
+#[cfg(test)]
 mod sim_test;

@@ -25,7 +25,7 @@ use crate::addon::supervisor::{AddonRenderer, Supervisor, SupervisorMailbox};
 use crate::broker::disk::DiskMonitor;
 use crate::broker::settings as broker_settings;
 use crate::cluster::simulated::{self, Net, Turn};
-use crate::cluster::{Cluster, ClusterSettings, Hooks};
+use crate::cluster::{Cluster, ClusterSettings, Hooks, Protocol};
 use crate::config::Settings;
 use crate::internal_client::InternalClient;
 use crate::mqtt::ReasonCode;
@@ -51,6 +51,7 @@ pub struct SimNode {
     pub index: usize,
     pub name: String,
     scenario: Scenario,
+    pub protocol: Protocol,
     pub disk: Arc<Disk>,
     process: Option<Process>,
     /// How fast its clocks run ahead, in parts per million.
@@ -93,6 +94,7 @@ impl SimNode {
             index,
             name: format!("node-{index}"),
             scenario,
+            protocol: Protocol::default(),
             disk: Disk::new(SHARDS + 1, scenario.volume_bytes()),
             process: None,
             drift_ppm: 0,
@@ -154,7 +156,8 @@ impl SimNode {
         let turn = Turn::new(origin, self.wall_ms(now_ms), rng.random(), Rc::clone(net) as Rc<dyn Net>);
         net.set_turn(self.index);
         simulated::swap(Some(turn));
-        let settings = settings_of(self.index, &self.name, nodes, settings);
+        let mut settings = settings_of(self.index, &self.name, nodes, settings);
+        settings.0.protocol = self.protocol;
         let disk = Arc::clone(&self.disk);
         let (resources, external) = (self.scenario.resources(), self.external.clone());
         let (index, channel_clients) = (self.index, self.channel_clients.clone());
@@ -342,6 +345,13 @@ impl SimNode {
 
     pub fn leads(&self, shard: ShardId) -> bool {
         self.query(|cluster| cluster.leads(shard)).unwrap_or(false)
+    }
+
+    /// The indexes of the groups that it leads.
+    #[cfg(test)]
+    pub fn led_groups(&self) -> Vec<u16> {
+        let groups = self.query(Cluster::status).map(|status| status.groups).unwrap_or_default();
+        (0..).zip(groups).filter(|(_, group)| group.leader == Some(self.id())).map(|(index, _)| index).collect()
     }
 
     pub fn pending(&self) -> usize {

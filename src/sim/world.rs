@@ -74,7 +74,7 @@ pub fn run_scenario(seed: u64, scenario: Scenario, options: &Options) -> Outcome
 }
 
 impl World {
-    fn new(seed: u64, scenario: Scenario, options: &Options) -> Self {
+    pub(super) fn new(seed: u64, scenario: Scenario, options: &Options) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let profiles = workload::profiles(scenario, options.nodes, &mut rng);
         let net = Rc::new(Network::new(options.nodes, StdRng::seed_from_u64(rng.random())));
@@ -104,11 +104,15 @@ impl World {
         }
     }
 
-    fn simulate(&mut self, chaos_ms: u64) {
+    pub(super) fn start_nodes(&mut self) {
         for node in 0..self.nodes.len() {
             self.start(node);
         }
         self.until("the cluster to be ready", READY_MS_MAX, Self::all_are_ready);
+    }
+
+    /// Lets the clients connect. The late ones do so within `chaos_ms`.
+    pub(super) fn start_clients(&mut self, chaos_ms: u64) {
         let late_ms = self.now_ms + chaos_ms;
         for client in &mut self.clients {
             let id = client.profile.id.as_str();
@@ -126,6 +130,11 @@ impl World {
         for client in self.clients.iter_mut().filter(|client| client.next_connect_ms == u64::MAX) {
             client.next_connect_ms = self.now_ms + u64::from(client.is_publisher()) * 500;
         }
+    }
+
+    fn simulate(&mut self, chaos_ms: u64) {
+        self.start_nodes();
+        self.start_clients(chaos_ms);
         if self.scenario == Scenario::Snapshots {
             self.until("purged logs", READY_MS_MAX, |world| world.nodes.iter().all(|node| node.disk.has_purged_shard_logs()));
         }
