@@ -1,5 +1,6 @@
 //! Measures failover after a node is killed or goes silent: the time until a message reaches a
-//! subscriber whose shard that node led, and until its clients resume their sessions elsewhere.
+//! subscriber whose shard that node led, until its clients resume their sessions elsewhere, and
+//! until a new subscription is acknowledged.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -29,6 +30,9 @@ const GIVE_UP: Duration = Duration::from_secs(30);
 /// The pause between reconnect attempts.
 const RETRY: Duration = Duration::from_millis(10);
 
+/// A SUBACK waits until the lost node is declared dead.
+const SUBACK_GOAL_MS: f64 = 5000.0;
+
 /// How a node is lost.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Loss {
@@ -41,13 +45,14 @@ pub fn kill(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
 }
 
 pub fn silence(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
-    scene(settings, report, Loss::Silence, settings.stops, "SIGSTOP", 5000.0)
+    scene(settings, report, Loss::Silence, settings.stops, "SIGSTOP", 1500.0)
 }
 
 #[derive(Default)]
 struct Readings {
     messages: Times,
     sessions: Times,
+    subacks: Times,
 }
 
 fn scene(settings: &Settings, report: &mut Report, loss: Loss, times: usize, name: &str, goal_ms: f64) -> Result<(), Failure> {
@@ -64,9 +69,10 @@ fn scene(settings: &Settings, report: &mut Report, loss: Loss, times: usize, nam
     }
     for (program, _, _, readings) in clusters {
         let Program { name: program, .. } = program;
-        let (messages, sessions) = (&readings.messages, &readings.sessions);
+        let Readings { messages, sessions, subacks } = &readings;
         report.times(&format!("{name}: QoS 1 publish through a survivor to its subscriber"), program, messages, Some(goal_ms));
         report.times(&format!("{name}: persistent session resumes on another node"), program, sessions, Some(goal_ms));
+        report.times(&format!("{name}: SUBACK on a survivor"), program, subacks, Some(SUBACK_GOAL_MS));
     }
     Ok(())
 }
@@ -103,7 +109,7 @@ fn lose(
         Loss::Silence => _ = trio.nodes[victim].signal("CONT")?,
     }
     trio.wait_ready()?;
-    let (messages, sessions) = outcome?;
+    let Readings { messages, sessions, subacks } = outcome?;
     eprintln!(
         "      {name}: node {} led {led:?}: messages up to {:.0} ms, sessions up to {:.0} ms",
         victim + 1,
@@ -112,6 +118,7 @@ fn lose(
     );
     readings.messages.extend(messages);
     readings.sessions.extend(sessions);
+    readings.subacks.extend(subacks);
     Ok(())
 }
 
@@ -119,6 +126,8 @@ fn lose(
 struct Scene {
     publisher: Client,
     subscribers: Vec<(String, Client)>,
+    /// Subscribes after the loss.
+    newcomer: Client,
     sessions: Vec<String>,
     /// Connections to the node that will be lost.
     held: Vec<Client>,
@@ -145,10 +154,11 @@ impl Scene {
             held.push(client::connect(victim, &id, true, SESSION_S).await?);
             sessions.push(id);
         }
-        Ok(Self { publisher, subscribers, sessions, held })
+        let newcomer = client::connect(survivors[0], &format!("{name}-newcomer"), true, 0).await?;
+        Ok(Self { publisher, subscribers, newcomer, sessions, held })
     }
 
-    async fn measure(mut self, lost_at: Instant, survivors: &[SocketAddr]) -> Result<(Times, Times), Failure> {
+    async fn measure(mut self, lost_at: Instant, survivors: &[SocketAddr]) -> Result<Readings, Failure> {
         let mut receiving: Vec<JoinHandle<Result<Duration, Failure>>> = Vec::new();
         for (number, (topic, mut client)) in (1..).zip(self.subscribers) {
             let id = NonZeroU16::new(number).ok_or("no identifier")?;
@@ -177,14 +187,16 @@ impl Scene {
                 }
             }));
         }
-        let (mut messages, mut sessions) = (Times::default(), Times::default());
+        let mut readings = Readings::default();
+        timeout(GIVE_UP, self.newcomer.subscribe("new", QoS::AtLeastOnce)).await.map_err(|_| "a SUBACK did not arrive")??;
+        readings.subacks.push(lost_at.elapsed());
         for received in receiving {
-            messages.push(received.await??);
+            readings.messages.push(received.await??);
         }
         for resumed in resuming {
-            sessions.push(resumed.await??);
+            readings.sessions.push(resumed.await??);
         }
         drop(self.held);
-        Ok((messages, sessions))
+        Ok(readings)
     }
 }
