@@ -244,6 +244,9 @@ impl State {
         {
             for slot in queue.entries.iter().filter(|slot| slot.is_written()) {
                 let key = RecordKey::Entry(owner.clone(), slot.seq());
+                if self.dirty.contains(&key) {
+                    continue;
+                }
                 let value = disk.get(&key).map_err(|error| error.0)?;
                 let (_, reference) = decode_entry(&key.encode(), &value).map_err(|error| error.to_string())?;
                 if reference.map(|reference| reference.id) != self.payloads.id_of(slot) {
