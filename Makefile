@@ -34,7 +34,7 @@ INTEROP_COMMANDS := curl:curl node:nodejs npm:npm chromium:chromium prometheus:p
   haproxy:haproxy keytool:default-jre-headless openssl:openssl
 
 .PHONY: help build build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes \
-  test-slow test-peers bench-kafka bench-mongodb bench-sse bench-kubemq bench-rest
+  test-slow test-peers bench-kafka bench-mongodb bench-sse bench-kubemq bench-rest bench-scale
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -179,6 +179,10 @@ bench-kubemq: bench-program test-commands ## Measure KubeMQ's patterns against p
 
 bench-rest: bench-program ## Measure paging through 100,000 sessions beside MQTT traffic
 	$(BENCH) rest
+
+# Needs 12 GB of memory. benches/scale/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Exits with 1 if a goal is missed.
+bench-scale: bench-program ## Measure three nodes with a million stored sessions: memory, restart, snapshot, fail-over
+	$(BENCH) scale
 
 # A filter by name: ARGS='match'.
 bench-micro: ## Measure the pure modules: codec, session, queue, routing, apply
