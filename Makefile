@@ -26,7 +26,7 @@ LINT := .lint
 NODE := .node
 JAVASCRIPT := cluster-tests/interop/javascript
 # Servers and clients from conda-forge, as program:package. Each gets a folder here.
-PEERS := .peers
+TEST_PROGRAMS := .peers
 PEER_PACKAGES := mongod:mongodb=8.0.23 grpcurl:grpcurl=1.9.3
 # A program that the tests call, and the Debian package that has it.
 TEST_COMMANDS := mosquitto:mosquitto mosquitto_pub:mosquitto-clients mosquitto_sub:mosquitto-clients
@@ -93,7 +93,7 @@ test: test-needs test-build ## Run the tests: units, real clients, real clusters
 	echo "Tests with containers: $$(ls *.ran 2>/dev/null | wc -l) ran, $$(ls *.skipped 2>/dev/null | wc -l) skipped"; \
 	cat /dev/null $$(ls *.skipped 2>/dev/null)
 	@if [ -e $(KUBE)/skipped ]; then echo "The manifests of k8s/ were not checked: $$(cat $(KUBE)/skipped)"; fi
-	@cat /dev/null $$(ls $(PEERS)/*.skipped 2>/dev/null)
+	@cat /dev/null $$(ls $(TEST_PROGRAMS)/*.skipped 2>/dev/null)
 
 test-slow: test-needs test-build ## Run the tests that take long: large backlogs, kill storms, long timers
 	@if $(HAS_NEXTEST); then \
@@ -230,7 +230,7 @@ fmt: ## Format the source
 
 clean: ## Remove what was built; data is kept
 	$(CARGO) clean
-	rm -rf $(VENV) $(NODE) $(KUBE) $(LINT) $(PEERS) .cache/kubernetes
+	rm -rf $(VENV) $(NODE) $(KUBE) $(LINT) $(TEST_PROGRAMS) .cache/kubernetes
 
 # Installs third-party clients and tools. TROUPEMQ_SKIP_INTEROP=1 skips them and their tests.
 ifeq ($(TROUPEMQ_SKIP_INTEROP),1)
@@ -243,13 +243,13 @@ endif
 
 # A program on the PATH is used as it is. Without one and without conda, its tests are skipped, except in CI.
 test-peers:
-	@mkdir -p $(PEERS); rm -f $(PEERS)/*.skipped; \
+	@mkdir -p $(TEST_PROGRAMS); rm -f $(TEST_PROGRAMS)/*.skipped; \
 	for need in $(PEER_PACKAGES); do \
-	  program=$${need%%:*}; package=$${need##*:}; folder=$(CURDIR)/$(PEERS)/$${package%%=*}; \
+	  program=$${need%%:*}; package=$${need##*:}; folder=$(CURDIR)/$(TEST_PROGRAMS)/$${package%%=*}; \
 	  if [ $$program = mongod ] && [ -n "$(TROUPEMQ_TEST_MONGODB_URI)$(TROUPEMQ_MONGOD)" ]; then continue; fi; \
 	  if [ -x $$folder/bin/$$program ] || command -v $$program >/dev/null; then continue; fi; \
 	  if conda=$$(command -v micromamba || command -v mamba || command -v conda); then \
-	    echo "test needs: $$package in $(PEERS)"; \
+	    echo "test needs: $$package in $(TEST_PROGRAMS)"; \
 	    $$conda create -q -y -p $$folder --override-channels -c conda-forge $$package >/dev/null || { rm -rf $$folder; exit 1; }; \
 	  else \
 	    echo "The tests that need $$program are skipped: install it or micromamba (see docs/testing.md)" | tee $$folder.skipped >&2; \
