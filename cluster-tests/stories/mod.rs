@@ -59,7 +59,7 @@ fn the_examples_of_optional_features_pass_the_check() {
         command.args(["config", "check"]).arg(config).envs([
             ("MONGODB_URI", "mongodb://127.0.0.1"),
             ("WEBHOOK_URL", "http://127.0.0.1/events"),
-            ("WEBHOOK_SECRET", "a-secret-that-is-long-enough-to-sign-with"),
+            ("WEBHOOK_SECRET", "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="),
         ]);
         let finished = run(&mut command, Duration::from_secs(30));
         assert_eq!(finished.code, Some(0), "{}: {}", config.display(), finished.stderr);
