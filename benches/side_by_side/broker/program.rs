@@ -113,12 +113,12 @@ fn peer_paths() -> Result<Vec<PathBuf>, Failure> {
     Ok(vec![default])
 }
 
-/// The first line that the program prints when run with `argument`. The exit status is ignored,
-/// because both peers exit with an error after printing their help.
+/// The first line that the program prints when run with `argument`. The exit status and standard
+/// error are ignored: after its help, a peer exits with an error, and mosquitto 2.1 logs a line.
 fn first_line(program: &Path, argument: &str) -> Result<String, Failure> {
     let mut output = tempfile::tempfile()?;
     let mut command = Command::new(program);
-    command.arg(argument).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?);
+    command.arg(argument).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(Stdio::null());
     let mut child = command.spawn().map_err(|error| format!("cannot run it: {error}"))?;
     let began = Instant::now();
     while child.try_wait()?.is_none() {
