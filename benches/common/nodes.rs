@@ -130,8 +130,11 @@ impl Trio {
             let mut led = [0; 3];
             self.leaders().into_values().for_each(|node| led[node] += 1);
             // The balancer counts `meta` together with the shards.
-            let share = (usize::from(SHARDS) + 1).div_ceil(3);
-            if led.iter().sum::<usize>() == usize::from(SHARDS) && led.iter().all(|led| *led <= share) {
+            for (led, node) in led.iter_mut().zip(&self.nodes) {
+                *led += usize::from(node.samples().get("troupemq_raft_is_leader{group=\"meta\"}") == Some(&1.0));
+            }
+            let groups = usize::from(SHARDS) + 1;
+            if led.iter().sum::<usize>() == groups && led.iter().all(|led| *led <= groups.div_ceil(3)) {
                 return Ok(());
             }
             if began.elapsed() > READY_WITHIN {
