@@ -2,7 +2,7 @@
 
 use super::dirty::Unwritten;
 use super::record::retained_value;
-use super::record_key::{QueueOwner, RecordKey};
+use super::record_key::QueueOwner;
 use super::state::State;
 
 /// The new entries of a queue: those from `first` to its end. The index is valid until the next `apply`.
