@@ -109,6 +109,7 @@ fn lose(
         Loss::Silence => _ = trio.nodes[victim].signal("CONT")?,
     }
     trio.wait_ready()?;
+    runtime.block_on(wait_serving(addresses[victim]))?;
     let Readings { messages, sessions, subacks } = outcome?;
     eprintln!(
         "      {name}: node {} led {led:?}: messages up to {:.0} ms, sessions up to {:.0} ms",
@@ -120,6 +121,18 @@ fn lose(
     readings.sessions.extend(sessions);
     readings.subacks.extend(subacks);
     Ok(())
+}
+
+/// Waits until a node accepts a client. A resumed node reports ready until it learns that it was declared dead.
+async fn wait_serving(node: SocketAddr) -> Result<(), Failure> {
+    let began = Instant::now();
+    loop {
+        match client::connect(node, "probe", true, 0).await {
+            Ok(_) => return Ok(()),
+            Err(error) if began.elapsed() > GIVE_UP => return Err(error),
+            Err(_) => sleep(RETRY).await,
+        }
+    }
 }
 
 /// The clients that are set up before the node is lost.

@@ -117,9 +117,13 @@ impl Settings {
 
     /// Whether the default scenes run at full size, so that the table may replace the one in the repository.
     pub fn is_whole(&self) -> bool {
-        !self.quick && self.only.is_none() && self.scenes.is_none()
+        let is_changed = |name: &str| name.starts_with("TROUPEMQ_BENCH_") && !KEEP_RUN_WHOLE.contains(&name);
+        !self.quick && !std::env::vars_os().any(|(name, value)| !value.is_empty() && name.to_str().is_some_and(is_changed))
     }
 }
+
+/// The variables that change neither the scenes nor their size.
+const KEEP_RUN_WHOLE: [&str; 2] = ["TROUPEMQ_BENCH_BROKER", "TROUPEMQ_BENCH_KEEP"];
 
 fn setting(name: &str) -> Option<String> {
     text(&format!("TROUPEMQ_BENCH_{name}"))

@@ -25,7 +25,7 @@ pub fn against_peers(results: &Results<'_>, with_verdicts: bool) -> String {
 pub fn for_readme(results: &Results<'_>) -> String {
     let line = |goal: &Goal| {
         let row = results.row(goal.scene, goal.figure)?;
-        Some([comparison(goal, row), vec![ratio_cell(row.ratio())]].concat())
+        row.ratio().is_some().then(|| [comparison(goal, row), vec![ratio_cell(row.ratio())]].concat())
     };
     table(&["Scenario", "TroupeMQ:", "Best peer", "Its figure:", "Ratio:"], AGAINST_PEERS.iter().filter_map(line))
 }
