@@ -11,8 +11,8 @@ use crate::actor::publish::Stored;
 use super::Client;
 use super::publishes::Storing;
 
-/// A longer list is freed once it is empty.
-const KEPT_MAX: usize = 128;
+/// A longer list is freed once it is empty, so that an idle connection keeps at most about 1 KiB.
+const KEPT_MAX: usize = 16;
 
 /// Handles the result of a request.
 type Continuation = Box<dyn FnOnce(&mut Client, &mut Context<Client>)>;
@@ -72,10 +72,10 @@ impl Client {
                 }
             }
         }
+        if self.deferred.get().is_some_and(|deferred| deferred.is_empty() && deferred.capacity() > KEPT_MAX) {
+            self.deferred.clear();
+        }
         if has_stored {
-            if self.deferred.get().is_some_and(|deferred| deferred.is_empty() && deferred.capacity() > KEPT_MAX) {
-                self.deferred.clear();
-            }
             self.run_effects(ctx);
         }
     }
