@@ -36,8 +36,7 @@ const APPLY_ENTRIES_MAX: usize = 64;
 pub const UNWRITTEN_RECORDS_MAX: usize = 1024;
 const UNWRITTEN_BYTES_MAX: usize = 256 * 1024;
 /// The limits while messages pass through queues. They must exceed the messages in flight, or most of
-/// those are written and then deleted. Writing this many takes about 20 ms, during which the group
-/// applies nothing.
+/// those are written and then deleted. The group applies nothing while it writes them.
 const PASSING_RECORDS_MAX: usize = 16 * 1024;
 const PASSING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Records, and KiB, added to the limits for each message that passed through.

@@ -156,7 +156,7 @@ impl Queue {
         last.checked_sub(1).and_then(|index| self.entries.get(index)).map_or(0, Slot::seq)
     }
 
-    /// Records how far messages were sent. Those with QoS 2 no longer expire.
+    /// Records how far messages were sent. A sent QoS 2 message does not expire.
     pub(super) fn set_begun(&mut self, sent_seq: u64) {
         if !self.expiring.is_empty() {
             let start = self.entries.partition_point(|entry| entry.seq() <= self.begun_seq);
