@@ -159,12 +159,11 @@ impl Cluster {
         let visibility = Arc::clone(&self.inner.node.visibility);
         async move {
             let completed = submitted?.await.unwrap_or(Err(SubmitError::Unknown))?;
-            if let Some(applied) = visibility.everywhere(shard, completed.index)
-                && !is_injected(InjectedFault::SubackNotVisible)
-            {
-                // An inner error means that this node is stopping. On a timeout some node lacks the
-                // command, so it is not acknowledged.
-                timeout(EVERYWHERE_MAX, applied).await.map_err(|_| SubmitError::Unknown)?.ok();
+            if visibility.transport.is_some() && !is_injected(InjectedFault::SubackNotVisible) {
+                // On a timeout some node may lack the command, so it is not acknowledged. Boxed, because
+                // a single node would pay for the size of this future.
+                let applied = Box::pin(timeout(EVERYWHERE_MAX, visibility.everywhere(shard, completed.index)));
+                applied.await.map_err(|_| SubmitError::Unknown)?;
             }
             Ok(completed.outcome)
         }
@@ -216,6 +215,12 @@ impl Cluster {
     /// How often a lagging peer was excluded from acknowledgement waits.
     pub fn excluded_total(&self) -> u64 {
         self.inner.node.visibility.excluded_total()
+    }
+
+    /// Whether a peer runs but has stayed behind, so that its serving lease is not renewed.
+    #[doc(hidden)]
+    pub fn is_slow(&self, peer: NodeId) -> bool {
+        self.inner.node.visibility.read(|tracker| tracker.slow_peers().iter().any(|(slow, _)| *slow == peer))
     }
 
     /// Submits a command without waiting for its outcome. Used for delivery acknowledgements.

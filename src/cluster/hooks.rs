@@ -31,7 +31,8 @@ pub trait Hooks: Send + Sync + 'static {
     }
     /// An operator asked nodes with more than their share of clients to disconnect the excess.
     fn rebalance(&self) {}
-    /// This node's incarnation was declared dead, or it had no majority for too long. All
-    /// connections must close. A new incarnation is already in force.
+    /// This node's incarnation was declared dead, or it had no majority or stayed behind for too long.
+    /// All connections must close. A new incarnation is already in force, unless the disk is slow to
+    /// store it: then this is called again once it is.
     fn incarnation_lost(&self);
 }

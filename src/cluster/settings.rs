@@ -53,7 +53,21 @@ pub struct Dns {
 /// A peer is never declared dead for a shorter silence.
 pub const SILENCE_MS_MIN: u64 = 3_000;
 
+/// Shorter serving leases would lapse on a busy node.
+const SERVING_LEASE_MS_MIN: u64 = 800;
+
 impl ClusterSettings {
+    /// How long this node's grant of a serving lease lasts: as long as a shard leader's short lease.
+    pub(crate) fn serving_lease_ms(&self) -> u64 {
+        (self.election_min_ms + self.heartbeat_ms).min(self.election_max_ms).max(SERVING_LEASE_MS_MIN)
+    }
+
+    /// How long a node that reaches a majority may stay behind before it ends its incarnation and
+    /// closes its connections. Longer than it waits for a silent peer's death.
+    pub(crate) fn behind_ms_max(&self) -> u64 {
+        (self.majority_lost_ms() / 2).max(self.silence_ms() + self.election_max_ms)
+    }
+
     /// A peer that is silent for this long is declared dead.
     pub fn silence_ms(&self) -> u64 {
         (self.election_max_ms * 2).max(SILENCE_MS_MIN)

@@ -74,15 +74,33 @@ impl ChannelFault {
     ];
 }
 
+/// A bug in serving leases that the simulator must detect.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ServingFault {
+    /// A paused node serves again after a while, although it has not caught up.
+    CatchUpEndsByTimer,
+    /// Acknowledgements keep waiting for a node that lags.
+    LaggingNodeNotExcluded,
+    /// A node whose address refuses connections is declared dead before its lease has ended.
+    RefusalEndsLease,
+}
+
+impl ServingFault {
+    pub const ALL: &[Self] = &[Self::CatchUpEndsByTimer, Self::LaggingNodeNotExcluded, Self::RefusalEndsLease];
+}
+
 #[cfg(feature = "sim")]
 mod enabled {
     use std::cell::Cell;
 
-    use super::{ChannelFault, InjectedFault};
+    use super::{ChannelFault, InjectedFault, ServingFault};
 
     thread_local! {
         static INJECTED: Cell<Option<InjectedFault>> = const { Cell::new(None) };
         static IN_CHANNELS: Cell<Option<ChannelFault>> = const { Cell::new(None) };
+        static IN_SERVING: Cell<Option<ServingFault>> = const { Cell::new(None) };
     }
 
     /// Sets or clears the fault that is active on this thread.
@@ -102,10 +120,21 @@ mod enabled {
     pub fn is_channel_fault(fault: ChannelFault) -> bool {
         IN_CHANNELS.get() == Some(fault)
     }
+
+    /// Sets or clears the serving fault that is active on this thread.
+    #[doc(hidden)]
+    pub fn inject_serving_fault(fault: Option<ServingFault>) {
+        IN_SERVING.set(fault);
+    }
+
+    #[doc(hidden)]
+    pub fn is_serving_fault(fault: ServingFault) -> bool {
+        IN_SERVING.get() == Some(fault)
+    }
 }
 
 #[cfg(feature = "sim")]
-pub use enabled::{inject, inject_channel_fault, is_channel_fault, is_injected};
+pub use enabled::{inject, inject_channel_fault, inject_serving_fault, is_channel_fault, is_injected, is_serving_fault};
 
 /// Always false in a build without the simulator.
 #[cfg(not(feature = "sim"))]
@@ -116,5 +145,12 @@ pub const fn is_injected(_: InjectedFault) -> bool {
 /// Always false in a build without the simulator.
 #[cfg(not(feature = "sim"))]
 pub const fn is_channel_fault(_: ChannelFault) -> bool {
+    false
+}
+
+/// Always false in a build without the simulator.
+#[cfg(not(feature = "sim"))]
+#[doc(hidden)]
+pub const fn is_serving_fault(_: ServingFault) -> bool {
     false
 }

@@ -90,7 +90,7 @@ impl Wired {
 
     /// Waits for each node separately, because a busy machine can pause a node for a second and
     /// force it to catch up even without a fault.
-    async fn all_serve(&self) {
+    pub async fn all_serve(&self) {
         let serves = |node: &TestNode| node.cluster.is_ready() && !node.cluster.is_stale();
         let waits = |node: &TestNode| (node.cluster.is_stale(), node.cluster.status().waiting_for);
         let states = || format!("{:?}", self.nodes.iter().map(waits).collect::<Vec<_>>());

@@ -118,21 +118,19 @@ async fn a_restarted_node_has_everything_acknowledged_when_it_is_ready() {
     }
 }
 
-/// A node that was declared dead may have missed subscriptions, so it must not route messages on
-/// the strength of its earlier catch-up, although it has a lease again.
+/// All peers find the node's address refusing, as if its process had ended. It runs and holds a lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_catch_up_of_another_incarnation_does_not_let_a_node_serve() {
+async fn a_node_behind_a_rejecting_firewall_is_skipped_only_once_it_has_stopped_serving() {
     log();
     let wired = Wired::start().await;
-    let leads = |node: &TestNode| node.cluster.state().meta_group().view().leads;
-    wait_for("a serving leader", || wired.nodes.iter().any(|node| leads(node) && !node.cluster.is_stale()), String::new).await;
-    let leader = wired.nodes.iter().position(leads).unwrap();
-    // The catch-up waits for the position of this peer. The other one keeps the lease valid.
-    wired.each_wire_of((leader + 1) % 3, Wire::cut);
-    let cluster = &wired.nodes[leader].cluster;
-    cluster.state().visibility.caught_up.store(cluster.incarnation() + 1, std::sync::atomic::Ordering::Release);
-    wait_for("the node to pause its clients", || cluster.is_stale(), String::new).await;
-    wait_for("the node to catch up", || !cluster.is_stale(), String::new).await;
+    for hidden in 0..3 {
+        wired.all_serve().await;
+        let (hidden_node, other) = (&wired.nodes[hidden], &wired.nodes[(hidden + 1) % 3]);
+        wired.each_wire_of(hidden, Wire::refuse);
+        retain_everywhere(other, &format!("t/{hidden}")).await;
+        assert!(hidden_node.cluster.is_stale() || has(hidden_node, &format!("t/{hidden}")), "node {hidden}");
+        wired.each_wire_of(hidden, Wire::mend);
+    }
 }
 
 /// The wall clock may have changed while the node was down, which would make messages expire early.

@@ -358,6 +358,11 @@ impl Group {
         self.failovers.lock()
     }
 
+    /// Whether the log waits, or has just waited, longer than `limit_ms` for the disk.
+    pub fn is_disk_slow(&self, limit_ms: u64, now_ms: u64) -> bool {
+        self.log.flush_delay.exceeds(limit_ms, now_ms)
+    }
+
     /// Bytes appended to the log since the start.
     pub fn appended_bytes(&self) -> u64 {
         self.log.appended_bytes()

@@ -12,7 +12,7 @@ use crate::group::placement::preferred_leader;
 use crate::replica::NodeId;
 use crate::state::ClusterState;
 
-use super::drain;
+use super::{drain, successor};
 
 /// Minimum time between two transfers by one node.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -32,10 +32,9 @@ pub async fn run(node: Arc<ClusterState>) {
         if calm_since.get_or_insert_with(Instant::now).elapsed() < CALM {
             continue;
         }
-        // A transfer to a node that has just fallen silent would cost an election.
+        // A transfer to a node that has just fallen silent or stalled would cost an election.
         if let Some((group, to)) = node.groups.iter().find_map(|group| Some((group, should_lead(&node, group)?)))
-            && let Some(transport) = &node.transport
-            && transport.responds(to).await
+            && successor::flushes(&node, group, to).await
             && should_lead(&node, group) == Some(to)
         {
             tracing::info!(group = group.name(), to = node.name_of(to), "transferring leadership to balance it");
@@ -65,5 +64,5 @@ fn should_lead(node: &ClusterState, group: &Group) -> Option<NodeId> {
     let preferred = preferred_leader(group.index, &voters).filter(|preferred| *preferred != node.id)?;
     let matched = metrics.replication.as_ref()?.get(&preferred).copied().flatten()?.index();
     let lag = metrics.last_log_index.unwrap_or(0).saturating_sub(matched);
-    (lag <= LAG_ENTRIES_MAX).then_some(preferred)
+    (lag <= LAG_ENTRIES_MAX && !successor::is_lagging(node, preferred)).then_some(preferred)
 }

@@ -16,6 +16,8 @@ use crate::state::ClusterState;
 use crate::state::queries::propose_meta;
 use crate::transport::QUIET_MS;
 
+use super::successor::is_lagging;
+
 /// Interval of leadership checks. A transfer that did not complete is repeated.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const POLL: Duration = Duration::from_millis(20);
@@ -137,10 +139,10 @@ pub fn is_responsive(node: &ClusterState, peer: NodeId) -> bool {
 }
 
 /// Skips draining peers. Otherwise nodes that all drain would pass leadership around forever. A
-/// silent peer is the last choice.
+/// silent or lagging peer is the last choice.
 pub fn successor(node: &ClusterState, group: &Group) -> Option<NodeId> {
     group
-        .successor(|peer| is_able(node, peer) && is_responsive(node, peer))
+        .successor(|peer| is_able(node, peer) && is_responsive(node, peer) && !is_lagging(node, peer))
         .or_else(|| group.successor(|peer| is_able(node, peer)))
 }
 
@@ -148,6 +150,7 @@ pub fn successor(node: &ClusterState, group: &Group) -> Option<NodeId> {
 /// is applied locally.
 pub async fn announce_shutdown(node: &ClusterState) {
     let mut meta_changed = node.meta.watch();
+    node.resign();
     loop {
         meta_changed.borrow_and_update();
         let incarnation = node.incarnation();

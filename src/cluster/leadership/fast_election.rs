@@ -1,15 +1,18 @@
-//! Fast election: replaces a crashed leader without waiting for its lease and an election timeout.
+//! Fast election: replaces a crashed or slow leader without waiting for its lease and an election timeout.
 //!
 //! A node finds a peer's process gone when its connections have ended and its address refuses new
 //! ones. It then sends all nodes a failure report with its last entry in each group that the peer
 //! leads (`Control::Gone`). One report proves nothing, since a firewall may cause the refusal. Once
-//! a majority of a group's voters report the same, the leader can commit nothing and its lease
-//! protects nothing. A majority also lets `failure_detector` declare the incarnation dead at once.
+//! a majority of a group's voters report the same, the leader can commit nothing. Raft is safe even if
+//! it is running behind a firewall. Its serving lease stays valid, and `failure_detector` waits for that.
+//!
+//! A peer that stays behind (`visibility::lag`) is reported in the same way. Its heartbeats prevent any
+//! other election, and its disk or link may be too slow for a leadership transfer.
 //!
 //! The voter with the longest log then stands for election as if the leader had transferred to it,
 //! and the others drop the lease. Ties go to the preferred leader. All nodes see the same reports
 //! and choose the same candidate, so votes do not split. If it loses, the next one tries. A
-//! stopping or draining node stands only if no other can win, since it would transfer leadership
+//! stopping, draining or lagging node stands only if no other can win, since it would lose leadership
 //! again at once.
 //!
 //! A silent leader may still be running, so `early_election` waits for its lease.
@@ -26,8 +29,9 @@ use crate::protocol::control::{Control, LogEnd, LogEnds};
 use crate::replica::NodeId;
 use crate::state::ClusterState;
 use crate::transport::Transport;
+use crate::visibility::tracker::Tracker;
 
-use super::drain;
+use super::{drain, successor};
 
 /// Interval of checks, and of repeated reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -52,13 +56,15 @@ pub async fn run(node: Arc<ClusterState>) {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         let peers = transport.peers().into_iter();
-        let gone: Vec<NodeId> = peers.filter(|peer| peer.refused).map(|peer| peer.id).collect();
+        let refused: Vec<NodeId> = peers.filter(|peer| peer.refused).map(|peer| peer.id).collect();
+        let slow = node.visibility.read(Tracker::slow_peers).into_iter().map(|(peer, _)| peer);
+        let gone: Vec<NodeId> = slow.filter(|peer| !refused.contains(peer)).chain(refused.iter().copied()).collect();
         node.failure_reports.forget_all_but(&gone);
         reported.retain(|peer, _| gone.contains(peer));
         attempts.retain(|_, attempts| gone.contains(&attempts.of));
         for gone in gone {
             let leaderless = leaderless(&node, gone, &mut attempts);
-            let counts = node.meta.member(gone).is_some_and(|member| member.alive);
+            let counts = refused.contains(&gone) && node.meta.member(gone).is_some_and(|member| member.alive);
             if leaderless.is_empty() && !counts {
                 continue;
             }
@@ -133,7 +139,8 @@ fn replace_leader(
     let metrics = group.metrics();
     let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
     let ends = reports.iter().filter_map(|(from, log_ends)| Some((*from, *log_ends.get(&group.index)?)));
-    let candidates = candidates(group.index, &voters, gone, &ends.collect(), |voter| drain::is_draining(node, voter));
+    let is_last_choice = |voter| drain::is_draining(node, voter) || successor::is_lagging(node, voter);
+    let candidates = candidates(group.index, &voters, gone, &ends.collect(), is_last_choice);
     if candidates.is_empty() {
         return;
     }
@@ -146,7 +153,8 @@ fn replace_leader(
     attempts.insert(group.index, Attempts { of: gone, count: count + 1, last: Instant::now() });
     let chosen = candidates[count % candidates.len()];
     if chosen == node.id {
-        tracing::info!(group = group.name(), gone = node.name_of(gone), "the leader's process is gone; standing for election");
+        let why = if node.is_connected_to(gone) { "the leader is lagging" } else { "the leader's process is gone" };
+        tracing::info!(group = group.name(), gone = node.name_of(gone), "{why}; standing for election");
     }
     let group = Arc::clone(group);
     // The successor first waits for its own log to be flushed.

@@ -4,4 +4,5 @@ pub mod balancer;
 pub mod drain;
 pub mod early_election;
 pub mod fast_election;
+mod successor;
 pub mod transfer;

@@ -1,7 +1,7 @@
 //! Transfers leadership at an operator's request.
 //!
 //! A leader that hands over takes no writes until some node has won an election. So a target must
-//! have just responded, and a transfer that ends with another leader is not repeated.
+//! have just flushed an entry, and a transfer that ends with another leader is not repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::replica::NodeId;
 use crate::state::ClusterState;
 use crate::state::queries::{leaderless, names, reachability};
 
-use super::drain;
+use super::{drain, successor};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -125,8 +125,13 @@ async fn check_responds(node: &ClusterState, to: NodeId) -> Result<(), String> {
         Some(transport) if to != node.id && !transport.responds(to).await => {
             Err(format!("{} does not respond and cannot lead; check that node, then repeat the command", node.name_of(to)))
         }
+        _ if successor::is_lagging(node, to) => Err(cannot_keep_up(node, to)),
         _ => Ok(()),
     }
+}
+
+fn cannot_keep_up(node: &ClusterState, to: NodeId) -> String {
+    format!("{} is lagging and cannot lead; check its disk and network, then repeat the command", node.name_of(to))
 }
 
 fn groups(node: &ClusterState, group: Option<&str>) -> Result<Vec<Arc<Group>>, String> {
@@ -178,6 +183,11 @@ async fn hand_over(node: &ClusterState, group: &Group, to: Option<NodeId>) -> Re
     } else if !drain::is_responsive(node, successor) {
         // The node that runs the command has checked the target, but only over its own links.
         return Err(format!("{} does not respond to the leader of group {}", node.name_of(successor), group.name()));
+    }
+    let term = group.view().term;
+    if !successor::flushes(node, group, successor).await {
+        // After an election, the caller sees who leads.
+        return if group.view().term == term { Err(cannot_keep_up(node, successor)) } else { Ok(()) };
     }
     if transport.version(successor) >= FEATURES {
         transport.send_control(successor, Control::KeepLeading { group: group.index });

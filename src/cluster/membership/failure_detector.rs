@@ -1,10 +1,9 @@
 //! The failure detector: the leader of `meta` watches its links and declares incarnations dead.
 //!
-//! A crash is detected at once, when a majority finds the connections closed and the address
-//! refusing (`fast_election::is_gone`). A refusal that only this node sees may come from a
-//! firewall, and counts as silence. Silence (a cut cable, a paused process) is limited by
-//! `ClusterSettings::silence_ms`. A silent node is not declared dead before its serving lease has
-//! expired (`visibility::lease`).
+//! An incarnation is suspected when a majority finds its address refusing (`fast_election::is_gone`), when
+//! it is silent for `ClusterSettings::silence_ms`, or when it stays behind for too long. None of this
+//! proves that it has stopped serving: a firewall refuses connections too. So it is declared dead only
+//! once its serving lease has ended, or a newer incarnation has connected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,13 +12,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::env::clock::monotonic_ms;
+use crate::fault_injection::{ServingFault, is_serving_fault};
 use crate::leadership::fast_election;
+use crate::protocol::control::LeaderId;
 use crate::replica::meta::{Member, MetaCommand};
 use crate::replica::{Incarnation, NodeId};
 use crate::state::ClusterState;
 use crate::state::queries::propose_meta;
 use crate::transport::PeerView;
-use crate::visibility::lease::GRANT_MS;
+use crate::visibility::leader_lease::GRANT_MS;
+use crate::visibility::tracker::Tracker;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay before a death that was not applied is proposed again.
@@ -33,6 +35,7 @@ pub async fn run(node: Arc<ClusterState>) {
         tokio::select! {
             biased;
             () = node.link_notify.notified() => {}
+            () = node.visibility.excluded.notified() => {}
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         let view = node.meta_group().view();
@@ -40,57 +43,75 @@ pub async fn run(node: Arc<ClusterState>) {
             led = None;
             continue;
         }
-        // A leader grants leases only after it has committed an entry. So the last leader in the log
-        // holds no lease but its own leadership, which has ended.
-        let predecessor = node.meta_group().predecessor(view.term);
-        let since_ms = match led {
-            Some((term, since_ms)) if term == view.term => since_ms,
-            // Another node may have led briefly between two polls.
-            _ => {
-                node.visibility.leases.start_term();
-                let now_ms = monotonic_ms();
-                led = Some((view.term, now_ms));
-                now_ms
-            }
-        };
-        let led_ms = monotonic_ms().saturating_sub(since_ms);
+        // Another node may have led briefly between two polls.
+        let (_, since_ms) = *led.insert(led.filter(|(term, _)| *term == view.term).unwrap_or((view.term, monotonic_ms())));
         declared.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
-        let dead: Vec<MetaCommand> = dead_incarnations(&node, led_ms, predecessor)
-            .into_iter()
-            .filter(|incarnation| declared.insert(*incarnation, Instant::now()).is_none())
-            .map(|(id, incarnation)| {
-                tracing::warn!(node = node.name_of(id), incarnation, "a node has crashed or is unreachable; declaring it dead");
-                MetaCommand::NodeDown { node: id, incarnation }
-            })
-            .collect();
+        let mut dead = Vec::new();
+        for (id, incarnation, liveness) in dead_incarnations(&node, view.term, monotonic_ms().saturating_sub(since_ms)) {
+            if declared.insert((id, incarnation), Instant::now()).is_none() {
+                log_death(&node.name_of(id), incarnation, liveness);
+                dead.push(MetaCommand::NodeDown { node: id, incarnation });
+            }
+        }
         if !dead.is_empty() {
             propose_meta(&node, dead).await;
         }
     }
 }
 
-fn dead_incarnations(node: &ClusterState, led_ms: u64, predecessor: Option<NodeId>) -> Vec<(NodeId, Incarnation)> {
+fn log_death(node: &str, incarnation: Incarnation, liveness: Liveness) {
+    match liveness {
+        Liveness::Alive => tracing::info!(node, incarnation, "a node has stopped serving; declaring it dead"),
+        Liveness::Behind => tracing::warn!(node, incarnation, "a node stays behind; declaring it dead"),
+        Liveness::Silent | Liveness::Refusing | Liveness::Restarted => {
+            tracing::warn!(node, incarnation, "a node has crashed or is unreachable; declaring it dead");
+        }
+    }
+}
+
+fn dead_incarnations(node: &ClusterState, term: u64, led_ms: u64) -> Vec<(NodeId, Incarnation, Liveness)> {
     let Some(transport) = &node.transport else { return Vec::new() };
-    let leases = &node.visibility.leases;
-    leases.retain(|id, incarnation| !node.meta.is_dead(id, incarnation));
     let peers: BTreeMap<NodeId, PeerView> = transport.peers().into_iter().map(|peer| (peer.id, peer)).collect();
+    let slow: BTreeMap<NodeId, u64> = node.visibility.read(Tracker::slow_peers).into_iter().collect();
     let alive = node.meta.members().into_iter().filter(|(id, member)| *id != node.id && member.alive);
     let mut dead = Vec::new();
     for (id, Member { incarnation, .. }) in alive {
-        let liveness =
-            classify(peers.get(&id), incarnation, || fast_election::is_gone(node, id), led_ms, node.settings.silence_ms());
-        let leased_by_another = led_ms <= GRANT_MS && predecessor != Some(id);
-        let is_dead = match liveness {
-            Liveness::Gone => leases.revoke(id, incarnation, true, monotonic_ms()),
-            Liveness::Silent => !leased_by_another && leases.revoke(id, incarnation, false, monotonic_ms()),
-            // A declaration stands, because the lease has not been renewed since.
-            Liveness::Alive => leases.is_revoked(id, incarnation),
-        };
-        if is_dead {
-            dead.push((id, incarnation));
+        let is_gone = || fast_election::is_gone(node, id);
+        let mut liveness = classify(peers.get(&id), incarnation, is_gone, led_ms, node.settings.silence_ms());
+        // A node that stays behind ends its incarnation itself, but its link may not carry that news.
+        let stays_behind = |since_ms: &u64| monotonic_ms().saturating_sub(*since_ms) > node.settings.behind_ms_max();
+        if liveness == Liveness::Alive && slow.get(&id).is_some_and(stays_behind) {
+            liveness = Liveness::Behind;
         }
+        // A declaration stands until it is applied.
+        let has_ended = |tracker: &Tracker| tracker.has_ended(id, incarnation) || tracker.is_condemned(id, incarnation);
+        if liveness == Liveness::Alive && !node.visibility.read(has_ended) {
+            continue;
+        }
+        let others_may_lease = led_ms <= earlier_leases_ms(node, term, id, liveness);
+        let is_dead = node.track(|tracker| {
+            let is_injected = liveness == Liveness::Refusing && is_serving_fault(ServingFault::RefusalEndsLease);
+            if liveness == Liveness::Restarted || is_injected {
+                tracker.peers.end(id, incarnation);
+            }
+            tracker.condemn(id, incarnation, LeaderId { term, node: node.id }, others_may_lease)
+        });
+        dead.extend(is_dead.then_some((id, incarnation, liveness)));
     }
     dead
+}
+
+/// Before cluster version 7: for how long after this node's election a peer may hold a lease of an earlier
+/// leader.
+fn earlier_leases_ms(node: &ClusterState, term: u64, peer: NodeId, liveness: Liveness) -> u64 {
+    // A leader grants leases only after it has committed an entry, so the last leader in the log holds no
+    // lease but its own leadership. That outlasts a fast election, and it may grant leases meanwhile.
+    let leadership_ms = node.settings.election_max_ms;
+    match (node.meta_group().predecessor(term) == Some(peer), liveness) {
+        (true, Liveness::Silent) => 0,
+        (true, _) => leadership_ms,
+        (false, _) => leadership_ms + GRANT_MS,
+    }
 }
 
 /// The observed state of an incarnation.
@@ -98,8 +119,11 @@ fn dead_incarnations(node: &ClusterState, led_ms: u64, predecessor: Option<NodeI
 enum Liveness {
     Alive,
     Silent,
-    /// Its process has ended.
-    Gone,
+    Behind,
+    /// A majority finds its address refusing connections.
+    Refusing,
+    /// A newer incarnation has connected.
+    Restarted,
 }
 
 /// Classifies one incarnation. Silence counts from the last contact or, if there was none, from
@@ -114,8 +138,11 @@ fn classify(
     let silent = |silent_ms| if silent_ms > silence_ms { Liveness::Silent } else { Liveness::Alive };
     let Some(peer) = peer else { return silent(led_ms) };
     let restarted = peer.connected && peer.incarnation.is_some_and(|known| known > incarnation);
-    if restarted || (peer.refused && is_gone()) {
-        return Liveness::Gone;
+    if restarted {
+        return Liveness::Restarted;
+    }
+    if peer.refused && is_gone() {
+        return Liveness::Refusing;
     }
     if peer.connected { Liveness::Alive } else { silent(peer.silent_ms.unwrap_or(led_ms)) }
 }
@@ -138,12 +165,12 @@ mod tests {
     }
 
     #[test]
-    fn deaths_are_told_by_refusal_silence_and_restart() {
+    fn refusal_silence_and_restart_make_an_incarnation_suspect() {
         let down = |refused, silent_ms| PeerView { connected: false, refused, silent_ms: Some(silent_ms), ..peer() };
         let cases = [
             (Some(peer()), 7, false, Liveness::Alive),
-            (Some(peer()), 6, false, Liveness::Gone),
-            (Some(down(true, 10)), 7, true, Liveness::Gone),
+            (Some(peer()), 6, false, Liveness::Restarted),
+            (Some(down(true, 10)), 7, true, Liveness::Refusing),
             // Only this node sees the refusal.
             (Some(down(true, 10)), 7, false, Liveness::Alive),
             (Some(down(true, 3001)), 7, false, Liveness::Silent),

@@ -1,20 +1,32 @@
-//! Starts a new incarnation when this node was declared dead or had no majority for too long.
+//! Starts a new incarnation when this node was declared dead, or had no majority or stayed behind for too
+//! long. Its clients are closed, so that they move to another node.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use tokio::time::timeout;
 
 use crate::env::blocking::blocking;
 use crate::env::clock::{monotonic_ms, wall_ms};
 use crate::replica::Incarnation;
 use crate::state::ClusterState;
+use crate::visibility::tracker::Tracker;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The clients are closed after this time even if the new incarnation is not stored yet.
+const STORE_WAIT: Duration = Duration::from_millis(500);
 
 pub async fn run(node: Arc<ClusterState>) {
     let mut meta_changed = node.meta.watch();
+    // When no majority was last reachable.
+    let mut minority_ms = 0;
     loop {
         meta_changed.borrow_and_update();
+        if node.is_minority() {
+            minority_ms = monotonic_ms();
+        }
         let incarnation = node.incarnation();
         let newest = newest_known(&node);
         if node.stopping.load(Ordering::Relaxed) || node.operator.is_leaving() {
@@ -25,6 +37,8 @@ pub async fn run(node: Arc<ClusterState>) {
             renew(&node, newest, "a newer incarnation exists, so the wall clock is behind").await;
         } else if node.is_established() && cut_off_ms(&node) > node.settings.majority_lost_ms() {
             renew(&node, newest, "no majority was reachable for too long").await;
+        } else if stays_behind(&node, minority_ms) {
+            renew(&node, newest, "it stayed behind the other nodes for too long; check its disk and network").await;
         }
         tokio::select! {
             biased;
@@ -38,6 +52,16 @@ fn cut_off_ms(node: &ClusterState) -> u64 {
     node.meta_group().view().leaderless_ms(monotonic_ms())
 }
 
+/// Whether this node's clients have been paused for too long. Time without a majority has its own limit,
+/// so it counts here only against a longer one, for links that come and go.
+fn stays_behind(node: &ClusterState, minority_ms: u64) -> bool {
+    let now_ms = monotonic_ms();
+    node.visibility.read(Tracker::paused_ms).is_some_and(|paused_ms| {
+        now_ms.saturating_sub(paused_ms.max(minority_ms)) > node.settings.behind_ms_max()
+            || now_ms.saturating_sub(paused_ms) > node.settings.majority_lost_ms() * 2
+    })
+}
+
 /// The newest incarnation of this node that its replicas know, or 0. A node that lost its disk and
 /// whose wall clock went back starts with an older one, which `meta` and the shards refuse.
 fn newest_known(node: &ClusterState) -> Incarnation {
@@ -49,7 +73,21 @@ fn newest_known(node: &ClusterState) -> Incarnation {
 /// closed.
 async fn renew(node: &ClusterState, newest: Incarnation, reason: &str) {
     let storage = Arc::clone(&node.storage);
-    match blocking(move || storage.renew_incarnation(wall_ms().max(newest.saturating_add(1)))).await {
+    node.resign();
+    let mut storing = pin!(blocking(move || storage.renew_incarnation(wall_ms().max(newest.saturating_add(1)))));
+    let stored = match timeout(STORE_WAIT, &mut storing).await {
+        Ok(stored) => stored,
+        Err(_) => {
+            tracing::warn!(
+                old = node.incarnation(),
+                reason,
+                "closing all clients; the disk has not stored a new incarnation yet"
+            );
+            node.hooks.incarnation_lost();
+            storing.await
+        }
+    };
+    match stored {
         Ok(Ok(incarnation)) => {
             tracing::warn!(old = node.incarnation(), new = incarnation, reason, "the node's incarnation ended");
             node.set_incarnation(incarnation);

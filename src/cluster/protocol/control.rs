@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::replica::meta::MetaCommand;
 use crate::replica::{Incarnation, NodeId, ShardId};
 
+use super::lease::{LeaseReply, LeaseRequest, MAJORITY_LEASES};
+
 /// The first protocol version that has the messages from `About` to `Founded`.
 pub const FEATURES: u16 = 3;
 /// The first protocol version that has `LeaderIds` and the messages after it.
@@ -136,22 +138,37 @@ pub struct LogEnd {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
     /// The sender has applied the shard's log up to the index.
-    Applied { shard: ShardId, index: u64 },
+    Applied {
+        shard: ShardId,
+        index: u64,
+    },
     /// Asks for the receiver's `Positions`.
     Ask,
     /// The sender's applied index per shard. It was read after the sender started to count
     /// incarnation `counts` of the receiver, which is 0 if it counts none.
-    Positions { counts: Incarnation, applied: Vec<u64> },
+    Positions {
+        counts: Incarnation,
+        applied: Vec<u64>,
+    },
     /// Asks the leader of `meta` to renew the serving lease. The reply echoes the sender's
     /// `sent_ms`.
-    Renew { sent_ms: u64 },
+    Renew {
+        sent_ms: u64,
+    },
     /// Grants the lease to this incarnation.
-    Renewed { sent_ms: u64, incarnation: Incarnation },
-    /// The receiver is delaying acknowledgements, and must pause its clients until it has caught
-    /// up.
+    Renewed {
+        sent_ms: u64,
+        incarnation: Incarnation,
+    },
+    /// Sent by protocols 3 to 6, and ignored: asks a lagging receiver to pause its clients.
     Hold,
-    /// This incarnation of the sender has paused its clients.
-    Held { incarnation: Incarnation },
+    /// Sent by protocols 3 to 6, and ignored: confirms a `Hold`.
+    Held {
+        incarnation: Incarnation,
+    },
+    /// Replaces `Ask` from protocol `MAJORITY_LEASES` on, and `Renew` from that cluster version on.
+    LeaseRequest(Box<LeaseRequest>),
+    LeaseReply(Box<LeaseReply>),
 }
 
 impl Progress {
@@ -160,6 +177,7 @@ impl Progress {
         match self {
             Self::Applied { .. } | Self::Ask | Self::Positions { .. } => 2,
             Self::Renew { .. } | Self::Renewed { .. } | Self::Hold | Self::Held { .. } => FEATURES,
+            Self::LeaseRequest(_) | Self::LeaseReply(_) => MAJORITY_LEASES,
         }
     }
 }

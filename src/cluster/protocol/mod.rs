@@ -3,6 +3,7 @@
 pub mod codec;
 pub mod control;
 pub mod ids;
+pub mod lease;
 pub mod peer_message;
 pub mod version;
 

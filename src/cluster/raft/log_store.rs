@@ -19,6 +19,7 @@ use crate::storage::LogStore;
 
 use super::encoding::{decode, encode};
 use super::entry_cache::EntryCache;
+use super::flush_delay::FlushDelay;
 use super::type_config::{Entry, LogId, Payload, TypeConfig, Vote};
 
 /// Maximum entry bytes in one replication request. At least one entry is sent.
@@ -34,6 +35,7 @@ pub struct RaftLog {
     cache: Arc<Mutex<EntryCache>>,
     appended_bytes: Arc<AtomicU64>,
     membership: Arc<Mutex<Membership>>,
+    pub flush_delay: FlushDelay,
 }
 
 /// Tracks whether any other node replicates this log.
@@ -57,7 +59,13 @@ impl Membership {
 
 impl RaftLog {
     pub fn new(store: Arc<dyn LogStore>) -> Self {
-        Self { store, cache: Arc::default(), appended_bytes: Arc::default(), membership: Arc::default() }
+        Self {
+            store,
+            cache: Arc::default(),
+            appended_bytes: Arc::default(),
+            membership: Arc::default(),
+            flush_delay: FlushDelay::default(),
+        }
     }
 
     /// Sets the entry since which this node is the only member. Volatile entries are then
@@ -202,6 +210,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let bytes = Bytes::from(encode(vote)?);
+        let _pending = self.flush_delay.begin();
         self.blocking(move |store| store.save_vote(bytes)).await
     }
 
@@ -219,7 +228,9 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             decoded.push((entry, bytes.len()));
             encoded.push((decoded[decoded.len() - 1].0.index(), bytes));
         }
+        let pending = self.flush_delay.begin();
         let flushed = Box::new(move |result: Result<(), crate::storage::StorageError>| {
+            drop(pending);
             callback.io_completed(result.map_err(io::Error::other));
         });
         {

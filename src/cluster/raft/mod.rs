@@ -4,6 +4,7 @@
 pub mod encoding;
 pub mod entry_cache;
 pub mod estimate;
+mod flush_delay;
 pub mod log_hold;
 pub mod log_store;
 pub mod rpc;

@@ -161,13 +161,29 @@ impl AppliedState {
     }
 
     /// Publishes the applied results. Writes the state first if too much is unwritten.
-    fn publish(&self) -> io::Result<()> {
-        let mut progress = self.progress.lock();
-        if progress.is_far_ahead(&*self.machine) || progress.has_failed {
-            self.write_locked(&mut progress)?;
+    async fn publish(self: &Arc<Self>) -> io::Result<()> {
+        self.wait_for_writer().await?;
+        let has_failed = self.progress.lock().has_failed;
+        if has_failed || self.is_far_ahead() {
+            self.write_off_thread().await?;
         }
-        drop(progress);
         self.machine.publish()
+    }
+
+    /// Like `write`. A stalled disk must not block the async threads, which also answer pings and grant
+    /// leases.
+    async fn write_off_thread(self: &Arc<Self>) -> io::Result<SnapshotMeta> {
+        let state = Arc::clone(self);
+        blocking(move || state.write()).await?
+    }
+
+    /// Waits off the async threads for a write or pause on another thread.
+    async fn wait_for_writer(self: &Arc<Self>) -> io::Result<()> {
+        while self.progress.is_locked() {
+            let state = Arc::clone(self);
+            blocking(move || drop(state.progress.lock())).await?;
+        }
+        Ok(())
     }
 
     /// Writes the changes since the last write and the applied position in one batch. Nothing is
@@ -271,17 +287,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut unpublished = 0;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
+            self.state.wait_for_writer().await?;
             self.state.apply(&entry);
             responders.extend(responder);
             unpublished += 1;
             if unpublished == APPLY_ENTRIES_MAX || self.state.is_far_ahead() {
-                self.state.publish()?;
+                self.state.publish().await?;
                 unpublished = 0;
                 responders.drain(..).for_each(|responder| responder.send(()));
             }
         }
         if unpublished > 0 {
-            self.state.publish()?;
+            self.state.publish().await?;
         }
         responders.into_iter().for_each(|responder| responder.send(()));
         Ok(())
@@ -292,7 +309,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
-        SnapshotBuilder { store: Arc::clone(&self.state.store), written: Some(self.state.write()) }
+        SnapshotBuilder { store: Arc::clone(&self.state.store), written: Some(self.state.write_off_thread().await) }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
@@ -315,7 +332,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
         // This task applies nothing until it returns, so the stored state matches `meta`.
-        let meta = self.state.write()?;
+        let meta = self.state.write_off_thread().await?;
         if meta.last_log_id.is_none() {
             return Ok(None);
         }

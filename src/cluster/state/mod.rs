@@ -5,6 +5,7 @@ mod bootstrap_policy;
 pub mod operator;
 pub mod peers;
 pub mod queries;
+mod serving;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -238,8 +239,8 @@ impl ClusterState {
 
     /// Switches to a new incarnation. Pending submissions of the old one fail.
     pub fn set_incarnation(&self, incarnation: Incarnation) {
+        self.resign();
         self.incarnation.store(incarnation, Ordering::Release);
-        self.visibility.lease.drop_all();
         self.shards.iter().for_each(|shard| shard.submitter.renew(incarnation));
         if let Some(transport) = &self.transport {
             transport.set_identity(incarnation, self.cluster_id());
@@ -333,9 +334,11 @@ impl ClusterState {
         self.meta.member(self.id).is_some_and(|own| own.alive && own.incarnation == self.incarnation())
     }
 
-    /// Whether every replica on this node follows a leader and has applied nearly all its entries.
+    /// Whether every replica on this node follows a leader and has applied nearly all its entries, and
+    /// the peers do not find it lagging.
     pub fn replicas_are_current(&self) -> bool {
         self.groups.iter().all(|group| group.view().reachable_leader().is_some() && !is_behind(group))
+            && (self.transport.is_none() || self.track(|tracker| tracker.has_grants()))
     }
 
     /// The Raft members of `meta`.

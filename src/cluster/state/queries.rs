@@ -12,8 +12,8 @@ use crate::protocol::control::Control;
 use crate::protocol::ids::group_name;
 use crate::protocol::version::VERSION_MIN;
 use crate::raft::Payload;
-use crate::replica::NodeId;
 use crate::replica::meta::MetaCommand;
+use crate::replica::{Command, NodeId, Position};
 
 use super::{ClusterState, members};
 
@@ -40,6 +40,19 @@ pub async fn propose_meta(node: &ClusterState, mut commands: Vec<MetaCommand>) {
             }
         }
         None => {}
+    }
+}
+
+/// Appends an entry without effect to a group. For a shard, returns whether it was applied locally.
+pub async fn commit_no_op(node: &ClusterState, group: &Group) -> bool {
+    let Some(shard) = group.shard().and_then(|shard| node.shard(shard)) else {
+        propose_meta(node, Vec::new()).await;
+        return false;
+    };
+    let submitted = shard.submitter.submit(Command::TrimOutbox { through: Position::default() }, &group.view(), None);
+    match submitted {
+        Ok(outcome) => matches!(outcome.await, Ok(Ok(_))),
+        Err(_) => false,
     }
 }
 

@@ -1,185 +1,172 @@
-//! The task that drives [`crate::visibility`]: it renews the serving lease, handles progress
-//! messages from peers, and decides when this node has caught up.
+//! The task that drives [`crate::visibility`]: it asks the peers for leases, answers their requests, and
+//! submits the barrier of a catch-up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::{OptionFuture, join_all};
+
 use crate::env::clock::monotonic_ms;
-use crate::leadership::fast_election;
-use crate::protocol::control::Progress;
+use crate::protocol::control::{FEATURES, Progress};
+use crate::protocol::lease::{MAJORITY_LEASES, Phase};
 use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::state::ClusterState;
-use crate::visibility::{CatchUp, STALE_MS, Warning};
+use crate::state::queries::commit_no_op;
+use crate::transport::Transport;
+use crate::visibility::tracker::Tracker;
 
-/// A node that is catching up waits at most this long for a peer to report its position.
-const CATCH_UP_MS_MAX: u64 = 5_000;
+/// Interval of lease requests.
+const REQUEST_MS: u64 = 100;
+/// Interval of checks while this node has a lease and catches up.
+const CATCH_UP_POLL_MS: u64 = 10;
+/// A peer before protocol 7 that delays an acknowledgement for this long is asked for its position.
+const ASK_MS: u64 = 100;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Polls the lease, the peers and the catch-up until the node stops.
+/// Renews the lease and completes catch-ups until the node stops.
 pub async fn run(node: Arc<ClusterState>) {
+    let Some(transport) = &node.transport else { return };
     let mut meta_changed = node.meta.watch();
+    let (mut due_ms, mut reported) = (0, BTreeMap::new());
+    let mut barrier = None;
     loop {
         meta_changed.borrow_and_update();
-        poll(&node);
-        let caught_up = node.visibility.is_caught_up(node.incarnation());
-        let pause = if caught_up { POLL_INTERVAL } else { CATCH_UP_POLL_INTERVAL };
+        let is_due = monotonic_ms() >= due_ms;
+        if is_due {
+            due_ms = monotonic_ms() + REQUEST_MS;
+            reported.clear();
+        }
+        let (wanted, is_catching_up) = node.track(|tracker| {
+            if is_due {
+                let lease_ms = node.settings.serving_lease_ms();
+                tracker.tick(|peer| transport.silent_ms(peer).is_none_or(|silent_ms| silent_ms >= lease_ms));
+            }
+            send_requests(&node, transport, tracker, &mut reported);
+            if node.cluster_version() < MAJORITY_LEASES {
+                renew_leader_lease(&node, transport, tracker);
+            }
+            (tracker.wanted_barrier(), tracker.is_catching_up())
+        });
+        if is_due || is_catching_up {
+            ask_older_peers(&node, transport);
+        }
+        if barrier.is_none() && is_catching_up {
+            barrier = wanted.map(|wanted| Box::pin(pass_barrier(&node, wanted)));
+        }
+        let pause_ms = due_ms.saturating_sub(monotonic_ms()).min(if is_catching_up { CATCH_UP_POLL_MS } else { REQUEST_MS });
         tokio::select! {
             biased;
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(Duration::from_millis(pause_ms)) => {}
+            Some(()) = OptionFuture::from(barrier.as_mut()) => barrier = None,
+            () = node.visibility.catching_up.notified() => {}
             changed = meta_changed.changed() => if changed.is_err() { return },
         }
+    }
+}
+
+/// Sends a request to each peer that has not had one with this node's present phase.
+fn send_requests(node: &ClusterState, transport: &Transport, tracker: &Tracker, reported: &mut BTreeMap<NodeId, Phase>) {
+    for peer in transport.peer_ids() {
+        let phase = tracker.phase(peer);
+        if reported.insert(peer, phase) != Some(phase) {
+            node.request_lease(tracker, peer);
+        }
+    }
+}
+
+/// Commits a no-op to every shard. The local replicas then have everything that was committed before.
+async fn pass_barrier(node: &ClusterState, wanted: (Incarnation, u64)) {
+    let committed = join_all(node.groups.iter().filter(|group| group.shard().is_some()).map(|group| commit_no_op(node, group)));
+    if committed.await.into_iter().all(|is_committed| is_committed) {
+        node.track(|tracker| tracker.passed_barrier(wanted));
+    } else {
+        tokio::time::sleep(Duration::from_millis(REQUEST_MS)).await;
+    }
+}
+
+/// Before cluster version 7, the lease comes from the leader of `meta`.
+fn renew_leader_lease(node: &ClusterState, transport: &Transport, tracker: &mut Tracker) {
+    let (meta, now_ms, leases) = (node.meta_group(), monotonic_ms(), &mut tracker.leader_leases);
+    let view = meta.view();
+    if view.leads {
+        leases.lead(meta.led_until_ms());
+    } else if let Some(leader) = view.leader.filter(|leader| *leader != node.id)
+        && leases.is_due(now_ms)
+    {
+        if !(1..FEATURES).contains(&transport.version(leader)) {
+            node.visibility.send(leader, Progress::Renew { sent_ms: now_ms });
+        } else if view.reachable {
+            // A leader with protocol 2 grants no leases and declares deaths without them.
+            leases.renew(now_ms);
+        }
+    }
+    tracker.refresh();
+}
+
+/// Asks the peers before protocol 7 for the positions that a catch-up or an acknowledgement waits for.
+fn ask_older_peers(node: &ClusterState, transport: &Transport) {
+    if node.cluster_version() >= MAJORITY_LEASES {
+        return;
+    }
+    let mut peers = node.visibility.late_peers(monotonic_ms().saturating_sub(ASK_MS));
+    node.visibility.read(|tracker| peers.extend(tracker.missing_admissions().filter(|_| tracker.is_catching_up())));
+    peers.sort_unstable();
+    peers.dedup();
+    for peer in peers.into_iter().filter(|peer| transport.version(*peer) < MAJORITY_LEASES) {
+        node.visibility.send(peer, Progress::Ask);
     }
 }
 
 /// Handles a progress message from a peer.
 pub fn on_progress(node: &ClusterState, from: NodeId, progress: Progress) {
     let visibility = &node.visibility;
+    let record_positions = |applied: &[u64]| {
+        (0..).zip(applied).for_each(|(shard, index)| visibility.peer_applied(from, ShardId(shard), *index));
+    };
     match progress {
         Progress::Applied { shard, index } => visibility.peer_applied(from, shard, index),
+        Progress::LeaseRequest(request) => {
+            let mut reply = node.track(|tracker| tracker.on_request(from, &request));
+            if let Some(admission) = &mut reply.admission {
+                // Read only now that acknowledgements wait for the peer, so that it covers the earlier ones.
+                admission.applied = node.positions();
+            }
+            visibility.send(from, Progress::LeaseReply(Box::new(reply)));
+            if request.is_link_whole {
+                record_positions(&request.applied);
+            }
+        }
+        Progress::LeaseReply(reply) => node.track(|tracker| tracker.on_reply(from, *reply)),
         Progress::Ask => {
-            // The order matters: the positions must include everything acknowledged without the
-            // peer.
-            let counts = visibility.counted_incarnation(from);
-            visibility.send_applied(from, Progress::Positions { counts, applied: positions(node) });
+            let counts = node.track(|tracker| tracker.peers.counted_incarnation(from));
+            visibility.send_applied(from, Progress::Positions { counts, applied: node.positions() });
         }
         Progress::Positions { counts, applied } => {
-            for (shard, index) in (0..).zip(&applied) {
-                visibility.peer_applied(from, ShardId(shard), *index);
+            record_positions(&applied);
+            node.track(|tracker| tracker.counted_by_older(from, counts, applied));
+        }
+        Progress::Renew { sent_ms } => grant_leader_lease(node, from, sent_ms),
+        Progress::Renewed { sent_ms, incarnation } => node.track(|tracker| {
+            if incarnation == tracker.incarnation() {
+                tracker.leader_leases.renew(sent_ms);
+                tracker.refresh();
             }
-            visibility.readmit(from, &applied);
-            visibility.catch_up.lock().record_position(from, counts == node.incarnation(), applied);
-        }
-        Progress::Renew { sent_ms } => {
-            let alive = node.meta.member(from).filter(|member| member.alive);
-            // A caught-up leader has applied all deaths that earlier leaders declared.
-            let leads = node.meta_group().led_until_ms() > monotonic_ms() && node.meta_group().view().leads;
-            if let Some(member) = alive.filter(|_| leads)
-                && visibility.leases.give(from, member.incarnation, monotonic_ms())
-            {
-                visibility.send(from, Progress::Renewed { sent_ms, incarnation: member.incarnation });
-            }
-        }
-        Progress::Renewed { sent_ms, incarnation } => {
-            if incarnation == node.incarnation() {
-                visibility.lease.renew(sent_ms);
-            }
-        }
-        Progress::Hold => {
-            let incarnation = node.incarnation();
-            // Confirm only on a repeated `Hold`, when reads that were in progress have finished.
-            let mut catch_up = visibility.catch_up.lock();
-            if visibility.caught_up.swap(0, Ordering::AcqRel) == 0 {
-                catch_up.record_pause(from);
-                visibility.send(from, Progress::Held { incarnation });
-            } else {
-                tracing::warn!(from = node.name_of(from), "this node is lagging; pausing its clients until it catches up");
-                *catch_up = CatchUp::default();
-            }
-        }
-        Progress::Held { incarnation } => {
-            visibility.paused.lock().insert(from, (incarnation, monotonic_ms()));
-            // This voids all earlier reports to the peer, which waits for this message.
-            visibility.send(from, Progress::Positions { counts: 0, applied: positions(node) });
-        }
+        }),
+        // An older node resumes after 5 s even if it is excluded, so this exchange cannot be relied on. A
+        // peer that gets no confirmation keeps waiting for this node.
+        Progress::Hold | Progress::Held { .. } => {}
     }
 }
 
-fn poll(node: &ClusterState) {
-    let visibility = &node.visibility;
-    if visibility.transport.is_none() {
-        return;
-    }
-    let now_ms = monotonic_ms();
-    let stopped_ms = now_ms.saturating_sub(visibility.polled_ms.load(Ordering::Acquire));
-    if stopped_ms > STALE_MS {
-        tracing::warn!(stopped_ms, "this process was paused; pausing its clients until it catches up");
-        visibility.caught_up.store(0, Ordering::Release);
-    }
-    if !visibility.is_caught_up(node.incarnation()) {
-        // The mark of an earlier incarnation must go before the new one gets a lease.
-        visibility.caught_up.store(0, Ordering::Release);
-    }
-    visibility.polled_ms.store(now_ms, Ordering::Release);
+fn grant_leader_lease(node: &ClusterState, to: NodeId, sent_ms: u64) {
     let meta = node.meta_group();
-    visibility.lease.lead(if meta.view().leads { meta.led_until_ms() } else { 0 });
-    if visibility.lease.is_due(now_ms)
-        && let Some(leader) = meta.view().leader.filter(|leader| *leader != visibility.own)
-    {
-        if visibility.knows_leases(leader) {
-            visibility.send(leader, Progress::Renew { sent_ms: now_ms });
-        } else if meta.view().reachable {
-            // A leader of an older release grants no leases and declares deaths without them.
-            visibility.lease.renew(now_ms);
+    // A caught-up leader has applied all deaths that earlier leaders declared.
+    let leads = meta.led_until_ms() > monotonic_ms() && meta.view().leads && node.cluster_version() < MAJORITY_LEASES;
+    let Some(member) = node.meta.member(to).filter(|member| member.alive && leads) else { return };
+    node.track(|tracker| {
+        if !tracker.is_condemned(to, member.incarnation) {
+            tracker.leader_leases.give(to, monotonic_ms());
+            node.visibility.send(to, Progress::Renewed { sent_ms, incarnation: member.incarnation });
         }
-    }
-    let members = node.meta.members().into_iter();
-    let alive: BTreeMap<NodeId, Incarnation> = members
-        .filter(|(id, member)| *id != visibility.own && member.alive)
-        .map(|(id, member)| (id, member.incarnation))
-        .collect();
-    if *visibility.alive.read() != alive {
-        visibility.set_members(alive);
-    }
-    visibility.check_lagging(now_ms, |peer| fast_election::is_gone(node, peer), || positions(node));
-    if !visibility.is_caught_up(node.incarnation()) {
-        check_caught_up(node, now_ms);
-    }
-}
-
-fn check_caught_up(node: &ClusterState, now_ms: u64) {
-    let visibility = &node.visibility;
-    let incarnation = node.incarnation();
-    let mut catch_up = visibility.catch_up.lock();
-    if catch_up.since_ms == 0 || !node.is_established() {
-        let unaware = std::mem::take(&mut catch_up.unaware);
-        *catch_up = CatchUp { since_ms: now_ms, unaware, ..CatchUp::default() };
-        if !node.is_established() {
-            return;
-        }
-    }
-    let mut late = now_ms.saturating_sub(catch_up.since_ms) > CATCH_UP_MS_MAX;
-    if late && !catch_up.unaware.is_empty() {
-        // The confirmations were lost with a link. By now the peers' records of the pause have
-        // expired.
-        catch_up.unaware.clear();
-        catch_up.since_ms = now_ms;
-        late = false;
-    }
-    let own = positions(node);
-    let mut caught_up = true;
-    for peer in visibility.alive.read().keys() {
-        match catch_up.positions.get(peer) {
-            Some(applied) => caught_up &= own.iter().zip(applied).all(|(own, applied)| own >= applied),
-            None => {
-                caught_up &= late;
-                visibility.send(*peer, Progress::Ask);
-                if late && visibility.may_warn(Warning::NoPosition, *peer) {
-                    tracing::warn!(
-                        peer = node.name_of(*peer),
-                        "peer did not report its applied index; serving clients without waiting for it"
-                    );
-                }
-            }
-        }
-    }
-    if caught_up {
-        *catch_up = CatchUp::default();
-        visibility.caught_up.store(incarnation, Ordering::Release);
-    }
-}
-
-/// This node's applied index per shard. Uses openraft's index if that is higher, as after a
-/// snapshot or restart.
-fn positions(node: &ClusterState) -> Vec<u64> {
-    let of = |(shard, counted): (u16, &AtomicU64)| {
-        let counted = counted.load(Ordering::Acquire);
-        let group = node.group_of(ShardId(shard));
-        group.and_then(|group| group.metrics().last_applied).map_or(0, |id| id.index()).max(counted)
-    };
-    (0..).zip(&node.visibility.applied).map(of).collect()
+    });
 }

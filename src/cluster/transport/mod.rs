@@ -370,6 +370,10 @@ impl Transport {
         false
     }
 
+    pub fn peer_ids(&self) -> Vec<NodeId> {
+        self.peers.read().keys().copied().collect()
+    }
+
     pub fn peers(&self) -> Vec<PeerView> {
         self.peers.read().values().map(|peer| peer.view()).collect()
     }

@@ -30,14 +30,15 @@ use super::{Transport, hints};
 pub(super) const RELAYED_MAX: usize = 64;
 /// Timeout of one attempt, which includes two connects.
 const ATTEMPT: Duration = Duration::from_millis(1_500);
-/// Silence after which a link looks for a relay. Consensus resends lost data, so it switches
-/// first. Messages wait longer, because switching may lose some that a short outage would only
-/// delay.
-const SUSPECT_CONSENSUS_MS: u64 = 1_000;
+/// Silence after which a link looks for a relay. Consensus resends lost data, and must switch before
+/// the two nodes lag enough to lose their serving leases. Messages wait longer, because switching may
+/// lose some that a short outage would only delay.
+const SUSPECT_CONSENSUS_MS: u64 = 500;
 const SUSPECT_MESSAGES_MS: u64 = 1_500;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Once the peer answers through a relay, a working link answers a ping within this time.
-const CONFIRM: Duration = Duration::from_millis(600);
+const CONFIRM_CONSENSUS: Duration = Duration::from_millis(300);
+const CONFIRM_MESSAGES: Duration = Duration::from_millis(600);
 /// Delay between attempts to find a relay for a silent link.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay between attempts to switch back to a direct connection.
@@ -114,9 +115,9 @@ async fn through(transport: &Transport, via: &Peer, peer: &Peer) -> Result<Strea
 /// is relayed.
 pub(super) async fn better(transport: &Transport, peer: &Peer, class: Class, relayed: bool) -> Connection {
     let link = peer.link(class);
-    let suspect_ms = match class {
-        Class::Consensus => SUSPECT_CONSENSUS_MS,
-        Class::Messages | Class::Relay => SUSPECT_MESSAGES_MS,
+    let (suspect_ms, confirm) = match class {
+        Class::Consensus => (SUSPECT_CONSENSUS_MS, CONFIRM_CONSENSUS),
+        Class::Messages | Class::Relay => (SUSPECT_MESSAGES_MS, CONFIRM_MESSAGES),
     };
     let mut tried_back = Instant::now();
     let mut attempt = 0;
@@ -125,8 +126,8 @@ pub(super) async fn better(transport: &Transport, peer: &Peer, class: Class, rel
         let is_silent = || link.silent_ms() >= suspect_ms;
         if is_silent() {
             if let Some(connection) = find(transport, peer, class).await {
-                // The peer is running, so a link that is merely slow will respond within `CONFIRM`.
-                tokio::time::sleep(CONFIRM).await;
+                // The peer is running, so a link that is merely slow will respond within `confirm`.
+                tokio::time::sleep(confirm).await;
                 if is_silent() {
                     tracing::info!(peer = peer.name, ?class, "switched to a relay");
                     return connection;

@@ -1,127 +1,129 @@
-//! Serving leases: a node reads from its clients only while it holds one.
+//! Serving leases: a node reads from its clients only while a majority of the voters of `meta`
+//! grants it one.
 //!
-//! A partitioned node must not acknowledge commands, or route with an outdated table, after the
-//! others have declared it dead. The leader of `meta` grants the leases, and declares no node dead
-//! whose lease may be valid. The leader's own lease is its Raft leader lease.
+//! Grants need no leader and no disk, so the loss of one node never ends the lease of another. A
+//! grant counts from the request, so a slow reply shortens it, and a link that works in only one
+//! direction yields none. The grantor honours it slightly longer than the holder uses it, to allow
+//! for clock drift.
 //!
-//! A lease counts from the request (`Progress::Renew`). So a slow reply shortens it, and a link
-//! that works in only one direction yields none. The leader honours a lease slightly longer than
-//! the holder uses it, to allow for clock drift.
+//! Grantors also report for how long a node has held no grant of theirs. If these periods have a
+//! common moment, and the other voters are no majority, that node had no lease at that moment.
 //!
-//! A new leader does not know its predecessor's grants. It waits one lease period before it
-//! declares a silent node dead, unless that node is the predecessor. A process that is known to be
-//! gone holds no lease.
+//! Nodes may know different voters. A grantor refuses a node that knows older voters than itself, and
+//! reports count only from grantors that know no newer ones than the receiver. As in a Raft election,
+//! the two majorities then have a common member. Grants for the previous voters may still be valid
+//! after a change, so no report counts for one lease period.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
+use crate::protocol::lease::VotersId;
+use crate::replica::NodeId;
 
-use crate::replica::{Incarnation, NodeId};
+/// A period that is measured on another node's clock is shortened by this fraction.
+const DRIFT_DIVISOR: u64 = 16;
+/// Grants that ended this long ago are not tracked per node.
+const TRACKED_MS: u64 = 60_000;
 
-/// How long the holder uses a lease.
-pub const LEASE_MS: u64 = 2_500;
-/// How long the leader honours a lease. Shorter than any silence that counts as death.
-pub const GRANT_MS: u64 = 2_900;
-/// Interval of renewal requests.
-pub const RENEW_MS: u64 = 200;
-
-/// The leases that this node granted as leader of `meta`.
-#[derive(Debug, Default)]
-pub struct Given {
-    inner: Mutex<Inner>,
+fn less_drift(ms: u64) -> u64 {
+    ms - ms.div_ceil(DRIFT_DIVISOR)
 }
 
-#[derive(Debug, Default)]
-struct Inner {
-    at_ms: BTreeMap<NodeId, u64>,
-    /// Incarnations that were declared dead, whether or not that is applied. They get no more
-    /// leases.
-    revoked: BTreeSet<(NodeId, Incarnation)>,
+/// The voters of `meta`: one set, or two during a change.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Voters {
+    pub id: VotersId,
+    pub sets: Vec<BTreeSet<NodeId>>,
 }
 
-impl Given {
-    /// Grants a lease from now, unless the incarnation was declared dead.
-    pub fn give(&self, to: NodeId, incarnation: Incarnation, now_ms: u64) -> bool {
-        let mut inner = self.inner.lock();
-        let gives = !inner.revoked.contains(&(to, incarnation));
-        if gives {
-            inner.at_ms.insert(to, now_ms);
-        }
-        gives
+impl Voters {
+    /// The greatest value that a majority of each set reaches. 0 without voters.
+    fn majority_value(&self, value: impl Fn(NodeId) -> u64) -> u64 {
+        let of_set = |set: &BTreeSet<NodeId>| {
+            let mut values: Vec<u64> = set.iter().map(|voter| value(*voter)).collect();
+            values.sort_unstable_by(|a, b| b.cmp(a));
+            values.get(set.len() / 2).copied().unwrap_or(0)
+        };
+        self.sets.iter().map(of_set).min().unwrap_or(0)
     }
 
-    /// Stops granting leases to an incarnation if none may still be valid, or if it is `certain`
-    /// that the process is gone. Returns false if it is too early.
-    pub fn revoke(&self, node: NodeId, incarnation: Incarnation, certain: bool, now_ms: u64) -> bool {
-        let mut inner = self.inner.lock();
-        let runs = inner.at_ms.get(&node).is_some_and(|at_ms| now_ms.saturating_sub(*at_ms) <= GRANT_MS);
-        let revokes = certain || !runs;
-        if revokes {
-            inner.revoked.insert((node, incarnation));
-        }
-        revokes
-    }
-
-    /// Whether the incarnation was declared dead. The declaration is repeated until it is applied.
-    pub fn is_revoked(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        self.inner.lock().revoked.contains(&(node, incarnation))
-    }
-
-    /// Starts a new leadership term. Unapplied declarations are void, because other leaders may
-    /// have granted leases since.
-    pub fn start_term(&self) {
-        self.inner.lock().revoked.clear();
-    }
-
-    /// Forgets incarnations whose death has been applied.
-    pub fn retain(&self, is_alive: impl Fn(NodeId, Incarnation) -> bool) {
-        self.inner.lock().revoked.retain(|(node, incarnation)| is_alive(*node, *incarnation));
+    /// Whether every majority of every set includes a voter that `refuses`.
+    fn are_blocked(&self, refuses: impl Fn(NodeId) -> bool) -> bool {
+        let is_blocked = |set: &BTreeSet<NodeId>| set.iter().filter(|voter| !refuses(**voter)).count() * 2 <= set.len();
+        !self.sets.is_empty() && self.sets.iter().all(is_blocked)
     }
 }
 
-/// The lease this node holds.
+/// The grants that this node holds.
 #[derive(Debug, Default)]
 pub struct Held {
-    /// The end of the lease granted by the leader, in monotonic ms.
-    until_ms: AtomicU64,
-    /// The end of this node's own leader lease.
-    led_until_ms: AtomicU64,
-    asked_ms: AtomicU64,
+    until_ms: BTreeMap<NodeId, u64>,
 }
 
 impl Held {
-    /// Records that the request sent at `sent_ms` was granted.
-    pub fn renew(&self, sent_ms: u64) {
-        self.until_ms.fetch_max(sent_ms.saturating_add(LEASE_MS), Ordering::AcqRel);
+    /// Records a grant for the request that was sent at `sent_ms`.
+    pub fn record(&mut self, by: NodeId, sent_ms: u64, lease_ms: u64) {
+        let until_ms = self.until_ms.entry(by).or_default();
+        *until_ms = sent_ms.saturating_add(less_drift(lease_ms)).max(*until_ms);
     }
 
-    /// Sets the end of this node's leader lease on `meta`, or does nothing for 0. A leader drops
-    /// any granted lease, because its successor accounts only for the leader lease.
-    pub fn lead(&self, until_ms: u64) {
-        if until_ms > 0 {
-            self.until_ms.store(0, Ordering::Release);
-            self.led_until_ms.store(until_ms, Ordering::Release);
+    /// The end of the lease.
+    pub fn until_ms(&self, voters: &Voters) -> u64 {
+        voters.majority_value(|voter| self.until_ms.get(&voter).copied().unwrap_or(0))
+    }
+}
+
+/// The grants that this node has given.
+#[derive(Debug)]
+pub struct Given {
+    until_ms: BTreeMap<NodeId, u64>,
+    /// No other grant is valid after this time.
+    others_until_ms: u64,
+}
+
+impl Given {
+    /// The previous process may have given grants that are valid until this time.
+    pub fn new(others_until_ms: u64) -> Self {
+        Self { until_ms: BTreeMap::new(), others_until_ms }
+    }
+
+    pub fn give(&mut self, to: NodeId, now_ms: u64, lease_ms: u64) {
+        let others_until_ms = &mut self.others_until_ms;
+        self.until_ms.retain(|_, until_ms| {
+            let is_tracked = until_ms.saturating_add(TRACKED_MS) > now_ms;
+            *others_until_ms = if is_tracked { *others_until_ms } else { (*until_ms).max(*others_until_ms) };
+            is_tracked
+        });
+        self.until_ms.insert(to, now_ms.saturating_add(lease_ms));
+    }
+
+    /// The end of the last grant to this node.
+    pub fn until_ms(&self, to: NodeId) -> u64 {
+        self.until_ms.get(&to).copied().unwrap_or(self.others_until_ms)
+    }
+
+    /// For how long this node has held no grant. `None` if it may hold one.
+    pub fn unleased_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
+        now_ms.checked_sub(self.until_ms(node)).filter(|ms| *ms > 0)
+    }
+}
+
+/// Per grantor, a period on this node's clock in which one peer held no grant of it.
+#[derive(Debug, Default)]
+pub struct Gaps(BTreeMap<NodeId, (u64, u64)>);
+
+impl Gaps {
+    /// Records a report that was made between `asked_ms` and `answered_ms`.
+    pub fn record(&mut self, grantor: NodeId, unleased_ms: u64, (asked_ms, answered_ms): (u64, u64)) {
+        let from_ms = answered_ms.saturating_sub(less_drift(unleased_ms));
+        if from_ms <= asked_ms {
+            self.0.insert(grantor, (from_ms, asked_ms));
         }
     }
 
-    /// Drops all leases. A new incarnation inherits none.
-    pub fn drop_all(&self) {
-        self.until_ms.store(0, Ordering::Release);
-        self.led_until_ms.store(0, Ordering::Release);
-    }
-
-    pub fn runs(&self, now_ms: u64) -> bool {
-        now_ms <= self.until_ms.load(Ordering::Acquire).max(self.led_until_ms.load(Ordering::Acquire))
-    }
-
-    /// Whether it is time to ask again.
-    pub fn is_due(&self, now_ms: u64) -> bool {
-        let due = now_ms.saturating_sub(self.asked_ms.load(Ordering::Relaxed)) >= RENEW_MS;
-        if due {
-            self.asked_ms.store(now_ms, Ordering::Relaxed);
-        }
-        due
+    /// The latest moment at which the peer provably had no lease.
+    pub fn lapsed_at_ms(&self, voters: &Voters) -> Option<u64> {
+        let covers = |grantor, at_ms| self.0.get(&grantor).is_some_and(|(from_ms, to_ms)| (*from_ms..=*to_ms).contains(&at_ms));
+        self.0.values().map(|(_, to_ms)| *to_ms).filter(|at_ms| voters.are_blocked(|grantor| covers(grantor, *at_ms))).max()
     }
 }
 
@@ -129,48 +131,49 @@ impl Held {
 mod tests {
     use super::*;
 
-    #[test]
-    fn nobody_is_declared_dead_whose_lease_may_run() {
-        let given = Given::default();
-        assert!(given.give(2, 7, 1_000));
-        assert!(!given.revoke(2, 7, false, 1_000 + GRANT_MS));
-        assert!(given.give(2, 7, 2_000));
-        assert!(!given.revoke(2, 7, false, 1_001 + GRANT_MS));
-        assert!(given.revoke(2, 7, false, 2_001 + GRANT_MS));
-        assert!(!given.give(2, 7, 9_000), "not after it was declared dead");
-        assert!(given.give(2, 8, 9_000));
-        assert!(given.revoke(2, 8, true, 9_000), "a process that is gone holds nothing");
-        given.retain(|_, incarnation| incarnation != 7);
-        assert!(!given.is_revoked(2, 7) && given.is_revoked(2, 8));
-        given.start_term();
-        assert!(!given.is_revoked(2, 8), "another leader may have given it a lease");
-        assert!(given.give(2, 8, 9_100));
+    fn voters(sets: &[&[NodeId]]) -> Voters {
+        Voters { id: (1, 1), sets: sets.iter().map(|set| set.iter().copied().collect()).collect() }
     }
 
     #[test]
-    fn a_lease_counts_from_the_request() {
-        let held = Held::default();
-        assert!(!held.runs(1));
-        held.renew(1_000);
-        assert!(held.runs(1_000 + LEASE_MS) && !held.runs(1_001 + LEASE_MS));
-        held.renew(500);
-        assert!(held.runs(1_000 + LEASE_MS), "an older answer takes nothing back");
-        held.lead(0);
-        assert!(held.runs(1_000 + LEASE_MS));
-        held.lead(1_600);
-        assert!(held.runs(1_600) && !held.runs(1_601), "who leads has its own only");
-        held.renew(1_700);
-        held.drop_all();
-        assert!(!held.runs(1));
+    fn a_lease_needs_a_majority_of_each_set_and_counts_from_the_request() {
+        let mut held = Held::default();
+        let (three, joint) = (voters(&[&[1, 2, 3]]), voters(&[&[1, 2, 3], &[1, 4, 5]]));
+        held.record(1, 2_000, 800);
+        assert_eq!(held.until_ms(&three), 0);
+        held.record(2, 1_000, 800);
+        held.record(2, 500, 800);
+        assert_eq!((held.until_ms(&three), held.until_ms(&joint)), (1_750, 0));
+        held.record(3, 1_100, 800);
+        held.record(5, 900, 800);
+        assert_eq!((held.until_ms(&three), held.until_ms(&joint)), (1_850, 1_650));
+        assert_eq!(held.until_ms(&voters(&[&[1, 9]])), 0);
+        assert_eq!(held.until_ms(&Voters::default()), 0);
     }
 
     #[test]
-    fn nothing_that_is_silent_for_less_than_a_lease_is_taken_for_dead() {
-        const { assert!(GRANT_MS < crate::settings::SILENCE_MS_MIN) };
+    fn a_grantor_honours_its_grants_and_those_of_its_previous_process() {
+        let mut given = Given::new(800);
+        assert_eq!([800, 801].map(|now_ms| given.unleased_ms(2, now_ms)), [None, Some(1)]);
+        given.give(2, 1_000, 800);
+        assert_eq!([1_800, 1_900].map(|now_ms| given.unleased_ms(2, now_ms)), [None, Some(100)]);
+        given.give(3, 100_000, 800);
+        assert_eq!((given.until_ms.len(), given.until_ms(2)), (1, 1_800));
     }
 
     #[test]
-    fn a_giver_keeps_to_it_longer_than_the_holder_uses_it() {
-        const { assert!(GRANT_MS > LEASE_MS && LEASE_MS > 4 * RENEW_MS) };
+    fn a_lapse_is_proved_only_by_gaps_with_a_common_moment() {
+        let three = voters(&[&[1, 2, 3]]);
+        let mut gaps = Gaps::default();
+        gaps.record(1, 160, (1_000, 1_000));
+        assert_eq!(gaps.lapsed_at_ms(&three), None, "the other two are a majority");
+        assert_eq!(gaps.lapsed_at_ms(&voters(&[&[1, 3]])), Some(1_000));
+        gaps.record(2, 16, (1_100, 1_110));
+        assert_eq!(gaps.lapsed_at_ms(&three), None, "one grant may have followed the other");
+        gaps.record(2, 160, (1_100, 1_300));
+        assert_eq!(gaps.lapsed_at_ms(&three), None, "the reply took longer than the gap");
+        gaps.record(2, 160, (1_100, 1_110));
+        assert_eq!(gaps.lapsed_at_ms(&three), Some(1_000));
+        assert_eq!(gaps.lapsed_at_ms(&voters(&[&[1, 2, 3], &[1, 3, 4]])), None);
     }
 }

@@ -1,24 +1,23 @@
-//! Makes acknowledgements wait until a command is visible on every node.
+//! Makes acknowledgements wait until a command is visible on every node that serves clients.
 //!
-//! A SUBACK, an UNSUBACK or the acknowledgement of a retained message is held back until every node
-//! that serves clients has applied the command. A node that applies such a command notifies its
+//! A SUBACK, an UNSUBACK or the acknowledgement of a retained message is held back until every
+//! *counted* peer has applied the command (`ledger`). A node that applies such a command notifies its
 //! origin once per batch (`Progress::Applied`), so a storm of SUBSCRIBEs costs few frames. The
-//! origin asks again if a notification is lost (`Progress::Ask`). The acknowledgement fails after
-//! `EVERYWHERE_MAX`.
+//! acknowledgement fails after `EVERYWHERE_MAX`.
 //!
-//! The origin waits for the *counted* peers, which are those alive in `meta`. It waits for a silent
-//! peer until that peer is declared dead, by when its `lease` has expired. A peer that responds but
-//! lags for `EXCLUDE_AFTER_MS` is told to pause its clients, and is excluded once it confirms. That
-//! voids the positions reported to it earlier. It is counted again when it reaches the position at
-//! which it was excluded.
-//!
-//! Before a node serves clients, it must *catch up* with everything acknowledged without it. Every
-//! other node must count it and then report its position, and the local replicas must reach those
-//! positions. A node catches up after a start, after being declared dead, after being told to pause
-//! its clients, and after a process pause longer than `STALE_MS`.
+//! One rule covers nodes that crash, fall silent or lag. A node serves only under a `lease`, which its
+//! peers stop renewing when it falls behind (`lag`). They exclude it once the lease has provably lapsed
+//! (`peers`). After any lapse it serves again only when every live peer counts it and it has caught up
+//! (`round`). `tracker` combines these parts, and this module shares its results between threads.
 
+pub mod lag;
+pub mod leader_lease;
 pub mod lease;
 mod ledger;
+pub mod local;
+mod peers;
+mod round;
+pub mod tracker;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,27 +25,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::env::clock::monotonic_ms;
-use crate::protocol::control::{FEATURES, Progress};
+use crate::protocol::control::Progress;
 use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::telemetry::RateLimited;
 use crate::transport::Transport;
 
 use ledger::Ledger;
+use tracker::Tracker;
 
-/// A peer that delays an acknowledgement for this long must pause its clients until it has caught
-/// up.
-const EXCLUDE_AFTER_MS: u64 = 2_000;
-/// A peer's confirmation that its clients are paused is valid for this long.
-const PAUSED_MS_MAX: u64 = 500;
 /// A command that is not applied everywhere within this time is not acknowledged.
 pub const EVERYWHERE_MAX: Duration = Duration::from_secs(10);
-/// A peer that delays an acknowledgement for this long is asked for its position.
-const ASK_MS: u64 = 100;
-/// A longer gap between two polls means that the process was paused.
-pub const STALE_MS: u64 = 1_000;
+/// Minimum time between two warnings about one node.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Tracks what peers have applied, and the acknowledgements that wait for them.
 pub struct Visibility {
@@ -55,68 +48,34 @@ pub struct Visibility {
     /// The index that this node has applied and published, per shard.
     pub applied: Vec<AtomicU64>,
     ledgers: Vec<Mutex<Ledger<oneshot::Sender<()>>>>,
-    /// The peers that acknowledgements wait for.
+    tracked: Mutex<Tracked>,
+    /// The tracker's results: the peers that acknowledgements wait for, the time until which this node
+    /// may serve, and the incarnation that serves or else 0.
     counted: RwLock<Arc<[NodeId]>>,
-    /// The peers that are alive according to `meta`.
-    pub alive: RwLock<BTreeMap<NodeId, Incarnation>>,
-    /// Live peers that are excluded until they reach these shard positions.
-    excluded: Mutex<BTreeMap<NodeId, Vec<u64>>>,
+    serves_until_ms: AtomicU64,
+    serving: AtomicU64,
     excluded_total: AtomicU64,
-    /// Peers that have paused their clients, and when they confirmed it.
-    pub paused: Mutex<PausedPeers>,
-    /// The serving lease that this node holds and, below, those it has granted.
-    pub lease: lease::Held,
-    pub leases: lease::Given,
-    /// The incarnation that has caught up, or 0.
-    pub caught_up: AtomicU64,
-    pub catch_up: Mutex<CatchUp>,
-    /// When the visibility task last polled.
-    pub polled_ms: AtomicU64,
-    /// Limits each kind of warning per peer.
-    warned: Mutex<BTreeMap<(Warning, NodeId), RateLimited>>,
+    /// Wakes the acknowledgements that wait for this node to serve.
+    resumed: Notify,
+    /// Notified when a peer is excluded.
+    pub excluded: Notify,
+    /// Notified when a catch-up begins, so that it does not wait for the next lease request.
+    pub catching_up: Notify,
 }
 
-/// Minimum time between two warnings of one kind about one peer.
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
-
-/// A kind of warning about a peer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Warning {
-    Lagging,
-    NoPosition,
+/// The tracker, and the part of its state that was last published.
+struct Tracked {
+    tracker: Tracker,
+    incarnations: BTreeMap<NodeId, Incarnation>,
+    is_catching_up: bool,
+    warned: BTreeMap<NodeId, RateLimited>,
 }
 
-type PausedPeers = BTreeMap<NodeId, (Incarnation, u64)>;
-
-/// The state of a catch-up in progress.
-#[derive(Default)]
-pub struct CatchUp {
-    pub since_ms: u64,
-    /// The positions that peers have reported.
-    pub positions: BTreeMap<NodeId, Vec<u64>>,
-    /// Per peer, the `Held` messages that it has not confirmed. Until it does, its reports may
-    /// predate them.
-    pub unaware: BTreeMap<NodeId, u32>,
-}
-
-impl CatchUp {
-    /// The peer may exclude this node from now on, so its earlier position is no longer a valid
-    /// target.
-    pub fn record_pause(&mut self, by: NodeId) {
-        self.positions.remove(&by);
-        *self.unaware.entry(by).or_default() += 1;
-    }
-
-    /// Records a peer's position, and whether the peer counted this node at that time.
-    pub fn record_position(&mut self, by: NodeId, counts: bool, applied: Vec<u64>) {
-        let unaware = self.unaware.get(&by).copied().unwrap_or(0);
-        if counts && unaware == 0 {
-            self.positions.insert(by, applied);
-        } else if !counts && unaware > 1 {
-            self.unaware.insert(by, unaware - 1);
-        } else if !counts {
-            self.unaware.remove(&by);
-        }
+impl Tracked {
+    /// Whether to warn about this node now. Uses tokio's clock, which the simulator controls.
+    fn may_warn(&mut self, node: NodeId) -> bool {
+        let limit = self.warned.entry(node).or_insert_with(|| RateLimited::new(WARNING_INTERVAL));
+        limit.admit(tokio::time::Instant::now().into_std()).is_some()
     }
 }
 
@@ -127,23 +86,42 @@ impl Visibility {
             transport,
             applied: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             ledgers: (0..shards).map(|_| Mutex::default()).collect(),
+            tracked: Mutex::new(Tracked {
+                tracker: Tracker::new(own),
+                incarnations: BTreeMap::new(),
+                is_catching_up: false,
+                warned: BTreeMap::new(),
+            }),
             counted: RwLock::new(Arc::new([])),
-            alive: RwLock::default(),
-            excluded: Mutex::default(),
+            serves_until_ms: AtomicU64::new(0),
+            serving: AtomicU64::new(0),
             excluded_total: AtomicU64::new(0),
-            paused: Mutex::default(),
-            lease: lease::Held::default(),
-            leases: lease::Given::default(),
-            caught_up: AtomicU64::new(0),
-            catch_up: Mutex::default(),
-            polled_ms: AtomicU64::new(monotonic_ms()),
-            warned: Mutex::default(),
+            resumed: Notify::new(),
+            excluded: Notify::new(),
+            catching_up: Notify::new(),
         }
     }
 
-    /// Resolves when all counted peers have applied the entry. `None` if they already have. This
-    /// node must have applied it.
-    pub fn everywhere(&self, shard: ShardId, index: u64) -> Option<oneshot::Receiver<()>> {
+    /// Resolves when all counted peers have applied the entry, which this node must have applied. Only
+    /// a node that serves knows all peers that do, so it also waits for that.
+    pub async fn everywhere(&self, shard: ShardId, index: u64) {
+        loop {
+            let resumed = self.resumed.notified();
+            if self.is_stale() {
+                resumed.await;
+                continue;
+            }
+            if let Some(applied) = self.wait_for_counted(shard, index) {
+                let released = applied.await;
+                debug_assert!(released.is_ok(), "a ledger drops no waiter");
+            }
+            if !self.is_stale() {
+                return;
+            }
+        }
+    }
+
+    fn wait_for_counted(&self, shard: ShardId, index: u64) -> Option<oneshot::Receiver<()>> {
         let mut ledger = self.ledgers.get(usize::from(shard.0))?.lock();
         let counted = Arc::clone(&self.counted.read());
         let mut applied = None;
@@ -162,82 +140,8 @@ impl Visibility {
         if let Some(applied) = self.applied.get(usize::from(shard.0)) {
             applied.fetch_max(index, Ordering::AcqRel);
         }
-        // If a notification is lost, the origin asks.
+        // If a notification is lost, the next lease request has the position.
         origins.iter().for_each(|origin| self.send_applied(*origin, Progress::Applied { shard, index }));
-    }
-
-    /// Whether this incarnation has applied everything that was acknowledged before it was counted.
-    pub fn is_caught_up(&self, incarnation: Incarnation) -> bool {
-        self.transport.is_none() || self.caught_up.load(Ordering::Acquire) == incarnation
-    }
-
-    /// Whether this node may lack acknowledged commands, because it was paused, is partitioned or
-    /// lags.
-    pub fn is_stale(&self) -> bool {
-        if self.transport.is_none() {
-            return false;
-        }
-        let now_ms = monotonic_ms();
-        // The order matters: the task clears `caught_up` before it updates `polled_ms`.
-        let stopped = now_ms.saturating_sub(self.polled_ms.load(Ordering::Acquire)) > STALE_MS;
-        stopped || self.caught_up.load(Ordering::Acquire) == 0 || !self.lease.runs(now_ms)
-    }
-
-    /// How often a peer was excluded.
-    pub fn excluded_total(&self) -> u64 {
-        self.excluded_total.load(Ordering::Relaxed)
-    }
-
-    /// Whether to log this warning now. Uses tokio's clock, which the simulator controls.
-    pub fn may_warn(&self, warning: Warning, peer: NodeId) -> bool {
-        let mut warned = self.warned.lock();
-        let limit = warned.entry((warning, peer)).or_insert_with(|| RateLimited::new(WARNING_INTERVAL));
-        limit.admit(tokio::time::Instant::now().into_std()).is_some()
-    }
-
-    pub fn send(&self, to: NodeId, progress: Progress) {
-        if let Some(transport) = &self.transport {
-            transport.send_progress(to, progress);
-        }
-    }
-
-    /// Reports this node's position, unless messages to the peer may be getting lost. The peer
-    /// would acknowledge a subscription that local publishes cannot reach. It asks again later.
-    pub fn send_applied(&self, to: NodeId, progress: Progress) {
-        if !self.transport.as_ref().is_some_and(|transport| transport.messages_are_behind(to)) {
-            self.send(to, progress);
-        }
-    }
-
-    /// Recomputes the counted peers, and releases waiters that no longer need to wait.
-    fn count(&self) {
-        let alive = self.alive.read().clone();
-        let mut excluded = self.excluded.lock();
-        excluded.retain(|peer, _| alive.contains_key(peer));
-        let counted: Arc<[NodeId]> = alive.into_keys().filter(|peer| !excluded.contains_key(peer)).collect();
-        drop(excluded);
-        *self.counted.write() = Arc::clone(&counted);
-        for ledger in &self.ledgers {
-            let released = ledger.lock().release(&counted);
-            wake(released);
-        }
-    }
-
-    /// Sets the live incarnations. The positions of a peer with a new incarnation are reset.
-    pub fn set_members(&self, alive: BTreeMap<NodeId, Incarnation>) {
-        let before = std::mem::replace(&mut *self.alive.write(), alive.clone());
-        for (peer, incarnation) in alive {
-            if before.get(&peer) != Some(&incarnation) {
-                self.ledgers.iter().for_each(|ledger| ledger.lock().forget(peer));
-                self.send(peer, Progress::Ask);
-            }
-        }
-        self.count();
-    }
-
-    fn name(&self, peer: NodeId) -> String {
-        let known = self.transport.as_ref().and_then(|transport| transport.name_of(peer));
-        known.unwrap_or_else(|| format!("{peer:016x}"))
     }
 
     pub fn peer_applied(&self, peer: NodeId, shard: ShardId, index: u64) {
@@ -251,133 +155,116 @@ impl Visibility {
         wake(released);
     }
 
-    /// Whether the peer's release supports leases, according to its last handshake.
-    pub fn knows_leases(&self, peer: NodeId) -> bool {
-        self.transport.as_ref().is_some_and(|transport| !(1..FEATURES).contains(&transport.version(peer)))
-    }
-
-    /// The counted incarnation of a peer, or 0. The peer may resume serving once it learns this, so
-    /// its pause confirmation is discarded.
-    pub fn counted_incarnation(&self, peer: NodeId) -> Incarnation {
-        let mut paused = self.paused.lock();
-        if !self.counted.read().contains(&peer) {
-            return 0;
-        }
-        paused.remove(&peer);
-        self.alive.read().get(&peer).copied().unwrap_or(0)
-    }
-
-    /// Whether the peer's live incarnation recently confirmed that its clients are paused.
-    fn is_paused(&self, paused: &PausedPeers, peer: NodeId, now_ms: u64) -> bool {
-        let alive = self.alive.read().get(&peer).copied();
-        let confirmed = paused.get(&peer).copied();
-        confirmed.is_some_and(|(incarnation, at_ms)| Some(incarnation) == alive && now_ms.saturating_sub(at_ms) < PAUSED_MS_MAX)
-    }
-
-    /// Counts an excluded peer again once it has reached its target positions.
-    pub fn readmit(&self, peer: NodeId, applied: &[u64]) {
-        let caught_up = |target: &Vec<u64>| target.iter().zip(applied).all(|(target, applied)| applied >= target);
-        let readmitted = {
-            let mut excluded = self.excluded.lock();
-            let caught_up = excluded.get(&peer).is_some_and(caught_up);
-            caught_up && excluded.remove(&peer).is_some()
-        };
-        if readmitted {
-            self.count();
-        }
-    }
-
-    /// Asks lagging peers for their positions, and excludes those that lag for too long.
-    pub fn check_lagging(&self, now_ms: u64, is_gone: impl Fn(NodeId) -> bool, positions: impl FnOnce() -> Vec<u64>) {
+    /// The counted peers that have delayed an acknowledgement since this time.
+    pub fn late_peers(&self, since_ms: u64) -> Vec<NodeId> {
         let counted = Arc::clone(&self.counted.read());
-        let (mut late, mut too_late): (Vec<NodeId>, Vec<NodeId>) = (self.excluded.lock().keys().copied().collect(), Vec::new());
-        for ledger in &self.ledgers {
-            let ledger = ledger.lock();
-            late.extend(ledger.late(&counted, now_ms.saturating_sub(ASK_MS)));
-            too_late.extend(ledger.late(&counted, now_ms.saturating_sub(EXCLUDE_AFTER_MS)));
+        self.ledgers.iter().flat_map(|ledger| ledger.lock().late(&counted, since_ms)).collect()
+    }
+
+    /// Whether this incarnation has completed the catch-up of its round.
+    pub fn is_caught_up(&self, incarnation: Incarnation) -> bool {
+        self.transport.is_none() || self.serving.load(Ordering::Acquire) == incarnation
+    }
+
+    /// Whether this node may lack acknowledged commands, because it was paused, is partitioned or
+    /// lags.
+    pub fn is_stale(&self) -> bool {
+        self.transport.is_some() && monotonic_ms() > self.serves_until_ms.load(Ordering::Acquire)
+    }
+
+    /// How often a peer that had served clients was excluded.
+    pub fn excluded_total(&self) -> u64 {
+        self.excluded_total.load(Ordering::Relaxed)
+    }
+
+    /// Returns false if the link is down or full, or the peer's protocol lacks the message.
+    pub fn send(&self, to: NodeId, progress: Progress) -> bool {
+        self.transport.as_ref().is_some_and(|transport| transport.send_progress(to, progress))
+    }
+
+    /// Whether this node's position may release a peer's acknowledgements. While messages to the peer
+    /// may be getting lost, it would acknowledge a subscription that local publishes cannot reach.
+    pub fn is_link_whole(&self, to: NodeId) -> bool {
+        !self.transport.as_ref().is_some_and(|transport| transport.messages_are_behind(to))
+    }
+
+    /// Reports this node's position, if the link is whole.
+    pub fn send_applied(&self, to: NodeId, progress: Progress) {
+        if self.is_link_whole(to) {
+            self.send(to, progress);
         }
-        late.sort_unstable();
-        late.dedup();
-        for peer in &late {
-            self.send(*peer, Progress::Ask);
-            // A peer whose process is gone serves no clients, even if `meta` still lists it as
-            // alive.
-            if counted.contains(peer) && is_gone(*peer) {
-                too_late.push(*peer);
+    }
+
+    /// Reads the tracker as of its last update.
+    pub fn read<R>(&self, read: impl FnOnce(&Tracker) -> R) -> R {
+        read(&self.tracked.lock().tracker)
+    }
+
+    /// Changes the tracker. Its new results are in force on return.
+    pub fn change<R>(&self, change: impl FnOnce(&mut Tracker) -> R) -> R {
+        let mut tracked = self.tracked.lock();
+        let result = change(&mut tracked.tracker);
+        // Peers first, because acknowledgements may rely on them as soon as this node serves.
+        self.publish_peers(&mut tracked);
+        self.publish_round(&mut tracked);
+        result
+    }
+
+    fn publish_peers(&self, tracked: &mut Tracked) {
+        for (id, peer) in &tracked.tracker.peers.all {
+            if tracked.incarnations.insert(*id, peer.incarnation).is_some_and(|known| known != peer.incarnation) {
+                self.ledgers.iter().for_each(|ledger| ledger.lock().forget(*id));
             }
         }
-        if too_late.is_empty() {
+        let before = Arc::clone(&self.counted.read());
+        if tracked.tracker.peers.counted().eq(before.iter().copied()) {
             return;
         }
-        too_late.sort_unstable();
-        too_late.dedup();
-        too_late.iter().filter(|peer| self.knows_leases(**peer)).for_each(|peer| self.send(*peer, Progress::Hold));
-        // Hold the lock until they are excluded, so that none is told meanwhile that it is counted.
-        let paused = self.paused.lock();
-        too_late.retain(|peer| is_gone(*peer) || !self.knows_leases(*peer) || self.is_paused(&paused, *peer, now_ms));
-        if too_late.is_empty() {
-            return;
+        let counted: Arc<[NodeId]> = tracked.tracker.peers.counted().collect();
+        *self.counted.write() = Arc::clone(&counted);
+        for ledger in &self.ledgers {
+            let released = ledger.lock().release(&counted);
+            wake(released);
         }
-        let positions = positions();
-        for peer in too_late {
-            self.excluded.lock().insert(peer, positions.clone());
+        for id in before.iter().copied().filter(|id| !counted.contains(id)) {
+            self.excluded.notify_one();
+            let peer = tracked.tracker.peers.all.get(&id);
+            if !peer.is_some_and(|peer| peer.has_served && !peer.has_ended) {
+                continue;
+            }
             self.excluded_total.fetch_add(1, Ordering::Relaxed);
-            if self.may_warn(Warning::Lagging, peer) {
+            if tracked.may_warn(id) {
+                let name = self.transport.as_ref().and_then(|transport| transport.name_of(id));
                 tracing::warn!(
-                    peer = self.name(peer),
-                    "peer is lagging; acknowledgements skip it, and its clients are paused until it catches up"
+                    peer = name.unwrap_or_else(|| format!("{id:016x}")),
+                    "peer is lagging or unreachable; its serving lease has ended, and acknowledgements skip it until it catches up"
                 );
             }
         }
-        self.count();
+    }
+
+    fn publish_round(&self, tracked: &mut Tracked) {
+        let until_ms = tracked.tracker.serves_until_ms();
+        let serving = if until_ms > 0 { tracked.tracker.incarnation() } else { 0 };
+        self.serves_until_ms.store(until_ms, Ordering::Release);
+        let served = self.serving.swap(serving, Ordering::AcqRel);
+        let is_catching_up = tracked.tracker.is_catching_up();
+        if !std::mem::replace(&mut tracked.is_catching_up, is_catching_up) && is_catching_up {
+            self.catching_up.notify_one();
+        }
+        if serving > 0 {
+            self.resumed.notify_waiters();
+        } else if served > 0 && tracked.tracker.paused_ms().is_some() && tracked.may_warn(self.own) {
+            tracing::warn!(
+                "this node's serving lease has ended, because it is lagging, was paused or cannot reach a majority; \
+                 pausing its clients until it catches up"
+            );
+        }
     }
 }
 
 fn wake(released: Vec<oneshot::Sender<()>>) {
     for waiter in released {
         let _ = waiter.send(());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_a_peer_said_before_it_knew_that_this_node_holds_its_clients_makes_nobody_level() {
-        let mut catch_up = CatchUp::default();
-        catch_up.record_position(2, true, vec![5]);
-        catch_up.record_position(3, true, vec![6]);
-        catch_up.record_pause(2);
-        assert_eq!(catch_up.positions.keys().copied().collect::<Vec<_>>(), [3]);
-        catch_up.record_pause(2);
-        // A report that was already in flight.
-        catch_up.record_position(2, true, vec![5]);
-        assert!(!catch_up.positions.contains_key(&2));
-        catch_up.record_position(2, false, vec![7]);
-        catch_up.record_position(2, true, vec![7]);
-        assert!(!catch_up.positions.contains_key(&2), "it was said twice");
-        catch_up.record_position(2, false, vec![7]);
-        assert!(!catch_up.positions.contains_key(&2));
-        catch_up.record_position(2, true, vec![8]);
-        assert_eq!(catch_up.positions.get(&2), Some(&vec![8]));
-    }
-
-    #[test]
-    fn a_peer_that_is_told_that_it_counts_is_not_left_out_by_what_it_said_before() {
-        let visibility = Visibility::new(1, 1, None);
-        visibility.alive.write().insert(2, 7);
-        visibility.count();
-        visibility.paused.lock().insert(2, (7, 100));
-        let is_paused = |visibility: &Visibility| visibility.is_paused(&visibility.paused.lock(), 2, 200);
-        assert!(is_paused(&visibility));
-        assert_eq!(visibility.counted_incarnation(2), 7);
-        assert!(!is_paused(&visibility));
-        // An excluded peer keeps its confirmation.
-        visibility.paused.lock().insert(2, (7, 100));
-        visibility.excluded.lock().insert(2, vec![1]);
-        visibility.count();
-        assert_eq!(visibility.counted_incarnation(2), 0);
-        assert!(is_paused(&visibility));
     }
 }

@@ -17,6 +17,9 @@ impl Client {
     pub(super) fn on_bytes(&mut self, bytes: &[u8], ctx: &mut Context<Self>) {
         self.local.node().metrics.transferred(bytes.len(), 0);
         self.machine.handle_bytes(self.now);
+        // Checked after the read, because the thread may have been suspended since the last check. These
+        // bytes may then follow a SUBACK that did not wait for this node.
+        self.flags.awaits_lease = self.local.node().is_stale();
         let mut rest = bytes;
         while !self.partial.is_empty() && !rest.is_empty() && !self.has_ended() {
             // Copy only the bytes that complete the buffered packet.
@@ -113,12 +116,18 @@ impl Client {
         !kept.is_empty() && !self.flags.peer_gone && self.takes_packets() && is_whole()
     }
 
+    /// Whether buffered packets wait for the node to catch up. A CONNECT does not, so that it can be refused.
+    pub(super) fn awaits_lease(&self) -> bool {
+        self.flags.awaits_lease && self.admission.is_accepted()
+    }
+
     /// Whether another packet may be handled in this turn.
     pub(super) fn takes_packets(&self) -> bool {
         self.lifecycle == Lifecycle::Open
             && self.turn_packets < TURN_PACKETS_MAX
             && self.wants_input()
             && !self.flags.awaits_will
+            && !self.awaits_lease()
             && !self.is_spent()
     }
 

@@ -286,6 +286,7 @@ impl ActorFuture<Client> for IoLoop {
         client.poll_held(ctx, cx);
         client.poll_deferred(ctx, cx);
         client.close_if_broken(ctx);
+        client.flags.awaits_lease = client.flags.awaits_lease && client.local.node().is_stale();
         // Packets buffered while the machine accepted no input, or after the limit per turn.
         if !client.partial.is_empty() && !client.flags.peer_gone && client.wants_input() {
             client.on_partial(ctx);
@@ -317,8 +318,11 @@ impl ActorFuture<Client> for IoLoop {
             // Credits that ran out in this turn may be back by its end. The client is then not
             // paused, and no socket event would wake it.
             more |= client.has_packet_to_take();
-            if timed_out == TimedOut::Due && !client.is_paused() {
+            if timed_out == TimedOut::Due && !client.is_paused() && !client.awaits_lease() {
                 Self::check_timer(client, ctx, cx);
+            }
+            if client.awaits_lease() {
+                client.pause_reads();
             }
         }
         // A paused client will be read shortly.

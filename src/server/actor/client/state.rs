@@ -77,6 +77,8 @@ pub(super) struct Flags {
     pub(super) node_stopping: bool,
     /// The client's messages wait for the Will of an earlier connection, and no packets are taken.
     pub(super) awaits_will: bool,
+    /// The buffered bytes were read without a serving lease, and wait until the node has caught up.
+    pub(super) awaits_lease: bool,
     /// The client has lost the permission to publish its Will.
     pub(super) will_revoked: bool,
     /// The actor stopped normally, so `Drop` has nothing to clean up.

@@ -21,6 +21,8 @@ pub(crate) struct Forwarded {
     pub(crate) message: Arc<Message>,
     /// The peer's clients that are to get it, for the report if it is lost.
     pub(crate) receivers: Receivers,
+    /// Monotonic time at which the message was routed.
+    pub(crate) routed_ms: u64,
     /// Releases the publisher's acknowledgement.
     pub(crate) done: oneshot::Sender<Result<(), SubmitError>>,
 }
@@ -36,6 +38,8 @@ pub(crate) struct ToPeer {
     pub(crate) idle_ticks: u32,
     /// Unacknowledged large payloads, which later frames may overtake.
     pub(crate) large: usize,
+    /// The peer is slow and has delayed publishers, so its subscribers are disconnected without a wait.
+    pub(crate) is_blocking: bool,
 }
 
 #[derive(Default)]

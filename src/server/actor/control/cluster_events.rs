@@ -202,10 +202,11 @@ impl NodeHooks {
                 node.groups.notify(&groups);
             }
             Event::Close { connection, reason_code, .. } => {
-                if node.is_local(triple(*connection))
-                    && let Some(hub) = node.hub_of(connection.connection)
-                {
-                    hub.post(HubItem::Close { connection: connection.connection, reason_code: *reason_code });
+                if node.is_local(triple(*connection)) {
+                    match node.hub_of(connection.connection) {
+                        Some(hub) => hub.post(HubItem::Close { connection: connection.connection, reason_code: *reason_code }),
+                        None => node.live.interrupt(Some(connection.connection)),
+                    }
                 }
             }
             Event::Subscribed { client, subscription } => {

@@ -63,6 +63,11 @@ impl<T> Outgoing<T> {
         self.queue.push_back(Some(Numbered { item, publisher, after, bytes }));
     }
 
+    /// The unacknowledged messages, oldest first.
+    pub(crate) fn items(&self) -> impl Iterator<Item = &T> {
+        self.queue.iter().flatten().map(|numbered| &numbered.item)
+    }
+
     /// Passes the unsent messages to `send` in order, until it returns false.
     pub(crate) fn send(&mut self, mut send: impl FnMut(StreamPosition, &T) -> bool) {
         while let Some(next) = self.queue.get(self.sent) {
@@ -105,6 +110,7 @@ impl<T> Outgoing<T> {
     fn take(&mut self, number: u64) -> Option<T> {
         let index = usize::try_from(number.checked_sub(self.first)?).ok()?;
         let Numbered { item, publisher, bytes, .. } = self.queue.get_mut(index)?.take()?;
+        assert!(bytes <= self.bytes, "a stream counts the bytes of each message that it holds");
         self.bytes -= bytes;
         if self.last.get(&publisher) == Some(&number) {
             self.last.remove(&publisher);

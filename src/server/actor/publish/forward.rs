@@ -3,7 +3,11 @@
 //! A QoS 1 or 2 message is numbered and resent until the peer acknowledges it, and the publisher's
 //! acknowledgement waits for that. So an acknowledged message is on the subscriber's node, even if a
 //! link breaks or this node dies. QoS 0 is sent once, and so is everything for a peer before protocol 5.
+//!
+//! A peer behind a slow link would delay the publishers of all nodes. Its subscribers are then disconnected
+//! through the log, after which nothing is owed to them.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -14,10 +18,10 @@ use crate::actor::context::peer_streams::{Forwarded, Receivers, ToPeer};
 use crate::actor::flow::peer_stream::Outgoing;
 use crate::actor::mailbox::clock;
 use crate::cluster::{Cluster, PeerMessage, StreamPosition, SubmitError, random};
-use crate::mqtt::{Message, QoS, SubscriptionIds};
+use crate::mqtt::{Message, QoS, ReasonCode, SubscriptionIds};
 use crate::replica::event::Outcome;
 use crate::replica::large_payload::INLINE_BYTES_MAX;
-use crate::replica::{Incarnation, NodeId};
+use crate::replica::{Command, Incarnation, NodeId, ShardId};
 use crate::routing::{ClientRoute, Matches};
 use crate::signal::{DropReason, Receiver};
 
@@ -34,6 +38,8 @@ const RESEND_LARGE_TICKS: u32 = 100;
 /// Ticks without an acknowledgement from a peer that counts as alive, after which its messages are
 /// given up.
 const GIVE_UP_TICKS: u32 = 300;
+/// How long a peer that stays behind may delay an acknowledgement.
+const SLOW_PEER_WAIT_MS: u64 = 1_000;
 
 /// Resolves when the peer has the message, or its clients are gone.
 type Acknowledged = Pin<Box<dyn Future<Output = Result<Outcome, SubmitError>> + Send>>;
@@ -52,7 +58,8 @@ pub(super) fn send(
         && receivers.iter().any(|(_, qos)| *qos != QoS::AtMostOnce)
     {
         let (done, acknowledged) = oneshot::channel();
-        push(node, cluster, (peer, incarnation), Forwarded { message: Arc::clone(message), receivers, done });
+        let routed_ms = clock::now().mono_ms;
+        push(node, cluster, (peer, incarnation), Forwarded { message: Arc::clone(message), receivers, routed_ms, done });
         return Some(Box::pin(async { acknowledged.await.unwrap_or(Err(SubmitError::Unknown)).map(|()| Outcome::Done) }));
     }
     if !send_to_node(node, cluster, peer, PeerMessage::Publish { message: Arc::clone(message) }) {
@@ -85,7 +92,7 @@ fn push(node: &ServerContext, cluster: &Cluster, (peer, incarnation): (NodeId, I
     }
     let stream = to.get_or_insert_with(|| {
         let messages = Outgoing::new(random::random::<u64>().max(1));
-        ToPeer { own, peer: incarnation, messages, epoch: 0, idle_ticks: 0, large: 0 }
+        ToPeer { own, peer: incarnation, messages, epoch: 0, idle_ticks: 0, large: 0, is_blocking: false }
     });
     if incarnation < stream.peer {
         return give_up(node, forwarded, Ok(()));
@@ -185,12 +192,18 @@ pub(crate) fn tick(node: &ServerContext) {
     let Some(cluster) = node.cluster() else { return };
     for (peer, streams) in node.peer_streams.all() {
         let mut to = streams.to.lock();
-        let Some(stream) = to.as_mut().filter(|stream| stream.messages.len() > 0) else { continue };
+        let Some(stream) = to.as_mut() else { continue };
+        stream.is_blocking = (stream.is_blocking || is_overdue(stream)) && cluster.is_slow(peer);
+        if stream.messages.len() == 0 {
+            continue;
+        }
         stream.idle_ticks += 1;
         if stream.own != cluster.incarnation() || stream.idle_ticks >= GIVE_UP_TICKS {
             abandon(node, stream, Err(SubmitError::Unknown));
-        } else if cluster.has_ended(peer, stream.peer) {
-            // The subscribers' connections ended with that incarnation, so nothing is owed to them.
+        } else if cluster.has_ended(peer, stream.peer)
+            || (stream.is_blocking && disconnect_receivers(node, cluster, peer, stream))
+        {
+            // The subscribers' connections have ended, so nothing is owed to them.
             abandon(node, stream, Ok(()));
         } else {
             if stream.idle_ticks.is_multiple_of(if stream.large > 0 { RESEND_LARGE_TICKS } else { RESEND_TICKS })
@@ -201,6 +214,27 @@ pub(crate) fn tick(node: &ServerContext) {
             flush(cluster, peer, stream);
         }
     }
+}
+
+/// Whether the oldest message has waited too long. A large payload takes long on a healthy link too.
+fn is_overdue(stream: &ToPeer) -> bool {
+    let is_old = |oldest: &Forwarded| clock::now().mono_ms.saturating_sub(oldest.routed_ms) >= SLOW_PEER_WAIT_MS;
+    stream.large == 0 && stream.messages.items().next().is_some_and(is_old)
+}
+
+/// Disconnects the peer's clients that are owed the stream's messages. Returns true once that is applied.
+fn disconnect_receivers(node: &ServerContext, cluster: &Cluster, peer: NodeId, stream: &ToPeer) -> bool {
+    let receivers = stream.messages.items().flat_map(|forwarded| &forwarded.receivers);
+    let owed = receivers.filter(|(_, qos)| *qos != QoS::AtMostOnce);
+    let mut clients: BTreeMap<_, _> = owed.map(|(route, _)| (&route.client, ShardId(route.shard))).collect();
+    let connection = |client: &str| node.routing.client(client)?.state().connection;
+    clients.retain(|client, _| connection(client).is_some_and(|connection| connection.0 == peer));
+    for (client, shard) in &clients {
+        // A refused command is submitted again at the next tick.
+        let kick = Command::Kick { client: (*client).clone(), reason_code: ReasonCode::ServerBusy.byte(), will: true };
+        let _ = cluster.submit_nowait(*shard, kick);
+    }
+    clients.is_empty()
 }
 
 fn abandon(node: &ServerContext, stream: &mut ToPeer, result: Result<(), SubmitError>) {

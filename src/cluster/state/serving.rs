@@ -1,0 +1,79 @@
+//! Gives the lease tracker of [`crate::visibility`] this node's present state.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::env::clock::monotonic_ms;
+use crate::protocol::control::{LeaderId, Progress};
+use crate::protocol::lease::MAJORITY_LEASES;
+use crate::replica::{NodeId, ShardId};
+use crate::visibility::lag::behind_ms;
+use crate::visibility::lease::Voters;
+use crate::visibility::local::Local;
+use crate::visibility::tracker::Tracker;
+
+use super::ClusterState;
+
+impl ClusterState {
+    /// Brings the tracker up to date, and changes it.
+    pub(crate) fn track<R>(&self, change: impl FnOnce(&mut Tracker) -> R) -> R {
+        self.visibility.change(|tracker| {
+            tracker.update(self.local());
+            change(tracker)
+        })
+    }
+
+    /// Asks a peer for a lease, and reports this node's phase to it.
+    pub(crate) fn request_lease(&self, tracker: &Tracker, peer: NodeId) {
+        let request = tracker.request(peer, self.visibility.is_link_whole(peer));
+        self.visibility.send(peer, Progress::LeaseRequest(Box::new(request)));
+    }
+
+    /// Stops serving in this incarnation for good. The peers are notified, so that they need not wait
+    /// for the end of the lease.
+    pub(crate) fn resign(&self) {
+        let Some(transport) = &self.transport else { return };
+        self.track(|tracker| {
+            tracker.resign();
+            transport.peer_ids().into_iter().for_each(|peer| self.request_lease(tracker, peer));
+        });
+    }
+
+    /// This node's applied index per shard. Uses openraft's index if that is higher, as after a
+    /// snapshot or restart.
+    pub(crate) fn positions(&self) -> Vec<u64> {
+        let of = |(shard, published): (u16, &AtomicU64)| {
+            self.group_of(ShardId(shard)).map_or(0, |group| group.applied_index()).max(published.load(Ordering::Acquire))
+        };
+        (0..).zip(&self.visibility.applied).map(of).collect()
+    }
+
+    fn local(&self) -> Local {
+        let (group, incarnation, lease_ms) = (self.meta_group(), self.incarnation(), self.settings.serving_lease_ms());
+        // The order matters: `members` must include this index and view, and the log must include `members`.
+        let (meta_applied, view) = (group.applied_index(), group.view());
+        let members = self.meta.members();
+        let is_registered = members.iter().any(|(id, own)| *id == self.id && own.alive && own.incarnation == incarnation);
+        let peers = members.into_iter().filter(|(id, _)| *id != self.id);
+        let metrics = group.metrics();
+        let voters = &metrics.membership_config;
+        let now_ms = monotonic_ms();
+        Local {
+            now_ms,
+            incarnation,
+            is_registered,
+            members: peers.map(|(id, member)| (id, (member.incarnation, member.alive))).collect(),
+            meta_applied,
+            meta_index: metrics.last_log_index.unwrap_or(0),
+            meta_leader: view.leader.filter(|_| view.caught_up).map(|node| LeaderId { term: view.term, node }),
+            voters: Voters {
+                id: voters.log_id().map_or((0, 0), |id| (id.committed_leader_id().term, id.index())),
+                sets: voters.membership().get_joint_config().clone(),
+            },
+            may_vote: group.may_vote(),
+            needs_majority: self.cluster_version() >= MAJORITY_LEASES,
+            lease_ms,
+            applied: self.positions(),
+            is_disk_slow: self.groups.iter().any(|group| group.is_disk_slow(behind_ms(lease_ms), now_ms)),
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! The facts about this node on which the `Tracker` decides.
+
+use std::collections::BTreeMap;
+
+use crate::protocol::control::LeaderId;
+use crate::replica::{Incarnation, NodeId};
+
+use super::lag::Check;
+use super::lease::Voters;
+
+/// A snapshot of this node's state.
+#[derive(Debug, Clone, Default)]
+pub struct Local {
+    pub now_ms: u64,
+    pub incarnation: Incarnation,
+    /// `meta` lists this incarnation as alive.
+    pub is_registered: bool,
+    /// The other members, each with its last incarnation and whether that is alive.
+    pub members: BTreeMap<NodeId, (Incarnation, bool)>,
+    /// An index of `meta` that `members` includes.
+    pub meta_applied: u64,
+    /// The end of the `meta` log, read after `is_registered`.
+    pub meta_index: u64,
+    /// The leader of `meta`, if everything that its predecessors committed is applied here.
+    pub meta_leader: Option<LeaderId>,
+    pub voters: Voters,
+    /// False for an empty replica of `meta`, which may have forgotten newer voters.
+    pub may_vote: bool,
+    /// The cluster version has majority leases.
+    pub needs_majority: bool,
+    /// How long this node's grants last.
+    pub lease_ms: u64,
+    /// The applied index per shard.
+    pub applied: Vec<u64>,
+    pub is_disk_slow: bool,
+}
+
+impl Local {
+    pub fn is_dead(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.members.get(&node).is_some_and(|(last, is_alive)| *last > incarnation || (*last == incarnation && !is_alive))
+    }
+
+    pub fn check(&self) -> Check {
+        Check { now_ms: self.now_ms, lease_ms: self.lease_ms, is_disk_slow: self.is_disk_slow }
+    }
+}
