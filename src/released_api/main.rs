@@ -1,9 +1,11 @@
-//! Names every public module, type, function, constant, field, variant and method of commit 5cd2421, as `cargo doc` lists them.
+//! Names every public module, type, function, constant, field, variant and method of the releases, as `cargo doc` lists them.
+//! The files beside this one are of commit 5cd2421, and those in `f9ac5ac6/` of that commit.
 //!
 //! The lists are frozen. If this test stops compiling, add an alias to the `compat.rs` of the crate that changed.
 
 #![allow(
     dead_code,
+    deprecated,
     unused_imports,
     unused_qualifications,
     elided_lifetimes_in_paths,
@@ -49,12 +51,15 @@ macro_rules! variants {
 }
 
 macro_rules! associated {
-    ($type:ty : $($name:ident)*) => {
+    ([$($generics:tt)*] $type:ty : $($name:ident)*) => {
         const _: () = {
-            fn f() {
+            fn f<$($generics)*>() {
                 $(let _ = <$type>::$name;)*
             }
         };
+    };
+    ($type:ty : $($name:ident)*) => {
+        associated! { [] $type: $($name)* }
     };
 }
 
@@ -77,6 +82,7 @@ mod cli;
 mod cluster;
 mod config;
 mod edge;
+mod f9ac5ac6;
 mod internal_client;
 mod listener;
 mod load;

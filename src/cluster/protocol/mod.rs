@@ -9,3 +9,5 @@ pub mod version;
 
 #[cfg(test)]
 mod released_test;
+#[cfg(test)]
+mod variants_test;
