@@ -14,14 +14,17 @@ use std::time::{Duration, Instant};
 use troupemq_mqtt::packet::{Publish, PublishAck};
 use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
-use super::upgrade_records;
+use super::{upgrade_records, upgrade_services};
 use crate::harness::client::{Client, Options, publish};
+use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::roamer::Roamer;
 use crate::harness::script::{self, Finished};
-use crate::harness::trio::Trio;
+use crate::harness::trio::{Trio, alive};
 use crate::harness::{SOON, program, repository, wait};
+use crate::rest::api::Api;
+use crate::webhook::receiver::Receiver;
 
 /// A Will Delay Interval in seconds: longer than making the fixture takes, shorter than it is old when it is used.
 const WILL_DELAY_S: u32 = 20;
@@ -32,13 +35,19 @@ const TOOL: Duration = Duration::from_secs(60);
 /// The cluster version rises one minute after the last node was upgraded.
 const VERSION_RAISED: Duration = Duration::from_secs(150);
 const VOTES_AGAIN: Duration = Duration::from_secs(60);
+const BACKUP: &str = "cluster.backup";
 
 pub(super) fn fixture(name: &str) -> PathBuf {
     repository().join("cluster-tests/fixtures").join(name)
 }
 
+/// The shards of the fixtures before `f9ac5ac6`.
+pub(super) fn six_shards(config: &mut Config) {
+    config.cluster.as_mut().expect("a cluster").shards = 6;
+}
+
 /// A session that outlives the fixture.
-fn lasting(client_id: &str) -> Options {
+pub(super) fn lasting(client_id: &str) -> Options {
     Options::v5(client_id).clean_start(false).expiry(u32::MAX)
 }
 
@@ -188,22 +197,65 @@ async fn directories_of_commit_5cd2421_are_served() {
 
 #[tokio::test]
 async fn directories_of_protocol_5_are_served() {
-    upgrade_records::served(&fixture_is_served("protocol-5").await).await;
+    upgrade_records::served(&fixture_is_served("protocol-5").await, 0).await;
+}
+
+#[tokio::test]
+async fn directories_of_commit_f9ac5ac6_are_served() {
+    directories_are_served("f9ac5ac6").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_commit_f9ac5ac6_is_restored() {
+    backup_is_restored("f9ac5ac6").await;
 }
 
 async fn fixture_is_served(name: &str) -> Trio {
-    let mut trio = Trio::new(Weight::Cluster, |_| {});
+    let mut trio = Trio::new(Weight::Cluster, six_shards);
+    start_from(name, &mut trio);
+    served(&trio).await;
+    trio
+}
+
+async fn directories_are_served(name: &str) {
+    let receiver = Receiver::start(|_| (204, ""));
+    let mut trio = Trio::new(Weight::Cluster, |config| upgrade_services::enable(config, &receiver));
+    start_from(name, &mut trio);
+    everything_is_served(&trio, &receiver, 0).await;
+}
+
+async fn backup_is_restored(name: &str) {
+    let receiver = Receiver::start(|_| (204, ""));
+    let trio = Trio::ready_with(Weight::Cluster, |config| upgrade_services::enable(config, &receiver));
+    tool(backup(&program(), &trio.nodes[0]).arg("restore").arg(fixture(name).join(BACKUP)));
+    // A backup has the queued page of a subscription's retained messages, but not the position of the next.
+    everything_is_served(&trio, &receiver, upgrade_records::PAGE).await;
+}
+
+/// Checks all that `make_the_fixture` stores.
+async fn everything_is_served(trio: &Trio, receiver: &Receiver, retained_repeats_max: usize) {
+    served(trio).await;
+    upgrade_records::served(trio, retained_repeats_max).await;
+    upgrade_services::served(trio, receiver).await;
+}
+
+fn backup(program: &Path, node: &Node) -> Command {
+    let mut command = Command::new(program);
+    command.args(["backup", "--url", &Api::of(node).base]);
+    command
+}
+
+/// Starts the nodes on the directories of a fixture.
+pub(super) fn start_from(name: &str, trio: &mut Trio) {
     for node in &trio.nodes {
         unpack(name, node);
         let checked = storage(&["check"], node);
         assert!(checked.code == Some(0) && checked.stdout.contains("nothing is damaged"), "{checked:?}");
     }
     trio.start_all();
-    served(&trio).await;
-    trio
 }
 
-pub(super) fn unpack(name: &str, node: &Node) {
+fn unpack(name: &str, node: &Node) {
     let archive = fixture(name).join(format!("{}.tar.gz", node.name));
     fs::create_dir_all(node.data()).unwrap();
     tool(Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(node.data()));
@@ -234,36 +286,49 @@ fn tool(command: &mut Command) {
     assert_eq!(finished.code, Some(0), "{finished:?}");
 }
 
-/// Fills three nodes and kills them at once. The last node's state is then rolled back to the first
-/// half, as after a power cut, so that its log has entries to replay.
+/// Fills three nodes, takes a backup, and kills them. The last node's state is then rolled
+/// back to the first half, as after a power cut, so that its log has entries to replay.
 ///
-/// Run it once per release, with the binary in `TROUPEMQ_OLD_BIN` and the name in `TROUPEMQ_FIXTURE`.
+/// Run it once per release: `make fixture NAME=name TROUPEMQ_OLD_BIN=program`.
 #[tokio::test]
 #[ignore = "makes cluster-tests/fixtures"]
 async fn make_the_fixture() {
     let folder = fixture(&std::env::var("TROUPEMQ_FIXTURE").expect("TROUPEMQ_FIXTURE names the new fixture"));
     assert!(!folder.exists(), "{} exists; fixtures are never regenerated", folder.display());
-    let Some(old) = old_program() else { panic!("TROUPEMQ_OLD_BIN does not name the program of the release before") };
-    let mut trio = Trio::new(Weight::Cluster, |_| {});
+    let old = old_program();
+    let receiver = Receiver::start(|_| (503, ""));
+    let mut trio = Trio::new(Weight::Cluster, |config| upgrade_services::enable(config, &receiver));
     trio.nodes.iter_mut().for_each(|node| node.program = Some(old.clone()));
     trio.start_all();
     fill_first_half(&trio).await;
     upgrade_records::fill(&trio).await;
+    upgrade_services::fill_first_half(&trio).await;
     assert!(trio.nodes[2].stop().success());
     let (state, earlier) = (trio.nodes[2].data().join("state"), trio.nodes[2].data().join("../state-earlier"));
     tool(Command::new("cp").arg("-r").arg(&state).arg(&earlier));
     trio.nodes[2].launch();
     trio.wait_ready_one(2);
+    upgrade_services::fill_second_half(&trio).await;
+    let _group_member = upgrade_services::join_store_group(&trio);
+    let _lease_holder = upgrade_services::lease(&trio).await;
     fill_second_half(&trio).await;
-    trio.nodes.iter_mut().for_each(Node::kill);
+    // At once, because an idle node purges the log that its earlier state needs.
+    trio.nodes[2].kill();
+    let two = &trio.nodes[..2];
+    wait::until("two nodes serve", SOON, || two.iter().all(|node| node.is_up() && alive(node) == 2).then_some(()));
+    let file = trio.nodes[0].data().join("..").join(BACKUP);
+    tool(backup(&old, &trio.nodes[0]).args(["create", "--output"]).arg(&file));
+    trio.nodes[..2].iter_mut().for_each(Node::kill);
     fs::remove_dir_all(&state).unwrap();
     fs::rename(&earlier, &state).unwrap();
+    fs::remove_dir_all(trio.nodes[0].data().join("backup")).unwrap();
     fs::create_dir_all(&folder).unwrap();
+    fs::copy(file, folder.join(BACKUP)).unwrap();
     trio.nodes.iter().for_each(|node| pack(node, &folder));
 }
 
 /// Archives the data directory of a killed node.
-pub(super) fn pack(node: &Node, folder: &Path) {
+fn pack(node: &Node, folder: &Path) {
     for file in ["lock", "ballast"] {
         fs::remove_file(node.data().join(file)).unwrap();
     }
@@ -271,21 +336,44 @@ pub(super) fn pack(node: &Node, folder: &Path) {
     tool(Command::new("tar").arg("-I").arg("gzip -9n").arg("-cSf").arg(&archive).arg("-C").arg(node.data()).arg("."));
 }
 
-fn old_program() -> Option<PathBuf> {
-    std::env::var_os("TROUPEMQ_OLD_BIN").map(PathBuf::from).filter(|path| Path::exists(path))
+fn old_program() -> PathBuf {
+    let path = std::env::var_os("TROUPEMQ_OLD_BIN").map(PathBuf::from).filter(|path| Path::exists(path));
+    path.expect("TROUPEMQ_OLD_BIN names the program of a release")
 }
 
-/// Upgrades a cluster of the previous release node by node under load, which continues until the
-/// cluster version has risen. `make test-upgrade` builds that release and runs this test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
 async fn a_cluster_of_the_release_before_is_rolled_under_load() {
-    let Some(old) = old_program() else { panic!("TROUPEMQ_OLD_BIN does not name the program of the release before") };
-    let mut trio = Trio::new(Weight::Cluster, |_| {});
+    roll_under_load(&mut Trio::new(Weight::Cluster, |_| {}), async |_| {}).await;
+}
+
+/// For releases from node protocol 6 on.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
+async fn a_cluster_with_connectors_and_channels_is_rolled_under_load() {
+    let mut receiver = Receiver::start(|_| (204, ""));
+    receiver.stop();
+    let mut trio = Trio::new(Weight::Cluster, |config| upgrade_services::enable(config, &receiver));
+    let fill = async |trio: &Trio| {
+        upgrade_records::fill(trio).await;
+        upgrade_services::fill_first_half(trio).await;
+        upgrade_services::fill_second_half(trio).await;
+    };
+    roll_under_load(&mut trio, fill).await;
+    receiver.listen();
+    upgrade_records::served(&trio, 0).await;
+    upgrade_services::served(&trio, &receiver).await;
+}
+
+/// Upgrades a cluster of a release node by node under load, which continues until the cluster
+/// version has risen. `make test-upgrade` builds the releases and runs the tests that call this.
+async fn roll_under_load(trio: &mut Trio, fill_more: impl AsyncFnOnce(&Trio)) {
+    let old = old_program();
     trio.nodes.iter_mut().for_each(|node| node.program = Some(old.clone()));
     trio.start_all();
-    fill_first_half(&trio).await;
-    fill_second_half(&trio).await;
+    fill_more(trio).await;
+    fill_first_half(trio).await;
+    fill_second_half(trio).await;
     let mut subscriber = Roamer::connect(trio.all_mqtt(), 0, lasting("roamer")).await;
     subscriber.client().await.subscribe("load", QoS::AtLeastOnce).await;
     let addresses = trio.all_mqtt();
@@ -351,7 +439,7 @@ async fn a_cluster_of_the_release_before_is_rolled_under_load() {
     let missing: Vec<u64> = acknowledged.iter().copied().filter(|number| !seen.contains(number)).collect();
     assert_eq!(missing, Vec::<u64>::new());
     assert!(numbers.is_sorted(), "in order of their first arrival");
-    served(&trio).await;
+    served(trio).await;
 }
 
 /// Publishes numbers, each until it is acknowledged by some node; returns those that were.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use troupemq_mqtt::QoS;
 
+use super::upgrade::lasting;
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::trio::Trio;
 
@@ -12,10 +13,8 @@ use crate::harness::trio::Trio;
 const SHARING: usize = 12;
 /// More than one page.
 const RETAINED: usize = 900;
-
-fn lasting(client_id: &str) -> Options {
-    Options::v5(client_id).clean_start(false).expiry(u32::MAX)
-}
+/// The retained messages of one page.
+pub(super) const PAGE: usize = 256;
 
 fn payload() -> Vec<u8> {
     b"shared ".repeat(10_000)
@@ -46,7 +45,8 @@ pub(super) async fn fill(trio: &Trio) {
     paged.disconnect().await;
 }
 
-pub(super) async fn served(trio: &Trio) {
+/// At most `repeats_max` of the retained messages may arrive twice.
+pub(super) async fn served(trio: &Trio, repeats_max: usize) {
     for number in 0..SHARING {
         let mut client = Client::connect(trio.mqtt(2 - number % 3), &lasting(&format!("sharing-{number}"))).await;
         assert!(client.message().await.payload == payload());
@@ -54,8 +54,10 @@ pub(super) async fn served(trio: &Trio) {
     }
     let mut paged = Client::connect(trio.mqtt(2), &lasting("paged")).await;
     let mut topics = BTreeSet::new();
-    for _ in 0..RETAINED {
-        topics.insert(paged.message().await.topic);
+    for _ in 0..RETAINED + repeats_max {
+        if topics.len() < RETAINED {
+            topics.insert(paged.message().await.topic);
+        }
     }
     assert_eq!(topics.len(), RETAINED);
 }

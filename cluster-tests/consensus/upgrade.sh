@@ -1,40 +1,67 @@
 #!/bin/sh
-# Builds the last release from git history, and upgrades a cluster of it node by node under load.
+# Builds each release from git history, and upgrades a cluster of it node by node under load.
 #
-# Usage: upgrade.sh DIR [COMMIT]
+# Usage: upgrade.sh DIR COMMIT...
 #
-# DIR keeps the built release between runs. TROUPEMQ_BIN names the new program (default: the dev build).
+# DIR keeps the built releases between runs. TROUPEMQ_BIN names the new program (default: the dev build).
+# With a single COMMIT, TROUPEMQ_OLD_BIN can name its program, which is then not built.
 set -eu
 
-if [ $# -lt 1 ] || [ $# -gt 2 ]; then
-    echo "usage: $0 DIR [COMMIT]" >&2
+if [ $# -lt 2 ]; then
+    echo "usage: $0 DIR COMMIT..." >&2
     exit 2
 fi
+if [ -n "${TROUPEMQ_OLD_BIN:-}" ] && [ $# -gt 2 ]; then
+    echo "$0: TROUPEMQ_OLD_BIN is the program of one release; name that release: make test-upgrade RELEASES=COMMIT" >&2
+    exit 2
+fi
+given=${TROUPEMQ_OLD_BIN:+$(realpath -e "$TROUPEMQ_OLD_BIN")}
 mkdir -p "$1"
 directory=$(cd "$1" && pwd)
-release=${2:-5cd2421}
+shift
 cargo=${CARGO:-cargo}
 cd "$(dirname "$0")/../.."
 
-if ! commit=$(git rev-parse --quiet --verify "$release^{commit}"); then
-    echo "$0: commit $release is not in this checkout; in a shallow clone, run: git fetch --unshallow" >&2
-    exit 1
-fi
-program=$directory/troupemq-$commit
+# Outside the repository, so that cargo finds neither this workspace nor its configuration.
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+trap 'exit 1' INT TERM
 
-if [ ! -x "$program" ]; then
-    # Outside the repository, so that cargo finds neither this workspace nor its configuration.
-    source=$(mktemp -d)
-    trap 'rm -rf "$source"' EXIT
-    trap 'exit 1' INT TERM
-    git archive --output "$source/source.tar" "$commit"
+# Usage: build COMMIT PROGRAM
+build() {
+    source=$scratch/$1
+    mkdir "$source"
+    git archive --output "$source/source.tar" "$1"
     tar -xf "$source/source.tar" -C "$source"
     (cd "$source" && CARGO_PROFILE_DEV_DEBUG=0 "$cargo" build --locked --bin troupemq --target-dir "$source/target")
-    cp "$source/target/debug/troupemq" "$program.part"
-    mv "$program.part" "$program"
-fi
+    cp "$source/target/debug/troupemq" "$2.part"
+    mv "$2.part" "$2"
+    rm -rf "$source"
+}
 
-TROUPEMQ_OLD_BIN=$program "$cargo" test --workspace --test cluster-tests -- --ignored --nocapture --exact \
-    cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load \
-    kubemq::sdk::a_cluster_with_the_release_before_refuses_the_patterns_until_it_is_upgraded \
-    payloads::footprint::the_release_before_and_this_one_serve_each_others_data
+# Usage: run PROGRAM TEST...
+run() {
+    old=$1
+    shift
+    TROUPEMQ_OLD_BIN=$old "$cargo" test --workspace --test cluster-tests -- --ignored --nocapture --exact \
+        payloads::footprint::the_release_before_and_this_one_serve_each_others_data "$@"
+}
+
+for release in "$@"; do
+    if ! commit=$(git rev-parse --quiet --verify "$release^{commit}"); then
+        echo "$0: commit $release is not in this checkout; in a shallow clone, run: git fetch --unshallow" >&2
+        exit 1
+    fi
+    program=${given:-$directory/troupemq-$commit}
+    if [ -z "$given" ] && [ ! -x "$program" ]; then
+        build "$commit" "$program"
+    fi
+    echo "Upgrading from $release"
+    # A release with the fixture of node protocol 6 has connectors and KubeMQ's patterns.
+    if git cat-file -e "$commit:cluster-tests/fixtures/protocol-6" 2>/dev/null; then
+        run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load
+    else
+        run "$program" cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load \
+            kubemq::sdk::a_cluster_with_the_release_before_refuses_the_patterns_until_it_is_upgraded
+    fi
+done
