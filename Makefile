@@ -9,6 +9,8 @@ DATA ?= data
 CLUSTER_DATA ?= data-cluster
 TARGET ?= $(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))
 TIME ?= 60
+# The released commits, for `make test-upgrade`.
+RELEASES ?= 5cd2421 f9ac5ac6
 # The crate whose unit tests `make check` runs: a folder of src/, or `root`.
 CRATE ?= server
 # For `cargo test`. Tests mostly wait, so three at a time keep two processors busy.
@@ -32,9 +34,15 @@ PEER_PACKAGES := mongod:mongodb=8.0.23 grpcurl:grpcurl=1.9.3
 TEST_COMMANDS := mosquitto:mosquitto mosquitto_pub:mosquitto-clients mosquitto_sub:mosquitto-clients
 INTEROP_COMMANDS := curl:curl node:nodejs npm:npm chromium:chromium prometheus:prometheus promtool:prometheus faketime:faketime tshark:tshark \
   haproxy:haproxy keytool:default-jre-headless openssl:openssl
+# For the tests in namespaces and on file systems of their own, and for the release archive.
+SYSTEM_COMMANDS := ip:iproute2 nsenter:util-linux unshare:util-linux setpriv:util-linux mount:mount mkfs.ext4:e2fsprogs readelf:binutils
+# playwright-core and eslint need Node.js 20.19. If the system's is older, conda-forge's goes first on the PATH.
+NODE_PACKAGE := nodejs=22
+export PATH := $(CURDIR)/$(TEST_PROGRAMS)/nodejs/bin:$(PATH)
+CONDA = command -v micromamba || command -v mamba || command -v conda
 
 .PHONY: help build build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes \
-  test-slow test-peers bench-kafka bench-mongodb bench-sse bench-kubemq bench-rest bench-scale
+  fixture test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-sse bench-kubemq bench-rest bench-scale
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -78,14 +86,20 @@ check: test-build ## Run the unit tests of CRATE=server and one black-box smoke 
 	  $(CARGO) test --workspace --lib; $(UNDER_TEST) $(CARGO) test --workspace --test cluster-tests $(SMOKE_TEST); \
 	fi
 
+# The report counts the statements and guarantees whose tests passed in this run, so it runs last, and also after a failure.
 test: test-needs test-build ## Run the tests: units, real clients, real clusters
-	@rm -rf target/conformance target/faults target/containers
-	@if $(HAS_NEXTEST); then \
-	  $(UNDER_TEST) $(CARGO) nextest run --workspace; \
+	@rm -rf target/conformance target/faults target/containers target/skipped target/nextest/default/junit.xml
+	@status=0; \
+	if $(HAS_NEXTEST); then \
+	  results=target/nextest/default/junit.xml; \
+	  $(UNDER_TEST) $(CARGO) nextest run --workspace || status=$$?; \
 	else \
-	  $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --workspace -- --skip ::slow::; \
-	fi
-	@echo; cat target/conformance/*.txt
+	  results=target/test-output.txt; \
+	  $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --workspace --no-fail-fast -- --skip ::slow:: | tee $$results || status=$$?; \
+	fi; \
+	TROUPEMQ_RESULTS=$(CURDIR)/$$results $(CARGO) test -q --workspace --test cluster-tests -- --ignored --nocapture --exact evidence::report; \
+	exit $$status
+	@cat target/conformance/*.txt
 	@cd target/faults; \
 	echo "Fault tests in network namespaces: $$(ls *.ran 2>/dev/null | wc -l) ran, $$(ls *.skipped 2>/dev/null | wc -l) skipped"; \
 	cat /dev/null $$(ls *.skipped 2>/dev/null)
@@ -95,11 +109,11 @@ test: test-needs test-build ## Run the tests: units, real clients, real clusters
 	@if [ -e $(KUBE)/skipped ]; then echo "The manifests of k8s/ were not checked: $$(cat $(KUBE)/skipped)"; fi
 	@cat /dev/null $$(ls $(TEST_PROGRAMS)/*.skipped 2>/dev/null)
 
-test-slow: test-needs test-build ## Run the tests that take long: large backlogs, kill storms, long timers
+test-slow: test-needs test-build ## Run the long variants: the tests in modules named slow
 	@if $(HAS_NEXTEST); then \
-	  $(UNDER_TEST) $(CARGO) nextest run --workspace --ignore-default-filter -E 'not default()'; \
+	  $(UNDER_TEST) $(CARGO) nextest run --workspace --ignore-default-filter -E 'test(/::slow::/)'; \
 	else \
-	  $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --workspace ::slow::; \
+	  $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --workspace --no-fail-fast ::slow::; \
 	fi
 
 test-install: test-build ## Build with cargo install, from git and from packages, and test both binaries
@@ -108,8 +122,14 @@ test-install: test-build ## Build with cargo install, from git and from packages
 	  TROUPEMQ_BIN=$(CURDIR)/target/install/$$source/bin/troupemq $(CARGO) test --workspace --test cluster-tests install::; \
 	done
 
-test-upgrade: test-build ## Build the last release from git history, and upgrade a cluster of it under load
-	CARGO="$(CARGO)" cluster-tests/consensus/upgrade.sh target/upgrade
+test-upgrade: test-needs test-build ## Build each release from git history, and upgrade a cluster of it under load
+	CARGO="$(CARGO)" $(UNDER_TEST) cluster-tests/consensus/upgrade.sh target/upgrade $(RELEASES)
+
+# TROUPEMQ_OLD_BIN names the program that writes it, if that is not the current source.
+fixture: $(VENV_DONE) test-build ## Write data directories and a backup to cluster-tests/fixtures/NAME
+	$(if $(NAME),,$(error name the fixture: make fixture NAME=commit))
+	TROUPEMQ_FIXTURE=$(NAME) TROUPEMQ_OLD_BIN=$(abspath $(or $(TROUPEMQ_OLD_BIN),target/debug/troupemq)) \
+	  $(CARGO) test --workspace --test cluster-tests -- --ignored --exact cluster::upgrade::make_the_fixture
 
 # These tests share one Docker engine, so they need the single process of `cargo test`.
 test-containers: container-needs test-build ## Run the tests of the image and of Compose (root, Debian's docker.io)
@@ -216,7 +236,7 @@ lint: $(LINT)/.done ## Check the format and run the linters
 	.ci/lint/scripts.sh
 
 $(LINT)/.done: .ci/lint/requirements.txt .ci/lint/package.json .ci/lint/package-lock.json .ci/lint/eslint.config.mjs
-	@command -v npm >/dev/null || $(MAKE) -s test-commands TEST_COMMANDS='node:nodejs npm:npm'
+	@$(MAKE) -s test-node test-python TEST_COMMANDS='node:nodejs npm:npm'
 	@echo "lint needs: ruff, mypy, shellcheck, eslint and typescript in $(LINT)"
 	@rm -rf $(LINT) && python3 -m venv $(LINT) && cp $^ $(LINT)
 	@cd $(LINT) && bin/pip install -q --disable-pip-version-check -r requirements.txt && npm ci --silent --no-audit --no-fund
@@ -237,7 +257,7 @@ ifeq ($(TROUPEMQ_SKIP_INTEROP),1)
 test-needs:
 	@echo "test needs: left out, as TROUPEMQ_SKIP_INTEROP=1 says"
 else
-test-needs: TEST_COMMANDS += $(INTEROP_COMMANDS)
+test-needs: TEST_COMMANDS += $(INTEROP_COMMANDS) $(SYSTEM_COMMANDS)
 test-needs: test-commands $(VENV_DONE) $(NODE)/.done $(KUBE_DONE) test-peers
 endif
 
@@ -248,7 +268,7 @@ test-peers:
 	  program=$${need%%:*}; package=$${need##*:}; folder=$(CURDIR)/$(TEST_PROGRAMS)/$${package%%=*}; \
 	  if [ $$program = mongod ] && [ -n "$(TROUPEMQ_TEST_MONGODB_URI)$(TROUPEMQ_MONGOD)" ]; then continue; fi; \
 	  if [ -x $$folder/bin/$$program ] || command -v $$program >/dev/null; then continue; fi; \
-	  if conda=$$(command -v micromamba || command -v mamba || command -v conda); then \
+	  if conda=$$($(CONDA)); then \
 	    echo "test needs: $$package in $(TEST_PROGRAMS)"; \
 	    $$conda create -q -y -p $$folder --override-channels -c conda-forge $$package >/dev/null || { rm -rf $$folder; exit 1; }; \
 	  else \
@@ -256,6 +276,16 @@ test-peers:
 	    [ -z "$(CI)" ]; \
 	  fi; \
 	done
+
+test-node: test-commands
+	@if node -e 'const [major, minor] = process.versions.node.split("."); process.exit(major * 100 + +minor < 2019 ? 1 : 0)'; then exit 0; fi; \
+	conda=$$($(CONDA)) || { echo "test needs: Node.js $$(node --version) is too old; install 20.19 or later, or micromamba" >&2; exit 1; }; \
+	echo "test needs: $(NODE_PACKAGE) in $(TEST_PROGRAMS)"; \
+	$$conda create -q -y -p $(CURDIR)/$(TEST_PROGRAMS)/nodejs --override-channels -c conda-forge $(NODE_PACKAGE) >/dev/null
+
+# Debian packages the module `ensurepip` separately. No program has that name, so `test-commands` always finds it missing.
+test-python:
+	@python3 -c 'import ensurepip' 2>/dev/null || $(MAKE) -s test-commands TEST_COMMANDS=ensurepip:python3-venv
 
 # Under systemd, the Docker package starts an engine with machine-wide firewall rules, so the owner must install it there.
 CONTAINER_COMMANDS := dockerd:docker.io docker:docker.io iptables:iptables docker-compose:docker-compose
@@ -286,8 +316,7 @@ test-commands:
 	  { tail -20 .apt.log >&2; echo "test needs: apt-get could not install$$packages" >&2; exit 1; }; \
 	rm -f .apt.log
 
-$(VENV_DONE):
-	@command -v python3 >/dev/null || { echo "test needs: python3 is missing (or set TROUPEMQ_SKIP_INTEROP=1)" >&2; exit 1; }
+$(VENV_DONE): | test-python
 	@echo "test needs: Python packages $(PYTHON_PACKAGES) in $(VENV)"
 	@rm -rf $(VENV)
 	@python3 -m venv $(VENV) || { echo "test needs: python3 -m venv failed; on Debian install python3-venv" >&2; exit 1; }
@@ -304,7 +333,7 @@ $(KUBE_DONE): cluster-tests/kubernetes/tools.sh
 	  { tail -5 $(KUBE)/install.log >&2; tail -1 $(KUBE)/install.log >$(KUBE)/skipped; \
 	    echo "test needs: the manifests of k8s/ are not checked" >&2; }
 
-$(NODE)/.done: $(JAVASCRIPT)/package.json $(JAVASCRIPT)/package-lock.json | test-commands
+$(NODE)/.done: $(JAVASCRIPT)/package.json $(JAVASCRIPT)/package-lock.json | test-node
 	@echo "test needs: JavaScript packages of $(JAVASCRIPT)/package.json in $(NODE)"
 	@rm -rf $(NODE) && mkdir $(NODE) && cp $(JAVASCRIPT)/package.json $(JAVASCRIPT)/package-lock.json $(NODE)
 	@cd $(NODE) && npm ci --silent --no-audit --no-fund || { echo "test needs: npm could not install the packages" >&2; exit 1; }

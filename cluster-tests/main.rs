@@ -25,6 +25,7 @@ mod console;
 mod containers;
 mod defaults;
 mod disk;
+mod evidence;
 mod faults;
 mod flow;
 mod harness;

@@ -1,11 +1,10 @@
 //! Checks `statements.md`, which maps each statement of HiveMQ's add-on documentation to tests:
 //! every named test must exist and run. Also checks that `docs/addons.md` lists every counter.
 
-use std::collections::HashMap;
 use std::fs;
 
 use super::counters::NAMES;
-use crate::conformance::manifest::is_test;
+use crate::evidence::source;
 use crate::harness::repository;
 
 /// Accepted in place of test names for features that are not implemented.
@@ -32,14 +31,13 @@ fn rows(page: &str) -> Vec<Row<'_>> {
 }
 
 /// `path::function` of each test that a cell names.
-fn tests(proof: &str) -> Vec<(&str, &str)> {
-    proof.split('`').skip(1).step_by(2).map(|name| name.split_once("::").unwrap_or((name, ""))).collect()
+fn tests(proof: &str) -> Vec<&str> {
+    proof.split('`').skip(1).step_by(2).collect()
 }
 
 #[test]
 fn every_sentence_has_a_test_that_runs_or_says_when_it_will() {
     let page = fs::read_to_string(repository().join("cluster-tests/addons/statements.md")).expect("the table");
-    let mut sources = HashMap::new();
     let rows = rows(&page);
     assert!(rows.len() > 90, "{} rows", rows.len());
     for Row { sentence, done, proof } in rows {
@@ -48,10 +46,8 @@ fn every_sentence_has_a_test_that_runs_or_says_when_it_will() {
         if tests.is_empty() {
             assert!(NOT_IMPLEMENTED.contains(&proof), "{sentence}: {proof}");
         }
-        for (path, function) in tests {
-            let source = sources.entry(path).or_insert_with(|| fs::read_to_string(repository().join(path)));
-            let source = source.as_ref().unwrap_or_else(|error| panic!("{sentence}: {path}: {error}"));
-            assert!(is_test(source, function), "{sentence}: there is no test {path}::{function}");
+        for test in tests {
+            assert_eq!(source::check(test), Ok(()), "{sentence}");
         }
     }
 }
@@ -70,6 +66,6 @@ fn a_row_without_proof_is_found_out() {
     let page = "x\n## Statements\n| HiveMQ documentation | TroupeMQ | Tests |\n| --- | --- | --- |\n| A. | B. | `a/b.rs::c`, `d.rs::e` |\n";
     let rows = rows(page);
     assert_eq!((rows.len(), rows[0].sentence, rows[0].done), (1, "A.", "B."));
-    assert_eq!(tests(rows[0].proof), [("a/b.rs", "c"), ("d.rs", "e")]);
+    assert_eq!(tests(rows[0].proof), ["a/b.rs::c", "d.rs::e"]);
     assert!(tests("we believe so").is_empty());
 }

@@ -10,7 +10,7 @@ mod metrics;
 mod nesting;
 mod prevented;
 mod silent;
-mod slow;
+mod slow_subscriber;
 mod sys_topics;
 
 use troupemq_mqtt::QoS;

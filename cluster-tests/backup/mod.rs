@@ -3,7 +3,7 @@
 mod api;
 mod contents;
 mod files;
-mod slow;
+mod large;
 
 use std::net::SocketAddr;
 

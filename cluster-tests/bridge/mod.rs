@@ -1,9 +1,9 @@
 //! The MQTT bridge, against Mosquitto.
 
+mod failover;
 mod forwarding;
 mod mosquitto;
 mod outages;
-mod slow;
 
 use crate::harness::config::Config;
 use crate::harness::node::Node;

@@ -294,10 +294,9 @@ fn is_test(root: &Path, number: u16, test: &str) -> bool {
     let Some(at) = lines.iter().position(|line| line.contains(&format!("fn {name}("))) else { return false };
     let head: Vec<&str> =
         lines[..at].iter().rev().take_while(|line| line.starts_with("#[") || line.starts_with("///")).copied().collect();
-    let runs = |line: &&str| line.starts_with("#[test") || line.starts_with("#[tokio::test");
     let names_case = |line: &&str| {
         let (_, behind) = line.split_once("Case ").unwrap_or_default();
         line.starts_with("///") && behind.chars().take_while(char::is_ascii_digit).collect::<String>() == number.to_string()
     };
-    head.iter().any(runs) && head.iter().any(names_case) && !head.iter().any(|line| line.starts_with("#[ignore"))
+    head.iter().any(names_case) && crate::evidence::source::check(&format!("cluster-tests/{folder}/{file}.rs::{name}")).is_ok()
 }

@@ -15,8 +15,9 @@ use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::{Config, SHARDS};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+pub(crate) use crate::harness::skipped::leave_out;
 use crate::harness::trio::Trio;
-use crate::harness::{SOON, ports, program, repository, script, wait};
+use crate::harness::{SOON, ports, program, script, wait};
 
 pub(super) const MIB: usize = 1024 * 1024;
 pub(super) const TOOL: Duration = Duration::from_secs(60);
@@ -25,15 +26,6 @@ const FILLS: Duration = Duration::from_secs(120);
 
 /// A mounted file system; unmounted when dropped.
 pub(super) struct Mount(PathBuf);
-
-/// Records the skip for the summary of `make test`, since the output of a passing test is hidden.
-pub(crate) fn leave_out(reason: &str) {
-    let test = std::thread::current().name().map_or_else(|| "cluster.disks".to_owned(), |name| name.replace("::", "."));
-    let folder = repository().join("target/faults");
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join(format!("{test}.skipped")), format!("{test}: {reason}\n")).unwrap();
-    println!("SKIPPED {test}: {reason}");
-}
 
 impl Mount {
     /// Prints the reason and returns `None` if mounting is not permitted.

@@ -16,7 +16,7 @@ use crate::harness::events;
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::roamer::Roamer;
-use crate::harness::trio::{Trio, alive};
+use crate::harness::trio::{Trio, alive, wait_balanced};
 use crate::harness::{QUIET, SOON, http, program, wait};
 
 const PUBLISHERS: usize = 6;
@@ -234,10 +234,7 @@ async fn a_stop_under_load_refuses_nobody_elsewhere_and_costs_each_group_one_ele
     let stop = Arc::new(AtomicBool::new(false));
     let load: Vec<_> =
         (0..LOAD).map(|number| tokio::spawn(publish_through(trio.mqtt(1 + number % 2), number, Arc::clone(&stop)))).collect();
-    // Leadership is balanced once the cluster is stable.
-    for node in &trio.nodes {
-        wait::until("it leads what it should", SOON * 2, || (leads(node) >= 2).then_some(()));
-    }
+    tokio::task::block_in_place(|| wait_balanced(&trio));
     let before = terms(&trio.nodes[1]);
     let begun = Instant::now();
     trio.nodes[0].terminate();

@@ -30,11 +30,12 @@ async fn one_to_three_to_five_and_back_under_load_without_a_lost_message() {
     grow_and_shrink(50, true).await;
 }
 
-/// The longer variant: nodes start one at a time, and there are more messages.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: cargo test -p cluster-tests -- --ignored growth"]
-async fn one_to_three_to_five_to_three_to_one_under_load_without_a_lost_message() {
-    grow_and_shrink(300, false).await;
+mod slow {
+    /// Nodes start one at a time, so the cluster also has two and four members.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn one_to_three_to_five_to_three_to_one_under_load_without_a_lost_message() {
+        super::grow_and_shrink(300, false).await;
+    }
 }
 
 /// `each` is the number of messages acknowledged at each cluster size. With `together`, nodes start

@@ -1,5 +1,8 @@
 //! Tests of shared subscriptions on three nodes. Members come and go, and no message is lost,
 //! duplicated or delayed.
+//!
+//! Tests that count deliveries first wait until leadership is balanced, because a new shard leader
+//! redelivers in-flight messages to another member.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,7 +14,7 @@ use super::node_loss::connect_soon;
 use crate::harness::client::{Client, Gone, Options, publish, user_property};
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
-use crate::harness::trio::Trio;
+use crate::harness::trio::{Trio, wait_balanced};
 use crate::harness::{QUIET, SOON, wait};
 
 const GROUP: &str = "$share/g/t/+";
@@ -26,20 +29,6 @@ fn sum(trio: &Trio, name: &str) -> f64 {
 #[track_caller]
 fn wait_sum(trio: &Trio, name: &str, expected: f64) {
     wait::until(&format!("{name} is {expected}"), SOON, || (sum(trio, name) == expected).then_some(()));
-}
-
-/// Waits until leadership is balanced and stable. A new shard leader would redeliver in-flight
-/// messages to another member.
-fn settled(trio: &Trio) {
-    let led = |node: &Node| {
-        let metrics = node.metrics();
-        metrics.iter().filter(|(name, value)| name.starts_with("troupemq_raft_is_leader") && **value == 1.0).count()
-    };
-    // Seven groups.
-    wait::until("leadership is spread", 2 * SOON, || {
-        let led: Vec<usize> = trio.nodes.iter().map(led).collect();
-        (led.iter().sum::<usize>() == 7 && led.iter().all(|of_node| (2..=3).contains(of_node))).then_some(())
-    });
 }
 
 async fn member(trio: &Trio, node: usize, options: &Options, qos: QoS) -> Client {
@@ -100,7 +89,7 @@ async fn what_a_member_that_leaves_had_not_acknowledged_goes_to_others_at_once_i
             let case = format!("{leave:?}, kept: {kept}");
             let options = Options::v5("leaver").manual_ack();
             let options = if kept { options.persistent() } else { options };
-            settled(&trio);
+            wait_balanced(&trio);
             let mut leaver = member(&trio, 1, &options, QoS::AtLeastOnce).await;
             let mut publisher = publisher(&trio, 0).await;
             publish_numbers(&mut publisher, 0..MESSAGES, QoS::AtLeastOnce).await;
@@ -140,7 +129,7 @@ async fn what_a_member_that_leaves_had_not_acknowledged_goes_to_others_at_once_i
 async fn a_qos_2_message_that_was_begun_is_its_members_and_one_that_was_not_is_the_groups() {
     const MESSAGES: usize = 30;
     let trio = Trio::ready(Weight::Cluster);
-    settled(&trio);
+    wait_balanced(&trio);
     for (kept, session_ends) in [(true, false), (true, true), (false, true)] {
         let case = format!("kept: {kept}, session ends: {session_ends}");
         // The member takes one message at a time. Others assigned to it wait in its queue.
@@ -276,7 +265,7 @@ async fn a_slow_member_gets_no_more_than_its_window_and_holds_up_nobody() {
     const MESSAGES: usize = 200;
     const WINDOW: u16 = 5;
     let trio = Trio::ready(Weight::Cluster);
-    settled(&trio);
+    wait_balanced(&trio);
     for (slow_node, fast_node) in [(0, 1), (1, 0)] {
         let options = Options::v5("slow").receive_maximum(WINDOW).manual_ack();
         let mut slow = member(&trio, slow_node, &options, QoS::AtLeastOnce).await;

@@ -2,15 +2,20 @@
 //! they name exists.
 //!
 //! `super::normative_statements_hold` checks that the named checks of `normative.py` passed and
-//! were not skipped.
+//! were not skipped. `evidence` counts a statement as proved only if all its tests passed in the run.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
 use std::path::Path;
 
 use super::checks;
 use super::transitions::scenarios;
+use crate::evidence::source;
 use crate::harness::repository;
+
+/// The tests that run the checks of `normative.py` and the transition scenarios.
+const NORMATIVE: &str = "cluster-tests/conformance/mod.rs::normative_statements_hold";
+const TRANSITIONS: &str = "cluster-tests/conformance/transitions/mod.rs::sessions_keep_every_promise_on_every_passage";
 
 /// A version of the standard, with the number of statements in its Appendix B.
 pub struct Version {
@@ -46,20 +51,17 @@ pub struct Statement {
     transitions: Vec<String>,
     /// `path::function` in `cluster-tests` or `src`.
     tests: Vec<String>,
-    unprovable: Option<String>,
-}
-
-/// The number of statements in each category.
-#[derive(Debug, Default, Clone, Copy)]
-pub struct Counts {
-    pub total: usize,
-    pub proved: usize,
-    pub unprovable: usize,
-    /// Statements that apply to clients only.
-    pub clients: usize,
+    pub unprovable: Option<String>,
 }
 
 impl Statement {
+    /// All tests that the proof rests on, as `path::function`.
+    pub fn tests(&self) -> Vec<&str> {
+        let runners = [(&self.normative, NORMATIVE), (&self.transitions, TRANSITIONS)];
+        let runners = runners.into_iter().filter(|(cited, _)| !cited.is_empty()).map(|(_, runner)| runner);
+        self.tests.iter().map(String::as_str).chain(runners).collect()
+    }
+
     fn is_proved(&self) -> bool {
         !(self.normative.is_empty() && self.transitions.is_empty() && self.tests.is_empty())
     }
@@ -69,19 +71,6 @@ impl Version {
     pub fn statements(&self) -> Vec<Statement> {
         let text = fs::read_to_string(directory().join(self.file)).expect("the list is in the repository");
         parse(&text, self.prefix).unwrap_or_else(|error| panic!("{}:{error}", self.file))
-    }
-
-    pub fn counts(&self) -> Counts {
-        let mut counts = Counts::default();
-        for statement in self.statements() {
-            counts.total += 1;
-            match (statement.side, statement.unprovable) {
-                (Side::Client, _) => counts.clients += 1,
-                (_, Some(_)) => counts.unprovable += 1,
-                (_, None) => counts.proved += 1,
-            }
-        }
-        counts
     }
 }
 
@@ -171,7 +160,6 @@ fn every_statement_of_the_server_has_a_proof_or_a_reason() {
 fn every_proof_exists() {
     let checks: HashSet<String> = checks::listed().into_iter().collect();
     let observer = fs::read_to_string(directory().join("normative/mqttraw.py")).expect("its codec");
-    let mut sources = HashMap::new();
     for version in &VERSIONS {
         for statement in version.statements() {
             let id = format!("{} {}", version.name, statement.id);
@@ -185,11 +173,8 @@ fn every_proof_exists() {
             for scenario in &statement.transitions {
                 assert!(scenarios::ALL.iter().any(|known| known.name == *scenario), "{id}: there is no scenario {scenario}");
             }
-            for test in &statement.tests {
-                let (path, function) = test.split_once("::").unwrap_or_else(|| panic!("{id}: {test} names no function"));
-                let source = sources.entry(path.to_owned()).or_insert_with(|| fs::read_to_string(repository().join(path)));
-                let source = source.as_ref().unwrap_or_else(|error| panic!("{id}: {path}: {error}"));
-                assert!(is_test(source, function), "{id}: there is no test {test}");
+            for test in statement.tests() {
+                assert_eq!(source::check(test), Ok(()), "{id}");
             }
         }
     }
@@ -244,19 +229,7 @@ fn cited(directory: &Path, found: &mut impl FnMut(&Path, &str)) {
     }
 }
 
-/// Whether the source declares the function as a test that is not ignored.
-pub fn is_test(source: &str, function: &str) -> bool {
-    let lines: Vec<&str> = source.lines().map(str::trim_start).collect();
-    let declared = format!("fn {function}(");
-    lines.iter().enumerate().any(|(at, line)| {
-        let declares = line.starts_with(&declared) || line.strip_prefix("async ").is_some_and(|line| line.starts_with(&declared));
-        let attributes: Vec<&&str> = lines[..at].iter().rev().take_while(|line| line.starts_with('#')).collect();
-        let tests = attributes.iter().any(|line| line.starts_with("#[test]") || line.starts_with("#[tokio::test"));
-        declares && tests && !attributes.iter().any(|line| line.starts_with("#[ignore"))
-    })
-}
-
-/// Checks the parsers, so that the tests above cannot pass vacuously.
+/// Checks the parser, so that the tests above cannot pass vacuously.
 #[test]
 fn a_list_with_a_gap_is_found_out() {
     let good = "# c\nMQTT-1.2.3-1 both\n    It is so.\n    normative: a MQTT-1.2.3-2/b\n    observed\nMQTT-1.2.3-2 client\n    Theirs.\n";
@@ -266,8 +239,4 @@ fn a_list_with_a_gap_is_found_out() {
     assert!(parse("MQTT-1.2.3-1 nobody\n", "5").is_err());
     assert!(parse("    first\n", "5").is_err());
     assert!(parse("MQTT-1.2.3-1 both\n    It is so.\n    believed\n", "5").is_err());
-    let source =
-        "#[test]\nfn one() {}\n#[test]\n#[ignore = \"x\"]\nfn two() {}\nfn three() {}\n#[tokio::test]\nasync fn four() {}";
-    let found: Vec<&str> = ["one", "two", "three", "four", "on"].into_iter().filter(|name| is_test(source, name)).collect();
-    assert_eq!(found, ["one", "four"]);
 }

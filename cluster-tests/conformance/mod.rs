@@ -12,9 +12,6 @@ mod subscribe;
 mod three_nodes;
 mod transitions;
 
-use std::collections::BTreeSet;
-use std::fmt::Write;
-
 use checks::{Outcome, Target, Which};
 use manifest::VERSIONS;
 
@@ -63,23 +60,7 @@ fn normative_statements_hold() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
-    checks::report("1-statements.txt", &summary(&passed));
-}
-
-/// Summarises how many statements the manifest lists as proved. The other tests verify the
-/// manifest.
-fn summary(passed: &BTreeSet<String>) -> String {
-    let mut text = String::new();
-    for version in &VERSIONS {
-        let counts = version.counts();
-        _ = writeln!(
-            text,
-            "{}: {} normative statements: {} of the server proved, {} not provable, {} of clients only",
-            version.name, counts.total, counts.proved, counts.unprovable, counts.clients
-        );
-    }
-    _ = writeln!(text, "one node: {} checks of normative.py passed", passed.len());
-    text
+    checks::report("1-one-node.txt", &format!("one node: {} checks of normative.py passed\n", passed.len()));
 }
 
 fn target(node: &Node) -> Target {

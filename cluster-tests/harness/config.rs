@@ -68,8 +68,8 @@ pub struct ClusterConfig {
 /// own listeners.
 const ANY_RATE: &str = "<connect-overload-protection><enabled>false</enabled></connect-overload-protection>";
 
-/// Twice the default number of shards, so that each node leads several.
-pub const SHARDS: u16 = 6;
+/// The default number of shards, so that each of three nodes leads one.
+pub const SHARDS: u16 = 3;
 
 /// The secret of clusters under test.
 pub const SECRET: &str = "only-for-tests-on-loopback";

@@ -13,6 +13,7 @@ pub mod ports;
 pub mod rbac;
 pub mod roamer;
 pub mod script;
+pub mod skipped;
 pub mod spread;
 pub mod trio;
 pub mod wait;

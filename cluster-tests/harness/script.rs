@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::repository;
+use super::{repository, skipped};
 
 /// The output and exit status of a program.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct Finished {
 pub fn interop_skipped(test: &str) -> bool {
     let skipped = std::env::var("TROUPEMQ_SKIP_INTEROP").is_ok_and(|value| value == "1");
     if skipped {
-        eprintln!("{test}: left out, as TROUPEMQ_SKIP_INTEROP=1 says");
+        skipped::leave_out(&format!("{test} is left out, as TROUPEMQ_SKIP_INTEROP=1 says"));
     }
     skipped
 }

@@ -100,6 +100,16 @@ pub fn alive(node: &Node) -> u64 {
     cluster_details(node).and_then(|details| details["cluster-size"].as_u64()).unwrap_or(0)
 }
 
+/// Waits until the nodes lead the groups in turn. The balancer then moves no more leadership.
+pub fn wait_balanced(trio: &Trio) {
+    wait::until("leadership is balanced", 2 * SOON, || {
+        let led: Vec<usize> = leaders(&trio.nodes[0])?.into_iter().map(|(_, leader)| leader).collect();
+        let in_turn =
+            led.len() == usize::from(SHARDS) + 1 && led.windows(3).all(|three| (0..3).all(|node| three.contains(&node)));
+        in_turn.then_some(())
+    });
+}
+
 /// The id of the cluster, as a node sees it.
 pub fn cluster_id(node: &Node) -> Option<String> {
     Some(cluster_details(node)?["cluster-id"].as_str()?.to_owned())

@@ -1,6 +1,7 @@
 //! The Kafka bridge, against librdkafka's mock cluster, Tansu, and the cluster that
 //! `TROUPEMQ_TEST_KAFKA` names. confluent-kafka reads the results.
 
+mod failover;
 mod failures;
 mod file;
 mod front;
@@ -8,7 +9,6 @@ mod inbound;
 mod outbound;
 mod security;
 mod servers;
-mod slow;
 pub mod support;
 
 use support::Extension;

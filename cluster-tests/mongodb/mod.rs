@@ -3,10 +3,10 @@
 pub mod connector;
 mod dead_letters;
 mod documents;
+mod failover;
 pub mod numbered;
 mod outages;
 mod server;
-mod slow;
 
 use troupemq_mqtt::{QoS, ReasonCode};
 

@@ -6,6 +6,6 @@ mod clients;
 mod management;
 mod messages;
 mod openapi;
+mod paging;
 mod reload;
-mod slow;
 mod traces;

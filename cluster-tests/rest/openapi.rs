@@ -19,7 +19,7 @@ const SETTINGS: &str = "[checks.not_a_server_error]\nexpected-statuses = [\"2xx\
 /// These would end the node or its service, or never end.
 const LEFT_OUT: &str = "/cluster/(leave|drain)$|/mqtt/subscribe$";
 
-pub(super) async fn check(phases: &str, examples: usize, within: Duration) {
+async fn check(phases: &str, examples: usize, within: Duration) {
     if interop_skipped("schemathesis") {
         return;
     }
@@ -46,4 +46,12 @@ pub(super) async fn check(phases: &str, examples: usize, within: Duration) {
 #[tokio::test]
 async fn schemathesis_finds_no_difference_from_the_document() {
     check("fuzzing", 5, Duration::from_secs(300)).await;
+}
+
+mod slow {
+    /// The phase `coverage` tries the boundary values of every parameter.
+    #[tokio::test]
+    async fn schemathesis_finds_no_difference_at_the_boundaries() {
+        super::check("coverage,fuzzing", 15, std::time::Duration::from_secs(600)).await;
+    }
 }

@@ -65,22 +65,17 @@ async fn a_new_filter_has_no_gap_after_a_retained_message_from_another_node() {
     }
 }
 
-mod slow {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_node_that_is_cut_off_ends_its_streams_and_serves_again_later() {
-        let wired = WiredTrio::ready(Weight::Cluster, |config| config.more = section("")).await;
-        let reader = Reader::of(&wired.trio.nodes[0]);
-        let stream = reader.stream("").await;
-        wired.set_alone(0, true);
-        stream.ends().await;
-        assert_eq!(reader.status("/mqtt-sse").await, 503);
-        wired.set_alone(0, false);
-        wait::until_async("the node serves again", 2 * SOON, async || (reader.status("/mqtt-sse").await == 200).then_some(()))
-            .await;
-        let mut stream = reader.stream("").await;
-        Client::connect(wired.trio.mqtt(1), &Options::v5("publisher")).await.publish("sensors/a", b"back", AtLeastOnce).await;
-        assert_eq!(stream.data().await, "back");
-    }
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_cut_off_ends_its_streams_and_serves_again_later() {
+    let wired = WiredTrio::ready(Weight::Cluster, |config| config.more = section("")).await;
+    let reader = Reader::of(&wired.trio.nodes[0]);
+    let stream = reader.stream("").await;
+    wired.set_alone(0, true);
+    stream.ends().await;
+    assert_eq!(reader.status("/mqtt-sse").await, 503);
+    wired.set_alone(0, false);
+    wait::until_async("the node serves again", 2 * SOON, async || (reader.status("/mqtt-sse").await == 200).then_some(())).await;
+    let mut stream = reader.stream("").await;
+    Client::connect(wired.trio.mqtt(1), &Options::v5("publisher")).await.publish("sensors/a", b"back", AtLeastOnce).await;
+    assert_eq!(stream.data().await, "back");
 }

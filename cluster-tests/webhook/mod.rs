@@ -1,7 +1,7 @@
 //! Webhooks against an HTTP server on loopback.
 
+mod failover;
 pub mod receiver;
-mod slow;
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Kills under load, and a backlog of a million messages.
+//! Kills under load, and backlogs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::harness::wait;
 fn each_acknowledged_message_has_one_document_after_kills_of_runner_server_and_all_nodes() {
     let Some(mut mongo) = Mongo::replica_set() else { return };
     let section = mongo.section(&[("n", "c")], "");
-    let mut trio = Trio::ready_with(Weight::Whole, |config| config.more.clone_from(&section));
+    let mut trio = Trio::ready_with(Weight::Cluster, |config| config.more.clone_from(&section));
     let publisher = Numbered::start(trio.all_mqtt(), "n", QoS::AtLeastOnce);
     publisher.wait_for_more(300);
 
@@ -51,21 +51,32 @@ fn each_acknowledged_message_has_one_document_after_kills_of_runner_server_and_a
 }
 
 #[tokio::test]
-async fn a_million_messages_queue_on_disk_within_the_memory_budget_and_drain() {
-    const MESSAGES: u64 = 1_000_000;
+async fn a_backlog_queues_on_disk_and_drains() {
+    backlog_drains(5_000, 300).await;
+}
+
+mod slow {
+    /// The backlog has 300 MB, which is more than the memory budget.
+    #[tokio::test]
+    async fn a_backlog_above_the_memory_budget_queues_on_disk_and_drains() {
+        super::backlog_drains(150_000, 2_000).await;
+    }
+}
+
+async fn backlog_drains(messages: u64, bytes: usize) {
     const WINDOW: u64 = 10;
     const PUBLISHERS: u64 = 50;
     const BUDGET: usize = 256 * MIB;
     let Some(mut mongo) = Mongo::own(&[]) else { return };
     mongo.kill();
     let section = format!("{}<resources><memory-budget>{BUDGET}</memory-budget></resources>", mongo.section(&[("n/+", "c")], ""));
-    let trio = Trio::ready_with(Weight::Whole, |config| config.more.clone_from(&section));
+    let trio = Trio::ready_with(Weight::Cluster, |config| config.more.clone_from(&section));
     let mut publishers = tokio::task::JoinSet::new();
     for (index, node) in (0..PUBLISHERS).zip(trio.all_mqtt().into_iter().cycle()) {
         publishers.spawn(async move {
             let mut client = Client::connect(node, &Options::v5(&format!("p{index}"))).await;
-            let message = publish(&format!("n/{index}"), &[b'x'; 300], QoS::AtLeastOnce);
-            for _ in 0..MESSAGES / PUBLISHERS / WINDOW {
+            let message = publish(&format!("n/{index}"), &vec![b'x'; bytes], QoS::AtLeastOnce);
+            for _ in 0..messages / PUBLISHERS / WINDOW {
                 for _ in 1..WINDOW {
                     client.start_publish(message.clone()).await.unwrap();
                 }
@@ -74,17 +85,17 @@ async fn a_million_messages_queue_on_disk_within_the_memory_budget_and_drain() {
         });
     }
     publishers.join_all().await;
-    connector::wait_for(&trio.nodes[0], "backlog_messages", MESSAGES);
+    connector::wait_for(&trio.nodes[0], "backlog_messages", messages);
     let mut subscriber = Client::connect(trio.mqtt(0), &Options::v5("subscriber")).await;
     subscriber.subscribe("live", QoS::AtLeastOnce).await;
     Client::connect(trio.mqtt(1), &Options::v5("publisher")).await.publish("live", b"unaffected", QoS::AtLeastOnce).await;
     assert_eq!(subscriber.text().await, "unaffected");
 
     mongo.start();
-    wait::until("the backlog drains", Duration::from_secs(900), || {
+    wait::until("the backlog drains", Duration::from_secs(300), || {
         (connector::metric(&trio.nodes[0], "backlog_messages") == 0).then_some(())
     });
-    assert_eq!(mongo.count("c"), MESSAGES);
+    assert_eq!(mongo.count("c"), messages);
     for node in &trio.nodes {
         assert!(node.memory_bytes().0 < BUDGET, "{} peaked at {} MiB", node.name, node.memory_bytes().0 / MIB);
     }

@@ -208,33 +208,44 @@ fn nodes_whose_files_differ_say_so() {
     assert!(!trio.nodes[0].stderr().lines().any(|line| line.contains("differs from") && line.contains("node2")));
 }
 
-async fn flood(client: &mut Client, count: usize) {
+async fn flood(client: &mut Client, count: usize, bytes: usize) {
     for number in 0..count {
         while client.session.unacknowledged() >= 500 {
             client.step(RECOVERY).await.unwrap();
         }
-        client.start_publish(publish("n", format!("{number:0100}").as_bytes(), AtLeastOnce)).await.unwrap();
+        client.start_publish(publish("n", format!("{number:0bytes$}").as_bytes(), AtLeastOnce)).await.unwrap();
     }
     while client.session.unacknowledged() > 0 {
         client.step(RECOVERY).await.unwrap();
     }
 }
 
-/// `TROUPEMQ_TEST_BACKLOG` sets a smaller number.
 #[tokio::test]
-async fn a_million_messages_wait_on_disk_and_drain_by_themselves() {
-    let count: usize = std::env::var("TROUPEMQ_TEST_BACKLOG").map_or(1_000_000, |count| count.parse().unwrap());
+async fn a_backlog_waits_on_disk_and_drains_by_itself() {
+    backlog_drains(5_000, 100).await;
+}
+
+mod slow {
+    /// The backlog has more entries than any cache or batch. `TROUPEMQ_TEST_BACKLOG` sets their number.
+    #[tokio::test]
+    async fn a_large_backlog_waits_on_disk_and_drains_by_itself() {
+        let count = std::env::var("TROUPEMQ_TEST_BACKLOG").map_or(200_000, |count| count.parse().unwrap());
+        super::backlog_drains(count, 500).await;
+    }
+}
+
+async fn backlog_drains(count: usize, bytes: usize) {
     let mock = Mock::new(3, &[("out", 4)]);
     mock.down();
     let extension = extension(&kafka_file(&mock.servers, "", &to_kafka("out", &["n"], "out", ""), ""));
     let shape = |config: &mut Config| {
         config.mqtt = "<receive-maximum><server-receive-maximum>1000</server-receive-maximum></receive-maximum>".to_owned()
     };
-    let mut trio = Trio::new(Weight::Whole, shape);
+    let mut trio = Trio::new(Weight::Cluster, shape);
     trio.nodes.iter_mut().for_each(|node| extension.attach(node));
     trio.start_all();
     let (mut bystander, mut client) = (subscriber(trio.mqtt(1), "other").await, connect(trio.mqtt(0), "sensor").await);
-    flood(&mut client, count).await;
+    flood(&mut client, count, bytes).await;
     assert_eq!(connector_metric(&trio.nodes[0], "kafka/out", "backlog_messages"), count as f64);
     client.publish("other", b"unaffected", AtLeastOnce).await;
     assert_eq!(bystander.text().await, "unaffected");

@@ -15,7 +15,7 @@ use crate::mongodb::numbered::Numbered;
 #[test]
 fn nothing_acknowledged_is_lost_through_kills_of_runner_receiver_and_all_nodes() {
     let mut receiver = Receiver::start(|_| (200, ""));
-    let mut trio = Trio::ready_with(Weight::Whole, |config| config.more = section(&receiver, ""));
+    let mut trio = Trio::ready_with(Weight::Cluster, |config| config.more = section(&receiver, ""));
     let publisher = Numbered::start(trio.all_mqtt(), "t", QoS::AtLeastOnce);
     publisher.wait_for_more(200);
 

@@ -1,4 +1,4 @@
-//! The tests that take too long for the default tier.
+//! Paging through many sessions.
 
 use std::time::{Duration, Instant};
 
@@ -39,20 +39,29 @@ async fn page_time(api: &Api, sessions: usize) -> Duration {
     shortest
 }
 
-#[tokio::test]
-async fn a_page_costs_the_same_at_10_000_and_100_000_sessions() {
+async fn a_page_costs_the_same_at_ten_times(few_sessions: usize) {
     let _permit = acquire(Weight::Whole);
     let node = api::node("");
     let api = Api::of(&node);
-    add_sessions(&node, 0..10_000).await;
-    let few = page_time(&api, 10_000).await;
-    add_sessions(&node, 10_000..100_000).await;
-    let many = page_time(&api, 100_000).await;
+    let many_sessions = 10 * few_sessions;
+    add_sessions(&node, 0..few_sessions).await;
+    let few = page_time(&api, few_sessions).await;
+    add_sessions(&node, few_sessions..many_sessions).await;
+    let many = page_time(&api, many_sessions).await;
     assert!(many < few * 2, "{few:?} and {many:?}");
-    assert_eq!(api.json("mqtt/clients?clientId=099999").await["items"][0]["id"], id(99_999));
+    let last = many_sessions - 1;
+    assert_eq!(api.json(&format!("mqtt/clients?clientId={last:06}")).await["items"][0]["id"], id(last));
 }
 
 #[tokio::test]
-async fn schemathesis_finds_no_difference_at_the_boundaries() {
-    super::openapi::check("coverage,fuzzing", 50, Duration::from_secs(1200)).await;
+async fn a_page_costs_the_same_at_600_and_6_000_sessions() {
+    a_page_costs_the_same_at_ten_times(600).await;
+}
+
+mod slow {
+    /// Only at this size would a scan of all sessions outweigh the cost of the page itself.
+    #[tokio::test]
+    async fn a_page_costs_the_same_at_10_000_and_100_000_sessions() {
+        super::a_page_costs_the_same_at_ten_times(10_000).await;
+    }
 }

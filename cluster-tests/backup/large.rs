@@ -1,4 +1,4 @@
-//! A backup that is larger than the memory budget, restored into five nodes through a kill.
+//! Large backups: streamed within the memory budget, and restored into five nodes through a kill.
 
 use troupemq_mqtt::QoS;
 
@@ -33,31 +33,46 @@ async fn check(node: &Node, session: usize, messages: usize) {
     client.nothing().await;
 }
 
+const BUDGET: usize = 256 * MIB;
+
 #[tokio::test]
-async fn a_backup_larger_than_the_memory_budget_streams_through_export_and_restore() {
-    const BUDGET: usize = 256 * MIB;
-    let _permit = acquire(Weight::Whole);
+async fn a_backup_streams_through_export_and_restore() {
+    assert!(streams(2, 200).await > 15 * MIB);
+}
+
+mod slow {
+    use super::{BUDGET, MIB, streams};
+
+    #[tokio::test]
+    async fn a_backup_larger_than_the_memory_budget_streams_through_export_and_restore() {
+        assert!(streams(20, 500).await > BUDGET + 100 * MIB);
+    }
+}
+
+/// Moves queues of 40 kB messages to another node within the memory budget. Returns the size of the file.
+async fn streams(sessions: usize, messages: usize) -> usize {
+    let _permit = acquire(Weight::Cluster);
     let small = |config: &mut Config| config.more += &format!("<resources><memory-budget>{BUDGET}</memory-budget></resources>");
     let (old, new) = (lone_node(small), lone_node(small));
-    fill(&old, 20, 500, 40_000).await;
+    fill(&old, sessions, messages, 40_000).await;
     let file = api::download(&old, &api::create(&old));
-    assert!(file.len() > BUDGET + 100 * MIB);
     api::restore(&new, &api::upload(&new, &file));
-    check(&new, 19, 500).await;
+    check(&new, sessions - 1, messages).await;
     for node in [&old, &new] {
         assert!(node.memory_bytes().0 < BUDGET, "peak of {} MiB", node.memory_bytes().0 / MIB);
     }
+    file.len()
 }
 
 #[tokio::test]
 async fn three_nodes_restore_into_five_and_an_interrupted_restore_is_completed_by_the_next() {
     let (sessions, messages) = (40, 500);
-    let trio = Trio::ready_with(Weight::Whole, with_api);
+    let trio = Trio::ready_with(Weight::Cluster, with_api);
     fill(&trio.nodes[0], sessions, messages, 500).await;
     let file = api::download(&trio.nodes[1], &api::create(&trio.nodes[2]));
     drop(trio);
 
-    let _permit = acquire(Weight::Whole);
+    let _permit = acquire(Weight::Cluster);
     let all_ports: Vec<u16> = (0..5).map(|_| ports::reserve()).collect();
     let member = |(port, number): (&u16, u32)| {
         let (node_name, secret, all_ports) = (format!("node{number}"), SECRET.to_owned(), all_ports.clone());
