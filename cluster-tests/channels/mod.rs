@@ -2,6 +2,7 @@
 //!
 //! The scripts in `clients/` use KubeMQ's Python SDK, and the kit in `../kubemq/clients`.
 
+mod groups;
 mod kills;
 mod scenes;
 

@@ -317,8 +317,8 @@ async fn a_session_resumes_on_another_node_and_wills_reach_their_channels() {
 
     let mut me = Client::connect(grammar_address(&trio.nodes[2]), &options).await;
     assert!(me.session_present());
-    // Events wait in the session, and queue messages in their queue. A store starts with new events.
-    assert_eq!(topics(&mut me, 3).await, ["events/site/a", "queues/jobs", "site/a"]);
+    // Events wait in the session, and queue messages and stored events in their channels.
+    assert_eq!(topics(&mut me, 4).await, ["events/site/a", "queues/jobs", "site/a", "store/log"]);
     me.publish("$reply/me/in", b"own", QOS1).await;
     assert_eq!(me.text().await, "own");
     sender.publish("store/log", b"new", QOS2).await;

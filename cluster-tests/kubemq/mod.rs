@@ -1,10 +1,11 @@
 //! Tests of KubeMQ's topic grammar and gRPC service.
 //!
-//! `grammar` uses the harness's MQTT client. `sdk` runs the scripts in `clients/`, which use KubeMQ's
+//! `grammar` and `sessions` use the harness's MQTT client. `sdk` runs the scripts in `clients/`, which use KubeMQ's
 //! SDKs, grpcurl and paho.
 
 mod grammar;
 mod sdk;
+mod sessions;
 
 use std::net::SocketAddr;
 use std::process::Command;

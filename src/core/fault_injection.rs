@@ -61,6 +61,8 @@ pub enum ChannelFault {
     CursorRepeats,
     /// A message is written to disk without its tags.
     TagsNotStored,
+    /// A group forgets the events that it sent to a member whose connection broke.
+    SentEventsForgotten,
 }
 
 impl ChannelFault {
@@ -71,6 +73,7 @@ impl ChannelFault {
         Self::CursorSkips,
         Self::CursorRepeats,
         Self::TagsNotStored,
+        Self::SentEventsForgotten,
     ];
 }
 

@@ -166,6 +166,7 @@ fn kills_expose_each_fault_in_queues_and_stores() {
             ChannelFault::AcknowledgedComesAgain => "after its acknowledgement was committed",
             ChannelFault::CursorSkips | ChannelFault::CursorRepeats => "got sequence",
             ChannelFault::TagsNotStored => "and is now",
+            ChannelFault::SentEventsForgotten => "never processed event",
             other => panic!("{other:?} has no invariant"),
         };
         inject_channel_fault(Some(*fault));

@@ -199,7 +199,7 @@ impl Command {
             Self::Whole { command, .. } => command.since(),
             Self::QueueRetained(_) => RetainedPage::SINCE,
             Self::Consumer(_) => ConsumerCommand::SINCE,
-            Self::Channel(_) => ChannelCommand::SINCE,
+            Self::Channel(command) => command.since(),
             Self::Restore(_) => Restore::SINCE,
             Self::Enqueue { targets, .. } => newest(targets.iter()),
             Self::Take(take) => newest(take.enqueue.iter().flat_map(|(_, targets)| targets)),

@@ -182,6 +182,7 @@ impl State {
         self.read_ahead.forget(&QueueOwner::Session(client.clone()));
         self.forget_all_assigned(client);
         self.forget_retained_cursors(client);
+        self.forget_store_positions(client);
         self.forget_consumer(client);
         let expired_at_ms = session.expires_at_ms.filter(|at_ms| *at_ms <= scope.now_ms);
         scope.emit_session_removed(client.clone(), expired_at_ms);

@@ -276,7 +276,7 @@ impl State {
                 Some([&[FORMAT][..], &bytes_total.to_be_bytes(), part].concat())
             }
             RecordKey::ClockSkew(node) => self.clock_skews.get(node).map(encode),
-            RecordKey::Channel(record) => self.channels.changed_value(*record),
+            RecordKey::Channel(record) => self.channels.changed_value(record),
             RecordKey::Limits => self.limits.as_ref().map(encode),
             RecordKey::Session(client) => self.sessions.get(client).map(encode),
             RecordKey::QueueHead(client) => self.sessions.get(client).map(|session| encode(&session.queue_head)),

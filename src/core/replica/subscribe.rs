@@ -58,6 +58,7 @@ impl State {
             }
         }
         filters.iter().for_each(|filter| self.forget_retained_cursor(client, filter));
+        filters.iter().for_each(|filter| self.forget_store_position(client, filter));
         Outcome::Unsubscribed(existed)
     }
 }

@@ -99,7 +99,7 @@ pub(super) async fn subscribe(mut access: Access, request: proto::Subscribe) -> 
         _ => return Err(checks::SUBSCRIBE_TYPE.into()),
     };
     let start = check_subscription(pattern, &request)?;
-    let proto::Subscribe { channel: name, group, .. } = request;
+    let proto::Subscribe { channel: name, group, client_id, .. } = request;
     permissions.read(pattern, &name, &group)?;
     let (operations, ended) = (Arc::clone(&access.service.operations), access.subscription_ended(pattern, &name, &group));
     let Some(start) = start else {
@@ -113,7 +113,7 @@ pub(super) async fn subscribe(mut access: Access, request: proto::Subscribe) -> 
         return Ok(until(live(subscribed.map_err(Failure::from)?).map_ok(event), ended));
     };
     let store = operations.channels.store();
-    let subscription = store.subscribe(&name, start, Some(group.as_str()).filter(|group| !group.is_empty())).await;
+    let subscription = store.subscribe_for(Some(&*client_id), &name, start, Some(group.as_str())).await;
     let pages = stream::try_unfold(subscription.map_err(Failure::from)?, |mut subscription| async move {
         let page = Box::pin(subscription.next()).await.map_err(Failure::from)?;
         Ok::<_, Status>(Some((stream::iter(page).map(Ok::<_, Status>), subscription)))

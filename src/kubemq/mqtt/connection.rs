@@ -5,8 +5,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use troupemq_cluster::PublishSequence;
 use troupemq_mqtt::{Message, ReasonCode};
-use troupemq_server::actor::mailbox::patterns::{Answer, Finish, Note, Outlet, PatternClient, PatternConnection, PatternSource};
+use troupemq_server::actor::mailbox::patterns::{
+    Answer, Exchange, Finish, Note, Outlet, PatternClient, PatternConnection, PatternSource,
+};
 use troupemq_session::kubemq::{Pattern, Subscribed, channel};
 
 use super::audit::AuditEvent;
@@ -16,6 +19,7 @@ use super::metrics::{Operation, Status};
 use super::{Front, content_of, requests};
 use crate::patterns::channels::{ChannelError, Traffic};
 use crate::patterns::queue::Policy;
+use crate::patterns::registered;
 
 /// A connection and the node's shared state. It is cheap to clone.
 #[derive(Clone)]
@@ -35,6 +39,8 @@ pub(super) struct Connection {
     session: Session,
     /// `None` until the first subscription to a store or a queue.
     feeds: Option<Rc<Feeds>>,
+    /// Orders the QoS 2 messages of a persistent session. `None` until the first.
+    sequence: Option<Arc<PublishSequence>>,
     tally: Tally,
 }
 
@@ -72,7 +78,7 @@ impl Connection {
         front.metrics.connections.inc();
         let session = Session { front, entry };
         session.audit(AuditEvent::AuthSuccess, &[]);
-        Self { session, feeds: None, tally: Tally::default() }
+        Self { session, feeds: None, sequence: None, tally: Tally::default() }
     }
 
     /// The answer to a PUBLISH that a channel stores.
@@ -80,6 +86,7 @@ impl Connection {
         &self,
         (pattern, message): (Pattern, &Message),
         stored: impl Future<Output = Result<T, ChannelError>> + 'static,
+        code_of: fn(&ChannelError) -> ReasonCode,
     ) -> Answer {
         let (session, topic) = (self.session.clone(), message.topic.clone());
         Box::pin(async move {
@@ -113,13 +120,28 @@ impl PatternConnection for Connection {
     fn publish(&mut self, pattern: Pattern, message: &Arc<Message>) -> Answer {
         let (channels, name) = (&self.session.front.operations.channels, channel::of(&message.topic));
         match pattern {
-            Pattern::Store => self.when_stored((pattern, message), channels.store().append(&name, content_of(message), None)),
-            Pattern::Queues => {
-                self.when_stored((pattern, message), channels.queues().send(&name, content_of(message), &Policy::default(), None))
+            Pattern::Store => {
+                self.when_stored((pattern, message), channels.store().append(&name, content_of(message), None), code_of)
             }
+            Pattern::Queues => self.when_stored(
+                (pattern, message),
+                channels.queues().send(&name, content_of(message), &Policy::default(), None),
+                code_of,
+            ),
             Pattern::Commands | Pattern::Queries => Box::pin(ready(requests::send(&self.session, pattern, message))),
             Pattern::Events => Box::pin(ready(ReasonCode::UnspecifiedError)),
         }
+    }
+
+    fn store_once(&mut self, pattern: Pattern, message: &Arc<Message>, exchange: &Exchange) -> Answer {
+        let (channels, name) = (&self.session.front.operations.channels, channel::of(&message.topic));
+        let sequence = self.sequence.get_or_insert_default();
+        let stored = channels.store_once((registered(pattern), &name), content_of(message), exchange, sequence);
+        self.when_stored((pattern, message), stored, |error| match error {
+            ChannelError::UnknownTransaction => ReasonCode::SessionTakenOver,
+            error if error.is_transient() => ReasonCode::ServerBusy,
+            error => code_of(error),
+        })
     }
 
     fn subscribe(&mut self, subscribed: &Subscribed) -> Answer {

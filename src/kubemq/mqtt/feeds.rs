@@ -1,7 +1,8 @@
 //! Feeds the store and queue subscriptions of one connection.
 //!
 //! Each subscription has a task that takes messages from its channel while the subscription has room.
-//! A queue message is *leased* until its PUBACK, its timeout or the end of the connection.
+//! A queue message is *leased* until its PUBACK, its timeout or the end of the connection. The PUBACK of
+//! a stored event advances the position of a persistent session.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
@@ -15,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use troupemq_mqtt::ReasonCode;
 use troupemq_server::actor::mailbox::patterns::{Answer, Finish, PatternSource};
-use troupemq_session::kubemq::{Pattern, Subscribed};
+use troupemq_session::kubemq::{Pattern, Subscribed, marker};
 
 use super::audit::AuditEvent;
 use super::connection::{Session, code_of};
@@ -23,7 +24,7 @@ use super::message_of;
 use super::metrics::{MqttMetrics, Operation, Status};
 use crate::patterns::channels::{self, ChannelError, Content};
 use crate::patterns::queue::{Receive, Settlement, Transaction};
-use crate::patterns::store::Start;
+use crate::patterns::store::{EventId, Progress};
 
 /// A subscription takes no more messages while this many bytes are unfinished.
 const WINDOW_BYTES: usize = 1024 * 1024;
@@ -42,12 +43,22 @@ struct Window {
     bytes: Cell<usize>,
     freed: Notify,
     must_yield: Notify,
+    /// For a store subscription of a persistent session.
+    progress: RefCell<Option<Progress>>,
+}
+
+impl Window {
+    fn track<R>(&self, change: impl FnOnce(&mut Progress) -> R) -> Option<R> {
+        self.progress.borrow_mut().as_mut().map(change)
+    }
 }
 
 /// A delivery that has not finished.
 struct Unfinished {
     window: Rc<Window>,
     bytes: usize,
+    /// `None` for a queue message.
+    event: Option<EventId>,
 }
 
 struct Lease {
@@ -111,6 +122,7 @@ impl Feeds {
             bytes: Cell::new(0),
             freed: Notify::new(),
             must_yield: Notify::new(),
+            progress: RefCell::default(),
         });
         let (started, answer) = oneshot::channel();
         let task = if subscribed.pattern == Some(Pattern::Queues) {
@@ -138,15 +150,15 @@ impl Feeds {
     }
 
     pub(super) fn is_current(&self, token: u64) -> bool {
-        let is_store = |unfinished: &Unfinished| unfinished.window.subscribed.pattern == Some(Pattern::Store);
+        let is_store = |unfinished: &Unfinished| unfinished.event.is_some();
         self.leases.borrow().contains_key(&token) || self.unfinished.borrow().get(&token).is_some_and(is_store)
     }
 
     pub(super) fn finished(&self, deliveries: &[(PatternSource, Finish)]) {
         let (mut unfinished, mut leases) = (self.unfinished.borrow_mut(), self.leases.borrow_mut());
-        let mut settled = Vec::new();
+        let (mut settled, mut advanced) = (Vec::new(), Vec::new());
         for (source, finish) in deliveries {
-            let Some(Unfinished { window, bytes }) = unfinished.remove(&source.token) else { continue };
+            let Some(Unfinished { window, bytes, event }) = unfinished.remove(&source.token) else { continue };
             window.messages.set(window.messages.get() - 1);
             window.bytes.set(window.bytes.get() - bytes);
             window.freed.notify_one();
@@ -160,34 +172,46 @@ impl Feeds {
                 }
                 Finish::Unsent => (Status::Dropped, Settlement::Release),
             };
-            if window.subscribed.pattern == Some(Pattern::Store) {
+            if let Some(event) = event {
                 self.session.front.metrics.count(Operation::DeliverStore, status);
+                if *finish != Finish::Unsent && window.track(|progress| progress.acknowledged(event)).is_some() {
+                    advanced.push(window);
+                }
             } else if let Some(lease) = leases.remove(&source.token) {
                 self.session.front.metrics.count(Operation::DeliverQueues, status);
                 settled.push((lease, how));
             }
         }
         settle(&settled);
+        for window in advanced {
+            window.track(Progress::save);
+        }
     }
 
     /// Waits until the subscription has room, and returns it in messages and bytes.
     async fn room(&self, window: &Window) -> (usize, usize) {
         let max = self.session.front.operations.settings.subscription_window.min(self.session.entry.client.window);
         while window.messages.get() >= max || window.bytes.get() >= WINDOW_BYTES {
+            window.track(Progress::save);
             window.freed.notified().await;
         }
         (max - window.messages.get(), WINDOW_BYTES - window.bytes.get())
     }
 
     /// Passes a message to the client actor, and returns its token.
-    fn deliver(&self, window: &Rc<Window>, content: &Content) -> u64 {
+    fn deliver(&self, window: &Rc<Window>, content: &Content, event: Option<EventId>) -> u64 {
         let message = message_of(&window.subscribed.canonical.filter, content);
         let (token, bytes) = (self.last_token.get() + 1, message.size_bytes());
         self.last_token.set(token);
         window.messages.set(window.messages.get() + 1);
         window.bytes.set(window.bytes.get() + bytes);
-        self.unfinished.borrow_mut().insert(token, Unfinished { window: Rc::clone(window), bytes });
-        self.session.entry.outlet.deliver(PatternSource { filter: window.subscribed.written.clone(), token }, message);
+        self.unfinished.borrow_mut().insert(token, Unfinished { window: Rc::clone(window), bytes, event });
+        let dup = event.and_then(|event| window.track(|progress| progress.sent(event))).unwrap_or(false);
+        self.session.entry.outlet.deliver_with_dup(
+            PatternSource { filter: window.subscribed.written.clone(), token },
+            message,
+            dup,
+        );
         token
     }
 
@@ -204,17 +228,24 @@ impl Feeds {
 
     async fn feed_store(self: Rc<Self>, window: Rc<Window>, started: oneshot::Sender<ReasonCode>) {
         let (store, name) = (self.session.front.operations.channels.store(), window.subscribed.channel());
-        let subscribed = store.subscribe(&name, Start::New, None).await;
-        let Some(mut subscription) = self.answer(&window, started, subscribed) else { return };
+        let subscribed = store.resume(&name, self.session.entry.client_id(), marker(&window.subscribed.written).filter).await;
+        let Some((mut subscription, progress)) = self.answer(&window, started, subscribed) else { return };
+        window.progress.replace(progress);
         let skipped = window.subscribed.options.no_local.then(|| self.session.entry.client_id());
         loop {
             self.room(&window).await;
             match subscription.next().await {
                 Ok(events) => {
-                    for event in events.iter().filter(|event| Some(&event.content.client_id) != skipped) {
-                        self.room(&window).await;
-                        self.deliver(&window, &event.content);
+                    let (channel, _) = subscription.position();
+                    for event in &events {
+                        if Some(&event.content.client_id) == skipped {
+                            window.track(|progress| progress.skipped((channel, event.sequence)));
+                        } else {
+                            self.room(&window).await;
+                            self.deliver(&window, &event.content, Some((channel, event.sequence)));
+                        }
                     }
+                    window.track(Progress::save);
                 }
                 // Continuing could hide a gap, so the client has to reconnect.
                 Err(error) => {
@@ -265,7 +296,7 @@ impl Feeds {
         let deadline = Instant::now() + operations.settings.queue_ack_timeout;
         for message in &received.messages {
             let lease = Lease { transaction: Rc::clone(&transaction), sequence: message.sequence, deadline };
-            self.leases.borrow_mut().insert(self.deliver(window, &message.content), lease);
+            self.leases.borrow_mut().insert(self.deliver(window, &message.content, None), lease);
         }
         self.leased.notify_one();
         Ok(())

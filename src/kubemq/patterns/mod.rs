@@ -3,6 +3,7 @@
 mod cache;
 pub mod channels;
 pub mod events;
+mod once;
 pub mod queue;
 pub mod rpc;
 pub mod store;

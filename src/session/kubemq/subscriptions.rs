@@ -25,7 +25,8 @@ pub fn is_marker(filter: &SubscriptionFilter) -> bool {
     filter.share.is_none() && filter.filter.starts_with(MARKER_PREFIX)
 }
 
-fn marker(written: &str) -> SubscriptionFilter {
+/// The marker of a filter as written.
+pub fn marker(written: &str) -> SubscriptionFilter {
     SubscriptionFilter { share: None, filter: [MARKER_PREFIX, written].concat().into() }
 }
 

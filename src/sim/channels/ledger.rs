@@ -44,7 +44,10 @@ pub struct Ledger {
     sequences: BTreeMap<ByteString, u64>,
     /// The last sequence that each node's live and replaying subscriber has reached.
     reached: BTreeMap<(usize, bool), u64>,
-    shared: BTreeSet<u64>,
+    /// The events that each group has processed.
+    shared: BTreeSet<(&'static str, u64)>,
+    /// The last event that each node's buffering member saw. Its client outlives the node.
+    pub last_seen: BTreeMap<usize, u64>,
 }
 
 impl Ledger {
@@ -135,11 +138,11 @@ impl Ledger {
         last
     }
 
-    pub fn shared(&mut self, events: &[StoredEvent]) {
+    pub fn shared(&mut self, group: &'static str, events: &[StoredEvent]) {
         for StoredEvent { content, sequence, .. } in events {
-            self.record("events shared in a group", format_args!("{sequence}"));
+            self.record("events shared in a group", format_args!("{sequence} in {group}"));
             self.check_event(*sequence, content);
-            self.shared.insert(*sequence);
+            self.shared.insert((group, *sequence));
         }
     }
 
@@ -153,8 +156,7 @@ impl Ledger {
         if let Some((node, _)) = subscribers.find(|subscriber| self.reached.get(subscriber).copied().unwrap_or(0) < last) {
             return Some(format!("a subscriber on node {node} has not reached sequence {last}"));
         }
-        (1..=last)
-            .find(|sequence| !self.shared.contains(sequence))
-            .map(|sequence| format!("the group never got sequence {sequence}"))
+        let mut due = [super::GROUP, super::group::GROUP].into_iter().flat_map(|group| (1..=last).map(move |at| (group, at)));
+        due.find(|due| !self.shared.contains(due)).map(|(group, at)| format!("the group {group:?} never processed event {at}"))
     }
 }

@@ -1,6 +1,7 @@
 //! Clients of KubeMQ's queues and stores. They run inside each node's process, on the operations that
 //! the MQTT and gRPC front ends use, and report to one `Ledger`.
 
+mod group;
 mod ledger;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use ledger::{Holder, Ledger};
 /// Senders use the first queue. The second gets its dead letters and requeued messages.
 const QUEUES: [&str; 2] = ["jobs", "second"];
 const STORE: &str = "log";
+const GROUP: &str = "group";
 /// After the faults have ended, all messages must be delivered within this time.
 const DRAINED_MS_MAX: u64 = 20_000;
 
@@ -68,6 +70,7 @@ impl ChannelClients {
         }
         tokio::spawn(process.clone().subscribe(false));
         tokio::spawn(process.clone().subscribe(true));
+        tokio::spawn(process.clone().share_through_buffers());
         tokio::spawn(process.share());
     }
 
@@ -158,12 +161,12 @@ impl Process {
     async fn share(self) {
         loop {
             pause(200).await;
-            let Ok(mut subscription) = self.channels.store().subscribe(STORE, Start::First, Some("group")).await else {
+            let Ok(mut subscription) = self.channels.store().subscribe(STORE, Start::First, Some(GROUP)).await else {
                 continue;
             };
             while let Ok(events) = subscription.next().await {
                 pause(100).await;
-                self.ledger.lock().shared(&events);
+                self.ledger.lock().shared(GROUP, &events);
             }
         }
     }

@@ -21,6 +21,9 @@ impl State {
     }
 
     fn try_channel(&mut self, scope: &Scope, command: &ChannelCommand) -> Applied {
+        if let Some(envelope) = command.envelope() {
+            return self.apply_durable(scope, &envelope.open()?);
+        }
         let store = |name: &ByteString| ChannelKey::new(Pattern::Store, name.clone());
         let queue = |name: &ByteString| ChannelKey::new(Pattern::Queues, name.clone());
         match command {
@@ -72,6 +75,7 @@ impl State {
             ChannelCommand::Accept(accept) => self.accept_transfer(accept),
             ChannelCommand::Transferred { through } => {
                 self.finish_transfers(*through);
+                self.finish_staged(*through);
                 Ok(ChannelOutcome::Done)
             }
             ChannelCommand::Restore(channel) => self.edit_or_create(channel.key.clone(), u32::MAX, |edit| edit.restore(channel)),
@@ -89,7 +93,7 @@ impl State {
         self.edit_channel(id, change)?
     }
 
-    fn edit_existing(&mut self, key: &ChannelKey, change: impl FnOnce(&mut Edit<'_>) -> Applied) -> Applied {
+    pub(super) fn edit_existing(&mut self, key: &ChannelKey, change: impl FnOnce(&mut Edit<'_>) -> Applied) -> Applied {
         let id = *self.channels.by_key.get(key).ok_or(Refusal::NotFound)?;
         self.edit_channel(id, change)?
     }
@@ -120,12 +124,12 @@ impl State {
         let has_ended = |holder: HolderId| {
             (holder.node == node && holder.incarnation <= through) || is_channel_fault(ChannelFault::LiveLeasesEnded)
         };
-        let held =
-            self.channels.by_id.iter().filter(|(_, channel)| channel.queue.has_leases() || !channel.head.groups.is_empty());
+        let held = self.channels.by_id.iter().filter(|(_, channel)| channel.queue.has_leases() || channel.members() > 0);
         for id in held.map(|(id, _)| *id).collect::<Vec<_>>() {
             let _ = self.edit_channel(id, |edit| {
                 edit.queue.orphan_leases(has_ended);
                 edit.remove_members(has_ended);
+                edit.remove_durable_members(has_ended);
             });
         }
     }
@@ -133,7 +137,7 @@ impl State {
 
 /// A holder of another incarnation than its submitter's might have ended already, and would then
 /// never be removed.
-fn check_holder(scope: &Scope, holder: HolderId) -> Result<(), Refusal> {
+pub(super) fn check_holder(scope: &Scope, holder: HolderId) -> Result<(), Refusal> {
     let (node, incarnation, _) = scope.origin;
     if (holder.node, holder.incarnation) == (node, incarnation) { Ok(()) } else { Err(Refusal::UnknownHolder) }
 }

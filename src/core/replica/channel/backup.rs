@@ -88,6 +88,7 @@ impl Exporter {
                 let channel = BackupChannel { key, is_declared, traffic, retention, first_sequence, next_sequence };
                 Ok((!is_deleted).then_some(Exported::Channel(channel)))
             }
+            ChannelRecord::Group(..) | ChannelRecord::Position(..) | ChannelRecord::Staged(_) => Ok(None),
             ChannelRecord::Progress(id, number) => {
                 self.progress.insert((id, number), decode(key, value)?);
                 Ok(None)

@@ -1,7 +1,8 @@
 //! Groups of subscribers to a store. The members share one position, and claim events from it.
 //!
 //! A claim lasts until its member confirms it. If the member leaves or its node dies first, another
-//! member gets the events. A group ends with its last member.
+//! member gets the events. A group ends with its last member. From cluster version 7 on, subscribers
+//! use `durable_group` instead.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, Range};
@@ -41,7 +42,25 @@ pub enum GroupTurn {
     Own,
 }
 
+impl GroupTurn {
+    /// The turn of one of `members` while this many new events wait.
+    pub(super) fn of(events: u64, members: usize, is_next: bool) -> Self {
+        if events == 0 {
+            Self::Idle
+        } else if events >= members as u64 || is_next {
+            Self::Own
+        } else {
+            Self::Other
+        }
+    }
+}
+
 impl Group {
+    /// The first sequence that was never claimed, and the unconfirmed claims.
+    pub(super) fn into_position(self) -> (u64, Vec<Range<u64>>) {
+        (self.next_sequence, self.members.into_values().flatten().chain(self.returned).collect())
+    }
+
     pub(super) fn len(&self) -> usize {
         self.members.len()
     }
@@ -122,13 +141,8 @@ impl State {
         let Some(claim) = group.members.get(&member) else { return GroupTurn::NotMember };
         let events = channel.head.next_sequence.saturating_sub(group.next_sequence.max(channel.head.first_sequence));
         if claim.as_ref().is_some_and(|claim| Some(claim.start) != done) || !group.returned.is_empty() {
-            GroupTurn::Own
-        } else if events == 0 {
-            GroupTurn::Idle
-        } else if events >= group.len() as u64 || group.next_member() == Some(member) {
-            GroupTurn::Own
-        } else {
-            GroupTurn::Other
+            return GroupTurn::Own;
         }
+        GroupTurn::of(events, group.len(), group.next_member() == Some(member))
     }
 }

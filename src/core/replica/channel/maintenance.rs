@@ -33,7 +33,7 @@ impl Channel {
         if head.is_deleted {
             (self.log.len() > 0 || self.queue.has_own_messages()).then_some(0)
         } else if head.key.pattern.is_stored() {
-            self.log.next_due_ms(head.retention).or_else(|| self.queue.next_due_ms())
+            self.log.next_due_ms(head.retention).or_else(|| self.queue.next_due_ms()).into_iter().chain(self.groups.due_ms).min()
         } else {
             (!head.is_declared).then(|| (head.last_activity_ms / HOUR_MS + 1 + IDLE_HOURS).saturating_mul(HOUR_MS))
         }
@@ -81,6 +81,7 @@ impl State {
                 edit.remove_entry(entry);
             }
             edit.trim_log();
+            edit.release_former_members();
             if edit.head.is_deleted { edit.drain_queue() } else { edit.release_due() }
         });
         if let Some(channel) = self.channels.by_id.get_mut(&id) {

@@ -6,22 +6,30 @@
 //! A message is written once, in a record that never changes, and then leaves memory. A channel
 //! keeps a small index entry for it. No command does work in proportion to a channel's size:
 //! retention, expiry and deletion proceed in steps of `Command::Expire`.
+//!
+//! Cluster version 7 adds the stored positions of groups and sessions, and QoS 2 (`durable`).
 
 mod apply;
 mod backup;
 mod command;
+mod durable;
+mod durable_group;
 mod group;
 mod key;
 mod log;
 mod maintenance;
 mod message;
+mod position_backup;
 mod queue;
 mod read;
 mod record;
+mod session_position;
+mod staged;
 mod table;
 #[cfg(test)]
 mod tests;
 mod transfer;
+mod unconfirmed;
 
 pub use backup::{BackupChannel, BackupMessage, Exported, Exporter};
 pub use command::{Capacity, ChannelCommand, ChannelOutcome, HolderId, ReceiveCommand, Refusal, Retention, Settlement, Start};
@@ -33,6 +41,15 @@ pub use queue::LEASE_MESSAGES_MAX;
 pub use read::{ChannelMessage, ChannelSummary, MessageRead, QueueHead};
 pub use table::ChangedChannels;
 pub use transfer::{AcceptCommand, PendingTransfer};
+
+#[doc(hidden)]
+pub use {
+    durable::DurableCommand,
+    durable_group::GROUPS_MAX,
+    position_backup::{BackupPosition, PositionExporter, Reader},
+    session_position::SessionPosition,
+    staged::Staged,
+};
 
 pub(super) use record::ChannelRecord;
 pub(super) use table::ChannelTable;

@@ -204,7 +204,7 @@ impl State {
             leased: queue.leases.values().map(|lease| lease.entries.len() as u64).sum(),
             expired: head.expired,
             discarded: head.discarded,
-            holders: (queue.leases.len() + head.groups.values().map(|group| group.len()).sum::<usize>()) as u64,
+            holders: (queue.leases.len() + channel.members()) as u64,
         }
     }
 

@@ -20,47 +20,67 @@ use crate::replica::record_key::RecordKey;
 use crate::replica::state::State;
 
 /// The key of a record, after the byte that `RecordKey` gives to all of these.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::replica) enum ChannelRecord {
     Registry,
     Head(ChannelId),
     /// What happened to a queue message since it was stored. Most messages that wait have none.
     Progress(ChannelId, u64),
     Message(ChannelId, u64),
+    /// A durable group, by its name. This and the following records exist since cluster version 7.
+    Group(ChannelId, ByteString),
+    /// A session's position in a store, by client id and stored filter.
+    Position(ByteString, ByteString),
+    /// A staged message, by the number of its transfer.
+    Staged(u64),
 }
 
 const REGISTRY: u8 = 1;
 const HEAD: u8 = 2;
 const PROGRESS: u8 = 3;
 const MESSAGE: u8 = 4;
+const GROUP: u8 = 5;
+const POSITION: u8 = 6;
+const STAGED: u8 = 7;
 
 impl ChannelRecord {
-    pub(in crate::replica) fn encode(self, kind: u8) -> Vec<u8> {
-        let (tag, numbers) = match self {
-            Self::Registry => (REGISTRY, [None, None]),
-            Self::Head(id) => (HEAD, [Some(id), None]),
-            Self::Progress(id, number) => (PROGRESS, [Some(id), Some(number)]),
-            Self::Message(id, number) => (MESSAGE, [Some(id), Some(number)]),
+    pub(in crate::replica) fn encode(&self, kind: u8) -> Vec<u8> {
+        let (tag, numbers, names) = match self {
+            Self::Registry => (REGISTRY, [None, None], ["", ""]),
+            Self::Head(id) => (HEAD, [Some(*id), None], ["", ""]),
+            Self::Progress(id, number) => (PROGRESS, [Some(*id), Some(*number)], ["", ""]),
+            Self::Message(id, number) => (MESSAGE, [Some(*id), Some(*number)], ["", ""]),
+            Self::Group(id, name) => (GROUP, [Some(*id), None], [&**name, ""]),
+            Self::Position(client, filter) => (POSITION, [Some(client.len() as u64), None], [&**client, &**filter]),
+            Self::Staged(number) => (STAGED, [Some(*number), None], ["", ""]),
         };
         let mut key = Vec::with_capacity(18);
         key.extend_from_slice(&[kind, tag]);
         numbers.into_iter().flatten().for_each(|number| key.extend_from_slice(&number.to_be_bytes()));
+        names.into_iter().for_each(|name| key.extend_from_slice(name.as_bytes()));
         key
     }
 
     pub(in crate::replica) fn decode(bytes: &[u8]) -> Option<Self> {
         let (tag, rest) = bytes.split_first()?;
+        let name = |bytes: &[u8]| ByteString::try_from(bytes).ok();
         match (*tag, rest.as_chunks::<8>()) {
             (REGISTRY, ([], [])) => Some(Self::Registry),
             (HEAD, ([id], [])) => Some(Self::Head(u64::from_be_bytes(*id))),
             (PROGRESS, ([id, number], [])) => Some(Self::Progress(u64::from_be_bytes(*id), u64::from_be_bytes(*number))),
             (MESSAGE, ([id, number], [])) => Some(Self::Message(u64::from_be_bytes(*id), u64::from_be_bytes(*number))),
+            (GROUP, ([id, ..], _)) => Some(Self::Group(u64::from_be_bytes(*id), name(rest.get(8..)?)?)),
+            (POSITION, ([length, ..], _)) => {
+                let (client, filter) = rest.get(8..)?.split_at_checked(usize::try_from(u64::from_be_bytes(*length)).ok()?)?;
+                Some(Self::Position(name(client)?, name(filter)?))
+            }
+            (STAGED, ([number], [])) => Some(Self::Staged(u64::from_be_bytes(*number))),
             _ => None,
         }
     }
 
-    pub(super) fn key(self) -> Vec<u8> {
-        RecordKey::from(self).encode()
+    pub(super) fn key(&self) -> Vec<u8> {
+        RecordKey::from(self.clone()).encode()
     }
 }
 
@@ -132,14 +152,17 @@ impl Entry {
 
 impl ChannelTable {
     /// The value of a record that has changed; `None` if it was deleted.
-    pub(in crate::replica) fn changed_value(&self, record: ChannelRecord) -> Option<Vec<u8>> {
-        match record {
+    pub(in crate::replica) fn changed_value(&self, record: &ChannelRecord) -> Option<Vec<u8>> {
+        match *record {
             ChannelRecord::Registry => Some(encode(&self.registry)),
             ChannelRecord::Head(id) => self.by_id.get(&id).map(|channel| encode(&channel.head)),
             ChannelRecord::Progress(id, number) => self.unwritten.progress.get(&(id, number)).map(encode),
             ChannelRecord::Message(id, number) => {
                 self.unwritten.messages.get(&(id, number)).map(|message| encode_message(message))
             }
+            ChannelRecord::Group(id, ref name) => self.by_id.get(&id)?.groups.by_name.get(name).map(encode),
+            ChannelRecord::Position(ref client, ref filter) => self.positions.get(client)?.get(filter).map(encode),
+            ChannelRecord::Staged(number) => self.staged.by_number.get(&number).map(encode),
         }
     }
 
@@ -227,9 +250,17 @@ impl State {
         });
         let messages = events.chain(table.entries().map(|(id, entry, _)| ChannelRecord::Message(id, entry.number)));
         let messages = messages.filter_map(move |record| {
-            Some((record.key(), table.changed_value(record).or_else(|| self.stored_value(&record.into()))?))
+            Some((record.key(), table.changed_value(&record).or_else(|| self.stored_value(&record.into()))?))
         });
-        registry.into_iter().chain(heads).chain(progress).chain(messages)
+        let groups = table.by_id.iter().flat_map(|(id, channel)| {
+            channel.groups.by_name.iter().map(move |(name, group)| (ChannelRecord::Group(*id, name.clone()).key(), encode(group)))
+        });
+        let positions = table.positions.iter().flat_map(|(client, positions)| {
+            positions.iter().map(move |(filter, at)| (ChannelRecord::Position(client.clone(), filter.clone()).key(), encode(at)))
+        });
+        let staged =
+            table.staged.by_number.iter().map(|(number, message)| (ChannelRecord::Staged(*number).key(), encode(message)));
+        registry.into_iter().chain(heads).chain(progress).chain(messages).chain(groups).chain(positions).chain(staged)
     }
 
     pub(in crate::replica) fn load_channel_record(
@@ -261,6 +292,14 @@ impl State {
                     table.unwritten.messages.insert((id, number), Arc::new(message));
                 }
             }
+            ChannelRecord::Group(id, name) => {
+                let channel = table.by_id.get_mut(&id).ok_or_else(|| damaged(key, "its channel is missing"))?;
+                channel.groups.by_name.insert(name, decode(key, value)?);
+            }
+            ChannelRecord::Position(client, filter) => {
+                table.positions.entry(client).or_default().insert(filter, decode(key, value)?);
+            }
+            ChannelRecord::Staged(number) => table.staged.insert(number, decode(key, value)?),
         }
         Ok(())
     }
@@ -270,8 +309,9 @@ impl State {
         let ChannelTable { registry, by_id, unwritten, .. } = &mut self.channels;
         let mut incomplete = unwritten.progress.keys().map(|(id, _)| *id).min();
         for (id, channel) in by_id.iter_mut() {
-            let Channel { head, log, queue, due_ms, .. } = &mut **channel;
+            let Channel { head, log, queue, groups, due_ms, .. } = &mut **channel;
             *due_ms = None;
+            groups.reschedule();
             queue.leases.values_mut().for_each(|lease| lease.entries.make_contiguous().sort_by_key(|entry| entry.sequence));
             queue.orphan_leases(|holder| !registry.holders.contains(&(holder.node, holder.incarnation)));
             if head.key.pattern == Pattern::Store && head.next_sequence - head.first_sequence != log.len() {

@@ -7,12 +7,15 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::command::{HolderId, Refusal, Retention};
+use super::durable_group::{DurableGroups, GROUP_BYTES};
 use super::group::Group;
 use super::key::{ChannelId, ChannelKey, Pattern};
 use super::log::{self, Log};
 use super::message::Traffic;
 use super::queue::{self, Queue};
 use super::record::{ChannelRecord, UnwrittenValues};
+use super::session_position::SessionPositions;
+use super::staged::StagedMessages;
 use super::transfer::Transfer;
 use crate::replica::dirty::DirtyRecords;
 use crate::replica::expiry::DueKey;
@@ -30,6 +33,8 @@ pub(in crate::replica) struct ChannelTable {
     pub(super) by_id: BTreeMap<ChannelId, Box<Channel>>,
     pub(super) by_key: BTreeMap<ChannelKey, ChannelId>,
     pub(super) transfers: BTreeMap<u64, Transfer>,
+    pub(super) staged: StagedMessages,
+    pub(super) positions: SessionPositions,
     pub(super) unwritten: UnwrittenValues,
     /// The channels in `by_key`, by pattern.
     pub(super) counts: [u32; Pattern::ALL.len()],
@@ -53,6 +58,7 @@ pub(super) struct Channel {
     pub head: ChannelHead,
     pub log: Log,
     pub queue: Queue,
+    pub groups: DurableGroups,
     /// The values that `State::due` and `ChannelTable::usage` include for this channel.
     pub due_ms: Option<u64>,
     usage: Usage,
@@ -110,6 +116,7 @@ pub(super) struct Edit<'a> {
     pub head: &'a mut ChannelHead,
     pub log: &'a mut Log,
     pub queue: &'a mut Queue,
+    pub groups: &'a mut DurableGroups,
     pub registry: &'a mut Registry,
     pub transfers: &'a mut BTreeMap<u64, Transfer>,
     pub unwritten: &'a mut UnwrittenValues,
@@ -137,11 +144,23 @@ impl Edit<'_> {
 
 impl Channel {
     pub(super) fn new(head: ChannelHead) -> Box<Self> {
-        Box::new(Self { head, log: Log::default(), queue: Queue::default(), due_ms: None, usage: Usage::default() })
+        Box::new(Self {
+            head,
+            log: Log::default(),
+            queue: Queue::default(),
+            groups: DurableGroups::default(),
+            due_ms: None,
+            usage: Usage::default(),
+        })
     }
 
     pub(super) fn messages(&self) -> u64 {
         self.log.len() + self.queue.messages
+    }
+
+    /// The members of all its groups.
+    pub(super) fn members(&self) -> usize {
+        self.head.groups.values().map(Group::len).sum::<usize>() + self.groups.members()
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -178,7 +197,7 @@ impl State {
     /// Takes the channels that have changed, so that their readers can be woken.
     pub fn take_changed_channels(&mut self) -> ChangedChannels {
         let channels = std::mem::take(&mut self.channels.changed).into_values().collect();
-        ChangedChannels { channels, has_transfers: !self.channels.transfers.is_empty() }
+        ChangedChannels { channels, has_transfers: self.first_transfer().is_some() }
     }
 
     /// Returns the channel with this key, which is created if needed.
@@ -223,19 +242,20 @@ impl State {
         self.edit_channel(id, |edit| {
             edit.head.is_deleted = true;
             edit.head.groups.clear();
+            edit.delete_groups();
         })
     }
 
     /// Changes a channel, even a deleted one, and updates everything that is derived from it.
     pub(super) fn edit_channel<R>(&mut self, id: ChannelId, change: impl FnOnce(&mut Edit<'_>) -> R) -> Result<R, Refusal> {
         let ChannelTable { registry, by_id, transfers, unwritten, changed, .. } = &mut self.channels;
-        let Channel { head, log, queue, .. } = &mut **by_id.get_mut(&id).ok_or(Refusal::NotFound)?;
+        let Channel { head, log, queue, groups, .. } = &mut **by_id.get_mut(&id).ok_or(Refusal::NotFound)?;
         if head.key.pattern.is_stored() {
             changed.entry(id).or_insert_with(|| head.key.clone());
         }
         self.dirty.mark(ChannelRecord::Head(id).into());
         let (now_ms, dirty) = (self.head.last_at_ms, &mut self.dirty);
-        let result = change(&mut Edit { id, now_ms, head, log, queue, registry, transfers, unwritten, dirty });
+        let result = change(&mut Edit { id, now_ms, head, log, queue, groups, registry, transfers, unwritten, dirty });
         self.refresh_channel(id);
         Ok(result)
     }
@@ -246,6 +266,7 @@ impl State {
         let Some(channel) = by_id.get_mut(&id) else { return };
         let is_gone = channel.head.is_deleted && channel.messages() == 0;
         let memory_bytes = CHANNEL_BYTES + channel.log.len() * log::SLOT_BYTES + channel.queue.messages * queue::ENTRY_BYTES;
+        let memory_bytes = memory_bytes + channel.groups.by_name.len() as u64 * GROUP_BYTES;
         let usage = if is_gone { Usage::default() } else { Usage { stored_bytes: channel.bytes(), memory_bytes } };
         total.stored_bytes = total.stored_bytes + usage.stored_bytes - channel.usage.stored_bytes;
         total.memory_bytes = total.memory_bytes + usage.memory_bytes - channel.usage.memory_bytes;

@@ -1,5 +1,7 @@
 //! Channels on one shard. After each command, the state must survive a reload from its records.
 
+mod durable;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -4,7 +4,7 @@
 //! The target may be in another shard. So the source shard numbers its transfers and keeps their
 //! messages. A node reads them in order and submits `Accept` to each target's shard, which stores the
 //! last number that it accepted from each source. `Transferred` then removes them from the source.
-//! Any node may repeat any of these steps.
+//! Any node may repeat any of these steps. Staged QoS 2 messages share the numbers (see `staged`).
 
 use std::sync::Arc;
 
@@ -84,10 +84,11 @@ impl Edit<'_> {
 }
 
 impl State {
-    /// The first page of this shard's transfers.
+    /// The first page of this shard's transfers, up to the first staged message.
     pub fn pending_transfers(&self) -> Vec<PendingTransfer> {
         let (mut pending, mut bytes) = (Vec::new(), 0);
-        for (number, Transfer { channel, entry, target }) in self.channels.transfers.iter().take(STEP_MESSAGES) {
+        let end = self.channels.staged.first().unwrap_or(u64::MAX);
+        for (number, Transfer { channel, entry, target }) in self.channels.transfers.range(..end).take(STEP_MESSAGES) {
             let Some(from) = self.channels.by_id.get(channel).filter(|_| bytes < PAGE_BYTES) else { break };
             bytes += u64::from(entry.bytes);
             let (from, read) = (from.head.key.name.clone(), self.read_entries(*channel, [entry]));
@@ -98,7 +99,7 @@ impl State {
 
     /// The number of this shard's oldest transfer.
     pub fn first_transfer(&self) -> Option<u64> {
-        self.channels.transfers.keys().next().copied()
+        self.channels.transfers.keys().next().copied().into_iter().chain(self.channels.staged.first()).min()
     }
 
     /// The number of this shard's newest transfer; 0 before the first.
@@ -111,12 +112,18 @@ impl State {
         self.channels.registry.accepted.get(&source).copied().unwrap_or(0)
     }
 
-    pub(super) fn accept_transfer(&mut self, accept: &AcceptCommand) -> Applied {
-        if accept.after != self.accepted_transfers(accept.source) || accept.number <= accept.after {
+    /// Stores the number of a transfer, unless `after` is not the last one that was accepted.
+    pub(super) fn count_accepted(&mut self, source: ShardId, after: u64, number: u64) -> Result<(), Refusal> {
+        if after != self.accepted_transfers(source) || number <= after {
             return Err(Refusal::Stale);
         }
-        self.channels.registry.accepted.insert(accept.source, accept.number);
+        self.channels.registry.accepted.insert(source, number);
         self.dirty.mark(ChannelRecord::Registry.into());
+        Ok(())
+    }
+
+    pub(super) fn accept_transfer(&mut self, accept: &AcceptCommand) -> Applied {
+        self.count_accepted(accept.source, accept.after, accept.number)?;
         self.edit_or_create(ChannelKey::new(Pattern::Queues, accept.name.clone()), u32::MAX, |edit| {
             let header = Header::queued(edit.now_ms, accept.delivery.clone());
             let expires_at_ms = header.expires_at_ms.max(accept.expires_at_ms);

@@ -77,10 +77,12 @@ impl Channels {
     }
 
     /// Submits the command that stores a message, at the call. Resolves to the message's sequence
-    /// and its arrival time on this node's wall clock.
+    /// and its arrival time on this node's wall clock. The command goes to the channel's shard, or `via`
+    /// another.
     pub(in crate::patterns) fn store_message(
         &self,
         key: &ChannelKey,
+        via: Option<ShardId>,
         content: Content,
         sequence: Option<&Arc<PublishSequence>>,
         command: &dyn Fn(Arc<Content>, u32) -> ChannelCommand,
@@ -91,6 +93,7 @@ impl Channels {
             return Err(ChannelError::MessageTooLarge { bytes, max });
         }
         let (shard, channels_max) = self.admit_channel(key)?;
+        let shard = via.unwrap_or(shard);
         let (storing, charge) = self.admit_bytes(bytes + OVERHEAD_BYTES)?;
         let submitted = self.submit(shard, command(Arc::new(content), channels_max), sequence);
         Ok(async move {

@@ -45,6 +45,14 @@ pub(super) fn is_found(name: &str, search: &str) -> bool {
     tokens.next().is_none()
 }
 
+/// The offset basis of FNV-1a.
+pub(in crate::patterns) const HASH_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+
+/// The FNV-1a hash of a name, which is the same on all nodes.
+pub(in crate::patterns) fn hash(basis: u64, name: &str) -> u64 {
+    name.bytes().fold(basis, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

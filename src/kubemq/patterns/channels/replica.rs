@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use troupemq_cluster::blocking::blocking;
 use troupemq_cluster::{ChannelWatch, Cluster, PublishSequence};
-use troupemq_core::replica::channel::{ChannelCommand, ChannelKey, ChannelMessage, ChannelOutcome, HolderId, MessageRead};
+use troupemq_core::replica::channel::{
+    ChannelCommand, ChannelKey, ChannelMessage, ChannelOutcome, DurableCommand, HolderId, MessageRead,
+};
 use troupemq_core::replica::{Outcome, ShardId, State};
 
 use super::{ChannelError, Channels, Result};
@@ -20,6 +22,11 @@ impl Channels {
         } else {
             Err(ChannelError::Unavailable)
         }
+    }
+
+    /// Whether the cluster stores the positions of groups and sessions.
+    pub(in crate::patterns) fn keeps_positions(&self) -> bool {
+        self.0.node.cluster().is_some_and(|cluster| cluster.cluster_version() >= DurableCommand::SINCE)
     }
 
     pub(in crate::patterns) fn shard_of(&self, key: &ChannelKey) -> Result<ShardId> {

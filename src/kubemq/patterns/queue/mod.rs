@@ -55,7 +55,7 @@ impl Queues {
             if !delivery.dead_letter.is_empty() {
                 self.prepare_target(&delivery.dead_letter)?;
             }
-            let stored = self.channels.store_message(&key, content, sequence, &|content, channels_max| {
+            let stored = self.channels.store_message(&key, None, content, sequence, &|content, channels_max| {
                 let (name, delivery) = (key.name.clone(), delivery.clone());
                 ChannelCommand::Send { name, content, delivery, capacity: limits.capacity(), channels_max }
             })?;

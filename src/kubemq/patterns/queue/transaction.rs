@@ -9,7 +9,7 @@ use troupemq_core::replica::ShardId;
 use troupemq_core::replica::channel::{ChannelCommand, ChannelId, ChannelOutcome, HolderId, LEASE_MESSAGES_MAX};
 
 use super::{Queues, Settlement};
-use crate::patterns::channels::{ChannelError, Result};
+use crate::patterns::channels::{ChannelError, Result, name};
 
 /// Identifies a transaction on every node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -24,7 +24,7 @@ pub struct TransactionId {
 impl TransactionId {
     /// The value that proves ownership: the FNV-1a hash of the client id, mixed with the secret.
     fn owner(&self, client_id: &str) -> u64 {
-        client_id.bytes().fold(self.secret, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+        name::hash(self.secret, client_id)
     }
 }
 

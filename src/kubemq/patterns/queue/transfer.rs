@@ -1,12 +1,12 @@
-//! Carries dead letters and requeued messages to their queues. `replica::channel` describes the
-//! protocol, which moves each message exactly once however many nodes run it.
+//! Carries dead letters, requeued messages and staged messages to their channels. `replica::channel`
+//! describes the protocol, which moves each message exactly once however many nodes run it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
-use troupemq_core::replica::channel::{ChannelCommand, ChannelKey, Pattern};
+use troupemq_core::replica::channel::{ChannelCommand, ChannelKey, DurableCommand, Pattern};
 use troupemq_core::replica::{ShardId, State};
 
 use crate::patterns::channels::{ChannelError, Channels, RETRY, Result};
@@ -48,20 +48,30 @@ async fn next_round(channels: &Channels, shard: ShardId, is_helping: bool) -> Re
 }
 
 async fn move_page(channels: &Channels, source: ShardId) -> Result<()> {
-    let transfers = channels.read(source, State::pending_transfers)?;
-    let through = transfers.last().ok_or(ChannelError::NotFound)?.number;
+    // One of the two is empty.
+    let (staged, transfers) = channels.read(source, |state| (state.staged_messages(), state.pending_transfers()))?;
+    let through = staged.last().map(|(number, _)| *number).or(transfers.last().map(|last| last.number));
+    let through = through.ok_or(ChannelError::NotFound)?;
     let (mut accepted, mut submitted) = (BTreeMap::new(), Vec::new());
+    // The target's shard and the transfer before this one there, unless the target has this one.
+    let mut follow = |key: &ChannelKey, number: u64| -> Result<Option<(ShardId, u64)>> {
+        let target = channels.shard_of(key)?;
+        let known = channels.read(target, |state| state.accepted_transfers(source))?;
+        let last = accepted.entry(target).or_insert(known);
+        Ok((number > *last).then(|| (target, std::mem::replace(last, number))))
+    };
+    for (number, message) in staged {
+        let Some((target, after)) = follow(&message.key, number)? else { continue };
+        submitted.push(channels.submit(target, DurableCommand::Forward { source, after, number, message }.into(), None));
+    }
     for transfer in transfers {
         // A message is missing only if another node has completed its transfer.
         let message = channels.fetch(transfer.read.clone()).await?.pop().ok_or(ChannelError::NotFound)?;
         let mut accept = transfer.accept(&message);
-        let target = channels.shard_of(&ChannelKey::new(Pattern::Queues, accept.name.clone()))?;
-        let known = channels.read(target, |state| state.accepted_transfers(source))?;
-        let last = accepted.entry(target).or_insert(known);
-        if transfer.number <= *last {
+        let Some((target, after)) = follow(&ChannelKey::new(Pattern::Queues, accept.name.clone()), transfer.number)? else {
             continue;
-        }
-        accept.after = std::mem::replace(last, transfer.number);
+        };
+        accept.after = after;
         if accept.expires_at_ms != 0 {
             accept.expires_at_ms = accept.expires_at_ms.saturating_add_signed(channels.skew_ms(target));
         }

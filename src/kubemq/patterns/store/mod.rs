@@ -4,7 +4,9 @@
 //! to, so a replay takes constant memory, and a stalled subscriber holds none and misses nothing that
 //! is still retained.
 
+mod confirmation;
 mod member;
+mod session;
 mod subscription;
 
 use std::sync::Arc;
@@ -13,6 +15,7 @@ use std::time::Duration;
 use troupemq_cluster::PublishSequence;
 use troupemq_core::replica::channel::{self, ChannelCommand, ChannelMessage, Content, Pattern};
 
+pub(crate) use session::{EventId, Progress};
 pub use subscription::Subscription;
 
 use super::channels::{ChannelError, Channels, NAME_BYTES_MAX, Result, name};
@@ -88,7 +91,7 @@ impl Store {
     ) -> impl Future<Output = Result<Appended>> + Send + use<> {
         let retention = self.channels.limits().retention();
         let stored = name::key(Pattern::Store, channel).and_then(|key| {
-            self.channels.store_message(&key, content, sequence, &|content, channels_max| ChannelCommand::Append {
+            self.channels.store_message(&key, None, content, sequence, &|content, channels_max| ChannelCommand::Append {
                 name: key.name.clone(),
                 content,
                 retention,
@@ -100,16 +103,29 @@ impl Store {
 
     /// Subscribes to a channel, which need not exist yet. The position is fixed when this returns.
     ///
-    /// The members of a group, on any nodes, share the events. The first member's `start` is the
-    /// group's. An empty name means no group.
+    /// The members of a group, on any nodes, share the events. A new group begins at `start`, and
+    /// keeps its position without members. An empty name means no group.
     pub async fn subscribe(&self, channel: &str, start: Start, group: Option<&str>) -> Result<Subscription> {
+        self.subscribe_for(None, channel, start, group).await
+    }
+
+    /// Like `subscribe`. With a client id, the events go to a stream whose buffers may be lost, so
+    /// `Subscription::next` confirms nothing to a group.
+    #[doc(hidden)]
+    pub async fn subscribe_for(
+        &self,
+        client_id: Option<&str>,
+        channel: &str,
+        start: Start,
+        group: Option<&str>,
+    ) -> Result<Subscription> {
         let (channels, key) = (&self.channels, name::key(Pattern::Store, channel)?);
         let (shard, waiting) = (channels.shard_of(&key)?, channels.admit_waiting()?);
         let start = start.in_shard_time(channels.skew_ms(shard));
         let mut cursor = Cursor { channels: channels.clone(), watch: channels.watch(&key)?, key, shard, position: None };
         let member = match group.filter(|group| !group.is_empty()) {
             Some(group) if group.len() > NAME_BYTES_MAX => return Err(ChannelError::NameTooLong),
-            Some(group) => Some(Member::join(&cursor, group, start).await?),
+            Some(group) => Some(Member::join(&cursor, group, start, client_id).await?),
             None => {
                 channels.sync(shard).await?;
                 None

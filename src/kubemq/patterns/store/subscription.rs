@@ -31,6 +31,15 @@ impl Subscription {
         Self { cursor, member, _waiting: waiting }
     }
 
+    /// The channel of the last page and the sequence after it. Both are 0 until the channel exists.
+    pub(crate) fn position(&self) -> (ChannelId, u64) {
+        self.cursor.position.unwrap_or_default()
+    }
+
+    pub(super) fn set_position(&mut self, position: (ChannelId, u64)) {
+        self.cursor.position = Some(position);
+    }
+
     /// Waits for the next page of events, which is never empty. It is cancel-safe.
     ///
     /// In a group, the call confirms the previous page. Another member gets an unconfirmed page if

@@ -200,7 +200,7 @@ impl Client {
     /// Whether an applied `Release` took effect. The shard ignores it after a takeover. A PUBCOMP
     /// would then let the client reuse the identifier, and the shard would discard that message as a
     /// resend.
-    fn is_released(&self, packet_id: PacketId) -> bool {
+    pub(super) fn is_released(&self, packet_id: PacketId) -> bool {
         let (node, Some(identity)) = (self.local.node(), &self.identity) else { return false };
         let own = (self.connection.node, self.connection.incarnation, self.connection.connection);
         let is_gone = |state: &State| state.session(identity.client()).is_none_or(|s| !s.received.contains(&packet_id.get()));

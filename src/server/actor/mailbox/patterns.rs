@@ -11,7 +11,9 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use parking_lot::RwLock;
 
+use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Delivery, GroupId, Message, QoS, ReasonCode, Source, SubscriptionIds};
+use crate::replica::ConnectionRef;
 use crate::session::SessionSettings;
 use crate::session::kubemq::{Grammar, Pattern, Refusal, Subscribed};
 use crate::signal::ConnectionFacts;
@@ -72,12 +74,28 @@ pub struct PatternClient {
     pub window: usize,
 }
 
+/// A QoS 2 exchange of a persistent session.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct Exchange {
+    pub client: ByteString,
+    pub connection: ConnectionRef,
+    pub packet_id: PacketId,
+}
+
 /// The patterns as one connection uses them. Dropping it returns the connection's unacknowledged
 /// queue messages.
 pub trait PatternConnection {
     /// Takes a message with its canonical topic, for any pattern but events. Messages are stored in
     /// the order of the calls.
     fn publish(&mut self, pattern: Pattern, message: &Arc<Message>) -> Answer;
+
+    /// Like `publish` for a store or queue, and stores the Packet Identifier with the message. The
+    /// answer is `ServerBusy` if the outcome is unknown, and `SessionTakenOver` after a takeover.
+    #[doc(hidden)]
+    fn store_once(&mut self, pattern: Pattern, message: &Arc<Message>, _exchange: &Exchange) -> Answer {
+        self.publish(pattern, message)
+    }
 
     /// Starts a subscription of any kind, or replaces the one with the same filter.
     fn subscribe(&mut self, subscribed: &Subscribed) -> Answer;
@@ -173,9 +191,14 @@ impl Outlet {
     /// Delivers a message of a store or queue subscription, at the granted QoS. The caller limits the
     /// deliveries that have not finished.
     pub fn deliver(&self, source: PatternSource, message: Message) {
+        self.deliver_with_dup(source, message, false);
+    }
+
+    /// Like `deliver`, for a message that an earlier connection may have sent.
+    #[doc(hidden)]
+    pub fn deliver_with_dup(&self, source: PatternSource, message: Message, dup: bool) {
         let (message, subscription_ids) = (Arc::new(message), SubscriptionIds::new());
-        let delivery =
-            Delivery { message, qos: QoS::AtLeastOnce, retain: false, subscription_ids, dup: false, source: source.into() };
+        let delivery = Delivery { message, qos: QoS::AtLeastOnce, retain: false, subscription_ids, dup, source: source.into() };
         self.0.post(ClientItem::Deliver(Box::new(delivery)));
     }
 

@@ -68,9 +68,16 @@ impl Client {
         }
     }
 
+    /// The highest QoS of a stored event. A persistent session does not keep the Packet Identifiers of
+    /// these deliveries, so at QoS 2 its client could take a new event for a resend and discard it.
+    pub(super) fn store_qos_max(&self) -> QoS {
+        if self.identity.as_ref().is_some_and(|identity| identity.persistent) { QoS::AtLeastOnce } else { QoS::ExactlyOnce }
+    }
+
     /// Delivers a message from the connection's `Outlet`.
     pub(in crate::actor::client) fn deliver_from_pattern(&mut self, delivery: Delivery) {
         self.recheck_grammar_permissions();
+        let qos_max = self.store_qos_max();
         let (Some(source), Some(state)) = (patterns::source_of(&delivery.source), self.grammar_state()) else { return };
         if source.filter.is_empty() {
             return self.deliver_reply(&delivery.message);
@@ -78,8 +85,8 @@ impl Client {
         let Some(subscribed) = state.subscriptions.get(&source.filter) else {
             return state.finished.push((source, Finish::Unsent));
         };
-        let delivery = copy(&delivery.message, subscribed, QoS::ExactlyOnce, delivery.source);
-        self.send_in_order(delivery);
+        let copy = copy(&delivery.message, subscribed, qos_max, delivery.source);
+        self.send_in_order(Delivery { dup: delivery.dup, ..copy });
     }
 
     pub(super) fn deliver_reply(&mut self, message: &Arc<Message>) {

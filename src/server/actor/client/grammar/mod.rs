@@ -5,10 +5,12 @@
 //! handles PUBLISH.
 
 mod deliver;
+mod once;
 mod subscribe;
 
 use std::sync::Arc;
 
+use crate::actor::mailbox::byte_budget::Charge;
 use crate::actor::mailbox::inbox::Mailbox;
 use crate::actor::mailbox::patterns::{Finish, Note, Outlet, PatternClient, PatternConnection, PatternSource, Patterns};
 use crate::auth::Principal;
@@ -121,6 +123,9 @@ impl Client {
             }
             Ok(Destination::Channel(..)) => return self.refuse_publish(ticket, &message, Refusal::NotAuthorized),
             Ok(Destination::Reply) => {
+                if let Some(exchange) = self.exchange(receive) {
+                    return self.pass_on_once(ticket, exchange, None, message);
+                }
                 self.machine.handle_published(ticket, ReasonCode::Success, self.now, &mut self.effects);
                 return self.deliver_reply(&message);
             }
@@ -139,18 +144,35 @@ impl Client {
             self.note(Note::EventPublished(&message));
             return self.publish(PublishRequest { ticket, message, receive });
         }
+        let exchange = self.exchange(receive);
         let Some(state) = self.grammar_state() else { return };
-        let answer = state.connection.publish(pattern, &message);
-        let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
-        self.storing_bytes += bytes;
-        let charge = self.local.node().memory().storing.charge(message.payload.len());
+        let (answer, is_once) = match exchange {
+            Some(exchange) if pattern.is_rpc() => return self.pass_on_once(ticket, exchange, Some(pattern), message),
+            Some(exchange) => (state.connection.store_once(pattern, &message, &exchange), true),
+            None => (state.connection.publish(pattern, &message), false),
+        };
+        let waiting = self.count_waiting(&message);
         self.defer(answer, move |code, client, ctx| {
-            client.storing_bytes -= bytes;
-            drop(charge);
+            client.end_waiting(waiting);
             // An error ends an MQTT 3 connection, because its PUBACK would say that the message is stored.
-            client.answer_publish(ticket, code);
+            if is_once {
+                client.answer_once(ticket, code)
+            } else {
+                client.answer_publish(ticket, code)
+            }
             client.run_effects(ctx);
         });
+    }
+
+    /// Counts a message that waits for a shard, until the result is passed to `end_waiting`.
+    fn count_waiting(&mut self, message: &Message) -> (usize, Option<Charge>) {
+        let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
+        self.storing_bytes += bytes;
+        (bytes, self.local.node().memory().storing.charge(message.payload.len()))
+    }
+
+    fn end_waiting(&mut self, (bytes, _charge): (usize, Option<Charge>)) {
+        self.storing_bytes -= bytes;
     }
 
     fn refuse_publish(&mut self, ticket: Ticket, message: &Message, refusal: Refusal) {

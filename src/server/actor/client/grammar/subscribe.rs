@@ -12,7 +12,7 @@ use crate::mqtt::{ReasonCode, SubscriptionFilter};
 use crate::replica::command::SubscriptionRecord;
 use crate::replica::event::Outcome;
 use crate::replica::{Command, State};
-use crate::session::kubemq::{Refusal, Subscribed, Subscriptions};
+use crate::session::kubemq::{Pattern, Refusal, Subscribed, Subscriptions};
 use crate::session::{Subscription, Ticket};
 
 impl Client {
@@ -73,7 +73,10 @@ impl Client {
             return Err(Refusal::NotAuthorized);
         };
         let (options, facts) = ((request.options, request.identifier), &identity.facts);
-        let subscribed = grammar.subscribe(&request.filter.filter, options, &facts.client_id, facts.protocol)?;
+        let mut subscribed = grammar.subscribe(&request.filter.filter, options, &facts.client_id, facts.protocol)?;
+        if subscribed.pattern == Some(Pattern::Store) {
+            subscribed.options.qos = subscribed.options.qos.min(self.store_qos_max());
+        }
         if !subscribed.is_allowed(&self.principal) {
             return Err(Refusal::NotAuthorized);
         }
