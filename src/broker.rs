@@ -179,7 +179,9 @@ impl Broker {
 
         let runtime = cluster_runtime()?;
         let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(&node)));
-        let starting = Cluster::start(settings::cluster(settings, shards), Arc::clone(&storage), Arc::clone(&hooks));
+        let zone = sections.and_then(Config::zone).map(str::to_owned);
+        let starting =
+            Cluster::start_in_zone(settings::cluster(settings, shards), zone, Arc::clone(&storage), Arc::clone(&hooks));
         let cluster = runtime.spawn(starting).await??;
         node.connect_cluster(cluster.clone());
         // Repeat the leadership events that fired before the cluster handle was connected.

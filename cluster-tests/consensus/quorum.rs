@@ -3,36 +3,15 @@
 use serde_json::json;
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use super::{set_env, wait_voters};
+use super::{set_env, start_nodes, wait_voters};
 use crate::harness::client::{Client, Options};
-use crate::harness::config::{ClusterConfig, Config, SECRET};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::{SOON, ports, wait};
+use crate::harness::{SOON, wait};
 
 /// Five ready voters, which demote a dead voter after this many seconds.
 fn five_nodes(demote_after: &str) -> Vec<Node> {
-    let all_ports: Vec<u16> = (0..5).map(|_| ports::reserve()).collect();
-    let launch = |(index, port): (usize, &u16)| {
-        let name = format!("node{}", index + 1);
-        let cluster = ClusterConfig {
-            node_name: name.clone(),
-            port: *port,
-            all_ports: all_ports.clone(),
-            external_port: None,
-            secret: SECRET.to_owned(),
-            shards: 2,
-            transport: String::new(),
-            more: String::new(),
-        };
-        let mut node = Node::new(Config { cluster: Some(cluster), ..Config::default() });
-        node.name = name;
-        set_env(&mut node, "TROUPEMQ_DEMOTE_DEAD_VOTERS_AFTER", demote_after);
-        node.launch();
-        node
-    };
-    let mut nodes: Vec<Node> = all_ports.iter().enumerate().map(launch).collect();
-    nodes.iter_mut().for_each(Node::wait_ready);
+    let nodes = start_nodes(5, |node, _| set_env(node, "TROUPEMQ_DEMOTE_DEAD_VOTERS_AFTER", demote_after));
     wait_voters(&nodes[0], 5);
     nodes
 }

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
-use super::protocol::{Answer, Command, LINE_BYTES_MAX, Line, Request, VERSION};
+use super::protocol::{Answer, Command, LINE_BYTES_MAX, Line, Request, VERSION, WithZones};
 use super::socket;
 
 /// Why a command failed. Each message says what to do.
@@ -34,7 +34,16 @@ pub enum CallError {
 
 /// Runs a command on the node that uses `directory`, and waits without a timeout. `progress`
 /// receives each progress line.
-pub fn call(directory: &Path, command: Command, mut progress: impl FnMut(&str)) -> Result<Answer, CallError> {
+pub fn call(directory: &Path, command: Command, progress: impl FnMut(&str)) -> Result<Answer, CallError> {
+    call_with_zones(directory, command, progress).map(|answer| answer.inner)
+}
+
+/// Like [`call`], and also returns the zones of a status.
+pub(crate) fn call_with_zones(
+    directory: &Path,
+    command: Command,
+    mut progress: impl FnMut(&str),
+) -> Result<WithZones<Answer>, CallError> {
     let path = directory.join(socket::FILE_NAME);
     let failed = |source: io::Error| io_error(directory, &path, source);
     let mut stream = socket::connect(directory).map_err(failed)?;
@@ -48,9 +57,10 @@ pub fn call(directory: &Path, command: Command, mut progress: impl FnMut(&str)) 
         if read == 0 || line.last() != Some(&b'\n') {
             return Err(CallError::Ended);
         }
-        match serde_json::from_slice(&line).map_err(|error| CallError::Protocol(error.to_string()))? {
+        let WithZones { inner, zones } = serde_json::from_slice(&line).map_err(|error| CallError::Protocol(error.to_string()))?;
+        match inner {
             Line::Progress { text } => progress(&text),
-            Line::Done { answer } => return Ok(answer),
+            Line::Done { answer } => return Ok(WithZones { inner: answer, zones }),
             Line::Failed { error } => return Err(CallError::Failed(error)),
         }
     }

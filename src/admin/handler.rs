@@ -1,6 +1,6 @@
 //! The `Handler` trait, which `broker` implements, and progress reporting for commands.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -17,6 +17,11 @@ pub type Outcome = Result<String, String>;
 pub trait Handler: Send + Sync + 'static {
     /// Must return quickly, without blocking.
     fn status(&self) -> StatusReport;
+    /// The zone of each member that has one, by the member's name. Part of the status.
+    #[doc(hidden)]
+    fn zones(&self) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
     /// Resolves when the node has no clients and leads no group that another node could lead.
     fn drain(&self, progress: Progress) -> BoxFuture<'_, Outcome>;
     fn undrain(&self) -> Outcome;

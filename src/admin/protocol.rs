@@ -1,5 +1,7 @@
 //! The wire format: one JSON line as the request, and JSON lines as the response.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::report::StatusReport;
@@ -75,6 +77,22 @@ pub enum Line {
     Failed {
         error: String,
     },
+}
+
+/// A [`Line`] or an [`Answer`], with the zones that a [`StatusReport`] has no field for.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct WithZones<T> {
+    #[serde(flatten)]
+    pub(crate) inner: T,
+    /// The zone of each member that has one, by the member's name. Empty unless this is a status.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) zones: BTreeMap<String, String>,
+}
+
+impl<T> From<T> for WithZones<T> {
+    fn from(inner: T) -> Self {
+        Self { inner, zones: BTreeMap::new() }
+    }
 }
 
 /// The result of a successful command.

@@ -1,10 +1,12 @@
 //! The server side of the admin socket.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Serialize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
@@ -12,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::handler::{self, Handler, Progress};
-use super::protocol::{Line, REQUEST_BYTES_MAX, Request, VERSION};
+use super::protocol::{Command, Line, REQUEST_BYTES_MAX, Request, VERSION, WithZones};
 use super::socket;
 
 /// Maximum concurrent connections. Further ones wait to be accepted.
@@ -88,6 +90,7 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
         Ok(request) => request.command,
         Err(error) => return send(&mut write, &Line::Failed { error }).await,
     };
+    let zones = if command == Command::Status { handler.zones() } else { BTreeMap::new() };
     let (progress, mut progress_lines) = Progress::new();
     // A separate task, so that a client disconnect does not cancel the command.
     let running = tokio::spawn(async move { handler::run(handler.as_ref(), command, progress).await });
@@ -99,7 +102,7 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
         Ok(Err(error)) => Line::Failed { error },
         Err(error) => Line::Failed { error: format!("the command was aborted ({error}); see the node's log") },
     };
-    send(&mut write, &last).await
+    send(&mut write, &WithZones { inner: last, zones }).await
 }
 
 fn parse_request(line: &[u8]) -> Result<Request, String> {
@@ -122,7 +125,7 @@ fn parse_request(line: &[u8]) -> Result<Request, String> {
     })
 }
 
-async fn send(write: &mut (impl tokio::io::AsyncWrite + Unpin), line: &Line) -> io::Result<()> {
+async fn send(write: &mut (impl tokio::io::AsyncWrite + Unpin), line: &(impl Serialize + Sync)) -> io::Result<()> {
     let mut text = serde_json::to_vec(line)?;
     text.push(b'\n');
     timeout(CLIENT_TIMEOUT, write.write_all(&text)).await?

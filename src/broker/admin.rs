@@ -2,6 +2,7 @@
 
 mod queue_list;
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
@@ -127,6 +128,10 @@ impl Handler for NodeAdmin {
                 .collect(),
             warnings: self.cluster.warnings(),
         }
+    }
+
+    fn zones(&self) -> BTreeMap<String, String> {
+        self.cluster.zones()
     }
 
     fn drain(&self, progress: Progress) -> BoxFuture<'_, Outcome> {

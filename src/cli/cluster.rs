@@ -1,6 +1,6 @@
 //! `troupemq cluster`: sends a command to a node's admin socket and prints the response.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write as _};
 use std::path::{Path, PathBuf};
@@ -8,10 +8,12 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
+use crate::admin::client::call_with_zones;
+use crate::admin::protocol::WithZones;
 use crate::admin::report::{GroupReport, MemberReport, StatusReport};
 use crate::admin::{self, Answer, CallError};
 use crate::cluster::Quorum;
-use crate::edge::rest::model::ClusterResponse;
+use crate::edge::rest::model::ClusterWithZones;
 
 use super::{EXIT_CONFIG, write_line};
 
@@ -128,7 +130,9 @@ Exit status: 0 success, 1 failure (for status: not ready), 2 usage error (for st
 /// Runs a command. Progress goes to standard error.
 pub fn run(arguments: ClusterArgs) -> ExitCode {
     let ClusterArgs { data, command } = arguments;
-    run_with(command, |command, progress| admin::call(&data, command, progress).map_err(|error| with_hint(&error, &data)))
+    run_with_zones(command, |command, progress| {
+        call_with_zones(&data, command, progress).map_err(|error| with_hint(&error, &data))
+    })
 }
 
 /// Names the data directories of `make cluster`, or those directly below the given one.
@@ -148,6 +152,14 @@ pub fn run_with(
     chosen: ClusterCommand,
     call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<Answer, String>,
 ) -> ExitCode {
+    run_with_zones(chosen, |command, progress| call(command, progress).map(WithZones::from))
+}
+
+/// Like [`run_with`], for a `call` that also returns the zones of a status.
+pub(super) fn run_with_zones(
+    chosen: ClusterCommand,
+    call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<WithZones<Answer>, String>,
+) -> ExitCode {
     let json = chosen == ClusterCommand::Status { json: true };
     let is_status = matches!(chosen, ClusterCommand::Status { .. });
     if chosen == ClusterCommand::Leave && !confirm_leave() {
@@ -155,12 +167,12 @@ pub fn run_with(
         return ExitCode::FAILURE;
     }
     match call(command(chosen), &mut |text| write_line(&mut io::stderr(), text)) {
-        Ok(Answer::Status(report)) => {
-            let text = if json { to_json(&report) } else { table(&report) };
+        Ok(WithZones { inner: Answer::Status(report), zones }) => {
+            let text = if json { to_json(&report, zones) } else { table(&report, &zones) };
             write_line(&mut io::stdout(), text.trim_end());
             if report.ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
-        Ok(Answer::Text(text)) => {
+        Ok(WithZones { inner: Answer::Text(text), .. }) => {
             write_line(&mut io::stdout(), text);
             ExitCode::SUCCESS
         }
@@ -194,12 +206,12 @@ fn confirm_leave() -> bool {
     io::stdin().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
 }
 
-fn to_json(report: &StatusReport) -> String {
-    serde_json::to_string_pretty(&ClusterResponse::from(report.clone())).unwrap_or_default()
+fn to_json(report: &StatusReport, zones: BTreeMap<String, String>) -> String {
+    serde_json::to_string_pretty(&ClusterWithZones::new(report.clone(), zones)).unwrap_or_default()
 }
 
 /// Formats the report as text tables.
-fn table(report: &StatusReport) -> String {
+fn table(report: &StatusReport, zones: &BTreeMap<String, String>) -> String {
     let mut out = String::new();
     let id = report.cluster_id.as_deref().unwrap_or("none yet");
     _ = writeln!(out, "node     {} (TroupeMQ {})\ncluster  {id}", report.node, report.version);
@@ -213,6 +225,8 @@ fn table(report: &StatusReport) -> String {
     }
     report.warnings.iter().for_each(|warning| _ = writeln!(out, "warning  {warning}"));
     out.push('\n');
+    // The last column stays blank in a cluster without zones.
+    let (zone_head, no_zone) = if zones.is_empty() { ("", "") } else { ("ZONE", "-") };
     let members = report.members.iter().map(|member| {
         [
             member.name.clone(),
@@ -221,9 +235,10 @@ fn table(report: &StatusReport) -> String {
             member.version.clone().unwrap_or_else(|| "-".to_owned()),
             member.protocol.map_or_else(|| "-".to_owned(), |(min, max)| format!("{min}..{max}")),
             member.incarnation.to_string(),
+            zones.get(&member.name).map_or(no_zone, String::as_str).to_owned(),
         ]
     });
-    columns(&mut out, ["MEMBER", "ADDRESS", "STATE", "VERSION", "PROTOCOL", "INCARNATION"], members);
+    columns(&mut out, ["MEMBER", "ADDRESS", "STATE", "VERSION", "PROTOCOL", "INCARNATION", zone_head], members);
     out.push('\n');
     let groups = report.groups.iter().map(|group| {
         [
@@ -334,7 +349,11 @@ mod tests {
             warnings: vec!["settings differ".to_owned()],
             ..StatusReport::default()
         };
-        let text = table(&report);
+        let zoned = table(&report, &[("node1".to_owned(), "a".to_owned())].into());
+        for end in ["INCARNATION  ZONE", "2..3      0            a", "-         0            -"] {
+            assert!(zoned.lines().any(|line| line.ends_with(end)), "no {end:?} in\n{zoned}");
+        }
+        let text = table(&report, &BTreeMap::new());
         for line in [
             "cluster  none yet",
             "ready    no, for 61 s: waiting for a leader of group 0",

@@ -18,7 +18,7 @@ use crate::hooks::Hooks;
 use crate::leadership::{drain, transfer};
 use crate::membership::leave::{self, LeaveError};
 use crate::membership::removal::{self, RemoveError};
-use crate::membership::{dead_voters, node_info};
+use crate::membership::{dead_voters, node_info, zones};
 use crate::protocol::control::{Control, FEATURES};
 use crate::protocol::ids::{group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
@@ -68,8 +68,20 @@ impl Cluster {
     /// Starts the peer transport, all groups, and bootstrap or join. Does not wait for readiness:
     /// see `status().ready`. A cluster node reads its `MembershipPolicy` from the environment.
     pub async fn start(settings: ClusterSettings, storage: Arc<Storage>, hooks: Arc<dyn Hooks>) -> Result<Self, ClusterError> {
-        let policy =
+        Self::start_in_zone(settings, None, storage, hooks).await
+    }
+
+    /// Like `start`. A `zone` takes precedence over the one in the environment.
+    #[doc(hidden)]
+    pub async fn start_in_zone(
+        settings: ClusterSettings,
+        zone: Option<String>,
+        storage: Arc<Storage>,
+        hooks: Arc<dyn Hooks>,
+    ) -> Result<Self, ClusterError> {
+        let mut policy =
             MembershipPolicy::from_env(|name| process_env(name).filter(|_| settings.enabled)).map_err(ClusterError::Raft)?;
+        policy.zone = zone.or(policy.zone);
         let node = ClusterState::start(settings, policy, storage, hooks).await?;
         Ok(Self { inner: Arc::new(Inner { node }) })
     }
@@ -421,6 +433,14 @@ impl Cluster {
         node.meta.members().into_iter().map(member).collect()
     }
 
+    /// The zone of each member that has one, by the member's name.
+    #[doc(hidden)]
+    pub fn zones(&self) -> BTreeMap<String, String> {
+        let node = &self.inner.node;
+        let zones = zones::known(node, node.meta.members().into_iter().map(|(id, _)| id));
+        zones.into_iter().map(|(id, zone)| (node.name_of(id), zone)).collect()
+    }
+
     /// Commands of this node for the shard that have no outcome yet.
     pub fn pending(&self, shard: ShardId) -> usize {
         self.shard(shard).map_or(0, |(shard, _)| shard.submitter.pending_count())
@@ -498,8 +518,8 @@ impl Cluster {
         reachability(&self.inner.node)
     }
 
-    /// Warnings for operators: dead members, settings that differ between nodes, and unencrypted
-    /// links.
+    /// Warnings for operators: dead members, too few zones, settings that differ between nodes, and
+    /// unencrypted links.
     pub fn warnings(&self) -> Vec<String> {
         node_info::warnings(&self.inner.node)
     }

@@ -21,7 +21,7 @@ use crate::hooks::Hooks;
 use crate::leadership::{balancer, drain, early_election, fast_election, transfer};
 use crate::membership::bootstrap::{self, Source};
 use crate::membership::removal::{self, remove_from_led};
-use crate::membership::{self, Empty, addresses, dead_voters, failure_detector, liveness, node_info, versions};
+use crate::membership::{self, Empty, addresses, dead_voters, failure_detector, liveness, node_info, versions, voters, zones};
 use crate::protocol::control::{Control, LeaderId, Progress};
 use crate::protocol::ids::{META_GROUP, group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
@@ -35,7 +35,7 @@ use crate::shard::Shard;
 use crate::shard::meta::Meta;
 use crate::shard::submit::{Proposer, proposer};
 use crate::state::queries::propose_meta;
-use crate::state::{ClusterState, Parts};
+use crate::state::{ClusterState, Parts, majority};
 use crate::storage::Storage;
 use crate::tasks::{compaction, shard_tick, visibility};
 use crate::transport::{Receiver, Tls, Transport};
@@ -171,6 +171,9 @@ impl ClusterState {
             self.spawn(balancer::run(Arc::clone(self)));
             self.spawn(node_info::run(Arc::clone(self)));
             self.spawn(dead_voters::run(Arc::clone(self)));
+            self.spawn(zones::run(Arc::clone(self)));
+            self.spawn(voters::run(Arc::clone(self)));
+            self.spawn(majority::report_to_followers(Arc::clone(self)));
             self.spawn(addresses::run(Arc::clone(self)));
             self.spawn(addresses::probe_seed_service(Arc::clone(self)));
             self.spawn(fast_election::run(Arc::clone(self)));
@@ -311,6 +314,7 @@ async fn handle_controls(node: Arc<ClusterState>, mut controls: mpsc::Receiver<(
             Control::LeaderIds { process, groups } => membership::record_terms(&node, from, process, groups),
             Control::Addresses(reached) => addresses::on_message(&node, &reached),
             Control::BootstrapApproved => node.record_bootstrap_approval(),
+            Control::NoMajority { groups } => node.record_leader_report(from, &groups),
             Control::About(text) => node_info::on_message(&node, from, &text),
             Control::Forget { node: removed } => removal::on_request(&node, from, removed),
             Control::Forgotten { node: removed, error } => {

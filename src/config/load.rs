@@ -41,6 +41,7 @@ pub struct Config {
     pub(crate) home: Home,
     /// The authenticators that [`Settings`] has no field for.
     added_authenticators: Vec<&'static str>,
+    zone: Option<String>,
 }
 
 impl Config {
@@ -60,11 +61,21 @@ impl Config {
         self.listener_options.iter().any(|options| options.topic_grammar == grammar)
     }
 
+    /// Returns the zone of this cluster node, from `<cluster><zone>` or the environment.
+    #[doc(hidden)]
+    pub fn zone(&self) -> Option<&str> {
+        self.zone.as_deref()
+    }
+
     /// Formats the effective settings of all sections for `troupemq config check`.
     pub fn render(&self) -> String {
         let mut text = render::render(&self.loaded.settings);
         if self.section::<ResourceSettings>().is_some_and(|resources| resources.reject_when_full) {
             text = text.replace(&render::line(STRATEGY, "discard"), &render::line(STRATEGY, REJECT));
+        }
+        if let Some(zone) = &self.zone {
+            let name = render::line("node-name", &self.loaded.settings.cluster.node_name);
+            text = text.replace(&name, &format!("{name}{}", render::line("zone", zone)));
         }
         if !self.added_authenticators.is_empty() {
             text = sections::authentication::render_with(&text, &self.added_authenticators);
@@ -130,6 +141,7 @@ impl Schema {
         custom.push(Box::new(sections::rest_api::read(&root, &mut summary)));
         sections::exposure::check(&root, &settings.security);
         let added_authenticators = sections::authentication::added(&root);
+        let zone = sections::cluster::membership_policy::zone(&root.at("cluster"), &settings.cluster.node_name);
         let extensions = self.extensions().iter().map(|extension| extension.load_into(&report, env, &home)).collect();
 
         let (errors, warnings) = report.into_parts();
@@ -138,7 +150,7 @@ impl Schema {
         }
         let loaded = Loaded { settings, warnings };
         let custom_summary = summary.into_text();
-        Ok(Config { loaded, custom, custom_summary, listener_options, extensions, home, added_authenticators })
+        Ok(Config { loaded, custom, custom_summary, listener_options, extensions, home, added_authenticators, zone })
     }
 }
 

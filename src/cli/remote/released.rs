@@ -12,12 +12,13 @@ use serde_json::json;
 use super::api::{Api, ApiArgs, LONG, parse};
 use super::output::{self, or_dash, table, time};
 use super::{Error, RemoteCommand, exit_code};
+use crate::admin::protocol::WithZones;
 use crate::admin::{self, Answer};
 use crate::cli::Command;
 use crate::cli::cluster::{self, ClusterCommand};
 use crate::cli::node::BanCommand;
 use crate::cli::program::{AddedCommand, Invocation};
-use crate::edge::rest::model::{Ban, BanCause, CommandResponse, QueueItem};
+use crate::edge::rest::model::{Ban, BanCause, ClusterWithZones, CommandResponse, QueueItem};
 
 /// The ids of the added options that are not in [`ApiArgs`].
 const NODE: &str = "target_node";
@@ -79,7 +80,7 @@ pub(super) fn run(WithUrl { api, task }: WithUrl) -> ExitCode {
         ))));
     }
     match task {
-        Task::Cluster { command, node } => cluster::run_with(command, |command, progress| {
+        Task::Cluster { command, node } => cluster::run_with_zones(command, |command, progress| {
             let answer = Api::connect(&api).and_then(|api| call_cluster(&api, command, node.as_deref(), progress));
             answer.map_err(|error| output::visible(&error.to_string()))
         }),
@@ -88,12 +89,18 @@ pub(super) fn run(WithUrl { api, task }: WithUrl) -> ExitCode {
     }
 }
 
-fn call_cluster(api: &Api, command: admin::Command, node: Option<&str>, progress: &mut dyn FnMut(&str)) -> Result<Answer, Error> {
+fn call_cluster(
+    api: &Api,
+    command: admin::Command,
+    node: Option<&str>,
+    progress: &mut dyn FnMut(&str),
+) -> Result<WithZones<Answer>, Error> {
     let confirmed = || vec![("confirm", Some("true".to_owned()))];
     let (name, query) = match command {
         admin::Command::Status => {
             let report = api.json(api.request(Method::GET, "cluster").query(&[("node", node)]))?;
-            return Ok(Answer::Status(parse(&report)?));
+            let ClusterWithZones { cluster, zones, .. } = parse(&report)?;
+            return Ok(WithZones { inner: Answer::Status(Box::new(cluster.report)), zones });
         }
         admin::Command::Drain => ("drain", Vec::new()),
         admin::Command::Undrain => ("undrain", Vec::new()),
@@ -107,7 +114,7 @@ fn call_cluster(api: &Api, command: admin::Command, node: Option<&str>, progress
     let request = api.request(Method::POST, &format!("cluster/{name}")).query(&query).query(&[("node", node)]);
     let finished: CommandResponse = parse(&api.json(request.timeout(LONG))?)?;
     finished.progress.iter().for_each(|line| progress(line));
-    Ok(Answer::Text(finished.message))
+    Ok(Answer::Text(finished.message).into())
 }
 
 fn ban(api: &Api, command: &BanCommand, json: bool) -> Result<(), Error> {

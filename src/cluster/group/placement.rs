@@ -1,6 +1,6 @@
 //! Chooses the voters and the preferred leader of a group.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::replica::NodeId;
 
@@ -8,15 +8,73 @@ use crate::replica::NodeId;
 /// node can route locally.
 pub const VOTERS_MAX: usize = 5;
 
-/// Keeps a group's current voters and fills up to `VOTERS_MAX` from the other members, in an order
-/// that differs per group.
-pub fn placement(group: u16, members: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let mut placed: BTreeSet<NodeId> = voters.intersection(members).copied().collect();
-    let mut others: Vec<NodeId> = members.difference(&placed).copied().collect();
-    others.sort_by_key(|&node| (weight(group, node), node));
-    let capacity = VOTERS_MAX.saturating_sub(placed.len());
-    placed.extend(others.into_iter().take(capacity));
+/// The zone of each node that has one. All other nodes count as one further zone.
+pub type Zones = BTreeMap<NodeId, String>;
+
+/// The input of `placement`.
+#[derive(Debug, Clone, Default)]
+pub struct Candidates {
+    /// The nodes that can vote.
+    pub members: BTreeSet<NodeId>,
+    /// The nodes that vote at present.
+    pub voters: BTreeSet<NodeId>,
+    /// The voters that are declared dead.
+    pub dead: BTreeSet<NodeId>,
+    /// This voter keeps its vote.
+    pub leader: Option<NodeId>,
+    pub zones: Zones,
+}
+
+/// Chooses up to `VOTERS_MAX` voters, spread over the zones as evenly as possible. A voter is
+/// replaced only if that makes the spread more even.
+///
+/// Four voters tolerate one failure, as three do. So three vote if only they tolerate the loss of a
+/// zone.
+pub fn placement(group: u16, candidates: &Candidates) -> BTreeSet<NodeId> {
+    let placed = spread(group, candidates, VOTERS_MAX);
+    if placed.len() == 4 && critical_zone(&placed, &candidates.zones).is_some() {
+        let three = spread(group, candidates, 3);
+        if critical_zone(&three, &candidates.zones).is_none() && three.is_disjoint(&candidates.dead) {
+            return three;
+        }
+    }
     placed
+}
+
+/// Takes each voter from a zone that has the fewest so far. Ties go to present voters, and then
+/// follow an order that differs per group.
+fn spread(group: u16, candidates: &Candidates, count: usize) -> BTreeSet<NodeId> {
+    let Candidates { members, voters, dead, leader, zones } = candidates;
+    let mut placed = BTreeSet::new();
+    while placed.len() < count {
+        let rank = |node: &NodeId| {
+            let preference = (!voters.contains(node), *leader != Some(*node), dead.contains(node));
+            (in_zone_of(*node, &placed, zones), preference, weight(group, *node))
+        };
+        let Some(next) = members.difference(&placed).copied().min_by_key(rank) else { break };
+        placed.insert(next);
+    }
+    placed
+}
+
+/// A zone without which the other voters are no majority.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CriticalZone<'a> {
+    /// `None` for the nodes without a zone.
+    pub name: Option<&'a str>,
+    pub voters: usize,
+}
+
+/// The zone that holds half of the voters or more, if there is one.
+pub fn critical_zone<'a>(voters: &BTreeSet<NodeId>, zones: &'a Zones) -> Option<CriticalZone<'a>> {
+    let zone_of =
+        |node: &NodeId| CriticalZone { name: zones.get(node).map(String::as_str), voters: in_zone_of(*node, voters, zones) };
+    voters.iter().map(zone_of).filter(|zone| zone.voters * 2 >= voters.len()).min_by_key(|zone| zone.name)
+}
+
+/// How many of `nodes` are in the same zone as `node`.
+fn in_zone_of(node: NodeId, nodes: &BTreeSet<NodeId>, zones: &Zones) -> usize {
+    nodes.iter().filter(|other| zones.get(other) == zones.get(&node)).count()
 }
 
 /// The voter that should lead, so that leadership is spread evenly.
@@ -30,32 +88,5 @@ fn weight(group: u16, node: NodeId) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn nodes(range: std::ops::Range<u64>) -> BTreeSet<NodeId> {
-        range.collect()
-    }
-
-    #[test]
-    fn up_to_five_members_all_vote() {
-        assert_eq!(placement(1, &nodes(0..3), &BTreeSet::new()), nodes(0..3));
-        assert_eq!(placement(1, &nodes(0..5), &nodes(0..3)), nodes(0..5));
-    }
-
-    #[test]
-    fn present_voters_stay_and_five_is_the_most() {
-        let placed = placement(1, &nodes(0..9), &nodes(4..9));
-        assert_eq!(placed, nodes(4..9));
-        let placed = placement(1, &nodes(0..9), &nodes(7..9));
-        assert_eq!(placed.len(), VOTERS_MAX);
-        assert!(placed.is_superset(&nodes(7..9)));
-    }
-
-    #[test]
-    fn leadership_goes_round() {
-        let leaders: Vec<_> = (0..6).filter_map(|group| preferred_leader(group, &nodes(0..3))).collect();
-        assert_eq!(leaders, [0, 1, 2, 0, 1, 2]);
-        assert_eq!(preferred_leader(1, &BTreeSet::new()), None);
-    }
-}
+#[path = "placement_test.rs"]
+pub mod tests;

@@ -21,14 +21,14 @@ use tokio::time::Instant;
 use crate::env::blocking::blocking;
 use crate::env::random;
 use crate::error::ClusterError;
-use crate::group::placement::placement;
+use crate::group::placement::{Candidates, placement};
 use crate::protocol::control::{Control, FEATURES};
 use crate::protocol::ids::node_id;
 use crate::raft::PeerNode;
 use crate::replica::NodeId;
 use crate::state::{ClusterState, members};
 
-use super::join;
+use super::{join, zones};
 
 /// Interval of the warning that expected nodes are missing.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
@@ -49,6 +49,8 @@ const DNS_ALONE_WAIT: Duration = Duration::from_millis(200);
 /// After learning of a cluster from other nodes, how long a node that has voted waits for its
 /// bootstrap node to confirm that it created that cluster.
 const BOOTSTRAP_NODE_WAIT: Duration = Duration::from_secs(2);
+/// How long the visible nodes have to report their zones. A later report causes a voter move.
+const ZONES_WAIT: Duration = Duration::from_secs(2);
 /// Interval of join requests to a cluster that may exist.
 const JOIN_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -70,6 +72,7 @@ async fn bootstrap_or_join(node: &ClusterState) -> Result<(), ClusterError> {
     let begun = Instant::now();
     let mut majority_since: Option<Instant> = None;
     let mut alone_since: Option<Instant> = None;
+    let mut complete_since: Option<Instant> = None;
     let mut join_sent: Option<Instant> = None;
     let mut warned: Option<Instant> = None;
     loop {
@@ -129,6 +132,10 @@ async fn bootstrap_or_join(node: &ClusterState) -> Result<(), ClusterError> {
                      given seconds; if a missing node has data, start it now, because it cannot join afterwards"
                 );
             }
+            continue;
+        }
+        let may_wait = complete_since.get_or_insert_with(Instant::now).elapsed() < ZONES_WAIT;
+        if may_wait && node.policy.zone.is_some() && visible.keys().any(|id| zones::reported(node, *id).is_none()) {
             continue;
         }
         if collect_votes(node, &visible, majority).await? {
@@ -261,11 +268,17 @@ async fn finish(node: &ClusterState, initial_members: BTreeMap<NodeId, PeerNode>
 }
 
 async fn initialise(node: &ClusterState, initial_members: BTreeMap<NodeId, PeerNode>) -> Result<(), ClusterError> {
+    let candidates = Candidates {
+        members: initial_members.keys().copied().collect(),
+        voters: [node.id].into(),
+        zones: zones::known(node, initial_members.keys().copied()),
+        ..Candidates::default()
+    };
     for group in &node.groups {
         if members(&group.metrics()).is_empty() {
             // In a large cluster only some nodes start as voters, and the rest join later. The
             // bootstrap node always votes, so that it can start the group.
-            let voters = placement(group.index, &initial_members.keys().copied().collect(), &[node.id].into());
+            let voters = placement(group.index, &candidates);
             let voters = initial_members.iter().filter(|(id, _)| voters.contains(id)).map(|(id, peer)| (*id, peer.clone()));
             let initialised = group.raft.initialize(voters.collect::<BTreeMap<_, _>>()).await;
             initialised.map_err(|error| ClusterError::Raft(error.to_string()))?;

@@ -2,6 +2,7 @@
 //!
 //! Five voters of which two are dead tolerate no further failure, while three live voters tolerate
 //! one. A demoted node stays a member, and is promoted like any learner when it returns.
+//! Meanwhile `voters` gives its vote to a live learner, if there is one.
 //!
 //! If a voter is stopping or draining and the group would lose its majority without it, dead voters
 //! are demoted at once.
@@ -10,15 +11,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::ChangeMembers;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::group::Group;
 use crate::leadership::drain;
 use crate::replica::NodeId;
 use crate::state::ClusterState;
+use crate::state::queries::voters;
 
-use super::CHANGE_TIMEOUT;
+use super::voters::demote;
 
 /// A group keeps this many voters, so that acknowledged data is always on two disks.
 const VOTERS_MIN: usize = 3;
@@ -63,10 +64,6 @@ fn dead_members(node: &ClusterState) -> BTreeSet<NodeId> {
     members.filter(|(id, member)| !member.alive && !node.is_connected_to(*id)).map(|(id, _)| id).collect()
 }
 
-fn voters(group: &Group) -> BTreeSet<NodeId> {
-    group.metrics().membership_config.voter_ids().collect()
-}
-
 /// Whether the voters that are neither dead, draining nor stopping are no majority.
 fn is_about_to_lose_majority(node: &ClusterState, group: &Group, dead: &BTreeSet<NodeId>) -> bool {
     let voters = voters(group);
@@ -74,17 +71,14 @@ fn is_about_to_lose_majority(node: &ClusterState, group: &Group, dead: &BTreeSet
 }
 
 async fn demote_one(node: &ClusterState, group: &Group, due: &BTreeSet<NodeId>) {
-    let Some(id) = next_to_demote(&voters(group), due).filter(|_| !group.is_joint()) else { return };
-    let Some(_change) = group.begin_change() else { return };
-    let demoted = timeout(CHANGE_TIMEOUT, group.raft.change_membership(ChangeMembers::RemoveVoters([id].into()), true)).await;
-    match demoted {
-        Ok(Ok(_)) => tracing::warn!(
+    if let Some(id) = next_to_demote(&voters(group), due)
+        && demote(group, id).await
+    {
+        tracing::warn!(
             group = group.name(),
             node = node.name_of(id),
             "demoted a dead voter to learner; if it will not return, remove it with `troupemq cluster forget`"
-        ),
-        Ok(Err(error)) => tracing::debug!(group = group.name(), %error, "demoting a dead voter failed"),
-        Err(_) => {}
+        );
     }
 }
 

@@ -40,6 +40,8 @@ pub mod liveness;
 pub mod node_info;
 pub mod removal;
 pub mod versions;
+pub mod voters;
+pub mod zones;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,7 +52,6 @@ use tokio::time::timeout;
 
 use crate::env::blocking::blocking;
 use crate::env::clock::monotonic_ms;
-use crate::group::placement::placement;
 use crate::group::{Group, empty_replica};
 use crate::protocol::control::{Control, FEATURES, LEADER_IDS, LeaderId};
 use crate::protocol::ids::node_id;
@@ -216,10 +217,9 @@ pub fn join(node: &ClusterState, version: u16) -> Control {
 fn misses(node: &ClusterState, group: &Group) -> bool {
     let metrics = group.metrics();
     let Some(known) = members(&metrics).remove(&node.id) else { return true };
-    let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
     let moved = known.address != node.settings.advertised;
     // A learner keeps asking, so that the leader checks whether it has caught up.
-    let is_to_vote = !voters.contains(&node.id) && wants_vote(node, group, &voters);
+    let is_to_vote = voters::is_to_be_promoted(node, group, node.id);
     // Without contact from a leader, the node may have been removed while it was away.
     let forgotten = group.view().leaderless_ms(monotonic_ms()) > FORGOTTEN_MS;
     moved || is_to_vote || forgotten
@@ -332,20 +332,6 @@ pub fn record_terms(node: &ClusterState, from: NodeId, process: u64, groups: Vec
     }
 }
 
-fn wants_vote(node: &ClusterState, group: &Group, voters: &BTreeSet<NodeId>) -> bool {
-    let all = eligible(node, group, node.id);
-    placement(group.index, &all, voters).contains(&node.id)
-}
-
-/// The possible voters: current voters and live learners. The requesting node `asks` is known to be
-/// alive.
-fn eligible(node: &ClusterState, group: &Group, asks: NodeId) -> BTreeSet<NodeId> {
-    let metrics = group.metrics();
-    let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
-    let alive = |id: &NodeId| *id == asks || node.meta.member(*id).is_some_and(|member| member.alive);
-    members(&metrics).into_keys().filter(|id| voters.contains(id) || alive(id)).collect()
-}
-
 /// Makes a peer a member of the groups this node leads.
 pub fn admit(node: &Arc<ClusterState>, from: NodeId, peer: PeerNode, empty: Option<Empty>) {
     if node_id(&peer.name) != from {
@@ -359,11 +345,11 @@ pub fn admit(node: &Arc<ClusterState>, from: NodeId, peer: PeerNode, empty: Opti
             send_counted(node, group, from, empty.process);
         }
         let Some(change) = group.begin_change() else { continue };
-        let placed = eligible(node, group, from);
+        let promotes = voters::is_to_be_promoted(node, group, from);
         let group = Arc::clone(group);
         let peer = peer.clone();
         tokio::spawn(async move {
-            let changed = timeout(CHANGE_TIMEOUT, admit_to(&group, from, peer, is_empty, &placed)).await;
+            let changed = timeout(CHANGE_TIMEOUT, admit_to(&group, from, peer, is_empty, promotes)).await;
             if let Ok(Err(error)) = changed {
                 tracing::debug!(group = group.name(), error, "adding a member failed");
             }
@@ -400,8 +386,8 @@ fn send_counted(node: &ClusterState, group: &Group, peer: NodeId, process: u64) 
 }
 
 /// Takes one membership step in one group. An unknown node or an empty voter becomes a learner. A
-/// learner that has caught up becomes a voter, if placement selects it.
-async fn admit_to(group: &Group, id: NodeId, peer: PeerNode, empty: bool, eligible: &BTreeSet<NodeId>) -> Result<(), String> {
+/// learner that has caught up becomes a voter, if `promotes` is set.
+async fn admit_to(group: &Group, id: NodeId, peer: PeerNode, empty: bool, promotes: bool) -> Result<(), String> {
     let metrics = group.metrics();
     let known = members(&metrics);
     match known.get(&id) {
@@ -437,10 +423,9 @@ async fn admit_to(group: &Group, id: NodeId, peer: PeerNode, empty: bool, eligib
         }
         return Ok(());
     }
-    let placed = placement(group.index, eligible, &voters);
     let matched = metrics.replication.as_ref().and_then(|all| all.get(&id).copied().flatten()).map_or(0, |log_id| log_id.index());
     let behind = metrics.last_log_index.unwrap_or(0).saturating_sub(matched);
-    if voters.contains(&id) || !placed.contains(&id) || behind > VOTER_LAG_ENTRIES {
+    if voters.contains(&id) || !promotes || behind > VOTER_LAG_ENTRIES {
         return Ok(());
     }
     tracing::info!(group = group.name(), peer = peer.name, "promoting a learner to voter");

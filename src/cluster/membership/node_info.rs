@@ -1,5 +1,5 @@
-//! Exchanges `NodeInfo` with peers: the program version, and the settings that must be equal on all
-//! nodes.
+//! Exchanges `NodeInfo` with peers: the program version, the zone, and the settings that must be
+//! equal on all nodes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,6 +11,8 @@ use crate::protocol::control::{Control, FEATURES};
 use crate::replica::NodeId;
 use crate::state::ClusterState;
 use crate::state::peers::NodeInfo;
+
+use super::zones;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The info is resent at this interval, because a message may be lost.
@@ -57,10 +59,11 @@ pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
     }
 }
 
-/// Warnings for operators: dead members, settings that differ between members, and unencrypted
-/// links.
+/// Warnings for operators: dead members, too few zones, settings that differ between members, and
+/// unencrypted links.
 pub fn warnings(node: &ClusterState) -> Vec<String> {
     let own = NodeInfo::of(node);
+    let of_zones = zones::warning(node);
     let peer_info = node.operator.peer_info.lock();
     let of_members = peer_info.iter().filter(|(id, _)| node.meta.member(**id).is_some());
     let sent = of_members.flat_map(|(id, info)| {
@@ -80,7 +83,7 @@ pub fn warnings(node: &ClusterState) -> Vec<String> {
             node.settings.node_name
         )
     });
-    dead_members(node).into_iter().chain(sent).chain(plain).collect()
+    dead_members(node).into_iter().chain(of_zones).chain(sent).chain(plain).collect()
 }
 
 fn dead_members(node: &ClusterState) -> Option<String> {

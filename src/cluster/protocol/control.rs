@@ -15,6 +15,8 @@ use super::lease::{LeaseReply, LeaseRequest, MAJORITY_LEASES};
 pub const FEATURES: u16 = 3;
 /// The first protocol version that has `LeaderIds` and the messages after it.
 pub const LEADER_IDS: u16 = 5;
+/// The first protocol version that has zones and `NoMajority`.
+pub const ZONES: u16 = 7;
 
 /// A control message. The sender repeats it until it sees the effect, so there are no
 /// acknowledgements.
@@ -70,6 +72,9 @@ pub enum Control {
     Addresses(Vec<PeerAddress>),
     /// An operator lets the connected nodes bootstrap, whatever their bootstrap policy. Sent once.
     BootstrapApproved,
+    /// The groups that the sender leads without responses from a majority. Repeated while there are
+    /// any.
+    NoMajority { groups: Vec<u16> },
 }
 
 impl Control {
@@ -95,6 +100,7 @@ impl Control {
             | Self::Terms { .. }
             | Self::Founded { .. } => FEATURES,
             Self::LeaderIds { .. } | Self::Addresses(_) | Self::BootstrapApproved => LEADER_IDS,
+            Self::NoMajority { .. } => ZONES,
         }
     }
 }

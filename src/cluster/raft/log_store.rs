@@ -262,7 +262,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
 fn is_volatile(entry: &Entry) -> bool {
     match &entry.payload {
         EntryPayload::Normal(Payload::Shard(proposal)) => proposal.batches.iter().all(|batch| batch.is_volatile),
-        EntryPayload::Normal(Payload::Meta(_)) | EntryPayload::Blank | EntryPayload::Membership(_) => false,
+        EntryPayload::Normal(Payload::Meta(_) | Payload::Zones(_)) | EntryPayload::Blank | EntryPayload::Membership(_) => false,
     }
 }
 

@@ -35,6 +35,8 @@ pub type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 pub enum Payload {
     Shard(Arc<Proposal>),
     Meta(Vec<MetaCommand>),
+    /// For `meta`: sets or clears the zones of members. Needs cluster version 7.
+    Zones(Vec<(NodeId, Option<String>)>),
 }
 
 impl Payload {
@@ -46,6 +48,7 @@ impl Payload {
                 commands.fold((0, 0), |(count, bytes), command| (count + 1, bytes + command_bytes(command)))
             }
             Self::Meta(commands) => (commands.len(), 0),
+            Self::Zones(zones) => (zones.len(), 0),
         }
     }
 }
@@ -55,6 +58,7 @@ impl fmt::Display for Payload {
         match self {
             Self::Shard(proposal) => write!(f, "{} batches", proposal.batches.len()),
             Self::Meta(commands) => write!(f, "{} meta commands", commands.len()),
+            Self::Zones(zones) => write!(f, "{} zones", zones.len()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The replica of the `meta` group: the members and their live incarnations.
+//! The replica of the `meta` group: the members, their zones and their live incarnations.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+use crate::group::placement::Zones;
 use crate::protocol::codec::{decode, encode};
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
@@ -20,10 +21,14 @@ use crate::storage::{StateStore, StorageError};
 const RECORD_KEY: &[u8] = b"meta";
 /// The key of the cluster version, a big-endian `u16`.
 const VERSION_KEY: &[u8] = b"meta level";
+/// The key of the members' zones. The record is absent if no member has one.
+const ZONES_KEY: &[u8] = b"meta zones";
 
 /// The replicated state, and a channel that signals its changes.
 pub struct Meta {
     state: RwLock<MetaState>,
+    /// Locked after `state`.
+    zones: RwLock<Zones>,
     changed: watch::Sender<()>,
     /// True if applied entries are current, and false while the node replays history.
     is_current: AtomicBool,
@@ -31,8 +36,13 @@ pub struct Meta {
 
 impl Meta {
     pub fn load(store: &dyn StateStore) -> Result<Arc<Self>, StorageError> {
-        let state = read(&mut |visit| store.load(visit))?;
-        Ok(Arc::new(Self { state: RwLock::new(state), changed: watch::Sender::new(()), is_current: AtomicBool::new(false) }))
+        let (state, zones) = read(&mut |visit| store.load(visit))?;
+        Ok(Arc::new(Self {
+            state: RwLock::new(state),
+            zones: RwLock::new(zones),
+            changed: watch::Sender::new(()),
+            is_current: AtomicBool::new(false),
+        }))
     }
 
     /// Sets whether the replica has applied everything known to be committed.
@@ -51,6 +61,21 @@ impl Meta {
 
     pub fn members(&self) -> Vec<(NodeId, Member)> {
         self.state.read().members.iter().map(|(&node, member)| (node, member.clone())).collect()
+    }
+
+    pub fn zones(&self) -> Zones {
+        self.zones.read().clone()
+    }
+
+    fn set_zones(&self, changes: &[(NodeId, Option<String>)]) {
+        let state = self.state.read();
+        let mut zones = self.zones.write();
+        for (node, zone) in changes {
+            match zone.as_ref().filter(|_| state.members.contains_key(node)) {
+                Some(zone) => zones.insert(*node, zone.clone()),
+                None => zones.remove(node),
+            };
+        }
     }
 
     /// The cluster version, or 0 if it was never stored.
@@ -89,9 +114,13 @@ fn log_event<'a>(event: &MetaEvent, name: impl Fn(NodeId) -> Option<&'a String>,
 
 impl Machine for Meta {
     fn apply(&self, index: u64, payload: &Payload) {
-        let Payload::Meta(commands) = payload else {
-            tracing::error!(index, "ignoring a log entry meant for another kind of group");
-            return;
+        let commands = match payload {
+            Payload::Meta(commands) => commands,
+            Payload::Zones(changes) => return self.set_zones(changes),
+            Payload::Shard(_) => {
+                tracing::error!(index, "ignoring a log entry meant for another kind of group");
+                return;
+            }
         };
         let is_news = self.is_current.load(Ordering::Relaxed);
         let mut state = self.state.write();
@@ -101,14 +130,16 @@ impl Machine for Meta {
                 log_event(&event, |id| state.members.get(&id).map(|member| &member.name).or_else(|| names.get(&id)), is_news);
             }
         }
+        self.zones.write().retain(|node, _| state.members.contains_key(node));
     }
 
     fn take_changes(&self) -> io::Result<Changes> {
+        let zones = Some(self.zones()).filter(|zones| !zones.is_empty()).map(|zones| encode(&zones)).transpose()?;
         Ok(match encode(&*self.state.read()) {
             Ok(value) => {
                 let level = self.cluster_version();
                 let raised = (level > 0).then(|| (VERSION_KEY.to_vec(), Some(level.to_be_bytes().to_vec())));
-                [(RECORD_KEY.to_vec(), Some(value))].into_iter().chain(raised).collect()
+                [(RECORD_KEY.to_vec(), Some(value)), (ZONES_KEY.to_vec(), zones)].into_iter().chain(raised).collect()
             }
             Err(error) => {
                 tracing::error!(%error, "cannot encode the meta state");
@@ -130,11 +161,12 @@ impl Machine for Meta {
     }
 
     fn install(&self, incoming: &mut dyn Incoming, applied: Vec<u8>) -> io::Result<()> {
-        let state = read(&mut |visit| incoming.load(visit)).map_err(io::Error::other)?;
+        let (state, zones) = read(&mut |visit| incoming.load(visit)).map_err(io::Error::other)?;
         incoming.flush().map_err(io::Error::other)?;
         let mut present = self.state.write();
         incoming.make_current(applied).map_err(io::Error::other)?;
         *present = state;
+        *self.zones.write() = zones;
         drop(present);
         self.publish()
     }
@@ -144,11 +176,13 @@ impl Machine for Meta {
 type Load<'a> = dyn FnMut(&mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> + 'a;
 
 /// Builds the state from stored records. Unknown keys come from a newer release and are ignored.
-fn read(load: &mut Load<'_>) -> Result<MetaState, StorageError> {
-    let (mut state, mut level) = (MetaState::default(), 0);
+fn read(load: &mut Load<'_>) -> Result<(MetaState, Zones), StorageError> {
+    let (mut state, mut level, mut zones) = (MetaState::default(), 0, Zones::new());
     load(&mut |key, value| {
         if key == RECORD_KEY {
             state = decode(value).map_err(|error| StorageError::Engine(format!("meta: {error}")))?;
+        } else if key == ZONES_KEY {
+            zones = decode(value).map_err(|error| StorageError::Engine(format!("meta zones: {error}")))?;
         } else if key == VERSION_KEY {
             let bytes =
                 value.try_into().map_err(|_| StorageError::Engine("meta: the stored cluster version is malformed".to_owned()))?;
@@ -156,5 +190,5 @@ fn read(load: &mut Load<'_>) -> Result<MetaState, StorageError> {
         }
         Ok(())
     })?;
-    Ok(MetaState { level, ..state })
+    Ok((MetaState { level, ..state }, zones))
 }

@@ -2,6 +2,7 @@
 
 pub mod backup;
 mod bootstrap_policy;
+pub mod majority;
 pub mod operator;
 pub mod peers;
 pub mod queries;
@@ -31,14 +32,12 @@ use crate::shard::Shard;
 use crate::shard::meta::Meta;
 use crate::shard::submit::Proposer;
 use crate::storage::{Identity, Storage};
-use crate::transport::{PeerView, Transport};
+use crate::transport::Transport;
 use crate::visibility::Visibility;
 
+use majority::LeaderReports;
 use operator::Operator;
 use peers::FailureReports;
-
-/// A peer that is silent for this long does not count towards a reachable majority.
-const UNREACHABLE_MS: u64 = 2_000;
 
 /// The state that all cluster tasks of a node share.
 pub struct ClusterState {
@@ -84,8 +83,9 @@ pub struct ClusterState {
     /// Peers that are stopping or draining, with the time and incarnation of their last
     /// announcement.
     pub draining_peers: Mutex<BTreeMap<NodeId, (u64, Option<Incarnation>)>>,
-    /// True while no majority is reachable.
+    /// True while no majority of some group is reachable.
     minority: watch::Sender<bool>,
+    leader_reports: LeaderReports,
     pub operator: Operator,
     /// What the node waits for before it is ready, and since when.
     waiting_for: Mutex<Option<(String, u64)>>,
@@ -157,6 +157,7 @@ impl ClusterState {
             drain_notify: Notify::new(),
             draining_peers: Mutex::default(),
             minority: watch::Sender::new(false),
+            leader_reports: LeaderReports::default(),
             operator: Operator::default(),
             waiting_for: Mutex::default(),
             logged_ready: Mutex::default(),
@@ -194,18 +195,7 @@ impl ClusterState {
         self.drain_notify.notify_one();
     }
 
-    /// Whether this node had recent contact with a majority of the `meta` voters. Link state is not
-    /// enough, because a cut link stays up for a while.
-    pub fn reaches_majority(&self) -> bool {
-        let Some(transport) = &self.transport else { return true };
-        let voters: Vec<NodeId> = self.meta_group().metrics().membership_config.voter_ids().collect();
-        let recent = |peer: &&PeerView| peer.connected && peer.silent_ms.is_some_and(|silent| silent < UNREACHABLE_MS);
-        let peers = transport.peers();
-        let recent = peers.iter().filter(recent).filter(|peer| voters.contains(&peer.id)).count();
-        voters.is_empty() || (recent + usize::from(voters.contains(&self.id))) * 2 > voters.len()
-    }
-
-    /// Whether no majority was reachable at the last check.
+    /// Whether no majority of some group was reachable at the last check.
     pub fn is_minority(&self) -> bool {
         *self.minority.borrow()
     }
@@ -361,7 +351,10 @@ impl ClusterState {
         }
         // Checked first, because a drain cannot complete without a majority.
         if self.is_minority() {
-            return Some("a majority of the nodes to be reachable".to_owned());
+            return Some(match self.group_without_majority().filter(|group| group.index != META_GROUP) {
+                Some(group) => format!("a majority of the voters of group {} to be reachable", group.name()),
+                None => "a majority of the nodes to be reachable".to_owned(),
+            });
         }
         if self.is_draining() {
             return Some("the end of its drain".to_owned());
@@ -380,6 +373,9 @@ impl ClusterState {
                          or, if their data is permanently lost, run `troupemq cluster accept-loss`"
                     )
                 });
+            }
+            if self.leader_lacks_majority(group) {
+                return Some(format!("a majority of the voters of group {name} to respond to its leader"));
             }
             if is_behind(group) {
                 return Some(format!("group {name} to catch up"));
@@ -424,7 +420,7 @@ impl ClusterState {
 
     /// Updates the cached readiness. Returns what the node waits for, and since when.
     pub fn waiting(&self) -> Option<(String, u64)> {
-        let minority = !self.reaches_majority();
+        let minority = self.group_without_majority().is_some();
         self.minority.send_if_modified(|known| std::mem::replace(known, minority) != minority);
         let reason = self.not_ready_because();
         let mut waiting = self.waiting_for.lock();

@@ -25,6 +25,8 @@ pub struct NodeInfo {
     pub protocol: (u16, u16),
     /// Settings that must be equal on all nodes, as (name, value).
     pub must_agree: Vec<(String, String)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 impl NodeInfo {
@@ -33,6 +35,7 @@ impl NodeInfo {
             program: env!("CARGO_PKG_VERSION").to_owned(),
             protocol: (VERSION_MIN, VERSION_MAX),
             must_agree: node.settings.must_agree.clone(),
+            zone: node.policy.zone.clone(),
         }
     }
 

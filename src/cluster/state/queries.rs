@@ -26,14 +26,8 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Commands that are newer than the cluster version are dropped.
 pub async fn propose_meta(node: &ClusterState, mut commands: Vec<MetaCommand>) {
     commands.retain(|command| command.since() <= node.cluster_version());
-    let group = node.meta_group();
-    match group.view().leader {
-        Some(leader) if leader == node.id => {
-            let written = timeout(PROPOSE_TIMEOUT, group.raft.client_write(Payload::Meta(commands))).await;
-            if let Ok(Err(error)) = written {
-                tracing::debug!(%error, "meta proposal failed");
-            }
-        }
+    match node.meta_group().view().leader {
+        Some(leader) if leader == node.id => write_meta(node, Payload::Meta(commands)).await,
         Some(leader) => {
             if let Some(transport) = &node.transport {
                 transport.send_control(leader, Control::Meta(commands));
@@ -56,19 +50,31 @@ pub async fn commit_no_op(node: &ClusterState, group: &Group) -> bool {
     }
 }
 
+/// Appends an entry to the log of `meta`, which this node leads. The entry may be lost.
+pub async fn write_meta(node: &ClusterState, payload: Payload) {
+    if let Ok(Err(error)) = timeout(PROPOSE_TIMEOUT, node.meta_group().raft.client_write(payload)).await {
+        tracing::debug!(%error, "meta proposal failed");
+    }
+}
+
 /// Describes the groups without a reachable leader. `None` if there are none.
 pub fn leaderless(node: &ClusterState) -> Option<String> {
     let leaderless: Vec<&Arc<Group>> = node.groups.iter().filter(|group| group.view().reachable_leader().is_none()).collect();
     (!leaderless.is_empty()).then(|| format!("no reachable leader for {}: {}", names(&leaderless), reachability(node)))
 }
 
-/// Describes which voters of `meta` are reachable.
+/// Describes which voters are reachable: those of a group without a majority, or else of `meta`.
 pub fn reachability(node: &ClusterState) -> String {
-    let voters: Vec<NodeId> = node.meta_group().metrics().membership_config.voter_ids().collect();
+    let voters = voters(node.group_without_majority().unwrap_or_else(|| node.meta_group()));
     let (here, gone): (Vec<NodeId>, Vec<NodeId>) = voters.iter().partition(|voter| node.is_connected_to(**voter));
     let names = |ids: &[NodeId]| ids.iter().map(|id| node.name_of(*id)).collect::<Vec<_>>().join(", ");
     let all = format!("{} of {} voters are reachable", here.len(), voters.len());
     if gone.is_empty() { all } else { format!("{all} (missing: {}); start the missing nodes", names(&gone)) }
+}
+
+/// The voters of a group. During a membership change, these are the old and the new ones.
+pub fn voters(group: &Group) -> BTreeSet<NodeId> {
+    group.metrics().membership_config.voter_ids().collect()
 }
 
 /// `groups meta, 0 and 3`, or `group 1`.

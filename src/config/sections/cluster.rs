@@ -5,7 +5,7 @@ pub(crate) mod membership_policy;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use super::environment::{BIND_ADDRESS, CLUSTER_PORT, CLUSTER_SECRET, HOSTNAME, TRANSPORT_TYPE};
+use super::environment::{BIND_ADDRESS, CLUSTER_PORT, CLUSTER_SECRET, HOSTNAME, TRANSPORT_TYPE, ZONE};
 use super::{U16_MAX, discovery, node_tls, persistence};
 use crate::Level;
 use crate::diagnostic::quote;
@@ -124,6 +124,13 @@ fn node_rules() -> Vec<Rule> {
             .format(format!("up to {NAME_LEN_MAX} letters, digits, `.`, `_`, `-`"))
             .if_absent(format!("`{}` in a cluster, otherwise `{SINGLE_NODE_NAME}`", HOSTNAME.name))
             .prints(|s| s.cluster.node_name.clone()),
+        Rule::text(
+            "zone",
+            "The failure domain of this node, such as an availability zone or a rack. The voters of each group are spread over the zones. Nodes \
+             without a zone count as one zone. See [operations.md](operations.md#zones).",
+        )
+        .format(format!("up to {NAME_LEN_MAX} letters, digits, `.`, `_`, `-`"))
+        .if_absent(format!("`{}`, otherwise none", ZONE.name)),
         Rule::number(
             "shards",
             1..=64,
@@ -273,11 +280,14 @@ fn node_name(view: &View<'_>, enabled: bool) -> String {
     if !is_host_name(&name) {
         let source = if view.content().is_some() { "" } else { " in the environment variable HOSTNAME" };
         let found = view.quote(&name);
-        view.error(format!(
-            "found {found}{source}; allowed: up to {NAME_LEN_MAX} letters, digits, dots, hyphens and underscores; set a valid <node-name>"
-        ));
+        view.error(format!("found {found}{source}; allowed: {}; set a valid <node-name>", name_format()));
     }
     name
+}
+
+/// Describes the names that [`is_host_name`] accepts.
+fn name_format() -> String {
+    format!("up to {NAME_LEN_MAX} letters, digits, dots, hyphens and underscores")
 }
 
 pub(crate) fn is_host_name(name: &str) -> bool {

@@ -86,6 +86,12 @@ pub(super) const SEED_SERVICE: Variable = sets(
     "The `host:port` of a load balancer in front of the nodes' cluster ports. A node connects to it while it misses a peer. See \
      [operations.md](operations.md#stale-dns-answers).",
 );
+pub(super) const ZONE: Variable = sets("TROUPEMQ_ZONE", "cluster/zone", "The zone of this node. A single node ignores it.");
+pub(super) const NODE_ZONES: Variable = sets(
+    "TROUPEMQ_NODE_ZONES",
+    "cluster/zone",
+    "Zones by node name, such as `node1=a,node2=b`, for nodes that share their environment. `TROUPEMQ_ZONE` takes precedence.",
+);
 
 const NO_CONTROL_CENTER: &str = "has no effect: the users of the web console are in <rest-api><auth>";
 
@@ -113,6 +119,8 @@ pub(crate) const VARIABLES: &[Variable] = &[
     BOOTSTRAP,
     DEMOTE_DEAD_VOTERS_AFTER,
     SEED_SERVICE,
+    ZONE,
+    NODE_ZONES,
     ignored("HIVEMQ_LICENSE", Level::Info, "has no effect: this broker needs no license"),
     ignored("HIVEMQ_CONTROL_CENTER_USER", Level::Warning, NO_CONTROL_CENTER),
     ignored("HIVEMQ_CONTROL_CENTER_PASSWORD", Level::Warning, NO_CONTROL_CENTER),

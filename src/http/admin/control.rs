@@ -47,6 +47,11 @@ impl Admin {
         self.ask(self.find_node(node)?, &Request::Status, TIMEOUT).await
     }
 
+    /// The zone of each member that has one, by the member's name.
+    pub(crate) fn zones(&self) -> BTreeMap<String, String> {
+        self.cluster.zones()
+    }
+
     pub fn nodes(&self) -> Vec<NodeItem> {
         let (StatusReport { members, groups, .. }, name_of) = (self.status(), self.node_names());
         let mut clients: BTreeMap<String, u64> = BTreeMap::new();

@@ -11,7 +11,7 @@ use crate::broker::sample::Sampler;
 use crate::broker::services::Parts;
 use crate::config::Config;
 use crate::edge::admin::{ClusterCommand, NodeControl};
-use crate::edge::rest::model::{ClusterResponse, CommandResponse};
+use crate::edge::rest::model::{ClusterWithZones, CommandResponse};
 use crate::service::ServiceContext;
 use crate::telemetry::Metrics;
 
@@ -63,7 +63,7 @@ impl NodeControl for Control {
     }
 
     fn diagnostics(&self) -> Vec<(String, String)> {
-        let status = serde_json::to_string_pretty(&ClusterResponse::from(self.status())).unwrap_or_default();
+        let status = serde_json::to_string_pretty(&ClusterWithZones::new(self.status(), self.admin.zones())).unwrap_or_default();
         let warnings: Vec<String> = self.config.loaded.warnings.iter().map(ToString::to_string).collect();
         let system = SYSTEM_FILES.map(|path| format!("# {path}\n{}", std::fs::read_to_string(path).unwrap_or_default()));
         let files = [

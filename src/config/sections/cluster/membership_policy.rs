@@ -1,17 +1,18 @@
-//! When nodes bootstrap a cluster, when dead voters lose their vote, and where to look for peers.
+//! When nodes bootstrap a cluster, which nodes vote, and where to look for peers.
 //!
 //! These settings are environment variables, so that a deployment can change them without changing
-//! `config.xml`.
+//! `config.xml`. The zone is also an element.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::time::Duration;
 
-use super::is_host_name;
+use super::{is_host_name, name_format};
 use crate::Level;
 use crate::diagnostic::quote;
 use crate::schema::View;
-use crate::sections::environment::{BOOTSTRAP, DEMOTE_DEAD_VOTERS_AFTER, SEED_SERVICE, Variable};
+use crate::sections::environment::{BOOTSTRAP, DEMOTE_DEAD_VOTERS_AFTER, NODE_ZONES, SEED_SERVICE, Variable, ZONE};
 
 const DEMOTE_AFTER_MAX_S: u64 = 7 * 86_400;
 
@@ -37,6 +38,8 @@ pub struct MembershipPolicy {
     pub demote_dead_voters_after: Option<Duration>,
     /// The `host:port` of a load balancer that forwards each connection to some node.
     pub seed_service: Option<String>,
+    /// This node's failure domain. Voters are spread over zones.
+    pub zone: Option<String>,
 }
 
 impl MembershipPolicy {
@@ -63,10 +66,12 @@ impl MembershipPolicy {
         });
         let seed_service = value(SEED_SERVICE)
             .map(|text| if is_host_and_port(&text) { Ok(text) } else { Err(invalid(SEED_SERVICE, &text, "host:port")) });
+        let zone = value(ZONE).map(|text| if is_host_name(&text) { Ok(text) } else { Err(invalid(ZONE, &text, &name_format())) });
         Ok(Self {
             bootstrap: bootstrap.transpose()?.unwrap_or_default(),
             demote_dead_voters_after: seconds.transpose()?.filter(|seconds| *seconds > 0).map(Duration::from_secs),
             seed_service: seed_service.transpose()?,
+            zone: zone.transpose()?,
         })
     }
 }
@@ -82,6 +87,33 @@ pub(super) fn check(cluster: &View<'_>) {
     if let Err(message) = MembershipPolicy::from_env(|name| cluster.env(name)) {
         cluster.report().add(Level::Error, 0, "", message);
     }
+}
+
+/// Reads `<zone>`, or else the variables. `None` on a single node.
+pub(crate) fn zone(cluster: &View<'_>, node_name: &str) -> Option<String> {
+    let element = cluster.at("zone");
+    if element.content().is_some_and(|zone| !is_host_name(zone)) {
+        element.invalid(&name_format());
+    }
+    if !cluster.flag("enabled") {
+        return None;
+    }
+    let listed = listed_zone(cluster, node_name);
+    ZONE.unless_overridden(&element).or_else(|| element.content().map(str::to_owned)).or(listed)
+}
+
+/// Checks the whole list of zones, and returns this node's.
+fn listed_zone(view: &View<'_>, node_name: &str) -> Option<String> {
+    let text = NODE_ZONES.value(view)?;
+    let is_name = |name: &str| !name.is_empty() && is_host_name(name);
+    let mut zones = BTreeMap::new();
+    for entry in text.split(',').map(str::trim) {
+        let pair = entry.split_once('=').filter(|(node, zone)| is_name(node) && is_name(zone));
+        if pair.is_none_or(|(node, zone)| zones.insert(node, zone).is_some()) {
+            NODE_ZONES.invalid(view, entry, &format!("NODE=ZONE, once per node, with names of {}", name_format()));
+        }
+    }
+    zones.get(node_name).map(|zone| (*zone).to_owned())
 }
 
 #[cfg(test)]
@@ -107,7 +139,7 @@ mod tests {
             let expected = MembershipPolicy {
                 bootstrap: expected,
                 demote_dead_voters_after: seconds.map(Duration::from_secs),
-                seed_service: None,
+                ..MembershipPolicy::default()
             };
             assert_eq!(read(bootstrap, demote), Ok(expected));
         }

@@ -158,3 +158,52 @@ fn a_node_that_is_not_listed_or_not_reachable_is_warned_of() {
     let twice = warnings("<host>fd00::2</host><port>7002</port>", "<host>127.0.0.1</host><port>7001</port>");
     assert!(twice[0].message.contains("found 127.0.0.1:7001 a second time"), "{twice:?}");
 }
+
+fn with_zone(text: &str, variable: &str) -> Result<crate::Config, String> {
+    let env = |name: &str| (name == "TROUPEMQ_ZONE").then(|| variable.to_owned());
+    Schema::builtin().parse(text.as_bytes(), "c.xml", &env).map_err(|errors| errors.to_string())
+}
+
+#[test]
+fn the_zone_comes_from_the_file_or_else_from_the_environment() {
+    for (element, variable, zone, warnings) in [
+        ("", "", None, 0),
+        ("", " eu-west-1a ", Some("eu-west-1a"), 0),
+        ("<zone>rack_7</zone>", "", Some("rack_7"), 0),
+        ("<zone>a</zone>", "b", Some("a"), 1),
+    ] {
+        let config = with_zone(&cluster_file(element), variable).unwrap();
+        assert_eq!((config.zone(), config.loaded.warnings.len()), (zone, warnings), "{element} {variable}");
+        let text = config.render();
+        assert_eq!(text.lines().find_map(|line| line.strip_prefix("  zone ")).map(str::trim), zone);
+    }
+    let single = cluster_file("").replace("<enabled>true</enabled>", "<enabled>false</enabled>");
+    assert_eq!(with_zone(&single, "not a zone").unwrap().zone(), None);
+}
+
+#[test]
+fn an_invalid_zone_is_refused_with_its_source() {
+    for zone in ["eu west", "a/b", &"z".repeat(256)] {
+        let error = with_zone(&cluster_file(&format!("<zone>{zone}</zone>")), "").unwrap_err();
+        assert!(error.contains("<cluster/zone>") && error.contains("allowed: up to 255 letters"), "{error}");
+        let error = with_zone(&cluster_file(""), zone).unwrap_err();
+        assert!(error.contains("TROUPEMQ_ZONE") && error.contains("allowed: up to 255 letters"), "{error}");
+    }
+}
+
+#[test]
+fn a_node_without_a_zone_of_its_own_finds_it_in_the_list() {
+    let zone = |own: &str, list: &str| {
+        let variables = [("TROUPEMQ_ZONE", own), ("TROUPEMQ_NODE_ZONES", list)];
+        let env = |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
+        let config = Schema::builtin().parse(cluster_file("").as_bytes(), "c.xml", &env);
+        config.map(|config| config.zone().unwrap_or("none").to_owned()).map_err(|errors| errors.to_string())
+    };
+    assert_eq!(zone("", "n0=a, n1=b").unwrap(), "b");
+    assert_eq!(zone("c", "n0=a,n1=b").unwrap(), "c");
+    assert_eq!(zone("", "n10=a").unwrap(), "none");
+    for list in ["n1", "n1=", "n0=a b,n1=b", "n1=a,n1=b", "n1=a,"] {
+        let error = zone("", list).unwrap_err();
+        assert!(error.contains("TROUPEMQ_NODE_ZONES") && error.contains("allowed: NODE=ZONE"), "{list}: {error}");
+    }
+}

@@ -1,6 +1,8 @@
 //! The state of the cluster, and its commands. The field names of the reports are the keys of
 //! `troupemq cluster status --json`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use troupemq_cluster::Quorum;
 use utoipa::ToSchema;
@@ -85,7 +87,7 @@ impl StatusReport {
     }
 }
 
-/// The same as `troupemq cluster status --json`.
+/// The cluster as one node sees it, with its quorum.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ClusterResponse {
     #[serde(flatten)]
@@ -124,6 +126,33 @@ pub struct NodeItem {
     pub clients: u64,
     /// The groups that the node leads.
     pub leads: Vec<String>,
+}
+
+/// The cluster as one node sees it, with the members' zones.
+#[doc(hidden)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct ClusterWithZones {
+    #[serde(flatten)]
+    pub cluster: ClusterResponse,
+    /// The zone of each member that has one, by the member's name.
+    #[serde(default)]
+    pub zones: BTreeMap<String, String>,
+}
+
+impl ClusterWithZones {
+    pub fn new(report: StatusReport, zones: BTreeMap<String, String>) -> Self {
+        Self { cluster: report.into(), zones }
+    }
+}
+
+/// A member with its zone.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub(crate) struct NodeWithZone {
+    #[serde(flatten)]
+    pub(crate) node: NodeItem,
+    /// Null if the member has no zone.
+    pub(crate) zone: Option<String>,
 }
 
 /// A cluster command that has finished.

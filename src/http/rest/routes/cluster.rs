@@ -8,7 +8,7 @@ use utoipa::{IntoParams, IntoResponses};
 
 use super::{Answer, module};
 use crate::admin::{Admin, ClusterCommand};
-use crate::rest::model::{ClusterResponse, CommandResponse, NodeItem, Page};
+use crate::rest::model::{ClusterWithZones, CommandResponse, NodeItem, NodeWithZone, Page};
 use crate::rest::{ApiError, Module, Params};
 
 pub(super) fn routes() -> Module {
@@ -80,20 +80,22 @@ struct TransferQuery {
     tag = "Cluster",
     params(NodeQuery),
     responses(
-        (status = 200, description = "One node's view.", body = ClusterResponse),
+        (status = 200, description = "One node's view.", body = ClusterWithZones),
         (status = 404, description = "There is no such node.")
     )
 )]
 #[get("/api/v1/cluster")]
-async fn get_cluster(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<ClusterResponse> {
-    Ok(Json(admin.status_of(query.node.as_deref()).await?.into()))
+async fn get_cluster(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<ClusterWithZones> {
+    Ok(Json(ClusterWithZones::new(admin.status_of(query.node.as_deref()).await?, admin.zones())))
 }
 
 /// List the members with their clients and leaderships
-#[utoipa::path(tag = "Cluster", responses((status = 200, description = "Ordered by name.", body = Page<NodeItem>)))]
+#[utoipa::path(tag = "Cluster", responses((status = 200, description = "Ordered by name.", body = Page<NodeWithZone>)))]
 #[get("/api/v1/cluster/nodes")]
-async fn list_nodes(admin: Data<Admin>) -> Json<Page<NodeItem>> {
-    Json(Page::of(admin.nodes()))
+async fn list_nodes(admin: Data<Admin>) -> Json<Page<NodeWithZone>> {
+    let mut zones = admin.zones();
+    let with_zone = |node: NodeItem| NodeWithZone { zone: zones.remove(&node.member.name), node };
+    Json(Page::of(admin.nodes().into_iter().map(with_zone).collect()))
 }
 
 /// The responses of every command.

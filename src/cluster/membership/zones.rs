@@ -1,0 +1,110 @@
+//! Records the members' zones in `meta`, and warns if the loss of one zone would stop the cluster.
+//!
+//! Each node reports its zone in its `NodeInfo`. The leader of `meta` writes changes to the log, so
+//! all nodes place voters by the same zones, also those of members that are down.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::group::placement::{Candidates, Zones, critical_zone, placement};
+use crate::protocol::control::ZONES;
+use crate::protocol::ids::META_GROUP;
+use crate::raft::Payload;
+use crate::replica::NodeId;
+use crate::state::ClusterState;
+use crate::state::queries::write_meta;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A warning is logged once it has lasted this long, so that nodes have time to join.
+const WARNING_DELAY: Duration = Duration::from_secs(10);
+
+pub async fn run(node: Arc<ClusterState>) {
+    let mut current: Option<String> = None;
+    let mut log_at: Option<Instant> = None;
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if node.meta_group().view().leads && node.cluster_version() >= ZONES {
+            let changes = unrecorded(&node);
+            if !changes.is_empty() {
+                write_meta(&node, Payload::Zones(changes)).await;
+            }
+        }
+        let latest = warning(&node);
+        if latest != current {
+            (current, log_at) = (latest, Some(Instant::now() + WARNING_DELAY));
+        }
+        if let Some(warning) = &current
+            && log_at.take_if(|at| *at <= Instant::now()).is_some()
+        {
+            tracing::warn!("{warning}");
+        }
+    }
+}
+
+/// What a node says about its zone.
+pub struct Reported {
+    zone: Option<String>,
+}
+
+/// The report of this node, or of a connected peer that has sent its info.
+pub fn reported(node: &ClusterState, id: NodeId) -> Option<Reported> {
+    if id == node.id {
+        return Some(Reported { zone: node.policy.zone.clone() });
+    }
+    let zone = node.operator.peer_info.lock().get(&id)?.zone.clone();
+    node.is_connected_to(id).then_some(Reported { zone })
+}
+
+/// The zones of these nodes, as they report them or else as `meta` has recorded them.
+pub fn known(node: &ClusterState, ids: impl Iterator<Item = NodeId>) -> Zones {
+    let mut recorded = node.meta.zones();
+    ids.filter_map(|id| Some((id, reported(node, id).map_or_else(|| recorded.remove(&id), |report| report.zone)?))).collect()
+}
+
+/// Whether `meta` has the zone of every connected member. A member whose zone is still missing
+/// would count as a zone of its own, and cause needless moves.
+pub fn are_recorded(node: &ClusterState) -> bool {
+    let recorded = node.meta.zones();
+    let mut connected = node.raft_members().into_keys().filter(|id| node.is_connected_to(*id));
+    connected.all(|id| reported(node, id).is_some_and(|report| report.zone.as_ref() == recorded.get(&id)))
+}
+
+/// The members whose reported zone differs from the recorded one.
+fn unrecorded(node: &ClusterState) -> Vec<(NodeId, Option<String>)> {
+    let recorded = node.meta.zones();
+    let reports = node.meta.members().into_iter().filter_map(|(id, _)| Some((id, reported(node, id)?.zone)));
+    reports.filter(|(id, zone)| zone.as_ref() != recorded.get(id)).collect()
+}
+
+/// A warning for operators if the cluster has zones and would not survive the loss of each.
+pub fn warning(node: &ClusterState) -> Option<String> {
+    let members: BTreeSet<NodeId> = node.meta.members().into_iter().map(|(id, _)| id).collect();
+    let zones = known(node, members.iter().copied());
+    if zones.is_empty() || members.len() == 1 {
+        return None;
+    }
+    if node.cluster_version() < ZONES {
+        return Some("zones have no effect until all members run a release that supports them".to_owned());
+    }
+    critical_zone_warning(&Candidates { members, zones, ..Candidates::default() })
+}
+
+/// The number of voters in each zone is the same in all groups, so one group stands for all.
+fn critical_zone_warning(candidates: &Candidates) -> Option<String> {
+    let voters = placement(META_GROUP, candidates);
+    let critical = critical_zone(&voters, &candidates.zones)?;
+    let zone = critical.name.map_or_else(|| "the nodes without a zone".to_owned(), |name| format!("zone {name}"));
+    Some(format!(
+        "the loss of {zone} can stop the cluster, because a group has {} of its {} voters there; spread the nodes evenly over \
+         three or more zones",
+        critical.voters,
+        voters.len()
+    ))
+}
+
+#[cfg(test)]
+#[path = "zones_test.rs"]
+mod tests;
