@@ -13,3 +13,4 @@ mod running;
 mod services;
 mod sets;
 mod tools;
+mod zones;

@@ -78,6 +78,10 @@ fn env(manifest: &Manifest, pod: &str) -> Vec<(String, String)> {
             return value.to_owned();
         }
         if let Some(field) = from["fieldRef"]["fieldPath"].as_str() {
+            if let Some(label) = field.strip_prefix("metadata.labels['").and_then(|rest| rest.strip_suffix("']")) {
+                // The value of a missing label is empty.
+                return manifest.pod()["metadata"]["labels"][label].as_str().unwrap_or_default().to_owned();
+            }
             assert_eq!(field, "metadata.name");
             return pod.to_owned();
         }

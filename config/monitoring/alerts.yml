@@ -30,7 +30,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Raft group {{ $labels.group }} has no leader"
-          description: "A majority of the nodes is unavailable. The group acknowledges no writes until they return."
+          description: "A majority of its voters is unavailable. The group acknowledges no writes until they return."
       - alert: TroupeMQElectionsOften
         expr: max by (group) (increase(troupemq_raft_term[10m])) > 5
         labels: {severity: warning}

@@ -104,6 +104,12 @@ spec:
               value: troupemq-seed:7000
             - name: TROUPEMQ_DEMOTE_DEAD_VOTERS_AFTER
               value: "15"
+            # Kubernetes copies this label from the machine, from version 1.35 on. Without it, the
+            # value is empty.
+            - name: TROUPEMQ_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
           ports:
             - name: mqtt
               containerPort: 1883

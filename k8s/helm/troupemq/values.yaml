@@ -96,6 +96,9 @@ cluster:
   # -- Seconds after which a dead node stops counting towards the quorum size, as long as three
   # voters remain. It votes again when it returns. 0 disables this.
   demoteDeadVotersAfterSeconds: 15
+  # -- The zone of each pod, in the order of their ordinals. Only for Kubernetes before 1.35, which
+  # does not label pods with their zone; see docs/kubernetes.md. It does not place the pods.
+  podZones: []
   # -- Number of Raft groups that hold the sessions, fixed at bootstrap. Null means the number
   # stored on the volume, or 3 if the volume is empty.
   shards: null
@@ -382,7 +385,8 @@ resources:
 podDisruptionBudget:
   # -- Stops evictions from removing more pods than the cluster can tolerate.
   enabled: true
-  # -- Pods that may be evicted at the same time.
+  # -- Pods that may be evicted at the same time. A value above 2 counts as 2, because a Raft group
+  # has at most five voters.
   maxUnavailable: 1
 
 topologySpread:

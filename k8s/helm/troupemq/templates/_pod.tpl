@@ -60,6 +60,25 @@ securityContext:
   value: {{ $name }}-seed:{{ .Values.cluster.port }}
 - name: TROUPEMQ_DEMOTE_DEAD_VOTERS_AFTER
   value: {{ dig "demoteDeadVotersAfterSeconds" 15 .Values.cluster | int | quote }}
+{{- $hasOwnZone := false }}
+{{- range .Values.extraEnv }}
+{{- $hasOwnZone = or $hasOwnZone (eq .name "TROUPEMQ_ZONE") }}
+{{- end }}
+{{- if not $hasOwnZone }}
+# Kubernetes copies this label from the machine, from version 1.35 on. Without it, the value is empty.
+- name: TROUPEMQ_ZONE
+  valueFrom:
+    fieldRef:
+      fieldPath: metadata.labels['topology.kubernetes.io/zone']
+{{- end }}
+{{- with .Values.cluster.podZones }}
+{{- $pairs := list }}
+{{- range $ordinal, $zone := . }}
+{{- $pairs = append $pairs (printf "%s-%d=%s" $name $ordinal $zone) }}
+{{- end }}
+- name: TROUPEMQ_NODE_ZONES
+  value: {{ join "," $pairs | quote }}
+{{- end }}
 {{- include "troupemq.serviceEnv" . }}
 {{- with .Values.extraEnv }}
 {{- toYaml . | nindent 0 }}

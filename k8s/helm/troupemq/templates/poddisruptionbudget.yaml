@@ -4,7 +4,8 @@ kind: PodDisruptionBudget
 metadata:
   {{- include "troupemq.metadata" . | nindent 2 }}
 spec:
-  maxUnavailable: {{ .Values.podDisruptionBudget.maxUnavailable }}
+  {{- /* A group has at most five voters, so three evictions could take its majority. */}}
+  maxUnavailable: {{ min 2 (int .Values.podDisruptionBudget.maxUnavailable) }}
   # A pod that is not ready serves no clients, so it may always be evicted.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
