@@ -223,9 +223,12 @@ impl Shared {
 
     /// Writes all submitted changes and waits for the flush.
     pub(super) fn write_now(&self, group: &Arc<Group>) -> Result<(), StorageError> {
-        let (done, wait) = done();
+        let ((done, wait), submitted) = (done(), self.soon.load(Ordering::Acquire));
         self.submit(group, Change::Number { done }, Urgency::Now)?;
-        wait.recv().unwrap_or_else(|_| Err(closed()))
+        wait.recv().unwrap_or_else(|_| Err(closed()))?;
+        // The state is written next, and must never be ahead of the log.
+        assert!(self.soon_flushed.load(Ordering::Acquire) >= submitted, "a flush of the log covers all earlier appends");
+        Ok(())
     }
 
     pub(super) fn stop(&self) {
@@ -307,7 +310,8 @@ pub(super) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark,
             shared.health.poison(error);
         }
         if result.is_ok() {
-            shared.soon_flushed.store(soon, Ordering::Release);
+            let before = shared.soon_flushed.swap(soon, Ordering::AcqRel);
+            assert!(before <= soon, "changes are flushed in the order of their submission");
         }
         let outcome = || result.is_ok().then_some(()).map_or_else(|| shared.health.check(), Ok);
         for (group, change) in changes {
@@ -447,6 +451,7 @@ impl Batch<'_> {
             }
         }
         batch.insert(keyspace, BATCH_NUMBER_KEY, seal(BATCH_NUMBER_KEY, &next.to_be_bytes()));
+        assert!(self.segments.is_flushed(), "a batch refers only to segments that are durable");
         batch.commit().map_err(|error| StorageError::engine(&self.shared.dir, "write of the log", error))?;
         *self.batch_number = next;
         self.mark.advance(next)?;

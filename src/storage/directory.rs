@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use super::{StorageError, ballast, file_log, flushed_mark, identity};
+use super::{StorageError, ballast, file_log, flushed_mark, folder, identity};
 
 pub(super) const LOCK_FILE: &str = "lock";
 
@@ -20,14 +20,10 @@ impl Directory {
     /// Creates the directory if needed and takes its lock.
     pub(super) fn claim(path: &Path) -> Result<Self, StorageError> {
         let io = |error| StorageError::io(path, error);
-        if !path.exists() {
+        if !path.join(identity::FILE_NAME).exists() {
             fs::create_dir_all(path).map_err(io)?;
-            // Sync the parent, or a power loss could drop the new directory with its contents. Skip
-            // a parent that cannot be opened.
-            let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-            if let Ok(parent) = File::open(parent) {
-                parent.sync_all().map_err(io)?;
-            }
+            // A power loss could drop a new directory with its contents, whoever has created it.
+            folder::flush_ancestors(path).map_err(io)?;
         }
         let lock_path = path.join(LOCK_FILE);
         let lock = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&lock_path).map_err(io)?;

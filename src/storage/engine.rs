@@ -9,11 +9,14 @@ use std::time::{Duration, Instant};
 
 use fjall::{AbstractTree, AnyTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, PersistMode};
 
-use super::StorageError;
+use super::folder::BlobFolders;
 use super::journal_check::{self, Proof};
 use super::space::{Usage, fits, usable_bytes};
+use super::{StorageError, folder};
 
 const MIB: u64 = 1024 * 1024;
+/// The folder of a database that holds one folder per keyspace.
+const KEYSPACES: &str = "keyspaces";
 
 /// The limits of one database. Caches and memtables grow with use, so an idle node needs little.
 #[derive(Debug, Clone, Copy)]
@@ -96,10 +99,14 @@ pub(super) fn open(
         .max_cached_files(Some(sizes.open_files_max))
         .worker_threads(1);
     // The engine panics on some kinds of damage.
-    match catch_unwind(AssertUnwindSafe(|| builder.open())) {
-        Ok(opened) => opened.map(|db| (db, last_batch)).map_err(|error| StorageError::engine(dir, "open", error)),
-        Err(_) => Err(StorageError::damaged(dir, "open", "the storage engine panicked while reading it, see the log")),
-    }
+    let db = match catch_unwind(AssertUnwindSafe(|| builder.open())) {
+        Ok(opened) => opened.map_err(|error| StorageError::engine(dir, "open", error))?,
+        Err(_) => return Err(StorageError::damaged(dir, "open", "the storage engine panicked while reading it, see the log")),
+    };
+    // The database may be new, or a process was killed between creating a name and flushing it.
+    let flushed = dir.join(KEYSPACES).ancestors().take(3).filter(|folder| folder.is_dir()).try_for_each(folder::flush);
+    flushed.map_err(|error| StorageError::io(dir, error))?;
+    Ok((db, last_batch))
 }
 
 /// Flushes the memtables of the closed database at `dir`, without a worker that could start a
@@ -113,10 +120,11 @@ pub(super) fn flush_closed(dir: &Path, proof: Proof, closed: bool) -> Result<boo
         if !memtables_fit(dir, &all) {
             return Ok(false);
         }
-        for keyspace in all {
+        for keyspace in &all {
             keyspace.tree.rotate_memtable();
             keyspace.tree.flush(&keyspace.tree.get_flush_lock(), db.seqno())?;
         }
+        BlobFolders::default().flush(&all)?;
         Ok(true)
     };
     let flushed = catch_unwind(AssertUnwindSafe(flush)).unwrap_or(Err(fjall::Error::Unrecoverable));
@@ -125,10 +133,16 @@ pub(super) fn flush_closed(dir: &Path, proof: Proof, closed: bool) -> Result<boo
 
 /// Opens a keyspace, or creates it if `may_be_new`.
 pub(super) fn keyspace(db: &Database, dir: &Path, name: &str, sizes: Sizes, may_be_new: bool) -> Result<Keyspace, StorageError> {
-    if !may_be_new && !db.keyspace_exists(name) {
+    let is_new = !db.keyspace_exists(name);
+    if is_new && !may_be_new {
         return Err(StorageError::damaged(dir, format!("keyspace {name}"), "it is missing"));
     }
-    db.keyspace(name, || sizes.keyspace()).map_err(|error| StorageError::engine(dir, name, error))
+    let keyspace = db.keyspace(name, || sizes.keyspace()).map_err(|error| StorageError::engine(dir, name, error))?;
+    if is_new {
+        // The engine flushes the keyspace's folder, but not the one that holds its name.
+        folder::flush(&dir.join(KEYSPACES)).map_err(|error| StorageError::io(dir, error))?;
+    }
+    Ok(keyspace)
 }
 
 /// Fails if the engine's worker has stopped after an error, which it has logged.
@@ -226,10 +240,14 @@ pub(super) fn flush_memtables<'a>(
 /// Flushes all memtables of a database. Returns false if they do not fit on the disk, or are not
 /// written within `FLUSH_WAIT_MAX`.
 pub(super) fn flush_all(db: &Database, dir: &Path) -> Result<bool, fjall::Error> {
-    flush_if_it_fits(db, dir, &all_keyspaces(db)?)
+    let all = all_keyspaces(db)?;
+    let is_flushed = flush_if_it_fits(db, dir, &all)?;
+    // The caller deletes the journals next.
+    BlobFolders::default().flush(&all)?;
+    Ok(is_flushed)
 }
 
-fn all_keyspaces(db: &Database) -> Result<Vec<Keyspace>, fjall::Error> {
+pub(super) fn all_keyspaces(db: &Database) -> Result<Vec<Keyspace>, fjall::Error> {
     Ok(db.supervisor.keyspaces.read().map_err(|_| fjall::Error::Poisoned)?.values().cloned().collect())
 }
 
@@ -295,7 +313,7 @@ fn check_complete(dir: &Path) -> Result<(), StorageError> {
     if !version.is_file() {
         return Err(missing(&version));
     }
-    for keyspace in fs::read_dir(dir.join("keyspaces")).map_err(io)? {
+    for keyspace in fs::read_dir(dir.join(KEYSPACES)).map_err(io)? {
         let keyspace = keyspace.map_err(io)?.path();
         let current = keyspace.join("current");
         let has_tables = fs::read_dir(keyspace.join("tables")).is_ok_and(|mut tables| tables.next().is_some());

@@ -23,6 +23,7 @@ use parking_lot::{Mutex, RwLock};
 use super::StorageError;
 use super::committer::closed;
 use super::engine::{self, Sizes};
+use super::folder::BlobFolders;
 use super::idle::IdleDetector;
 use super::journal_check::Proof;
 use super::journal_reset::Handles;
@@ -58,13 +59,17 @@ struct Shared {
     engine: RwLock<Option<Engine>>,
     /// The number of batches written. `flush` does nothing if it has not changed.
     written: AtomicU64,
-    /// Held while flushing.
-    flushed: Mutex<Flushed>,
+    /// Read-locked while a batch is written, and write-locked from a sync until its mark is
+    /// written. A batch between the two would pass for flushed.
+    flushed: RwLock<Flushed>,
+    blob_folders: Mutex<BlobFolders>,
     idle: Mutex<IdleDetector>,
     /// Held while a new generation number is chosen.
     receiving: Mutex<()>,
     #[cfg(test)]
     fail_next_sync: std::sync::atomic::AtomicBool,
+    #[cfg(test)]
+    before_next_mark: Mutex<Option<Box<dyn FnOnce() + Send>>>,
     /// By group.
     garbage: Vec<Garbage>,
     /// Held during a compaction, an idle flush or a journal reset.
@@ -166,11 +171,14 @@ impl FileStates {
             maintenance: Mutex::default(),
             scans: RwLock::default(),
             written: AtomicU64::new(0),
-            flushed: Mutex::new(Flushed { written: 0, number: flushes }),
+            flushed: RwLock::new(Flushed { written: 0, number: flushes }),
+            blob_folders: Mutex::default(),
             idle: Mutex::default(),
             receiving: Mutex::default(),
             #[cfg(test)]
             fail_next_sync: false.into(),
+            #[cfg(test)]
+            before_next_mark: Mutex::default(),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -208,10 +216,24 @@ impl FileStates {
         shared.release_obsolete(&engine)
     }
 
-    /// Poisons the storage if a background write of the engine has failed.
+    /// Flushes the names of the files that the engine has written in the background, and poisons the
+    /// storage if such a write has failed. Call it periodically.
     pub(super) fn check_worker(&self) -> Result<(), StorageError> {
-        let checked = engine::check_worker(&self.shared.engine()?.db);
-        self.shared.stop_on_error(checked.map_err(|error| self.shared.engine_error("flush", error)))
+        let engine = self.shared.engine()?;
+        self.shared.stop_on_error(engine::check_worker(&engine.db).map_err(|error| self.shared.engine_error("flush", error)))?;
+        self.shared.flush_blob_folders(&engine)
+    }
+
+    /// Has the engine's worker flush a group's memtable, as it does with a full one.
+    #[cfg(test)]
+    pub(super) fn flush_memtable(&self, group: usize) {
+        self.shared.engine().unwrap().groups[group].keyspace.rotate_memtable_and_wait().unwrap();
+    }
+
+    /// Runs `hook` in the next flush, between the sync and the mark.
+    #[cfg(test)]
+    pub(super) fn before_next_mark(&self, hook: impl FnOnce() + Send + 'static) {
+        *self.shared.before_next_mark.lock() = Some(Box::new(hook));
     }
 
     #[cfg(test)]
@@ -229,7 +251,7 @@ impl FileStates {
     pub(super) fn close(&self) -> Option<u64> {
         let flushed = self.shared.flush().and_then(|()| self.shared.sync());
         self.shared.engine.write().take();
-        flushed.ok().map(|()| self.shared.flushed.lock().number)
+        flushed.ok().map(|()| self.shared.flushed.read().number)
     }
 }
 
@@ -336,6 +358,7 @@ impl Shared {
 
     /// An error poisons the storage, because the engine may or may not have kept the batch.
     fn commit(&self, batch: OwnedWriteBatch, place: &str) -> Result<(), StorageError> {
+        let _no_flush = self.flushed.read();
         self.stop_on_error(batch.commit().map_err(|error| self.engine_error(place, error)))?;
         self.written.fetch_add(1, Ordering::Release);
         Ok(())
@@ -347,22 +370,35 @@ impl Shared {
 
     fn flush(&self) -> Result<(), StorageError> {
         let engine = self.engine()?;
-        let mut flushed = self.flushed.lock();
-        let written = self.written.load(Ordering::Acquire);
-        if flushed.written == written {
-            return Ok(());
+        if self.flushed.read().written != self.written.load(Ordering::Acquire) {
+            self.sync_and_mark(&engine)?;
         }
+        self.flush_blob_folders(&engine)
+    }
+
+    fn sync_and_mark(&self, engine: &Engine) -> Result<(), StorageError> {
+        let mut flushed = self.flushed.write();
+        let written = self.written.load(Ordering::Acquire);
         self.sync()?;
+        #[cfg(test)]
+        self.before_next_mark.lock().take().into_iter().for_each(|hook| hook());
         *flushed = Flushed { written, number: flushed.number + 1 };
         let mark = seal(FLUSHED_KEY, &flushed.number.to_be_bytes());
-        self.stop_on_error(engine.control.insert(FLUSHED_KEY, mark).map_err(|error| self.engine_error("flush", error)))
+        self.stop_on_error(engine.control.insert(FLUSHED_KEY, mark).map_err(|error| self.engine_error("flush", error)))?;
+        assert_eq!(self.written.load(Ordering::Acquire), written, "a flush mark follows only batches that are synced");
+        Ok(())
+    }
+
+    fn flush_blob_folders(&self, engine: &Engine) -> Result<(), StorageError> {
+        let flushed = engine::all_keyspaces(&engine.db).and_then(|all| Ok(self.blob_folders.lock().flush(&all)?));
+        self.stop_on_error(flushed.map_err(|error| self.engine_error("flush of the blob folders", error)))
     }
 
     /// Releases compacted tables and flushed memtables in all groups.
     fn release_obsolete(&self, engine: &Engine) -> Result<(), StorageError> {
-        // Force a flush mark, which is the newer write that the engine needs.
-        self.written.fetch_add(1, Ordering::Release);
-        self.flush()?;
+        // The flush mark is the newer write that the engine needs.
+        self.sync_and_mark(engine)?;
+        self.flush_blob_folders(engine)?;
         engine::release_obsolete(&engine.db, &engine.control).map_err(|error| self.engine_error("memtables", error))
     }
 
@@ -460,8 +496,9 @@ impl Shared {
     /// numbers and could reuse them in the same journal, where they must increase. A later record
     /// in a surviving keyspace prevents that.
     fn delete_all(&self, engine: &Engine, names: &[String]) -> Result<(), StorageError> {
-        self.written.fetch_add(1, Ordering::Release);
-        self.flush()?;
+        let is_current = |name: &String| engine.groups.iter().any(|group| **group.keyspace.name() == **name);
+        assert!(!names.iter().any(is_current), "the current generation of a group is never deleted");
+        self.sync_and_mark(engine)?;
         self.sync()?;
         for name in names {
             self.delete(&engine.db, engine::keyspace(&engine.db, &self.dir, name, self.sizes, false)?);

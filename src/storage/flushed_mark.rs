@@ -14,7 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::StorageError;
+use super::{StorageError, folder};
 
 pub(super) const FILE_NAME: &str = "flushed";
 const MAGIC: &str = "troupemq-flushed 1";
@@ -26,6 +26,8 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct FlushedMark {
     path: PathBuf,
     file: File,
+    /// The number in the file.
+    number: u64,
     synced: Instant,
     /// The file was written after `synced`.
     unsynced: bool,
@@ -51,16 +53,18 @@ impl FlushedMark {
             let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path)?;
             file.write_all_at(line(number).as_bytes(), 0)?;
             file.sync_all()?;
-            File::open(dir)?.sync_all()?;
+            folder::flush(dir)?;
             Ok(file)
         };
         let file = create().map_err(|error| StorageError::io(&path, error))?;
-        Ok(Self { path, file, synced: Instant::now(), unsynced: false })
+        Ok(Self { path, file, number, synced: Instant::now(), unsynced: false })
     }
 
     /// Records that batch `number` is flushed. The write reaches the kernel at once, and the disk
     /// within a second: through a later call, or through `sync` when `sync_due_in` says so.
     pub(super) fn advance(&mut self, number: u64) -> Result<(), StorageError> {
+        assert_eq!(number, self.number + 1, "log batches are numbered without gaps");
+        self.number = number;
         self.file.write_all_at(line(number).as_bytes(), 0).map_err(|error| StorageError::io(&self.path, error))?;
         self.unsynced = true;
         if self.synced.elapsed() >= SYNC_INTERVAL { self.sync() } else { Ok(()) }
@@ -111,7 +115,7 @@ mod tests {
     fn the_last_number_is_read_back_and_any_flipped_bit_or_cut_is_found() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(FlushedMark::read(dir.path()).unwrap(), None);
-        let mut mark = FlushedMark::create(dir.path(), 7).unwrap();
+        let mut mark = FlushedMark::create(dir.path(), 0x1233).unwrap();
         mark.advance(0x1234).unwrap();
         assert_eq!(FlushedMark::read(dir.path()).unwrap(), Some(0x1234));
         let path = dir.path().join(FILE_NAME);

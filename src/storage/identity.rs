@@ -106,7 +106,7 @@ impl IdentityFile {
         file.sync_all()?;
         fs::rename(temporary, &self.path)?;
         match self.path.parent() {
-            Some(dir) => File::open(dir)?.sync_all(),
+            Some(dir) => super::folder::flush(dir),
             None => Ok(()),
         }
     }

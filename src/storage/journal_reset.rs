@@ -16,7 +16,7 @@ use parking_lot::RwLock;
 
 use super::journal_check::{Proof, journals};
 use super::stats::{BLOCK_BYTES, Health};
-use super::{StorageError, engine};
+use super::{StorageError, engine, folder};
 
 /// How long other threads are blocked while the current users finish.
 const USERS_WAIT_MAX: Duration = Duration::from_millis(250);
@@ -93,7 +93,6 @@ fn replace_journals(dir: &Path) -> io::Result<()> {
     let old = journals(dir)?;
     let next = old.last().map_or(0, |(number, _)| number + 1);
     File::create_new(dir.join(format!("{next}.jnl")))?.sync_all()?;
-    let folder = File::open(dir)?;
-    folder.sync_all()?;
-    old.iter().try_for_each(|(_, path)| fs::remove_file(path).and_then(|()| folder.sync_all()))
+    folder::flush(dir)?;
+    old.iter().try_for_each(|(_, path)| fs::remove_file(path).and_then(|()| folder::flush(dir)))
 }

@@ -69,6 +69,7 @@ pub mod error;
 mod file_log;
 mod file_state;
 mod flushed_mark;
+mod folder;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzz;
 pub mod identity;

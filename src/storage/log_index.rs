@@ -102,7 +102,9 @@ impl LogIndex {
     /// Marks the entries below `end` as written, if `epoch` is current. Then evicts the oldest
     /// written entries until the tail fits `tail_bytes_max`.
     pub(super) fn written(&mut self, epoch: u64, end: u64, tail_bytes_max: usize) {
+        assert!(epoch <= self.epoch, "a write never comes from a later epoch");
         if epoch == self.epoch {
+            assert!(end <= self.bounds().end, "only entries that were appended are written");
             self.written = self.written.max(end);
         }
         while self.tail_bytes > tail_bytes_max && self.tail_from() < self.written {

@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::StorageError;
 use super::record::{seal, unseal};
+use super::{StorageError, folder};
 
 pub(super) const DIRECTORY: &str = "segments";
 /// Smaller entries stay in the engine, because a segment costs a second flush.
@@ -137,7 +137,7 @@ impl Segments {
     fn create(&mut self, group: u16) -> io::Result<OpenSegment> {
         if !self.folder.is_dir() {
             fs::create_dir(&self.folder)?;
-            self.folder.parent().into_iter().try_for_each(|parent| File::open(parent)?.sync_all())?;
+            self.folder.parent().into_iter().try_for_each(folder::flush)?;
         }
         let number = self.next_number;
         self.next_number += 1;
@@ -151,9 +151,14 @@ impl Segments {
             open.is_flushed = true;
         }
         if std::mem::take(&mut self.has_new_files) {
-            File::open(&self.folder)?.sync_all()?;
+            folder::flush(&self.folder)?;
         }
         Ok(())
+    }
+
+    /// Whether all entries and the names of their files are durable.
+    pub(super) fn is_flushed(&self) -> bool {
+        !self.has_new_files && self.open.values().all(|open| open.is_flushed)
     }
 
     /// Records that the group's entries from `from` on are removed.
@@ -165,6 +170,7 @@ impl Segments {
 
     /// Deletes the segments with no entry after `through`. The purge `mark` must be durable.
     pub(super) fn purge(&mut self, group: u16, through: u64, mark: &[u8]) {
+        assert!(self.is_flushed(), "segments are deleted only between flushed batches");
         let of_group = self.all.range((group, 0)..=(group, u64::MAX));
         let purged: Vec<u64> = of_group.filter(|(_, segment)| segment.last_index <= through).map(|(key, _)| key.1).collect();
         if purged.is_empty() {

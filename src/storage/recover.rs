@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::directory::Directory;
 use super::file_log;
 use super::identity::{FILE_NAME, IdentityFile, Stored};
-use super::{Identity, StorageError, flushed_mark};
+use super::{Identity, StorageError, flushed_mark, folder};
 
 #[doc(hidden)]
 pub use crate::compat::Who;
@@ -76,11 +76,12 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
     if !recovery.moved.is_empty() {
         if stored.is_some() && policy == IdentityPolicy::Stays {
             // Keep a copy of the identity, so that moving everything back undoes the recovery.
-            fs::copy(path.join(FILE_NAME), recovery.aside.join(FILE_NAME)).map_err(io)?;
+            let copy = recovery.aside.join(FILE_NAME);
+            fs::copy(path.join(FILE_NAME), &copy).and_then(|_| File::open(&copy)?.sync_all()).map_err(io)?;
         }
-        File::open(&recovery.aside).and_then(|dir| dir.sync_all()).map_err(io)?;
+        folder::flush(&recovery.aside).map_err(io)?;
     }
-    File::open(path).and_then(|dir| dir.sync_all()).map_err(io)?;
+    folder::flush(path).map_err(io)?;
     if let (Some(stored), IdentityPolicy::Stays) = (stored, policy) {
         let empty_replica = stored.identity.cluster_id.is_some();
         // Drop the bootstrap vote for this cluster, because it would make the node a voter.

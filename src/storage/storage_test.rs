@@ -15,6 +15,7 @@ mod engine_alone;
 mod large;
 mod log;
 mod lost_tail;
+pub(crate) mod names;
 mod reclaim;
 mod state;
 

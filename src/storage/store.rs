@@ -426,6 +426,12 @@ impl Storage {
     }
 
     #[cfg(test)]
+    pub(super) fn file_states(&self) -> &FileStates {
+        let Backend::File(files) = &self.backend else { panic!("the storage has no files") };
+        &files.states
+    }
+
+    #[cfg(test)]
     pub(super) fn fail_next_state_flush(&self) {
         if let Backend::File(files) = &self.backend {
             files.states.fail_next_sync();

@@ -91,12 +91,14 @@ pub(super) fn tail(path: &Path, bytes_max: u64) -> io::Result<String> {
 /// Replaces a file atomically and durably, and creates its folder if needed.
 pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let (folder, temporary) = (path.parent().unwrap_or(path), path.with_extension("tmp"));
+    let missing = folder.ancestors().take_while(|folder| !folder.as_os_str().is_empty() && !folder.exists()).count();
     fs::create_dir_all(folder)?;
     let mut file = File::create(&temporary)?;
     file.write_all(content)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;
-    File::open(folder)?.sync_all()
+    // The name of each new folder is in its parent.
+    folder.ancestors().take(missing + 1).try_for_each(|folder| File::open(Path::new(".").join(folder))?.sync_all())
 }
 
 /// A zip file in memory.

@@ -263,3 +263,33 @@ fn an_incoming_state_is_none_until_it_is_current_and_its_predecessor_is_served_u
         assert_eq!(records(&state), vec![pair("on", "3"), pair("second", "2")]);
     });
 }
+
+/// The mark proves that all batches before it were flushed, so a torn one among them is damage.
+#[test]
+fn a_batch_that_arrives_during_a_flush_is_not_covered_by_its_mark() {
+    const LATE: &str = "written during the flush";
+    let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let storage = open(dir.path());
+    let (state, other) = (storage.state(1).unwrap(), storage.state(2).unwrap());
+    state.write(Vec::new(), b"flushed".to_vec()).unwrap();
+    let (started, writer) = mpsc::channel();
+    storage.file_states().before_next_mark(move || {
+        let (done, written) = mpsc::channel::<()>();
+        let write = move || other.write(Vec::new(), LATE.into()).inspect(|()| drop(done));
+        started.send(std::thread::spawn(write)).unwrap();
+        // This times out, unless the batch slips in.
+        _ = written.recv_timeout(std::time::Duration::from_millis(300));
+    });
+    state.flush().unwrap();
+    writer.recv().unwrap().join().unwrap().unwrap();
+
+    copy_directory(dir.path(), crashed.path());
+    let journal = crashed.path().join("state/0.jnl");
+    let mut bytes = fs::read(&journal).unwrap();
+    let at = bytes.windows(LATE.len()).position(|window| window == LATE.as_bytes()).unwrap();
+    bytes[at..at + LATE.len()].fill(0);
+    fs::write(journal, bytes).unwrap();
+    let restarted = open(crashed.path());
+    assert_eq!(restarted.state(1).unwrap().applied().unwrap(), Some(b"flushed".to_vec()));
+    assert_eq!(restarted.state(2).unwrap().applied().unwrap(), None);
+}

@@ -47,7 +47,8 @@ pub fn of_single_node(data: &Path) -> [u8; 32] {
 fn store(path: &Path, key: &[u8; 32]) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.write_all(key)?;
-    file.sync_all()
+    file.sync_all()?;
+    path.parent().into_iter().try_for_each(|folder| fs::File::open(folder)?.sync_all())
 }
 
 #[cfg(test)]
