@@ -139,6 +139,12 @@ impl Inbound {
         true
     }
 
+    /// Frees a message's place in the server's Receive Maximum.
+    fn uncount_one(&mut self) {
+        assert!(self.unacknowledged > 0, "only a message that was counted is acknowledged");
+        self.unacknowledged -= 1;
+    }
+
     fn give_memory_back(&mut self) {
         if self.acks.get().is_some_and(|acks| acks.is_empty() && acks.capacity() > IDLE_ACKS_CAPACITY) {
             self.acks.clear();
@@ -210,7 +216,8 @@ impl Connected {
         let stored = self.session_expiry_interval_s > 0;
         let verdict = self.route(message, stored.then_some(packet_id), out);
         let exchange = Exchange { step: Step::AwaitVerdict { released: false }, stored, counted: true };
-        self.inbound.exchanges.get_mut().insert(packet_id, exchange);
+        let replaced = self.inbound.exchanges.get_mut().insert(packet_id, exchange);
+        assert!(replaced.is_none(), "a message is routed only if its Packet Identifier is free");
         self.inbound.queue_ack(packet_id, Kind::Pubrec, verdict);
         self.send_ready_acks(out)
     }
@@ -282,7 +289,7 @@ impl Connected {
             }
             match kind {
                 Kind::Puback => {
-                    self.inbound.unacknowledged = self.inbound.unacknowledged.saturating_sub(1);
+                    self.inbound.uncount_one();
                     self.peer.send(Packet::Puback(ack(packet_id, code)), out);
                 }
                 Kind::Pubrec | Kind::PubrecAgain => {
@@ -308,6 +315,7 @@ impl Connected {
             return;
         }
         let Some(exchange) = self.inbound.exchange(packet_id) else { return };
+        assert!(matches!(exchange.step, Step::AwaitVerdict { .. }), "an exchange advances only after its first PUBREC");
         let released = exchange.step == Step::AwaitVerdict { released: true };
         exchange.step = Step::AwaitPubrel;
         if released {
@@ -344,13 +352,15 @@ impl Connected {
     }
 
     fn complete(&mut self, packet_id: PacketId, out: &mut Vec<Effect>) {
+        let is_due = |exchange: &mut Exchange| exchange.step == if exchange.stored { Step::Releasing } else { Step::AwaitPubrel };
+        assert!(self.inbound.exchange(packet_id).is_some_and(is_due), "PUBCOMP follows PUBREC, and the release in the shard");
         self.finish_exchange(packet_id);
         self.peer.send(Packet::Pubcomp(ack(packet_id, ReasonCode::Success)), out);
     }
 
     fn finish_exchange(&mut self, packet_id: PacketId) {
         if self.inbound.exchanges.existing().and_then(|known| known.remove(&packet_id)).is_some_and(|e| e.counted) {
-            self.inbound.unacknowledged = self.inbound.unacknowledged.saturating_sub(1);
+            self.inbound.uncount_one();
         }
     }
 

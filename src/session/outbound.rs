@@ -96,7 +96,9 @@ impl Outbound {
         if packet_id.get() > QUEUE_ID_MAX {
             self.last_assigned = packet_id.get();
         }
-        self.in_flight.insert(packet_id, InFlight { source: delivery.source, step });
+        self.begin(packet_id, InFlight { source: delivery.source, step });
+        // [MQTT-3.3.4-9]
+        assert!(self.in_flight.len() <= self.window as usize, "a PUBLISH stays within the client's Receive Maximum");
         true
     }
 
@@ -125,8 +127,19 @@ impl Outbound {
         if self.in_flight.contains(packet_id) {
             return;
         }
-        self.in_flight.insert(packet_id, InFlight { source: Source::Queue { seq }, step: Step::AwaitPubcomp });
+        self.begin(packet_id, InFlight { source: Source::Queue { seq }, step: Step::AwaitPubcomp });
         send_pubrel(packet_id, ReasonCode::Success, peer, out);
+    }
+
+    fn begin(&mut self, packet_id: PacketId, message: InFlight) {
+        // [MQTT-2.2.1-4]
+        assert!(!self.in_flight.contains(packet_id), "a Packet Identifier has one message in flight");
+        assert_eq!(
+            packet_id.get() <= QUEUE_ID_MAX,
+            matches!(message.source, Source::Queue { .. }),
+            "the lower half of the Packet Identifiers belongs to the session's queue"
+        );
+        self.in_flight.insert(packet_id, message);
     }
 
     pub(super) fn puback(&mut self, ack: &PublishAck, out: &mut Vec<Effect>) -> Result<(), Violation> {
@@ -190,7 +203,8 @@ impl Outbound {
     }
 
     fn complete(&mut self, ack: &PublishAck, out: &mut Vec<Effect>) {
-        if let Some(InFlight { source, .. }) = self.in_flight.remove(ack.packet_id) {
+        if let Some(InFlight { source, step }) = self.in_flight.remove(ack.packet_id) {
+            assert_ne!(step, Step::StoringPubrec, "a QoS 2 delivery completes only after its PUBREC is stored");
             out.push(Effect::Acknowledge { source, outcome: AckOutcome::Completed(ack.reason_code) });
         }
     }
