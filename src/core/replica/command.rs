@@ -198,7 +198,7 @@ impl Command {
         match self {
             Self::Whole { command, .. } => command.since(),
             Self::QueueRetained(_) => RetainedPage::SINCE,
-            Self::Consumer(_) => ConsumerCommand::SINCE,
+            Self::Consumer(command) => command.since(),
             Self::Channel(command) => command.since(),
             Self::Restore(_) => Restore::SINCE,
             Self::Enqueue { targets, .. } => newest(targets.iter()),

@@ -3,6 +3,8 @@
 //! A consumer is stored as a session that never has a connection and never expires. Its client id
 //! starts with U+0000, which no MQTT client can send [MQTT-1.5.4-2].
 
+mod checkpoint;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,13 +17,16 @@ use super::enqueue::apply_steps;
 use super::event::{Event, Outcome};
 use super::expiry::DueKey;
 use super::limits::Bounds;
-use super::record_key::{QueueOwner, RecordKey};
+use super::record_key::{ConsumerRecord, QueueOwner, RecordKey};
 use super::session::{Queue, QueueHead, Session};
 use super::state::State;
 use crate::lazy_box::LazyBox;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{ProtocolVersion, QoS, SubscriptionFilter};
 use crate::signal::{ConnectionFacts, Receiver, TlsNames};
+
+#[doc(hidden)]
+pub use checkpoint::Checkpoint;
 
 const CONSUMER_PREFIX: &str = "\0consumer/";
 const LIVE_PREFIX: &str = "\0live/";
@@ -103,6 +108,11 @@ impl ConsumerCommand {
     /// The cluster version that introduced consumers.
     pub const SINCE: u16 = 6;
 
+    /// The cluster version that this command requires.
+    pub(super) fn since(&self) -> u16 {
+        if Checkpoint::of(self).is_some() { Checkpoint::SINCE } else { Self::SINCE }
+    }
+
     /// Approximate encoded size.
     pub fn size_bytes(&self) -> usize {
         self.name.len()
@@ -169,6 +179,9 @@ impl State {
     }
 
     pub(super) fn apply_consumer(&mut self, scope: &mut Scope, command: &ConsumerCommand) -> Outcome {
+        if let Some((name, next)) = Checkpoint::of(command) {
+            return self.save_checkpoint(name, next);
+        }
         let client = client_id(&command.name);
         let owner = QueueOwner::Session(client.clone());
         let session = self.sessions.get_mut(&client);
@@ -210,7 +223,7 @@ impl State {
         session.queue_head.discard_oldest = declaration.discard_oldest;
         self.consumers.insert(client.clone(), declaration.bytes_max);
         self.dirty.mark(RecordKey::QueueHead(client.clone()));
-        self.dirty.mark(RecordKey::Consumer(client.clone()));
+        self.dirty.mark(RecordKey::Consumer(ConsumerRecord::Limit(client.clone())));
 
         let options = SubscriptionOptions {
             qos: QoS::AtLeastOnce,
@@ -238,7 +251,7 @@ impl State {
     /// Deletes the consumer record of a session that is removed.
     pub(super) fn forget_consumer(&mut self, client: &ByteString) {
         if is_internal(client) && self.consumers.remove(client).is_some() {
-            self.dirty.gone(RecordKey::Consumer(client.clone()));
+            self.dirty.gone(RecordKey::Consumer(ConsumerRecord::Limit(client.clone())));
         }
     }
 }

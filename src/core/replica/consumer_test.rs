@@ -94,3 +94,35 @@ fn only_an_unused_consumer_is_removed_and_its_acknowledgements_do_not_reach_its_
     assert_eq!(act(&mut bench, acknowledge), Outcome::Stale);
     assert_eq!(bench.queued_seqs(&consumer::client_id("sink")), [1]);
 }
+
+fn save(revision: u64, text: &str) -> Command {
+    Command::Consumer(Box::new(consumer::Checkpoint { revision, text: text.into() }.into_command("sink")))
+}
+
+#[test]
+fn a_checkpoint_is_replaced_only_by_its_next_revision() {
+    let mut bench = Bench::new();
+    for (revision, value, outcome) in [
+        (0, "none", Outcome::Stale),
+        (1, "first", Outcome::Done),
+        (1, "concurrent", Outcome::Stale),
+        (3, "gap", Outcome::Stale),
+        (2, "second", Outcome::Done),
+    ] {
+        assert_eq!(bench.run(save(revision, value)).0, outcome, "{value}");
+    }
+    for state in [&bench.state, &bench.reloaded()] {
+        assert_eq!(state.checkpoint("sink"), consumer::Checkpoint { revision: 2, text: "second".into() });
+        assert_eq!(state.consumer_names().count(), 0);
+    }
+}
+
+#[test]
+fn checkpoints_need_version_7_and_keep_their_encoding() {
+    let Command::Consumer(command) = save(1, "ab") else { panic!("not a consumer command") };
+    assert_eq!(super::record::encode(&command)[1..], *b"\x10\0checkpoint/sink\x00\x01\x02ab\x00\x00\x01\x00");
+    assert_eq!(save(1, "ab").since(), 7);
+    let mut bench = Bench::new();
+    bench.run(save(1, "ab"));
+    assert!(bench.state.records().any(|(key, value)| key == b"\x19sink" && value == b"\x01\x01\x02ab"));
+}

@@ -18,7 +18,7 @@ use super::expiry::DueKey;
 use super::large_payload::{message_of_event_mut, with_payload};
 use super::on_disk::ReadError;
 use super::payload_store::PayloadId;
-use super::record_key::{QueueOwner, RecordKey};
+use super::record_key::{ConsumerRecord, QueueOwner, RecordKey};
 use super::report::without_content;
 use super::session::{Group, Queue, QueueEntry, QueueHead, Session};
 use super::slot::{SEQ_MAX, Slot};
@@ -97,8 +97,9 @@ impl State {
         });
         let windows =
             sessions().filter(|s| s.window != 0).map(|s| (RecordKey::Window(s.client.clone()).encode(), encode(&s.window)));
-        let consumers =
-            self.consumers.iter().map(|(client, bytes)| (RecordKey::Consumer(client.clone()).encode(), encode(bytes)));
+        let consumers = (self.consumers.iter().map(|(client, bytes)| (ConsumerRecord::Limit(client.clone()), encode(bytes))))
+            .chain(self.checkpoints.iter().map(|(name, saved)| (ConsumerRecord::Checkpoint(name.clone()), encode(saved))))
+            .map(|(record, value)| (RecordKey::Consumer(record).encode(), value));
         let declared = self.declared.iter().map(|(id, nodes)| (RecordKey::Declared(id.clone()).encode(), encode(nodes)));
         let retained = self.retained.iter().map(|message| {
             let key = RecordKey::Retained(message.topic.clone());
@@ -180,7 +181,8 @@ impl State {
                 let group: GroupId = decode(key, value)?;
                 self.assigned.entry(client).or_default().insert(seq, group);
             }
-            RecordKey::Consumer(client) => {
+            RecordKey::Consumer(ConsumerRecord::Checkpoint(name)) => _ = self.checkpoints.insert(name, decode(key, value)?),
+            RecordKey::Consumer(ConsumerRecord::Limit(client)) => {
                 self.owner(key, &client)?;
                 self.consumers.insert(client, decode(key, value)?);
             }
@@ -290,7 +292,8 @@ impl State {
                 (window != 0).then(|| encode(&window))
             }
             RecordKey::RetainedCursor(client, filter) => self.retained_cursors.get(client)?.get(filter).map(encode),
-            RecordKey::Consumer(client) => self.consumers.get(client).map(encode),
+            RecordKey::Consumer(ConsumerRecord::Limit(client)) => self.consumers.get(client).map(encode),
+            RecordKey::Consumer(ConsumerRecord::Checkpoint(name)) => self.checkpoints.get(name).map(encode),
             RecordKey::Declared(id) => self.declared.get(id).map(encode),
             RecordKey::Group(id) => self.groups.get(id).map(encode),
             RecordKey::Entry(owner, seq) => {

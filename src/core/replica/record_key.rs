@@ -19,6 +19,15 @@ pub(super) enum QueueOwner {
     Group(GroupId),
 }
 
+/// A record of a connector.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) enum ConsumerRecord {
+    /// The byte limit of a durable consumer, by client id.
+    Limit(ByteString),
+    /// A checkpoint, by name.
+    Checkpoint(ByteString),
+}
+
 /// The key of a record.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum RecordKey {
@@ -38,8 +47,7 @@ pub(super) enum RecordKey {
     Window(ByteString),
     /// Where the retained messages for a client's subscription to a Topic Filter continue.
     RetainedCursor(ByteString, ByteString),
-    /// The byte limit of a durable consumer.
-    Consumer(ByteString),
+    Consumer(ConsumerRecord),
     Group(GroupId),
     Entry(QueueOwner, u64),
     /// The nodes that declare a shared subscription.
@@ -62,6 +70,7 @@ const ASSIGNED: u8 = 0x15;
 const WINDOW: u8 = 0x16;
 const RETAINED_CURSOR: u8 = 0x17;
 const CONSUMER: u8 = 0x18;
+const CHECKPOINT: u8 = 0x19;
 const GROUP: u8 = 0x20;
 const GROUP_ENTRY: u8 = 0x21;
 const DECLARED: u8 = 0x22;
@@ -116,7 +125,8 @@ impl RecordKey {
             Self::Assigned(client, seq) => joined(ASSIGNED, &[client.as_ref(), &seq.to_be_bytes()]),
             Self::Window(client) => joined(WINDOW, &[client.as_ref()]),
             Self::RetainedCursor(client, filter) => joined(RETAINED_CURSOR, &[&length(client), client.as_ref(), filter.as_ref()]),
-            Self::Consumer(client) => joined(CONSUMER, &[client.as_ref()]),
+            Self::Consumer(ConsumerRecord::Limit(client)) => joined(CONSUMER, &[client.as_ref()]),
+            Self::Consumer(ConsumerRecord::Checkpoint(name)) => joined(CHECKPOINT, &[name.as_ref()]),
             Self::Group(GroupId { share, filter }) => joined(GROUP, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Declared(GroupId { share, filter }) => joined(DECLARED, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Channel(record) => record.encode(CHANNEL),
@@ -163,7 +173,8 @@ impl RecordKey {
                 let (client, filter) = counted_name(rest)?;
                 Self::RetainedCursor(client, name(filter)?)
             }
-            CONSUMER => Self::Consumer(name(rest)?),
+            CONSUMER => Self::Consumer(ConsumerRecord::Limit(name(rest)?)),
+            CHECKPOINT => Self::Consumer(ConsumerRecord::Checkpoint(name(rest)?)),
             GROUP => Self::Group(group(rest)?),
             DECLARED => Self::Declared(group(rest)?),
             GROUP_ENTRY => {

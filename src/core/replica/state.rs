@@ -45,6 +45,8 @@ pub struct State {
     pub(super) retained_cursors: BTreeMap<ByteString, BTreeMap<ByteString, RetainedCursor>>,
     /// The byte limits of the sessions that are durable consumers.
     pub(super) consumers: BTreeMap<ByteString, u64>,
+    /// The checkpoints of connectors, by name.
+    pub(super) checkpoints: BTreeMap<ByteString, super::consumer::Checkpoint>,
     pub(super) channels: ChannelTable,
     pub(super) retained: RetainedTree,
     pub(super) outbox: VecDeque<(Position, Arc<OutboxEvent>)>,
@@ -125,6 +127,7 @@ impl State {
             assigned: BTreeMap::new(),
             retained_cursors: BTreeMap::new(),
             consumers: BTreeMap::new(),
+            checkpoints: BTreeMap::new(),
             channels: ChannelTable::default(),
             retained: RetainedTree::default(),
             outbox: VecDeque::new(),

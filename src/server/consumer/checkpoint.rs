@@ -1,0 +1,28 @@
+//! Reads and writes the checkpoints of connectors.
+
+use super::durable::shard_of;
+use crate::cluster::SubmitError;
+use crate::internal_client::InternalClient;
+use crate::replica::consumer::Checkpoint;
+use crate::replica::{Command, Outcome};
+
+#[doc(hidden)]
+impl InternalClient {
+    /// Whether the cluster version has checkpoints.
+    pub fn has_checkpoints(&self) -> bool {
+        self.node().cluster().is_some_and(|cluster| cluster.cluster_version() >= Checkpoint::SINCE)
+    }
+
+    /// The local replica's copy, which may be behind. `None` if the replica cannot be read.
+    pub fn checkpoint(&self, name: &str) -> Option<Checkpoint> {
+        let cluster = self.node().cluster()?;
+        cluster.read(shard_of(cluster, name), |state| state.checkpoint(name))
+    }
+
+    /// Returns false if another node has written this revision. The local replica then has that.
+    pub async fn save_checkpoint(&self, name: &str, next: Checkpoint) -> Result<bool, SubmitError> {
+        let cluster = self.node().cluster().ok_or(SubmitError::Unavailable)?;
+        let command = Command::Consumer(Box::new(next.into_command(name)));
+        Ok(matches!(cluster.submit_everywhere(shard_of(cluster, name), command).await?, Outcome::Done))
+    }
+}
