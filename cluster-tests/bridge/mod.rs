@@ -2,6 +2,7 @@
 
 mod failover;
 mod forwarding;
+mod loops;
 mod mosquitto;
 mod outages;
 

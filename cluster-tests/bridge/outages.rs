@@ -6,7 +6,7 @@ use super::mosquitto::{Mosquitto, PASSWORD};
 use super::{CONNECTOR, login, start, topic};
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::{SOON, wait};
-use crate::kafka::support::{connect, connector_metric, failures_logged, subscriber, wait_failing, wait_running};
+use crate::kafka::support::{connect, connector_metric, failures_logged, subscriber, wait_failing, wait_left_out, wait_running};
 
 #[tokio::test]
 async fn each_side_stores_messages_while_the_other_is_killed() {
@@ -52,6 +52,8 @@ async fn a_message_that_the_remote_broker_refuses_is_dropped_alone() {
         let report = near.message().await;
         assert_eq!((&*report.topic, user_property(&report, "hmq-drop-consumer")), (topic, Some(CONNECTOR)));
     }
+    wait_left_out(&node, CONNECTOR, "too_large", 1);
+    wait_left_out(&node, CONNECTOR, "refused", 1);
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 
 use super::front::{Front, GARBLED};
 use super::servers::{self, Mock, Reader, Record};
-use super::support::{connect, subscriber, wait_drained, wait_logged, wait_running};
+use super::support::{connect, subscriber, wait_drained, wait_left_out, wait_logged, wait_running};
 use super::{EARLIEST, from_kafka, kafka_file, start, to_kafka};
 use crate::harness::script::interop_skipped;
 
@@ -47,6 +47,7 @@ async fn placeholders_fill_a_message_and_a_bad_record_does_not_hold_up_its_parti
     servers::wait_committed(&mock.servers, "orders-1", "hivemq-kafka-extension-orders", 4);
     let skipped = |reason: &str| node.metric(&format!("troupemq_kafka_skipped_total{{mapping=\"orders\",reason=\"{reason}\"}}"));
     assert_eq!((skipped("invalid_topic"), skipped("missing_value")), (1.0, 2.0));
+    wait_left_out(&node, "kafka/orders", "invalid", 3);
     assert!(subscriber(node.mqtt(), "orders-1/a").await.message().await.retain);
     live.nothing().await;
 }
@@ -68,6 +69,7 @@ async fn a_record_never_returns_to_its_topic() {
     }
     assert_eq!(Reader::new(&mock.servers, "copy").take(2).len(), 2, "another topic does get it");
     wait_drained(&node, "kafka/twin");
+    wait_left_out(&node, "kafka/twin", "loop", 2);
     receiver.nothing().await;
     assert_eq!(node.metric("kafka_extension_total_success_count"), 4.0);
 }
@@ -85,4 +87,5 @@ async fn a_header_whose_name_is_not_utf_8_is_left_out() {
     servers::write(&mock.servers, "in", &[Record { headers, ..Record::new("k", "first") }, Record::new("k", "second")]);
     assert_eq!(receiver.message().await.properties.user_properties, [("valid".into(), "1".into())]);
     assert_eq!(receiver.text().await, "second");
+    wait_left_out(&node, "kafka/in", "invalid_header", 1);
 }

@@ -6,6 +6,7 @@ mod failures;
 mod file;
 mod front;
 mod inbound;
+mod offsets;
 mod outbound;
 mod security;
 mod servers;

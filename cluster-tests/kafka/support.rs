@@ -83,6 +83,20 @@ pub fn connector_metric(node: &Node, connector: &str, name: &str) -> f64 {
     node.metric(&format!("troupemq_connector_{name}{{connector=\"{connector}\",kind=\"{kind}\"}}"))
 }
 
+/// The number of messages that a connector has left out for this reason.
+pub fn left_out(node: &Node, connector: &str, reason: &str) -> f64 {
+    let kind = connector.split(['/', '-']).next().unwrap();
+    node.metric(&format!("troupemq_connector_left_out_total{{connector=\"{connector}\",kind=\"{kind}\",reason=\"{reason}\"}}"))
+}
+
+/// Waits until the connector has counted `count` messages with this reason, and has logged it.
+#[track_caller]
+pub fn wait_left_out(node: &Node, connector: &str, reason: &str, count: u32) {
+    let is_counted = || left_out(node, connector, reason) == f64::from(count);
+    wait::until(&format!("{connector} has left out {count} messages as {reason}"), SOON * 2, || is_counted().then_some(()));
+    wait_logged(node, &format!("reason=\"{reason}\""));
+}
+
 #[track_caller]
 pub fn wait_running(node: &Node, connector: &str) {
     wait::until(&format!("{connector} runs"), RECOVERY, || (connector_metric(node, connector, "running") == 1.0).then_some(()));

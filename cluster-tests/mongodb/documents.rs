@@ -89,7 +89,10 @@ async fn payload_field_converges_and_counts_its_fallbacks() {
     assert_eq!((&documents[1]["_id"], &documents[1]["payload"]), (&json!("m1"), &json!(with_ids[2])));
     assert!(documents[2..].iter().all(|document| document["_id"]["$oid"].is_string()));
     assert_eq!(mongo.payloads("mqtt-dead-letter", 1), [r#"{"messageId":{"$ne":0}}"#]);
-    assert_eq!(mongo.count("unique"), 1, "a duplicate key counts as stored");
+    assert_eq!(mongo.count("unique"), 1);
+    for reason in ["duplicate_key", "dead_letter"] {
+        crate::kafka::support::wait_left_out(&node, "mongodb", reason, 1);
+    }
     assert_eq!(
         (node.metric("troupemq_mongodb_id_fallbacks_total"), node.metric("troupemq_mongodb_duplicates_total")),
         (4.0, 1.0)

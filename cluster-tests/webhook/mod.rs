@@ -12,6 +12,7 @@ use troupemq_mqtt::QoS;
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, script, wait};
+use crate::kafka::support::wait_left_out;
 use crate::mongodb::connector::{self, example, logged, node_with};
 use crate::mongodb::{numbers, publish_all, watch_dropped};
 use receiver::{Receiver, Request};
@@ -124,4 +125,25 @@ async fn a_batch_is_split_to_find_the_message_that_is_refused_for_good() {
     assert_eq!(receiver.payloads(19), [numbers(0..5), numbers(6..20)].concat());
     let report = watcher.message().await;
     assert_eq!((&*report.payload, user_property(&report, "hmq-drop-origin")), (&b"5"[..], Some("consumer")));
+    wait_left_out(&node, "webhook-hook", "refused", 1);
+}
+
+#[tokio::test]
+async fn losses_in_the_queue_are_counted_and_logged_once() {
+    let _permit = acquire(Weight::Node);
+    let mut receiver = Receiver::start(|_| (200, ""));
+    receiver.stop();
+    let mut node = node_with(section(&receiver, "<queue><max-messages>2</max-messages></queue>"));
+    let mut packet = publish("t", b"expires", QoS::AtLeastOnce);
+    packet.properties.message_expiry_interval = Some(1);
+    Client::connect(node.mqtt(), &Options::v5("sensor")).await.try_publish(packet).await.unwrap();
+    wait_left_out(&node, "webhook-hook", "expired", 1);
+    publish_all(&node, "t", numbers(0..5)).await;
+    wait_left_out(&node, "webhook-hook", "queue_full", 3);
+
+    // The start replays the log.
+    node.kill();
+    node.start();
+    publish_all(&node, "t", numbers(5..6)).await;
+    wait_left_out(&node, "webhook-hook", "queue_full", 1);
 }

@@ -5,22 +5,35 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use troupemq_mqtt::packet::{Publish, PublishProperties};
 use troupemq_mqtt::{Message, Origin, UserProperties, topic_name};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use troupemq_server::consumer::LeftOut;
+use xxhash_rust::xxh3::xxh3_64;
 
+use super::mark::{self, Crossing, Direction};
 use super::settings::{Bridge, LoopPrevention};
 use super::topics::Route;
 
 /// HiveMQ's user property for the number of bridges that a message has crossed.
 const HOP_COUNT: &str = "hmq-bridge-hop-count";
-/// The user property with which a bridge recognizes a message that it has carried.
-const MARK: &str = "troupemq-bridge";
 
 /// Why a message does not cross.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Held {
-    /// No entry takes its topic, or it is in a loop. This is not a loss.
-    NotWanted,
+    Excluded,
+    Loop,
+    HopLimit,
     InvalidTopic,
+}
+
+impl Held {
+    /// The reason for the metric, and a text for the log.
+    pub fn explain(self) -> (LeftOut, &'static str) {
+        match self {
+            Self::Excluded => (LeftOut::Excluded, "no <topic> of the bridge takes the message"),
+            Self::Loop => (LeftOut::Loop, "the message has come round to a bridge that has carried it"),
+            Self::HopLimit => (LeftOut::HopLimit, "the message has reached <hop-count-limit>"),
+            Self::InvalidTopic => (LeftOut::Invalid, "the local topic would be invalid or begin with $"),
+        }
+    }
 }
 
 pub(super) struct Forwarding {
@@ -36,15 +49,17 @@ impl Forwarding {
 
     /// The packet for the remote broker, without a Packet Identifier.
     pub fn outbound(&self, message: &Message, now_ms: u64) -> Result<Publish, Held> {
-        let route = Route::find(&self.bridge.outbound, &message.topic).ok_or(Held::NotWanted)?;
+        let route = Route::find(&self.bridge.outbound, &message.topic).ok_or(Held::Excluded)?;
+        let topic = route.map(&message.topic).ok_or(Held::InvalidTopic)?;
         // An add-on message copies the properties of the message that it reports, but is a new one.
         let is_new = topic_name::is_reserved(&message.topic);
-        let user_properties = self.cross(route, message.user_properties.clone(), &message.payload, is_new)?;
+        let crossing = self.crossing(route, Direction::Out, &message.topic, &message.payload);
+        let user_properties = self.cross(route, &crossing, &topic, message.user_properties.clone(), is_new)?;
         Ok(Publish {
             dup: false,
             qos: message.qos.min(route.max_qos),
             retain: message.retain && route.preserve_retained,
-            topic: route.map(&message.topic).ok_or(Held::InvalidTopic)?,
+            topic,
             packet_id: None,
             properties: PublishProperties {
                 payload_format_indicator: message.payload_format_indicator,
@@ -61,11 +76,14 @@ impl Forwarding {
 
     /// The local message for a packet of the remote broker.
     pub fn inbound(&self, publish: Publish, origin: Origin, now_ms: u64) -> Result<Message, Held> {
-        let route = Route::find(&self.bridge.inbound, &publish.topic).ok_or(Held::NotWanted)?;
+        let route = Route::find(&self.bridge.inbound, &publish.topic).ok_or(Held::Excluded)?;
+        let topic = route.map(&publish.topic).filter(|topic| !topic_name::is_reserved(topic)).ok_or(Held::InvalidTopic)?;
+        let may_be_echo = publish.retain || self.bridge.inbound.iter().any(|route| route.share.is_some());
+        let crossing = self.crossing(route, Direction::In { may_be_echo }, &publish.topic, &publish.payload);
         let properties = publish.properties;
         Ok(Message {
-            user_properties: self.cross(route, properties.user_properties, &publish.payload, false)?,
-            topic: route.map(&publish.topic).filter(|topic| !topic_name::is_reserved(topic)).ok_or(Held::InvalidTopic)?,
+            user_properties: self.cross(route, &crossing, &topic, properties.user_properties, false)?,
+            topic,
             payload: publish.payload,
             qos: publish.qos.min(route.max_qos),
             retain: publish.retain && route.preserve_retained,
@@ -79,25 +97,30 @@ impl Forwarding {
         })
     }
 
+    fn crossing<'a>(&self, route: &'a Route, direction: Direction, topic: &'a str, payload: &'a [u8]) -> Crossing<'a> {
+        Crossing { identity: self.identity, direction, payload, topic, prefix: &route.source_prefix }
+    }
+
     /// The user properties on the other side, unless the message is in a loop.
-    fn cross(&self, route: &Route, mut properties: UserProperties, payload: &[u8], is_new: bool) -> Result<UserProperties, Held> {
+    fn cross(
+        &self,
+        route: &Route,
+        crossing: &Crossing<'_>,
+        destination: &str,
+        mut properties: UserProperties,
+        is_new: bool,
+    ) -> Result<UserProperties, Held> {
         let added: Option<(&'static str, ByteString)> = match self.bridge.loop_prevention {
             LoopPrevention::Off => None,
-            LoopPrevention::Mark => {
-                // The payload is included, so that a reply that copies the request's properties passes.
-                let mark = format!("{:016x}", xxh3_64_with_seed(payload, self.identity));
-                if !is_new && properties.iter().any(|(name, value)| &**name == MARK && **value == *mark) {
-                    return Err(Held::NotWanted);
-                }
-                Some((MARK, mark.into()))
-            }
+            LoopPrevention::Mark if !is_new && crossing.has_come_round(&properties) => return Err(Held::Loop),
+            LoopPrevention::Mark => Some((mark::NAME, crossing.mark(destination))),
             LoopPrevention::HopLimit(limit) => {
                 let counts = properties
                     .extract_if(.., |(name, _)| &**name == HOP_COUNT)
                     .filter_map(|(_, value)| value.parse::<u32>().ok());
                 let hops = counts.max().filter(|_| !is_new).unwrap_or(0);
                 if hops >= limit {
-                    return Err(Held::NotWanted);
+                    return Err(Held::HopLimit);
                 }
                 Some((HOP_COUNT, (hops + 1).to_string().into()))
             }

@@ -13,7 +13,7 @@ use bytestring::ByteString;
 use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
 use troupemq_core::signal::DropReason;
 use troupemq_mqtt::packet::{
     ConnackProperties, PacketId, Publish, PublishAck, PublishProperties, RetainHandling, Suback, Subscribe, SubscriptionOptions,
@@ -21,10 +21,10 @@ use troupemq_mqtt::packet::{
 };
 use troupemq_mqtt::{Message, Origin, Packet, QoS, ReasonCode, UserProperties, codec};
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::consumer::{PublishError, Publisher, Reporter, Verdict, origin};
+use troupemq_server::consumer::{LeftOut, PublishError, Publisher, Reporter, Verdict, origin};
 
 use super::connect::{Connected, next_packet};
-use super::forwarding::{Forwarding, Held};
+use super::forwarding::Forwarding;
 use crate::bridging::ingress::publish_all;
 
 /// Unacknowledged messages towards a broker that announces no Receive Maximum, and towards any.
@@ -137,14 +137,24 @@ impl Link {
     /// Serves the connection until it fails.
     pub async fn run(mut self, connected: Connected, mut jobs: mpsc::Receiver<Job>) {
         let address = connected.address.clone();
-        let Err(reason) = self.serve(connected, &mut jobs).await else { return };
+        let mut storing = None;
+        let Err(reason) = self.serve(connected, &mut jobs, &mut storing).await else { return };
+        self.discard_inbox();
+        // The batch may hold QoS 0 messages, which do not come again.
+        let stored = OptionFuture::from(storing.map(|storing| timeout(REFUSAL_PAUSE, storing))).await;
+        stored.into_iter().flatten().for_each(|stored| self.acknowledge(stored));
         let reason = format!("{address}: {reason}");
         self.state.send_replace(State::Ended(reason.clone()));
         self.job_failure = Some(reason);
         self.finish_job();
     }
 
-    async fn serve(&mut self, connected: Connected, jobs: &mut mpsc::Receiver<Job>) -> Result<(), String> {
+    async fn serve(
+        &mut self,
+        connected: Connected,
+        jobs: &mut mpsc::Receiver<Job>,
+        storing: &mut Option<BoxFuture<'static, Stored>>,
+    ) -> Result<(), String> {
         let Connected { stream, mut input, connack, .. } = connected;
         let (mut reader, mut writer) = tokio::io::split(stream);
         self.limits = connack.properties;
@@ -154,7 +164,6 @@ impl Link {
         let mut pings = interval_at(Instant::now() + period, period);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut is_silent, mut must_flush) = (false, false);
-        let mut storing: Option<BoxFuture<'static, Stored>> = None;
         loop {
             let version = self.forwarding.bridge.remote.version;
             while let Some(packet) =
@@ -162,7 +171,7 @@ impl Link {
             {
                 self.handle(packet)?;
             }
-            storing = storing.or_else(|| self.store());
+            *storing = storing.take().or_else(|| self.store());
             self.send_job();
             must_flush |= !self.output.is_empty();
             if !must_flush
@@ -200,7 +209,7 @@ impl Link {
                     }
                 }
                 Some(stored) = OptionFuture::from(storing.as_mut()) => {
-                    storing = None;
+                    *storing = None;
                     self.acknowledge(stored);
                 }
                 job = jobs.recv(), if self.job.is_none() => match job {
@@ -381,19 +390,37 @@ impl Link {
     }
 
     fn receive(&mut self, publish: Publish) {
-        // An unacknowledged message comes again on the next connection.
-        if self.refusal.is_some() {
-            return;
-        }
         let kind = if publish.qos == QoS::ExactlyOnce { Packet::Pubrec } else { Packet::Puback };
         let acknowledgement = publish.packet_id.map(|id| kind(PublishAck::new(id, ReasonCode::Success)));
         let topic = publish.topic.clone();
         let message = self.forwarding.inbound(publish, self.origin.clone(), clock::wall_ms());
-        if let (Err(Held::InvalidTopic), Some(reporter)) = (&message, self.reporter.get()) {
-            reporter.rejected(&format!("the local topic for the remote topic {topic:?} would be invalid or begin with $"));
+        if let Err(held) = message {
+            let (reason, detail) = held.explain();
+            self.left_out(reason, detail, &topic);
         }
         self.inbox_bytes += message.as_ref().map_or(size_of::<Received>(), Message::size_bytes);
         self.inbox.push(Received { message: message.ok(), acknowledgement });
+        if self.refusal.is_some() {
+            self.discard_inbox();
+        }
+    }
+
+    fn discard_inbox(&mut self) {
+        self.inbox_bytes = 0;
+        std::mem::take(&mut self.inbox).iter().for_each(|received| self.not_stored(received));
+    }
+
+    /// An unacknowledged message comes again on the next connection, but one with QoS 0 is lost.
+    fn not_stored(&self, received: &Received) {
+        if let (Some(message), None) = (&received.message, &received.acknowledgement) {
+            self.left_out(LeftOut::NotStored, "cannot store a QoS 0 message of the remote broker", &message.topic);
+        }
+    }
+
+    fn left_out(&self, reason: LeftOut, detail: &str, topic: &str) {
+        if let Some(reporter) = self.reporter.get() {
+            reporter.left_out(reason, 1, format_args!("{detail} (topic {topic:?})"));
+        }
     }
 
     fn store(&mut self) -> Option<BoxFuture<'static, Stored>> {
@@ -410,23 +437,25 @@ impl Link {
     /// Acknowledges in order [MQTT-4.6.0-2], up to the first message that must come again.
     fn acknowledge(&mut self, (publisher, received, results): Stored) {
         self.publisher = Some(publisher);
-        let (mut results, reporter) = (results.into_iter(), self.reporter.get().cloned());
+        let mut results = results.into_iter();
         for received in received {
-            match received.message.map(|message| (results.next().unwrap_or(Err(PublishError::Unavailable)), message.topic)) {
+            match received.message.as_ref().map(|message| (results.next().unwrap_or(Err(PublishError::Unavailable)), message)) {
                 None => {}
-                Some((Ok(()), _)) => reporter.iter().for_each(|reporter| reporter.delivered(1)),
-                Some((Err(PublishError::Invalid(reason)), topic)) => {
-                    reporter.iter().for_each(|reporter| reporter.rejected(&format!("{reason} (topic {topic:?})")));
-                }
+                Some((Ok(()), _)) => self.reporter.get().into_iter().for_each(|reporter| reporter.delivered(1)),
+                Some((Err(PublishError::Invalid(reason)), message)) => self.left_out(LeftOut::Refused, reason, &message.topic),
                 Some((Err(error), _)) => {
-                    let reason = format!("cannot store a message of the remote broker: {error}");
-                    self.impair(reason.clone());
-                    self.refusal = Some((reason, Instant::now() + REFUSAL_PAUSE));
-                    (self.inbox, self.inbox_bytes) = (Vec::new(), 0);
-                    return;
+                    self.not_stored(&received);
+                    if self.refusal.is_none() {
+                        let reason = format!("cannot store a message of the remote broker: {error}");
+                        self.impair(reason.clone());
+                        self.refusal = Some((reason, Instant::now() + REFUSAL_PAUSE));
+                        self.discard_inbox();
+                    }
                 }
             }
-            received.acknowledgement.iter().for_each(|packet| self.send(packet));
+            if let Some(packet) = received.acknowledgement.filter(|_| self.refusal.is_none()) {
+                self.send(&packet);
+            }
         }
     }
 

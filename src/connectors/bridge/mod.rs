@@ -6,6 +6,7 @@
 mod connect;
 mod forwarding;
 mod link;
+mod mark;
 mod settings;
 #[cfg(test)]
 mod settings_test;

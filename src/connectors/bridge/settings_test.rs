@@ -82,9 +82,12 @@ fn a_bridge_holds_back_only_the_messages_that_it_has_carried() {
     let loaded = load(&bridge("", "<filter>#</filter><mode>PUBSUB</mode>")).unwrap().remove(0);
     let (own, other) = (Forwarding::new(Arc::clone(&loaded), "one"), Forwarding::new(loaded, "two"));
     let sent = own.outbound(&new_message("t", Bytes::from_static(b"request"), QoS::AtLeastOnce, Origin::Extension), 0).unwrap();
-    assert_eq!(own.inbound(sent.clone(), Origin::Extension, 0), Err(Held::NotWanted));
+    // No Local does not apply to retained messages.
+    let mut echo = sent.clone();
+    echo.retain = true;
+    assert_eq!(own.inbound(echo, Origin::Extension, 0), Err(Held::Loop));
     let mut elsewhere = other.inbound(sent, Origin::Extension, 0).unwrap();
-    assert_eq!(own.outbound(&elsewhere, 0), Err(Held::NotWanted));
+    assert_eq!(own.outbound(&elsewhere, 0), Err(Held::Loop));
     elsewhere.payload = Bytes::from_static(b"a reply with the same user properties");
     assert!(own.outbound(&elsewhere, 0).is_ok());
 }

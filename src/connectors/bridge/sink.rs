@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use troupemq_core::signal::DropReason;
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::consumer::{Failure, Item, Reporter, Sink, Verdict, Written};
+use troupemq_server::consumer::{Failure, Item, Reporter, Sink, Skipped, Verdict, Written};
 use troupemq_server::internal_client::InternalClient;
 
 use super::connect::connect;
@@ -27,6 +27,7 @@ pub(super) struct BridgeSink {
     reporter: Arc<OnceLock<Reporter>>,
     link: Option<Running>,
     one_by_one: bool,
+    skipped: Vec<Skipped>,
 }
 
 struct Running {
@@ -39,7 +40,7 @@ struct Running {
 
 impl BridgeSink {
     pub fn new(bridge: Arc<Bridge>, client: InternalClient, reporter: Arc<OnceLock<Reporter>>) -> Self {
-        Self { bridge, client, reporter, link: None, one_by_one: false }
+        Self { bridge, client, reporter, link: None, one_by_one: false, skipped: Vec::new() }
     }
 
     /// The current link, or a new one if that has ended.
@@ -90,17 +91,22 @@ impl Sink for BridgeSink {
             Err(failure) => return Written::failed(failure),
         };
         let (mut packets, mut verdicts, now_ms) = (VecDeque::new(), Vec::with_capacity(batch.len()), clock::wall_ms());
+        let mut skipped = Vec::new();
         for (index, item) in batch.iter().enumerate() {
             verdicts.push(match link.forwarding.outbound(&item.message, now_ms) {
                 Ok(packet) => {
                     packets.push_back((index, packet));
                     Verdict::Retry
                 }
-                Err(Held::NotWanted) => Verdict::Done,
                 Err(Held::InvalidTopic) => Verdict::Rejected {
                     reason: DropReason::InternalError,
                     detail: "the remote topic would be empty or too long".to_owned(),
                 },
+                Err(held) => {
+                    let (reason, detail) = held.explain();
+                    skipped.push((index, reason, detail));
+                    Verdict::Done
+                }
             });
         }
         let (reply, outcome) = oneshot::channel();
@@ -109,11 +115,16 @@ impl Sink for BridgeSink {
         let Ok(outcome) = outcome.await else {
             return Written::failed(Failure::new("the connection to the remote broker ended"));
         };
+        self.skipped = skipped;
         let has_found = outcome.verdicts.iter().any(|verdict| matches!(verdict, Verdict::Rejected { .. }));
         self.one_by_one = outcome.has_suspects || one_by_one && outcome.failure.is_some() && !has_found;
         // The failure is reported with the result.
         self.link.take_if(|link| outcome.failure.is_some() && matches!(*link.state.borrow(), State::Ended(_)));
         Written { verdicts: outcome.verdicts, failure: outcome.failure.map(Failure::new) }
+    }
+
+    fn take_skipped(&mut self) -> Vec<Skipped> {
+        std::mem::take(&mut self.skipped)
     }
 
     async fn check(&mut self) -> Option<Result<(), Failure>> {

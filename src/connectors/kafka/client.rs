@@ -11,6 +11,7 @@ use super::settings::{Acks, Cluster, FromKafka, ToKafka, is_tls_1_3};
 
 /// The most bytes that a producer holds at a time, unless a single record is larger.
 pub(super) const ROUND_BYTES_MAX: usize = 4 * 1024 * 1024;
+const STATISTICS_INTERVAL_MS: &str = "2000";
 
 pub(super) fn producer(mapping: &ToKafka) -> Result<ClientConfig, String> {
     let acks = match mapping.acks {
@@ -56,8 +57,12 @@ pub(super) fn consumer(mapping: &FromKafka) -> Result<ClientConfig, String> {
         .set("queued.max.messages.kbytes", "4096")
         .set("queued.min.messages", "10000")
         .set("fetch.queue.backoff.ms", "10")
-        .set("statistics.interval.ms", "2000");
+        .set("statistics.interval.ms", STATISTICS_INTERVAL_MS);
     add_properties(&mut config, &mapping.cluster);
+    // Deleted records are found in the statistics.
+    if config.get("statistics.interval.ms") == Some("0") {
+        config.set("statistics.interval.ms", STATISTICS_INTERVAL_MS);
+    }
     Ok(config)
 }
 

@@ -66,6 +66,12 @@ impl From<KafkaError> for ProbeError {
     }
 }
 
+impl From<String> for ProbeError {
+    fn from(reason: String) -> Self {
+        Self::Refused(reason)
+    }
+}
+
 impl Health {
     pub fn new(counters: Arc<Counters>) -> Self {
         Self { counters, state: Mutex::default() }

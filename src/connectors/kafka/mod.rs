@@ -12,16 +12,22 @@ mod conversion;
 #[cfg(feature = "kafka")]
 mod health;
 #[cfg(feature = "kafka")]
+mod history;
+#[cfg(feature = "kafka")]
 mod mappings;
 #[cfg(feature = "kafka")]
 mod metrics;
 #[cfg(feature = "kafka")]
 mod producer;
+#[cfg(feature = "kafka")]
+mod progress;
 mod settings;
 #[cfg(feature = "kafka")]
 mod sink;
 #[cfg(feature = "kafka")]
 mod source;
+#[cfg(feature = "kafka")]
+mod starts;
 #[cfg(feature = "kafka")]
 mod subscription;
 mod template;

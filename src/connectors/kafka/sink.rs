@@ -10,7 +10,7 @@ use rdkafka::error::RDKafkaErrorCode;
 use tokio::time::{Instant, sleep, timeout};
 use troupemq_core::signal::DropReason;
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::consumer::{Failure, Item, Reporter, Sink, Verdict, Written, source_of};
+use troupemq_server::consumer::{Failure, Item, LeftOut, Reporter, Sink, Skipped, Verdict, Written, source_of};
 
 use super::client::ROUND_BYTES_MAX;
 use super::health::{self, Health, PROBE_TIMEOUT};
@@ -38,6 +38,7 @@ pub(super) struct KafkaSink {
     was_down: bool,
     /// The reduced size of a round in bytes, and when it was set.
     small_rounds: Option<(usize, Instant)>,
+    skipped: Vec<Skipped>,
 }
 
 /// How the wait for a round ended.
@@ -53,7 +54,17 @@ enum Ending {
 impl KafkaSink {
     pub fn new(mapping: Arc<ToKafka>, current: Current, counters: Arc<Counters>, reporter: Arc<OnceLock<Reporter>>) -> Self {
         let health = Arc::new(Health::new(Arc::clone(&counters)));
-        Self { mapping, current, counters, reporter, health, producer: None, was_down: false, small_rounds: None }
+        Self {
+            mapping,
+            current,
+            counters,
+            reporter,
+            health,
+            producer: None,
+            was_down: false,
+            small_rounds: None,
+            skipped: Vec::new(),
+        }
     }
 
     async fn take_producer(&mut self) -> Result<Producer, Failure> {
@@ -211,9 +222,12 @@ fn is_about_records(code: RDKafkaErrorCode) -> bool {
 impl Sink for KafkaSink {
     async fn write(&mut self, batch: &[Item]) -> Written {
         let mut verdicts = vec![Verdict::Retry; batch.len()];
-        for (verdict, _) in verdicts.iter_mut().zip(batch).filter(|(_, item)| self.came_from_target(item)) {
+        let returning = (0..batch.len()).filter(|&index| self.came_from_target(&batch[index]));
+        self.skipped =
+            returning.map(|index| (index, LeftOut::Loop, "the message was read from the mapping's Kafka topic")).collect();
+        for (index, ..) in &self.skipped {
             self.counters.skip("loop");
-            *verdict = Verdict::Done;
+            verdicts[*index] = Verdict::Done;
         }
         loop {
             let (round, bytes) = self.next_round(batch, &verdicts);
@@ -224,6 +238,10 @@ impl Sink for KafkaSink {
                 return Written { verdicts, failure: Some(failure) };
             }
         }
+    }
+
+    fn take_skipped(&mut self) -> Vec<Skipped> {
+        std::mem::take(&mut self.skipped)
     }
 
     async fn check(&mut self) -> Option<Result<(), Failure>> {

@@ -3,7 +3,7 @@
 //! Each node has one member of the consumer group, on a thread of its own, because the library's
 //! calls block. An offset is committed only after the record's messages are stored.
 
-use std::collections::HashMap;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -14,22 +14,25 @@ use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Headers, Message as _};
-use rdkafka::{ClientContext, Offset, Statistics, TopicPartitionList};
+use rdkafka::{ClientContext, Offset, Statistics, TopicPartitionList, statistics};
 use tokio::runtime::Handle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use troupemq_mqtt::{Message, UserProperties};
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::consumer::{PublishError, Publisher, Reporter, origin};
+use troupemq_server::consumer::{LeftOut, PublishError, Publisher, Reporter, origin};
 use troupemq_server::internal_client::InternalClient;
 use troupemq_server::service::{ServiceContext, StartError};
 
 use super::client;
 use super::conversion;
 use super::health::Health;
+use super::history::SharedHistory;
 use super::mappings::Current;
 use super::metrics::Counters;
+use super::progress::{Progress, Sample};
 use super::settings::{FromKafka, KafkaSettings, connector_name};
-use super::subscription::{Starts, Subscription};
+use super::starts::Starts;
+use super::subscription::Subscription;
 use super::template::Fields;
 use crate::bridging::ingress::publish_all;
 
@@ -52,6 +55,7 @@ pub(super) fn start(
     counters: Arc<Counters>,
 ) -> Result<DropGuard, StartError> {
     let (stop, ended) = (context.stopping(), CancellationToken::new());
+    let history = SharedHistory::new(context.client().clone(), context.runtime(), mapping);
     let source = Source {
         mapping: Arc::clone(mapping),
         current: Arc::clone(current),
@@ -60,7 +64,7 @@ pub(super) fn start(
         reporter: context.client().reporter(&connector_name(&mapping.id), "kafka"),
         runtime: context.runtime(),
         stop: stop.clone(),
-        starts: Arc::default(),
+        starts: Arc::new(Starts::new(Arc::clone(mapping), history)),
         reported: None,
     };
     let running = ended.clone().drop_guard();
@@ -92,8 +96,6 @@ struct Batch {
     bytes: usize,
     /// Each message with its topic, partition and offset.
     messages: Vec<(Message, Position)>,
-    /// The next offset of each partition.
-    offsets: HashMap<(Arc<str>, i32), i64>,
 }
 
 #[derive(Clone)]
@@ -118,6 +120,8 @@ impl Source {
             health: Arc::clone(&health),
             counters: Arc::clone(&self.counters),
             starts: Arc::clone(&self.starts),
+            reporter: self.reporter.clone(),
+            progress: Mutex::default(),
             broken: Mutex::default(),
             refusal: Mutex::default(),
         };
@@ -137,6 +141,7 @@ impl Source {
         let result = self.publish_records(&consumer);
         health.close();
         drop(stop_probes);
+        self.starts.save(STOP_WAIT, |_| false);
         // Closing the consumer commits its stored offsets and leaves the group. It happens here,
         // unless a probe is still waiting for Kafka.
         let deadline = Instant::now() + STOP_WAIT;
@@ -154,10 +159,11 @@ impl Source {
                 break;
             }
             let mut offsets = TopicPartitionList::new();
-            for ((topic, partition), next) in &batch.offsets {
-                offsets.add_partition_offset(topic, *partition, Offset::Offset(*next)).map_err(|error| error.to_string())?;
+            for (topic, partition, next) in context.progress.lock().take_moved() {
+                offsets.add_partition_offset(&topic, partition, Offset::Offset(next)).map_err(|error| error.to_string())?;
+                self.starts.reach(topic, partition, next);
             }
-            if batch.records > 0 {
+            if offsets.count() > 0 {
                 // This fails for a partition that was revoked meanwhile. Its new owner reads the records again.
                 _ = consumer.store_offsets(&offsets);
             }
@@ -187,7 +193,9 @@ impl Source {
                     if *topic != *record.topic() {
                         topic = record.topic().into();
                     }
-                    self.add(&mut batch, &record, Position(Arc::clone(&topic), record.partition(), record.offset()), &settings);
+                    let position = Position(Arc::clone(&topic), record.partition(), record.offset());
+                    self.note_read(consumer.context(), &position);
+                    self.add(&mut batch, &record, &position, &settings);
                 }
                 Some(Err(error @ KafkaError::MessageConsumptionFatal(_))) => return Err(error.to_string()),
                 // `Context::error` has seen it.
@@ -198,25 +206,37 @@ impl Source {
         Ok(batch)
     }
 
-    fn add(&self, batch: &mut Batch, record: &BorrowedMessage<'_>, position: Position, settings: &KafkaSettings) {
+    fn note_read(&self, context: &Context, Position(topic, partition, offset): &Position) {
+        let Some(due) = context.progress.lock().read(topic, *partition, *offset) else { return };
+        tracing::warn!(
+            connector = connector_name(&self.mapping.id),
+            topic = &**topic,
+            partition,
+            offset,
+            due,
+            "a Kafka partition is read again from an earlier offset; the topic was recreated or truncated, or the group's offset \
+             has expired"
+        );
+    }
+
+    fn add(&self, batch: &mut Batch, record: &BorrowedMessage<'_>, position: &Position, settings: &KafkaSettings) {
         let fields = Fields::new(record.topic(), record.key(), record.payload().unwrap_or_default());
         // With the origin of a mapping that writes to this topic, that mapping does not get the message.
         let writer = settings.writers_of(&self.mapping.cluster, record.topic()).next();
         let origin = origin(&connector_name(writer.map_or(&self.mapping.id, |writer| &writer.id)));
-        for message in self.mapping.conversion.apply(&fields, self.user_properties(record), clock::wall_ms()) {
+        for message in self.mapping.conversion.apply(&fields, self.user_properties(record, position), clock::wall_ms()) {
             match message {
                 Ok(message) => {
                     batch.bytes += message.size_bytes();
                     batch.messages.push((Message { origin: origin.clone(), ..message }, position.clone()));
                 }
-                Err(skip) => self.skip(&position, skip.label(), &skip.to_string()),
+                Err(skip) => self.skip(position, LeftOut::Invalid, skip.label(), &skip.to_string()),
             }
         }
         batch.records += 1;
-        batch.offsets.insert((position.0, position.1), position.2 + 1);
     }
 
-    fn user_properties(&self, record: &BorrowedMessage<'_>) -> UserProperties {
+    fn user_properties(&self, record: &BorrowedMessage<'_>, position: &Position) -> UserProperties {
         let Some(headers) = record.headers() else { return UserProperties::new() };
         let property = |index| {
             // rdkafka panics on a header name that is not UTF-8, and has no other way to read one.
@@ -226,7 +246,7 @@ impl Source {
         let counted = |index| {
             let found = property(index);
             if found.is_none() {
-                self.counters.skip("invalid_header");
+                self.skip(position, LeftOut::InvalidHeader, "invalid_header", "a header is null or no valid MQTT string");
             }
             found
         };
@@ -256,7 +276,7 @@ impl Source {
                     false
                 }
                 Some(Err(PublishError::Invalid(reason))) => {
-                    self.skip(position, "refused", reason);
+                    self.skip(position, LeftOut::Refused, "refused", reason);
                     false
                 }
                 Some(Err(error)) => {
@@ -283,9 +303,9 @@ impl Source {
         Ok(true)
     }
 
-    fn skip(&self, Position(topic, partition, offset): &Position, label: &'static str, reason: &str) {
+    fn skip(&self, Position(topic, partition, offset): &Position, reason: LeftOut, label: &'static str, detail: &str) {
         self.counters.skip(label);
-        self.reporter.rejected(&format!("topic {topic}, partition {partition}, offset {offset}: {reason}"));
+        self.reporter.left_out(reason, 1, format_args!("topic {topic}, partition {partition}, offset {offset}: {detail}"));
     }
 
     fn report(&mut self, state: Result<(), String>) {
@@ -310,10 +330,31 @@ struct Context {
     health: Arc<Health>,
     counters: Arc<Counters>,
     starts: Arc<Starts>,
+    reporter: Reporter,
+    /// Only the thread that polls uses it.
+    progress: Mutex<Progress>,
     /// Why the consumer must be replaced before it delivers another record.
     broken: Mutex<Option<String>>,
     /// The last error that Kafka returned for the group or a fetch, which probes do not see.
     refusal: Mutex<Option<(String, Instant)>>,
+}
+
+impl Context {
+    fn count_deleted(&self, topic: &str, partition: &statistics::Partition) {
+        let is_drained = partition.fetchq_cnt == 0 && partition.app_offset <= partition.next_offset;
+        let (number, sample) =
+            (partition.partition, Sample { first: partition.lo_offset, drained_at: is_drained.then_some(partition.app_offset) });
+        for Range { start, end } in self.progress.lock().deleted(topic, number, sample) {
+            let (records, last) = (end.abs_diff(start), end - 1);
+            self.counters.update(|counts| *counts.skipped.entry("deleted").or_default() += records);
+            let advice = "Kafka deleted the records before they were read; check the topic's retention";
+            self.reporter.left_out(
+                LeftOut::Deleted,
+                records,
+                format_args!("topic {topic}, partition {number}, offsets {start} to {last}: {advice}"),
+            );
+        }
+    }
 }
 
 impl ClientContext for Context {
@@ -328,6 +369,13 @@ impl ClientContext for Context {
             .filter_map(|partition| u64::try_from(partition.consumer_lag_stored).or(u64::try_from(partition.consumer_lag)).ok())
             .sum();
         self.counters.update(|counts| counts.lag = lag);
+        for (name, topic) in &statistics.topics {
+            topic
+                .partitions
+                .values()
+                .filter(|partition| partition.desired)
+                .for_each(|partition| self.count_deleted(name, partition));
+        }
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
@@ -346,10 +394,26 @@ impl ClientContext for Context {
 
 impl ConsumerContext for Context {
     fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
-        let Rebalance::Assign(partitions) = rebalance else { return };
-        *self.refusal.lock() = None;
-        if let Err(error) = self.starts.commit(consumer, partitions) {
-            *self.broken.lock() = Some(format!("cannot commit the start offsets of the consumer group: {error}"));
+        match rebalance {
+            Rebalance::Assign(partitions) => {
+                *self.refusal.lock() = None;
+                match self.starts.commit(consumer, partitions) {
+                    Ok(due) => {
+                        for (topic, partition, next) in due {
+                            self.progress.lock().assign(&topic, partition, next);
+                            next.into_iter().for_each(|next| self.starts.reach(topic.clone(), partition, next));
+                        }
+                    }
+                    Err(reason) => *self.broken.lock() = Some(reason),
+                }
+            }
+            Rebalance::Revoke(partitions) => {
+                partitions
+                    .elements()
+                    .iter()
+                    .for_each(|element| self.progress.lock().revoke(element.topic(), element.partition()));
+            }
+            Rebalance::Error(_) => {}
         }
     }
 }

@@ -38,8 +38,9 @@ pub struct Unavailable(pub String);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     Stored,
-    /// The collection has a document with the same unique key.
-    Duplicate,
+    /// The collection has a document with the same unique key. With the fields of that key, unless
+    /// it is `_id`.
+    Duplicate(Option<String>),
     /// With the reason.
     Refused(String),
 }
@@ -177,9 +178,15 @@ fn read_reply(reply: &Document, indices: &[usize], verdicts: &mut [Verdict]) -> 
         let (Some(verdict), Some(code)) = (index.and_then(|index| verdicts.get_mut(*index)), code) else {
             return Err(Unavailable(format!("MongoDB cannot write at present: {}", reason(error))));
         };
-        *verdict = if code == DUPLICATE_KEY { Verdict::Duplicate } else { Verdict::Refused(reason(error)) };
+        *verdict = if code == DUPLICATE_KEY { Verdict::Duplicate(other_key(error)) } else { Verdict::Refused(reason(error)) };
     }
     Ok(())
+}
+
+/// The fields of the index in a duplicate key error, unless it is the one on `_id`.
+fn other_key(error: &Document) -> Option<String> {
+    let fields: Vec<&str> = error.get_document("keyPattern").ok()?.keys().map(String::as_str).collect();
+    (fields != ["_id"]).then(|| fields.join(", "))
 }
 
 fn integer(document: &Document, key: &str) -> Option<i32> {
@@ -242,7 +249,15 @@ mod tests {
     fn write_errors_reach_their_documents_in_any_order() {
         let reply = doc! { "writeErrors": [{ "index": 2, "code": 121, "errmsg": "invalid" }, { "index": 0, "code": 11000 }] };
         let refused = Verdict::Refused("invalid (code 121)".to_owned());
-        assert_eq!(verdicts(&reply).unwrap(), [Verdict::Duplicate, Verdict::Stored, Verdict::Stored, refused]);
+        assert_eq!(verdicts(&reply).unwrap(), [Verdict::Duplicate(None), Verdict::Stored, Verdict::Stored, refused]);
+    }
+
+    #[test]
+    fn a_duplicate_names_its_index_unless_that_is_the_id() {
+        for (key, other) in [("_id", None), ("topic", Some("topic".to_owned()))] {
+            let reply = doc! { "writeErrors": [{ "index": 0, "code": 11000, "keyPattern": { key: 1 } }] };
+            assert_eq!(verdicts(&reply).unwrap()[0], Verdict::Duplicate(other));
+        }
     }
 
     #[test]

@@ -104,7 +104,7 @@ impl Replay<'_> {
             for (letter, verdict) in letters.into_iter().zip(verdicts) {
                 match verdict {
                     Verdict::Stored => report.replayed += 1,
-                    Verdict::Duplicate => report.already_stored += 1,
+                    Verdict::Duplicate(_) => report.already_stored += 1,
                     Verdict::Refused(reason) => {
                         *report.remaining.entry(format!("{database}.{collection}: {reason}")).or_default() += 1;
                         continue;

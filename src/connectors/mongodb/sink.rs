@@ -8,7 +8,7 @@ use troupemq_cluster::Cluster;
 use troupemq_cluster::clock::wall_ms;
 use troupemq_core::replica::{ShardId, consumer};
 use troupemq_mqtt::{Message, topic_filter};
-use troupemq_server::consumer::{ConsumerSpec, Failure, Item, Sink, Verdict, Written};
+use troupemq_server::consumer::{ConsumerSpec, Failure, Item, LeftOut, Sink, Verdict, Written};
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
@@ -164,9 +164,20 @@ impl MongoSink {
                         let reception = Reception { message, queue: &queue, position: None, stored_at_ms, nanos: 0 };
                         pending.push(Pending { reception, may_retry: false });
                     }
-                    // The broker still has these messages, so one that is refused is not lost.
-                    if let Some(error) = self.store.store(server, &pending).await?.kept_because {
-                        tracing::warn!(connector = NAME, error, "a retained message was not stored");
+                    // The broker still has these messages, so one that is refused is not written again.
+                    let stored = self.store.store(server, &pending).await?;
+                    for (pending, verdict) in pending.iter().zip(&stored.verdicts) {
+                        match verdict {
+                            Verdict::Done => {}
+                            Verdict::Rejected { reason, detail } => {
+                                self.store.left_out(LeftOut::of_rejection(*reason), detail, pending)
+                            }
+                            Verdict::Retry => self.store.left_out(
+                                LeftOut::Refused,
+                                "MongoDB refused a retained message and its dead letter",
+                                pending,
+                            ),
+                        }
                     }
                     after = page.through;
                     if after.is_none() {

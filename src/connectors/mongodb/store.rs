@@ -7,15 +7,14 @@ use std::time::Duration;
 use mongodb::bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use troupemq_core::signal::DropReason;
 use troupemq_mqtt::topic_filter;
-use troupemq_server::consumer::{self, Reporter};
-use troupemq_telemetry::{RateLimited, warn_limited};
+use troupemq_server::consumer::{self, LeftOut, Reporter};
 
 use super::database::{DOCUMENT_BYTES_MAX, Server, Unavailable, Verdict, Write, replacement};
 use super::dead_letter::{self, Filed, Refused};
 use super::document::Reception;
+use super::id_field;
 use super::metrics::Counters;
 use super::settings::{MongoSettings, Target};
-use super::{NAME, id_field};
 
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
@@ -81,6 +80,12 @@ impl Store {
         Ok(stored)
     }
 
+    pub(super) fn left_out(&self, reason: LeftOut, detail: &str, pending: &Pending<'_>) {
+        if let Some(reporter) = self.reporter.get() {
+            reporter.left_out(reason, 1, format_args!("{detail} (topic {:?})", pending.reception.message.topic));
+        }
+    }
+
     /// Returns the documents that MongoDB has refused at every attempt, with its reasons.
     async fn write_with_retries<'a>(
         &self,
@@ -92,7 +97,7 @@ impl Store {
         let drain = self.settings.drain;
         let (mut given_up, mut delay) = (Vec::new(), drain.retry_delay);
         for retries_left in (0..=drain.max_retries).rev() {
-            for (record, reason) in self.write(server, target, std::mem::take(&mut records)).await? {
+            for (record, reason) in self.write(server, target, std::mem::take(&mut records), batch).await? {
                 if retries_left > 0 && batch[record.source].may_retry && record.statement.as_bytes().len() <= DOCUMENT_BYTES_MAX {
                     records.push(record);
                 } else {
@@ -114,6 +119,7 @@ impl Store {
         server: &Server,
         target: &Target,
         records: Vec<Record<'a>>,
+        batch: &[Pending<'_>],
     ) -> Result<Vec<(Record<'a>, String)>, Unavailable> {
         let (upserts, inserts): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.payload_id.is_some());
         let mut refused = Vec::new();
@@ -123,7 +129,14 @@ impl Store {
             for (record, verdict) in records.into_iter().zip(verdicts) {
                 match verdict {
                     Verdict::Stored => {}
-                    Verdict::Duplicate => self.counters.duplicates.inc(),
+                    Verdict::Duplicate(other_key) => {
+                        self.counters.duplicates.inc();
+                        if let Some(key) = other_key {
+                            let detail =
+                                format!("{}.{} has another document with the same {key}", target.database, target.collection);
+                            self.left_out(LeftOut::DuplicateKey, &detail, &batch[record.source]);
+                        }
+                    }
                     Verdict::Refused(reason) => refused.push((record, reason)),
                 }
             }
@@ -139,7 +152,6 @@ impl Store {
         batch: &[Pending<'_>],
         stored: &mut Stored,
     ) {
-        static FILED: RateLimited = RateLimited::new(Duration::from_secs(1));
         let collection = self.settings.dead_letter_collection.as_str();
         let letters: Vec<Refused<'_>> = refused
             .iter()
@@ -156,12 +168,8 @@ impl Store {
             match filed {
                 Filed::Whole => {
                     self.counters.dead_letters.inc();
-                    let (topic, error) =
-                        (&batch[record.source].reception.message.topic, format!("{refusal}; it is in {database}.{collection}"));
-                    warn_limited!(FILED, connector = NAME, ?topic, error, "stored a dead letter");
-                    if let Some(reporter) = self.reporter.get() {
-                        reporter.set_aside(&error);
-                    }
+                    let detail = format!("{refusal}; stored a dead letter in {database}.{collection}");
+                    self.left_out(LeftOut::DeadLetter, &detail, &batch[record.source]);
                 }
                 Filed::Outline => {
                     self.counters.dead_letters.inc();

@@ -172,7 +172,7 @@ impl InternalClient {
             node.undeclared_consumers.fetch_add(1, Ordering::AcqRel);
             StartHold(Arc::clone(node))
         });
-        let former = self.registry.insert(node, &spec.name, Arc::clone(&control));
+        let former = self.registry.insert(&spec.name, Arc::clone(&control));
         let task = Task { client: self.clone(), spec, declaration, control: Arc::clone(&control), reporter: reporter.clone() };
         tokio::spawn(async move {
             let _stopped = task.control.stopped.clone().drop_guard();

@@ -4,6 +4,7 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts};
 
+use super::left_out::LeftOut;
 use super::status::{ConnectorState, ConnectorStatus};
 
 const LABELS: [&str; 2] = ["connector", "kind"];
@@ -30,6 +31,11 @@ const COUNTERS: [Metric; 3] = [
     ("troupemq_connector_failures_total", "Failed attempts of the connector", |status| status.failures),
 ];
 
+const LEFT_OUT: (&str, &str) = ("troupemq_connector_left_out_total", "Messages that the connector did not pass on, by reason");
+
+/// A connector's status, and how many messages it has left out for each reason.
+pub(super) type Sample = (ConnectorStatus, Vec<(LeftOut, u64)>);
+
 /// Builds the metrics from the connectors' status at each scrape.
 pub(super) struct ConnectorMetrics<F> {
     descriptions: Vec<Desc>,
@@ -42,17 +48,18 @@ impl<F> ConnectorMetrics<F> {
             Desc::new((*name).to_owned(), (*help).to_owned(), LABELS.map(str::to_owned).into(), std::collections::HashMap::new())
                 .ok()
         };
-        Self { descriptions: GAUGES.iter().chain(&COUNTERS).filter_map(describe).collect(), read }
+        let left_out = left_out().map(|counter| counter.desc().into_iter().cloned().collect::<Vec<_>>()).unwrap_or_default();
+        Self { descriptions: GAUGES.iter().chain(&COUNTERS).filter_map(describe).chain(left_out).collect(), read }
     }
 }
 
-impl<F: Fn() -> Vec<ConnectorStatus> + Send + Sync> Collector for ConnectorMetrics<F> {
+impl<F: Fn() -> Vec<Sample> + Send + Sync> Collector for ConnectorMetrics<F> {
     fn desc(&self) -> Vec<&Desc> {
         self.descriptions.iter().collect()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let connectors = (self.read)();
+        let (connectors, reasons): (Vec<_>, Vec<_>) = (self.read)().into_iter().unzip();
         let mut families = Vec::new();
         for (name, help, value) in GAUGES {
             let Ok(gauge) = GaugeVec::new(Opts::new(name, help), &LABELS) else { continue };
@@ -66,6 +73,19 @@ impl<F: Fn() -> Vec<ConnectorStatus> + Send + Sync> Collector for ConnectorMetri
             }
             families.extend(counter.collect());
         }
+        if let Ok(counter) = left_out() {
+            for (status, reasons) in connectors.iter().zip(reasons) {
+                // The zeros let `increase` see the first loss.
+                for (reason, count) in LeftOut::ALL.map(|reason| (reason, 0)).into_iter().chain(reasons) {
+                    counter.with_label_values(&[&*status.name, &*status.kind, reason.label()]).inc_by(count as f64);
+                }
+            }
+            families.extend(counter.collect());
+        }
         families
     }
+}
+
+fn left_out() -> prometheus::Result<CounterVec> {
+    CounterVec::new(Opts::new(LEFT_OUT.0, LEFT_OUT.1), &[LABELS[0], LABELS[1], "reason"])
 }

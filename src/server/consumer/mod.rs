@@ -6,7 +6,9 @@
 //!
 //! All three are created through [`crate::internal_client::InternalClient`].
 
+mod checkpoint;
 mod durable;
+mod left_out;
 mod live;
 mod metrics;
 mod orphans;
@@ -18,9 +20,13 @@ mod sink;
 mod status;
 
 pub use durable::{Consumer, ConsumerSpec, SpecError};
+#[doc(hidden)]
+pub use left_out::LeftOut;
 pub use live::{LiveSubscription, SubscribeError};
 pub use publisher::{PublishError, Publisher, Receipt, new_message, origin, source_of};
 pub(crate) use registry::Registry;
+#[doc(hidden)]
+pub use sink::Skipped;
 pub use sink::{DeliveryId, Failure, Item, Sink, Verdict, Written};
 pub use status::{ConnectorState, ConnectorStatus, Reporter};
 

@@ -10,14 +10,17 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use super::durable::Control;
+use super::left_out::LeftOut;
 use super::live::LiveSession;
-use super::metrics::ConnectorMetrics;
+use super::metrics::{ConnectorMetrics, Sample};
 use super::status::{ConnectorState, ConnectorStatus, Reported, Reporter};
 use crate::actor::context::ServerContext;
 use crate::actor::context::observers::Observer;
 use crate::actor::mailbox::clock;
 use crate::internal_client::InternalClient;
-use crate::replica::{Event, NodeId, ShardId, State, consumer};
+use crate::mqtt::Message;
+use crate::replica::{Event, NodeId, OutboxEvent, ShardId, State, consumer};
+use crate::signal::{Dropped, Expired, Receiver, Signal};
 
 const STATUS_SERVICE: &str = "connectors";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,10 +38,7 @@ pub(crate) struct Registry {
 
 impl Registry {
     /// Registers a consumer, and returns the one of the same name that it replaces.
-    pub(super) fn insert(self: &Arc<Self>, node: &ServerContext, name: &str, control: Arc<Control>) -> Option<Arc<Control>> {
-        if !self.is_observing.swap(true, Ordering::AcqRel) {
-            node.observers.add(Arc::<Self>::clone(self));
-        }
+    pub(super) fn insert(&self, name: &str, control: Arc<Control>) -> Option<Arc<Control>> {
         self.consumers.lock().insert(name.to_owned(), control)
     }
 
@@ -54,6 +54,41 @@ impl Registry {
             control.queued.notify_one();
             control.leadership.notify_one();
         }
+    }
+
+    /// The newest reporter of this name.
+    fn find(&self, name: &str) -> Option<Reporter> {
+        let reporters = self.reporters.lock();
+        reporters.iter().rev().filter_map(Weak::upgrade).find(|reported| reported.lock().status.name == name).map(Reporter)
+    }
+
+    fn dropped(&self, dropped: &Dropped) {
+        if let Some(reason) = LeftOut::of_drop(dropped.reason) {
+            self.lost(&dropped.receiver, &dropped.message, dropped.at_ms, reason, dropped.reason.text());
+        }
+    }
+
+    fn expired(&self, expired: &Expired) {
+        self.lost(&expired.receiver, &expired.message, expired.at_ms, LeftOut::Expired, "the message expired in the queue");
+    }
+
+    /// Reports a loss in the broker, unless it comes from a log entry that is replayed at the start.
+    fn lost(&self, receiver: &Receiver, message: &Message, at_ms: u64, reason: LeftOut, detail: &str) {
+        if let Receiver::Consumer(name) = receiver
+            && let Some(reporter) = self.find(name).filter(|reporter| reporter.0.lock().started_ms <= at_ms)
+        {
+            reporter.left_out(reason, 1, format_args!("{detail} (topic {:?})", message.topic));
+        }
+    }
+
+    fn samples(&self, node: &ServerContext) -> Vec<Sample> {
+        let counts =
+            |reporter: Reporter| reporter.0.lock().left_out.iter().map(|(reason, (count, _))| (*reason, *count)).collect();
+        let sample = |status: ConnectorStatus| {
+            let left_out = self.find(&status.name).map_or_else(Vec::new, counts);
+            (status, left_out)
+        };
+        self.statuses(node).into_iter().map(sample).collect()
     }
 
     fn statuses(&self, node: &ServerContext) -> Vec<ConnectorStatus> {
@@ -90,7 +125,21 @@ impl Observer for Registry {
                 && let Some(control) = self.consumers.lock().get(name)
             {
                 control.queued.notify_one();
+            } else if let Event::Outbox { event, .. } = event {
+                match &**event {
+                    OutboxEvent::Dropped(dropped) => self.dropped(dropped),
+                    OutboxEvent::Expired(expired) | OutboxEvent::ExpiredUnheard(expired) => self.expired(expired),
+                    _ => {}
+                }
             }
+        }
+    }
+
+    fn local_signal(&self, signal: &Signal) {
+        match signal {
+            Signal::Dropped(dropped) => self.dropped(dropped),
+            Signal::Expired(expired) => self.expired(expired),
+            Signal::Dead(_) | Signal::Lifecycle(_) => {}
         }
     }
 
@@ -107,6 +156,9 @@ impl InternalClient {
     /// Lists a connector that has no queue, such as one that only publishes, in the status and the
     /// metrics. A durable consumer has its own reporter.
     pub fn reporter(&self, name: &str, kind: &str) -> Reporter {
+        if !self.registry.is_observing.swap(true, Ordering::AcqRel) {
+            self.node().observers.add(Arc::<Registry>::clone(&self.registry));
+        }
         let reporter = Reporter::new(name, kind);
         self.registry.reporters.lock().push(Arc::downgrade(&reporter.0));
         reporter
@@ -147,12 +199,13 @@ impl InternalClient {
     pub fn finish_start(&self) -> impl Future<Output = ()> + Send + use<> {
         self.registry.is_complete.store(true, Ordering::Release);
         let (node, registry) = (Arc::downgrade(self.node()), Arc::clone(&self.registry));
-        let read = move || node.upgrade().map_or_else(Vec::new, |node| registry.statuses(&node));
+        let read = move || node.upgrade().map_or_else(Vec::new, |node| registry.samples(&node));
         if let Err(error) = self.node().metrics.register(Box::new(ConnectorMetrics::new(read.clone()))) {
             tracing::error!(%error, "cannot export the metrics of connectors");
         }
         self.node().serve_calls(STATUS_SERVICE, move |_, _| {
-            std::future::ready(serde_json::to_vec(&read()).map(Bytes::from).map_err(|error| error.to_string()))
+            let statuses: Vec<ConnectorStatus> = read().into_iter().map(|(status, _)| status).collect();
+            std::future::ready(serde_json::to_vec(&statuses).map(Bytes::from).map_err(|error| error.to_string()))
         });
         super::orphans::run(self.clone())
     }

@@ -9,8 +9,9 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::durable::{self, ConsumerSpec, Control, submit};
+use super::left_out::LeftOut;
 use super::reader::Reader;
-use super::sink::{Failure, Item, Sink, Verdict, Written};
+use super::sink::{Failure, Item, Sink, Skipped, Verdict, Written};
 use super::status::Reporter;
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
@@ -107,7 +108,7 @@ impl Runner<'_> {
             self.reporter.set_oldest(batch.first().map(|item| item.message.received_at_ms));
             let mut steps = self.prepare(reader, &mut batch, epoch).await?;
             let (written, ()) = tokio::join!(write(sink, &batch), reader.fill());
-            let finished = self.record(&batch, &written, &mut steps);
+            let finished = self.record(&batch, &written, &sink.take_skipped(), &mut steps);
             let next = (!steps.is_empty()).then(|| self.submit(ConsumerAction::Acknowledge { epoch, steps }));
             if let Some(previous) = std::mem::replace(&mut acknowledging, next) {
                 self.applied(previous).await?;
@@ -164,16 +165,22 @@ impl Runner<'_> {
     }
 
     /// Adds the steps for the finished messages, and returns their number.
-    fn record(&self, batch: &[Item], written: &Written, steps: &mut Vec<(u64, QueueStep)>) -> usize {
+    fn record(&self, batch: &[Item], written: &Written, skipped: &[Skipped], steps: &mut Vec<(u64, QueueStep)>) -> usize {
         let (before, mut done) = (steps.len(), 0);
-        for (item, verdict) in batch.iter().zip(&written.verdicts) {
+        for (index, (item, verdict)) in batch.iter().zip(&written.verdicts).enumerate() {
+            let left_out = |reason, detail: &str| {
+                self.reporter.left_out(reason, 1, format_args!("{detail} (topic {:?})", item.message.topic));
+            };
             match verdict {
                 Verdict::Done => {
-                    done += 1;
+                    match skipped.iter().find(|(at, ..)| *at == index) {
+                        Some(&(_, reason, detail)) => left_out(reason, detail),
+                        None => done += 1,
+                    }
                     steps.push((item.id.position, QueueStep::Completed));
                 }
                 Verdict::Rejected { reason, detail } => {
-                    self.reporter.rejected(&format!("{detail} (topic {:?})", item.message.topic));
+                    left_out(LeftOut::of_rejection(*reason), detail);
                     steps.push((item.id.position, QueueStep::Dropped(*reason)));
                 }
                 Verdict::Retry => {}

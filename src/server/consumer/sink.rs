@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::left_out::LeftOut;
 use crate::mqtt::Message;
 use crate::signal::DropReason;
 
@@ -24,7 +25,17 @@ pub trait Sink: Send + 'static {
     fn check(&mut self) -> impl Future<Output = Option<Result<(), Failure>>> + Send {
         std::future::ready(None)
     }
+
+    /// The messages that the last write did not pass on, although their verdict is `Done`.
+    #[doc(hidden)]
+    fn take_skipped(&mut self) -> Vec<Skipped> {
+        Vec::new()
+    }
 }
+
+/// The index of a message in its batch, the reason, and a text for the log.
+#[doc(hidden)]
+pub type Skipped = (usize, LeftOut, &'static str);
 
 /// A message of a batch.
 #[derive(Debug, Clone)]

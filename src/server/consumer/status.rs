@@ -1,11 +1,14 @@
 //! The state of connectors, for logs, metrics, health details and the REST API.
 
+use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::left_out::LeftOut;
 use crate::actor::mailbox::clock;
 use crate::telemetry::RateLimited;
 
@@ -75,6 +78,10 @@ pub(super) struct Reported {
     /// When the message at the head of the queue arrived, in Unix ms.
     pub(super) oldest_ms: Option<u64>,
     logged_ms: u64,
+    /// When this was created, in Unix ms.
+    pub(super) started_ms: u64,
+    /// The count of each reason, and the limit of its log lines.
+    pub(super) left_out: BTreeMap<LeftOut, (u64, RateLimited)>,
 }
 
 /// Records a connector's state, and logs its changes. The connector is listed while a clone exists.
@@ -110,7 +117,13 @@ impl ConnectorStatus {
 impl Reporter {
     pub(super) fn new(name: &str, kind: &str) -> Self {
         let status = ConnectorStatus::new(name, kind, ConnectorState::Starting);
-        Self(Arc::new(Mutex::new(Reported { status, oldest_ms: None, logged_ms: 0 })))
+        Self(Arc::new(Mutex::new(Reported {
+            started_ms: status.since_ms,
+            status,
+            oldest_ms: None,
+            logged_ms: 0,
+            left_out: BTreeMap::new(),
+        })))
     }
 
     /// The connector works.
@@ -141,19 +154,33 @@ impl Reporter {
 
     /// A message can never be passed on. `detail` names it and the cause.
     pub fn rejected(&self, detail: &str) {
-        static LOGGED: RateLimited = RateLimited::new(Duration::from_secs(1));
-        let (status, error) = (&mut self.0.lock().status, cut(detail));
-        crate::warn_limited!(LOGGED, connector = status.name, error, "the connector dropped a message that it cannot pass on");
-        status.rejected += 1;
-        status.last_error = Some(error);
+        self.left_out(LeftOut::Refused, 1, detail);
     }
 
-    /// The external system refused a message, and the connector has stored it elsewhere and logged
-    /// that. `detail` names the cause and the place.
+    /// The external system refused a message, and the connector has stored it elsewhere. `detail`
+    /// names the cause and the place.
     pub fn set_aside(&self, detail: &str) {
-        let status = &mut self.0.lock().status;
-        status.rejected += 1;
-        status.last_error = Some(cut(detail));
+        self.left_out(LeftOut::DeadLetter, 1, detail);
+    }
+
+    /// Counts and logs messages that are not passed on. `detail` names them and the cause. Each
+    /// reason has its own rate limit, so that a frequent one does not hide a rare one.
+    #[doc(hidden)]
+    pub fn left_out(&self, reason: LeftOut, messages: u64, detail: impl Display) {
+        let Reported { status, left_out, .. } = &mut *self.0.lock();
+        let (count, limit) = left_out.entry(reason).or_insert_with(|| (0, RateLimited::new(reason.log_interval())));
+        *count += messages;
+        if reason.is_rejection() {
+            status.rejected += messages;
+            status.last_error = Some(cut(&detail.to_string()));
+        }
+        let Some(suppressed) = limit.admit(Instant::now()) else { return };
+        let (connector, label, detail) = (&*status.name, reason.label(), cut(&detail.to_string()));
+        if reason.is_intended() {
+            tracing::info!(connector, reason = label, messages, suppressed, detail, "the connector left out a message");
+        } else {
+            tracing::warn!(connector, reason = label, messages, suppressed, detail, "the connector left out a message");
+        }
     }
 
     pub(super) fn enter(&self, state: ConnectorState) {

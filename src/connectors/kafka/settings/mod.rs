@@ -89,14 +89,24 @@ pub(super) struct Pattern(Regex);
 
 impl PartialEq for Pattern {
     fn eq(&self, other: &Self) -> bool {
-        self.0.as_str() == other.0.as_str()
+        self.text() == other.text()
     }
 }
 
 impl Pattern {
-    fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         // Checked alone first, because the group would make `a)|(b` valid.
         Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$"))).ok().map(Self)
+    }
+
+    /// The pattern as it is in the file.
+    pub fn text(&self) -> &str {
+        self.0.as_str().strip_prefix("^(?:").and_then(|rest| rest.strip_suffix(")$")).unwrap_or_default()
+    }
+
+    /// Patterns do not match Kafka's internal topics.
+    pub fn matches(&self, topic: &str) -> bool {
+        !matches!(topic, "__consumer_offsets" | "__transaction_state" | "__share_group_state") && self.0.is_match(topic)
     }
 }
 
@@ -132,10 +142,7 @@ pub(super) fn is_tls_1_3(suite: &SupportedCipherSuite) -> bool {
 }
 
 impl FromKafka {
-    /// Whether the mapping reads this topic. Patterns do not match Kafka's internal topics.
     pub fn reads(&self, topic: &str) -> bool {
-        let is_internal = matches!(topic, "__consumer_offsets" | "__transaction_state" | "__share_group_state");
-        self.topics.iter().any(|name| name == topic)
-            || !is_internal && self.patterns.iter().any(|pattern| pattern.0.is_match(topic))
+        self.topics.iter().any(|name| name == topic) || self.patterns.iter().any(|pattern| pattern.matches(topic))
     }
 }
