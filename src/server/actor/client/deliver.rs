@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::mqtt::{Delivery, QoS, Source};
 use crate::replica::command::QueueStep;
+use crate::session::Effect;
 use crate::signal::DropReason;
 
 use super::Client;
@@ -29,15 +30,13 @@ impl Client {
                 || !self.flags.writable
                 || self.subscribing > 0
                 || self.machine.send_quota() == 0
+                || self.waits_for_expired(&delivery)
             {
                 self.delayed.get_mut().push_back(delivery);
                 return;
             }
-            if let Source::Queue { seq } = delivery.source {
-                self.sent_seq = self.sent_seq.max(seq);
-            }
             let kept = kept(&delivery);
-            if !self.machine.deliver(delivery, self.now, &mut self.effects) {
+            if !self.send(delivery) {
                 self.delayed.get_mut().extend(kept);
             }
         } else if !self.has_grammar() && self.waits_for_the_socket(&delivery) {
@@ -47,6 +46,26 @@ impl Client {
         } else if !self.machine.deliver(delivery, self.now, &mut self.effects) {
             tracing::debug!("discarded a QoS 0 message that arrived before the connection was registered");
         }
+    }
+
+    /// Passes a delivery to the session machine. Returns false if it has to wait.
+    fn send(&mut self, delivery: Delivery) -> bool {
+        let Source::Queue { seq } = delivery.source else { return self.machine.deliver(delivery, self.now, &mut self.effects) };
+        self.sent_seq = self.sent_seq.max(seq);
+        let is_taken = self.machine.deliver(delivery, self.now, &mut self.effects);
+        if is_taken && matches!(self.effects.last(), Some(Effect::Expired { .. })) {
+            self.extras.get_mut().expired_seq = Some(seq);
+        }
+        is_taken
+    }
+
+    /// Whether an entry of the replicated queue must wait until an earlier one, which has expired, is
+    /// removed. If this node failed before that, the next connection would take the expired entry for
+    /// sent, and resend it after this one [MQTT-4.6.0-6]. Further expired entries need not wait.
+    fn waits_for_expired(&self, delivery: &Delivery) -> bool {
+        self.extras.get().is_some_and(|extras| extras.expired_seq.is_some())
+            && matches!(delivery.source, Source::Queue { .. })
+            && (delivery.dup || !delivery.message.is_expired(self.now.wall_ms))
     }
 
     /// Whether a `<prevented-messages>` rule blocks this delivery. A QoS 2 exchange that has begun
@@ -93,17 +112,17 @@ impl Client {
     pub(super) fn deliver_delayed(&mut self) {
         while self.flags.writable && self.subscribing == 0 {
             let quota = self.machine.send_quota();
-            let may_go = |delivery: &Delivery| quota > 0 || delivery.qos == QoS::AtMostOnce;
-            let Some(delayed) = self.delayed.existing().filter(|delayed| delayed.front().is_some_and(may_go)) else { break };
-            let Some(delivery) = delayed.pop_front() else { break };
+            let may_go =
+                |delivery: &Delivery| (quota > 0 || delivery.qos == QoS::AtMostOnce) && !self.waits_for_expired(delivery);
+            if !self.delayed.get().and_then(VecDeque::front).is_some_and(may_go) {
+                break;
+            }
+            let Some(delivery) = self.delayed.get_mut().pop_front() else { break };
             if self.has_grammar() && self.discard_if_overdue(&delivery) {
                 continue;
             }
-            if let Source::Queue { seq } = delivery.source {
-                self.sent_seq = self.sent_seq.max(seq);
-            }
             let kept = kept(&delivery);
-            if !self.machine.deliver(delivery, self.now, &mut self.effects) {
+            if !self.send(delivery) {
                 if let Some(kept) = kept {
                     self.delayed.get_mut().push_front(kept);
                 }

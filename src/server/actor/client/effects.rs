@@ -406,7 +406,8 @@ impl Client {
         }
     }
 
-    /// Submits this turn's steps as one command. PUBREL waits until its step is stored.
+    /// Submits this turn's steps as one command. PUBREL waits until its step is stored, and so does the
+    /// successor of an expired entry.
     fn submit_steps(&mut self, ctx: &mut Context<Self>) {
         // Keep the box for the next turn.
         let steps = self.steps.existing().map(std::mem::take).unwrap_or_default();
@@ -416,8 +417,9 @@ impl Client {
         let Some(identity) = &self.identity else { return };
         let Some(cluster) = self.local.node().cluster() else { return };
         let received: Vec<u64> = steps.iter().filter(|(_, s)| *s == QueueStep::Received).map(|(seq, _)| *seq).collect();
+        let expired = steps.iter().rfind(|(_, step)| *step == QueueStep::Expired).map(|(seq, _)| *seq);
         let command = Command::Acknowledge { client: identity.client().clone(), connection: self.connection, steps };
-        if received.is_empty() {
+        if received.is_empty() && expired.is_none() {
             if cluster.submit_nowait(identity.shard, command).is_err() {
                 // Not stored, so the messages count as unacknowledged and are sent again on the
                 // next connection.
@@ -430,6 +432,9 @@ impl Client {
         self.defer(submitted, move |outcome, client, ctx| {
             match outcome {
                 Ok(_) => {
+                    if let Some(extras) = client.extras.existing() {
+                        extras.expired_seq.take_if(|seq| Some(*seq) <= expired);
+                    }
                     for seq in received {
                         client.machine.handle_acknowledged(&Source::Queue { seq }, client.now, &mut client.effects);
                     }

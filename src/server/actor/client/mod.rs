@@ -121,6 +121,8 @@ struct ClientExtras {
     grammar: Option<Box<grammar::GrammarState>>,
     /// The id of such a client while it logs in, for the audit log.
     logging_in: Option<Box<str>>,
+    /// The last entry of the replicated queue that was skipped as expired, until its removal is applied.
+    expired_seq: Option<u64>,
 }
 
 /// The actor of one connection. Rarely used state is boxed lazily, because a few more bytes would
