@@ -273,9 +273,16 @@ impl Cluster {
     /// Sends a message to a peer, in order. Returns false if the link is down or its buffer is
     /// full.
     #[must_use]
-    pub fn send(&self, node: NodeId, mut message: PeerMessage) -> bool {
+    pub fn send(&self, node: NodeId, message: PeerMessage) -> bool {
+        self.send_for(node, message, Vec::new())
+    }
+
+    /// Like `send`. A peer that has `PeerMessage::SESSIONS_SINCE` also gets `sessions`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn send_for(&self, node: NodeId, mut message: PeerMessage, sessions: Vec<u64>) -> bool {
         message.shift_time(|| self.inner.node.link_skew_ms(node));
-        self.inner.node.transport.as_ref().is_some_and(|transport| transport.send(node, message))
+        self.inner.node.transport.as_ref().is_some_and(|transport| transport.send_for(node, message, sessions))
     }
 
     /// The protocol version that this node speaks with a peer. 0 before the first handshake.

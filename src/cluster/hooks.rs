@@ -16,6 +16,11 @@ pub trait Hooks: Send + Sync + 'static {
     fn leadership(&self, shard: ShardId, leads: bool);
     /// A message from a peer. The cluster handles `Commands` itself.
     fn peer_message(&self, from: NodeId, message: PeerMessage);
+    /// Like `peer_message`, with the sessions that the peer gave to `Cluster::send_for`.
+    #[doc(hidden)]
+    fn peer_message_for(&self, from: NodeId, message: PeerMessage, _sessions: &[u64]) {
+        self.peer_message(from, message);
+    }
     /// Whether this node is backpressured, so that reads from peers should pause briefly.
     fn pressed(&self) -> bool {
         false

@@ -243,7 +243,7 @@ impl Receiver for Inbox {
         .boxed()
     }
 
-    fn message(&self, from: NodeId, message: PeerMessage) {
+    fn message(&self, from: NodeId, message: PeerMessage, sessions: &[u64]) {
         let Some(node) = self.node.upgrade() else { return };
         match message {
             PeerMessage::Commands { shard, batch } => {
@@ -254,7 +254,7 @@ impl Receiver for Inbox {
             }
             mut message => {
                 message.shift_time(|| node.link_skew_ms(from).saturating_neg());
-                node.hooks.peer_message(from, message);
+                node.hooks.peer_message_for(from, message, sessions);
             }
         }
     }

@@ -152,6 +152,10 @@ impl PeerMessage {
     pub const NUMBERED_SINCE: u16 = 5;
     /// The protocol version that introduced `Call` and `Response`.
     pub const CALLS_SINCE: u16 = 6;
+    /// From this protocol version on, `Publish` and `Numbered` travel with the persistent sessions that
+    /// they were routed to.
+    #[doc(hidden)]
+    pub const SESSIONS_SINCE: u16 = 7;
 
     /// Removes and returns a large payload, to be sent after the message. Returns no bytes if the
     /// payload is small.

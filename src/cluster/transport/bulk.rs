@@ -13,7 +13,7 @@ use bytestring::ByteString;
 use crate::protocol::peer_message::PeerMessage;
 use crate::replica::large_payload::PAYLOAD_BYTES_MAX;
 
-use super::frame::{Outbound, frame};
+use super::frame::{Outbound, frame, message_frames};
 
 /// Payload bytes per frame, which bounds the delay for other frames.
 pub(super) const PIECE_BYTES: usize = 256 * 1024;
@@ -58,14 +58,14 @@ impl Bulk {
     }
 
     /// Queues a message and its detached payload. Returns false if the queue is full.
-    pub(super) fn push(&mut self, message: PeerMessage, payload: Bytes) -> io::Result<bool> {
+    pub(super) fn push(&mut self, message: PeerMessage, payload: Bytes, sessions: Vec<u64>) -> io::Result<bool> {
         if self.waiting.len() >= BULK_MESSAGES_MAX || self.bytes >= BULK_BYTES_MAX {
             return Ok(false);
         }
         let publisher = message.publisher().cloned();
         let bytes = payload.len() as u64;
         let outbound = if payload.is_empty() { Outbound::Message(message) } else { Outbound::Large { message, bytes } };
-        let head = frame(&outbound)?;
+        let head = message_frames(&outbound, sessions)?;
         if let Some(publisher) = &publisher {
             *self.publishers.entry(publisher.clone()).or_default() += 1;
         }

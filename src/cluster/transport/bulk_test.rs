@@ -18,7 +18,7 @@ fn publish(publisher: &str, bytes: usize) -> PeerMessage {
 fn push(bulk: &mut Bulk, mut message: PeerMessage) -> bool {
     let payload = message.take_payload();
     assert!(bulk.concerns(&payload, message.publisher()));
-    bulk.push(message, payload).unwrap()
+    bulk.push(message, payload, Vec::new()).unwrap()
 }
 
 fn frames(bulk: &mut Bulk) -> Vec<Outbound> {
@@ -79,7 +79,7 @@ fn so_many_bytes_may_wait_and_no_more() {
     let mut message = publish("p", LARGE);
     message.take_payload();
     let payload = Bytes::from(vec![0; BULK_BYTES_MAX / 2]);
-    assert!(bulk.push(message.clone(), payload.clone()).unwrap());
-    assert!(bulk.push(message.clone(), payload.clone()).unwrap());
-    assert!(!bulk.push(message, payload).unwrap());
+    assert!(bulk.push(message.clone(), payload.clone(), Vec::new()).unwrap());
+    assert!(bulk.push(message.clone(), payload.clone(), Vec::new()).unwrap());
+    assert!(!bulk.push(message, payload, Vec::new()).unwrap());
 }

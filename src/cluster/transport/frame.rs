@@ -56,6 +56,9 @@ pub enum Outbound {
     /// connection, from protocol `FEATURES` on. The receiver then ignores connections with lower
     /// numbers, whose messages would be out of order.
     Turn(u64),
+    /// The persistent sessions that the message in the next frame was routed to, as ascending hashes
+    /// of their client ids. From `PeerMessage::SESSIONS_SINCE` on, a message without it is for none.
+    Sessions(Vec<u64>),
 }
 
 /// From the accepting side back.
@@ -75,6 +78,11 @@ pub fn frame<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("a frame of {} bytes is too long", body.len())))?;
     front.copy_from_slice(&length.to_le_bytes());
     Ok(bytes)
+}
+
+/// Encodes the frame of a message, behind that of its sessions if it has any.
+pub fn message_frames(message: &Outbound, sessions: Vec<u64>) -> io::Result<Vec<u8>> {
+    if sessions.is_empty() { frame(message) } else { Ok([frame(&Outbound::Sessions(sessions))?, frame(message)?].concat()) }
 }
 
 /// Reads one frame from an authenticated peer.
@@ -118,6 +126,15 @@ mod tests {
         let bytes = frame(&"hello".to_owned()).unwrap();
         let back: String = read_frame(&mut bytes.as_slice()).await.unwrap();
         assert_eq!(back, "hello");
+    }
+
+    #[test]
+    fn the_sessions_of_a_message_precede_it() {
+        let settled = Outbound::Message(PeerMessage::Settled { ticket: 7 });
+        let alone = frame(&settled).unwrap();
+        assert_eq!(message_frames(&settled, Vec::new()).unwrap(), alone);
+        let sessions = [7, 0, 0, 0, 1, 8, 2, 5, 251, 0, 1];
+        assert_eq!(message_frames(&settled, vec![5, 256]).unwrap(), [&sessions[..], &alone].concat());
     }
 
     #[tokio::test]

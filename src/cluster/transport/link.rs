@@ -20,7 +20,7 @@ use crate::raft::rpc::{Request, Response};
 use crate::telemetry::PeerLinkSample;
 
 use super::bulk::Bulk;
-use super::frame::{Class, Inbound, Outbound, frame, read_frame};
+use super::frame::{Class, Inbound, Outbound, frame, message_frames, read_frame};
 use super::handshake::{self, HandshakeError, Introduction};
 use super::peer::Peer;
 use super::pings::Pings;
@@ -130,23 +130,25 @@ impl Link {
 
     /// Queues a message, in order, and splits a large payload into pieces. Returns false if the
     /// link is down or full.
-    pub fn send_message(&self, mut message: PeerMessage) -> bool {
+    pub fn send_message(&self, mut message: PeerMessage, sessions: Vec<u64>) -> bool {
         if !self.is_up() {
             return false;
         }
         let payload = message.take_payload();
         let mut bulk = self.bulk.lock();
-        if !bulk.concerns(&payload, message.publisher()) {
+        let queued = if bulk.concerns(&payload, message.publisher()) {
+            let queued = bulk.push(message, payload, sessions);
             drop(bulk);
-            return self.send(&Outbound::Message(message));
-        }
-        let queued = bulk.push(message, payload).unwrap_or_else(|error| {
+            self.bulk_notify.notify_one();
+            queued
+        } else {
+            drop(bulk);
+            message_frames(&Outbound::Message(message), sessions).map(|bytes| self.send_bytes(bytes))
+        };
+        queued.unwrap_or_else(|error| {
             tracing::error!(%error, "cannot encode a peer message");
             false
-        });
-        drop(bulk);
-        self.bulk_notify.notify_one();
-        queued
+        })
     }
 
     fn send_bytes(&self, bytes: Vec<u8>) -> bool {

@@ -78,7 +78,8 @@ pub enum CallError {
 pub trait Receiver: Send + Sync + 'static {
     /// A call to one of this node's replicas.
     fn call(&self, from: NodeId, group: u16, request: Request) -> BoxFuture<'static, Response>;
-    fn message(&self, from: NodeId, message: PeerMessage);
+    /// A message, with the content of the `Outbound::Sessions` that preceded it.
+    fn message(&self, from: NodeId, message: PeerMessage, sessions: &[u64]);
     fn control(&self, from: NodeId, control: Control);
     fn progress(&self, from: NodeId, progress: Progress);
     /// Whether to pause reading messages briefly. The peer's bounded queue then fills, which slows
@@ -287,9 +288,17 @@ impl Transport {
     /// Sends a message, in order. Returns false if the link is down or full, or the peer's protocol
     /// lacks the message.
     pub fn send(&self, node: NodeId, message: PeerMessage) -> bool {
+        self.send_for(node, message, Vec::new())
+    }
+
+    /// Like `send`, with the message's `Outbound::Sessions` if the peer's protocol has them.
+    pub fn send_for(&self, node: NodeId, message: PeerMessage, mut sessions: Vec<u64>) -> bool {
+        if !sessions.is_empty() && self.version(node) < PeerMessage::SESSIONS_SINCE {
+            sessions.clear();
+        }
         let since = message.since();
         let knows = |peer: &Peer| since <= VERSION_MIN || peer.who().is_some_and(|who| who.version >= since);
-        self.peer(node).is_some_and(|peer| knows(&peer) && peer.messages.send_message(message))
+        self.peer(node).is_some_and(|peer| knows(&peer) && peer.messages.send_message(message, sessions))
     }
 
     pub fn send_control(&self, node: NodeId, control: Control) -> bool {

@@ -216,6 +216,8 @@ async fn read_frames(
 ) -> io::Result<()> {
     let calls = Arc::new(Semaphore::new(CALLS_MAX));
     let mut assembly = None;
+    // Those of the next message, and those of the message in `assembly`.
+    let (mut sessions, mut assembly_sessions) = (Vec::new(), Vec::new());
     let mut turn = None;
     loop {
         let outbound = timeout(transport.silence, read_frame(&mut read))
@@ -242,12 +244,16 @@ async fn read_frames(
                     let _ = answers.send(Inbound::Answer { id, response }).await;
                 });
             }
-            Outbound::Message(message) => take_message(peer, receiver, message).await,
-            Outbound::Large { message, bytes } => assembly = Some(Assembly::begin(message, bytes)?),
+            Outbound::Sessions(next) => sessions = next,
+            Outbound::Message(message) => take_message(peer, receiver, message, std::mem::take(&mut sessions)).await,
+            Outbound::Large { message, bytes } => {
+                assembly = Some(Assembly::begin(message, bytes)?);
+                assembly_sessions = std::mem::take(&mut sessions);
+            }
             Outbound::Piece(piece) => {
                 let begun = assembly.take().ok_or_else(|| invalid("received a payload piece without a message"))?;
                 match begun.take(&piece)? {
-                    Ok(message) => take_message(peer, receiver, message).await,
+                    Ok(message) => take_message(peer, receiver, message, std::mem::take(&mut assembly_sessions)).await,
                     Err(unfinished) => assembly = Some(unfinished),
                 }
             }
@@ -273,8 +279,8 @@ fn superseded() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "the peer has opened a newer connection")
 }
 
-async fn take_message(peer: &Peer, receiver: &Arc<dyn Receiver>, message: PeerMessage) {
-    receiver.message(peer.id, message);
+async fn take_message(peer: &Peer, receiver: &Arc<dyn Receiver>, message: PeerMessage, sessions: Vec<u64>) {
+    receiver.message(peer.id, message, &sessions);
     // The pause is bounded, because this connection also carries shard commands.
     let mut polls = 0;
     while receiver.pressed() && polls < BACKPRESSURE_POLLS_MAX {
@@ -315,7 +321,7 @@ mod tests {
         fn call(&self, _: NodeId, _: u16, _: Request) -> BoxFuture<'static, Response> {
             Box::pin(std::future::pending())
         }
-        fn message(&self, _: NodeId, message: PeerMessage) {
+        fn message(&self, _: NodeId, message: PeerMessage, _: &[u64]) {
             if let PeerMessage::Settled { ticket } = message {
                 self.0.lock().push(ticket);
             }

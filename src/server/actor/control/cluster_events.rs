@@ -8,7 +8,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::flow::disk_budget::Allowance;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ConsumerItem, GroupItem, HubItem};
-use crate::actor::publish::{backpressure, forward, probe};
+use crate::actor::publish::{backpressure, forward, probe, routed_sessions};
 use crate::actor::{publish, shared};
 use crate::cluster::{Hooks, PeerMessage};
 use crate::mqtt::{Delivery, ReasonCode, Source};
@@ -94,12 +94,14 @@ impl Hooks for NodeHooks {
     }
 
     fn peer_message(&self, from: NodeId, message: PeerMessage) {
+        self.peer_message_for(from, message, &[]);
+    }
+
+    fn peer_message_for(&self, from: NodeId, message: PeerMessage, sessions: &[u64]) {
         match message {
-            PeerMessage::Publish { message } => {
-                publish::deliver_local(&self.0, &message);
-            }
+            PeerMessage::Publish { message } => routed_sessions::deliver(&self.0, from, &message, sessions),
             PeerMessage::Numbered { position, incarnation, message } => {
-                forward::receive(&self.0, from, (position, incarnation), &message);
+                forward::receive(&self.0, from, (position, incarnation), &message, sessions);
             }
             PeerMessage::Received { stream, through, others } => forward::acknowledged(&self.0, from, stream, through, &others),
             PeerMessage::ReadQueue { ticket, connection } => probe::for_peer(&self.0, from, ticket, connection),

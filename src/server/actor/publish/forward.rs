@@ -25,7 +25,7 @@ use crate::replica::{Command, Incarnation, NodeId, ShardId};
 use crate::routing::{ClientRoute, Matches};
 use crate::signal::{DropReason, Receiver};
 
-use super::{deliver_local, delivery, send_to_node, session_target};
+use super::{delivery, routed_sessions, send_to_node, session_target};
 
 /// Limit on the unacknowledged messages for one peer. Their bytes are limited to a quarter of the
 /// memory budget. Receiver windows normally slow publishers long before either is reached.
@@ -62,7 +62,9 @@ pub(super) fn send(
         push(node, cluster, (peer, incarnation), Forwarded { message: Arc::clone(message), receivers, routed_ms, done });
         return Some(Box::pin(async { acknowledged.await.unwrap_or(Err(SubmitError::Unknown)).map(|()| Outcome::Done) }));
     }
-    if !send_to_node(node, cluster, peer, PeerMessage::Publish { message: Arc::clone(message) }) {
+    let direct = matches.clients.iter().filter(|found| message.qos.min(found.qos) == QoS::AtMostOnce);
+    let sessions = routed_sessions::on(peer, direct.map(|found| &found.route));
+    if !send_to_node(node, cluster, peer, PeerMessage::Publish { message: Arc::clone(message) }, sessions) {
         raise_lost(node, message, &receivers_on(peer, message, matches).0);
     }
     None
@@ -124,7 +126,8 @@ fn flush(cluster: &Cluster, peer: NodeId, stream: &mut ToPeer) {
     }
     let incarnation = stream.peer;
     stream.messages.send(|position, forwarded| {
-        cluster.send(peer, PeerMessage::Numbered { position, incarnation, message: Arc::clone(&forwarded.message) })
+        let sessions = routed_sessions::on(peer, forwarded.receivers.iter().map(|(route, _)| route));
+        cluster.send_for(peer, PeerMessage::Numbered { position, incarnation, message: Arc::clone(&forwarded.message) }, sessions)
     });
 }
 
@@ -145,6 +148,7 @@ pub(crate) fn receive(
     peer: NodeId,
     (position, incarnation): (StreamPosition, Incarnation),
     message: &Arc<Message>,
+    sessions: &[u64],
 ) {
     if node.cluster().is_none_or(|cluster| cluster.incarnation() != incarnation) {
         return;
@@ -152,7 +156,7 @@ pub(crate) fn receive(
     let streams = node.peer_streams.of(peer);
     let mut from = streams.from.lock();
     if from.messages.take(position) {
-        deliver_local(node, message);
+        routed_sessions::deliver(node, peer, message, sessions);
     }
     if std::mem::replace(&mut from.is_acknowledging, true) {
         return;

@@ -8,6 +8,7 @@ pub mod outbox_consumer;
 pub(crate) mod probe;
 mod readable;
 pub mod retained_limits;
+pub(crate) mod routed_sessions;
 mod stored_limits;
 
 use std::future::Future;
@@ -264,9 +265,14 @@ pub fn receive(
 /// Delivers a message from a peer or an outbox to the local clients that no replicated queue
 /// serves, and returns their number. It is never forwarded.
 pub fn deliver_local(node: &ServerContext, message: &Arc<Message>) -> usize {
+    deliver_local_if(node, message, |_| true)
+}
+
+/// Like `deliver_local`, for the clients that `is_receiver` accepts.
+fn deliver_local_if(node: &ServerContext, message: &Arc<Message>, is_receiver: impl Fn(&ClientMatch) -> bool) -> usize {
     let matches = node.routing.matches(&message.topic, message.publisher());
     let mut plan = Plan::default();
-    for found in &matches.clients {
+    for found in matches.clients.iter().filter(|found| is_receiver(found)) {
         plan.add_client(node, message, found);
     }
     let receivers = plan.local.iter().map(|(_, targets)| targets.len()).sum();
@@ -299,7 +305,7 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
             retain,
             subscription_ids,
         };
-        if !send_to_node(node, cluster, connection.0, shared) {
+        if !send_to_node(node, cluster, connection.0, shared, Vec::new()) {
             let shared_subscription = found.group.full();
             let receiver = Receiver::SharedSubscriptionMember { shared_subscription, client: member.route.client.clone() };
             let lost = delivery(message, QoS::AtMostOnce, retain, SubscriptionIds::new());
@@ -408,8 +414,8 @@ fn hand_to_hubs(node: &ServerContext, message: &Arc<Message>, local: &mut [(usiz
 }
 
 /// Sends to a peer. Returns false and counts the loss if the link is down or full.
-fn send_to_node(node: &ServerContext, cluster: &Cluster, peer: NodeId, message: PeerMessage) -> bool {
-    let sent = cluster.send(peer, message);
+fn send_to_node(node: &ServerContext, cluster: &Cluster, peer: NodeId, message: PeerMessage, sessions: Vec<u64>) -> bool {
+    let sent = cluster.send_for(peer, message, sessions);
     if !sent {
         node.metrics.own.peer_messages_lost_total.inc();
     }
