@@ -315,6 +315,8 @@ async fn handle_controls(node: Arc<ClusterState>, mut controls: mpsc::Receiver<(
             Control::Addresses(reached) => addresses::on_message(&node, &reached),
             Control::BootstrapApproved => node.record_bootstrap_approval(),
             Control::NoMajority { groups } => node.record_leader_report(from, &groups),
+            Control::AskShardTimes { sent_ms } => shard_tick::peer_time::on_request(&node, from, sent_ms),
+            Control::ShardTimes { sent_ms, times_ms } => shard_tick::peer_time::on_response(&node, from, sent_ms, &times_ms),
             Control::About(text) => node_info::on_message(&node, from, &text),
             Control::Forget { node: removed } => removal::on_request(&node, from, removed),
             Control::Forgotten { node: removed, error } => {

@@ -17,6 +17,8 @@ pub const FEATURES: u16 = 3;
 pub const LEADER_IDS: u16 = 5;
 /// The first protocol version that has zones and `NoMajority`.
 pub const ZONES: u16 = 7;
+/// The first protocol version that has `AskShardTimes` and `ShardTimes`.
+const SHARD_TIMES: u16 = 7;
 
 /// A control message. The sender repeats it until it sees the effect, so there are no
 /// acknowledgements.
@@ -75,6 +77,10 @@ pub enum Control {
     /// The groups that the sender leads without responses from a majority. Repeated while there are
     /// any.
     NoMajority { groups: Vec<u16> },
+    /// Asks for `ShardTimes`, which echoes the sender's `sent_ms`.
+    AskShardTimes { sent_ms: u64 },
+    /// The time of each shard, if the sender has measured it.
+    ShardTimes { sent_ms: u64, times_ms: Vec<Option<u64>> },
 }
 
 impl Control {
@@ -101,6 +107,7 @@ impl Control {
             | Self::Founded { .. } => FEATURES,
             Self::LeaderIds { .. } | Self::Addresses(_) | Self::BootstrapApproved => LEADER_IDS,
             Self::NoMajority { .. } => ZONES,
+            Self::AskShardTimes { .. } | Self::ShardTimes { .. } => SHARD_TIMES,
         }
     }
 }

@@ -6,16 +6,21 @@
 //!
 //! A node describes shard time as its wall clock plus a *skew* (see `replica::time`). The skew
 //! changes only if that sum is off by more than `TOLERANCE_MS`, so with correct clocks it is 0.
-//! After a restart, the wall clock plus the stored skew tells how long the node was down.
+//! After a restart, a node asks its peers for the time (`tasks::shard_tick::peer_time`). Only if they
+//! do not know it either, the wall clock plus the stored skew tells how long the node was down.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
 use crate::env::clock::{monotonic_ms, wall_ms};
+use crate::replica::NodeId;
 
 /// Differences between clocks up to this are ignored.
 const TOLERANCE_MS: i64 = 1_000;
+/// A stamp that seems older than this when it is applied is a reason to measure again.
+const STAMP_AGE_MS_MAX: i64 = 750;
 /// The cached skew is used until the wall clock has moved this far against the monotonic clock.
 const STEP_MS: u64 = 100;
 
@@ -27,6 +32,10 @@ pub struct ShardClock {
     /// needs the skew, and must not wait for the lock.
     skew_ms: AtomicI64,
     wall: AtomicI64,
+    /// Whether this node may stamp proposals, because its peers have told it what they know.
+    may_lead: AtomicBool,
+    /// The peers that have done so.
+    pub(crate) told_by: Mutex<BTreeSet<NodeId>>,
 }
 
 /// The local clocks at one moment.
@@ -67,18 +76,26 @@ struct Estimate {
     /// the only evidence of downtime.
     latest: Option<i64>,
     skew_ms: i64,
+    /// The last stamp. It falls behind the bounds if this node's clock runs faster than the leader's.
+    followed: i64,
 }
 
 impl Estimate {
     fn follow(&mut self, at_ms: u64, now: Reading) {
+        self.followed = now.offset_of(at_ms);
         self.earliest = self.earliest.max(Some(now.offset_of(at_ms)));
         self.latest = self.latest.and(self.latest.max(self.earliest));
     }
 
+    /// Never raises the bound, because a slow measurement would let a wrong wall clock fit.
     fn limit(&mut self, at_ms: u64, now: Reading) {
-        let latest = now.offset_of(at_ms);
+        let latest = self.latest.unwrap_or(i64::MAX).min(now.offset_of(at_ms));
         self.latest = Some(latest);
         self.earliest = self.earliest.map(|earliest| earliest.min(latest));
+    }
+
+    fn may_be_ahead(&self) -> bool {
+        self.latest.is_some_and(|latest| latest - self.followed > STAMP_AGE_MS_MAX)
     }
 
     /// Corrects the skew if the bounds rule it out.
@@ -132,6 +149,27 @@ impl ShardClock {
     /// wall clock, which may have changed since the skew was stored.
     pub(crate) fn is_measured(&self) -> bool {
         self.estimate.lock().latest.is_some()
+    }
+
+    /// Whether the last stamp was so far behind this node's estimate that the estimate may have drifted.
+    pub(crate) fn may_be_ahead(&self) -> bool {
+        self.estimate.lock().may_be_ahead()
+    }
+
+    /// The shard's time now, if this node has measured it.
+    pub(crate) fn measured_ms(&self) -> Option<u64> {
+        let estimate = self.estimate.lock();
+        let offset = estimate.latest.and(estimate.earliest)?;
+        u64::try_from(offset.saturating_add(Reading::now().monotonic_ms)).ok()
+    }
+
+    /// Lets this node stamp proposals when it leads.
+    pub(crate) fn allow_leading(&self) {
+        self.may_lead.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn may_lead(&self) -> bool {
+        self.may_lead.load(Ordering::Acquire)
     }
 
     /// The shard's time minus this node's wall clock.
@@ -213,6 +251,30 @@ mod tests {
         estimate.follow(START_MS + 90, at(100));
         estimate.limit(START_MS + 110, at(100));
         assert_eq!(estimate.lead(at(5_000)), START_MS + 5_000);
+    }
+
+    #[test]
+    fn a_slow_measurement_does_not_let_a_wrong_wall_clock_fit() {
+        let now = Reading::of(START_MS + 4_000, 0);
+        let mut estimate = loaded(0, now);
+        for round_trip_ms in [10, 3_500] {
+            estimate.limit(START_MS + round_trip_ms, now);
+            estimate.correct(now);
+            assert_eq!(estimate.skew_ms, -4_000);
+        }
+    }
+
+    #[test]
+    fn a_follower_notices_that_its_clock_runs_fast() {
+        let at = |monotonic_ms| Reading::of(START_MS + monotonic_ms, monotonic_ms);
+        let mut estimate = loaded(0, at(0));
+        estimate.limit(START_MS + 10, at(0));
+        estimate.follow(START_MS + 9_600, at(10_000));
+        assert!(!estimate.may_be_ahead());
+        estimate.follow(START_MS + 19_200, at(20_000));
+        assert!(estimate.may_be_ahead());
+        estimate.limit(START_MS + 19_210, at(20_000));
+        assert!(!estimate.may_be_ahead());
     }
 
     #[test]

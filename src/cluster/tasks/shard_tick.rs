@@ -3,13 +3,14 @@
 //! takes snapshots by log size.
 
 mod clock_sync;
+pub mod peer_time;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -48,7 +49,7 @@ struct InFlight {
 
 pub async fn run(node: Arc<ClusterState>) {
     let clocks = join_all(node.shards.iter().map(|shard| clock_sync::run(&node, shard)));
-    join(clocks, tick(Arc::clone(&node))).await;
+    join3(peer_time::run(&node), clocks, tick(Arc::clone(&node))).await;
 }
 
 async fn tick(node: Arc<ClusterState>) {
@@ -112,7 +113,7 @@ fn expire(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<In
 
 /// The command for the next batch of what is due by the shard's clock.
 fn due(node: &ClusterState, shard: &Shard, is_first_of_tick: bool) -> Option<Command> {
-    let now_ms = shard.clock.now_ms();
+    let now_ms = shard.clock.may_lead().then(|| shard.clock.now_ms())?;
     shard.state.read().next_expiry_ms().filter(|at_ms| *at_ms <= now_ms)?;
     let share = shard.outbox_bytes_max() / EXPIRE_OUTBOX_FRACTION;
     // One message per tick expires even behind a busy outbox, because wills and sessions wait in the

@@ -27,6 +27,9 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 
 type Completion = openraft::type_config::alias::OneshotReceiverOf<TypeConfig, openraft::raft::ClientWriteResult<TypeConfig>>;
 
+/// How often a leader that has just started checks whether it knows the shard's time.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// Accepts batches for a shard on its leader.
 #[derive(Clone)]
 pub struct Proposer {
@@ -65,6 +68,13 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
         if !raft.is_leader() {
             // Their origins resend them to the new leader.
             waiting.clear();
+        }
+        if !waiting.is_empty() && !clock.may_lead() {
+            if queue.is_closed() {
+                return;
+            }
+            tokio::time::sleep(CLOCK_POLL_INTERVAL).await;
+            continue;
         }
         while is_due(&waiting, in_flight.len()) {
             let Some(next) = propose(&raft, Arc::new(pack(&mut waiting, clock.now_ms()))).await else { return };

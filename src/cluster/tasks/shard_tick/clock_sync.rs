@@ -11,10 +11,10 @@ use crate::shard::Shard;
 use crate::state::ClusterState;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Clocks drift by far less than the tolerance in this time.
+/// The interval while the stamps give no reason to measure earlier.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(600);
 /// A measurement that took longer is imprecise, and is repeated after `MEASURE_RETRY`.
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 const MEASURE_RETRY: Duration = Duration::from_secs(1);
 /// A skew of at least this is logged.
 const LOGGED_SKEW_MS: u64 = 5_000;
@@ -23,7 +23,7 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
     let Some(group) = node.group_of(shard.id) else { return };
     let mut views = group.watch();
     let (mut measure_at, mut measured_ms, mut logged_ms) = (Instant::now(), 0, 0);
-    let mut leader = None;
+    let (mut leader, mut measured_at) = (None, Instant::now());
     loop {
         if views.wait_for(|view| view.reachable).await.is_err() {
             return;
@@ -33,6 +33,9 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
         if std::mem::replace(&mut leader, group.view().leader) != leader {
             measure_at = Instant::now();
         }
+        if shard.clock.may_be_ahead() {
+            measure_at = measure_at.min(measured_at + MEASURE_RETRY);
+        }
         let is_stored = node.cluster_version() >= Command::CLOCK_SKEW_SINCE;
         if group.is_leader() {
             if !is_stored {
@@ -41,7 +44,8 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
             }
         } else if !shard.clock.is_measured() || Instant::now() >= measure_at || shard.clock.skew_ms() != measured_ms {
             let is_precise = measure(shard, group).await.is_some_and(|round_trip| round_trip <= ROUND_TRIP_MAX);
-            measure_at = Instant::now() + if is_precise { MEASURE_INTERVAL } else { MEASURE_RETRY };
+            measured_at = Instant::now();
+            measure_at = measured_at + if is_precise { MEASURE_INTERVAL } else { MEASURE_RETRY };
             measured_ms = shard.clock.skew_ms();
         }
         let skew_ms = shard.clock.skew_ms();
