@@ -19,9 +19,9 @@ struct Arguments {
     /// The clients and faults to simulate.
     #[arg(long, value_enum, default_value_t)]
     scenario: Scenario,
-    /// Number of nodes.
-    #[arg(long, default_value_t = 3)]
-    nodes: usize,
+    /// Number of nodes. By default the seed chooses 3, 5 or 7.
+    #[arg(long, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(2..=32))]
+    nodes: Option<usize>,
     /// Start no further seed after this many simulated hours.
     #[arg(long)]
     hours: Option<f64>,
@@ -77,12 +77,6 @@ fn main() -> ExitCode {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).without_time().init();
     }
-    let options = Options {
-        nodes: arguments.nodes,
-        chaos_ms: arguments.chaos_s * 1000,
-        plant: arguments.plant,
-        aloud: arguments.replay.is_some(),
-    };
     inject_channel_fault(arguments.plant_in_channels);
     let begun = Instant::now();
     let mut coverage = Coverage::default();
@@ -91,6 +85,12 @@ fn main() -> ExitCode {
         if arguments.hours.is_some_and(|hours| simulated_ms as f64 / 3_600_000.0 >= hours) {
             break;
         }
+        let options = Options {
+            nodes: arguments.nodes.unwrap_or_else(|| sim::nodes_for(seed)),
+            chaos_ms: arguments.chaos_s * 1000,
+            plant: arguments.plant,
+            aloud: arguments.replay.is_some(),
+        };
         let outcome = sim::run_scenario(seed, arguments.scenario, &options);
         simulated_ms += outcome.simulated_ms;
         run += 1;

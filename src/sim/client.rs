@@ -18,7 +18,7 @@ use crate::mqtt::packet::{
 };
 use crate::mqtt::{ProtocolVersion, QoS, ReasonCode, codec};
 
-use super::oracle::{Ending, Oracle, Published};
+use super::oracle::{Ending, Oracle, Published, Request};
 use super::payload;
 use super::pipe::Pipe;
 use super::workload::{Profile, Role, STATUS_PREFIX, probe_topic};
@@ -48,7 +48,7 @@ pub struct SimClient {
     pub next_connect_ms: u64,
     outgoing: VecDeque<Outgoing>,
     next_packet_id: u16,
-    next_message_ms: u64,
+    pub next_message_ms: u64,
     /// QoS 2 messages received and not released.
     incoming: BTreeSet<u16>,
     /// The broker has confirmed the subscriptions of the session.
@@ -70,6 +70,8 @@ pub struct Connection {
     waits_since_ms: u64,
     acks: VecDeque<(u64, Packet)>,
     subscribe_sent: bool,
+    /// When it sent the SUBSCRIBE that has no SUBACK yet.
+    subscribing_ms: Option<u64>,
     will: Option<usize>,
     /// When its role ends the connection.
     pub leave_ms: Option<u64>,
@@ -136,6 +138,14 @@ impl SimClient {
         self.connection.as_ref().filter(|connection| connection.online).map(|connection| connection.node)
     }
 
+    /// The SUBSCRIBE or PUBLISH of this connection that has waited longest for its response.
+    pub fn oldest_request(&self) -> Option<Request> {
+        let subscribe = self.connection.as_ref()?.subscribing_ms.map(|sent_ms| Request { packet: "SUBSCRIBE", sent_ms });
+        let unanswered = self.outgoing.iter().filter(|out| !out.received && out.sent_ms != 0);
+        let publishes = unanswered.map(|out| Request { packet: "PUBLISH", sent_ms: out.sent_ms });
+        publishes.chain(subscribe).min_by_key(|request| request.sent_ms)
+    }
+
     /// Whether it is gone, or online without an unfinished exchange.
     pub fn is_at_rest(&self) -> bool {
         if self.is_gone() {
@@ -178,6 +188,7 @@ impl SimClient {
             waits_since_ms: now_ms,
             acks: VecDeque::new(),
             subscribe_sent: false,
+            subscribing_ms: None,
             will: will.map(|(id, _)| id),
             leave_ms: None,
             abandon_ms: None,
@@ -200,7 +211,7 @@ impl SimClient {
             }
             Ending::Abort => connection.pipe.borrow_mut().close(),
             Ending::Takeover => self.left_open.push((connection.node, Rc::clone(&connection.pipe))),
-            Ending::ByNode => {}
+            Ending::ByNode => oracle.closed_by(self.index, connection.node),
         }
         oracle.ended(self.index, connection.will, how, now_ms);
         self.over();
@@ -292,6 +303,7 @@ impl SimClient {
                 self.plan_leaving(now_ms, rng);
             }
             Packet::Suback(suback) => {
+                connection.subscribing_ms = None;
                 if suback.reason_codes.iter().any(|code| (*code as u8) >= 0x80) {
                     oracle.trace.record(now_ms, format_args!("{} may not subscribe: {:?}", self.profile.id, suback.reason_codes));
                     connection.subscribe_sent = false;
@@ -448,6 +460,7 @@ impl SimClient {
         let is_due = !self.subscribed || (collects && !self.quiet && now_ms >= self.next_message_ms);
         if is_due && !connection.subscribe_sent && !self.profile.filters.is_empty() {
             connection.subscribe_sent = true;
+            connection.subscribing_ms = Some(now_ms);
             let probe = [(probe_topic(oracle.probe_topics), QoS::AtLeastOnce)];
             connection.send(&Packet::Subscribe(Box::new(subscribe(if collects { &probe } else { &self.profile.filters }))));
             oracle.subscribing(self.index, connection.node, now_ms);
@@ -494,19 +507,24 @@ impl SimClient {
         if self.profile.large_one_in.is_some_and(|one_in| rng.random_ratio(1, one_in)) {
             message.padding_bytes = payload::large_padding_bytes(rng).min(self.profile.padding_bytes_max);
         }
+        self.publish(message, now_ms, oracle);
+    }
+
+    /// Sends or queues a new message, and returns its number.
+    fn publish(&mut self, message: Published, now_ms: u64, oracle: &mut Oracle) -> usize {
         let qos = message.qos;
         let message = oracle.message_created(message);
         match &self.connection {
             Some(connection) if qos == QoS::AtMostOnce => connection.publish(message, 0, now_ms, oracle),
             _ => self.queue(message),
         }
+        message
     }
 
-    /// Queues one QoS 1 message on its first topic, and returns its number.
-    pub fn publish_once(&mut self, oracle: &mut Oracle) -> Option<usize> {
-        let message = oracle.message_created(self.message(self.profile.topics.first()?.clone(), QoS::AtLeastOnce));
-        self.queue(message);
-        Some(message)
+    /// Publishes one message on its first topic, and returns its number.
+    pub fn publish_now(&mut self, qos: QoS, expiry_s: Option<u32>, now_ms: u64, oracle: &mut Oracle) -> Option<usize> {
+        let message = Published { expiry_s, ..self.message(self.profile.topics.first()?.clone(), qos) };
+        Some(self.publish(message, now_ms, oracle))
     }
 
     /// A small message that does not expire.

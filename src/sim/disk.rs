@@ -1,5 +1,5 @@
 //! A simulated disk. Synced writes survive a power loss; of the unsynced ones, a random prefix
-//! does.
+//! does. While it stalls, nothing is synced and every call that needs a sync waits.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, RangeInclusive};
@@ -9,7 +9,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
+use tokio::sync::oneshot;
 
+use crate::cluster::simulated;
 use crate::storage::log::{Flushed, LogStore};
 use crate::storage::state::{Changes, Incoming, Reads, StateStore};
 use crate::storage::store::SimulatedDisk;
@@ -29,6 +31,14 @@ pub struct Disk {
     logs: Vec<Arc<Mutex<Log>>>,
     states: Vec<Arc<Mutex<State>>>,
     generation: Arc<Mutex<u64>>,
+    stall: Arc<Mutex<Stall>>,
+}
+
+#[derive(Default)]
+struct Stall {
+    is_stalled: bool,
+    /// The calls that wait for the next sync.
+    blocked: Vec<oneshot::Sender<()>>,
 }
 
 /// Ties a handle to one run of the node's process.
@@ -36,11 +46,23 @@ pub struct Disk {
 struct HandleGuard {
     generation: Arc<Mutex<u64>>,
     number: u64,
+    stall: Arc<Mutex<Stall>>,
 }
 
 impl HandleGuard {
     fn check(&self) -> Result<(), StorageError> {
         if *self.generation.lock() == self.number { Ok(()) } else { Err(StorageError::Engine("the process is gone".to_owned())) }
+    }
+
+    /// Makes the caller wait for the next sync if the disk stalls, and returns whether it does.
+    fn block_if_stalled(&self) -> bool {
+        let mut stall = self.stall.lock();
+        if stall.is_stalled {
+            let (synced, flushed) = oneshot::channel();
+            stall.blocked.push(synced);
+            simulated::block_until(flushed);
+        }
+        stall.is_stalled
     }
 }
 
@@ -66,6 +88,8 @@ struct Log {
     now: LogContent,
     unsynced: VecDeque<LogChange>,
     waiting: Vec<Flushed>,
+    /// Whether a call waits for the unsynced changes.
+    is_awaited: bool,
 }
 
 impl LogContent {
@@ -89,6 +113,7 @@ impl Log {
     }
 
     fn sync(&mut self) {
+        self.is_awaited = false;
         for change in self.unsynced.drain(..) {
             self.synced.apply(&change);
         }
@@ -155,20 +180,32 @@ impl Disk {
             logs: (0..groups).map(|_| Arc::default()).collect(),
             states: (0..groups).map(|_| Arc::default()).collect(),
             generation: Arc::default(),
+            stall: Arc::default(),
         })
     }
 
-    /// Syncs all appended entries and runs their flush callbacks.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.stall.lock().is_stalled = is_stalled;
+    }
+
+    pub fn is_stalled(&self) -> bool {
+        self.stall.lock().is_stalled
+    }
+
+    /// Syncs all changes to the logs, runs their flush callbacks and resumes the blocked calls.
     pub fn sync(&self) {
         for log in &self.logs {
             let waiting = {
                 let mut log = log.lock();
-                if !is_injected(InjectedFault::AcknowledgeBeforeFlush) {
+                if log.is_awaited || !is_injected(InjectedFault::AcknowledgeBeforeFlush) {
                     log.sync();
                 }
                 std::mem::take(&mut log.waiting)
             };
             waiting.into_iter().for_each(|flushed| flushed(Ok(())));
+        }
+        for blocked in std::mem::take(&mut self.stall.lock().blocked) {
+            let _ = blocked.send(());
         }
     }
 
@@ -176,6 +213,7 @@ impl Disk {
     /// unsynced writes. A process crash keeps all of them.
     pub fn crash(&self, rng: &mut StdRng, power_lost: bool) {
         *self.generation.lock() += 1;
+        *self.stall.lock() = Stall::default();
         for log in &self.logs {
             let mut log = log.lock();
             if !power_lost {
@@ -209,7 +247,7 @@ impl Disk {
     }
 
     fn guard(&self) -> HandleGuard {
-        HandleGuard { generation: Arc::clone(&self.generation), number: *self.generation.lock() }
+        HandleGuard { generation: Arc::clone(&self.generation), number: *self.generation.lock(), stall: Arc::clone(&self.stall) }
     }
 }
 
@@ -248,6 +286,18 @@ struct LogHandle {
     guard: HandleGuard,
 }
 
+impl LogHandle {
+    /// Makes a change that is durable when the blocking call returns.
+    fn change_durably(&self, log: &mut Log, change: LogChange) {
+        log.change(change);
+        if self.guard.block_if_stalled() {
+            log.is_awaited = true;
+        } else {
+            log.sync();
+        }
+    }
+}
+
 impl LogStore for LogHandle {
     fn append(&self, entries: Vec<(u64, Bytes)>, flushed: Flushed) -> Result<(), StorageError> {
         self.guard.check()?;
@@ -264,9 +314,7 @@ impl LogStore for LogHandle {
 
     fn truncate_from(&self, from: u64) -> Result<(), StorageError> {
         self.guard.check()?;
-        let mut log = self.log.lock();
-        log.change(LogChange::Truncate(from));
-        log.sync();
+        self.change_durably(&mut self.log.lock(), LogChange::Truncate(from));
         Ok(())
     }
 
@@ -274,8 +322,7 @@ impl LogStore for LogHandle {
         self.guard.check()?;
         let mut log = self.log.lock();
         if log.now.purged.as_ref().is_none_or(|(before, _)| *before < through) {
-            log.change(LogChange::Purge(through, marker));
-            log.sync();
+            self.change_durably(&mut log, LogChange::Purge(through, marker));
         }
         Ok(())
     }
@@ -305,8 +352,7 @@ impl LogStore for LogHandle {
             log.now.vote = Some(vote);
             return Ok(());
         }
-        log.change(LogChange::Vote(vote));
-        log.sync();
+        self.change_durably(&mut log, LogChange::Vote(vote));
         Ok(())
     }
 
@@ -378,6 +424,7 @@ impl StateStore for StateHandle {
         let mut state = self.state.lock();
         let all = state.unsynced.len();
         state.sync(all);
+        self.guard.block_if_stalled();
         Ok(())
     }
 }

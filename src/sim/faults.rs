@@ -6,6 +6,7 @@ use crate::replica::ShardId;
 
 use super::Scenario;
 use super::client::SimClient;
+use super::network::Firewall;
 use super::node::{SHARDS, SimNode};
 use super::oracle::Ending;
 use super::workload::Role;
@@ -31,6 +32,8 @@ pub struct Faults {
     pub power_cuts: Vec<(usize, u64)>,
     /// Wall clocks that stepped ahead: the node, the size of the step, and when it is undone.
     pub clock_returns: Vec<(usize, i64, u64)>,
+    /// Nodes with a stalled disk, and when leadership moves between the other nodes.
+    pub transfers: Vec<(usize, u64)>,
     /// A node that lost its disk or was removed. It must be refilled before that happens to another
     /// node, because no guarantee holds if a majority lose their disks.
     pub refilling: Option<usize>,
@@ -69,6 +72,9 @@ fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
         Scenario::FullDisk => (&[World::transfer_leadership, |world| world.kill(true)], 4_000),
         Scenario::Channels => (CHANNEL_FAULTS, 3_000),
         Scenario::Consumers => (&[World::consumer_loses_power, World::transfer_leadership, World::random_fault], 3_000),
+        Scenario::StalledDisk => (&[|world| world.stall_disk(true), |world| world.stall_disk(false)], 26_000),
+        Scenario::SlowLink => (&[|world| world.limit_bandwidth(true), |world| world.limit_bandwidth(false)], 26_000),
+        Scenario::Resets => (&[|world| world.reject(Firewall::Packets), |world| world.reject(Firewall::Connections)], 9_000),
         Scenario::LargePayloads => (&[|world| world.kill(true), World::lose_disk, World::transfer_leadership], 4_000),
     }
 }
@@ -79,11 +85,12 @@ impl World {
         self.heal_due();
         self.cut_power_due();
         self.return_clocks_due();
+        self.transfer_due();
         self.advance_membership();
         let (faults, pause_ms) = schedule(self.scenario);
         if self.faults.next_ms == 0 {
             // Lets the clients publish and the logs grow first.
-            self.faults.next_ms = now_ms + pause_ms / 2;
+            self.faults.next_ms = now_ms + if self.scenario.degrades_a_node() { 1_000 } else { pause_ms / 2 };
         }
         if now_ms < self.faults.next_ms {
             return;
@@ -95,7 +102,7 @@ impl World {
     }
 
     fn random_fault(&mut self) {
-        match self.rng.random_range(0..112) {
+        match self.rng.random_range(0..126) {
             0..10 => self.kill(false),
             10..18 => self.kill(true),
             18..20 => self.all_lose_power(),
@@ -116,11 +123,17 @@ impl World {
             100..103 => self.lag(),
             103..106 => self.isolate_briefly(),
             106..108 => self.clock_ahead_and_back(),
+            108..111 => self.stall_disk(true),
+            111..112 => self.stall_disk(false),
+            112..114 => self.limit_bandwidth(true),
+            114..116 => self.limit_bandwidth(false),
+            116..120 => self.reject(Firewall::Packets),
+            120..122 => self.reject(Firewall::Connections),
             _ => self.disturb_clients(),
         }
     }
 
-    fn fault(&mut self, kind: &'static str, what: std::fmt::Arguments<'_>) {
+    pub(super) fn fault(&mut self, kind: &'static str, what: std::fmt::Arguments<'_>) {
         self.oracle.coverage.hit(kind);
         self.oracle.coverage.hit("faults");
         self.oracle.trace.record(self.now_ms, format_args!("FAULT {kind}: {what}"));
@@ -195,8 +208,7 @@ impl World {
     }
 
     fn cut(&mut self, from: usize, to: usize, for_ms: u64) {
-        self.net.change_direction(from, to, |direction| direction.cut = true);
-        self.faults.healing.push(Healing::Direction { from, to, at_ms: self.now_ms + for_ms });
+        self.change_for(from, to, for_ms, |direction| direction.cut = true);
     }
 
     fn cut_ms(&mut self) -> u64 {
@@ -254,16 +266,14 @@ impl World {
         let delay_ms = self.rng.random_range(20..200);
         let loss = self.rng.random_range(0..200);
         self.fault("slow and lossy links", format_args!("{from} to {to} {delay_ms} ms, loss {loss}/1000, for {for_ms} ms"));
-        self.net.change_direction(from, to, |direction| {
+        self.change_for(from, to, for_ms, |direction| {
             direction.delay_ms = (delay_ms / 2, delay_ms);
             direction.loss = loss;
         });
-        self.faults.healing.push(Healing::Direction { from, to, at_ms: self.now_ms + for_ms });
     }
 
     fn delay(&mut self, from: usize, to: usize, delay_ms: u64, for_ms: u64) {
-        self.net.change_direction(from, to, |direction| direction.delay_ms = (delay_ms / 2, delay_ms));
-        self.faults.healing.push(Healing::Direction { from, to, at_ms: self.now_ms + for_ms });
+        self.change_for(from, to, for_ms, |direction| direction.delay_ms = (delay_ms / 2, delay_ms));
     }
 
     /// Delays all traffic to one node, so that it applies commands later than the others.

@@ -4,7 +4,7 @@
 //! Each node is a single-threaded tokio runtime whose clock only advances during the node's turn.
 //! It runs all actors and the whole cluster crate: openraft and its adapters, peer links,
 //! bootstrap, joining, failure detection and submission. Listeners, HTTP, the files of `storage`
-//! and TCP are left out. Their replacements are `disk` (unsynced writes can be lost), `network`
+//! and TCP are left out. Their replacements are `disk` (it stalls, and unsynced writes can be lost), `network`
 //! (streams stall, lag and break) and `pipe` (client connections).
 //!
 //! All randomness comes from the seed, so a seed always produces the same events. `trace` hashes
@@ -13,6 +13,7 @@
 mod channels;
 mod client;
 mod coverage;
+mod degradation;
 mod disk;
 mod external;
 mod faults;
@@ -51,6 +52,15 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self { nodes: 3, chaos_ms: 120_000, plant: None, aloud: false }
+    }
+}
+
+/// The number of nodes for a seed, so that a range of seeds covers three, five and seven.
+pub fn nodes_for(seed: u64) -> usize {
+    match seed % 6 {
+        2 | 4 => 5,
+        0 => 7,
+        _ => 3,
     }
 }
 
@@ -113,6 +123,10 @@ fn settings() -> Settings {
 }
 
 #[cfg(test)]
+mod move_test;
+#[cfg(test)]
 mod silence_test;
 #[cfg(test)]
 mod sim_test;
+#[cfg(test)]
+mod test_kit;

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -34,11 +34,24 @@ pub struct Direction {
     pub delay_ms: (u64, u64),
     /// Chunks per 1,000 that need a retransmission.
     pub loss: u32,
+    /// The bandwidth that all its connections share. `None` if it is unlimited.
+    pub bytes_per_s: Option<usize>,
+    pub firewall: Option<Firewall>,
+}
+
+/// What a firewall in front of the receiver answers with a reset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Firewall {
+    /// Every packet. The sender sees resets and refusals, and the receiver only silence.
+    Packets,
+    /// The connections that the sender opens, as a proxy does that has stopped. The receiver's own
+    /// connections work.
+    Connections,
 }
 
 impl Default for Direction {
     fn default() -> Self {
-        Self { cut: false, delay_ms: (1, 4), loss: 0 }
+        Self { cut: false, delay_ms: (1, 4), loss: 0, bytes_per_s: None, firewall: None }
     }
 }
 
@@ -54,10 +67,12 @@ struct Inner {
     nodes: usize,
     /// Indexed by `from * nodes + to`.
     directions: Vec<Direction>,
+    /// The token bucket of each direction with a limited bandwidth, in bytes.
+    credits: Vec<usize>,
     listeners: BTreeMap<SocketAddr, (usize, mpsc::Sender<(Stream, SocketAddr)>)>,
     dials: Vec<Dial>,
     connections: Vec<Connection>,
-    /// A shared read buffer, allocated once because every connection is polled in every step.
+    /// The read buffer of all connections.
     buffer: Box<[u8]>,
     pub bytes: u64,
     pub connects: u64,
@@ -81,7 +96,18 @@ struct Connection {
     closed: [bool; 2],
     /// Set when a node discards the bytes it wrote that are not yet delivered.
     discarded: [Arc<AtomicBool>; 2],
+    /// Whether a node may have written to its end, or closed it, since the last read.
+    readable: [Arc<Readable>; 2],
     reset: bool,
+}
+
+/// The waker of a read. It saves polling idle connections in every step.
+struct Readable(AtomicBool);
+
+impl Wake for Readable {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }
 
 pub fn address(node: usize) -> SocketAddr {
@@ -103,6 +129,7 @@ impl Network {
             turn: 0,
             nodes,
             directions: vec![Direction::default(); nodes * nodes],
+            credits: vec![0; nodes * nodes],
             listeners: BTreeMap::new(),
             dials: Vec::new(),
             connections: Vec::new(),
@@ -127,10 +154,10 @@ impl Network {
         self.inner.borrow_mut().directions.fill(Direction::default());
     }
 
-    /// Whether one direction between two nodes, or both, is cut.
+    /// Whether one direction between two nodes, or both, is cut or has a firewall.
     pub fn is_cut(&self, a: usize, b: usize) -> bool {
         let inner = self.inner.borrow();
-        inner.direction(a, b).cut || inner.direction(b, a).cut
+        [inner.direction(a, b), inner.direction(b, a)].iter().any(|direction| direction.cut || direction.firewall.is_some())
     }
 
     pub fn totals(&self) -> (u64, u64) {
@@ -164,10 +191,12 @@ impl Network {
     /// Completes the connects and delivers the bytes that are due.
     pub fn step(&self, now_ms: u64, is_up: impl Fn(usize) -> bool) {
         let inner = &mut *self.inner.borrow_mut();
+        inner.refill_credits(now_ms - inner.now_ms);
         inner.now_ms = now_ms;
         inner.connect_due(&is_up);
         let mut connections = std::mem::take(&mut inner.connections);
         connections.retain_mut(|connection| {
+            inner.apply_firewalls(connection);
             inner.collect_writes(connection);
             inner.deliver_due(connection, &is_up);
             !connection.reset && connection.ends.iter().any(Option::is_some)
@@ -182,6 +211,31 @@ impl Inner {
         self.directions[from * self.nodes + to]
     }
 
+    fn refill_credits(&mut self, elapsed_ms: u64) {
+        let elapsed_ms = usize::try_from(elapsed_ms).unwrap_or(0);
+        for (direction, credit) in self.directions.iter().zip(&mut self.credits) {
+            if let Some(bytes_per_s) = direction.bytes_per_s {
+                let earned = bytes_per_s * elapsed_ms / 1_000;
+                *credit = (*credit + earned).min(2 * earned);
+            }
+        }
+    }
+
+    /// Ends the sender's half of a connection whose packets are rejected. The other half lives on.
+    fn apply_firewalls(&self, connection: &mut Connection) {
+        for side in 0..2 {
+            let is_rejected = match self.direction(connection.nodes[side], connection.nodes[1 - side]).firewall {
+                Some(Firewall::Packets) => true,
+                Some(Firewall::Connections) => side == 0,
+                None => false,
+            };
+            if is_rejected {
+                connection.ends[side] = None;
+                connection.flights[side].clear();
+            }
+        }
+    }
+
     fn delay(&mut self, direction: Direction) -> u64 {
         let again =
             if self.rng.random_ratio(direction.loss.min(1_000), 1_000) { self.rng.random_range(50..=RESEND_MS_MAX) } else { 0 };
@@ -194,7 +248,12 @@ impl Inner {
         self.dials = later;
         for dial in due {
             let to = node_of(dial.address);
-            if self.direction(dial.from, to).cut || self.direction(to, dial.from).cut || (to < self.nodes && !is_up(to)) {
+            let (there, back) = (self.direction(dial.from, to), self.direction(to, dial.from));
+            if there.firewall.is_some() && !there.cut && !back.cut {
+                let _ = dial.answer.send(Err(io::ErrorKind::ConnectionRefused.into()));
+                continue;
+            }
+            if there.cut || back.cut || back.firewall == Some(Firewall::Packets) || !is_up(to) {
                 // The SYN is retransmitted until the caller gives up.
                 if !dial.answer.is_closed() {
                     self.dials.push(Dial { due_ms: now_ms + 200, ..dial });
@@ -222,6 +281,7 @@ impl Inner {
                 flights: Default::default(),
                 closed: [false; 2],
                 discarded,
+                readable: [(); 2].map(|()| Arc::new(Readable(true.into()))),
                 reset: false,
             });
         }
@@ -230,24 +290,34 @@ impl Inner {
     /// Reads the bytes that the nodes wrote and schedules their arrival.
     fn collect_writes(&mut self, connection: &mut Connection) {
         for side in 0..2 {
-            let direction = self.direction(connection.nodes[side], connection.nodes[1 - side]);
             if connection.discarded[side].load(Ordering::Relaxed) {
                 connection.closed[side] = true;
                 connection.flights[side].clear();
             }
-            while let Some(end) = connection.ends[side].as_mut() {
-                if connection.closed[side] {
-                    break;
-                }
-                match poll_now(|cx| poll_read(end, &mut self.buffer, cx)) {
+            if !connection.readable[side].0.load(Ordering::Relaxed) {
+                continue;
+            }
+            let Some(end) = connection.ends[side].as_mut() else { continue };
+            let at = connection.nodes[side] * self.nodes + connection.nodes[1 - side];
+            let direction = self.directions[at];
+            // Half of the credit, so that a busy connection does not starve the others.
+            let mut allowed = if direction.bytes_per_s.is_some() { self.credits[at] / 2 } else { usize::MAX };
+            let waker = Waker::from(Arc::clone(&connection.readable[side]));
+            while !connection.closed[side] && allowed > 0 {
+                match poll_read(end, &mut self.buffer[..allowed.min(READ_BYTES)], &mut Context::from_waker(&waker)) {
                     Poll::Ready(Ok(bytes)) if !bytes.is_empty() => {
+                        allowed -= bytes.len();
+                        self.credits[at] = self.credits[at].saturating_sub(bytes.len());
                         self.bytes += bytes.len() as u64;
                         let after = connection.flights[side].back().map_or(0, |(due_ms, _)| *due_ms);
                         let due_ms = (self.now_ms + self.delay(direction)).max(after);
                         connection.flights[side].push_back((due_ms, bytes));
                     }
                     Poll::Ready(_) => connection.closed[side] = true,
-                    Poll::Pending => break,
+                    Poll::Pending => {
+                        connection.readable[side].0.store(false, Ordering::Relaxed);
+                        break;
+                    }
                 }
             }
         }
@@ -256,9 +326,12 @@ impl Inner {
     /// Delivers the bytes that have arrived.
     fn deliver_due(&mut self, connection: &mut Connection, is_up: &impl Fn(usize) -> bool) {
         for side in 0..2 {
+            if connection.flights[side].is_empty() && !connection.closed[side] {
+                continue;
+            }
             let (from, to) = (connection.nodes[side], connection.nodes[1 - side]);
-            let direction = self.direction(from, to);
-            if direction.cut || !is_up(to) {
+            // Behind a firewall, neither an acknowledgement nor a reset comes back.
+            if self.direction(from, to).cut || !is_up(to) || self.direction(to, from).firewall == Some(Firewall::Packets) {
                 // Retransmitted some time after the link recovers.
                 let again = self.now_ms + self.rng.random_range(10..=RESEND_MS_MAX);
                 if let Some((due_ms, _)) = connection.flights[side].front_mut() {
@@ -275,7 +348,7 @@ impl Inner {
                     connection.reset = true;
                     break;
                 };
-                match poll_now(|cx| Pin::new(&mut *end).poll_write(cx, bytes)) {
+                match Pin::new(end).poll_write(&mut Context::from_waker(Waker::noop()), bytes) {
                     Poll::Ready(Ok(written)) if written < bytes.len() => drop(bytes.drain(..written)),
                     Poll::Ready(Ok(_)) => drop(connection.flights[side].pop_front()),
                     Poll::Ready(Err(_)) => {
@@ -290,10 +363,6 @@ impl Inner {
             }
         }
     }
-}
-
-fn poll_now<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
-    poll(&mut Context::from_waker(Waker::noop()))
 }
 
 fn poll_read(end: &mut DuplexStream, buffer: &mut [u8], cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {

@@ -43,6 +43,8 @@ use super::pipe::{NodeEnd, Pipe};
 pub const SHARDS: u16 = 2;
 /// The number of Raft groups: `meta`, then the shards.
 pub const GROUPS: usize = SHARDS as usize + 1;
+/// The voters of a group. Further members are learners.
+pub const VOTERS_MAX: usize = 5;
 /// Time limit of a graceful shutdown, on the node's own clock.
 const STOP_MAX: Duration = Duration::from_secs(12);
 
@@ -63,7 +65,11 @@ pub struct SimNode {
     /// Paused time that its clock has not yet advanced by.
     missed_ms: u64,
     pub restart_at_ms: Option<u64>,
+    /// Whether the machine answers packets. Without a process, it refuses connections.
+    pub has_power: bool,
     pub disk_busy_until_ms: u64,
+    /// How long each sync of its disk takes.
+    pub sync_ms: u64,
     /// Whether it was removed from the cluster and must not restart yet.
     pub is_out: bool,
     /// The highest term per group that it has had with its current disk.
@@ -103,7 +109,9 @@ impl SimNode {
             paused_until_ms: 0,
             missed_ms: 0,
             restart_at_ms: None,
+            has_power: true,
             disk_busy_until_ms: 0,
+            sync_ms: 0,
             is_out: false,
             stored_terms: [0; GROUPS],
             external: None,
@@ -177,6 +185,7 @@ impl SimNode {
                 let turn = RefCell::new(turn);
                 self.process = Some(Process { stopping: None, local, cluster, node, storage, turn, pipes: Vec::new(), system });
                 self.restart_at_ms = None;
+                self.has_power = true;
                 Ok(())
             }
             Err(error) => {
@@ -217,6 +226,10 @@ impl SimNode {
         self.wall_ahead_ms += extra;
         let own_ms = u64::try_from((ms_i + extra).max(1)).unwrap_or(1);
         let is_synced = now_ms >= self.disk_busy_until_ms;
+        if is_synced {
+            self.disk_busy_until_ms = now_ms + self.sync_ms;
+        }
+        self.disk.set_stalled(self.is_running() && now_ms < self.disk_busy_until_ms);
         let disk = Arc::clone(&self.disk);
         let missed = Duration::from_millis(std::mem::take(&mut self.missed_ms));
         self.within(net, async |_| {
@@ -250,6 +263,7 @@ impl SimNode {
     pub fn crash(&mut self, net: &Network, rng: &mut StdRng, power_lost: bool) {
         let Some(process) = self.process.take() else { return };
         self.disk.crash(rng, power_lost);
+        self.has_power = !power_lost;
         net.process_gone(self.index, !power_lost);
         for pipe in process.pipes.iter().filter_map(std::rc::Weak::upgrade) {
             pipe.borrow_mut().node_closed = true;
@@ -317,18 +331,31 @@ impl SimNode {
         self.query(Cluster::is_ready).unwrap_or(false)
     }
 
+    /// Whether its process has been ready since it started.
+    pub fn has_been_ready(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.cluster.has_been_ready())
+    }
+
     /// Whether this incarnation of the node may serve clients now.
     pub fn serves_as(&self, incarnation: u64) -> bool {
         !self.is_stopping() && self.query(|cluster| cluster.incarnation() == incarnation && !cluster.is_stale()).unwrap_or(false)
     }
 
-    /// Whether the node is ready and all nodes are voters in all groups.
+    /// Whether it reads nothing from its clients, because it may lack acknowledged commands.
+    #[cfg(test)]
+    pub fn is_stale(&self) -> bool {
+        self.query(Cluster::is_stale).unwrap_or(true)
+    }
+
+    /// Whether the node is ready and all groups have their full number of voters.
     pub fn is_filled(&self, nodes: usize) -> bool {
         let is_empty_replica = self.process.as_ref().is_none_or(|process| process.storage.is_empty_replica());
         let status = self.query(Cluster::status);
         self.is_ready()
             && !is_empty_replica
-            && status.is_some_and(|status| status.groups.iter().all(|group| !group.changing && group.voters.len() == nodes))
+            && status.is_some_and(|status| {
+                status.groups.iter().all(|group| !group.changing && group.voters.len() == nodes.min(VOTERS_MAX))
+            })
     }
 
     pub fn waiting_for(&self) -> Option<String> {
@@ -370,6 +397,17 @@ impl SimNode {
             let cluster = running.cluster.clone();
             actix_rt::spawn(async move {
                 let _ = cluster.transfer_leadership(None, None, |_| ()).await;
+            });
+        });
+    }
+
+    /// Starts transferring the leadership of a shard to this node.
+    pub fn take_leadership(&mut self, net: &Network, shard: ShardId) {
+        let name = self.name.clone();
+        self.within(net, async |running| {
+            let cluster = running.cluster.clone();
+            actix_rt::spawn(async move {
+                let _ = cluster.transfer_leadership(Some(&name), Some(&shard.0.to_string()), |_| ()).await;
             });
         });
     }

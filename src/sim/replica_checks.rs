@@ -22,7 +22,7 @@ impl World {
     /// its term can vote twice, or follow a deposed leader and discard committed entries.
     pub(super) fn check_terms(&mut self, node: usize, groups: &[(u64, u64, u64)]) {
         let node = &mut self.nodes[node];
-        let is_stored = self.now_ms >= node.disk_busy_until_ms;
+        let is_stored = !node.disk.is_stalled();
         for (group, (&(term, _, _), stored)) in groups.iter().zip(&mut node.stored_terms).enumerate() {
             if term < *stored {
                 self.oracle.fail(format!("the term of node {} in group {group} went back from {stored} to {term}", node.index));

@@ -46,6 +46,12 @@ pub enum Scenario {
     Channels,
     /// A node is isolated until it is declared dead, while messages for its clients expire.
     LongCuts,
+    /// One node's disk stalls for 14 s, and leadership moves between the others.
+    StalledDisk,
+    /// One node's links carry less than the clients publish.
+    SlowLink,
+    /// A firewall in front of a live node answers its peers with resets.
+    Resets,
 }
 
 impl Scenario {
@@ -74,5 +80,10 @@ impl Scenario {
     /// Whether it includes the clients that `other` is aimed at.
     pub(super) fn includes(self, other: Self) -> bool {
         self == other || self == Self::Mixed
+    }
+
+    /// Whether its faults leave one node running with stale replicas.
+    pub(super) fn degrades_a_node(self) -> bool {
+        matches!(self, Self::StalledDisk | Self::SlowLink | Self::Resets)
     }
 }

@@ -3,76 +3,71 @@
 use crate::cluster::Protocol;
 use crate::replica::ShardId;
 
-use super::node::SHARDS;
+use super::node::{SHARDS, SimNode};
 use super::oracle::Ending;
+use super::test_kit::*;
 use super::world::World;
 use super::{Options, Scenario};
 
-const NODES: usize = 3;
-const WAIT_MS_MAX: u64 = 60_000;
-
-/// A cluster in which each node leads one group, so that the balancer is idle.
-fn balanced(seed: u64, protocol: Protocol) -> World {
-    let mut world = World::new(seed, Scenario::Isolation, &Options::default());
-    world.nodes.iter_mut().for_each(|node| node.protocol = protocol);
-    world.start_nodes();
-    world.until("balanced leadership", WAIT_MS_MAX, |world| world.nodes.iter().all(|node| node.led_groups().len() == 1));
-    world
+/// A balanced cluster whose clients keep subscribing and publishing retained messages.
+fn subscribing(seed: u64) -> World {
+    balance(World::new(seed, Scenario::Resets, &Options::default()), Protocol::default())
 }
 
-fn leader(world: &World, group: u16) -> usize {
-    world.nodes.iter().position(|node| node.led_groups() == [group]).unwrap()
+fn kill(world: &mut World, node: usize) {
+    world.crash(node, false);
+    world.nodes[node].restart_at_ms = None;
 }
 
-fn others(node: usize) -> [usize; 2] {
-    [(node + 1) % NODES, (node + 2) % NODES]
+/// The time from a fault of a group's leader until a SUBSCRIBE that follows it has its SUBACK.
+fn suback_ms(seed: u64, group: u16, fault: fn(&mut World, usize)) -> u64 {
+    let mut world = subscribing(seed);
+    let failing = leader(&world, group);
+    connect_clients(&mut world, &others(failing));
+    let topics = world.oracle.probe_topics;
+    run_until(&mut world, |world| world.oracle.probe_topics > topics);
+    let (began_ms, topics) = (world.now_ms, world.oracle.probe_topics);
+    fault(&mut world, failing);
+    let collector = client(&world, "collector");
+    world.clients[collector].next_message_ms = began_ms;
+    run_until(&mut world, |world| world.oracle.probe_topics > topics);
+    world.now_ms - began_ms
 }
 
-fn connect_clients(world: &mut World, homes: &[usize]) {
-    for client in &mut world.clients {
-        client.profile.home = Some(homes[client.index % homes.len()]);
-        client.profile.abandon_one_in = None;
-    }
-    world.start_clients(1);
-    run_for(world, 1_000);
+#[test]
+fn a_survivor_sends_suback_about_a_second_after_any_node_is_killed() {
+    let waits_ms = [0, 1, 2].map(|group| suback_ms(1 + u64::from(group), group, kill));
+    eprintln!("SUBACK after {waits_ms:?} ms");
+    assert!(waits_ms.iter().all(|ms| *ms <= 1_100), "{waits_ms:?}");
 }
 
-/// Also checks that no shard has two leaders. A paused node cannot act on its old state.
-fn run_until(world: &mut World, condition: impl Fn(&World) -> bool) {
-    world.until("the end of a step of the test", WAIT_MS_MAX, |world| {
-        for shard in (0..SHARDS).map(ShardId) {
-            let leaders = world.nodes.iter().filter(|node| !node.is_paused(world.now_ms + 5) && node.leads(shard));
-            assert!(leaders.count() <= 1, "{shard:?} has two leaders at {} ms", world.now_ms);
+#[test]
+fn a_survivor_sends_suback_within_one_and_a_half_seconds_after_any_node_falls_silent() {
+    let faults: [fn(&mut World, usize); 3] = [freeze, isolate, cut_outgoing];
+    let waits_ms = faults.map(|fault| [0, 1, 2].map(|group| suback_ms(1 + u64::from(group), group, fault)));
+    eprintln!("SUBACK after {waits_ms:?} ms");
+    assert!(waits_ms.as_flattened().iter().all(|ms| *ms <= 1_500), "{waits_ms:?}");
+}
+
+#[test]
+fn a_healthy_cluster_with_slow_links_or_slow_flushes_pauses_no_client() {
+    for (delay_ms, sync_ms) in [(100, 0), (2, 100)] {
+        let mut world = subscribing(1);
+        connect_clients(&mut world, &[0, 1, 2]);
+        for from in 0..NODES {
+            world.nodes[from].sync_ms = sync_ms;
+            for to in others(from) {
+                world.net.change_direction(from, to, |direction| direction.delay_ms = (delay_ms, delay_ms));
+            }
         }
-        condition(world)
-    });
-    assert_eq!(world.oracle.failure, None);
-}
-
-fn run_for(world: &mut World, ms: u64) {
-    let end_ms = world.now_ms + ms;
-    run_until(world, |world| world.now_ms >= end_ms);
-}
-
-fn terms(world: &World, node: usize) -> Vec<u64> {
-    world.nodes[node].groups().into_iter().map(|(term, _, _)| term).collect()
-}
-
-fn cut(world: &World, from: usize, to: usize) {
-    world.net.change_direction(from, to, |direction| direction.cut = true);
-}
-
-fn freeze(world: &mut World, node: usize) {
-    world.nodes[node].pause(world.now_ms, WAIT_MS_MAX);
-}
-
-fn cut_outgoing(world: &mut World, node: usize) {
-    others(node).into_iter().for_each(|other| cut(world, node, other));
-}
-
-fn isolate(world: &mut World, node: usize) {
-    cut_outgoing(world, node);
-    others(node).into_iter().for_each(|other| cut(world, other, node));
+        world.oracle.expect_service(Vec::new(), world.now_ms);
+        let (end_ms, topics) = (world.now_ms + 10_000, world.oracle.probe_topics);
+        run_until(&mut world, |world| {
+            assert!(!world.nodes.iter().any(SimNode::is_stale), "paused at {} ms: {delay_ms} {sync_ms}", world.now_ms);
+            world.now_ms >= end_ms
+        });
+        assert!(world.oracle.probe_topics > topics + 5);
+    }
 }
 
 #[test]
@@ -83,7 +78,7 @@ fn a_silent_shard_leader_delays_connack_and_puback_by_a_second_at_most() {
         let shard = ShardId::of("g-1", SHARDS);
         let silent = leader(&world, shard.0 + 1);
         connect_clients(&mut world, &others(silent));
-        let client = world.clients.iter().position(|client| client.profile.id == "g-1").unwrap();
+        let client = client(&world, "g-1");
 
         let began_ms = world.now_ms;
         fault(&mut world, silent);

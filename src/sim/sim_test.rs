@@ -56,9 +56,12 @@ fn aimed_options(plant: Option<InjectedFault>) -> Options {
 
 /// Asserts that the unchanged broker passes a seed of a scenario.
 fn passes(scenario: Scenario, seed: u64) -> Coverage {
-    let options = aimed_options(None);
-    let outcome = run_scenario(seed, scenario, &options);
-    assert!(outcome.failure.is_none(), "{}", Report { outcome: &outcome, options: &options, lines: 60 }.of_scenario(scenario));
+    passes_with(scenario, seed, &aimed_options(None))
+}
+
+fn passes_with(scenario: Scenario, seed: u64, options: &Options) -> Coverage {
+    let outcome = run_scenario(seed, scenario, options);
+    assert!(outcome.failure.is_none(), "{}", Report { outcome: &outcome, options, lines: 60 }.of_scenario(scenario));
     outcome.coverage
 }
 
@@ -144,17 +147,6 @@ fn queues_and_stores_keep_their_guarantees_through_kills() {
     }
 }
 
-#[test]
-#[ignore = "takes minutes"]
-fn the_channels_scenario_passes_many_seeds() {
-    let options = Options { chaos_ms: 60_000, ..Options::default() };
-    for seed in 2..22 {
-        let outcome = run_scenario(seed, Scenario::Channels, &options);
-        let report = Report { outcome: &outcome, options: &options, lines: 60 };
-        assert!(outcome.failure.is_none(), "{}", report.of_scenario(Scenario::Channels));
-    }
-}
-
 /// Each fault must break the invariant that it is aimed at.
 #[test]
 fn kills_expose_each_fault_in_queues_and_stores() {
@@ -214,4 +206,45 @@ fn messages_over_a_byte_limit_are_reported_as_dropped() {
 #[test]
 fn a_full_disk_refuses_messages_until_it_is_drained() {
     assert!(passes(Scenario::FullDisk, 1).count("messages refused") > 0);
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_on_five_and_seven_nodes() {
+    for seed in [2, 6] {
+        let options = Options { nodes: nodes_for(seed), chaos_ms: 15_000, ..Options::default() };
+        assert!(options.nodes > 3);
+        assert!(passes_with(Scenario::Mixed, seed, &options).count("faults") > 2);
+    }
+}
+
+mod slow {
+    use clap::ValueEnum;
+
+    use super::*;
+
+    #[test]
+    fn the_channels_scenario_passes_many_seeds() {
+        for seed in 2..6 {
+            passes_with(Scenario::Channels, seed, &Options { chaos_ms: 60_000, ..Options::default() });
+        }
+    }
+
+    /// `SIM_RUNS='resets:1 mixed:2:30'` runs other scenarios, seeds and seconds of faults, without the
+    /// build of `make sim`.
+    #[test]
+    fn further_seeds_pass() {
+        let mut failed = Vec::new();
+        for run in std::env::var("SIM_RUNS").unwrap_or_else(|_| "mixed:3 mixed:4".to_owned()).split_whitespace() {
+            let mut parts = run.split(':');
+            let scenario = Scenario::from_str(parts.next().unwrap(), false).unwrap();
+            let seed = parts.next().unwrap().parse().unwrap();
+            let chaos_ms = parts.next().map_or(60, |seconds| seconds.parse().unwrap()) * 1_000;
+            let options =
+                Options { nodes: nodes_for(seed), chaos_ms, plant: None, aloud: std::env::var_os("SIM_ALOUD").is_some() };
+            let outcome = run_scenario(seed, scenario, &options);
+            eprintln!("{run}: {} s, {}", outcome.simulated_ms / 1_000, outcome.failure.as_deref().unwrap_or("passed"));
+            failed.extend(outcome.failure.map(|_| run.to_owned()));
+        }
+        assert!(failed.is_empty(), "{failed:?}");
+    }
 }

@@ -110,18 +110,22 @@ pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profi
         sleeper("sleeper-2", ("t/pub-0/1", ExactlyOnce)),
     ];
     all.extend(publishers(scenario, rng));
+    let has_probes = scenario.includes(Scenario::LaggingNode) || scenario.degrades_a_node();
     for node in 0..nodes {
         let at_home = |profile| Profile { home: Some(node), ..profile };
         let one_shot = persistent(&format!("one-shot-{node}"), &[]);
         all.push(at_home(Profile { role: Role::OneShot, will_delays_s: &[1, 2], ..one_shot }));
-        if scenario.includes(Scenario::LaggingNode) {
+        if has_probes {
             all.push(at_home(Profile { role: Role::Prober, ..persistent(&format!("prober-{node}"), &[]) }));
         }
         if matches!(scenario, Scenario::ShortCuts | Scenario::LongCuts) {
             all.push(at_home(clean(&format!("clean-{node}"), &[("t/#", ExactlyOnce)])));
         }
     }
-    if scenario.includes(Scenario::LaggingNode) {
+    if scenario.degrades_a_node() {
+        all.extend([0, 1].map(keeper));
+    }
+    if has_probes {
         let rate = if scenario == Scenario::Mixed { 0.3 } else { 4.0 };
         all.push(Profile { role: Role::Collector, rate, ..persistent("collector", &[("p/+", AtLeastOnce)]) });
     }
@@ -144,13 +148,17 @@ fn publishers(scenario: Scenario, rng: &mut StdRng) -> Vec<Profile> {
         rate: if scenario == Scenario::Mixed { rng.random_range(1.0..4.0) } else { 6.0 },
         expiry_one_in: if matches!(scenario, Scenario::ClockSteps | Scenario::Snapshots | Scenario::LongCuts) { 3 } else { 12 },
         large_one_in: match scenario {
-            Scenario::SmallBudgets | Scenario::FullDisk => Some(1),
+            Scenario::SmallBudgets | Scenario::FullDisk | Scenario::SlowLink => Some(1),
             Scenario::LargePayloads => Some(3),
             Scenario::Mixed => Some(40),
             _ => None,
         },
-        // Reports on `$dropped` carry the payload, and must fit into the watcher's queue.
-        padding_bytes_max: if scenario == Scenario::SmallBudgets { 30_000 } else { usize::MAX },
+        padding_bytes_max: match scenario {
+            // Reports on `$dropped` carry the payload, and must fit into the watcher's queue.
+            Scenario::SmallBudgets => 30_000,
+            Scenario::SlowLink => 300_000,
+            _ => usize::MAX,
+        },
         abandon_one_in: Some(if scenario == Scenario::LaggingNode { 4 } else { 25 }),
         ..persistent(id, &[])
     };
@@ -177,15 +185,19 @@ fn devices(scenario: Scenario) -> Vec<Profile> {
     all
 }
 
-/// The clients that only the mixed scenario has.
-fn further_clients() -> Vec<Profile> {
-    let keeper = |number: usize| Profile {
+/// A publisher of retained messages.
+fn keeper(number: usize) -> Profile {
+    Profile {
         topics: vec![format!("r/{number}")],
         window: 1,
         retain: true,
         abandon_one_in: Some(25),
         ..persistent(&format!("keeper-{number}"), &[])
-    };
+    }
+}
+
+/// The clients that only the mixed scenario has.
+fn further_clients() -> Vec<Profile> {
     vec![
         persistent("some-2", &[("t/pub-0/#", ExactlyOnce)]),
         clean("clean", &[("t/#", ExactlyOnce)]),

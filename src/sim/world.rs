@@ -7,6 +7,7 @@ use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
 use crate::config::Settings;
+use crate::mqtt::QoS;
 use crate::replica::ShardId;
 use crate::storage::store::SimulatedDisk;
 use troupemq_core::fault_injection::{self, InjectedFault};
@@ -16,7 +17,7 @@ use super::client::SimClient;
 use super::external::External;
 use super::faults::Faults;
 use super::network::Network;
-use super::node::{GROUPS, SHARDS, SimNode};
+use super::node::{GROUPS, SHARDS, SimNode, VOTERS_MAX};
 use super::oracle::Oracle;
 use super::trace::Trace;
 use super::workload;
@@ -185,6 +186,7 @@ impl World {
         self.faults.healing.clear();
         self.faults.power_cuts.clear();
         self.faults.clock_returns.clear();
+        self.faults.transfers.clear();
         if let Some((removed, at_ms)) = &mut self.faults.removed {
             let _ = removed;
             *at_ms = (*at_ms).min(self.now_ms + 10_000);
@@ -228,7 +230,8 @@ impl World {
     /// Checks that the drained cluster accepts messages, whatever limits it had reached.
     fn check_publishing(&mut self) {
         let publishers = self.clients.iter_mut().filter(|client| client.is_publisher());
-        let messages: Vec<usize> = publishers.filter_map(|client| client.publish_once(&mut self.oracle)).collect();
+        let messages: Vec<usize> =
+            publishers.filter_map(|client| client.publish_now(QoS::AtLeastOnce, None, self.now_ms, &mut self.oracle)).collect();
         self.until("the drained cluster to accept messages", ACCEPT_MS_MAX, |world| {
             messages.iter().all(|message| world.oracle.messages[*message].acked_ms.is_some())
         });
@@ -256,7 +259,6 @@ impl World {
         let nodes = self.nodes.len();
         let net = Rc::clone(&self.net);
         self.oracle.trace.record(self.now_ms, format_args!("node {node} starts"));
-        self.oracle.node_started(self.now_ms);
         if let Err(error) = self.nodes[node].start(nodes, &self.settings, &net, &mut self.rng, self.now_ms) {
             self.oracle.fail(format!("node {node} failed to start: {error}"));
         }
@@ -266,8 +268,7 @@ impl World {
         self.now_ms += STEP_MS;
         self.steps += 1;
         let now_ms = self.now_ms;
-        let powered: Vec<bool> = self.nodes.iter().map(|node| node.is_running() || node.restart_at_ms.is_none()).collect();
-        self.net.step(now_ms, |node| powered.get(node).copied().unwrap_or(false));
+        self.net.step(now_ms, |node| self.nodes[node].has_power);
         let mut started = Vec::new();
         for node in 0..self.nodes.len() {
             if !self.nodes[node].is_running()
@@ -331,6 +332,15 @@ impl World {
             let (bytes, connects) = self.net.totals();
             self.oracle.trace.record(self.now_ms, format_args!("{bytes} bytes between nodes, {connects} connections"));
         }
+        self.nodes.iter().for_each(|node| self.oracle.clock_read(node.wall_ahead_ms));
+        if self.nodes.iter().filter(|node| !node.has_been_ready()).count() * 2 > self.nodes.len().min(VOTERS_MAX) {
+            self.oracle.majority_restarts(self.now_ms);
+        }
+        for client in &self.clients {
+            if let (Some(node), Some(request)) = (client.node(), client.oldest_request()) {
+                self.oracle.waits(client.index, node, request, self.now_ms);
+            }
+        }
         for node in 0..self.nodes.len() {
             let groups = self.nodes[node].groups();
             self.check_terms(node, &groups);
@@ -355,11 +365,9 @@ impl World {
                 self.oracle.node_cut_off(node, self.now_ms);
             }
         }
-        for shard in (0..SHARDS).map(ShardId) {
-            let leaders = self.nodes.iter().filter(|node| node.leads(shard)).count();
-            self.oracle
-                .coverage
-                .add("shard seconds without a leader", u64::from(leaders == 0 && self.now_ms.is_multiple_of(1_000)));
+        if self.now_ms.is_multiple_of(1_000) {
+            let leaderless = (0..SHARDS).filter(|shard| !self.nodes.iter().any(|node| node.leads(ShardId(*shard))));
+            self.oracle.coverage.add("shard seconds without a leader", leaderless.count() as u64);
         }
     }
 

@@ -6,7 +6,11 @@ use tokio::task::JoinError;
 pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> Result<R, JoinError> {
     #[cfg(feature = "sim")]
     if super::simulated::is_on() {
-        return Ok(work());
+        let (result, flushed) = super::simulated::run_blocking(work);
+        if let Some(flushed) = flushed {
+            let _ = flushed.await;
+        }
+        return Ok(result);
     }
     tokio::task::spawn_blocking(work).await
 }

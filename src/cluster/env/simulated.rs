@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::socket::{Listener, Stream};
@@ -48,6 +49,20 @@ impl Turn {
 
 thread_local! {
     static TURN: RefCell<Option<Turn>> = const { RefCell::new(None) };
+    static FLUSHED: RefCell<Option<oneshot::Receiver<()>>> = const { RefCell::new(None) };
+}
+
+/// Makes the current `blocking` call return only when `flushed` resolves. A stalled disk calls this,
+/// because it cannot block the simulator's only thread.
+#[doc(hidden)]
+pub fn block_until(flushed: oneshot::Receiver<()>) {
+    FLUSHED.set(Some(flushed));
+}
+
+/// Runs `work`, and also returns the flush that it has to wait for.
+pub(super) fn run_blocking<R>(work: impl FnOnce() -> R) -> (R, Option<oneshot::Receiver<()>>) {
+    FLUSHED.take();
+    (work(), FLUSHED.take())
 }
 
 /// Installs a node's environment, or none. Returns the previous one.

@@ -91,8 +91,19 @@ impl Deliveries {
         self.dropped.contains(&(message, receiver.to_owned()))
     }
 
+    #[cfg(test)]
+    pub(super) fn has_received(&self, client: usize, message: usize) -> bool {
+        self.sessions[client].seen.contains_key(&message)
+    }
+
     pub(super) fn subscribed(&mut self, client: usize, now_ms: u64) {
         self.sessions[client].subscribed_ms.get_or_insert(now_ms);
+    }
+
+    /// A persistent session that must get the message.
+    pub(super) fn owed_to(&self, profiles: &[Profile], published: &Published) -> Option<usize> {
+        (0..profiles.len())
+            .find(|client| self.persistent[*client] && self.sessions[*client].is_owed(&profiles[*client], published))
     }
 
     /// Checks a delivery. Returns true for a permitted redelivery.

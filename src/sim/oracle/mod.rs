@@ -1,14 +1,15 @@
 //! The oracle records what clients send and receive, and fails on the first inconsistency.
 //!
 //! Each invariant has its own file: `delivery` (at least once, exactly once, order), `expired`,
-//! `lifetime`, `retained`, `will`, `availability` and `lifecycle`. Checks that need an idle system,
-//! such as that no acknowledged message is missing, are in the `at_rest` functions.
+//! `lifetime`, `retained`, `will`, `availability`, `lifecycle` and `responsiveness`. Checks that need
+//! an idle system, such as that no acknowledged message is missing, are in the `at_rest` functions.
 
 mod availability;
 mod delivery;
 mod expired;
 mod lifecycle;
 mod lifetime;
+mod responsiveness;
 mod retained;
 mod will;
 
@@ -27,6 +28,8 @@ use delivery::Deliveries;
 use expired::Expiries;
 use lifecycle::Lifecycles;
 use lifetime::Lifetimes;
+pub use responsiveness::Request;
+use responsiveness::Responsiveness;
 use retained::Retained;
 use will::Wills;
 
@@ -82,6 +85,8 @@ pub struct Oracle {
     retained: Retained,
     wills: Wills,
     lifecycles: Lifecycles,
+    /// `None` unless a slow node or zone is the only fault.
+    responsiveness: Option<Responsiveness>,
 }
 
 impl Oracle {
@@ -102,6 +107,7 @@ impl Oracle {
             retained: Retained::new(profiles.len(), nodes),
             wills: Wills::default(),
             lifecycles: Lifecycles::new(&profiles),
+            responsiveness: None,
             profiles,
         }
     }
@@ -152,6 +158,12 @@ impl Oracle {
         }
         self.coverage.hit("messages acknowledged");
         self.messages[message].acked_ms.get_or_insert(now_ms);
+        if code == ReasonCode::NoMatchingSubscribers
+            && let Some(subscriber) = self.deliveries.owed_to(&self.profiles, &self.messages[message])
+        {
+            let subscriber = self.name(subscriber);
+            self.fail(format!("m{message} was acknowledged with 0x10, but {subscriber} had its SUBACK before"));
+        }
         let published = &self.messages[message];
         if let Some(connection) = published.birth_of {
             self.availability.birth_acknowledged(&published.topic, connection);
@@ -193,6 +205,27 @@ impl Oracle {
         self.retained.left(client);
     }
 
+    /// From now on, checks that the other nodes' clients are served whatever the `slow` nodes do.
+    pub fn expect_service(&mut self, slow: Vec<usize>, now_ms: u64) {
+        self.responsiveness = Some(Responsiveness::new(slow, now_ms));
+    }
+
+    /// Checks a request that has no response yet.
+    pub fn waits(&mut self, client: usize, node: usize, request: Request, now_ms: u64) {
+        if let Some(Err(what)) = self.responsiveness.as_mut().map(|check| check.waits(node, request, now_ms)) {
+            self.fail(format!("{}: {what}", self.name(client)));
+        }
+    }
+
+    /// Records that a node has closed a connection that its client still used.
+    pub fn closed_by(&mut self, client: usize, node: usize) {
+        match self.responsiveness.as_ref().map(|check| check.closed_by(node)) {
+            Some(Ok(())) => self.coverage.hit("clients closed by a slow node"),
+            Some(Err(what)) => self.fail(format!("{}: {what}", self.name(client))),
+            None => {}
+        }
+    }
+
     pub fn subscribing(&mut self, client: usize, node: usize, now_ms: u64) {
         self.retained.subscribing(client, node, now_ms);
         self.availability.subscribing(client);
@@ -222,8 +255,14 @@ impl Oracle {
         self.wills.node_crashed(now_ms);
     }
 
-    pub fn node_started(&mut self, now_ms: u64) {
-        self.lifetimes.node_started(now_ms);
+    /// Records that a majority of the voters may be down or still starting.
+    pub fn majority_restarts(&mut self, now_ms: u64) {
+        self.lifetimes.majority_restarts(now_ms);
+    }
+
+    /// Records by how much a wall clock is ahead.
+    pub fn clock_read(&mut self, offset_ms: i64) {
+        self.lifetimes.clock_read(offset_ms);
     }
 
     pub fn clock_stepped(&mut self, now_ms: u64) {
@@ -308,6 +347,11 @@ impl Oracle {
     /// `$dropped`.
     pub fn is_reported(&self, message: usize, receiver: &str, may_drop: bool) -> bool {
         self.expiries.is_reported(message, receiver) || (may_drop && self.deliveries.is_dropped(message, receiver))
+    }
+
+    #[cfg(test)]
+    pub fn has_received(&self, client: usize, message: usize) -> bool {
+        self.deliveries.has_received(client, message)
     }
 
     fn check_lifetime(&mut self, message: usize, left_s: u32, now_ms: u64) -> Result<(), String> {

@@ -1,0 +1,123 @@
+//! What a persistent session gets when its client moves to another node, or a leader restarts.
+
+use crate::cluster::Protocol;
+use crate::mqtt::QoS;
+use crate::replica::ShardId;
+
+use super::node::SHARDS;
+use super::oracle::Ending;
+use super::test_kit::*;
+use super::world::World;
+use super::{Options, Scenario};
+
+/// A cluster with equal clocks, in which all clients are idle and on the node that `home` chooses.
+fn idle(protocol: Protocol, home: impl Fn(&World) -> usize) -> World {
+    let mut world = World::new(1, Scenario::Isolation, &Options::default());
+    for node in &mut world.nodes {
+        (node.drift_ppm, node.wall_ahead_ms) = (0, 0);
+    }
+    world.clients.iter_mut().for_each(|client| client.quiet = true);
+    let mut world = balance(world, protocol);
+    let home = home(&world);
+    connect_clients(&mut world, &[home]);
+    world
+}
+
+fn move_to(world: &mut World, id: &str, node: usize) {
+    let client = client(world, id);
+    world.clients[client].leave(Ending::Takeover, world.now_ms, &mut world.oracle);
+    (world.clients[client].profile.home, world.clients[client].next_connect_ms) = (Some(node), world.now_ms);
+    run_until(world, |world| world.clients[client].is_online());
+}
+
+fn publish(world: &mut World, qos: QoS, expiry_s: Option<u32>) -> usize {
+    let publisher = client(world, "pub-0");
+    world.clients[publisher].publish_now(qos, expiry_s, world.now_ms, &mut world.oracle).unwrap()
+}
+
+fn has(world: &World, id: &str, message: usize) -> bool {
+    world.oracle.has_received(client(world, id), message)
+}
+
+/// The protocol of a release that has neither `Outbound::Sessions` nor `Control::ShardTimes`.
+fn protocol_6() -> Protocol {
+    Protocol { max: 6, ..Protocol::default() }
+}
+
+/// A client gets a message with QoS 0, and moves to a node whose copy is still on its way.
+fn move_ahead_of_a_message(protocol: Protocol) -> World {
+    let mut world = idle(protocol, |world| leader(world, 0));
+    let origin = leader(&world, 0);
+    let [target, _] = others(origin);
+    // This subscriber makes the origin forward the message.
+    move_to(&mut world, "all-1", target);
+    run_for(&mut world, 100);
+    cut(&world, origin, target);
+    let message = publish(&mut world, QoS::AtMostOnce, None);
+    run_until(&mut world, |world| has(world, "all-2", message));
+    move_to(&mut world, "all-2", target);
+    assert!(!has(&world, "all-1", message));
+    world.net.heal();
+    world.until("the late copy", WAIT_MS_MAX, |world| has(world, "all-1", message));
+    world
+}
+
+#[test]
+fn a_client_that_moved_does_not_get_a_late_copy_of_a_qos_0_message() {
+    let failure = move_ahead_of_a_message(protocol_6()).oracle.failure.take();
+    assert!(failure.as_ref().is_some_and(|failure| failure.contains("(QoS 0) was delivered twice")), "{failure:?}");
+
+    let mut world = move_ahead_of_a_message(Protocol::default());
+    run_for(&mut world, 500);
+    let later = publish(&mut world, QoS::AtMostOnce, None);
+    run_until(&mut world, |world| has(world, "all-1", later) && has(world, "all-2", later));
+}
+
+#[test]
+fn an_expired_message_is_not_resent_after_its_successor() {
+    let mut world = idle(Protocol::default(), |world| leader(world, 1));
+    let (old, new) = (leader(&world, 0), leader(&world, 1));
+    move_to(&mut world, "all-2", old);
+    // To this node, a message with an interval of 1 s has expired when it arrives.
+    world.nodes[old].jump(900);
+    for other in others(old) {
+        for (from, to) in [(old, other), (other, old)] {
+            world.net.change_direction(from, to, |direction| direction.delay_ms = (150, 150));
+        }
+    }
+    let expired = publish(&mut world, QoS::ExactlyOnce, Some(1));
+    let successor = publish(&mut world, QoS::ExactlyOnce, None);
+    run_until(&mut world, |world| has(world, "all-2", successor));
+    assert!(!has(&world, "all-2", expired));
+    freeze(&mut world, old);
+    isolate(&mut world, old);
+    move_to(&mut world, "all-2", new);
+    run_until(&mut world, |world| world.oracle.is_reported(expired, "all-2", false));
+    assert!(!has(&world, "all-2", expired));
+}
+
+/// Whether a queued message expires when the leader of its shard restarts with a clock that is ahead.
+fn expires_in_a_restart(protocol: Protocol) -> bool {
+    let mut world = idle(protocol, |world| leader(world, 0));
+    let sleeper = client(&world, "sleeper-1");
+    world.clients[sleeper].leave(Ending::Disconnect, world.now_ms, &mut world.oracle);
+    world.clients[sleeper].next_connect_ms = u64::MAX;
+    run_for(&mut world, 200);
+    let message = publish(&mut world, QoS::AtLeastOnce, Some(25));
+    run_for(&mut world, 1_000);
+    let shard = ShardId::of("sleeper-1", SHARDS);
+    let restarted = leader(&world, shard.0 + 1);
+    world.crash(restarted, true);
+    world.nodes[restarted].jump(60_000);
+    // So soon that it continues as leader.
+    world.nodes[restarted].restart_at_ms = Some(world.now_ms + 20);
+    let end_ms = world.now_ms + 4_000;
+    world.until("the time after the restart", WAIT_MS_MAX, |world| world.now_ms >= end_ms);
+    world.oracle.is_reported(message, "sleeper-1", false)
+}
+
+#[test]
+fn a_restarted_leader_takes_the_time_from_its_peers() {
+    assert!(expires_in_a_restart(protocol_6()));
+    assert!(!expires_in_a_restart(Protocol::default()));
+}
