@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use clap::Parser;
 use troupemq::sim::{self, Coverage, Options, Report, Scenario};
-use troupemq_core::fault_injection::{ChannelFault, InjectedFault, inject_channel_fault};
+use troupemq_core::fault_injection::{ChannelFault, InjectedFault, ServingFault, inject_channel_fault, inject_serving_fault};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -34,6 +34,9 @@ struct Arguments {
     /// Like --plant, for the scenario `channels`. Repeat it with --replay.
     #[arg(long, value_parser = parse_channel_fault)]
     plant_in_channels: Option<ChannelFault>,
+    /// Like --plant, for the scenarios `stalled-disk`, `slow-link` and `resets`. Repeat it with --replay.
+    #[arg(long, value_parser = parse_serving_fault)]
+    plant_in_serving: Option<ServingFault>,
     /// Simulate only this seed and print all its events.
     #[arg(long)]
     replay: Option<u64>,
@@ -51,6 +54,10 @@ fn parse_fault(name: &str) -> Result<InjectedFault, String> {
 
 fn parse_channel_fault(name: &str) -> Result<ChannelFault, String> {
     one_of(ChannelFault::ALL, name)
+}
+
+fn parse_serving_fault(name: &str) -> Result<ServingFault, String> {
+    one_of(ServingFault::ALL, name)
 }
 
 fn one_of<T: Copy + std::fmt::Debug>(faults: &[T], name: &str) -> Result<T, String> {
@@ -78,6 +85,7 @@ fn main() -> ExitCode {
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).without_time().init();
     }
     inject_channel_fault(arguments.plant_in_channels);
+    inject_serving_fault(arguments.plant_in_serving);
     let begun = Instant::now();
     let mut coverage = Coverage::default();
     let (mut simulated_ms, mut run, mut failed) = (0, 0_u64, 0_u64);

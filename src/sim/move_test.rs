@@ -11,8 +11,8 @@ use super::world::World;
 use super::{Options, Scenario};
 
 /// A cluster with equal clocks, in which all clients are idle and on the node that `home` chooses.
-fn idle(protocol: Protocol, home: impl Fn(&World) -> usize) -> World {
-    let mut world = World::new(1, Scenario::Isolation, &Options::default());
+fn idle(seed: u64, protocol: Protocol, home: impl Fn(&World) -> usize) -> World {
+    let mut world = World::new(seed, Scenario::Isolation, &Options::default());
     for node in &mut world.nodes {
         (node.drift_ppm, node.wall_ahead_ms) = (0, 0);
     }
@@ -46,7 +46,7 @@ fn protocol_6() -> Protocol {
 
 /// A client gets a message with QoS 0, and moves to a node whose copy is still on its way.
 fn move_ahead_of_a_message(protocol: Protocol) -> World {
-    let mut world = idle(protocol, |world| leader(world, 0));
+    let mut world = idle(1, protocol, |world| leader(world, 0));
     let origin = leader(&world, 0);
     let [target, _] = others(origin);
     // This subscriber makes the origin forward the message.
@@ -75,7 +75,7 @@ fn a_client_that_moved_does_not_get_a_late_copy_of_a_qos_0_message() {
 
 #[test]
 fn an_expired_message_is_not_resent_after_its_successor() {
-    let mut world = idle(Protocol::default(), |world| leader(world, 1));
+    let mut world = idle(1, Protocol::default(), |world| leader(world, 1));
     let (old, new) = (leader(&world, 0), leader(&world, 1));
     move_to(&mut world, "all-2", old);
     // To this node, a message with an interval of 1 s has expired when it arrives.
@@ -97,8 +97,9 @@ fn an_expired_message_is_not_resent_after_its_successor() {
 }
 
 /// Whether a queued message expires when the leader of its shard restarts with a clock that is ahead.
-fn expires_in_a_restart(protocol: Protocol) -> bool {
-    let mut world = idle(protocol, |world| leader(world, 0));
+/// `None` if another node is elected, so that the restarted one follows first.
+fn expires_in_a_restart(seed: u64, protocol: Protocol) -> Option<bool> {
+    let mut world = idle(seed, protocol, |world| leader(world, 0));
     let sleeper = client(&world, "sleeper-1");
     world.clients[sleeper].leave(Ending::Disconnect, world.now_ms, &mut world.oracle);
     world.clients[sleeper].next_connect_ms = u64::MAX;
@@ -109,15 +110,22 @@ fn expires_in_a_restart(protocol: Protocol) -> bool {
     let restarted = leader(&world, shard.0 + 1);
     world.crash(restarted, true);
     world.nodes[restarted].jump(60_000);
-    // So soon that it continues as leader.
+    // It is back before the others find it silent, and its election timer runs twice as fast as theirs.
     world.nodes[restarted].restart_at_ms = Some(world.now_ms + 20);
-    let end_ms = world.now_ms + 4_000;
+    world.nodes[restarted].drift_ppm = 1_000_000;
+    run_for(&mut world, 100);
+    world.until("a leader", WAIT_MS_MAX, |world| world.nodes.iter().any(|node| node.leads(shard)));
+    world.nodes[restarted].drift_ppm = 0;
+    if !world.nodes[restarted].leads(shard) {
+        return None;
+    }
+    let end_ms = world.now_ms + 3_000;
     world.until("the time after the restart", WAIT_MS_MAX, |world| world.now_ms >= end_ms);
-    world.oracle.is_reported(message, "sleeper-1", false)
+    Some(world.oracle.is_reported(message, "sleeper-1", false))
 }
 
 #[test]
 fn a_restarted_leader_takes_the_time_from_its_peers() {
-    assert!(expires_in_a_restart(protocol_6()));
-    assert!(!expires_in_a_restart(Protocol::default()));
+    let expires = |protocol| (1..6).find_map(|seed| expires_in_a_restart(seed, protocol));
+    assert_eq!([expires(protocol_6()), expires(Protocol::default())], [Some(true), Some(false)]);
 }

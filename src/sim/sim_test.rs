@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use troupemq_core::fault_injection::{ChannelFault, inject_channel_fault};
+use troupemq_core::fault_injection::{ChannelFault, ServingFault, inject_channel_fault, inject_serving_fault};
 
 use super::*;
 
@@ -208,6 +208,55 @@ fn a_full_disk_refuses_messages_until_it_is_drained() {
     assert!(passes(Scenario::FullDisk, 1).count("messages refused") > 0);
 }
 
+/// Long enough for one node to stay behind for 14 s, and to return.
+fn one_slow_node() -> Options {
+    Options { chaos_ms: 18_000, ..Options::default() }
+}
+
+/// Each fault must break the invariant that it is aimed at. The next three tests run the first seed
+/// without a fault.
+#[test]
+fn stalled_disks_and_firewalls_expose_each_fault_in_serving_leases() {
+    for fault in ServingFault::ALL {
+        let (scenario, expected) = match fault {
+            ServingFault::CatchUpEndsByTimer => (Scenario::StalledDisk, "acknowledged with 0x10"),
+            ServingFault::LaggingNodeNotExcluded => (Scenario::StalledDisk, "delayed by the nodes"),
+            ServingFault::RefusalEndsLease => (Scenario::Resets, "acknowledged with 0x10"),
+            other => panic!("{other:?} has no invariant"),
+        };
+        inject_serving_fault(Some(*fault));
+        let found = AIMED_SEEDS.into_iter().find(|seed| {
+            let failure = run_scenario(*seed, scenario, &one_slow_node()).failure;
+            eprintln!("{fault:?}, seed {seed}: {failure:?}");
+            failure.is_some_and(|failure| failure.contains(expected))
+        });
+        inject_serving_fault(None);
+        let seed = found.unwrap_or_else(|| panic!("no seed of {AIMED_SEEDS:?} finds {fault:?}"));
+        if seed != 1 {
+            passes_with(scenario, seed, &one_slow_node());
+        }
+    }
+}
+
+#[test]
+fn a_node_with_a_stalled_disk_delays_others_once_and_closes_its_clients() {
+    assert!(passes_with(Scenario::StalledDisk, 1, &one_slow_node()).count("clients closed by a slow node") > 0);
+}
+
+#[test]
+fn a_node_behind_a_slow_link_delays_others_once_and_closes_its_clients() {
+    assert!(passes_with(Scenario::SlowLink, 1, &one_slow_node()).count("clients closed by a slow node") > 0);
+}
+
+#[test]
+fn a_node_behind_a_firewall_that_resets_acknowledges_nothing_with_stale_routes() {
+    let coverage = passes_with(Scenario::Resets, 1, &one_slow_node());
+    assert!(
+        coverage.count("firewalls that reset") >= 2 && coverage.count("messages published right after a SUBACK") > 50,
+        "{coverage}"
+    );
+}
+
 #[test]
 fn nothing_acknowledged_is_lost_on_five_and_seven_nodes() {
     for seed in [2, 6] {
@@ -238,7 +287,7 @@ mod slow {
             let mut parts = run.split(':');
             let scenario = Scenario::from_str(parts.next().unwrap(), false).unwrap();
             let seed = parts.next().unwrap().parse().unwrap();
-            let chaos_ms = parts.next().map_or(60, |seconds| seconds.parse().unwrap()) * 1_000;
+            let chaos_ms = parts.next().map_or(60, |seconds| seconds.parse::<u64>().unwrap()) * 1_000;
             let options =
                 Options { nodes: nodes_for(seed), chaos_ms, plant: None, aloud: std::env::var_os("SIM_ALOUD").is_some() };
             let outcome = run_scenario(seed, scenario, &options);

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::fault_injection::{ServingFault, is_serving_fault};
 use crate::protocol::lease::{LeaseRequest, Phase};
 use crate::replica::{Incarnation, NodeId};
 
@@ -109,7 +110,8 @@ impl Peers {
             self.deaths += u64::from(peer.is_dead);
         }
         // A leader's lease has ended before the death. A majority's lease is checked by each node.
-        self.all.retain(|_, peer| !peer.is_dead || (peer.needs_majority && peer.counted_ms.is_some()));
+        let checks_lease = !is_serving_fault(ServingFault::RefusalEndsLease);
+        self.all.retain(|_, peer| !peer.is_dead || (checks_lease && peer.needs_majority && peer.counted_ms.is_some()));
     }
 
     /// Returns the entry of the request's incarnation, if that is registered and alive.
