@@ -7,7 +7,7 @@ use crate::replica::ShardId;
 use super::Scenario;
 use super::client::SimClient;
 use super::network::Firewall;
-use super::node::{SHARDS, SimNode};
+use super::node::{SHARDS, SimNode, ZONES};
 use super::oracle::Ending;
 use super::workload::Role;
 use super::world::World;
@@ -75,6 +75,7 @@ fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
         Scenario::StalledDisk => (&[|world| world.stall_disk(true), |world| world.stall_disk(false)], 26_000),
         Scenario::SlowLink => (&[|world| world.limit_bandwidth(true), |world| world.limit_bandwidth(false)], 26_000),
         Scenario::Resets => (&[|world| world.reject(Firewall::Packets), |world| world.reject(Firewall::Connections)], 9_000),
+        Scenario::Zones => (&[|world| world.lose_zone(true), |world| world.lose_zone(false)], 12_000),
         Scenario::LargePayloads => (&[|world| world.kill(true), World::lose_disk, World::transfer_leadership], 4_000),
     }
 }
@@ -102,7 +103,7 @@ impl World {
     }
 
     fn random_fault(&mut self) {
-        match self.rng.random_range(0..126) {
+        match self.rng.random_range(0..129) {
             0..10 => self.kill(false),
             10..18 => self.kill(true),
             18..20 => self.all_lose_power(),
@@ -129,6 +130,8 @@ impl World {
             114..116 => self.limit_bandwidth(false),
             116..120 => self.reject(Firewall::Packets),
             120..122 => self.reject(Firewall::Connections),
+            122..123 => self.lose_zone(true),
+            123..125 => self.lose_zone(false),
             _ => self.disturb_clients(),
         }
     }
@@ -233,6 +236,29 @@ impl World {
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             self.cut(node, other, for_ms);
             self.cut(other, node, for_ms);
+        }
+    }
+
+    /// Cuts the power of a zone, or its links to the other zones.
+    fn lose_zone(&mut self, power_lost: bool) {
+        let zone = self.rng.random_range(0..ZONES);
+        let (inside, outside): (Vec<usize>, Vec<usize>) =
+            (0..self.nodes.len()).partition(|node| self.nodes[*node].zone() == zone);
+        let for_ms = self.rng.random_range(3_000..5_000);
+        self.fault("zones lost", format_args!("nodes {inside:?} for {for_ms} ms, power lost {power_lost}"));
+        for &node in &inside {
+            if !power_lost {
+                for &other in &outside {
+                    self.cut(node, other, for_ms);
+                    self.cut(other, node, for_ms);
+                }
+            } else if self.nodes[node].is_running() {
+                self.crash(node, true);
+                self.nodes[node].restart_at_ms = Some(self.now_ms + for_ms);
+            }
+        }
+        if self.scenario == Scenario::Zones {
+            self.oracle.expect_service(inside, self.now_ms);
         }
     }
 

@@ -45,6 +45,7 @@ pub const SHARDS: u16 = 2;
 pub const GROUPS: usize = SHARDS as usize + 1;
 /// The voters of a group. Further members are learners.
 pub const VOTERS_MAX: usize = 5;
+pub const ZONES: usize = 3;
 /// Time limit of a graceful shutdown, on the node's own clock.
 const STOP_MAX: Duration = Duration::from_secs(12);
 
@@ -54,6 +55,8 @@ pub struct SimNode {
     pub name: String,
     scenario: Scenario,
     pub protocol: Protocol,
+    /// Whether it tells the cluster its zone.
+    pub names_zone: bool,
     pub disk: Arc<Disk>,
     process: Option<Process>,
     /// How fast its clocks run ahead, in parts per million.
@@ -101,6 +104,7 @@ impl SimNode {
             name: format!("node-{index}"),
             scenario,
             protocol: Protocol::default(),
+            names_zone: false,
             disk: Disk::new(SHARDS + 1, scenario.volume_bytes()),
             process: None,
             drift_ppm: 0,
@@ -121,6 +125,10 @@ impl SimNode {
 
     pub fn id(&self) -> NodeId {
         crate::cluster::node_id(&self.name)
+    }
+
+    pub fn zone(&self) -> usize {
+        self.index % ZONES
     }
 
     pub fn is_running(&self) -> bool {
@@ -169,11 +177,12 @@ impl SimNode {
         let disk = Arc::clone(&self.disk);
         let (resources, external) = (self.scenario.resources(), self.external.clone());
         let (index, channel_clients) = (self.index, self.channel_clients.clone());
+        let zone = self.names_zone.then(|| format!("zone-{}", self.zone()));
         let started = system.block_on(async move {
             let name = settings.0.node_name.clone();
             let storage = Storage::simulated(disk, &name, SHARDS, crate::cluster::clock::wall_ms()).map_err(|e| e.to_string())?;
             let storage = Arc::new(storage);
-            assemble(settings, resources, Arc::clone(&storage), arbiter).await.map(|parts| {
+            assemble(settings, zone, resources, Arc::clone(&storage), arbiter).await.map(|parts| {
                 external.iter().for_each(|external| external.connect(&InternalClient::new(Arc::clone(&parts.2))));
                 channel_clients.iter().for_each(|clients| clients.connect(index, &parts.2));
                 (parts, storage)
@@ -476,6 +485,7 @@ async fn stop_gracefully(cluster: Cluster, node: Arc<ServerContext>) {
 /// Assembles a node as `broker` does, but on one arbiter.
 async fn assemble(
     settings: (ClusterSettings, Settings),
+    zone: Option<String>,
     resources: Resources,
     storage: Arc<Storage>,
     arbiter: actix_rt::ArbiterHandle,
@@ -496,7 +506,7 @@ async fn assemble(
     node.signals.connect(Box::<SupervisorMailbox>::new(supervisor));
     let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(&node)));
     let disk = DiskMonitor::new(Arc::clone(&node), Arc::clone(&storage));
-    let cluster = Cluster::start(cluster_settings, storage, Arc::clone(&hooks)).await.map_err(|e| e.to_string())?;
+    let cluster = Cluster::start_in_zone(cluster_settings, zone, storage, Arc::clone(&hooks)).await.map_err(|e| e.to_string())?;
     node.connect_cluster(cluster.clone());
     for shard in (0..SHARDS).map(ShardId) {
         hooks.leadership(shard, cluster.leads(shard));

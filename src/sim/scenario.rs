@@ -52,6 +52,8 @@ pub enum Scenario {
     SlowLink,
     /// A firewall in front of a live node answers its peers with resets.
     Resets,
+    /// The nodes are in three zones. One zone at a time loses power or is cut off.
+    Zones,
 }
 
 impl Scenario {
@@ -82,8 +84,8 @@ impl Scenario {
         self == other || self == Self::Mixed
     }
 
-    /// Whether its faults leave one node running with stale replicas.
+    /// Whether its faults leave one node or zone behind, while the others serve.
     pub(super) fn degrades_a_node(self) -> bool {
-        matches!(self, Self::StalledDisk | Self::SlowLink | Self::Resets)
+        matches!(self, Self::StalledDisk | Self::SlowLink | Self::Resets | Self::Zones)
     }
 }

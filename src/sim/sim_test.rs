@@ -258,12 +258,20 @@ fn a_node_behind_a_firewall_that_resets_acknowledges_nothing_with_stale_routes()
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_on_five_and_seven_nodes() {
-    for seed in [2, 6] {
-        let options = Options { nodes: nodes_for(seed), chaos_ms: 15_000, ..Options::default() };
-        assert!(options.nodes > 3);
-        assert!(passes_with(Scenario::Mixed, seed, &options).count("faults") > 2);
-    }
+fn nothing_acknowledged_is_lost_on_five_nodes() {
+    let options = Options { nodes: 5, chaos_ms: 20_000, ..Options::default() };
+    assert!(passes_with(Scenario::Mixed, 2, &options).count("faults") > 3);
+}
+
+#[test]
+fn seven_nodes_keep_serving_without_one_of_three_zones() {
+    let options = Options { nodes: 7, chaos_ms: 21_000, ..Options::default() };
+    assert!(passes_with(Scenario::Zones, 6, &options).count("zones lost") >= 2);
+}
+
+#[test]
+fn any_six_seeds_cover_three_five_and_seven_nodes() {
+    assert_eq!((10..16).map(nodes_for).collect::<BTreeSet<_>>(), [3, 5, 7].into());
 }
 
 mod slow {

@@ -82,7 +82,10 @@ impl World {
         let mut nodes: Vec<SimNode> = (0..options.nodes).map(|index| SimNode::new(index, scenario)).collect();
         let external = (scenario == Scenario::Consumers).then(|| External::new(seed));
         let channel_clients = (scenario == Scenario::Channels).then(ChannelClients::default);
+        let has_zones =
+            scenario == Scenario::Zones || (scenario == Scenario::Mixed && nodes.len() >= 5 && rng.random_ratio(1, 2));
         for node in &mut nodes {
+            node.names_zone = has_zones;
             node.channel_clients.clone_from(&channel_clients);
             node.external.clone_from(&external);
             node.drift_ppm = rng.random_range(-20_000..=20_000);

@@ -78,3 +78,15 @@ pub fn on_response(node: &ClusterState, from: NodeId, sent_ms: u64, times_ms: &[
         shard.clock.told_by.lock().insert(from);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::codec::encode;
+
+    #[test]
+    fn the_encodings_are_fixed() {
+        assert_eq!(encode(&Control::AskShardTimes { sent_ms: 9 }).unwrap(), [1, 22, 9]);
+        assert_eq!(encode(&Control::ShardTimes { sent_ms: 9, times_ms: vec![None, Some(7)] }).unwrap(), [1, 23, 9, 2, 0, 1, 7]);
+    }
+}
