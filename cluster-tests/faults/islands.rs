@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
+use super::disks::Disks;
 use super::net::{Net, permitted};
 use crate::harness::config::{Config, Hosts};
 use crate::harness::permit::Weight;
@@ -17,6 +18,7 @@ pub struct Islands {
     /// Declared before the network, so that the processes exit before their namespaces are removed.
     pub trio: Trio,
     pub net: Net,
+    pub disks: Disks,
 }
 
 impl Islands {
@@ -30,6 +32,11 @@ impl Islands {
 
     /// Like `ready`, without starting the nodes.
     pub fn new(test: &str, seed: u64, shape: impl Fn(&mut Config)) -> Option<Self> {
+        Self::with_weight(Weight::Cluster, test, seed, shape)
+    }
+
+    /// Like `new`, with another share of the machine.
+    pub fn with_weight(weight: Weight, test: &str, seed: u64, shape: impl Fn(&mut Config)) -> Option<Self> {
         let permitted = permitted();
         let folder = repository().join("target/faults");
         fs::create_dir_all(&folder).expect("a folder for the summary");
@@ -46,7 +53,7 @@ impl Islands {
             eprintln!("SKIPPED {test}: network namespaces are not permitted here: {reason}");
             return None;
         }
-        let mut trio = Trio::new(Weight::Cluster, |config| {
+        let mut trio = Trio::new(weight, |config| {
             // The addresses are not loopback, so anonymous access must be allowed explicitly.
             config.more = "<security><allow-anonymous><enabled>true</enabled></allow-anonymous></security>".to_owned();
             shape(config);
@@ -56,7 +63,8 @@ impl Islands {
             node.within = vec!["nsenter".to_owned(), format!("--net=/run/netns/{}", net.namespace(index))];
             node.config.hosts = Some(Hosts { own: net.address(index), all: net.addresses() });
         }
-        Some(Self { trio, net })
+        let disks = Disks::of(&mut trio);
+        Some(Self { trio, net, disks })
     }
 
     /// Waits until all three nodes serve and see each other. On timeout, describes what is missing.

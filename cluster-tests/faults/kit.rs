@@ -7,12 +7,15 @@ use troupemq_core::replica::ShardId;
 use troupemq_mqtt::QoS;
 use troupemq_mqtt::packet::Publish;
 
+use super::net::NODES;
 use crate::harness::client::{Client, ConnectError, Gone, Options, Session};
 use crate::harness::config::SHARDS;
+use crate::harness::script::Finished;
 use crate::harness::trio::{Trio, leaders};
 use crate::harness::{SOON, wait};
 
 /// Which node leads each shard.
+#[derive(Debug, PartialEq)]
 pub struct Leaders(BTreeMap<String, usize>);
 
 impl Leaders {
@@ -35,6 +38,51 @@ impl Leaders {
         let name = |salt| format!("{prefix}-{salt}");
         (0..200).map(name).find(|id| self.of_key(id) == node).unwrap_or_else(|| name(0))
     }
+}
+
+/// The two nodes other than `node`.
+pub fn others(node: usize) -> [usize; 2] {
+    [(node + 1) % NODES, (node + 2) % NODES]
+}
+
+/// Runs `cluster transfer-leadership` for one group on the node `on`.
+pub fn transfer(trio: &Trio, on: usize, group: &str, to: usize) -> Finished {
+    trio.nodes[on].admin(&["transfer-leadership", "--to", &trio.nodes[to].name, "--group", group])
+}
+
+/// A client id or topic with this prefix that belongs to the shard.
+pub fn key_in_shard(shard: u16, prefix: &str) -> String {
+    let mut keys = (0..10_000).map(|salt| format!("{prefix}-{salt}"));
+    keys.find(|key| ShardId::of(key, SHARDS) == ShardId(shard)).expect("keys are spread over all shards")
+}
+
+/// Gives `meta` to one node, and the shards to `shards` in turn. The balancer leaves a group alone
+/// after a transfer, so a group that is in place already is moved away and back.
+pub fn place_leaders(trio: &Trio, meta: usize, shards: &[usize]) {
+    let move_to = |group: &str, to: usize| {
+        let what = format!("{} leads group {group}", trio.nodes[to].name);
+        wait::until(&what, 3 * SOON, || (transfer(trio, to, group, to).code == Some(0)).then_some(()));
+    };
+    let before = Leaders::of(trio, meta).0;
+    let shards = (0..SHARDS).map(|shard| shard.to_string()).zip(shards.iter().copied().cycle());
+    for (group, to) in shards.chain([("meta".to_owned(), meta)]) {
+        if before[&group] == to {
+            move_to(&group, others(to)[0]);
+        }
+        move_to(&group, to);
+    }
+}
+
+/// Asks for each shard that one of two nodes leads to be transferred to the other. Returns the
+/// number of transfers that succeeded.
+pub fn swap_shard_leaders(trio: &Trio, [a, b]: [usize; 2]) -> usize {
+    let groups = leaders(&trio.nodes[a]).unwrap_or_default();
+    let shards = groups.iter().filter(|(group, leader)| group != "meta" && [a, b].contains(leader));
+    std::thread::scope(|scope| {
+        let swap = |group, from| scope.spawn(move || transfer(trio, from, group, if from == a { b } else { a }));
+        let transfers: Vec<_> = shards.map(|(group, leader)| swap(group.as_str(), *leader)).collect();
+        transfers.into_iter().map(|thread| thread.join().expect("the command ends")).filter(|done| done.code == Some(0)).count()
+    })
 }
 
 /// Resumes a session on the first of `nodes` that accepts it, retrying while groups have no leader.

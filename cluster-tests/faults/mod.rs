@@ -1,23 +1,33 @@
 //! Fault injection with real processes. Three nodes run in network namespaces, and are killed,
 //! paused, partitioned and slowed while clients record every packet.
 //!
-//! `net` is a switch that can cut, delay, drop and duplicate packets. `history` records what the
-//! clients saw, and `verifier` checks it. `campaign` draws faults from a seed. Tests that need
-//! namespaces are skipped, with the reason, if those are not permitted.
+//! `net` is a switch that can cut, delay, drop, duplicate and reject packets, and limit bandwidth.
+//! `disks` delays flushes. `history` records what the clients saw, and `verifier` checks it.
+//! `campaign` draws faults from a seed. Tests that need namespaces are skipped, with the reason, if
+//! those are not permitted.
 
 mod campaign;
 mod cases;
 mod clients;
 mod clocks;
+mod degradation;
+mod disks;
 mod exactly_once;
 mod expiry;
+mod failover;
 mod forwarding;
 mod history;
 mod islands;
+mod isolation;
 mod kit;
+mod lag;
 mod net;
+mod overload;
 mod partitions;
+mod probes;
 mod random;
+mod resets;
 mod schedule;
+mod stalled_leadership;
 mod verifier;
 mod wills;

@@ -1,8 +1,9 @@
-//! A seeded sequence of node and link faults.
+//! A seeded sequence of node, link and disk faults.
 
 use std::fmt;
 use std::time::Duration;
 
+use super::degradation::Degradation;
 use super::net::NODES;
 use super::random::Random;
 
@@ -51,6 +52,22 @@ impl fmt::Display for Step {
     }
 }
 
+/// A fault of either family.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Action {
+    Outage(Step),
+    Degrade(Role, Degradation, Duration),
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Outage(step) => write!(f, "{step}"),
+            Self::Degrade(role, how, time) => write!(f, "{how:?}({role:?}, {time:?})"),
+        }
+    }
+}
+
 const ROLES: [Role; 5] = [Role::OfPublisher, Role::OfSubscriber, Role::ShardLeader, Role::MetaLeader, Role::Number(0)];
 /// Durations for outages and pauses: some below every timeout, and one near each timeout.
 const MOMENTS_MS: [u64; 8] = [5, 50, 200, 500, 1_000, 1_500, 2_500, 4_000];
@@ -60,11 +77,35 @@ pub fn draw(random: &mut Random, steps: usize) -> Vec<(Duration, Step)> {
     (0..steps).map(|_| (Duration::from_millis(random.below(2_000)), step(random))).collect()
 }
 
-fn step(random: &mut Random) -> Step {
-    let role = match random.one_of(&ROLES) {
+/// Like `draw`, with about half of the faults replaced by degradations.
+pub fn draw_mixed(random: &mut Random, steps: usize) -> Vec<(Duration, Action)> {
+    let outages = draw(random, steps);
+    let mix = |(pause, step)| (pause, if random.below(2) == 0 { Action::Outage(step) } else { degradation(random) });
+    outages.into_iter().map(mix).collect()
+}
+
+fn degradation(random: &mut Random) -> Action {
+    let role = role(random);
+    // Up to the time after which a lagging node is paused, closes its clients, or loses its majority.
+    let time = Duration::from_millis(random.one_of(&[2_000, 4_000, 9_000, 14_000]));
+    let how = match random.below(6) {
+        0 => Degradation::StalledDisk,
+        1 | 2 => Degradation::Lag,
+        3 => Degradation::LowBandwidth { kbit_per_s: random.one_of(&[250, 1_000, 5_000]) },
+        _ => Degradation::Resets,
+    };
+    Action::Degrade(role, how, time)
+}
+
+fn role(random: &mut Random) -> Role {
+    match random.one_of(&ROLES) {
         Role::Number(_) => Role::Number(random.index(NODES)),
         role => role,
-    };
+    }
+}
+
+fn step(random: &mut Random) -> Step {
+    let role = role(random);
     let a = random.index(NODES);
     let b = (a + 1 + random.index(NODES - 1)) % NODES;
     let moment = Duration::from_millis(random.one_of(&MOMENTS_MS));
@@ -96,16 +137,16 @@ mod tests {
 
     #[test]
     fn a_seed_repeats_its_steps_and_another_has_others() {
-        let of = |seed| draw(&mut Random::new(seed), 30);
+        let of = |seed| draw_mixed(&mut Random::new(seed), 30);
         assert_eq!(of(1), of(1));
         assert_ne!(of(1), of(2));
     }
 
     #[test]
     fn every_kind_of_step_is_drawn() {
-        let steps = draw(&mut Random::new(3), 400);
+        let steps = draw_mixed(&mut Random::new(3), 800);
         let kinds: std::collections::BTreeSet<String> =
-            steps.iter().map(|(_, step)| format!("{step:?}").split('(').next().unwrap_or_default().to_owned()).collect();
-        assert_eq!(kinds.len(), 12, "{kinds:?}");
+            steps.iter().map(|(_, step)| step.to_string().split(['(', ' ']).next().unwrap_or_default().to_owned()).collect();
+        assert_eq!(kinds.len(), 16, "{kinds:?}");
     }
 }

@@ -2,10 +2,11 @@
 //! process controls each direction of each link.
 //!
 //! Each namespace has a TUN device, including the one that the tests run in. The switch reads every
-//! packet and delivers it at once, later, twice or never. This needs root, `/dev/net/tun`, `ip` and
-//! `nsenter`, but not the kernel's traffic control.
+//! packet and delivers it at once, later, twice or never, or answers it with a TCP reset. This needs
+//! root, `/dev/net/tun`, `ip` and `nsenter`, but not the kernel's traffic control or packet filter.
 
 mod namespace;
+mod reset;
 mod switch;
 
 use std::net::Ipv4Addr;
@@ -75,6 +76,17 @@ impl Net {
         self.set(b, a, quality);
     }
 
+    /// Limits the bandwidth of one direction of a link, until its quality is set again.
+    pub fn limit(&self, from: usize, to: usize, kbit_per_s: u32) {
+        self.switch.limit(from, to, kbit_per_s);
+    }
+
+    /// Answers the peers' TCP packets to a node with resets, like a firewall in front of it. The
+    /// node's own packets pass, so it sees silence while its peers see refused connections.
+    pub fn reset_towards(&self, node: usize) {
+        (0..NODES).filter(|other| *other != node).for_each(|other| self.switch.reject(other, node));
+    }
+
     /// Cuts a node off from its peers. Clients still reach it.
     pub fn cut_node(&self, node: usize) {
         (0..NODES).filter(|other| *other != node).for_each(|other| self.set_pair(node, other, Quality::CUT));
@@ -100,5 +112,28 @@ impl Net {
     /// The numbers of packets received and forwarded in one direction.
     pub fn carried(&self, from: usize, to: usize) -> (u64, u64) {
         self.switch.carried(from, to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+    use std::net::{SocketAddr, TcpStream};
+
+    use super::*;
+    use crate::harness::SOON;
+    use crate::harness::skipped::leave_out;
+
+    #[test]
+    fn the_kernel_takes_the_reset_of_the_switch_for_a_refused_connection() {
+        if let Err(reason) = permitted() {
+            leave_out(&reason);
+            return;
+        }
+        let net = Net::new(1);
+        net.switch.reject(CLIENTS, 0);
+        let error = TcpStream::connect_timeout(&SocketAddr::from((net.address(0), 1883)), SOON).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
+        assert_eq!(net.carried(CLIENTS, 0).1, 0, "the node's kernel did not answer");
     }
 }

@@ -13,13 +13,15 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tun_rs::SyncDevice;
 
 use super::namespace::Address;
-use super::{ENDS, Quality};
+use super::{ENDS, Quality, reset};
 use crate::faults::random::Random;
 
 /// Larger than any packet of these devices.
 const PACKET_MAX: usize = 4096;
 /// The most delayed packets held. Further ones are lost, as in a router with a full buffer.
 const WAITING_MAX: usize = 20_000;
+/// The longest that a packet waits for a link with limited bandwidth. Further ones are lost.
+const QUEUE_MAX: Duration = Duration::from_millis(100);
 /// Packets read from one device before the next has its turn.
 const BURST: usize = 64;
 /// How often the switch checks whether it should stop.
@@ -43,8 +45,32 @@ struct Table {
 #[derive(Clone, Copy, Default)]
 struct Link {
     quality: Quality,
+    bottleneck: Option<Bottleneck>,
+    /// TCP packets are answered with resets, and nothing is forwarded.
+    rejects: bool,
     given: u64,
     handed_on: u64,
+}
+
+/// A bandwidth limit with a tail-drop queue.
+#[derive(Clone, Copy)]
+struct Bottleneck {
+    kbit_per_s: u32,
+    /// When the queued packets will have been sent.
+    idle_at: Instant,
+}
+
+impl Bottleneck {
+    /// Queues a packet. Returns the time until it has been sent, or `None` if the queue is full.
+    fn enqueue(&mut self, size_bytes: usize, now: Instant) -> Option<Duration> {
+        let queued = self.idle_at.saturating_duration_since(now);
+        if queued > QUEUE_MAX {
+            return None;
+        }
+        let delay = queued + Duration::from_millis(8 * size_bytes as u64) / self.kbit_per_s;
+        self.idle_at = now + delay;
+        Some(delay)
+    }
 }
 
 impl Switch {
@@ -57,8 +83,19 @@ impl Switch {
         Self { shared, thread: Some(thread) }
     }
 
+    /// Also ends a `limit` or `reject` of this direction.
     pub fn set(&self, from: usize, to: usize, quality: Quality) {
-        self.shared.table.lock().expect("not poisoned").links[from][to].quality = quality;
+        let link = &mut self.shared.table.lock().expect("not poisoned").links[from][to];
+        *link = Link { quality, bottleneck: None, rejects: false, ..*link };
+    }
+
+    pub fn limit(&self, from: usize, to: usize, kbit_per_s: u32) {
+        let bottleneck = Bottleneck { kbit_per_s, idle_at: Instant::now() };
+        self.shared.table.lock().expect("not poisoned").links[from][to].bottleneck = Some(bottleneck);
+    }
+
+    pub fn reject(&self, from: usize, to: usize) {
+        self.shared.table.lock().expect("not poisoned").links[from][to].rejects = true;
     }
 
     /// The numbers of packets received and forwarded in one direction.
@@ -121,13 +158,20 @@ impl Ports {
 
     fn pass(&mut self, from: usize, packet: &[u8]) {
         let Some(to) = addressee(packet) else { return };
-        let fate = self.shared.table.lock().expect("not poisoned").fate(from, to);
+        let now = Instant::now();
+        let (rejects, fate) = {
+            let mut table = self.shared.table.lock().expect("not poisoned");
+            (table.links[from][to].rejects, table.fate(from, to, packet.len(), now))
+        };
+        if rejects && let Some(reset) = reset::answer(packet) {
+            _ = self.devices[from].send(&reset);
+        }
         for delay in fate {
             if delay.is_zero() {
                 _ = self.devices[to].send(packet);
             } else if self.late.len() < WAITING_MAX {
                 self.numbered += 1;
-                self.late.push(Reverse((Instant::now() + delay, self.numbered, to, packet.to_vec())));
+                self.late.push(Reverse((now + delay, self.numbered, to, packet.to_vec())));
             }
         }
     }
@@ -152,17 +196,20 @@ fn addressee(packet: &[u8]) -> Option<usize> {
 
 impl Table {
     /// The delay of each copy of a packet: none if it is lost, two if it is duplicated.
-    fn fate(&mut self, from: usize, to: usize) -> Vec<Duration> {
+    fn fate(&mut self, from: usize, to: usize, size_bytes: usize, now: Instant) -> Vec<Duration> {
         let link = &mut self.links[from][to];
         link.given += 1;
         let quality = link.quality;
-        if quality.cut || self.random.below(1000) < u64::from(quality.lost_per_mille) {
+        if quality.cut || link.rejects || self.random.below(1000) < u64::from(quality.lost_per_mille) {
             return Vec::new();
         }
+        let Some(queued) = link.bottleneck.as_mut().map_or(Some(Duration::ZERO), |limit| limit.enqueue(size_bytes, now)) else {
+            return Vec::new();
+        };
         let copies = if self.random.below(1000) < u64::from(quality.doubled_per_mille) { 2 } else { 1 };
         link.handed_on += copies;
         let jitter_us = u64::try_from(quality.jitter.as_micros()).unwrap_or(u64::MAX - 1);
-        (0..copies).map(|_| quality.delay + Duration::from_micros(self.random.below(jitter_us + 1))).collect()
+        (0..copies).map(|_| queued + quality.delay + Duration::from_micros(self.random.below(jitter_us + 1))).collect()
     }
 }
 
@@ -191,21 +238,32 @@ mod tests {
 
     #[test]
     fn links_lose_and_double_as_many_as_they_are_told_to_and_only_in_their_direction() {
-        assert!(table(Quality::CUT).fate(0, 1).is_empty());
-        assert_eq!(table(Quality::CUT).fate(1, 0), [Duration::ZERO]);
+        assert!(table(Quality::CUT).fate(0, 1, 100, Instant::now()).is_empty());
+        assert_eq!(table(Quality::CUT).fate(1, 0, 100, Instant::now()), [Duration::ZERO]);
         let quality = Quality { lost_per_mille: 300, doubled_per_mille: 100, ..Quality::default() };
         let mut table = table(quality);
-        let fates: Vec<usize> = (0..10_000).map(|_| table.fate(0, 1).len()).collect();
+        let fates: Vec<usize> = (0..10_000).map(|_| table.fate(0, 1, 100, Instant::now()).len()).collect();
         let of = |count| fates.iter().filter(|copies| **copies == count).count();
         assert!((2_700..3_300).contains(&of(0)), "{}", of(0));
         assert!((500..900).contains(&of(2)), "{}", of(2));
     }
 
     #[test]
+    fn a_limited_link_sends_at_its_rate_and_drops_what_exceeds_its_queue() {
+        let now = Instant::now();
+        let mut table = table(Quality::default());
+        table.links[0][1].bottleneck = Some(Bottleneck { kbit_per_s: 400, idle_at: now });
+        let delays: Vec<Duration> = (0..20).flat_map(|_| table.fate(0, 1, 1_500, now)).collect();
+        assert_eq!(delays, [30, 60, 90, 120].map(Duration::from_millis));
+        assert_eq!(table.fate(1, 0, 1_500, now), [Duration::ZERO]);
+        assert_eq!(table.fate(0, 1, 500, now + Duration::from_secs(1)), [Duration::from_millis(10)]);
+    }
+
+    #[test]
     fn delays_keep_within_their_jitter() {
         let (delay, jitter) = (Duration::from_millis(50), Duration::from_millis(20));
         let mut table = table(Quality { delay, jitter, ..Quality::default() });
-        let delays: Vec<Duration> = (0..1_000).flat_map(|_| table.fate(0, 1)).collect();
+        let delays: Vec<Duration> = (0..1_000).flat_map(|_| table.fate(0, 1, 100, Instant::now())).collect();
         assert!(delays.iter().all(|at| (delay..=delay + jitter).contains(at)));
         assert!(delays.iter().max() > delays.iter().min());
     }
