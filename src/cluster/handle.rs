@@ -235,6 +235,12 @@ impl Cluster {
         self.inner.node.visibility.read(|tracker| tracker.slow_peers().iter().any(|(slow, _)| *slow == peer))
     }
 
+    /// The peers that refuse connections or stay behind. They may be serving clients until their leases end.
+    #[doc(hidden)]
+    pub fn suspected_peers(&self) -> Vec<NodeId> {
+        self.inner.node.failure_reports.suspected.lock().clone()
+    }
+
     /// Submits a command without waiting for its outcome. Used for delivery acknowledgements.
     pub fn submit_nowait(&self, shard: ShardId, command: Command) -> Result<(), SubmitError> {
         let (shard, _) = self.shard(shard).ok_or(SubmitError::Unavailable)?;

@@ -34,6 +34,9 @@ pub trait Hooks: Send + Sync + 'static {
     fn stored_limits(&self) -> Option<StoredLimits> {
         None
     }
+    /// `Cluster::suspected_peers` has changed.
+    #[doc(hidden)]
+    fn suspects_changed(&self) {}
     /// An operator asked nodes with more than their share of clients to disconnect the excess.
     fn rebalance(&self) {}
     /// This node's incarnation was declared dead, or it had no majority or stayed behind for too long.

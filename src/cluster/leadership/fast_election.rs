@@ -59,6 +59,9 @@ pub async fn run(node: Arc<ClusterState>) {
         let refused: Vec<NodeId> = peers.filter(|peer| peer.refused).map(|peer| peer.id).collect();
         let slow = node.visibility.read(Tracker::slow_peers).into_iter().map(|(peer, _)| peer);
         let gone: Vec<NodeId> = slow.filter(|peer| !refused.contains(peer)).chain(refused.iter().copied()).collect();
+        if std::mem::replace(&mut *node.failure_reports.suspected.lock(), gone.clone()) != gone {
+            node.hooks.suspects_changed();
+        }
         node.failure_reports.forget_all_but(&gone);
         reported.retain(|peer, _| gone.contains(peer));
         attempts.retain(|_, attempts| gone.contains(&attempts.of));

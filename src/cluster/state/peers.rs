@@ -59,6 +59,8 @@ const REPORT_MAX_AGE: Duration = Duration::from_secs(1);
 pub struct FailureReports {
     by_node: Mutex<BTreeMap<NodeId, Reports>>,
     pub notify: Notify,
+    /// The peers that this node reports, because they refuse connections or stay behind.
+    pub(crate) suspected: Mutex<Vec<NodeId>>,
 }
 
 /// The reports about one peer, by reporter, with their time.

@@ -164,6 +164,10 @@ impl Hooks for NodeHooks {
         Some(StoredLimits { queue_bytes_max: resources.queue_max_bytes, reject: resources.reject_when_full })
     }
 
+    fn suspects_changed(&self) {
+        self.0.groups.notify_all();
+    }
+
     fn rebalance(&self) {
         tokio::spawn(drain::rebalance(Arc::clone(&self.0)));
     }

@@ -29,7 +29,7 @@ use crate::actor::mailbox::critical::Critical;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{GroupItem, GroupMailbox, HubItem};
 use crate::actor::worker::fetch::{self, Fetched};
-use crate::cluster::PeerMessage;
+use crate::cluster::{Cluster, PeerMessage};
 use crate::mqtt::{Delivery, GroupId, Message, QoS, Source};
 use crate::queue::{Dispatcher, PrefetchWindow};
 use crate::replica::command::{Assignment, QueueStep};
@@ -285,9 +285,12 @@ impl SharedSubscription {
         }
     }
 
-    /// Keeps the connected members, and tells the dispatcher if they have changed.
+    /// Keeps the connected members, and tells the dispatcher if they have changed. Members on a node that
+    /// has probably crashed or is paused are left out, so that their messages do not wait for its death.
     fn set_members(&mut self, all: Vec<Member>) {
-        let connected: Vec<_> = all.into_iter().filter_map(|member| Some((member.route.state().connection?, member))).collect();
+        let suspected = self.node.cluster().map_or_else(Vec::new, Cluster::suspected_peers);
+        let connected = all.into_iter().filter_map(|member| Some((member.route.state().connection?, member)));
+        let connected: Vec<_> = connected.filter(|((node, _, _), _)| !suspected.contains(node)).collect();
         let is_known = |(key, member): &(_, Member)| {
             self.members.get(key).is_some_and(|known| known.options == member.options && known.identifier == member.identifier)
         };
