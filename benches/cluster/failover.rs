@@ -30,8 +30,8 @@ const GIVE_UP: Duration = Duration::from_secs(30);
 /// The pause between reconnect attempts.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// A SUBACK waits until the lost node is declared dead.
-const SUBACK_GOAL_MS: f64 = 5000.0;
+/// A SUBACK waits until the lost node's serving lease has ended.
+const SUBACK_GOAL_MS: f64 = 1500.0;
 
 /// How a node is lost.
 #[derive(Clone, Copy, PartialEq, Eq)]

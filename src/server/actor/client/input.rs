@@ -145,6 +145,7 @@ impl Client {
     /// Handles one packet. Consecutive acknowledgements are batched, and the caller reports them
     /// after the last packet.
     fn on_decoded(&mut self, packet: Packet, size_bytes: usize, ctx: &mut Context<Self>) {
+        debug_assert!(!self.awaits_lease(), "a packet that was read without a lease waits for the catch-up");
         self.turn_packets += 1;
         if !matches!(packet, Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_)) {
             // Commands keep packet order: a message may need the queue slot that an earlier

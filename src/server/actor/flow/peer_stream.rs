@@ -152,6 +152,7 @@ impl Incoming {
             self.others.pop_first();
             self.through = self.through.max(next);
         }
+        debug_assert!(!is_new || self.has(position.number), "a message that was taken is never taken again");
         if self.others.contains(&position.number) {
             self.unreported.push(position.number);
         }

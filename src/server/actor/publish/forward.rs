@@ -246,6 +246,7 @@ fn abandon(node: &ServerContext, stream: &mut ToPeer, result: Result<(), SubmitE
     for forwarded in stream.messages.abandon() {
         give_up(node, forwarded, result);
     }
+    assert_eq!((stream.messages.len(), stream.messages.bytes()), (0, 0), "every message is acknowledged or reported");
 }
 
 /// Reports a message as lost. With an error as `result`, the publisher is not acknowledged.

@@ -274,6 +274,7 @@ impl OutboxConsumer {
             self.consume_event(event, source, now_ms, &mut scanned);
             names +=
                 scanned.command.enqueue.iter().skip(enqueued).flat_map(|(_, targets)| targets).map(target_bytes).sum::<usize>();
+            assert!(*position > scanned.command.to, "an outbox is consumed in order, each event once");
             scanned.command.to = *position;
             scanned.bytes += event.size_bytes();
             bytes += (scanned.refused.len() - refused) * size_of::<Dropped>();
