@@ -2,13 +2,15 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::harness::config::Config;
 use crate::harness::node::Node;
-use crate::harness::{ports, wait};
+use crate::harness::script::{self, Running};
+use crate::harness::{ports, program, wait};
 
 pub const BACKUPS: &str = "/api/v1/management/backups";
 pub const FILES: &str = "/api/v1/management/files/backups";
@@ -28,9 +30,19 @@ pub fn lone_node(shape: impl FnOnce(&mut Config)) -> Node {
     Node::ready(config)
 }
 
+fn port_of(node: &Node) -> u16 {
+    node.config.more.split_once("<http><port>").unwrap().1.split_once('<').unwrap().0.parse().unwrap()
+}
+
+/// Starts `troupemq backup`.
+pub fn command(node: &Node, arguments: &[&str]) -> Running {
+    let url = format!("http://127.0.0.1:{}", port_of(node));
+    script::start(Command::new(program()).arg("backup").args(arguments).args(["--url", &url]))
+}
+
 /// Returns the status and the body.
 pub fn request(node: &Node, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
-    let port: u16 = node.config.more.split_once("<http><port>").unwrap().1.split_once('<').unwrap().0.parse().unwrap();
+    let port = port_of(node);
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(JOB)).unwrap();
     let headers = format!(
@@ -89,10 +101,14 @@ pub fn start_restore(node: &Node, id: &str) {
     assert_eq!(json(node, "POST", &format!("{BACKUPS}/{id}"), b"", 200)["backup"]["state"], "RESTORE_IN_PROGRESS");
 }
 
+pub fn try_restore(node: &Node, backup: &Value) -> Value {
+    start_restore(node, id_of(backup));
+    finished(node, id_of(backup))
+}
+
 #[track_caller]
 pub fn restore(node: &Node, backup: &Value) -> Value {
-    start_restore(node, id_of(backup));
-    let restored = finished(node, id_of(backup));
+    let restored = try_restore(node, backup);
     assert_eq!(restored["state"], "RESTORE_COMPLETED", "{restored}");
     restored
 }

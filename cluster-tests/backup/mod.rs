@@ -1,12 +1,16 @@
 //! Backup and restore through the REST API.
 
 mod api;
+mod channels;
 mod contents;
 mod files;
+mod interrupted;
 mod large;
+mod left_out;
 
 use std::net::SocketAddr;
 
+use serde_json::{Value, json};
 use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options};
@@ -26,6 +30,12 @@ async fn resume(address: SocketAddr, client_id: &str) -> Client {
     let client = Client::connect(address, &persistent(client_id)).await;
     assert!(client.session_present(), "{client_id}");
     client
+}
+
+/// The kind, reason, count and names of what a restore has left out.
+fn left_out(backup: &Value) -> Value {
+    let groups = backup["leftOut"].as_array().into_iter().flatten();
+    groups.map(|group| json!([group["kind"], group["reason"], group["count"], group["names"]])).collect()
 }
 
 async fn texts(client: &mut Client, count: usize) -> Vec<String> {

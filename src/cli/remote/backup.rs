@@ -46,7 +46,8 @@ enum BackupCommand {
     List,
     /// Merge a backup into the running cluster and wait until that is complete
     ///
-    /// A file is uploaded and checked first. A damaged one changes nothing.
+    /// A file is uploaded and checked first. A damaged one changes nothing. Items that are neither restored, nor present, nor
+    /// expired are listed, and the exit status is then 1.
     Restore {
         /// A backup file on this machine, or the id of a backup that a node holds
         #[arg(value_name = "FILE_OR_ID")]
@@ -61,7 +62,7 @@ Examples:
 
 A terminal shows the progress. Interrupting the command does not stop the cluster's work; see `backup list`.
 
-Exit status: 0 success, 1 failed, refused or no response, 2 usage error.";
+Exit status: 0 success; 1 failed, interrupted, items left out, refused or no response; 2 usage error.";
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -75,6 +76,22 @@ struct Backup {
     contents: Option<Contents>,
     restored: Option<Contents>,
     skipped: Option<Contents>,
+    #[serde(default)]
+    left_out: Vec<LeftOut>,
+}
+
+#[derive(Debug, Deserialize)]
+struct LeftOut {
+    kind: String,
+    detail: String,
+    count: u64,
+    names: Vec<String>,
+}
+
+impl Backup {
+    fn left_out_count(&self) -> u64 {
+        self.left_out.iter().map(|group| group.count).sum()
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -90,12 +107,16 @@ struct Contents {
     queued_messages: u64,
     retained_messages: u64,
     channels: u64,
+    channel_messages: u64,
+    subscriptions: u64,
+    wills: u64,
 }
 
 impl std::fmt::Display for Contents {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { sessions, queued_messages, retained_messages, channels } = self;
-        write!(f, "sessions {sessions}, queued {queued_messages}, retained {retained_messages}, channels {channels}")
+        let Self { sessions, queued_messages, retained_messages, channels, channel_messages, subscriptions, wills } = self;
+        write!(f, "sessions {sessions}, queued {queued_messages}, retained {retained_messages}, channels {channels}, ")?;
+        write!(f, "channel messages {channel_messages}, subscriptions {subscriptions}, wills {wills}")
     }
 }
 
@@ -112,6 +133,9 @@ fn create(api: &Api, path: Option<&Path>, json: bool) -> Result<(), Error> {
     // A mistake in the path is reported before the cluster does any work.
     let download = path.map(Download::prepare).transpose()?;
     let (answer, backup) = finish(api, api.json(api.request(Method::POST, "management/backups"))?)?;
+    if backup.state == "FAILED" {
+        return Err(Error::Failed(format!("backup {} failed: {}", backup.id, or_dash(backup.fail_reason))));
+    }
     if let Some(download) = download {
         download.run(api, &backup)?;
     }
@@ -126,7 +150,8 @@ fn list(api: &Api, json: bool) -> Result<(), Error> {
     let found = json!({ "items": api.list("management/backups", &[], None)? });
     output::print(json, &found, || {
         let row = |it: Backup| {
-            let details = it.fail_reason.unwrap_or_else(|| or_dash(it.contents));
+            let left_out = Some(it.left_out_count()).filter(|count| *count > 0).map(|count| format!("; left out {count}"));
+            let details = it.fail_reason.unwrap_or_else(|| or_dash(it.contents) + &left_out.unwrap_or_default());
             [it.id, it.state.to_lowercase().replace('_', " "), it.node, or_dash(it.bytes.map(output::bytes)), details]
         };
         Ok(table(
@@ -145,12 +170,35 @@ fn restore(api: &Api, source: &Path, json: bool) -> Result<(), Error> {
         Error::Refused { status: 400 | 404, .. } if !source.exists() => neither(),
         other => other,
     })?;
-    let (answer, backup) = finish(api, started)?;
-    output::print(json, &answer, || {
-        let skipped = backup.skipped.filter(|skipped| *skipped != Contents::default());
-        let skipped = skipped.map(|skipped| format!("\nalready present or expired: {skipped}")).unwrap_or_default();
-        Ok(format!("restored backup {}: {}{skipped}", backup.id, or_dash(backup.restored)))
-    })
+    let (answer, backup) = finish(api, started).map_err(|error| {
+        Error::Failed(format!("the restore of {id} may have been interrupted; see `troupemq backup list`: {error}"))
+    })?;
+    let printed = if backup.restored.is_some() { output::print(json, &answer, || Ok(describe_restore(&backup))) } else { Ok(()) };
+    // A closed output counts as success, so it must not hide the result.
+    match (backup.state.as_str(), backup.left_out_count()) {
+        ("RESTORE_COMPLETED", 0) => printed,
+        ("RESTORE_COMPLETED", count) => {
+            Err(Error::Failed(format!("the restore of {id} left out {count} of its items, because the cluster has newer ones")))
+        }
+        _ => {
+            let reason = backup.fail_reason.as_deref().unwrap_or("it was interrupted; restore again");
+            Err(Error::Failed(format!("the restore of {id} failed: {reason}")))
+        }
+    }
+}
+
+fn describe_restore(backup: &Backup) -> String {
+    let is_whole = backup.state == "RESTORE_COMPLETED" && backup.left_out.is_empty();
+    let what = if is_whole { "backup" } else { "a part of backup" };
+    let mut lines = vec![format!("restored {what} {}: {}", backup.id, or_dash(backup.restored.as_ref()))];
+    let skipped = backup.skipped.as_ref().filter(|skipped| **skipped != Contents::default());
+    lines.extend(skipped.map(|skipped| format!("already present or expired: {skipped}")));
+    for LeftOut { kind, detail, count, names } in &backup.left_out {
+        let kind = kind.to_lowercase().replace('_', " ");
+        lines.push(output::visible(&format!("left out: {kind} ({count}): {detail}")));
+        lines.extend(names.iter().map(|name| format!("  {}", output::visible(name))));
+    }
+    lines.join("\n")
 }
 
 /// Returns the id of the uploaded backup.
@@ -171,16 +219,12 @@ fn upload(api: &Api, path: &Path) -> Result<String, Error> {
     Ok(parse::<Backup>(&api.json(request.body(body).timeout(LONG))?["backup"])?.id)
 }
 
-/// Waits until a backup or restore has succeeded.
+/// Waits until a backup or restore has ended.
 #[expect(clippy::disallowed_methods, reason = "the API can only be polled")]
 fn finish(api: &Api, mut answer: Value) -> Result<(Value, Backup), Error> {
     let bar = progress_bar("starting", 100);
     loop {
         let backup: Backup = parse(&answer["backup"])?;
-        if backup.state.ends_with("FAILED") {
-            let what = if backup.state == "FAILED" { "backup" } else { "the restore of" };
-            return Err(Error::Failed(format!("{what} {} failed: {}", backup.id, or_dash(backup.fail_reason))));
-        }
         if !backup.state.ends_with("IN_PROGRESS") {
             return Ok((answer, backup));
         }
@@ -228,7 +272,8 @@ impl<'a> Download<'a> {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             self.file.sync_all()?;
-            std::fs::rename(&self.partial, self.path)
+            std::fs::rename(&self.partial, self.path)?;
+            File::open(Path::new(".").join(self.path.parent().unwrap_or(self.path)))?.sync_all()
         });
         saved.map_err(|error| {
             Error::Failed(format!(

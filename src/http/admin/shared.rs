@@ -1,7 +1,7 @@
 //! Lists and shows shared subscriptions.
 
 use bytestring::ByteString;
-use troupemq_core::replica::ShardId;
+use troupemq_core::replica::{ShardId, State};
 use troupemq_mqtt::GroupId;
 
 use super::clients::is_internal;
@@ -19,7 +19,15 @@ impl Admin {
         self.node
             .routing
             .for_each_group(|group| groups.extend((!is_internal(&group.share)).then(|| (group.full(), group.clone()))));
+        // The routing table has no entry for a restored queue that waits for its first member.
+        for shard in self.shards() {
+            let waiting = |state: &State| {
+                groups.extend(state.groups().filter(|(id, _)| state.waits_for_member(id)).map(|(id, _)| (id.full(), id.clone())));
+            };
+            self.cluster.read(shard, waiting);
+        }
         groups.sort_unstable();
+        groups.dedup();
         groups
     }
 
@@ -27,7 +35,8 @@ impl Admin {
     pub(super) async fn check_group(&self, id: &GroupId) -> Result<ShardId, ApiError> {
         let shard = self.node.shard_of(&id.full());
         self.catch_up([shard]).await?;
-        if is_internal(&id.share) || !self.node.routing.group_exists(id) {
+        let exists = self.node.routing.group_exists(id) || self.read(shard, |state| state.waits_for_member(id))?;
+        if is_internal(&id.share) || !exists {
             return Err(ApiError::not_found(id.full()));
         }
         Ok(shard)

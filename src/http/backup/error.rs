@@ -31,6 +31,12 @@ pub(super) enum BackupError {
     DiskFull(&'static str),
     #[error("the node is stopping")]
     Stopping,
+    #[error("{0}; nothing was changed")]
+    NotBegun(Box<Self>),
+    #[error("the restore was interrupted: {0}; a part was restored, and restoring again adds the rest")]
+    Interrupted(Box<Self>),
+    #[error("{0} of its items could not be restored, and the rest was")]
+    LeftOut(u64),
 }
 
 impl BackupError {

@@ -13,7 +13,7 @@ use troupemq_server::actor::publish::{self, session_target};
 
 use super::error::BackupError;
 use super::file::{Summary, Writer};
-use super::job::Job;
+use super::job::{Job, Retries};
 use super::model::BackupPhase;
 
 /// Exports into `file`. `check_space` is called between chunks of records.
@@ -23,7 +23,13 @@ pub(super) fn run(
     created_at_ms: u64,
     check_space: impl Fn() -> Result<(), BackupError>,
 ) -> Result<Summary, BackupError> {
-    let BackupView { cut, shards, message_bytes } = job.wait_for(BackupError::Replicas, || try_view(job))?;
+    let retries = Retries::start();
+    let BackupView { cut, shards, message_bytes } = loop {
+        match try_view(job)? {
+            Some(view) => break view,
+            None => job.block_on(retries.pause(BackupError::Replicas))??,
+        }
+    };
     let mut exporter = Exporter::new(&cut);
     cut.in_transit().for_each(|in_transit| add_in_transit(&job.node, in_transit, &mut exporter));
     let mut writer = Writer::new(file, created_at_ms)?;
@@ -52,9 +58,9 @@ fn try_view(job: &Job) -> Result<Option<BackupView>, BackupError> {
         (0..shards).map(of_shard).collect::<Option<Vec<_>>>().ok_or(BackupError::Replicas)
     };
     let before = transfers()?;
-    job.catch_up()?;
+    job.block_on(job.catch_up())??;
     let Some(view) = job.cluster.backup_view(&job.runtime)? else { return Ok(None) };
-    job.catch_up()?;
+    job.block_on(job.catch_up())??;
     Ok((!view.cut.may_lack_transfer(&before, &transfers()?)).then_some(view))
 }
 

@@ -76,7 +76,12 @@ impl Folder {
     /// Gives a complete and flushed file its name.
     pub(super) fn keep(&self, partial: &Partial, id: &str) -> io::Result<()> {
         fs::rename(&partial.0, self.path_of(id)?)?;
-        File::open(&self.path)?.sync_all()
+        File::open(&self.path)?.sync_all()?;
+        // The folder may be new. If its parent is closed to this user, it is not.
+        match File::open(self.path.join("..")) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            parent => parent?.sync_all(),
+        }
     }
 
     pub(super) fn delete(&self, id: &str) -> io::Result<()> {

@@ -1,5 +1,5 @@
-//! What a running backup or restore needs from the node, and how it reports progress. A job runs on
-//! a blocking thread.
+//! What a running backup or restore needs from the node, and how it reports progress. A job reads and
+//! writes files, so it runs on a blocking thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +9,14 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use troupemq_cluster::{Cluster, SubmitError};
-use troupemq_core::replica::backup::{Counts, Step};
-use troupemq_core::replica::{Command, Outcome, Position, ShardId};
+use troupemq_core::replica::backup::Step;
+use troupemq_core::replica::{Command, Outcome, Position, ShardId, State};
 use troupemq_server::actor::ServerContext;
 use troupemq_server::actor::flow::disk_budget::{Charge, Retention};
 
 use super::error::BackupError;
-use super::model::BackupPhase;
+use super::model::{BackupPhase, ItemKind};
+use super::report::{Report, Verdict};
 
 /// How long a job waits for a leader, for disk space or for the replicas.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -24,13 +25,12 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 const DISK_WRITES: u64 = 4;
 
 /// How far a job has come.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(super) struct Status {
     pub phase: BackupPhase,
     /// The part of the phase that is done, from 0 to 1.
     pub fraction: f64,
-    pub restored: Counts,
-    pub skipped: Counts,
+    pub report: Report,
 }
 
 impl Status {
@@ -40,7 +40,27 @@ impl Status {
     }
 
     pub(super) fn start(phase: BackupPhase) -> Arc<Mutex<Self>> {
-        Arc::new(Mutex::new(Self { phase, fraction: 0.0, restored: Counts::default(), skipped: Counts::default() }))
+        Arc::new(Mutex::new(Self { phase, fraction: 0.0, report: Report::default() }))
+    }
+}
+
+/// The pauses between the attempts at something.
+pub(super) struct Retries(Instant);
+
+impl Retries {
+    pub(super) fn start() -> Self {
+        Self(Instant::now())
+    }
+
+    /// Fails with `timed_out` after `WAIT_MAX`.
+    pub(super) async fn pause(&self, timed_out: BackupError) -> Result<(), BackupError> {
+        let waited = self.0.elapsed();
+        if waited > WAIT_MAX {
+            return Err(timed_out);
+        }
+        // The pause grows with the time waited, up to half a second.
+        tokio::time::sleep((waited / 4).clamp(RETRY_INTERVAL, RETRY_INTERVAL * 25)).await;
+        Ok(())
     }
 }
 
@@ -60,55 +80,53 @@ impl Job {
         if self.stop.is_cancelled() { Err(BackupError::Stopping) } else { Ok(()) }
     }
 
-    /// Repeats `attempt` until it has a result. Fails with `timed_out` after `WAIT_MAX`.
-    pub(super) fn wait_for<T>(
-        &self,
-        timed_out: BackupError,
-        mut attempt: impl FnMut() -> Result<Option<T>, BackupError>,
-    ) -> Result<T, BackupError> {
-        let started = Instant::now();
-        loop {
-            if let Some(result) = attempt()? {
-                return Ok(result);
-            }
-            if started.elapsed() > WAIT_MAX {
-                return Err(timed_out);
-            }
-            // The pause grows with the time waited, up to half a second.
-            let pause = (started.elapsed() / 4).clamp(RETRY_INTERVAL, RETRY_INTERVAL * 25);
-            self.block_on(async move { tokio::time::sleep(pause).await })?;
-        }
+    pub(super) fn record(&self, kind: ItemKind, name: &str, verdict: Verdict) {
+        self.status.lock().report.add(kind, name, verdict);
+    }
+
+    /// Reads the local replica of a shard.
+    pub(super) fn read<T>(&self, shard: ShardId, read: impl FnOnce(&State) -> T) -> Result<T, BackupError> {
+        self.cluster.read(shard, read).ok_or(BackupError::Replicas)
     }
 
     /// Submits a command, again if it was not applied or if applying it twice does no harm.
-    pub(super) fn submit(&self, shard: ShardId, command: &Command, everywhere: bool) -> Result<Outcome, BackupError> {
-        self.wait_for(SubmitError::Unavailable.into(), || {
-            let submitted = async {
-                if everywhere {
-                    self.cluster.submit_everywhere(shard, command.clone()).await
-                } else {
-                    self.cluster.submit(shard, command.clone()).await
-                }
+    pub(super) async fn submit(&self, shard: ShardId, command: &Command, everywhere: bool) -> Result<Outcome, BackupError> {
+        let retries = Retries::start();
+        loop {
+            let submitted = if everywhere {
+                self.cluster.submit_everywhere(shard, command.clone()).await
+            } else {
+                self.cluster.submit(shard, command.clone()).await
             };
-            match self.block_on(submitted)? {
-                Ok(outcome) => Ok(Some(outcome)),
-                Err(SubmitError::Unavailable | SubmitError::Overloaded) => Ok(None),
-                Err(SubmitError::Unknown) if is_idempotent(command) => Ok(None),
-                Err(error @ SubmitError::Unknown) => Err(error.into()),
+            match submitted {
+                Ok(outcome) => return Ok(outcome),
+                Err(error @ SubmitError::Unknown) if !is_idempotent(command) => return Err(error.into()),
+                Err(SubmitError::Unavailable | SubmitError::Overloaded | SubmitError::Unknown) => {
+                    retries.pause(SubmitError::Unavailable.into()).await?;
+                }
             }
-        })
+        }
     }
 
     /// Waits until the local replicas hold everything that any node has acknowledged so far.
-    pub(super) fn catch_up(&self) -> Result<(), BackupError> {
+    pub(super) async fn catch_up(&self) -> Result<(), BackupError> {
         let no_op = Command::TrimOutbox { through: Position::default() };
-        (0..self.cluster.shards()).try_for_each(|shard| self.submit(ShardId(shard), &no_op, false).map(drop))
+        for shard in 0..self.cluster.shards() {
+            self.submit(ShardId(shard), &no_op, false).await?;
+        }
+        Ok(())
     }
 
     /// Waits until all nodes have disk space for messages of this size. Keep the charge until they
     /// are stored.
-    pub(super) fn charge_disks(&self, bytes: usize) -> Result<Charge, BackupError> {
-        self.wait_for(BackupError::DiskFull("a node"), || Ok(self.node.disk.admit(Retention::Stored, bytes as u64 * DISK_WRITES)))
+    pub(super) async fn charge_disks(&self, bytes: usize) -> Result<Charge, BackupError> {
+        let retries = Retries::start();
+        loop {
+            if let Some(charge) = self.node.disk.admit(Retention::Stored, bytes as u64 * DISK_WRITES) {
+                return Ok(charge);
+            }
+            retries.pause(BackupError::DiskFull("a node")).await?;
+        }
     }
 
     /// Runs a future, unless the node stops first.

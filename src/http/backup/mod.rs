@@ -3,17 +3,23 @@
 //! A backup is one file on the node that made or received it. Every node answers for all files, and
 //! passes a restore or download on to the node that has the file.
 
+mod channel_index;
 mod channels;
 mod error;
 mod export;
 mod file;
 mod folder;
+#[doc(hidden)]
+pub mod in_memory;
 mod job;
 pub mod model;
 mod queued;
+mod record;
+mod report;
 mod restore;
 mod routes;
 mod service;
+mod source;
 
 use actix_web::web::Data;
 use troupemq_server::service::ServiceContext;

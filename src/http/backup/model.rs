@@ -29,9 +29,55 @@ pub struct Backup {
     /// What the last restore has added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<BackupCounts>,
-    /// What the last restore has left out, because it had expired or the cluster already had it.
+    /// What the last restore has skipped, because it had expired or the cluster already had it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<BackupCounts>,
+    /// What the last restore has neither restored nor skipped, by kind and reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<LeftOut>,
+}
+
+/// Items of one kind that a restore has left out for one reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct LeftOut {
+    pub kind: ItemKind,
+    pub reason: LeftOutReason,
+    /// The reason in words, and what to do.
+    pub detail: String,
+    pub count: u64,
+    /// The first 20 clients, queues, topics or channels, each cut to 256 bytes.
+    pub names: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+#[non_exhaustive]
+pub enum ItemKind {
+    Session,
+    Subscription,
+    QueuedMessage,
+    RetainedMessage,
+    Will,
+    Channel,
+    ChannelMessage,
+    /// Of an unfinished QoS 2 exchange, in either direction.
+    PacketIdentifier,
+    /// The retained messages that a new subscription had yet to get.
+    RetainedDelivery,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+#[non_exhaustive]
+pub enum LeftOutReason {
+    /// The cluster has something newer in the item's place. Every other reason fails the restore.
+    Superseded,
+    NoSession,
+    NoMember,
+    QueueFull,
+    StoreFull,
+    ChannelDeleted,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,268 +1,445 @@
 //! Merges a backup into the running cluster.
 //!
-//! The whole file is verified first. Then it is read once for each `Part`, and its items go to their
-//! shards in small commands. What the cluster already has is skipped, so a restore that was
-//! interrupted can be run again.
+//! The backup is read once for each `Part`, and its items go to their shards in small commands. Every
+//! item gets a `Verdict`. It is skipped only if it has expired or the cluster has that very item, so a
+//! restore that was interrupted can be run again.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use troupemq_cluster::SubmitError;
 use troupemq_cluster::clock::wall_ms;
-use troupemq_core::replica::backup::{Counts, EntryItem, Held, Item, Owner, Part, Restore, SessionItem, Shared, Step, WillItem};
+use troupemq_core::replica::backup::{EntryItem, Held, Item, Owner, Part, Restore, SessionItem, Shared, Step, WillItem};
+use troupemq_core::replica::command::{SubscriptionRecord, WillRecord};
 use troupemq_core::replica::session::{QueueEntry, Session};
 use troupemq_core::replica::{Command, Outcome, ShardId, State, consumer};
 use troupemq_core::signal::ConnectionFacts;
-use troupemq_mqtt::Message;
+use troupemq_mqtt::{GroupId, Message};
 
 use super::channels::ChannelImport;
 use super::error::BackupError;
-use super::file::{Archive, Frame};
 use super::job::Job;
-use super::model::BackupPhase;
+use super::model::{BackupPhase, ItemKind, LeftOutReason};
 use super::queued::Queued;
+use super::report::Verdict;
 
 /// Limits of one command. A larger message gets a command of its own.
 const COMMAND_STEPS_MAX: usize = 512;
 const COMMAND_BYTES_MAX: usize = 256 * 1024;
-/// Limit on the shared content that is kept in memory for later items.
-const CACHED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// `is_repeated` means that a restore of this backup is known to have completed.
-pub(super) fn run(job: &Job, archive: &Archive, is_repeated: bool) -> Result<(), BackupError> {
-    let shared = archive.verify(|fraction| job.advance(BackupPhase::Verifying, fraction))?;
-    job.catch_up()?;
+const SUPERSEDED: Verdict = Verdict::LeftOut(LeftOutReason::Superseded);
+
+/// The items of a verified backup. Reading may block.
+pub(super) trait Source {
+    /// The number of items that a backup counts.
+    fn total(&self) -> u64;
+
+    fn items(&self, part: Part) -> impl Iterator<Item = Result<Item, BackupError>>;
+
+    /// The `Item::Shared` with this number.
+    fn shared(&self, number: u64) -> Result<Shared, BackupError>;
+}
+
+/// `is_repeated` means that a restore of this backup is known to have reached its end.
+pub(super) async fn run(job: &Job, source: &impl Source, is_repeated: bool) -> Result<(), BackupError> {
+    job.catch_up().await?;
+    job.advance(BackupPhase::Restoring, 0.0)?;
     let mut restorer = Restorer {
         job,
-        archive,
+        source,
         is_repeated,
-        shared,
-        cache: HashMap::new(),
-        cached_bytes: 0,
         batches: (0..job.cluster.shards()).map(|_| Batch::default()).collect(),
         created: HashSet::new(),
+        expiry_ms: HashMap::new(),
         queue: None,
         channels: ChannelImport::default(),
-        restored: Counts::default(),
-        skipped: Counts::default(),
     };
     for part in [Part::Owners, Part::SessionQueues, Part::Subscriptions, Part::OtherMessages, Part::Wills] {
-        restorer.restore_part(part)?;
+        restorer.restore_part(part).await?;
     }
+    assert_eq!(job.status.lock().report.total(), source.total(), "every item has one verdict");
     Ok(())
 }
 
-struct Restorer<'a> {
+struct Restorer<'a, S> {
     job: &'a Job,
-    archive: &'a Archive,
+    source: &'a S,
     is_repeated: bool,
-    shared: Vec<Frame>,
-    cache: HashMap<u64, Shared>,
-    cached_bytes: u64,
     /// The next command of each shard.
     batches: Vec<Batch>,
     /// The clients whose sessions this restore has created, or an interrupted one before it.
     created: HashSet<ByteString>,
+    /// When the sessions of the backup expire, on the wall clock.
+    expiry_ms: HashMap<ByteString, u64>,
     queue: Option<CurrentQueue>,
     channels: ChannelImport,
-    restored: Counts,
-    skipped: Counts,
 }
 
 #[derive(Default)]
 struct Batch {
     steps: Vec<Step>,
+    /// The item of each step.
+    labels: Vec<Label>,
     bytes: usize,
+    /// The queues of its shared subscriptions wait for a member.
+    is_waiting: bool,
+}
+
+/// An item as the report names it.
+struct Label {
+    kind: ItemKind,
+    name: ByteString,
+}
+
+/// What to do with an item.
+enum Plan {
+    Apply(Step),
+    Decided(Verdict),
 }
 
 /// The queue whose entries are being restored.
 struct CurrentQueue {
     owner: Owner,
-    /// What it held before. `None` if the cluster cannot have this queue.
-    before: Option<Queued>,
+    before: Queued,
+    /// How many more entries of retained origin a session's queue takes.
+    retained_room: usize,
 }
 
-impl Restorer<'_> {
-    fn restore_part(&mut self, part: Part) -> Result<(), BackupError> {
-        let archive = self.archive;
-        let mut items = archive.items(Some(part));
-        while let Some((_, item)) = items.next_item()? {
-            if matches!(item, Item::Channel(_) | Item::ChannelMessage { .. }) {
-                self.add_to_channels(item)?;
-            } else if let Some((key, step)) = self.step_for(&item)? {
-                self.add(self.job.node.shard_of(&key), step)?;
-                self.restored.count(&item);
-            } else {
-                self.skipped.count(&item);
+impl<S: Source> Restorer<'_, S> {
+    async fn restore_part(&mut self, part: Part) -> Result<(), BackupError> {
+        let (job, source) = (self.job, self.source);
+        for item in source.items(part) {
+            self.restore(item?).await?;
+            if self.channels.is_full() {
+                self.channels.flush(job).await?;
             }
-            self.report()?;
+            let done = job.status.lock().report.total();
+            job.advance(BackupPhase::Restoring, done as f64 / source.total().max(1) as f64)?;
         }
-        self.flush_channels()?;
-        (0..self.job.cluster.shards()).try_for_each(|shard| self.flush(ShardId(shard)))?;
-        self.report()
-    }
-
-    fn report(&self) -> Result<(), BackupError> {
-        let done = self.restored.total() + self.skipped.total();
-        self.job.advance(BackupPhase::Restoring, done as f64 / self.archive.summary.counts.total().max(1) as f64)?;
-        let mut status = self.job.status.lock();
-        (status.restored, status.skipped) = (self.restored, self.skipped);
+        self.channels.flush(job).await?;
+        for shard in 0..job.cluster.shards() {
+            self.flush(ShardId(shard)).await?;
+        }
         Ok(())
     }
 
-    fn add_to_channels(&mut self, item: Item) -> Result<(), BackupError> {
-        self.channels.add(self.job, item, &mut self.skipped)?;
-        if self.channels.is_full() { self.flush_channels() } else { Ok(()) }
-    }
-
-    fn flush_channels(&mut self) -> Result<(), BackupError> {
-        self.channels.flush(self.job, &mut self.restored, &mut self.skipped)
-    }
-
-    /// The step that restores an item, with the key that selects its shard. `None` skips the item.
-    fn step_for(&mut self, item: &Item) -> Result<Option<(ByteString, Step)>, BackupError> {
-        Ok(match item {
-            Item::Shared(_) | Item::Channel(_) | Item::ChannelMessage { .. } => None,
-            Item::Session(session) => self.session(session)?,
-            Item::Received { client, packet_id } => self
-                .created
-                .contains(client)
-                .then(|| (client.clone(), Step::Received { client: client.clone(), packet_id: *packet_id })),
+    async fn restore(&mut self, item: Item) -> Result<(), BackupError> {
+        let with_filter = |client: &ByteString, filter: &str| ByteString::from(format!("{client}: {filter}"));
+        // `key` selects the shard.
+        let (kind, key, name, plan) = match item {
+            Item::Shared(_) => return Ok(()),
+            Item::Channel(channel) => return self.channels.add_channel(self.job, channel),
+            Item::ChannelMessage { key, message } => return self.channels.add_message(self.job, key, message),
+            Item::Session(session) => (ItemKind::Session, session.facts.client_id.clone(), None, self.session(&session)?),
+            Item::Received { client, packet_id } => {
+                (ItemKind::PacketIdentifier, client.clone(), None, self.received(client, packet_id)?)
+            }
             Item::Subscription { client, subscription } => {
-                let lacks =
-                    |session: &Session| session.is_persistent() && !session.subscriptions.contains_key(&subscription.filter);
-                let is_missing = self.read(client, |state| state.session(client).is_some_and(lacks))?;
-                is_missing
-                    .then(|| (client.clone(), Step::Subscription { client: client.clone(), subscription: subscription.clone() }))
+                let name = with_filter(&client, &subscription.filter.full());
+                (ItemKind::Subscription, client.clone(), Some(name), self.subscription(client, subscription)?)
             }
-            Item::AwaitsRetained { client, filter } => self
-                .created
-                .contains(client)
-                .then(|| (client.clone(), Step::AwaitsRetained { client: client.clone(), filter: filter.clone() })),
-            Item::Entry(entry) => self.entry(entry)?.map(|step| (entry.owner.key(), step)),
+            Item::AwaitsRetained { client, filter } => {
+                let name = with_filter(&client, &filter);
+                (ItemKind::RetainedDelivery, client.clone(), Some(name), self.awaits_retained(client, filter)?)
+            }
+            Item::Entry(entry) => {
+                let kind = if entry.message.is_some() { ItemKind::QueuedMessage } else { ItemKind::PacketIdentifier };
+                let key = entry.owner.key();
+                let name = consumer::name_of(&key).map(|name| format!("connector {name}").into());
+                (kind, key, name, self.entry(&entry)?)
+            }
             Item::Retained(held) => {
-                let message = self.complete(held)?;
-                let is_newer = self.read(&message.topic, |state| state.would_restore_retained(&message))?;
-                (is_newer && !message.is_expired(wall_ms())).then(|| (message.topic.clone(), Step::Retained(message)))
+                let message = self.complete(&held)?;
+                (ItemKind::RetainedMessage, message.topic.clone(), None, self.retained(message)?)
             }
-            Item::Will(will) => self.will(will)?.map(|step| (will.client.clone(), step)),
-        })
+            Item::Will(will) => (ItemKind::Will, will.client.clone(), None, self.will(will)?),
+        };
+        let shard = self.job.node.shard_of(&key);
+        let name = name.unwrap_or(key);
+        match plan {
+            Plan::Apply(step) => self.add(shard, step, Label { kind, name }).await?,
+            Plan::Decided(verdict) => self.job.record(kind, &name, verdict),
+        }
+        Ok(())
     }
 
     /// The expiry interval of a client that was connected starts now, as after a crash.
-    fn session(&mut self, session: &SessionItem) -> Result<Option<(ByteString, Step)>, BackupError> {
-        let (client, interval_s) = (&session.facts.client_id, session.session_expiry_interval_s);
-        let expires_in_ms = match session.expires_at_ms {
-            Some(at_ms) => Some(at_ms.saturating_sub(wall_ms())),
-            None => (interval_s != u32::MAX).then_some(u64::from(interval_s) * 1000),
-        };
+    fn session(&mut self, session: &SessionItem) -> Result<Plan, BackupError> {
+        let (client, interval_s, now_ms) = (&session.facts.client_id, session.session_expiry_interval_s, wall_ms());
+        let expires_at_ms =
+            session.expires_at_ms.or_else(|| (interval_s != u32::MAX).then_some(now_ms + u64::from(interval_s) * 1000));
+        self.expiry_ms.extend(expires_at_ms.map(|at_ms| (client.clone(), at_ms)));
+        let expires_in_ms = expires_at_ms.map(|at_ms| at_ms.saturating_sub(now_ms));
         if expires_in_ms == Some(0) {
-            return Ok(None);
+            return Ok(Plan::Decided(Verdict::Skipped));
         }
         // Every connection has a listener. So a session with these facts was restored, and its client
         // has not connected since.
         let facts = Arc::new(ConnectionFacts { node_ip: None, listener_port: None, ..ConnectionFacts::clone(&session.facts) });
-        if let Some(was_restored) = self.read(client, |state| state.session(client).map(|present| present.facts == facts))? {
-            if was_restored && !self.is_repeated {
-                self.created.insert(client.clone());
-            }
-            return Ok(None);
+        let compare = |present: &Session| (present.session_expiry_interval_s, present.facts == facts);
+        let Some((present_s, was_restored)) = self.read(client, |state| state.session(client).map(compare))? else {
+            self.created.insert(client.clone());
+            return Ok(Plan::Apply(Step::Session { facts, session_expiry_interval_s: interval_s, expires_in_ms }));
+        };
+        if was_restored && !self.is_repeated {
+            self.created.insert(client.clone());
         }
-        self.created.insert(client.clone());
-        Ok(Some((client.clone(), Step::Session { facts, session_expiry_interval_s: interval_s, expires_in_ms })))
+        Ok(Plan::Decided(match present_s {
+            0 => self.without_session(client),
+            _ if present_s == interval_s => Verdict::Skipped,
+            _ => SUPERSEDED,
+        }))
     }
 
-    fn entry(&mut self, item: &EntryItem) -> Result<Option<Step>, BackupError> {
-        if self.queue.as_ref().is_none_or(|queue| queue.owner != item.owner) {
-            self.queue = Some(CurrentQueue { owner: item.owner.clone(), before: self.read_queue(&item.owner)? });
-        }
-        let message = item.message.as_ref().map(|held| self.complete(held)).transpose()?;
-        let Some(before) = self.queue.as_mut().and_then(|queue| queue.before.as_mut()) else { return Ok(None) };
-        if message.as_ref().is_some_and(|message| message.is_expired(wall_ms()) || before.take(message)) {
-            return Ok(None);
-        }
-        Ok(match &item.owner {
-            Owner::Session(client) => {
-                let entry = QueueEntry {
-                    // Packet Identifiers follow from positions, so two queues' positions must not mix.
-                    seq: if before.is_empty() || self.created.contains(client) { item.seq } else { 0 },
-                    qos: item.qos,
-                    retain: item.retain,
-                    retained_origin: item.retained_origin,
-                    subscription_ids: item.subscription_ids.clone(),
-                    message,
-                };
-                Some(Step::Entry { client: client.clone(), entry, was_sent: item.was_sent })
-            }
-            Owner::Group(group) => message.map(|message| Step::GroupEntry { group: group.clone(), message }),
+    /// The verdict for an item of a client that has no persistent session.
+    fn without_session(&self, client: &str) -> Verdict {
+        let has_expired = self.expiry_ms.get(client).is_some_and(|at_ms| *at_ms <= wall_ms());
+        if has_expired { Verdict::Skipped } else { Verdict::LeftOut(LeftOutReason::NoSession) }
+    }
+
+    /// Plans an item that needs the client's persistent session.
+    fn in_session(&self, client: &str, plan: impl FnOnce(&State, &Session) -> Plan) -> Result<Plan, BackupError> {
+        let planned = self.read(client, |state| persistent(state, client).map(|session| plan(state, session)))?;
+        Ok(planned.unwrap_or_else(|| Plan::Decided(self.without_session(client))))
+    }
+
+    /// A client that has connected since may have reused the identifier. A session that this restore
+    /// creates may still be in the next command.
+    fn received(&self, client: ByteString, packet_id: u16) -> Result<Plan, BackupError> {
+        let is_present =
+            self.read(&client, |state| persistent(state, &client).map(|session| session.received.contains(&packet_id)))?;
+        Ok(match is_present {
+            Some(true) => Plan::Decided(Verdict::Skipped),
+            _ if self.created.contains(&client) => Plan::Apply(Step::Received { client, packet_id }),
+            Some(false) => Plan::Decided(SUPERSEDED),
+            None => Plan::Decided(self.without_session(&client)),
         })
     }
 
-    fn read_queue(&self, owner: &Owner) -> Result<Option<Queued>, BackupError> {
-        let routing = &self.job.node.routing;
-        let can_exist = match owner {
-            Owner::Session(client) if consumer::name_of(client).is_some() => true,
-            Owner::Session(client) => self.read(client, |state| state.session(client).is_some_and(Session::is_persistent))?,
-            Owner::Group(group) => routing.is_declared(group) || !routing.members(group).is_empty(),
+    fn subscription(&self, client: ByteString, subscription: SubscriptionRecord) -> Result<Plan, BackupError> {
+        self.in_session(&client.clone(), |_, session| match session.subscriptions.get(&subscription.filter) {
+            None => Plan::Apply(Step::Subscription { client, subscription }),
+            Some(present) => Plan::Decided(if *present == subscription { Verdict::Skipped } else { SUPERSEDED }),
+        })
+    }
+
+    fn awaits_retained(&self, client: ByteString, filter: ByteString) -> Result<Plan, BackupError> {
+        self.in_session(&client.clone(), |state, _| {
+            let awaits = state.retained_cursors(&client).any(|(present, _)| *present == filter);
+            match awaits {
+                true => Plan::Decided(Verdict::Skipped),
+                false if self.created.contains(&client) => Plan::Apply(Step::AwaitsRetained { client, filter }),
+                false => Plan::Decided(SUPERSEDED),
+            }
+        })
+    }
+
+    fn entry(&mut self, item: &EntryItem) -> Result<Plan, BackupError> {
+        let mut queue = match self.queue.take() {
+            Some(queue) if queue.owner == item.owner => queue,
+            _ => self.read_queue(&item.owner)?,
         };
-        can_exist.then(|| Queued::read(self.job, self.job.node.shard_of(&owner.key()), owner)).transpose()
+        let message = item.message.as_ref().map(|held| self.complete(held)).transpose()?;
+        let is_skipped = match &message {
+            Some(message) => queue.before.take(message) || message.is_expired(wall_ms()),
+            None => queue.before.awaits_pubcomp(item.seq),
+        };
+        let plan = match (&item.owner, message) {
+            _ if is_skipped => Plan::Decided(Verdict::Skipped),
+            (Owner::Session(client), message) => self.session_entry(&mut queue, client, item, message)?,
+            (Owner::Group(group), Some(message)) if self.can_wait(group) || self.has_member(group) => {
+                Plan::Apply(Step::GroupEntry { group: group.clone(), message })
+            }
+            (Owner::Group(_), Some(_)) => Plan::Decided(Verdict::LeftOut(LeftOutReason::NoMember)),
+            // It has been delivered, and a shared queue has no exchange to finish.
+            (Owner::Group(_), None) => Plan::Decided(Verdict::Skipped),
+        };
+        self.queue = Some(queue);
+        Ok(plan)
+    }
+
+    fn read_queue(&self, owner: &Owner) -> Result<CurrentQueue, BackupError> {
+        let key = owner.key();
+        let before = Queued::read(self.job, self.job.node.shard_of(&key), owner)?;
+        Ok(CurrentQueue { owner: owner.clone(), before, retained_room: self.read(&key, |state| state.retained_room(&key))? })
+    }
+
+    fn session_entry(
+        &self,
+        queue: &mut CurrentQueue,
+        client: &ByteString,
+        item: &EntryItem,
+        message: Option<Arc<Message>>,
+    ) -> Result<Plan, BackupError> {
+        // Entries of retained origin have a limit that a restore cannot exceed, and others have none.
+        let retained_origin = item.retained_origin && queue.retained_room > 0;
+        queue.retained_room -= usize::from(retained_origin);
+        let bytes = message.as_ref().map_or(0, |message| message.size_bytes());
+        let entry = QueueEntry {
+            // Packet Identifiers follow from positions, so two queues' positions must not mix.
+            seq: if queue.before.is_empty() || self.created.contains(client) { item.seq } else { 0 },
+            qos: item.qos,
+            retain: item.retain,
+            retained_origin,
+            subscription_ids: item.subscription_ids.clone(),
+            message,
+        };
+        let plan = Plan::Apply(Step::Entry { client: client.clone(), entry, was_sent: item.was_sent });
+        let Some(name) = consumer::name_of(client) else { return self.in_session(client, |_, _| plan) };
+        // A connector's byte limit does apply, and would drop this message or a newer one.
+        let Some(present) = self.read(client, |state| state.consumer(name))? else { return Ok(plan) };
+        let used = present.bytes + self.unsubmitted_bytes(client);
+        let fits = used == 0 || used + bytes as u64 <= present.declaration.bytes_max;
+        Ok(if fits { plan } else { Plan::Decided(Verdict::LeftOut(LeftOutReason::QueueFull)) })
+    }
+
+    /// The bytes of a queue's messages in the next command.
+    fn unsubmitted_bytes(&self, owner: &ByteString) -> u64 {
+        let bytes = |step: &Step| match step {
+            Step::Entry { client, entry, .. } if client == owner => {
+                Some(entry.message.as_ref().map_or(0, |message| message.size_bytes() as u64))
+            }
+            _ => None,
+        };
+        self.batches[usize::from(self.job.node.shard_of(owner).0)].steps.iter().rev().map_while(bytes).sum()
+    }
+
+    fn has_member(&self, group: &GroupId) -> bool {
+        self.job.node.routing.is_declared(group) || !self.job.node.routing.members(group).is_empty()
+    }
+
+    /// Older nodes remove a queue without members. An internal group consists of streams, and no list
+    /// would show its queue.
+    fn can_wait(&self, group: &GroupId) -> bool {
+        self.job.cluster.cluster_version() >= Restore::WAITING_SINCE && !consumer::is_internal(&group.share)
+    }
+
+    /// Whether the group's queue would otherwise end with a connection, or at once.
+    fn must_wait(&self, group: &GroupId) -> bool {
+        let routing = &self.job.node.routing;
+        self.can_wait(group)
+            && !routing.is_declared(group)
+            && !routing.members(group).iter().any(|member| member.route.state().persistent)
+    }
+
+    fn retained(&self, message: Arc<Message>) -> Result<Plan, BackupError> {
+        Ok(match self.read(&message.topic, |state| retained(state, &message.topic))? {
+            _ if message.is_expired(wall_ms()) => Plan::Decided(Verdict::Skipped),
+            Some(present) if present.received_at_ms >= message.received_at_ms => {
+                Plan::Decided(if has_same_content(&present, &message) { Verdict::Skipped } else { SUPERSEDED })
+            }
+            Some(_) | None => Plan::Apply(Step::Retained(message)),
+        })
     }
 
     /// A session that the cluster already had belongs to a later connection, which has cancelled or
-    /// replaced the Will. A completed restore has already published it.
-    fn will(&self, item: &WillItem) -> Result<Option<Step>, BackupError> {
-        let client = &item.client;
-        if !self.created.contains(client) && (self.is_repeated || self.read(client, |state| state.session(client).is_some())?) {
-            return Ok(None);
-        }
-        let due_in_ms =
-            item.due_at_ms.map_or(u64::from(item.will.delay_interval_s) * 1000, |at_ms| at_ms.saturating_sub(wall_ms()));
-        Ok(Some(Step::Will { client: client.clone(), will: item.will.clone(), due_in_ms }))
+    /// replaced the Will. A restore that reached its end has already published it.
+    fn will(&self, WillItem { client, will, due_at_ms }: WillItem) -> Result<Plan, BackupError> {
+        let compare = |session: &Session| {
+            let is_restored = session.connection.is_none() && session.facts.listener_port.is_none();
+            (has_will(session, &will), is_restored)
+        };
+        let is_published = self.is_repeated && !self.created.contains(&client);
+        Ok(match self.read(&client, |state| state.session(&client).map(compare))? {
+            Some((true, _)) => Plan::Decided(Verdict::Skipped),
+            Some((false, true)) | None if is_published => Plan::Decided(Verdict::Skipped),
+            Some(_) if !self.created.contains(&client) => Plan::Decided(SUPERSEDED),
+            Some(_) | None => {
+                let due_in_ms =
+                    due_at_ms.map_or(u64::from(will.delay_interval_s) * 1000, |at_ms| at_ms.saturating_sub(wall_ms()));
+                Plan::Apply(Step::Will { client, will, due_in_ms })
+            }
+        })
     }
 
     fn read<T>(&self, key: &str, read: impl FnOnce(&State) -> T) -> Result<T, BackupError> {
-        self.job.cluster.read(self.job.node.shard_of(key), read).ok_or(BackupError::Replicas)
+        self.job.read(self.job.node.shard_of(key), read)
     }
 
-    fn complete(&mut self, held: &Held) -> Result<Arc<Message>, BackupError> {
+    fn complete(&self, held: &Held) -> Result<Arc<Message>, BackupError> {
         let Some(number) = held.shared else { return Ok(Arc::clone(&held.message)) };
-        if let Some(shared) = self.cache.get(&number) {
-            return Ok(shared.complete(&held.message));
-        }
-        let frame =
-            usize::try_from(number).ok().and_then(|number| self.shared.get(number)).copied().ok_or(BackupError::Checksum)?;
-        self.cached_bytes += u64::from(frame.length);
-        if self.cached_bytes > CACHED_BYTES_MAX {
-            self.cache.clear();
-            self.cached_bytes = u64::from(frame.length);
-        }
-        let Item::Shared(shared) = self.archive.item_at(frame)? else { return Err(BackupError::Checksum) };
-        Ok(self.cache.entry(number).or_insert(shared).complete(&held.message))
+        Ok(self.source.shared(number)?.complete(&held.message))
     }
 
-    fn add(&mut self, shard: ShardId, step: Step) -> Result<(), BackupError> {
+    async fn add(&mut self, shard: ShardId, step: Step, label: Label) -> Result<(), BackupError> {
         let (index, bytes) = (usize::from(shard.0), step.size_bytes());
-        if self.batches[index].steps.len() >= COMMAND_STEPS_MAX || self.batches[index].bytes + bytes > COMMAND_BYTES_MAX {
-            self.flush(shard)?;
+        let is_waiting = matches!(&step, Step::GroupEntry { group, .. } if self.must_wait(group));
+        let batch = &self.batches[index];
+        if batch.steps.len() >= COMMAND_STEPS_MAX || batch.bytes + bytes > COMMAND_BYTES_MAX || batch.is_waiting != is_waiting {
+            self.flush(shard).await?;
         }
-        self.batches[index].steps.push(step);
-        self.batches[index].bytes += bytes;
-        if bytes > COMMAND_BYTES_MAX { self.flush(shard) } else { Ok(()) }
+        let batch = &mut self.batches[index];
+        batch.steps.push(step);
+        batch.labels.push(label);
+        (batch.bytes, batch.is_waiting) = (batch.bytes + bytes, is_waiting);
+        if bytes > COMMAND_BYTES_MAX { self.flush(shard).await } else { Ok(()) }
     }
 
-    fn flush(&mut self, shard: ShardId) -> Result<(), BackupError> {
-        let Batch { steps, bytes } = std::mem::take(&mut self.batches[usize::from(shard.0)]);
+    async fn flush(&mut self, shard: ShardId) -> Result<(), BackupError> {
+        let Batch { steps, labels, bytes, is_waiting } = std::mem::take(&mut self.batches[usize::from(shard.0)]);
         if steps.is_empty() {
             return Ok(());
         }
-        let node = &self.job.node;
-        let _charge = self.job.charge_disks(bytes)?;
+        let (job, limits) = (self.job, &self.job.node.settings.queue);
+        let _charge = job.charge_disks(bytes).await?;
         let everywhere = steps.iter().any(|step| matches!(step, Step::Subscription { .. } | Step::Retained(_)));
-        let (queue_limit, discard_oldest) = (node.settings.queue.max_queue_size, node.settings.queue.discard_oldest);
-        let command = Command::Restore(Box::new(Restore { queue_limit, discard_oldest, steps }));
-        match self.job.submit(shard, &command, everywhere)? {
-            Outcome::Done => Ok(()),
-            _ => Err(troupemq_cluster::SubmitError::Unknown.into()),
+        let queue_limit = if is_waiting { Restore::WAITING_LIMIT } else { limits.max_queue_size };
+        let restore = Restore { queue_limit, discard_oldest: limits.discard_oldest, steps };
+        if job.submit(shard, &Command::Restore(Box::new(restore.clone())), everywhere).await? != Outcome::Done {
+            return Err(SubmitError::Unknown.into());
+        }
+        let verdicts: Vec<_> = job.read(shard, |state| restore.steps.iter().map(|step| self.check(state, step)).collect())?;
+        labels.into_iter().zip(verdicts).for_each(|(Label { kind, name }, verdict)| job.record(kind, &name, verdict));
+        Ok(())
+    }
+
+    /// The verdict for a step that was applied. A client may have connected or published since it was
+    /// planned, and the shard then ignores it.
+    fn check(&self, state: &State, step: &Step) -> Verdict {
+        let restored_if = |has_effect: bool| if has_effect { Verdict::Restored } else { SUPERSEDED };
+        let in_session = |client: &str, has_effect: &dyn Fn(&Session) -> bool| {
+            persistent(state, client).map_or_else(|| self.without_session(client), |session| restored_if(has_effect(session)))
+        };
+        match step {
+            Step::Session { facts, .. } => in_session(&facts.client_id, &|_| true),
+            Step::Received { client, packet_id } => in_session(client, &|session| session.received.contains(packet_id)),
+            Step::Subscription { client, subscription } => {
+                in_session(client, &|session| session.subscriptions.get(&subscription.filter) == Some(subscription))
+            }
+            Step::AwaitsRetained { client, .. } => in_session(client, &|session| session.connection.is_none()),
+            Step::Entry { client, entry, .. } => {
+                in_session(client, &|_| entry.message.is_some() || state.awaits_pubcomp(client, entry.seq))
+            }
+            Step::GroupEntry { .. } => Verdict::Restored,
+            Step::Retained(message) if message.is_expired(wall_ms()) => Verdict::Skipped,
+            Step::Retained(message) => {
+                restored_if(retained(state, &message.topic).is_some_and(|present| has_same_content(&present, message)))
+            }
+            Step::Will { client, will, .. } => restored_if(
+                state
+                    .session(client)
+                    .is_none_or(|session| has_will(session, will) || (session.connection.is_none() && session.will.is_none())),
+            ),
         }
     }
+}
+
+fn persistent<'a>(state: &'a State, client: &str) -> Option<&'a Session> {
+    state.session(client).filter(|session| session.is_persistent())
+}
+
+fn retained(state: &State, topic: &str) -> Option<Arc<Message>> {
+    state.retained_matching(topic, wall_ms()).pop()
+}
+
+fn has_will(session: &Session, will: &WillRecord) -> bool {
+    let is_same =
+        |own: &WillRecord| own.delay_interval_s == will.delay_interval_s && has_same_content(&own.message, &will.message);
+    session.will.as_ref().is_some_and(is_same)
+}
+
+/// Whether the messages differ at most in their time of arrival.
+fn has_same_content(one: &Message, other: &Message) -> bool {
+    *one == Message { received_at_ms: one.received_at_ms, ..other.clone() }
 }

@@ -9,13 +9,14 @@ use actix_web::http::header::{ContentDisposition, ContentType};
 use actix_web::web::{Data, Json, Path, Payload, ServiceConfig};
 use actix_web::{HttpResponse, delete, get, post};
 use futures_util::{StreamExt, stream};
+use serde::Serialize;
 use tokio::io::AsyncWriteExt;
 use utoipa::{OpenApi, ToSchema};
 
 use super::error::BackupError;
 use super::file::{HEADER_BYTES, read_header};
 use super::folder::{self, EXTENSION};
-use super::model::{BackupList, BackupResponse};
+use super::model::{Backup, BackupResponse};
 use super::service::Backups;
 use crate::rest::{ApiError, Caller, Operator};
 
@@ -32,6 +33,17 @@ pub(super) struct Document;
 #[expect(dead_code, reason = "it only describes the body in the OpenAPI document")]
 struct BackupFile(Vec<u8>);
 
+// The released `model::BackupList` cannot gain a field.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct BackupList {
+    /// Newest first.
+    items: Vec<Backup>,
+    /// Nodes that did not answer. The list lacks their backups and restores.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    missing_nodes: Vec<String>,
+}
+
 pub(super) fn configure(config: &mut ServiceConfig) {
     config.service((list_backups, create_backup, get_backup, restore_backup, delete_backup, download_backup, upload_backup));
 }
@@ -45,9 +57,10 @@ fn checked(id: &str) -> Result<&str, ApiError> {
 #[utoipa::path(tag = "Backups", responses((status = 200, description = "The backups", body = BackupList)))]
 #[get("/api/v1/management/backups")]
 async fn list_backups(backups: Data<Backups>) -> Result<Json<BackupList>, ApiError> {
-    let mut items: Vec<_> = backups.survey().await?.backups.into_values().map(|(_, backup)| backup).collect();
+    let survey = backups.survey().await?;
+    let mut items: Vec<_> = survey.backups.into_values().map(|(_, backup)| backup).collect();
     items.sort_by(|one, other| (other.created_at, &other.id).cmp(&(one.created_at, &one.id)));
-    Ok(Json(BackupList { items }))
+    Ok(Json(BackupList { items, missing_nodes: survey.missing_nodes }))
 }
 
 /// Starts a backup of the whole cluster.

@@ -26,6 +26,8 @@ use super::file::Archive;
 use super::folder::{Folder, Partial};
 use super::job::{Job, Status};
 use super::model::{Backup, BackupPhase, BackupProgress, BackupState};
+use super::record::{Records, RestoreRecord};
+use super::source::VerifiedFile;
 use super::{export, restore};
 use crate::rest::ApiError;
 use crate::rest::model::Timestamp;
@@ -56,6 +58,9 @@ struct Listing {
     backups: Vec<Backup>,
     /// The node runs a job, or is about to.
     is_busy: bool,
+    /// The creation times of the backups whose restore has reached its end.
+    #[serde(default)]
+    finished: Vec<u64>,
 }
 
 /// The backups of the whole cluster.
@@ -64,16 +69,17 @@ pub(super) struct Survey {
     /// By id, with the node that has the file.
     pub backups: BTreeMap<String, (NodeId, Backup)>,
     is_peer_busy: bool,
-    /// A live node has not answered.
-    is_incomplete: bool,
+    /// The names of the members that have not answered.
+    pub missing_nodes: Vec<String>,
+    finished: Vec<u64>,
 }
 
 impl Survey {
-    /// Whether a backup was restored completely. It is found by its time, because each upload gets a new id.
+    /// Whether a restore of a backup has reached its end. It is found by its time, because each upload
+    /// gets a new id. Nodes of protocol 6 tell this only by the state.
     fn has_restored(&self, created_at_ms: u64) -> bool {
-        self.backups
-            .values()
-            .any(|(_, backup)| backup.state == BackupState::RestoreCompleted && backup.created_at.0 == created_at_ms)
+        let is_restored = |backup: &Backup| backup.state == BackupState::RestoreCompleted && backup.created_at.0 == created_at_ms;
+        self.finished.contains(&created_at_ms) || self.backups.values().any(|(_, backup)| is_restored(backup))
     }
 
     /// The id for a time, or for the next second that has no backup.
@@ -106,6 +112,7 @@ struct Activity {
 pub(super) struct Backups {
     context: ServiceContext,
     pub folder: Folder,
+    records: Records,
     activities: Mutex<BTreeMap<String, Activity>>,
     is_busy: AtomicBool,
     /// Held from choosing an id until it is listed.
@@ -126,6 +133,7 @@ impl Backups {
         let backups = Arc::new(Self {
             context: context.clone(),
             folder: Folder::new(context.data(), context.node().id()),
+            records: Records::new(context.data()),
             activities: Mutex::default(),
             is_busy: AtomicBool::new(false),
             naming: tokio::sync::Mutex::new(()),
@@ -143,12 +151,13 @@ impl Backups {
         let cluster = self.cluster()?;
         let nodes: Vec<NodeId> = [cluster.node()].into_iter().chain(cluster.peers()).collect();
         let listings = join_all(nodes.iter().map(|node| self.call(*node, &Request::List, LIST_TIMEOUT))).await;
-        let mut survey = Survey::default();
+        let (mut survey, mut missing) = (Survey::default(), cluster.members());
         for (node, listing) in nodes.into_iter().zip(listings) {
-            let Some(listing) = listing.as_ref().ok().and_then(|body| serde_json::from_slice::<Listing>(body).ok()) else {
-                survey.is_incomplete |= listing != Err(CallError::OldRelease);
-                continue;
-            };
+            let is_old = listing == Err(CallError::OldRelease);
+            let listing = listing.ok().and_then(|body| serde_json::from_slice::<Listing>(&body).ok());
+            missing.retain(|member| member.id != node || (listing.is_none() && !is_old));
+            let Some(listing) = listing else { continue };
+            survey.finished.extend(listing.finished);
             survey.is_peer_busy |= listing.is_busy && node != cluster.node();
             for backup in listing.backups {
                 // If several nodes have the file, the one with a job knows most.
@@ -158,6 +167,7 @@ impl Backups {
                 }
             }
         }
+        survey.missing_nodes = missing.into_iter().map(|member| member.name).collect();
         Ok(survey)
     }
 
@@ -165,8 +175,11 @@ impl Backups {
         let mut survey = self.survey().await?;
         match survey.backups.remove(id) {
             Some(found) => Ok(found),
-            None if survey.is_incomplete => Err(ApiError::unavailable("A node that may have the backup does not answer")),
-            None => Err(ApiError::not_found(id)),
+            None if survey.missing_nodes.is_empty() => Err(ApiError::not_found(id)),
+            None => Err(ApiError::unavailable(format_args!(
+                "A node that may have the backup does not answer: {}",
+                survey.missing_nodes.join(", ")
+            ))),
         }
     }
 
@@ -262,14 +275,40 @@ impl Backups {
             }
             opened => opened?,
         };
-        let (name, is_repeated) = (id.clone(), survey.has_restored(archive.summary.created_at_ms));
-        self.run(claim, id, BackupState::RestoreInProgress, move |_, job| {
-            restore::run(job, &archive, is_repeated)?;
-            let Status { restored, skipped, .. } = *job.status.lock();
-            tracing::info!(id = name, ?restored, ?skipped, "the backup is restored");
-            Ok(())
-        })
-        .await
+        let created_at_ms = archive.summary.created_at_ms;
+        let record = RestoreRecord::interrupted(self.cluster_id(), created_at_ms, survey.has_restored(created_at_ms));
+        let name = id.clone();
+        let (name, record) =
+            self.blocking(move |backups| Ok(backups.records.write(&name, &record).map(|()| (name, record))?)).await?;
+        let work = move |backups: &Self, job: &Job| backups.restore_and_record(job, &name, &archive, record);
+        self.run(claim, id, BackupState::RestoreInProgress, work).await
+    }
+
+    /// Runs a restore, and replaces its record with the result.
+    fn restore_and_record(&self, job: &Job, id: &str, archive: &Archive, mut record: RestoreRecord) -> Result<(), BackupError> {
+        let ended =
+            VerifiedFile::new(job, archive).and_then(|file| job.block_on(restore::run(job, &file, record.has_finished))?);
+        let (has_begun, report) = {
+            let status = job.status.lock();
+            (status.phase == BackupPhase::Restoring, status.report.clone())
+        };
+        record.has_finished |= ended.is_ok();
+        let result = match ended {
+            Ok(()) if report.missing() == 0 => Ok(()),
+            Ok(()) => Err(BackupError::LeftOut(report.missing())),
+            Err(error) if has_begun => Err(BackupError::Interrupted(Box::new(error))),
+            Err(error) => Err(BackupError::NotBegun(Box::new(error))),
+        };
+        record.fail_reason = result.as_ref().err().map(BackupError::to_string);
+        (record.restored, record.skipped) = has_begun.then(|| (report.restored.into(), report.skipped.into())).unzip();
+        record.left_out = report.left_out();
+        for group in &record.left_out {
+            tracing::warn!(id, kind = ?group.kind, count = group.count, names = ?group.names, "left out of the restore: {}", group.detail);
+        }
+        if let Err(error) = self.records.write(id, &record) {
+            tracing::warn!(id, %error, "after a restart, the restore will be shown as interrupted");
+        }
+        result.inspect(|()| tracing::info!(id, restored = ?report.restored, skipped = ?report.skipped, "the backup is restored"))
     }
 
     fn delete_here(&self, id: &str) -> Result<(), ApiError> {
@@ -279,6 +318,7 @@ impl Backups {
         }
         activities.remove(id);
         drop(activities);
+        self.records.delete(id);
         match self.folder.delete(id) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ApiError::internal(error)),
             Ok(()) | Err(_) => Ok(()),
@@ -323,17 +363,13 @@ impl Backups {
         self.activities.lock().insert(id.clone(), activity);
         let (backups, (started, at_start)) = (Arc::clone(self), tokio::sync::oneshot::channel());
         self.context.spawn(async move {
-            let (name, status) = (id.clone(), Arc::clone(&job.status));
+            let name = id.clone();
             let result = backups.blocking(move |backups| {
                 // The job goes on if the caller has left.
                 let _ = started.send(backups.describe(&name));
                 work(backups, &job)
             });
-            let fail_reason = result.await.err().map(|error| match status.lock().phase {
-                BackupPhase::Exporting => error.to_string(),
-                BackupPhase::Verifying => format!("{error}; nothing was changed"),
-                BackupPhase::Restoring => format!("{error}; a part was restored, and restoring again adds the rest"),
-            });
+            let fail_reason = result.await.err().map(|error| error.to_string());
             backups.finish(claim, &id, is_restore, fail_reason);
         });
         at_start.await.ok().flatten().ok_or_else(|| ApiError::unavailable("The node is stopping"))
@@ -365,10 +401,21 @@ impl Backups {
         ids.extend(self.folder.ids());
         ids.sort_unstable();
         ids.dedup();
-        Listing {
-            backups: ids.iter().filter_map(|id| self.describe(id)).collect(),
-            is_busy: self.is_busy.load(Ordering::Acquire),
-        }
+        let backups: Vec<Backup> = ids.iter().filter_map(|id| self.describe(id)).collect();
+        let records = backups.iter().filter_map(|backup| self.record(&backup.id, backup.created_at.0));
+        let finished = records.filter(|record| record.has_finished).map(|record| record.created_at_ms).collect();
+        Listing { backups, is_busy: self.is_busy.load(Ordering::Acquire), finished }
+    }
+
+    /// The last restore of a backup into this cluster. Blocks on the disk.
+    fn record(&self, id: &str, created_at_ms: u64) -> Option<RestoreRecord> {
+        let is_own =
+            |record: &RestoreRecord| record.cluster_id.as_ref().zip(self.cluster_id()).is_none_or(|(its, own)| *its == own);
+        self.records.read(id, created_at_ms).filter(is_own)
+    }
+
+    fn cluster_id(&self) -> Option<String> {
+        self.context.node().cluster()?.status().cluster_id
     }
 
     /// `None` if there is neither a file nor a job that makes one. Blocks on the disk.
@@ -384,15 +431,17 @@ impl Backups {
             contents: None,
             restored: None,
             skipped: None,
+            left_out: Vec::new(),
         };
         if let Some(activity) = self.activities.lock().get(id) {
-            let status = *activity.status.lock();
+            let status = activity.status.lock();
             (backup.created_at, backup.state) = (Timestamp(activity.started_ms), activity.state);
             backup.fail_reason.clone_from(&activity.fail_reason);
             backup.progress =
                 activity.state.is_running().then_some(BackupProgress { phase: status.phase, percent: status.percent() });
             if status.phase == BackupPhase::Restoring {
-                (backup.restored, backup.skipped) = (Some(status.restored.into()), Some(status.skipped.into()));
+                (backup.restored, backup.skipped) = (Some(status.report.restored.into()), Some(status.report.skipped.into()));
+                backup.left_out = status.report.left_out();
             }
         }
         if matches!(backup.state, BackupState::InProgress | BackupState::Failed) {
@@ -405,6 +454,15 @@ impl Backups {
             Ok(summary) => {
                 (backup.created_at, backup.bytes) = (Timestamp(summary.created_at_ms), Some(summary.bytes));
                 backup.contents = Some(summary.counts.into());
+                // This process has not restored it, but an earlier one may have.
+                if backup.state == BackupState::Completed
+                    && let Some(record) = self.record(id, summary.created_at_ms)
+                {
+                    backup.state =
+                        if record.fail_reason.is_some() { BackupState::RestoreFailed } else { BackupState::RestoreCompleted };
+                    (backup.fail_reason, backup.left_out) = (record.fail_reason, record.left_out);
+                    (backup.restored, backup.skipped) = (record.restored, record.skipped);
+                }
             }
             Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                 return backup.state.is_running().then_some(backup);

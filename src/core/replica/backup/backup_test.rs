@@ -112,6 +112,9 @@ fn a_restored_queue_keeps_its_positions_and_ignores_the_limit() {
     let subscribe = Step::Subscription { client: "c".into(), subscription: subscription("t", QoS::AtLeastOnce) };
     assert_eq!(restore(&mut bench, [&[session("c"), subscribe][..], &queue].concat()), [""; 0]);
     assert_eq!(bench.queued_seqs("c"), [5, 6, 9, 10]);
+    for state in [&bench.state, &bench.reloaded()] {
+        assert_eq!([0, 5, 6].map(|seq| state.awaits_pubcomp("c", seq)), [false, true, false]);
+    }
     assert_eq!((bench.state.session("c").unwrap().queue_head.sent_seq, bench.state.subscription_count()), (6, 1));
 
     bench.connect(connect("c", on(1, 1, 1)));
@@ -140,6 +143,17 @@ fn a_connector_gets_a_queue_and_no_session_or_subscription_is_exported_for_it() 
     assert_eq!((queue.messages, queue.reserved_through, queue.declaration.filters.len()), (1, 0, 0));
     let items = export(&mut bench, &[]);
     assert_eq!((items.len(), entries(&items).len()), (1, 1));
+}
+
+#[test]
+fn a_restored_shared_queue_waits_until_it_gets_a_new_message() {
+    let (mut bench, group) = (Bench::new(), crate::mqtt::GroupId { share: "g".into(), filter: "t".into() });
+    let steps = vec![Step::GroupEntry { group: group.clone(), message: message("t") }];
+    bench.run(Command::Restore(Box::new(Restore { queue_limit: 0xFFFF_FFFE, discard_oldest: false, steps })));
+    assert!(bench.reloaded().waits_for_member(&group));
+    let targets = vec![Target::Group { group: group.clone(), queue_limit: 10, discard_oldest: false }];
+    bench.run(Command::Enqueue { message: message("t"), targets });
+    assert!(!bench.state.waits_for_member(&group));
 }
 
 #[test]

@@ -21,6 +21,7 @@ use crate::replica::retained_cursor::RetainedCursor;
 use crate::replica::session::{Queue, QueueEntry, QueueHead, Session};
 use crate::replica::slot::Slot;
 use crate::replica::state::State;
+use crate::replica::stored_queue::RETAINED_ORIGIN_MAX;
 use crate::signal::ConnectionFacts;
 
 /// Restored messages were acknowledged once, so no limit of a queue refuses them.
@@ -60,6 +61,15 @@ pub enum Step {
 impl Restore {
     /// The cluster version that introduced `Command::Restore`.
     pub const SINCE: u16 = 6;
+
+    /// A `queue_limit` that marks the queues of `Step::GroupEntry` as waiting for a member. The next
+    /// message that is published to such a queue replaces the limit, and so ends the wait. The value is
+    /// part of the data format.
+    #[doc(hidden)]
+    pub const WAITING_LIMIT: u32 = u32::MAX - 1;
+    /// The cluster version from which dispatchers keep a waiting queue.
+    #[doc(hidden)]
+    pub const WAITING_SINCE: u16 = 7;
 
     /// The approximate encoded size.
     pub fn size_bytes(&self) -> usize {
@@ -106,6 +116,27 @@ impl State {
     /// Whether a backup's retained message is newer than the one that its topic has.
     pub fn would_restore_retained(&self, message: &Message) -> bool {
         self.retained.get(&message.topic).is_none_or(|present| present.received_at_ms < message.received_at_ms)
+    }
+
+    /// Whether a shared subscription has restored messages that stay although it has no member.
+    #[doc(hidden)]
+    pub fn waits_for_member(&self, group: &GroupId) -> bool {
+        self.groups
+            .get(group)
+            .is_some_and(|kept| kept.queue_head.limit == Restore::WAITING_LIMIT && !kept.queue.entries.is_empty())
+    }
+
+    /// How many more entries of retained origin a session's queue takes.
+    #[doc(hidden)]
+    pub fn retained_room(&self, client: &str) -> usize {
+        RETAINED_ORIGIN_MAX.saturating_sub(self.sessions.get(client).map_or(0, |session| session.queue.retained_count as usize))
+    }
+
+    /// Whether the entry at this position of a session's queue has had its PUBREC.
+    #[doc(hidden)]
+    pub fn awaits_pubcomp(&self, client: &str, seq: u64) -> bool {
+        let slot = self.sessions.get(client).and_then(|session| session.queue.entries.get(session.queue.find(seq)?));
+        slot.is_some_and(|slot| !slot.has_message())
     }
 
     pub(in crate::replica) fn restore(&mut self, scope: &mut Scope, restore: &Restore) {

@@ -3,7 +3,8 @@
 //! Leases and groups belong to connections, so a backup has none: a leased message is restored as
 //! waiting. Times are in shard time.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -12,13 +13,17 @@ use serde::{Deserialize, Serialize};
 use super::apply::Applied;
 use super::command::{ChannelOutcome, Refusal, Retention};
 use super::key::{ChannelId, ChannelKey, Pattern};
+use super::log::PAGE_BYTES;
+use super::maintenance::STEP_MESSAGES;
 use super::message::{Content, Header, StoredMessage, Traffic};
 use super::queue::Entry;
+use super::read::MessageRead;
 use super::record::{ChannelRecord, Place, Progress};
 use super::table::{ChannelHead, Edit, Registry};
 use crate::replica::ids::ShardId;
 use crate::replica::record::{RecordError, damaged, decode};
 use crate::replica::record_key::RecordKey;
+use crate::replica::state::State;
 
 /// Larger sequences in a backup are refused, so that counting on cannot overflow.
 const SEQUENCE_MAX: u64 = u64::MAX / 2;
@@ -146,6 +151,7 @@ impl Edit<'_> {
         Ok(ChannelOutcome::Done)
     }
 
+    /// Refuses by sequence or number alone. The submitter decides whether the channel has the message.
     pub(super) fn import(&mut self, message: &BackupMessage) -> Applied {
         let header = &message.header;
         match self.head.key.pattern {
@@ -179,5 +185,61 @@ impl Edit<'_> {
         } else {
             self.put_back(Entry { receives: message.receives, ..entry });
         }
+    }
+}
+
+/// A channel as a restore finds it, and a cursor over its messages.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct ImportTarget {
+    pub retention: Retention,
+    pub messages: u64,
+    pub bytes: u64,
+    /// The sequences that imported queue messages may keep.
+    pub restored_sequences: Range<u64>,
+    /// An import into a queue needs a higher number than this.
+    pub last_imported: u64,
+    id: ChannelId,
+    unread_events: Range<u64>,
+    unread_entries: VecDeque<Entry>,
+}
+
+impl State {
+    /// Lists a queue's messages in one step, because they move between places.
+    #[doc(hidden)]
+    pub fn import_target(&self, key: &ChannelKey) -> Option<ImportTarget> {
+        let (id, channel) = self.channels.find(key)?;
+        let (head, queue) = (&channel.head, &channel.queue);
+        let leased = queue.leases.values().flat_map(|lease| &lease.entries);
+        let leaving = self.channels.transfers.values().filter(|transfer| transfer.channel == id).map(|transfer| &transfer.entry);
+        Some(ImportTarget {
+            retention: head.retention,
+            messages: channel.messages(),
+            bytes: channel.bytes(),
+            restored_sequences: head.restored_sequences.clone(),
+            last_imported: head.last_imported,
+            id,
+            unread_events: head.first_sequence..head.first_sequence + channel.log.len(),
+            unread_entries: queue.waiting.values().chain(queue.delayed.values()).chain(leased).chain(leaving).copied().collect(),
+        })
+    }
+
+    /// The next page of the messages that the channel held at `import_target`. `None` after the last.
+    #[doc(hidden)]
+    pub fn read_import_target(&self, target: &mut ImportTarget) -> Option<MessageRead> {
+        if !target.unread_events.is_empty() {
+            let (read, next) = self.read_events(target.id, target.unread_events.clone())?;
+            target.unread_events.start = next;
+            return (!read.is_empty()).then_some(read);
+        }
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        while page.len() < STEP_MESSAGES
+            && bytes < PAGE_BYTES
+            && let Some(entry) = target.unread_entries.pop_front()
+        {
+            bytes += u64::from(entry.bytes);
+            page.push(entry);
+        }
+        (!page.is_empty()).then(|| self.read_entries(target.id, &page))
     }
 }

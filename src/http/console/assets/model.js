@@ -80,10 +80,12 @@
  * @typedef {{name: string, startAt: string, endAt: string, state: string, clientIdFilters?: {regex: string}[],
  *   topicFilters?: {regex: string}[]}} Trace
  */
-/** @typedef {Record<"sessions" | "queuedMessages" | "retainedMessages" | "channels", number>} Contents */
+/** @typedef {Record<"sessions" | "queuedMessages" | "retainedMessages" | "channels" | "channelMessages", number>} Contents */
+/** @typedef {{kind: string, reason: string, detail: string, count: number, names: string[]}} LeftOut */
 /**
  * @typedef {{id: string, createdAt: string, state: string, node: string, bytes?: number, failReason?: string,
- *   progress?: {phase: string, percent: number}, contents?: Contents, restored?: Contents}} Backup
+ *   progress?: {phase: string, percent: number}, contents?: Contents, restored?: Contents, skipped?: Contents,
+ *   leftOut?: LeftOut[]}} Backup
  */
 /**
  * @typedef {{name: string, kind: string, node: string, state: string, since: string, backlog: number, backlogBytes: number,

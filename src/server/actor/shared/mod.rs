@@ -320,10 +320,14 @@ impl SharedSubscription {
     }
 
     /// Removes the queue after its last member has left, as HiveMQ does. The routing table may lag
-    /// for another shard that has a member, so this first catches up with all shards.
+    /// for another shard that has a member, so this first catches up with all shards. A queue from a
+    /// backup may have to wait for its members.
     fn remove_queue(&mut self, was_declared: bool, ctx: &mut Context<Self>) {
         let Some(cluster) = self.node.cluster().filter(|_| !self.removing) else { return };
-        let queue = |state: &State| state.group(&self.group).map(|group| (group.queue_head.next_seq, group.queue.entries.len()));
+        let queue = |state: &State| {
+            let group = state.group(&self.group).filter(|_| !state.waits_for_member(&self.group))?;
+            Some((group.queue_head.next_seq, group.queue.entries.len()))
+        };
         let Some((next_seq, messages)) = cluster.read(self.shard, queue).flatten() else { return };
         // A no-op that is applied here after everything that was acknowledged before it.
         let barrier = || Command::TrimOutbox { through: Position::default() };

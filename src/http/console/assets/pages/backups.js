@@ -5,7 +5,7 @@ import { h } from "../dom.js";
 import * as format from "../format.js";
 import { action, badge, card, code, dim, download, field, heading, live, missing, table, time } from "../widgets.js";
 
-/** @import { Backup, Contents, List } from "../model.js" */
+/** @import { Backup, Contents, LeftOut, List } from "../model.js" */
 
 /** @param {import("../widgets.js").Context} context */
 export default function backups(context) {
@@ -33,7 +33,7 @@ export default function backups(context) {
     const restore = action(context, {
       label: "Restore",
       title: `Restore ${id}?`,
-      body: () => h("p", {}, "Its contents are merged into the running cluster. Nothing is removed. Clients may get messages again that they received after the backup."),
+      body: () => h("p", {}, "Its contents are merged into the running cluster. Nothing is removed. The Wills of clients that were connected are published. Clients may get messages again that they received after the backup."),
       run: () => api.send("POST", path).then(() => `Restoring ${id}.`),
       then,
     });
@@ -62,15 +62,27 @@ export default function backups(context) {
 }
 
 /** @param {Backup} backup */
-function state({ state, progress }) {
+function state({ state, progress, leftOut }) {
   if (progress) return [h("progress", { value: progress.percent, max: 100, "aria-label": "Progress" }), `${format.words(progress.phase)}, ${progress.percent} %`];
+  if (state === "RESTORE_COMPLETED" && leftOut?.length) return badge("warn", "Restored in part");
   return badge(state.endsWith("FAILED") ? "bad" : "good", format.words(state));
 }
 
 /** @param {Backup} backup */
-function describe({ failReason, contents, restored }) {
-  const list = (/** @type {Contents} */ { sessions, queuedMessages, retainedMessages, channels }) =>
+function describe({ failReason, contents, restored, skipped, leftOut = [] }) {
+  const list = (/** @type {Contents} */ { sessions, queuedMessages, retainedMessages, channels, channelMessages }) =>
     `${format.count(sessions, "session")}, ${format.number(queuedMessages)} queued, ${format.number(retainedMessages)} retained` +
-    (channels > 0 ? `, ${format.count(channels, "channel")}` : "");
-  return [contents ? list(contents) : !failReason && dim("–"), restored && h("div", {}, dim(`Restored: ${list(restored)}`)), failReason && h("div", {}, failReason)];
+    (channels + channelMessages > 0 ? `, ${format.count(channels, "channel")}, ${format.count(channelMessages, "channel message")}` : "");
+  return [
+    contents ? list(contents) : !failReason && dim("–"),
+    restored && h("div", {}, dim(`Restored: ${list(restored)}`)),
+    skipped && h("div", {}, dim(`Already present or expired: ${list(skipped)}`)),
+    failReason && h("div", {}, failReason),
+    leftOut.map(describeLeftOut),
+  ];
+}
+
+/** @param {LeftOut} group */
+function describeLeftOut({ kind, detail, count, names }) {
+  return h("div", {}, `Left out: ${format.words(kind).toLowerCase()} (${format.number(count)}): ${detail}. `, names.map((name) => [code(name), " "]));
 }
