@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use troupemq_mqtt::QoS;
 
 use super::api::{self, lone_node};
-use super::{left_out, texts};
+use super::{left_out, persistent, texts};
 use crate::harness::client::{Client, Options};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -114,4 +114,27 @@ async fn a_queue_takes_what_it_lacks_from_every_restore_in_order() {
     assert_eq!(api::restore(&broker.node, tuesday)["restored"]["channelMessages"], 0, "a leased message is present");
     drop(receiver);
     wait::until("the lease has ended", SOON, || (broker.list(QUEUE, "payload").len() == all.len()).then_some(()));
+}
+
+#[tokio::test]
+async fn a_reader_of_a_store_misses_no_event_of_the_backup() {
+    let _permit = acquire(Weight::Cluster);
+    let old = Broker::start("");
+    old.send("store/orders", &["before"]).await;
+    let mut reader = old.connect(&persistent("reader")).await;
+    reader.subscribe("store/orders", QoS::AtLeastOnce).await;
+    reader.disconnect().await;
+    old.send("store/orders", &["unread"]).await;
+    let file = api::download(&old.node, &api::create(&old.node));
+    drop(old);
+
+    for (newer, expected) in [(&[][..], &["unread"][..]), (&["new"], &["new", "before", "unread"])] {
+        let new = Broker::start("");
+        new.send("store/orders", newer).await;
+        let backup = api::upload(&new.node, &file);
+        for _ in 0..2 {
+            assert_eq!(left_out(&api::restore(&new.node, &backup)), json!([]));
+        }
+        assert_eq!(texts(&mut new.connect(&persistent("reader")).await, expected.len()).await, expected);
+    }
 }

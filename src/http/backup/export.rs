@@ -6,6 +6,7 @@ use std::sync::Arc;
 use troupemq_cluster::BackupView;
 use troupemq_cluster::clock::wall_ms;
 use troupemq_core::replica::backup::{Exporter, InTransit, Item, Transfers};
+use troupemq_core::replica::channel::PositionExporter;
 use troupemq_core::replica::{OutboxEvent, ShardId, Target};
 use troupemq_mqtt::{Message, Origin, QoS};
 use troupemq_server::actor::ServerContext;
@@ -15,6 +16,7 @@ use super::error::BackupError;
 use super::file::{Summary, Writer};
 use super::job::{Job, Retries};
 use super::model::BackupPhase;
+use super::positions;
 
 /// Exports into `file`. `check_space` is called between chunks of records.
 pub(super) fn run(
@@ -33,13 +35,14 @@ pub(super) fn run(
     let mut exporter = Exporter::new(&cut);
     cut.in_transit().for_each(|in_transit| add_in_transit(&job.node, in_transit, &mut exporter));
     let mut writer = Writer::new(file, created_at_ms)?;
-    let mut items = Vec::new();
+    let (mut items, mut readers) = (Vec::new(), PositionExporter::default());
     for (shard, mut records) in (0..).map(ShardId).zip(shards) {
         exporter.begin_shard(shard, &mut items);
         while let Some(chunk) = job.block_on(records.next())?? {
             check_space()?;
             for (key, value) in chunk {
                 exporter.record(&key, &value, &mut items)?;
+                readers.record(shard, &key, &value)?;
                 write_all(&mut writer, &mut items)?;
             }
             job.advance(BackupPhase::Exporting, (writer.bytes() as f64 / message_bytes.max(1) as f64).min(0.99))?;
@@ -47,6 +50,9 @@ pub(super) fn run(
     }
     exporter.finish(&mut items);
     write_all(&mut writer, &mut items)?;
+    for position in readers.finish() {
+        writer.write(&positions::to_item(&position)?)?;
+    }
     Ok(writer.finish()?)
 }
 

@@ -13,6 +13,7 @@ mod folder;
 pub mod in_memory;
 mod job;
 pub mod model;
+mod positions;
 mod queued;
 mod record;
 mod report;

@@ -65,6 +65,8 @@ pub enum ItemKind {
     PacketIdentifier,
     /// The retained messages that a new subscription had yet to get.
     RetainedDelivery,
+    /// Where a group or a session continues in a KubeMQ store.
+    StorePosition,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -78,6 +80,8 @@ pub enum LeftOutReason {
     QueueFull,
     StoreFull,
     ChannelDeleted,
+    TooManyGroups,
+    OldClusterVersion,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

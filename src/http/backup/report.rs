@@ -46,7 +46,7 @@ impl Report {
             ItemKind::Will => counts.wills += 1,
             ItemKind::Channel => counts.channels += 1,
             ItemKind::ChannelMessage => counts.channel_messages += 1,
-            ItemKind::PacketIdentifier | ItemKind::RetainedDelivery => {}
+            ItemKind::PacketIdentifier | ItemKind::RetainedDelivery | ItemKind::StorePosition => {}
         }
     }
 
@@ -86,6 +86,7 @@ fn detail(kind: ItemKind, reason: LeftOutReason) -> &'static str {
             ItemKind::RetainedDelivery => {
                 "the client has a later connection, and gets these retained messages if it subscribes again"
             }
+            ItemKind::StorePosition => "the reader keeps its present position",
             ItemKind::QueuedMessage | ItemKind::Channel | ItemKind::ChannelMessage => {
                 "the cluster has something newer in its place"
             }
@@ -100,6 +101,8 @@ fn detail(kind: ItemKind, reason: LeftOutReason) -> &'static str {
         LeftOutReason::StoreFull => {
             "the store is at its retention limit and would lose newer events; raise the limit, send an event, and restore again"
         }
+        LeftOutReason::TooManyGroups => "the store has reached its limit of groups",
+        LeftOutReason::OldClusterVersion => "this needs cluster version 7; restore again when all nodes are upgraded",
         LeftOutReason::ChannelDeleted => "the channel was deleted during the restore; restore again",
     }
 }

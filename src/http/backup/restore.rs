@@ -8,9 +8,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use futures_util::future::join_all;
 use troupemq_cluster::SubmitError;
 use troupemq_cluster::clock::wall_ms;
 use troupemq_core::replica::backup::{EntryItem, Held, Item, Owner, Part, Restore, SessionItem, Shared, Step, WillItem};
+use troupemq_core::replica::channel::{BackupPosition, Reader};
 use troupemq_core::replica::command::{SubscriptionRecord, WillRecord};
 use troupemq_core::replica::session::{QueueEntry, Session};
 use troupemq_core::replica::{Command, Outcome, ShardId, State, consumer};
@@ -21,6 +23,7 @@ use super::channels::ChannelImport;
 use super::error::BackupError;
 use super::job::Job;
 use super::model::{BackupPhase, ItemKind, LeftOutReason};
+use super::positions::{self, Stores};
 use super::queued::Queued;
 use super::report::Verdict;
 
@@ -54,10 +57,14 @@ pub(super) async fn run(job: &Job, source: &impl Source, is_repeated: bool) -> R
         expiry_ms: HashMap::new(),
         queue: None,
         channels: ChannelImport::default(),
+        stores: Stores::default(),
+        positions: Vec::new(),
     };
-    for part in [Part::Owners, Part::SessionQueues, Part::Subscriptions, Part::OtherMessages, Part::Wills] {
+    for part in [Part::Owners, Part::SessionQueues, Part::Subscriptions, Part::OtherMessages] {
         restorer.restore_part(part).await?;
     }
+    restorer.restore_positions().await?;
+    restorer.restore_part(Part::Wills).await?;
     assert_eq!(job.status.lock().report.total(), source.total(), "every item has one verdict");
     Ok(())
 }
@@ -74,6 +81,9 @@ struct Restorer<'a, S> {
     expiry_ms: HashMap<ByteString, u64>,
     queue: Option<CurrentQueue>,
     channels: ChannelImport,
+    stores: Stores,
+    /// They wait for the events of their stores.
+    positions: Vec<BackupPosition>,
 }
 
 #[derive(Default)]
@@ -124,7 +134,38 @@ impl<S: Source> Restorer<'_, S> {
         Ok(())
     }
 
+    async fn restore_positions(&mut self) -> Result<(), BackupError> {
+        let job = self.job;
+        for chunk in std::mem::take(&mut self.positions).chunks_mut(COMMAND_STEPS_MAX) {
+            let (mut names, mut submitted) = (Vec::new(), Vec::new());
+            for position in chunk {
+                self.stores.adjust(job, position)?;
+                let (name, client) = match &position.reader {
+                    Reader::Group(group) => (format!("group {group}: store/{}", position.store), None),
+                    Reader::Session { client, .. } => (format!("{client}: store/{}", position.store), Some(client)),
+                };
+                if let Some(client) = client
+                    && self.read(client, |state| persistent(state, client).is_none())?
+                {
+                    job.record(ItemKind::StorePosition, &name, self.without_session(client));
+                } else {
+                    names.push(name);
+                    submitted.push(positions::restore(job, position.clone()));
+                }
+            }
+            for (name, verdict) in names.iter().zip(join_all(submitted).await) {
+                job.record(ItemKind::StorePosition, name, verdict?);
+            }
+        }
+        Ok(())
+    }
+
     async fn restore(&mut self, item: Item) -> Result<(), BackupError> {
+        if let Some(position) = positions::from_item(&item)? {
+            self.positions.push(position);
+            return Ok(());
+        }
+        self.stores.observe(&item);
         let with_filter = |client: &ByteString, filter: &str| ByteString::from(format!("{client}: {filter}"));
         // `key` selects the shard.
         let (kind, key, name, plan) = match item {

@@ -205,6 +205,13 @@ pub struct ImportTarget {
 }
 
 impl State {
+    /// The first event that a group of a store has yet to confirm.
+    #[doc(hidden)]
+    pub fn group_position(&self, store: &ByteString, group: &ByteString) -> Option<u64> {
+        let (_, channel) = self.channels.find(&ChannelKey::new(Pattern::Store, store.clone()))?;
+        Some(channel.groups.by_name.get(group)?.first_unconfirmed())
+    }
+
     /// Lists a queue's messages in one step, because they move between places.
     #[doc(hidden)]
     pub fn import_target(&self, key: &ChannelKey) -> Option<ImportTarget> {
