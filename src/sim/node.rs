@@ -336,6 +336,11 @@ impl SimNode {
         })
     }
 
+    /// Starts a task in the node's process, with which it ends.
+    pub fn spawn<F: Future<Output = ()> + 'static>(&mut self, net: &Network, task: impl FnOnce(Arc<ServerContext>) -> F) {
+        self.within(net, async |running| drop(actix_rt::spawn(task(Arc::clone(running.node)))));
+    }
+
     pub fn is_ready(&self) -> bool {
         self.query(Cluster::is_ready).unwrap_or(false)
     }

@@ -54,6 +54,8 @@ pub enum Scenario {
     Resets,
     /// The nodes are in three zones. One zone at a time loses power or is cut off.
     Zones,
+    /// A backup is restored into a cluster with newer data, repeatedly, while nodes fail.
+    Restore,
 }
 
 impl Scenario {

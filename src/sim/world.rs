@@ -67,7 +67,11 @@ pub fn run_scenario(seed: u64, scenario: Scenario, options: &Options) -> Outcome
             .try_init();
     }
     let mut world = World::new(seed, scenario, options);
-    world.simulate(options.chaos_ms);
+    if scenario == Scenario::Restore {
+        world.simulate_restore(seed, options);
+    } else {
+        world.simulate(options.chaos_ms);
+    }
     let outcome = world.outcome(seed);
     drop(world);
     fault_injection::inject(None::<InjectedFault>);

@@ -1,0 +1,232 @@
+//! The scenario `Restore`: a backup of one cluster is restored again and again into another, which has
+//! newer data and gets more, while nodes fail. It runs the real export and restore, without the file.
+
+mod oracle;
+mod workload;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::Rng;
+
+use crate::actor::ServerContext;
+use crate::cluster::Cluster;
+use crate::edge::backup::in_memory;
+use crate::replica::backup::{Cut, Exporter, Item};
+use crate::replica::channel::{ChannelKey, Pattern};
+use crate::replica::{ShardId, State};
+
+use super::node::SHARDS;
+use super::world::World;
+use super::{Options, Scenario};
+use oracle::Ledger;
+use workload::Workload;
+
+/// The time limit of each step that runs without faults.
+const STEP_MS_MAX: u64 = 180_000;
+/// The time between the backup and the start of the second cluster.
+const OUTAGE_MS: u64 = 120_000;
+/// The restoring node loses power once the queues, and once the store `log`, have more messages than this.
+const INTERRUPTED_AT: u64 = 100;
+const PAUSE_MS: u64 = 3_000;
+const SEND_INTERVAL_MS: u64 = 250;
+
+type SharedLedger = Rc<RefCell<Ledger>>;
+
+/// Lives as long as a task, which may end with its process.
+struct Task(std::rc::Weak<()>);
+
+impl Task {
+    fn is_running(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+}
+
+impl World {
+    pub(super) fn simulate_restore(&mut self, seed: u64, options: &Options) {
+        // A message with an id of its sender is recognized by its time, which a wrong clock changes.
+        let workload = Workload { has_generated_ids: seed.is_multiple_of(2), messages: self.rng.random_range(300..700) };
+        let mut source = Self::new(seed, Scenario::Restore, options);
+        let backup = source.take_backup(workload);
+        if let Some(failure) = source.oracle.failure.take() {
+            return self.oracle.fail(format!("in the first cluster: {failure}"));
+        }
+        self.now_ms = source.now_ms + OUTAGE_MS;
+        drop(source);
+
+        let (ledger, backup) = (Rc::new(RefCell::new(Ledger::new(&backup))), Rc::new(backup));
+        self.start_without_clients(workload);
+        let newer = Rc::clone(&ledger);
+        self.complete("the newer data", move |node| async move {
+            workload.write_newer(&node).await;
+            let items = export(&node).await;
+            newer.borrow_mut().keep(&items);
+        });
+        // A backup is restored by the node that has its file.
+        let holder = self.rng.random_range(0..self.nodes.len());
+        let end_ms = self.now_ms + options.chaos_ms;
+        let (mut task, mut next_ms) = (Task(std::rc::Weak::new()), 0);
+        let mut interruptions: Vec<fn(&State) -> u64> = vec![logged_events, |state| state.queued_count() as u64];
+        while self.now_ms < end_ms && self.oracle.failure.is_none() {
+            if task.is_running() {
+                next_ms = self.now_ms + PAUSE_MS;
+            } else if self.now_ms >= next_ms && self.nodes[holder].is_ready() {
+                task = self.start_restore(holder, &backup, &ledger);
+            }
+            if let Some(&count) = interruptions.last()
+                && task.is_running()
+                && (0..SHARDS).any(|shard| self.nodes[holder].read(ShardId(shard), count) > Some(INTERRUPTED_AT))
+            {
+                interruptions.pop();
+                self.oracle.coverage.hit("restores interrupted");
+                self.crash(holder, true);
+            }
+            if self.now_ms.is_multiple_of(SEND_INTERVAL_MS) {
+                self.send_newer(workload, &ledger);
+            }
+            self.faults();
+            self.step();
+            ledger.borrow_mut().report(self.now_ms, &mut self.oracle);
+        }
+        self.until("the last restore", STEP_MS_MAX, |world| world.all_are_ready() && !task.is_running());
+        for _ in 0..2 {
+            let before = ledger.borrow().finished;
+            let task = self.start_restore(holder, &backup, &ledger);
+            self.until("a restore without faults", STEP_MS_MAX, |_| !task.is_running());
+            ledger.borrow_mut().report(self.now_ms, &mut self.oracle);
+            if ledger.borrow().finished == before {
+                self.oracle.fail("a restore fails without faults".to_owned());
+            }
+        }
+    }
+
+    fn start_without_clients(&mut self, workload: Workload) {
+        self.clients.clear();
+        for node in self.nodes.iter_mut().filter(|_| !workload.has_generated_ids) {
+            (node.drift_ppm, node.wall_ahead_ms) = (0, 0);
+        }
+        self.start_nodes();
+    }
+
+    fn take_backup(&mut self, workload: Workload) -> Vec<Item> {
+        self.start_without_clients(workload);
+        let backup = Rc::new(RefCell::new(Vec::new()));
+        let written = Rc::clone(&backup);
+        self.complete("the backup", move |node| async move {
+            workload.write_older(&node).await;
+            written.replace(export(&node).await);
+        });
+        backup.take()
+    }
+
+    fn start_restore(&mut self, holder: usize, backup: &Rc<Vec<Item>>, ledger: &SharedLedger) -> Task {
+        let (backup, ledger) = (Rc::clone(backup), Rc::clone(ledger));
+        self.oracle.trace.record(self.now_ms, format_args!("node {holder} restores"));
+        self.start_task(holder, move |node| async move {
+            let is_repeated = ledger.borrow_mut().begin();
+            match in_memory::restore(Arc::clone(&node), &backup, is_repeated).await {
+                Ok(result) => {
+                    let items = export(&node).await;
+                    ledger.borrow_mut().check(&result, &items);
+                }
+                Err(error) => ledger.borrow_mut().failed(&error),
+            }
+        })
+    }
+
+    fn send_newer(&mut self, workload: Workload, ledger: &SharedLedger) {
+        let (index, number, ledger) = (self.rng.random_range(0..self.nodes.len()), self.now_ms, Rc::clone(ledger));
+        self.start_task(index, move |node| async move {
+            if let Some(fact) = workload.send_newer(&node, number / SEND_INTERVAL_MS).await {
+                ledger.borrow_mut().acknowledged(fact);
+            }
+        });
+    }
+
+    fn start_task<F: Future<Output = ()> + 'static>(
+        &mut self,
+        index: usize,
+        task: impl FnOnce(Arc<ServerContext>) -> F + 'static,
+    ) -> Task {
+        let alive = Rc::new(());
+        let handle = Task(Rc::downgrade(&alive));
+        self.nodes[index].spawn(&self.net, move |node| async move {
+            task(node).await;
+            drop(alive);
+        });
+        handle
+    }
+
+    /// Runs a task on the first node to its end.
+    fn complete<F: Future<Output = ()> + 'static>(&mut self, what: &str, task: impl FnOnce(Arc<ServerContext>) -> F + 'static) {
+        let is_done = Rc::new(Cell::new(false));
+        let done = Rc::clone(&is_done);
+        let task = self.start_task(0, move |node| async move {
+            task(node).await;
+            done.set(true);
+        });
+        self.until(what, STEP_MS_MAX, |_| !task.is_running());
+        // The runtime catches a task's panic.
+        if !is_done.get() {
+            self.oracle.fail(format!("the task for {what} has not reached its end"));
+        }
+    }
+}
+
+fn logged_events(state: &State) -> u64 {
+    state.channel_summary(&ChannelKey::new(Pattern::Store, "log")).map_or(0, |summary| summary.messages)
+}
+
+/// The items of a backup of the node's replicas. The workload has no messages between shards.
+async fn export(node: &ServerContext) -> Vec<Item> {
+    let cluster = node.cluster().expect("a started node");
+    loop {
+        if let Some(items) = read_all(cluster, &[]) {
+            return items;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Locks the remaining shards, and exports all.
+fn read_all(cluster: &Cluster, locked: &[&State]) -> Option<Vec<Item>> {
+    match (0..SHARDS).nth(locked.len()) {
+        Some(next) => cluster.read(ShardId(next), |state| read_all(cluster, &[locked, &[state][..]].concat())).flatten(),
+        None => items_of(locked),
+    }
+}
+
+fn items_of(states: &[&State]) -> Option<Vec<Item>> {
+    let cut = Cut::of(states)?;
+    let (mut exporter, mut items) = (Exporter::new(&cut), Vec::new());
+    for state in states {
+        let mut records: Vec<_> = state.records().collect();
+        records.sort_unstable();
+        exporter.begin_shard(state.shard(), &mut items);
+        records.iter().for_each(|(key, value)| exporter.record(key, value, &mut items).expect("a replica's own record"));
+    }
+    exporter.finish(&mut items);
+    Some(items)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Coverage, Report, run_scenario};
+    use super::*;
+
+    #[test]
+    fn a_restore_adds_or_names_every_item_once_through_kills() {
+        let (options, mut coverage) = (Options { chaos_ms: 20_000, ..Options::default() }, Coverage::default());
+        for seed in [1, 2] {
+            let outcome = run_scenario(seed, Scenario::Restore, &options);
+            let report = Report { outcome: &outcome, options: &options, lines: 40 };
+            assert!(outcome.failure.is_none(), "{}", report.of_scenario(Scenario::Restore));
+            coverage.merge(&outcome.coverage);
+        }
+        for what in ["faults", "restores interrupted", "restores that completed another", "restores repeated", "items named"] {
+            assert!(coverage.count(what) > 0, "no {what}\n{coverage}");
+        }
+    }
+}
