@@ -33,7 +33,7 @@ const SEEDS: [u64; 1] = [102];
 const SETTLE: Duration = Duration::from_secs(60);
 const PACE: Duration = Duration::from_millis(20);
 /// An isolated node serves for at most its lease of 2.5 s, and is not declared dead before that.
-const SETTING: Setting = Setting { watcher: Some("watcher"), stale_connection_ms: 3_000 };
+const SETTING: Setting = Setting { watcher: Some("watcher"), stale_connection_ms: 3_000, receivers: Vec::new(), traffic_min: 0 };
 /// The subscriber whose shard leader some faults target.
 const ROAMING: &str = "roaming";
 

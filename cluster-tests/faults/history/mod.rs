@@ -1,4 +1,5 @@
-//! A timestamped history of the packets that clients sent and received, and of the injected faults.
+//! A timestamped history of what clients sent and received, and of the injected faults. MQTT clients
+//! record packets, and all other senders and receivers record messages.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -31,6 +32,18 @@ pub enum What {
     Dropped,
     /// The broker closed the socket, or it failed.
     Closed(String),
+    /// A sender without MQTT is about to send a message, once.
+    Produced {
+        topic: String,
+        payload: String,
+    },
+    /// The message with this payload was acknowledged to that sender.
+    Confirmed(String),
+    /// A receiver without MQTT has a message. `stored_as` is the sequence or id of the stored copy.
+    Consumed {
+        payload: String,
+        stored_as: String,
+    },
     /// A fault was injected or undone.
     Fault(String),
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use troupemq_mqtt::QoS;
 
 use super::life::{Life, Lives, Published};
-use super::{Fault, Rule};
+use super::{Fault, Rule, Setting};
 
 /// How often a message arrived at a receiver.
 #[derive(Default, Clone)]
@@ -17,11 +17,11 @@ struct Arrivals {
     separate: usize,
 }
 
-pub fn check(lives: &Lives, faults: &mut Vec<Fault>) {
-    let arrivals: BTreeMap<&str, HashMap<&[u8], Arrivals>> =
-        lives.clients.iter().map(|(id, life)| (&**id, arrivals(life))).collect();
+pub fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
+    let subscribers = lives.clients.iter().filter(|(id, life)| !life.subscribed.is_empty() && !setting.has_source(id));
+    let arrivals: BTreeMap<&str, HashMap<&[u8], Arrivals>> = subscribers.map(|(id, life)| (&**id, arrivals(life))).collect();
     for (publisher, life) in &lives.clients {
-        let keeps_session = life.connections.iter().all(super::life::Connection::lasts);
+        let keeps_session = life.keeps_session();
         for published in life.published.iter().filter(|published| published.message.qos != QoS::AtMostOnce) {
             for (subscriber, received) in &arrivals {
                 let times = received.get(&published.message.payload[..]).cloned().unwrap_or_default();
@@ -55,10 +55,10 @@ fn check_own(
     times: &Arrivals,
     faults: &mut Vec<Fault>,
 ) {
-    let covering = life.subscribed.iter().filter(|one| one.shared().is_none() && one.matches(&published.message.topic));
+    let covering = life.subscriptions_to(&published.message.topic).filter(|one| one.shared().is_none());
     let Some(granted) = covering.clone().map(|one| one.granted).max() else { return };
     let in_force = covering.filter(|one| one.lasts).any(|one| one.covers(published));
-    let what = describe(publisher, published);
+    let what = published.describe(publisher);
     if in_force && published.acknowledged && times.all == 0 {
         faults.push(Fault { rule: Rule::Lost, what: format!("{what} has not come to {subscriber}") });
     }
@@ -80,19 +80,19 @@ fn check_groups(
     faults: &mut Vec<Fault>,
 ) {
     let mut groups: BTreeMap<String, (bool, Arrivals, QoS)> = BTreeMap::new();
-    for (member, life) in &lives.clients {
-        for one in life.subscribed.iter().filter(|one| one.shared().is_some() && one.matches(&published.message.topic)) {
+    for (member, received) in arrivals {
+        for one in lives.clients[*member].subscriptions_to(&published.message.topic).filter(|one| one.shared().is_some()) {
             let (in_force, total, granted) =
                 groups.entry(one.filter.clone()).or_insert((false, Arrivals::default(), one.granted));
             *in_force |= one.lasts && one.covers(published);
             *granted = one.granted.min(*granted);
-            let times = arrivals[&**member].get(&published.message.payload[..]).cloned().unwrap_or_default();
+            let times = received.get(&published.message.payload[..]).cloned().unwrap_or_default();
             if one.until_ms.is_none() {
                 total.all += times.all;
             }
         }
     }
-    let what = describe(publisher, published);
+    let what = published.describe(publisher);
     for (group, (in_force, total, granted)) in groups {
         if in_force && published.acknowledged && total.all == 0 {
             faults.push(Fault { rule: Rule::Lost, what: format!("{what} has not come to anybody of {group}") });
@@ -102,11 +102,4 @@ fn check_groups(
             faults.push(Fault { rule: Rule::Twice, what: format!("{what} came {} times to {group}", total.all) });
         }
     }
-}
-
-fn describe(publisher: &str, published: &Published) -> String {
-    let Published { message, first_sent_ms, sent, acknowledged } = published;
-    let (qos, topic, payload) = (message.qos, &message.topic, String::from_utf8_lossy(&message.payload));
-    let acknowledged = if *acknowledged { "acknowledged" } else { "not acknowledged" };
-    format!("{payload} of {publisher} on {topic} ({qos:?}, sent {sent} times, first at {first_sent_ms} ms, {acknowledged})")
 }

@@ -7,6 +7,7 @@ use troupemq_mqtt::packet::{Connect, PacketId, Publish};
 use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use crate::faults::history::{Record, What};
+use crate::harness::client::publish;
 
 /// All clients of a history by id.
 pub struct Lives {
@@ -23,6 +24,39 @@ pub struct Life {
     pub published: Vec<Published>,
     pub delivered: Vec<Delivered>,
     pub subscribed: Vec<Subscribed>,
+    /// The payload and the stored copy of each message that came without MQTT.
+    pub consumed: Vec<(String, String)>,
+    /// Indices into `subscribed`, by topic. A client may have thousands of these.
+    exact: HashMap<String, Vec<usize>>,
+    /// The other indices.
+    wildcards: Vec<usize>,
+}
+
+impl Life {
+    /// The subscriptions that match the topic, including ended ones.
+    pub fn subscriptions_to<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Subscribed> + Clone {
+        let indices = self.exact.get(topic).into_iter().flatten().chain(&self.wildcards);
+        indices.map(|index| &self.subscribed[*index]).filter(move |one| one.matches(topic))
+    }
+
+    /// The payloads that the application got, in order, each with its stored copy if that is known.
+    pub fn payloads(&self) -> impl Iterator<Item = (&[u8], Option<&str>)> {
+        let delivered = self.delivered.iter().map(|delivered| (&delivered.message.payload[..], None));
+        delivered.chain(self.consumed.iter().map(|(payload, stored_as)| (payload.as_bytes(), Some(stored_as.as_str()))))
+    }
+
+    /// Whether the client's session outlived each of its connections.
+    pub fn keeps_session(&self) -> bool {
+        self.connections.iter().all(Connection::lasts)
+    }
+
+    fn subscribe(&mut self, subscribed: Subscribed) {
+        match subscribed.topic_filter() {
+            filter if filter.ends_with('#') => self.wildcards.push(self.subscribed.len()),
+            topic => self.exact.entry(topic.to_owned()).or_default().push(self.subscribed.len()),
+        }
+        self.subscribed.push(subscribed);
+    }
 }
 
 pub struct Connection {
@@ -57,9 +91,20 @@ pub enum Outcome {
 pub struct Published {
     pub message: Publish,
     pub first_sent_ms: u64,
+    /// The position in the history, which orders the records of one millisecond.
+    pub first_record: usize,
     pub sent: usize,
-    /// PUBACK or PUBREC with success.
+    /// PUBACK or PUBREC with success, which includes 0x10, No Matching Subscribers.
     pub acknowledged: bool,
+}
+
+impl Published {
+    pub fn describe(&self, publisher: &str) -> String {
+        let Self { message, first_sent_ms, sent, acknowledged, .. } = self;
+        let (qos, topic, payload) = (message.qos, &message.topic, String::from_utf8_lossy(&message.payload));
+        let acknowledged = if *acknowledged { "acknowledged" } else { "not acknowledged" };
+        format!("{payload} of {publisher} on {topic} ({qos:?}, sent {sent} times, first at {first_sent_ms} ms, {acknowledged})")
+    }
 }
 
 /// A message as the application sees it. A QoS 2 retransmission before PUBREL does not count.
@@ -75,7 +120,8 @@ pub struct Delivered {
 pub struct Subscribed {
     pub filter: String,
     pub granted: QoS,
-    pub from_ms: u64,
+    /// The position of the SUBACK in the history.
+    pub from_record: usize,
     /// When the session ended or the client unsubscribed.
     pub until_ms: Option<u64>,
     /// The session outlives its connections.
@@ -88,8 +134,12 @@ impl Subscribed {
         self.filter.strip_prefix("$share/")?.split_once('/')
     }
 
+    fn topic_filter(&self) -> &str {
+        self.shared().map_or(self.filter.as_str(), |(_, filter)| filter)
+    }
+
     pub fn matches(&self, topic: &str) -> bool {
-        let filter = self.shared().map_or(self.filter.as_str(), |(_, filter)| filter);
+        let filter = self.topic_filter();
         match filter.strip_suffix("/#") {
             Some(above) => topic.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
             None => filter == topic || filter == "#" && !topic.starts_with('$'),
@@ -98,7 +148,7 @@ impl Subscribed {
 
     /// Whether the subscription was active when the message was sent, and still is.
     pub fn covers(&self, published: &Published) -> bool {
-        self.from_ms < published.first_sent_ms && self.until_ms.is_none() && self.matches(&published.message.topic)
+        self.from_record < published.first_record && self.until_ms.is_none() && self.matches(&published.message.topic)
     }
 }
 
@@ -120,11 +170,11 @@ impl Lives {
     pub fn of(records: &[Record]) -> Self {
         let mut lives = Self { clients: BTreeMap::new(), faults_at_ms: Vec::new() };
         let mut builders: BTreeMap<Arc<str>, Builder> = BTreeMap::new();
-        for record in records {
+        for (position, record) in records.iter().enumerate() {
             if let What::Fault(_) = record.what {
                 lives.faults_at_ms.push(record.at_ms);
             } else {
-                builders.entry(Arc::clone(&record.client)).or_default().take(record);
+                builders.entry(Arc::clone(&record.client)).or_default().take(position, record);
             }
         }
         lives.clients = builders.into_iter().map(|(id, builder)| (id, builder.life)).collect();
@@ -152,10 +202,24 @@ struct Builder {
     /// The most recently accepted connection. Packets on older ones no longer reach the
     /// application.
     current: usize,
+    /// The position in the history of the record that is being taken.
+    position: usize,
 }
 
 impl Builder {
-    fn take(&mut self, record: &Record) {
+    fn take(&mut self, position: usize, record: &Record) {
+        self.position = position;
+        match &record.what {
+            What::Produced { topic, payload } => {
+                self.published(record.at_ms, &publish(topic, payload.as_bytes(), QoS::AtLeastOnce));
+            }
+            What::Confirmed(payload) => self.life.published[self.by_payload[payload.as_bytes()]].acknowledged = true,
+            What::Consumed { payload, stored_as } => self.life.consumed.push((payload.clone(), stored_as.clone())),
+            _ => self.take_from_connection(record),
+        }
+    }
+
+    fn take_from_connection(&mut self, record: &Record) {
         let at_ms = record.at_ms;
         if let What::Sent(Packet::Connect(connect)) = &record.what {
             self.index.insert(record.connection, self.life.connections.len());
@@ -182,7 +246,7 @@ impl Builder {
                 self.life.connections[index].records.push((at_ms, Passed::Received(packet.clone())));
             }
             What::Dropped | What::Closed(_) => _ = self.life.connections[index].ended_at_ms.get_or_insert(at_ms),
-            What::Fault(_) => {}
+            What::Produced { .. } | What::Confirmed(_) | What::Consumed { .. } | What::Fault(_) => {}
         }
     }
 
@@ -207,8 +271,8 @@ impl Builder {
         let index = known.unwrap_or_else(|| {
             let index = self.life.published.len();
             self.by_payload.insert(publish.payload.to_vec(), index);
-            let message = publish.clone();
-            self.life.published.push(Published { message, first_sent_ms: at_ms, sent: 0, acknowledged: false });
+            let (message, first_record) = (publish.clone(), self.position);
+            self.life.published.push(Published { message, first_sent_ms: at_ms, first_record, sent: 0, acknowledged: false });
             index
         });
         self.life.published[index].sent += 1;
@@ -256,7 +320,7 @@ impl Builder {
                         ReasonCode::GrantedQoS1 => QoS::AtLeastOnce,
                         _ => asked,
                     };
-                    self.life.subscribed.push(Subscribed { filter, granted, from_ms: at_ms, until_ms: None, lasts });
+                    self.life.subscribe(Subscribed { filter, granted, from_record: self.position, until_ms: None, lasts });
                 }
             }
             Packet::Publish(_) | Packet::Pubrel(_) if index < self.current => {}

@@ -7,9 +7,9 @@ use troupemq_mqtt::packet::PacketId;
 use troupemq_mqtt::{Packet, QoS};
 
 use super::life::{Connection, Life, Lives, Passed};
-use super::{Fault, Rule};
+use super::{Fault, Rule, Setting};
 
-pub fn check(lives: &Lives, faults: &mut Vec<Fault>) {
+pub fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
     let mut places: HashMap<&[u8], (&str, usize)> = HashMap::new();
     for (id, life) in &lives.clients {
         for (place, published) in life.published.iter().enumerate() {
@@ -19,7 +19,7 @@ pub fn check(lives: &Lives, faults: &mut Vec<Fault>) {
     for (id, life) in &lives.clients {
         // A shared subscription may reorder: a departed member's messages go to others, after newer
         // ones.
-        if life.subscribed.iter().all(|one| one.shared().is_none()) {
+        if life.subscribed.iter().all(|one| one.shared().is_none()) && !setting.has_source(id) {
             check_messages(id, life, &places, faults);
         }
         life.connections.iter().for_each(|connection| check_acknowledgements(id, connection, faults));

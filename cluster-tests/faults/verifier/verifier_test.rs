@@ -1,5 +1,7 @@
 //! Tests of the verifier. Each rule has a synthetic history that violates it and one that does not.
 
+mod receivers;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,7 +13,7 @@ use super::{ATTEMPT, Rule, Setting, verify};
 use crate::faults::history::{Record, What};
 use crate::harness::client::{Options, publish};
 
-const SETTING: Setting = Setting { watcher: Some("w"), stale_connection_ms: 1_000 };
+const SETTING: Setting = Setting { watcher: Some("w"), stale_connection_ms: 1_000, receivers: Vec::new(), traffic_min: 0 };
 
 /// A builder for synthetic histories.
 #[derive(Default, Clone)]
@@ -165,6 +167,27 @@ fn what_was_acknowledged_and_has_not_come_is_lost() {
     pair(QoS::ExactlyOnce).sent("p", 2, message("p/0", QoS::ExactlyOnce, 1, false)).got("p", 2, pubrec(1)).breaks(Rule::Lost);
     // Published before the subscription, so it need not arrive.
     Story::default().connected("p", 2, false).published("p", 2, "p/0", 1).subscribed("s", 1, "t", QoS::AtLeastOnce).is_right();
+}
+
+#[test]
+fn a_subscription_covers_a_message_that_follows_its_suback_in_the_same_millisecond() {
+    let no_subscribers = || Packet::Puback(PublishAck::new(id(1), ReasonCode::NoMatchingSubscribers));
+    let send = |story: Story| story.sent("p", 2, message("p/0", QoS::AtLeastOnce, 1, false)).got("p", 2, no_subscribers());
+    let at_once = |mut story: Story| {
+        story.records.iter_mut().for_each(|record| record.at_ms = 0);
+        story
+    };
+    at_once(send(pair(QoS::AtLeastOnce))).breaks(Rule::Lost);
+    at_once(send(Story::default().connected("p", 2, false)).subscribed("s", 1, "t", QoS::AtLeastOnce)).is_right();
+}
+
+#[test]
+fn a_subscription_covers_only_the_topics_of_its_filter() {
+    let published = |filter| {
+        Story::default().subscribed("s", 1, filter, QoS::AtLeastOnce).connected("p", 2, false).published("p", 2, "p/0", 1)
+    };
+    ["t", "t/#", "#", "$share/g/t/#"].into_iter().for_each(|filter| published(filter).breaks(Rule::Lost));
+    ["u", "t/u", "u/#", "$share/t/u"].into_iter().for_each(|filter| published(filter).is_right());
 }
 
 #[test]
