@@ -1,5 +1,7 @@
 //! Clients that record every packet and connect to any node that accepts them.
 
+mod new_topics;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,6 +23,9 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// Unacknowledged messages at a time.
 const WINDOW: usize = 8;
 
+/// An interrupted publisher drops its connection after one in this many messages.
+const INTERRUPTED_AFTER: u64 = 15;
+
 /// How often, and for how long, a connection that was taken over is probed.
 const ASKS: Duration = Duration::from_millis(250);
 const ASKED_FOR: Duration = Duration::from_secs(5);
@@ -38,7 +43,11 @@ pub struct RecordedClient {
     numbered: bool,
     /// Give each attempt a unique will.
     with_will: bool,
+    /// Sometimes drop the connection between a PUBLISH and its acknowledgement.
+    interrupted: bool,
     attempts: usize,
+    /// The attempts that have failed in a row.
+    failures: u64,
     /// The node that the client is, or was last, connected to.
     pub place: Arc<AtomicUsize>,
 }
@@ -57,7 +66,9 @@ impl RecordedClient {
             session: Session::default(),
             numbered: false,
             with_will: false,
+            interrupted: false,
             attempts: 0,
+            failures: 0,
             place: Arc::default(),
         }
     }
@@ -71,6 +82,12 @@ impl RecordedClient {
     /// Gives the client a will without delay.
     pub fn with_will(mut self) -> Self {
         self.with_will = true;
+        self
+    }
+
+    /// Has the publisher miss some acknowledgements, so that it sends stored messages again.
+    pub fn interrupted(mut self) -> Self {
+        self.interrupted = true;
         self
     }
 
@@ -97,13 +114,16 @@ impl RecordedClient {
         match Client::try_resume(self.addresses[node], &options, std::mem::take(&mut self.session)).await {
             Ok(mut client) => {
                 client.patience = PATIENCE;
+                self.failures = 0;
                 self.place.store(node, Ordering::Relaxed);
                 self.client = Some((client, connection_log));
             }
             Err((_, session)) => {
                 connection_log.dropped();
                 self.session = session;
-                let pause = Duration::from_millis(50 + self.random.below(150));
+                // The back-off leaves the CPU to nodes that restart.
+                self.failures += 1;
+                let pause = Duration::from_millis(50 + self.random.below(150 * self.failures.min(10)));
                 tokio::time::sleep(pause).await;
             }
         }
@@ -150,11 +170,12 @@ impl RecordedClient {
     }
 
     pub async fn subscribe(&mut self, filter: &str, qos: QoS) {
-        self.client().await.subscribe(filter, qos).await;
+        let code = self.client().await.subscribe(filter, qos).await;
+        assert!(!code.is_error(), "{filter} is refused with {code:?}");
     }
 
-    /// Publishes numbers until stopped, and waits for all acknowledgements. Returns the count.
-    pub async fn publish_numbers(mut self, topic: String, qos: QoS, pace: Duration, stop: watch::Receiver<bool>) -> usize {
+    /// Publishes numbers until stopped, and waits for all acknowledgements.
+    pub async fn publish_numbers(mut self, topic: String, qos: QoS, pace: Duration, stop: watch::Receiver<bool>) {
         let mut next = 0;
         let mut heard = Instant::now();
         loop {
@@ -164,6 +185,8 @@ impl RecordedClient {
             }
             let id = self.id.clone();
             let fresh = self.client.is_none();
+            let interrupts = self.interrupted && self.random.below(INTERRUPTED_AFTER) == 0;
+            let interruption = interrupts.then(|| pace * self.random.below(100) as u32 / 100);
             let client = self.client().await;
             client.session.acknowledged.clear();
             if fresh {
@@ -178,6 +201,10 @@ impl RecordedClient {
                 // connection.
                 lost = client.start_publish(publish(&topic, format!("{id}/{next}").as_bytes(), qos)).await.is_err();
                 next += 1;
+                if let Some(delay) = interruption {
+                    tokio::time::sleep(delay).await;
+                    lost = true;
+                }
             }
             let until = Instant::now() + pace;
             while !lost {
@@ -193,7 +220,6 @@ impl RecordedClient {
             }
         }
         self.disconnect().await;
-        next
     }
 
     /// Receives messages until stopped. If `roam` is set, reconnects at about that interval.

@@ -9,7 +9,7 @@ mod inbound;
 mod offsets;
 mod outbound;
 mod security;
-mod servers;
+pub mod servers;
 pub mod support;
 
 use support::Extension;
@@ -18,7 +18,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 
 /// The text of a Kafka file with one cluster. `cluster` is added to its element.
-fn kafka_file(servers: &str, cluster: &str, outbound: &str, inbound: &str) -> String {
+pub fn kafka_file(servers: &str, cluster: &str, outbound: &str, inbound: &str) -> String {
     format!(
         "<kafka-configuration>\n<kafka-clusters><kafka-cluster><id>main</id><bootstrap-servers>{servers}</bootstrap-servers>{cluster}\
          </kafka-cluster></kafka-clusters>\n<mqtt-to-kafka-mappings>{outbound}</mqtt-to-kafka-mappings>\n\
@@ -26,7 +26,7 @@ fn kafka_file(servers: &str, cluster: &str, outbound: &str, inbound: &str) -> St
     )
 }
 
-fn to_kafka(id: &str, filters: &[&str], topic: &str, more: &str) -> String {
+pub fn to_kafka(id: &str, filters: &[&str], topic: &str, more: &str) -> String {
     let filters: String = filters.iter().map(|filter| format!("<mqtt-topic-filter>{filter}</mqtt-topic-filter>")).collect();
     format!(
         "<mqtt-to-kafka-mapping><id>{id}</id><cluster-id>main</cluster-id><mqtt-topic-filters>{filters}</mqtt-topic-filters>\
@@ -34,17 +34,17 @@ fn to_kafka(id: &str, filters: &[&str], topic: &str, more: &str) -> String {
     )
 }
 
-fn from_kafka(id: &str, topic: &str, more: &str) -> String {
+pub fn from_kafka(id: &str, topic: &str, more: &str) -> String {
     format!(
         "<kafka-to-mqtt-mapping><id>{id}</id><cluster-id>main</cluster-id><kafka-topics><kafka-topic>{topic}</kafka-topic>\
          </kafka-topics>{more}</kafka-to-mqtt-mapping>"
     )
 }
 
-const METADATA: &str = "<record-metadata><enabled>true</enabled></record-metadata>";
-const EARLIEST: &str = "<start-at>earliest</start-at>";
+pub const METADATA: &str = "<record-metadata><enabled>true</enabled></record-metadata>";
+pub const EARLIEST: &str = "<start-at>earliest</start-at>";
 
-fn extension(text: &str) -> Extension {
+pub fn extension(text: &str) -> Extension {
     Extension::new("hivemq-kafka-extension", text)
 }
 

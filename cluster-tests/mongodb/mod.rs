@@ -6,7 +6,7 @@ mod documents;
 mod failover;
 pub mod numbered;
 mod outages;
-mod server;
+pub mod server;
 
 use troupemq_mqtt::{QoS, ReasonCode};
 

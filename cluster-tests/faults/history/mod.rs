@@ -81,6 +81,11 @@ impl Recorder {
         self.write(Arc::from(""), 0, What::Fault(what.into()));
     }
 
+    /// Records a message of a sender or receiver without MQTT.
+    pub fn message(&self, client: &str, what: What) {
+        self.write(Arc::from(client), 0, what);
+    }
+
     pub fn now_ms(&self) -> u64 {
         u64::try_from(self.0.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
@@ -96,11 +101,11 @@ impl Recorder {
         records.push(Record { at_ms: self.now_ms(), client, connection, what });
     }
 
-    /// Writes the history to `target/histories/` and returns the path.
-    pub fn save(&self, name: &str) -> PathBuf {
+    /// Writes the violations and the history to `target/histories/` and returns the path.
+    pub fn save(&self, name: &str, violations: impl Iterator<Item = String>) -> PathBuf {
         let folder = repository().join("target/histories");
         let path = folder.join(format!("{name}.txt"));
-        let mut text = String::new();
+        let mut text: String = violations.map(|line| line + "\n").collect();
         for Record { at_ms, client, connection, what } in self.records() {
             _ = writeln!(text, "{at_ms:>8} {client} #{connection} {what:?}");
         }
