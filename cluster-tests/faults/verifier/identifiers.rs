@@ -13,8 +13,8 @@ use super::{Fault, Rule};
 pub fn check(lives: &Lives, faults: &mut Vec<Fault>) {
     for (id, life) in &lives.clients {
         check_answers(id, life, faults);
-        let shares = life.subscribed.iter().any(|one| one.shared().is_some());
-        Receiving { id, shares, session: HashMap::new(), pubrecs: HashSet::new(), resumed: false }.check(life, faults);
+        let renumbers = life.subscribed.iter().any(|one| one.shared().is_some() || one.filter.starts_with("store/"));
+        Receiving { id, renumbers, session: HashMap::new(), pubrecs: HashSet::new(), resumed: false }.check(life, faults);
     }
 }
 
@@ -72,9 +72,10 @@ fn answer(packet: &Packet) -> Option<(&'static str, PacketId)> {
 /// The state of the deliveries to one client.
 struct Receiving<'a> {
     id: &'a str,
-    /// The client is in a shared subscription. After a disconnect, its unacknowledged QoS 1
-    /// messages go to other members, or return as new messages of the group.
-    shares: bool,
+    /// The identifiers of QoS 1 messages end with the connection. A shared subscription gives the
+    /// unacknowledged ones to other members or returns them as new messages, and a KubeMQ store
+    /// reads them again from the session's position.
+    renumbers: bool,
     session: HashMap<PacketId, Last>,
     /// Identifiers for which the client has ever sent a PUBREC.
     pubrecs: HashSet<PacketId>,
@@ -108,7 +109,7 @@ impl Receiving<'_> {
                 }
                 Outcome::Refused => continue,
             }
-            if self.shares {
+            if self.renumbers {
                 self.session.retain(|_, last| last.qos == QoS::ExactlyOnce);
             }
             self.connection(index, connection, faults);

@@ -268,6 +268,15 @@ fn an_identifier_is_not_used_again_while_it_is_open() {
 }
 
 #[test]
+fn the_identifiers_of_a_store_subscriber_end_with_its_connection() {
+    let qos = QoS::AtLeastOnce;
+    let open = Story::default().subscribed("s", 1, "store/log", qos).got("s", 1, message("p/0", qos, 1, false));
+    open.clone().got("s", 1, message("p/1", qos, 1, false)).breaks(Rule::PacketIdentifier);
+    let resent = open.dropped("s", 1).connected("s", 2, true).got("s", 2, message("p/0", qos, 2, true));
+    resent.got("s", 2, message("p/1", qos, 1, false)).is_right();
+}
+
+#[test]
 fn answers_have_questions() {
     let connected = Story::default().connected("p", 1, false);
     connected.clone().got("p", 1, puback(7)).breaks(Rule::PacketIdentifier);
