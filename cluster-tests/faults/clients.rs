@@ -138,8 +138,9 @@ impl RecordedClient {
     }
 
     pub async fn disconnect(&mut self) {
-        if let Some((client, _)) = self.client.take() {
+        if let Some((client, connection_log)) = self.client.take() {
             self.session = client.disconnect().await;
+            connection_log.dropped();
         }
     }
 

@@ -28,7 +28,7 @@ pub struct Record {
 pub enum What {
     Sent(Packet),
     Received(Packet),
-    /// The client closed the socket without DISCONNECT.
+    /// The client closed the socket. After DISCONNECT, it first waits for the broker to close it.
     Dropped,
     /// The broker closed the socket, or it failed.
     Closed(String),

@@ -66,6 +66,8 @@ pub struct Connection {
     pub outcome_at_ms: u64,
     /// When the client closed the connection or saw it close.
     pub ended_at_ms: Option<u64>,
+    /// When the socket was closed, which follows a DISCONNECT.
+    pub closed_at_ms: Option<u64>,
     /// The client sent DISCONNECT with this code.
     pub said_goodbye: Option<ReasonCode>,
     /// The packets of the connection, in order.
@@ -229,6 +231,7 @@ impl Builder {
                 outcome: Outcome::Unknown,
                 outcome_at_ms: at_ms,
                 ended_at_ms: None,
+                closed_at_ms: None,
                 said_goodbye: None,
                 records: Vec::new(),
             });
@@ -245,7 +248,11 @@ impl Builder {
                 self.received(index, at_ms, packet);
                 self.life.connections[index].records.push((at_ms, Passed::Received(packet.clone())));
             }
-            What::Dropped | What::Closed(_) => _ = self.life.connections[index].ended_at_ms.get_or_insert(at_ms),
+            What::Dropped | What::Closed(_) => {
+                let connection = &mut self.life.connections[index];
+                connection.ended_at_ms.get_or_insert(at_ms);
+                connection.closed_at_ms.get_or_insert(at_ms);
+            }
             What::Produced { .. } | What::Confirmed(_) | What::Consumed { .. } | What::Fault(_) => {}
         }
     }

@@ -395,6 +395,9 @@ fn a_will_comes_once_where_the_connection_did_not_end_with_disconnect() {
     let ended = lived.clone().sent("c", 2, goodbye());
     ended.is_right();
     ended.clone().got("w", 1, will(1)).breaks(Rule::Will);
+    ended.clone().dropped("c", 2).got("w", 1, will(1)).breaks(Rule::Will);
+    // A paused node does not read the DISCONNECT.
+    ended.clone().later(20_000).dropped("c", 2).got("w", 1, will(1)).is_right();
     // If the node is lost at that moment, both outcomes are valid.
     ended.add("", 0, What::Fault("kill".to_owned())).got("w", 1, will(1)).is_right();
     lived.is_right();

@@ -7,7 +7,8 @@ use troupemq_mqtt::packet::Will;
 use super::life::{Connection, Lives, Outcome};
 use super::{Fault, Rule};
 
-/// A DISCONNECT may be lost if a node fails within this time of it.
+/// A DISCONNECT may be lost if a node fails within this time of it, or if its node leaves the
+/// connection open for longer, and so has not read it.
 const NEAR_MS: u64 = 5_000;
 
 pub fn check(lives: &Lives, watcher: &str, faults: &mut Vec<Fault>) {
@@ -48,9 +49,11 @@ enum Expected {
 }
 
 fn expected(lives: &Lives, connection: &Connection) -> Expected {
+    let was_read =
+        |at_ms: u64| !lives.fault_near(at_ms, NEAR_MS) && connection.closed_at_ms.is_none_or(|closed| closed <= at_ms + NEAR_MS);
     match (connection.outcome, connection.ended_at_ms, connection.said_goodbye) {
         (Outcome::Refused, ..) => Expected::None,
-        (Outcome::Accepted(_), Some(at_ms), Some(ReasonCode::Success)) if !lives.fault_near(at_ms, NEAR_MS) => Expected::None,
+        (Outcome::Accepted(_), Some(at_ms), Some(ReasonCode::Success)) if was_read(at_ms) => Expected::None,
         (Outcome::Accepted(_), Some(_), None) => Expected::Once,
         _ => Expected::AtMostOnce,
     }
