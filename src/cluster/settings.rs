@@ -53,13 +53,14 @@ pub struct Dns {
 /// A peer is never declared dead for a shorter silence.
 pub const SILENCE_MS_MIN: u64 = 3_000;
 
-/// Shorter serving leases would lapse on a busy node.
+/// Shorter serving leases would lapse on a busy node. The longest one is `SILENCE_MS_MIN`, because a crashed
+/// node is declared dead only after its lease.
 const SERVING_LEASE_MS_MIN: u64 = 800;
 
 impl ClusterSettings {
     /// How long this node's grant of a serving lease lasts: as long as a shard leader's short lease.
     pub(crate) fn serving_lease_ms(&self) -> u64 {
-        (self.election_min_ms + self.heartbeat_ms).min(self.election_max_ms).max(SERVING_LEASE_MS_MIN)
+        (self.election_min_ms + self.heartbeat_ms).min(self.election_max_ms).clamp(SERVING_LEASE_MS_MIN, SILENCE_MS_MIN)
     }
 
     /// How long a node that reaches a majority may stay behind before it ends its incarnation and

@@ -31,6 +31,8 @@ pub struct LeaseRequest {
     /// The sender's process has served clients, so it is not starting or being filled.
     pub has_served: bool,
     pub is_disk_slow: bool,
+    /// The nodes that delay an acknowledgement of the sender.
+    pub awaited: Vec<NodeId>,
     /// The nodes whose leases the sender asks about.
     pub suspects: Vec<NodeId>,
 }

@@ -73,6 +73,8 @@ impl ClusterState {
             needs_majority: self.cluster_version() >= MAJORITY_LEASES,
             lease_ms,
             applied: self.positions(),
+            leaders: self.groups.iter().filter(|group| group.shard().is_some()).map(|group| group.view().leader).collect(),
+            awaited: self.visibility.late_peers(now_ms),
             is_disk_slow: self.groups.iter().any(|group| group.is_disk_slow(behind_ms(lease_ms), now_ms)),
         }
     }

@@ -20,8 +20,6 @@ use crate::visibility::tracker::Tracker;
 const REQUEST_MS: u64 = 100;
 /// Interval of checks while this node has a lease and catches up.
 const CATCH_UP_POLL_MS: u64 = 10;
-/// A peer before protocol 7 that delays an acknowledgement for this long is asked for its position.
-const ASK_MS: u64 = 100;
 
 /// Renews the lease and completes catch-ups until the node stops.
 pub async fn run(node: Arc<ClusterState>) {
@@ -108,7 +106,7 @@ fn ask_older_peers(node: &ClusterState, transport: &Transport) {
     if node.cluster_version() >= MAJORITY_LEASES {
         return;
     }
-    let mut peers = node.visibility.late_peers(monotonic_ms().saturating_sub(ASK_MS));
+    let mut peers = node.visibility.late_peers(monotonic_ms());
     node.visibility.read(|tracker| peers.extend(tracker.missing_admissions().filter(|_| tracker.is_catching_up())));
     peers.sort_unstable();
     peers.dedup();

@@ -206,6 +206,8 @@ impl Link {
         let mut queue = self.queue.lock();
         self.queued_bytes.store(0, Ordering::Relaxed);
         *self.bulk.lock() = Bulk::default();
+        // Their answers would come on the previous connection, so their callers must not wait for them.
+        self.calls.lock().clear();
         let epoch = self.epoch.fetch_add(1, Ordering::Release) + 1;
         if sends_number && let Ok(turn) = frame(&Outbound::Turn(epoch)) {
             self.queued_bytes.store(turn.len(), Ordering::Relaxed);

@@ -1,6 +1,7 @@
 //! Detects peers that run but apply the log later than this node.
 //!
-//! A peer is *behind* while it lacks entries that this node applied one `behind_ms` ago. It is *slow*
+//! A peer is *behind* while it lacks entries that this node applied `behind_ms` ago. While that delays
+//! nobody else, it may take `HARMLESS_LEASES`, so that a busy node is not paused needlessly. It is *slow*
 //! if it has served clients and stays behind for most of a lease, or is paused and its disk has stalled.
 //! It remains slow until it has kept up for `PROBATION_MS`, so that a disk or link that stalls again and
 //! again delays the other nodes only once.
@@ -10,21 +11,34 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::protocol::lease::{LeaseRequest, Phase};
 use crate::replica::NodeId;
 
+use super::local::Local;
+
 /// When a peer is behind, and how much later it is slow, in eighths of a lease.
 const BEHIND_AFTER: u64 = 7;
 const SLOW_AFTER: u64 = 6;
+const HARMLESS_LEASES: u64 = 4;
 const PROBATION_MS: u64 = 2_000;
+/// A report that a peer delays acknowledgements counts for this long. It is repeated while it holds.
+const AWAITED_MS: u64 = 300;
+/// For this long after a stall of its own disk, a node takes no peer's disk to be the slower one.
+const OWN_STALL_MS: u64 = 10_000;
 
 /// The age of a missing entry, or of a pending flush, at which a node counts as behind.
 pub fn behind_ms(lease_ms: u64) -> u64 {
     lease_ms * BEHIND_AFTER / 8
 }
 
+/// Whether some shard's position is below its target.
+pub fn lacks(applied: &[u64], target: &[u64]) -> bool {
+    applied.iter().zip(target).any(|(applied, target)| applied < target)
+}
+
 /// This node's recent positions, and what its peers last reported.
 #[derive(Debug, Default)]
 pub struct Lag {
-    /// The first sample is the newest one that peers must have reached, if it is old enough.
+    /// Oldest first.
     samples: VecDeque<(u64, Vec<u64>)>,
+    own_stall_until_ms: u64,
     peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -34,28 +48,15 @@ struct Peer {
     has_served: bool,
     is_serving: bool,
     is_disk_slow: bool,
+    /// Until when another node's acknowledgements count as waiting for it.
+    awaited_until_ms: u64,
     behind_since_ms: Option<u64>,
     /// When the peer became slow, and when its probation ends.
     slow: Option<(u64, u64)>,
 }
 
-impl Peer {
-    /// If this node's disk is slow too, no other node would serve better.
-    fn is_paused_by_disk(&self, check: Check) -> bool {
-        self.has_served && !self.is_serving && self.is_disk_slow && !check.is_disk_slow
-    }
-}
-
-/// This node's state at the moment of a check.
-#[derive(Debug, Clone, Copy)]
-pub struct Check {
-    pub now_ms: u64,
-    pub lease_ms: u64,
-    pub is_disk_slow: bool,
-}
-
 impl Lag {
-    pub fn record(&mut self, from: NodeId, request: &LeaseRequest) {
+    pub fn record(&mut self, from: NodeId, request: &LeaseRequest, now_ms: u64) {
         let peer = self.peers.entry(from).or_default();
         if !request.has_served {
             *peer = Peer::default();
@@ -63,56 +64,73 @@ impl Lag {
         peer.applied.clone_from(&request.applied);
         peer.is_serving = request.phase == Phase::Serving;
         (peer.has_served, peer.is_disk_slow) = (request.has_served, request.is_disk_slow);
+        for id in &request.awaited {
+            self.peers.entry(*id).and_modify(|peer| peer.awaited_until_ms = now_ms + AWAITED_MS);
+        }
     }
 
     /// Records this node's positions, and updates which peers are slow. A silent peer is not slow,
     /// because its reports say nothing about its present state.
-    pub fn sample(&mut self, check: Check, applied: &[u64], is_silent: impl Fn(NodeId) -> bool) {
-        let Check { now_ms, lease_ms, .. } = check;
-        self.samples.push_back((now_ms, applied.to_vec()));
-        while self.samples.get(1).is_some_and(|(at_ms, _)| at_ms + behind_ms(lease_ms) <= now_ms) {
+    pub fn sample(&mut self, local: &Local, is_silent: impl Fn(NodeId) -> bool) {
+        let (now_ms, lease_ms) = (local.now_ms, local.lease_ms);
+        self.samples.push_back((now_ms, local.applied.clone()));
+        while self.samples.get(1).is_some_and(|(at_ms, _)| at_ms + lease_ms * HARMLESS_LEASES <= now_ms) {
             self.samples.pop_front();
         }
-        let due = due(&self.samples, check);
-        self.peers.retain(|id, peer| {
-            let is_behind = !is_silent(*id) && lacks(&peer.applied, due);
+        if local.is_disk_slow {
+            self.own_stall_until_ms = now_ms + OWN_STALL_MS;
+        }
+        let mut peers = std::mem::take(&mut self.peers);
+        peers.retain(|id, peer| {
+            let is_behind = !is_silent(*id) && self.is_behind(*id, peer, local);
             peer.behind_since_ms = is_behind.then(|| peer.behind_since_ms.unwrap_or(now_ms));
             let stays_behind = peer.behind_since_ms.is_some_and(|since_ms| now_ms - since_ms >= lease_ms * SLOW_AFTER / 8);
-            let has_slower_disk = peer.is_disk_slow && !check.is_disk_slow && !is_silent(*id);
+            let is_stalled = !is_silent(*id) && self.is_paused_by_disk(peer, local);
             peer.slow = match peer.slow {
-                Some((since_ms, _)) if is_behind || has_slower_disk => Some((since_ms, now_ms + PROBATION_MS)),
-                None if (peer.has_served && stays_behind) || (has_slower_disk && peer.is_paused_by_disk(check)) => {
-                    Some((now_ms, now_ms + PROBATION_MS))
-                }
+                Some((since_ms, _)) if is_behind || is_stalled => Some((since_ms, now_ms + PROBATION_MS)),
+                None if (peer.has_served && stays_behind) || is_stalled => Some((now_ms, now_ms + PROBATION_MS)),
                 slow => slow.filter(|(_, until_ms)| now_ms < *until_ms),
             };
             peer.slow.is_some() || !is_silent(*id)
         });
+        self.peers = peers;
     }
 
-    /// Whether the peer is behind or slow.
-    pub fn is_lagging(&self, id: NodeId, check: Check) -> bool {
+    /// Whether the peer is behind or slow, and so gets no lease and no admission.
+    pub fn is_lagging(&self, id: NodeId, local: &Local) -> bool {
         let is_lagging =
-            |peer: &Peer| peer.slow.is_some() || peer.is_paused_by_disk(check) || lacks(&peer.applied, due(&self.samples, check));
+            |peer: &Peer| peer.slow.is_some() || self.is_paused_by_disk(peer, local) || self.is_behind(id, peer, local);
         self.peers.get(&id).is_some_and(is_lagging)
     }
 
-    pub fn has_slow_disk(&self, id: NodeId) -> bool {
-        self.peers.get(&id).is_some_and(|peer| peer.is_disk_slow)
+    /// Whether the peer would delay a group that it led.
+    pub fn is_unfit_to_lead(&self, id: NodeId, local: &Local) -> bool {
+        let due = self.positions_before(behind_ms(local.lease_ms), local);
+        self.peers.get(&id).is_some_and(|peer| peer.slow.is_some() || peer.is_disk_slow || lacks(&peer.applied, due))
     }
 
     /// The slow peers, each with the time at which it became slow.
     pub fn slow(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.slow?.0)))
     }
-}
 
-/// The positions that peers must have reached.
-fn due(samples: &VecDeque<(u64, Vec<u64>)>, check: Check) -> &[u64] {
-    samples.front().filter(|(at_ms, _)| at_ms + behind_ms(check.lease_ms) <= check.now_ms).map_or(&[], |(_, applied)| applied)
-}
+    fn is_behind(&self, id: NodeId, peer: &Peer, local: &Local) -> bool {
+        // A paused node must show that it keeps up.
+        let matters = !peer.is_serving || local.now_ms < peer.awaited_until_ms || local.awaited.contains(&id);
+        let due = self.positions_before(behind_ms(local.lease_ms), local);
+        let mut shards = peer.applied.iter().zip(due).enumerate();
+        shards.any(|(shard, (applied, due))| applied < due && (matters || local.leaders.get(shard) == Some(&Some(id))))
+            || lacks(&peer.applied, self.positions_before(local.lease_ms * HARMLESS_LEASES, local))
+    }
 
-/// Whether some shard's position is below its target.
-pub fn lacks(applied: &[u64], target: &[u64]) -> bool {
-    applied.iter().zip(target).any(|(applied, target)| applied < target)
+    fn is_paused_by_disk(&self, peer: &Peer, local: &Local) -> bool {
+        let has_better_disk = !local.is_disk_slow && local.now_ms >= self.own_stall_until_ms;
+        peer.has_served && !peer.is_serving && peer.is_disk_slow && has_better_disk
+    }
+
+    /// This node's positions of at least `age_ms` ago. Empty if it has not run for that long.
+    fn positions_before(&self, age_ms: u64, local: &Local) -> &[u64] {
+        let old_enough = self.samples.iter().rfind(|(at_ms, _)| at_ms + age_ms <= local.now_ms);
+        old_enough.map_or(&[], |(_, applied)| applied)
+    }
 }

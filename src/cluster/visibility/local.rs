@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use crate::protocol::control::LeaderId;
 use crate::replica::{Incarnation, NodeId};
 
-use super::lag::Check;
 use super::lease::Voters;
 
 /// A snapshot of this node's state.
@@ -32,15 +31,15 @@ pub struct Local {
     pub lease_ms: u64,
     /// The applied index per shard.
     pub applied: Vec<u64>,
+    /// The leader of each shard.
+    pub leaders: Vec<Option<NodeId>>,
+    /// The peers that delay an acknowledgement of this node.
+    pub awaited: Vec<NodeId>,
     pub is_disk_slow: bool,
 }
 
 impl Local {
     pub fn is_dead(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.members.get(&node).is_some_and(|(last, is_alive)| *last > incarnation || (*last == incarnation && !is_alive))
-    }
-
-    pub fn check(&self) -> Check {
-        Check { now_ms: self.now_ms, lease_ms: self.lease_ms, is_disk_slow: self.is_disk_slow }
     }
 }

@@ -19,7 +19,7 @@ mod peers;
 mod round;
 pub mod tracker;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -38,6 +38,8 @@ use tracker::Tracker;
 
 /// A command that is not applied everywhere within this time is not acknowledged.
 pub const EVERYWHERE_MAX: Duration = Duration::from_secs(10);
+/// A healthy peer applies a command within this time.
+const LATE_MS: u64 = 100;
 /// Minimum time between two warnings about one node.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -155,10 +157,11 @@ impl Visibility {
         wake(released);
     }
 
-    /// The counted peers that have delayed an acknowledgement since this time.
-    pub fn late_peers(&self, since_ms: u64) -> Vec<NodeId> {
-        let counted = Arc::clone(&self.counted.read());
-        self.ledgers.iter().flat_map(|ledger| ledger.lock().late(&counted, since_ms)).collect()
+    /// The counted peers that have delayed an acknowledgement for `LATE_MS`.
+    pub fn late_peers(&self, now_ms: u64) -> Vec<NodeId> {
+        let (counted, since_ms) = (Arc::clone(&self.counted.read()), now_ms.saturating_sub(LATE_MS));
+        let late: BTreeSet<NodeId> = self.ledgers.iter().flat_map(|ledger| ledger.lock().late(&counted, since_ms)).collect();
+        late.into_iter().collect()
     }
 
     /// Whether this incarnation has completed the catch-up of its round.

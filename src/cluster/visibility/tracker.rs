@@ -192,6 +192,7 @@ impl Tracker {
             needs_majority: local.needs_majority,
             has_served: self.has_served,
             is_disk_slow: local.is_disk_slow,
+            awaited: local.awaited.clone(),
             suspects: self.peers.all.keys().copied().filter(is_suspect).collect(),
         }
     }
@@ -199,9 +200,9 @@ impl Tracker {
     /// Answers a request. The caller fills in the positions of an admission, once acknowledgements
     /// wait for the peer.
     pub fn on_request(&mut self, from: NodeId, request: &LeaseRequest) -> LeaseReply {
-        self.lag.record(from, request);
+        self.lag.record(from, request, self.local.now_ms);
         let ignores_lag = is_serving_fault(ServingFault::LaggingNodeNotExcluded);
-        let is_lagging = self.lag.is_lagging(from, self.local.check()) && !ignores_lag;
+        let is_lagging = self.lag.is_lagging(from, &self.local) && !ignores_lag;
         // A node that is paused may itself be the slow one, so it refuses nobody a lease.
         let refuses = is_lagging && self.is_serving();
         let may_admit = self.is_active() && !self.condemned.contains_key(&(from, request.incarnation));
@@ -280,7 +281,7 @@ impl Tracker {
 
     /// Samples the lag of the peers, and excludes those whose lease has lapsed.
     pub fn tick(&mut self, is_silent: impl Fn(NodeId) -> bool) {
-        self.lag.sample(self.local.check(), &self.local.applied, is_silent);
+        self.lag.sample(&self.local, is_silent);
         self.find_lapses();
     }
 
@@ -317,7 +318,7 @@ impl Tracker {
         if node == self.own {
             return self.local.is_disk_slow;
         }
-        self.lag.is_lagging(node, self.local.check()) || self.lag.has_slow_disk(node)
+        self.lag.is_unfit_to_lead(node, &self.local)
     }
 
     /// Whether the peer has said that this incarnation will never serve again.

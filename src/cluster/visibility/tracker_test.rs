@@ -34,6 +34,8 @@ struct World {
     heard_ms: BTreeMap<(NodeId, NodeId), u64>,
     in_flight: Vec<(u64, NodeId, NodeId, Progress)>,
     passes_barriers: bool,
+    /// The clients of node 0 subscribe all the time.
+    subscribes: bool,
     /// The highest index that a serving node could have acknowledged.
     acknowledged: u64,
 }
@@ -57,6 +59,7 @@ impl World {
             heard_ms: BTreeMap::new(),
             in_flight: Vec::new(),
             passes_barriers: true,
+            subscribes: true,
             acknowledged: 0,
         };
         world.run(2_000);
@@ -86,6 +89,7 @@ impl World {
 
     fn update(&mut self, id: NodeId) -> &mut Tracker {
         let (now_ms, mut members, voters) = (self.now_ms, self.members.clone(), self.ids().collect());
+        let awaited = self.ids().filter(|peer| id == 0 && *peer != 0 && self.subscribes).collect();
         let node = self.node(id);
         node.tracker.update(Local {
             now_ms,
@@ -97,6 +101,8 @@ impl World {
             needs_majority: true,
             lease_ms: LEASE_MS,
             applied: vec![node.applied],
+            leaders: vec![Some(0)],
+            awaited,
             is_disk_slow: node.is_disk_slow,
             ..Local::default()
         });
@@ -243,6 +249,21 @@ fn a_lagging_node_is_excluded_once_and_no_timer_ends_its_catch_up() {
 }
 
 #[test]
+fn a_lag_that_delays_nobody_may_last_longer_unless_the_node_leads() {
+    for (id, limits_ms) in [(2, 3_800..=4_200), (0, 1_300..=1_700)] {
+        let mut world = World::serving(3);
+        (world.subscribes, world.node(id).is_applying) = (false, false);
+        let paused_ms = world.until(|world| !world.serves(id));
+        assert!(limits_ms.contains(&paused_ms), "node {id}: {paused_ms}");
+    }
+    let mut world = World::serving(3);
+    (world.subscribes, world.node(2).is_applying) = (false, false);
+    world.run(2_000);
+    world.subscribes = true;
+    assert!(world.until(|world| !world.counts(0, 2)) <= 1_100);
+}
+
+#[test]
 fn a_lag_of_a_second_and_slow_disks_on_all_nodes_pause_nobody() {
     let mut world = World::serving(3);
     world.nodes.iter_mut().for_each(|node| node.is_disk_slow = true);
@@ -354,13 +375,17 @@ fn the_lease_messages_keep_their_encoding() {
         needs_majority: false,
         has_served: true,
         is_disk_slow: false,
+        awaited: vec![10],
         suspects: vec![9],
     };
     let admission = Some(Admission { round: 9, applied: vec![10] });
     let reply = LeaseReply { to: 1, sent_ms: 2, from: 3, voters: (4, 5), lease_ms: 6, unleased_ms: vec![(7, 8)], admission };
     let encoded = [Progress::LeaseRequest(Box::new(request)), Progress::LeaseReply(Box::new(reply))]
         .map(|message| encode(&message).unwrap());
-    assert_eq!(encoded[0], [1, 7, 1, 2, 1, 3, 4, 1, 5, 6, 7, 1, 8, 1, 0, 1, 0, 1, 9]);
+    assert_eq!(encoded[0], [1, 7, 1, 2, 1, 3, 4, 1, 5, 6, 7, 1, 8, 1, 0, 1, 0, 1, 10, 1, 9]);
     assert_eq!(encoded[1], [1, 8, 1, 2, 3, 4, 5, 6, 1, 7, 8, 1, 9, 1, 10]);
-    assert_eq!([Phase::Unregistered, Phase::Serving, Phase::Ended].map(|phase| encode(&phase).unwrap()), [[1, 0], [1, 2], [1, 3]]);
+    assert_eq!(
+        [Phase::Unregistered, Phase::Serving, Phase::Ended].map(|phase| encode(&phase).unwrap()),
+        [[1, 0], [1, 2], [1, 3]]
+    );
 }
