@@ -244,8 +244,7 @@ impl Oracle {
         }
     }
 
-    /// Records that a node has a cut link. It may serve stale retained messages until it catches
-    /// up.
+    /// Records that a node has a cut link. It may delay retained messages until it catches up.
     pub fn node_cut_off(&mut self, node: usize, now_ms: u64) {
         self.retained.node_cut_off(node, now_ms);
     }
@@ -292,7 +291,7 @@ impl Oracle {
                     self.message_delivered(client, node, publish, message, packet_id, now_ms)
                 }
             }
-            Some(("w", Ok(will))) => self.will_delivered(client, node, publish, will, packet_id, now_ms),
+            Some(("w", Ok(will))) => self.will_delivered(client, publish, will, packet_id),
             Some(("{", _)) => self.lifecycles.delivered(&self.profiles, &publish.topic, &label, packet_id),
             _ => Err(format!("{label} on {} was never published", publish.topic)),
         };
@@ -301,15 +300,7 @@ impl Oracle {
         }
     }
 
-    fn will_delivered(
-        &mut self,
-        client: usize,
-        node: usize,
-        publish: &Publish,
-        will: usize,
-        packet_id: u16,
-        now_ms: u64,
-    ) -> Result<(), String> {
+    fn will_delivered(&mut self, client: usize, publish: &Publish, will: usize, packet_id: u16) -> Result<(), String> {
         // Only one persistent session subscribes to wills.
         if self.profiles[client].persistent {
             self.wills.delivered(will, packet_id)?;
@@ -321,7 +312,7 @@ impl Oracle {
         self.coverage.hit("wills compared with birth messages");
         match publish.retain {
             false => self.availability.will_delivered(client, &publish.topic, will),
-            true if self.retained.may_be_stale(client, node, now_ms) => Ok(()),
+            true if !self.retained.is_visiting(client) => Ok(()),
             true => self.availability.will_retained(client, &publish.topic, will),
         }
     }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use super::Published;
 
-/// How long a node may serve stale retained messages after its links recover.
-const STALE_MS_MAX: u64 = 15_000;
+/// How long a node may delay retained messages after its links recover.
+const DELAY_MS_MAX: u64 = 15_000;
 
 pub(super) struct Retained {
     /// The newest acknowledged message per topic.
@@ -17,6 +17,7 @@ pub(super) struct Retained {
 
 /// One subscription: per topic, the oldest acceptable message and the newest one received.
 struct Visit {
+    /// Whether the messages may be late, because the node had a cut link.
     excused: bool,
     expected: BTreeMap<String, usize>,
     given: BTreeMap<String, usize>,
@@ -37,12 +38,12 @@ impl Retained {
     }
 
     fn is_cut_off(&self, node: usize, now_ms: u64) -> bool {
-        self.cut_off_ms[node].is_some_and(|at| now_ms < at + STALE_MS_MAX)
+        self.cut_off_ms[node].is_some_and(|at| now_ms < at + DELAY_MS_MAX)
     }
 
-    /// Whether the node may have given the client's new subscription stale messages.
-    pub(super) fn may_be_stale(&self, client: usize, node: usize, now_ms: u64) -> bool {
-        self.is_cut_off(node, now_ms) || self.visits[client].as_ref().is_none_or(|visit| visit.excused)
+    /// Whether the client has subscribed on its present connection.
+    pub(super) fn is_visiting(&self, client: usize) -> bool {
+        self.visits[client].is_some()
     }
 
     pub(super) fn subscribing(&mut self, client: usize, node: usize, now_ms: u64) {
@@ -70,7 +71,7 @@ impl Retained {
         let given = visit.given.entry(topic.clone()).or_default();
         *given = (*given).max(message);
         match visit.expected.get(topic) {
-            Some(expected) if retain && !visit.excused && message < *expected => {
+            Some(expected) if retain && message < *expected => {
                 Err(format!("m{message} is retained on {topic} though m{expected} was acknowledged before"))
             }
             _ => Ok(()),
