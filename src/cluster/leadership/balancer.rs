@@ -11,12 +11,13 @@ use crate::group::Group;
 use crate::group::placement::preferred_leader;
 use crate::replica::NodeId;
 use crate::state::ClusterState;
+use crate::visibility::tracker::Tracker;
 
 use super::{drain, successor};
 
 /// Minimum time between two transfers by one node.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// All members must be alive and connected, and all groups must have a leader, for this long.
+/// All members must be alive, connected and keeping up, and all groups must have a leader, for this long.
 const CALM: Duration = Duration::from_secs(5);
 /// Maximum replication lag of the next leader, in entries.
 const LAG_ENTRIES_MAX: u64 = 100;
@@ -49,6 +50,7 @@ fn is_calm(node: &ClusterState) -> bool {
     let Some(transport) = &node.transport else { return false };
     !node.is_draining_or_stopping()
         && node.not_ready_because().is_none()
+        && node.visibility.read(Tracker::slow_peers).is_empty()
         && node.meta.members().iter().all(|(id, member)| *id == node.id || member.alive && transport.connected(*id))
 }
 

@@ -58,6 +58,7 @@ impl ClusterState {
         let voters = &metrics.membership_config;
         let now_ms = monotonic_ms();
         Local {
+            id: self.id,
             now_ms,
             incarnation,
             is_registered,

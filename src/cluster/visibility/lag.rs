@@ -80,20 +80,20 @@ impl Lag {
         if local.is_disk_slow {
             self.own_stall_until_ms = now_ms + OWN_STALL_MS;
         }
-        let mut peers = std::mem::take(&mut self.peers);
-        peers.retain(|id, peer| {
-            let is_behind = !is_silent(*id) && self.is_behind(*id, peer, local);
+        self.peers.retain(|id, peer| peer.slow.is_some() || !is_silent(*id));
+        let judge = |(id, peer): (&NodeId, &Peer)| {
+            (!is_silent(*id) && self.is_behind(*id, peer, local), !is_silent(*id) && self.is_paused_by_disk(peer, local))
+        };
+        let judged: Vec<(bool, bool)> = self.peers.iter().map(judge).collect();
+        for (peer, (is_behind, is_stalled)) in self.peers.values_mut().zip(judged) {
             peer.behind_since_ms = is_behind.then(|| peer.behind_since_ms.unwrap_or(now_ms));
             let stays_behind = peer.behind_since_ms.is_some_and(|since_ms| now_ms - since_ms >= lease_ms * SLOW_AFTER / 8);
-            let is_stalled = !is_silent(*id) && self.is_paused_by_disk(peer, local);
             peer.slow = match peer.slow {
                 Some((since_ms, _)) if is_behind || is_stalled => Some((since_ms, now_ms + PROBATION_MS)),
                 None if (peer.has_served && stays_behind) || is_stalled => Some((now_ms, now_ms + PROBATION_MS)),
                 slow => slow.filter(|(_, until_ms)| now_ms < *until_ms),
             };
-            peer.slow.is_some() || !is_silent(*id)
-        });
-        self.peers = peers;
+        }
     }
 
     /// Whether the peer is behind or slow, and so gets no lease and no admission.
@@ -114,7 +114,17 @@ impl Lag {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.slow?.0)))
     }
 
+    /// A serving peer is not behind unless a majority keeps up without it. Otherwise the cluster runs at its
+    /// pace anyway, and pausing it would help nobody.
     fn is_behind(&self, id: NodeId, peer: &Peer, local: &Local) -> bool {
+        let keeps_up = |voter: NodeId| {
+            let is_prompt = |peer: &Peer| peer.is_serving && peer.slow.is_none() && !self.is_late(voter, peer, local);
+            voter == local.id || self.peers.get(&voter).is_some_and(is_prompt)
+        };
+        self.is_late(id, peer, local) && (!peer.is_serving || local.voters.have_majority(keeps_up))
+    }
+
+    fn is_late(&self, id: NodeId, peer: &Peer, local: &Local) -> bool {
         // A paused node must show that it keeps up.
         let matters = !peer.is_serving || local.now_ms < peer.awaited_until_ms || local.awaited.contains(&id);
         let due = self.positions_before(behind_ms(local.lease_ms), local);

@@ -46,6 +46,11 @@ impl Voters {
         self.sets.iter().map(of_set).min().unwrap_or(0)
     }
 
+    /// Whether a majority of each set `agrees`.
+    pub fn have_majority(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
+        self.majority_value(|voter| u64::from(agrees(voter))) > 0
+    }
+
     /// Whether every majority of every set includes a voter that `refuses`.
     fn are_blocked(&self, refuses: impl Fn(NodeId) -> bool) -> bool {
         let is_blocked = |set: &BTreeSet<NodeId>| set.iter().filter(|voter| !refuses(**voter)).count() * 2 <= set.len();

@@ -10,6 +10,7 @@ use super::lease::Voters;
 /// A snapshot of this node's state.
 #[derive(Debug, Clone, Default)]
 pub struct Local {
+    pub id: NodeId,
     pub now_ms: u64,
     pub incarnation: Incarnation,
     /// `meta` lists this incarnation as alive.

@@ -92,6 +92,7 @@ impl World {
         let awaited = self.ids().filter(|peer| id == 0 && *peer != 0 && self.subscribes).collect();
         let node = self.node(id);
         node.tracker.update(Local {
+            id,
             now_ms,
             incarnation: node.incarnation,
             is_registered: members.remove(&id) == Some((node.incarnation, true)),
@@ -261,6 +262,15 @@ fn a_lag_that_delays_nobody_may_last_longer_unless_the_node_leads() {
     world.run(2_000);
     world.subscribes = true;
     assert!(world.until(|world| !world.counts(0, 2)) <= 1_100);
+}
+
+#[test]
+fn a_node_that_the_majority_needs_keeps_its_lease_while_it_lags() {
+    let mut world = World::serving(3);
+    world.node(2).is_applying = false;
+    world.until(|world| !world.counts(0, 2));
+    world.node(1).is_applying = false;
+    world.run_while(10_000, |world| world.serves(1) && world.counts(0, 1) && !world.serves(2));
 }
 
 #[test]
