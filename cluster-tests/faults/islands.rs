@@ -49,8 +49,7 @@ impl Islands {
         };
         fs::write(outcome.0, outcome.1).expect("a line for the summary");
         if let Err(reason) = permitted {
-            println!("SKIPPED {test}: network namespaces are not permitted here: {reason}");
-            eprintln!("SKIPPED {test}: network namespaces are not permitted here: {reason}");
+            crate::harness::skipped::leave_out(&format!("network namespaces are not permitted here: {reason}"));
             return None;
         }
         let mut trio = Trio::new(weight, |config| {

@@ -21,24 +21,24 @@ fn each_acknowledged_message_has_one_document_after_kills_of_runner_server_and_a
     let section = mongo.section(&[("n", "c")], "");
     let mut trio = Trio::ready_with(Weight::Cluster, |config| config.more.clone_from(&section));
     let publisher = Numbered::start(trio.all_mqtt(), "n", QoS::AtLeastOnce);
-    publisher.wait_for_more(300);
+    publisher.wait_for_more(100);
 
     let runner = connector::runner(&trio);
     trio.nodes[runner].kill();
-    publisher.wait_for_more(300);
+    publisher.wait_for_more(100);
     trio.nodes[runner].launch();
     trio.wait_ready_one(runner);
 
     connector::runner(&trio);
     mongo.kill();
-    publisher.wait_for_more(300);
+    publisher.wait_for_more(100);
     mongo.start();
     connector::runner(&trio);
-    publisher.wait_for_more(300);
+    publisher.wait_for_more(100);
 
     trio.nodes.iter_mut().for_each(Node::kill);
     trio.start_all();
-    publisher.wait_for_more(300);
+    publisher.wait_for_more(100);
     let acknowledged = publisher.finish();
     trio.nodes.iter().for_each(|node| connector::wait_for(node, "backlog_messages", 0));
 

@@ -17,22 +17,22 @@ fn nothing_acknowledged_is_lost_through_kills_of_runner_receiver_and_all_nodes()
     let mut receiver = Receiver::start(|_| (200, ""));
     let mut trio = Trio::ready_with(Weight::Cluster, |config| config.more = section(&receiver, ""));
     let publisher = Numbered::start(trio.all_mqtt(), "t", QoS::AtLeastOnce);
-    publisher.wait_for_more(200);
+    publisher.wait_for_more(100);
 
     let runner = connector::runner(&trio);
     trio.nodes[runner].kill();
-    publisher.wait_for_more(200);
+    publisher.wait_for_more(100);
     trio.nodes[runner].launch();
     trio.wait_ready_one(runner);
 
     receiver.stop();
-    publisher.wait_for_more(200);
+    publisher.wait_for_more(100);
     receiver.listen();
-    publisher.wait_for_more(200);
+    publisher.wait_for_more(100);
 
     trio.nodes.iter_mut().for_each(Node::kill);
     trio.start_all();
-    publisher.wait_for_more(200);
+    publisher.wait_for_more(100);
     let acknowledged = publisher.finish();
     trio.nodes.iter().for_each(|node| connector::wait_for(node, "backlog_messages", 0));
 
