@@ -108,14 +108,13 @@ fn leaderless<'a>(node: &'a ClusterState, gone: NodeId, attempts: &mut BTreeMap<
     let mut leaderless = Vec::new();
     for group in node.groups.iter().filter(|group| group.may_vote()) {
         let metrics = group.metrics();
-        let led = match metrics.current_leader {
-            Some(leader) => leader == gone,
-            None => attempts.contains_key(&group.index),
-        };
-        if !led {
-            attempts.remove(&group.index);
-        } else if metrics.membership_config.voter_ids().any(|voter| voter == node.id) {
+        // Several peers can be gone at once. Only the one that led paces the group's elections.
+        let is_being_replaced = attempts.get(&group.index).is_some_and(|tried| tried.of == gone);
+        let led = metrics.current_leader.map_or(is_being_replaced, |leader| leader == gone);
+        if led && metrics.membership_config.voter_ids().any(|voter| voter == node.id) {
             leaderless.push(group);
+        } else if !led && is_being_replaced {
+            attempts.remove(&group.index);
         }
     }
     leaderless
