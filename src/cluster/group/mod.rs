@@ -310,7 +310,8 @@ impl Group {
     }
 
     pub fn applied_index(&self) -> u64 {
-        self.metrics().last_applied.map_or(0, |id| id.index())
+        use openraft::async_runtime::watch::WatchReceiver;
+        self.raft.metrics().borrow_watched().last_applied.map_or(0, |id| id.index())
     }
 
     /// Returns `None` while another membership change is in progress.

@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
+use crate::env::clock::monotonic_ms;
 use crate::env::socket::Stream;
 use crate::protocol::control::FEATURES;
 use crate::protocol::ids::node_id;
@@ -123,7 +124,11 @@ pub(super) async fn better(transport: &Transport, peer: &Peer, class: Class, rel
     let mut attempt = 0;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let is_silent = || link.silent_ms() >= suspect_ms;
+        // A node that is short of CPU reads late itself, and relays would add to its work.
+        let is_silent = || {
+            let is_running = transport.pauses.running_ms(monotonic_ms()) >= suspect_ms;
+            link.silent_ms() >= if is_running { suspect_ms } else { SUSPECT_MESSAGES_MS }
+        };
         if is_silent() {
             if let Some(connection) = find(transport, peer, class).await {
                 // The peer is running, so a link that is merely slow will respond within `confirm`.
