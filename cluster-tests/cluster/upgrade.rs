@@ -77,6 +77,7 @@ async fn fill_first_half(trio: &Trio) {
     publisher.disconnect().await;
 }
 
+/// Uses only the first two nodes.
 async fn fill_second_half(trio: &Trio) {
     let mut publisher = Client::connect(trio.mqtt(1), &Options::v5("publisher")).await;
     for number in 0..QUEUED {
@@ -95,7 +96,7 @@ async fn fill_second_half(trio: &Trio) {
     publisher.disconnect().await;
 
     // Delivered and not acknowledged.
-    let mut half = Client::connect(trio.mqtt(2), &lasting("half").manual_ack()).await;
+    let mut half = Client::connect(trio.mqtt(1), &lasting("half").manual_ack()).await;
     assert_eq!(half.message().await.packet_id.map(|id| id.get()), Some(1));
     // Received by the client up to PUBREC; it does not answer PUBREL.
     let mut released = Client::connect(trio.mqtt(0), &lasting("released").manual_ack()).await;
@@ -286,8 +287,8 @@ fn tool(command: &mut Command) {
     assert_eq!(finished.code, Some(0), "{finished:?}");
 }
 
-/// Fills three nodes, takes a backup, and kills them. The last node's state is then rolled
-/// back to the first half, as after a power cut, so that its log has entries to replay.
+/// Fills three nodes, takes a backup, and kills them. The last node stops halfway, so that it has
+/// to apply the release's log entries when it starts. The others keep their logs while it is away.
 ///
 /// Run it once per release: `make fixture NAME=name TROUPEMQ_OLD_BIN=program`.
 #[tokio::test]
@@ -304,33 +305,29 @@ async fn make_the_fixture() {
     upgrade_records::fill(&trio).await;
     upgrade_services::fill_first_half(&trio).await;
     assert!(trio.nodes[2].stop().success());
-    let (state, earlier) = (trio.nodes[2].data().join("state"), trio.nodes[2].data().join("../state-earlier"));
-    tool(Command::new("cp").arg("-r").arg(&state).arg(&earlier));
-    trio.nodes[2].launch();
-    trio.wait_ready_one(2);
+    let two_serve = || trio.nodes[..2].iter().all(|node| node.is_up() && alive(node) == 2).then_some(());
+    wait::until("two nodes serve", SOON, two_serve);
     upgrade_services::fill_second_half(&trio).await;
     let _group_member = upgrade_services::join_store_group(&trio);
     let _lease_holder = upgrade_services::lease(&trio).await;
     fill_second_half(&trio).await;
-    // At once, because an idle node purges the log that its earlier state needs.
-    trio.nodes[2].kill();
-    let two = &trio.nodes[..2];
-    wait::until("two nodes serve", SOON, || two.iter().all(|node| node.is_up() && alive(node) == 2).then_some(()));
+    wait::until("two nodes serve", SOON, two_serve);
     let file = trio.nodes[0].data().join("..").join(BACKUP);
     tool(backup(&old, &trio.nodes[0]).args(["create", "--output"]).arg(&file));
     trio.nodes[..2].iter_mut().for_each(Node::kill);
-    fs::remove_dir_all(&state).unwrap();
-    fs::rename(&earlier, &state).unwrap();
     fs::remove_dir_all(trio.nodes[0].data().join("backup")).unwrap();
     fs::create_dir_all(&folder).unwrap();
     fs::copy(file, folder.join(BACKUP)).unwrap();
     trio.nodes.iter().for_each(|node| pack(node, &folder));
 }
 
-/// Archives the data directory of a killed node.
+/// Archives the data directory of a node that has ended.
 fn pack(node: &Node, folder: &Path) {
     for file in ["lock", "ballast"] {
-        fs::remove_file(node.data().join(file)).unwrap();
+        let path = node.data().join(file);
+        if path.exists() {
+            fs::remove_file(path).unwrap();
+        }
     }
     let archive = folder.join(format!("{}.tar.gz", node.name));
     tool(Command::new("tar").arg("-I").arg("gzip -9n").arg("-cSf").arg(&archive).arg("-C").arg(node.data()).arg("."));

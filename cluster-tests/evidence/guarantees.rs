@@ -1,12 +1,15 @@
 //! Checks `guarantees.txt`, which maps each guarantee of the README and of `docs/reliability.md` to tests.
 
 use std::fs;
+use std::sync::LazyLock;
 
 use super::source;
 use crate::harness::repository;
 
 const README: &str = "README.md";
 const RELIABILITY: &str = "docs/reliability.md";
+
+static TABLE: LazyLock<String> = LazyLock::new(|| read("cluster-tests/evidence/guarantees.txt"));
 
 pub struct Guarantee {
     pub page: &'static str,
@@ -18,7 +21,7 @@ pub struct Guarantee {
 
 pub fn all() -> Vec<Guarantee> {
     let mut all: Vec<Guarantee> = Vec::new();
-    for line in include_str!("guarantees.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+    for line in TABLE.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(test) = line.strip_prefix("    ") {
             all.last_mut().expect("a guarantee before its tests").tests.push(test);
         } else {
