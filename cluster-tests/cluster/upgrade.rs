@@ -211,6 +211,16 @@ async fn the_backup_of_commit_f9ac5ac6_is_restored() {
     backup_is_restored("f9ac5ac6").await;
 }
 
+#[tokio::test]
+async fn directories_of_protocol_7_are_served() {
+    directories_are_served("protocol-7").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_protocol_7_is_restored() {
+    backup_is_restored("protocol-7").await;
+}
+
 async fn fixture_is_served(name: &str) -> Trio {
     let mut trio = Trio::new(Weight::Cluster, six_shards);
     start_from(name, &mut trio);
