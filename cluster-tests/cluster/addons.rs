@@ -163,7 +163,7 @@ async fn visit_while_leadership_goes_round(trio: &Trio, name: &'static str) -> u
         visits
     });
     for to in ["node2", "node3", "node1"] {
-        for group in ["0", "1", "2", "3", "4", "5"] {
+        for group in ["0", "1", "2"] {
             // A node that joined after bootstrap is not a voter at first.
             let moved = || trio.nodes[0].admin(&["transfer-leadership", "--to", to, "--group", group]).code == Some(0);
             wait::until(&format!("{to} leads group {group}"), SOON, || moved().then_some(()));

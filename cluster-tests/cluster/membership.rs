@@ -47,7 +47,7 @@ fn status_shows_the_cluster_and_says_by_its_exit_status_whether_the_node_is_read
     assert_eq!(fs::metadata(&socket).expect("a socket").permissions().mode() & 0o777, 0o600);
     let table = trio.nodes[0].admin(&["status"]);
     assert_eq!(table.code, Some(0), "{table:?}");
-    for word in ["ready    yes", "node1", "node2", "node3", "alive", "MEMBER", "VOTERS (LEARNERS)", "\nmeta ", "\n5 "] {
+    for word in ["ready    yes", "node1", "node2", "node3", "alive", "MEMBER", "VOTERS (LEARNERS)", "\nmeta ", "\n2 "] {
         assert!(table.stdout.contains(word), "no {word:?} in {}", table.stdout);
     }
     let json = trio.nodes[1].status().expect("JSON");
@@ -128,7 +128,7 @@ async fn leadership_is_handed_over_on_request_without_a_lost_message() {
     subscriber.subscribe("moved/#", QoS::AtLeastOnce).await;
     let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
     for (round, to) in ["node1", "node3", "node2"].into_iter().enumerate() {
-        for group in ["meta", "0", "1", "2", "3", "4", "5"] {
+        for group in ["meta", "0", "1", "2"] {
             let moved = trio.nodes[0].admin(&["transfer-leadership", "--to", to, "--group", group]);
             assert_eq!(
                 (moved.code, moved.stdout.trim()),
