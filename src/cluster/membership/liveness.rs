@@ -20,12 +20,12 @@ const STORE_WAIT: Duration = Duration::from_millis(500);
 
 pub async fn run(node: Arc<ClusterState>) {
     let mut meta_changed = node.meta.watch();
-    // When no majority was last reachable.
-    let mut minority_ms = 0;
+    // When this node's clients last had no other node to move to.
+    let mut alone_ms = 0;
     loop {
         meta_changed.borrow_and_update();
-        if node.is_minority() {
-            minority_ms = monotonic_ms();
+        if node.is_minority() || !node.visibility.read(Tracker::has_serving_peer) {
+            alone_ms = monotonic_ms();
         }
         let incarnation = node.incarnation();
         let newest = newest_known(&node);
@@ -37,7 +37,7 @@ pub async fn run(node: Arc<ClusterState>) {
             renew(&node, newest, "a newer incarnation exists, so the wall clock is behind").await;
         } else if node.is_established() && cut_off_ms(&node) > node.settings.majority_lost_ms() {
             renew(&node, newest, "no majority was reachable for too long").await;
-        } else if stays_behind(&node, minority_ms) {
+        } else if stays_behind(&node, alone_ms) {
             renew(&node, newest, "it stayed behind the other nodes for too long; check its disk and network").await;
         }
         tokio::select! {
@@ -52,12 +52,12 @@ fn cut_off_ms(node: &ClusterState) -> u64 {
     node.meta_group().view().leaderless_ms(monotonic_ms())
 }
 
-/// Whether this node's clients have been paused for too long. Time without a majority has its own limit,
-/// so it counts here only against a longer one, for links that come and go.
-fn stays_behind(node: &ClusterState, minority_ms: u64) -> bool {
+/// Whether this node's clients have been paused for too long. Time without a majority or a serving peer
+/// counts only against a longer limit, because closing them would not help them.
+fn stays_behind(node: &ClusterState, alone_ms: u64) -> bool {
     let now_ms = monotonic_ms();
     node.visibility.read(Tracker::paused_ms).is_some_and(|paused_ms| {
-        now_ms.saturating_sub(paused_ms.max(minority_ms)) > node.settings.behind_ms_max()
+        now_ms.saturating_sub(paused_ms.max(alone_ms)) > node.settings.behind_ms_max()
             || now_ms.saturating_sub(paused_ms) > node.settings.majority_lost_ms() * 2
     })
 }

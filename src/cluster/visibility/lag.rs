@@ -109,6 +109,11 @@ impl Lag {
         self.peers.get(&id).is_some_and(|peer| peer.slow.is_some() || peer.is_disk_slow || lacks(&peer.applied, due))
     }
 
+    /// Whether some peer that is not silent serves clients.
+    pub fn has_serving_peer(&self) -> bool {
+        self.peers.values().any(|peer| peer.is_serving)
+    }
+
     /// The slow peers, each with the time at which it became slow.
     pub fn slow(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.slow?.0)))

@@ -313,6 +313,10 @@ impl Tracker {
         self.lag.slow().filter(|_| judges).collect()
     }
 
+    pub fn has_serving_peer(&self) -> bool {
+        self.lag.has_serving_peer()
+    }
+
     /// Whether a node, which may be this one, lags or has a slow disk.
     pub fn is_lagging(&self, node: NodeId) -> bool {
         if node == self.own {
