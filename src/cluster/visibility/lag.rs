@@ -1,7 +1,7 @@
 //! Detects peers that run but apply the log later than this node.
 //!
 //! A peer is *behind* while it lacks entries that this node applied `behind_ms` ago. While that delays
-//! nobody else, it may take `HARMLESS_LEASES`, so that a busy node is not paused needlessly. It is *slow*
+//! nobody else, it may take `HARMLESS_UNTIL`, so that a busy node is not paused needlessly. It is *slow*
 //! if it has served clients and stays behind for most of a lease, or is paused and its disk has stalled.
 //! It remains slow until it has kept up for `PROBATION_MS`, so that a disk or link that stalls again and
 //! again delays the other nodes only once.
@@ -16,7 +16,8 @@ use super::local::Local;
 /// When a peer is behind, and how much later it is slow, in eighths of a lease.
 const BEHIND_AFTER: u64 = 7;
 const SLOW_AFTER: u64 = 6;
-const HARMLESS_LEASES: u64 = 4;
+/// Also limits for how long a lagging node serves a connection that was taken over.
+const HARMLESS_UNTIL: u64 = 18;
 const PROBATION_MS: u64 = 2_000;
 /// A report that a peer delays acknowledgements counts for this long. It is repeated while it holds.
 const AWAITED_MS: u64 = 300;
@@ -74,7 +75,7 @@ impl Lag {
     pub fn sample(&mut self, local: &Local, is_silent: impl Fn(NodeId) -> bool) {
         let (now_ms, lease_ms) = (local.now_ms, local.lease_ms);
         self.samples.push_back((now_ms, local.applied.clone()));
-        while self.samples.get(1).is_some_and(|(at_ms, _)| at_ms + lease_ms * HARMLESS_LEASES <= now_ms) {
+        while self.samples.get(1).is_some_and(|(at_ms, _)| at_ms + lease_ms * HARMLESS_UNTIL / 8 <= now_ms) {
             self.samples.pop_front();
         }
         if local.is_disk_slow {
@@ -135,7 +136,7 @@ impl Lag {
         let due = self.positions_before(behind_ms(local.lease_ms), local);
         let mut shards = peer.applied.iter().zip(due).enumerate();
         shards.any(|(shard, (applied, due))| applied < due && (matters || local.leaders.get(shard) == Some(&Some(id))))
-            || lacks(&peer.applied, self.positions_before(local.lease_ms * HARMLESS_LEASES, local))
+            || lacks(&peer.applied, self.positions_before(local.lease_ms * HARMLESS_UNTIL / 8, local))
     }
 
     fn is_paused_by_disk(&self, peer: &Peer, local: &Local) -> bool {

@@ -251,7 +251,7 @@ fn a_lagging_node_is_excluded_once_and_no_timer_ends_its_catch_up() {
 
 #[test]
 fn a_lag_that_delays_nobody_may_last_longer_unless_the_node_leads() {
-    for (id, limits_ms) in [(2, 3_800..=4_200), (0, 1_300..=1_700)] {
+    for (id, limits_ms) in [(2, 2_400..=2_800), (0, 1_300..=1_700)] {
         let mut world = World::serving(3);
         (world.subscribes, world.node(id).is_applying) = (false, false);
         let paused_ms = world.until(|world| !world.serves(id));
@@ -259,7 +259,7 @@ fn a_lag_that_delays_nobody_may_last_longer_unless_the_node_leads() {
     }
     let mut world = World::serving(3);
     (world.subscribes, world.node(2).is_applying) = (false, false);
-    world.run(2_000);
+    world.run(1_000);
     world.subscribes = true;
     assert!(world.until(|world| !world.counts(0, 2)) <= 1_100);
 }
