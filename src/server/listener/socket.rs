@@ -30,7 +30,8 @@ pub fn bind_shared(address: SocketAddr, count: usize) -> io::Result<Vec<StdListe
 /// Like [`bind_shared`]. With `ipv6_only`, `::` accepts no IPv4.
 pub(super) fn bind(address: SocketAddr, count: usize, ipv6_only: bool) -> io::Result<Vec<StdListener>> {
     // SO_REUSEPORT would let a second broker of the same user share the port unnoticed. An
-    // exclusive bind detects that first.
+    // exclusive bind detects that first. It does not listen, or it would reset a client that is
+    // waiting for the port.
     let probe = socket(address, false, ipv6_only)?;
     let bound = probe.local_addr()?.as_socket().unwrap_or(address);
     drop(probe);
@@ -50,9 +51,6 @@ fn socket(address: SocketAddr, share: bool, ipv6_only: bool) -> io::Result<Socke
         socket.set_tcp_nodelay(true)?;
         socket.listen(BACKLOG)?;
         socket.set_nonblocking(true)?;
-    } else {
-        // With SO_REUSEADDR, a conflict on the port may only show when listening.
-        socket.listen(1)?;
     }
     Ok(socket)
 }
