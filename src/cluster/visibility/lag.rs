@@ -49,6 +49,8 @@ struct Peer {
     has_served: bool,
     is_serving: bool,
     is_disk_slow: bool,
+    /// The nodes that have not asked it for a lease lately, or that it refuses.
+    suspects: Vec<NodeId>,
     /// Until when another node's acknowledgements count as waiting for it.
     awaited_until_ms: u64,
     behind_since_ms: Option<u64>,
@@ -63,6 +65,7 @@ impl Lag {
             *peer = Peer::default();
         }
         peer.applied.clone_from(&request.applied);
+        peer.suspects.clone_from(&request.suspects);
         peer.is_serving = request.phase == Phase::Serving;
         (peer.has_served, peer.is_disk_slow) = (request.has_served, request.is_disk_slow);
         for id in &request.awaited {
@@ -131,11 +134,15 @@ impl Lag {
     }
 
     fn is_late(&self, id: NodeId, peer: &Peer, local: &Local) -> bool {
-        // A paused node must show that it keeps up.
-        let matters = !peer.is_serving || local.now_ms < peer.awaited_until_ms || local.awaited.contains(&id);
+        let is_awaited = local.now_ms < peer.awaited_until_ms || local.awaited.contains(&id);
+        let matters = |leader: Option<NodeId>| {
+            // A peer that hears this node but not the leader has one broken link, which a relay will replace.
+            let needs_relay = leader.is_some_and(|leader| peer.suspects.contains(&leader)) && !peer.suspects.contains(&local.id);
+            // A paused peer must show that it keeps up.
+            !peer.is_serving || leader == Some(id) || (is_awaited && !needs_relay)
+        };
         let due = self.positions_before(behind_ms(local.lease_ms), local);
-        let mut shards = peer.applied.iter().zip(due).enumerate();
-        shards.any(|(shard, (applied, due))| applied < due && (matters || local.leaders.get(shard) == Some(&Some(id))))
+        peer.applied.iter().zip(due).zip(&local.leaders).any(|((applied, due), leader)| applied < due && matters(*leader))
             || lacks(&peer.applied, self.positions_before(local.lease_ms * HARMLESS_UNTIL / 8, local))
     }
 

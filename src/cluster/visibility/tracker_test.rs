@@ -265,6 +265,15 @@ fn a_lag_that_delays_nobody_may_last_longer_unless_the_node_leads() {
 }
 
 #[test]
+fn a_node_whose_link_to_the_leader_is_cut_has_two_seconds_to_find_a_relay() {
+    let mut world = World::serving(3);
+    world.cut.extend([(0, 2), (2, 0)]);
+    world.node(2).is_applying = false;
+    world.run_while(2_200, |world| world.serves(2));
+    assert!(world.until(|world| !world.serves(2)) <= 600);
+}
+
+#[test]
 fn a_node_that_the_majority_needs_keeps_its_lease_while_it_lags() {
     let mut world = World::serving(3);
     world.node(2).is_applying = false;
