@@ -6,11 +6,11 @@ use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Gone, Options, publish};
 use crate::harness::permit::Weight;
-use crate::harness::trio::alive;
+use crate::harness::trio::{Trio, alive};
 use crate::harness::wire::WiredTrio;
 use crate::harness::{SOON, wait};
 
-/// Long enough for a lease of 2.5 s to expire.
+/// Long enough for the serving lease to end.
 const LEASE_OVER: Duration = Duration::from_millis(3_000);
 
 /// Case 16, for a node that is partitioned instead of dead.
@@ -82,6 +82,8 @@ async fn nodes_that_cannot_reach_each_other_serve_on_through_the_third() {
     for number in 0..3 {
         clients.push(Client::connect(trio.mqtt(number), &Options::v5(&format!("c-{number}"))).await);
     }
+    // A link can begin on a relay while its peer starts. The cut would then break that link too.
+    wait_for_direct_links(trio);
     wired.set_cut(0, 1, true);
     let until = Instant::now() + Duration::from_secs(12);
     let mut round = 0;
@@ -98,17 +100,18 @@ async fn nodes_that_cannot_reach_each_other_serve_on_through_the_third() {
     assert!(trio.nodes.iter().all(|node| node.is_up() && alive(node) == 3));
     assert!(trio.nodes.iter().any(|node| node.stderr().contains("relaying a connection between two nodes")));
     wired.set_cut(0, 1, false);
-    wait::until("they reach each other directly again", SOON, || {
-        let is_direct = |node: usize, peer: usize| {
-            let (log, up) = (trio.nodes[node].stderr(), format!("peer link is up peer=\"{}\"", trio.nodes[peer].name));
-            let last = |class| log.lines().rfind(|line| line.contains(&up) && line.contains(class));
-            ["class=Consensus", "class=Messages"]
-                .iter()
-                .all(|class| last(*class).is_some_and(|line| line.contains("relayed=false")))
-        };
-        (is_direct(0, 1) && is_direct(1, 0)).then_some(())
-    });
+    wait_for_direct_links(trio);
     clients[1].subscribe("direct", QoS::AtLeastOnce).await;
     clients[0].publish("direct", b"direct", QoS::AtLeastOnce).await;
     assert_eq!(clients[1].text().await, "direct");
+}
+
+fn wait_for_direct_links(trio: &Trio) {
+    let is_direct = |node: usize, peer: usize| {
+        let (log, up) = (trio.nodes[node].stderr(), format!("peer link is up peer=\"{}\"", trio.nodes[peer].name));
+        let last = |class| log.lines().rfind(|line| line.contains(&up) && line.contains(class));
+        ["class=Consensus", "class=Messages"].iter().all(|class| last(*class).is_some_and(|line| line.contains("relayed=false")))
+    };
+    let are_direct = || (0..3).all(|node| (0..3).all(|peer| peer == node || is_direct(node, peer)));
+    wait::until("all nodes reach each other directly", SOON, || are_direct().then_some(()));
 }

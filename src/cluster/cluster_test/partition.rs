@@ -45,6 +45,8 @@ impl Wired {
         for node in &nodes {
             node.ready().await;
         }
+        // A link can begin on a relay while its peer starts. A cut would then break that link too.
+        wait_for("direct links", || nodes.iter().all(|node| node.cluster.links_are_direct()), String::new).await;
         Self { nodes, wires, _plan: plan }
     }
 
