@@ -144,3 +144,22 @@ fn stalls_delays_and_one_broken_link_cause_no_election() {
     cut(&world, other, last);
     settle(&mut world, "one broken link", 2_500);
 }
+
+#[test]
+fn a_link_whose_relay_fails_returns_to_the_direct_route_at_once() {
+    let mut world = subscribing(1);
+    connect_clients(&mut world, &[0, 1, 2]);
+    let cut_pair = |world: &World, a, b| [(a, b), (b, a)].into_iter().for_each(|(from, to)| cut(world, from, to));
+    cut_pair(&world, 0, 1);
+    run_for(&mut world, 2_800);
+    world.net.heal();
+    cut_pair(&world, 0, 2);
+
+    let mut paused_ms = 0;
+    for _ in 0..80 {
+        run_for(&mut world, 100);
+        paused_ms += 100 * u64::from(world.nodes.iter().any(SimNode::is_stale));
+    }
+    eprintln!("paused for {paused_ms} ms");
+    assert!(paused_ms <= 1_000, "{paused_ms}");
+}

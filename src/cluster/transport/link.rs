@@ -371,7 +371,7 @@ pub(super) async fn introduce(
 /// Serves a connection until it ends. Returns its replacement, if a better one was found.
 async fn serve_link(transport: &Transport, peer: &Peer, class: Class, connection: Connection) -> Option<Connection> {
     let sends_number = |who: &Introduction| class == Class::Messages && who.version >= FEATURES;
-    let Connection { stream, who, relayed, queue } = connection;
+    let Connection { stream, who, relayed, queue, .. } = connection;
     let numbered = sends_number(&who);
     peer.met(who);
     let link = peer.link(class);
@@ -387,7 +387,7 @@ async fn serve_link(transport: &Transport, peer: &Peer, class: Class, connection
     let used = use_connection(transport, peer, class, &mut read, &mut write, &mut queue, relayed).await;
     let (ended, mut next) = used;
     // Switching from a working relay to a direct connection.
-    let in_order = relayed && next.as_ref().is_some_and(|next| !next.relayed);
+    let in_order = next.as_ref().is_some_and(|next| !next.replaces_silent);
     if in_order && let Some(next) = next.as_mut() {
         next.queue = Some(link.up(next.relayed, next.stream.is_encrypted(), sends_number(&next.who)));
         // Data in flight must arrive before data on the new connection.
@@ -435,12 +435,10 @@ async fn use_connection(
             ended = &mut writing => return (ended, next),
             () = &mut late, if next.is_some() => return (Ok(()), next),
             connection = &mut better, if next.is_none() => {
-                // A relay replaces only a silent connection, so there is no point in draining it.
-                let is_silent = connection.relayed;
-                next = Some(connection);
-                if is_silent {
-                    return (Ok(()), next);
+                if connection.replaces_silent {
+                    return (Ok(()), Some(connection));
                 }
+                next = Some(connection);
                 leave.notify_one();
                 late.as_mut().reset(Instant::now() + FINISH_MAX);
             }

@@ -40,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Once the peer answers through a relay, a working link answers a ping within this time.
 const CONFIRM_CONSENSUS: Duration = Duration::from_millis(300);
 const CONFIRM_MESSAGES: Duration = Duration::from_millis(600);
-/// Delay between attempts to find a relay for a silent link.
+/// Delay between attempts to replace a silent connection.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay between attempts to switch back to a direct connection.
 const BACK: Duration = Duration::from_secs(3);
@@ -64,13 +64,15 @@ pub(super) struct Connection {
     pub stream: Stream,
     pub who: Introduction,
     pub relayed: bool,
+    /// The connection that it replaces is silent, so draining that one would only delay it.
+    pub replaces_silent: bool,
     /// Frames already queued for it, if it replaces another connection.
     pub queue: Option<mpsc::Receiver<Vec<u8>>>,
 }
 
 impl Connection {
     pub fn direct((stream, who): (Stream, Introduction)) -> Self {
-        Self { stream, who, relayed: false, queue: None }
+        Self { stream, who, relayed: false, replaces_silent: false, queue: None }
     }
 }
 
@@ -81,7 +83,7 @@ pub(super) async fn find(transport: &Transport, peer: &Peer, class: Class) -> Op
         match timeout(ATTEMPT, dial(transport, via, peer, class)).await {
             Ok(Ok((stream, who))) if who.name == peer.name => {
                 tracing::debug!(peer = peer.name, via = via.name, ?class, "found a relay");
-                return Some(Connection { stream, who, relayed: true, queue: None });
+                return Some(Connection { stream, who, relayed: true, replaces_silent: false, queue: None });
             }
             Ok(Ok(_)) | Err(_) => {}
             Ok(Err(error)) => tracing::debug!(peer = peer.name, via = via.name, %error, "relay attempt failed"),
@@ -113,44 +115,59 @@ async fn through(transport: &Transport, via: &Peer, peer: &Peer) -> Result<Strea
 }
 
 /// Resolves with a better connection: a relay if the current one is silent, or a direct one if it
-/// is relayed.
+/// is relayed. The two searches run side by side, because either can wait seconds for a timeout.
 pub(super) async fn better(transport: &Transport, peer: &Peer, class: Class, relayed: bool) -> Connection {
-    let link = peer.link(class);
-    let (suspect_ms, confirm) = match class {
-        Class::Consensus => (SUSPECT_CONSENSUS_MS, CONFIRM_CONSENSUS),
-        Class::Messages | Class::Relay => (SUSPECT_MESSAGES_MS, CONFIRM_MESSAGES),
-    };
-    let mut tried_back = Instant::now();
-    let mut attempt = 0;
+    tokio::select! {
+        biased;
+        direct = find_direct(transport, peer, class), if relayed => {
+            Connection { replaces_silent: is_silent(transport, peer, class), ..direct }
+        }
+        relay = replace_when_silent(transport, peer, class) => Connection { replaces_silent: true, ..relay },
+    }
+}
+
+fn is_silent(transport: &Transport, peer: &Peer, class: Class) -> bool {
+    let suspect_ms = if class == Class::Consensus { SUSPECT_CONSENSUS_MS } else { SUSPECT_MESSAGES_MS };
+    // A node that is short of CPU reads late itself, and relays would add to its work.
+    let is_running = transport.pauses.running_ms(monotonic_ms()) >= suspect_ms;
+    peer.link(class).silent_ms() >= if is_running { suspect_ms } else { SUSPECT_MESSAGES_MS }
+}
+
+async fn replace_when_silent(transport: &Transport, peer: &Peer, class: Class) -> Connection {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        // A node that is short of CPU reads late itself, and relays would add to its work.
-        let is_silent = || {
-            let is_running = transport.pauses.running_ms(monotonic_ms()) >= suspect_ms;
-            link.silent_ms() >= if is_running { suspect_ms } else { SUSPECT_MESSAGES_MS }
-        };
-        if is_silent() {
-            if let Some(connection) = find(transport, peer, class).await {
-                // The peer is running, so a link that is merely slow will respond within `confirm`.
-                tokio::time::sleep(confirm).await;
-                if is_silent() {
-                    tracing::info!(peer = peer.name, ?class, "switched to a relay");
-                    return connection;
-                }
-            }
-            tokio::time::sleep(RETRY_INTERVAL).await;
+        if !is_silent(transport, peer, class) {
+            continue;
         }
-        if relayed && (is_silent() || tried_back.elapsed() >= BACK) {
-            if let Some((direct, address)) = hints::dial_once(transport, peer, class).await {
-                peer.hint_worked(address);
-                return direct;
+        if let Some(connection) = find(transport, peer, class).await {
+            // The peer is running, so a link that is merely slow will respond in this time.
+            tokio::time::sleep(if class == Class::Consensus { CONFIRM_CONSENSUS } else { CONFIRM_MESSAGES }).await;
+            if is_silent(transport, peer, class) {
+                tracing::info!(peer = peer.name, ?class, "switched to a relay");
+                return connection;
             }
-            if let Some(direct) = back(transport, peer, class, attempt).await {
-                return direct;
-            }
-            attempt += 1;
-            tried_back = Instant::now();
         }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Tries the direct route every `BACK`, and without that pause while the relay is silent.
+async fn find_direct(transport: &Transport, peer: &Peer, class: Class) -> Connection {
+    let mut attempt = 0;
+    loop {
+        let due = Instant::now() + BACK;
+        tokio::time::sleep(if attempt == 0 { POLL_INTERVAL } else { RETRY_INTERVAL }).await;
+        while Instant::now() < due && !is_silent(transport, peer, class) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        if let Some((direct, address)) = hints::dial_once(transport, peer, class).await {
+            peer.hint_worked(address);
+            return direct;
+        }
+        if let Some(direct) = back(transport, peer, class, attempt).await {
+            return direct;
+        }
+        attempt += 1;
     }
 }
 
