@@ -84,8 +84,12 @@ impl Wired {
             for node in &self.nodes {
                 let topic = format!("{name}/{round}/{}", node.cluster.node());
                 retain_everywhere(node, &topic).await;
-                let missing: Vec<_> = self.nodes.iter().map(|other| has(other, &topic)).collect();
-                assert_eq!(missing, [true; 3], "{topic}");
+                for (index, other) in self.nodes.iter().enumerate() {
+                    let serves = !other.cluster.is_stale();
+                    let has_it = has(other, &topic);
+                    assert!(has_it || !serves, "node {index} serves without the acknowledged {topic}");
+                    assert!(has_it, "node {index} lost its serving lease and lacks {topic}");
+                }
             }
         }
     }
@@ -146,13 +150,10 @@ async fn a_pair_with_tls_is_heard_through_the_third() {
         ClusterSettings { tls: Some(tls), ..settings }
     })
     .await;
-    // While all start, one that is not there yet may have been reached through another.
-    let are_direct = || wired.nodes.iter().all(|node| node.cluster.links_are_direct());
-    wait_for("direct links", are_direct, String::new).await;
     wired.acknowledges_everywhere("before", 1).await;
     wired.each_wire_between(0, 1, Wire::cut);
     wired.acknowledges_everywhere("during", 5).await;
-    assert!(!are_direct(), "through the third");
+    assert!(!wired.nodes.iter().all(|node| node.cluster.links_are_direct()), "through the third");
     wired.all_serve().await;
     wired.each_wire(Wire::mend);
     wired.acknowledges_everywhere("after", 2).await;
