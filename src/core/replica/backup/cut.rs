@@ -68,7 +68,8 @@ impl InTransit<'_> {
 }
 
 impl Cut {
-    /// Returns `None` if the states, given in shard order, are not a consistent cut.
+    /// Returns `None` if the states, given in shard order, are not a consistent cut, or if a QoS 2
+    /// message of an offline client has yet to reach its channel.
     pub fn of(states: &[&State]) -> Option<Self> {
         let mut outboxes = Vec::new();
         for source in states {
@@ -87,7 +88,13 @@ impl Cut {
             return None;
         }
         let returned = states.iter().flat_map(|state| state.assigned_to_transient()).collect();
-        Some(Self { outboxes, returned, to_wall_ms: states.iter().map(|state| state.to_local_ms()).collect(), transfers })
+        let cut = Self { outboxes, returned, to_wall_ms: states.iter().map(|state| state.to_local_ms()).collect(), transfers };
+        // A backup has an offline client's Packet Identifiers, but no staged messages. After a restore,
+        // the resend of such a message would be acknowledged and not stored.
+        let is_stored =
+            |state: &&State| state.staged_by_offline_clients().iter().all(|staged| cut.has_accepted(state.shard, staged));
+        let is_complete = states.iter().all(is_stored);
+        is_complete.then_some(cut)
     }
 
     /// Whether a moving message may have left its source shard without being in its target. The

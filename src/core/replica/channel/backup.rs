@@ -205,6 +205,13 @@ pub struct ImportTarget {
 }
 
 impl State {
+    /// The channel and transfer number of each staged message whose publisher is offline.
+    pub(in crate::replica) fn staged_by_offline_clients(&self) -> Vec<(ChannelKey, u64)> {
+        let is_offline = |client: &str| self.sessions.get(client).is_some_and(|session| session.connection.is_none());
+        let staged = self.channels.staged.by_number.iter().filter(|(_, staged)| is_offline(&staged.content.client_id));
+        staged.map(|(number, staged)| (staged.key.clone(), *number)).collect()
+    }
+
     /// The first event that a group of a store has yet to confirm.
     #[doc(hidden)]
     pub fn group_position(&self, store: &ByteString, group: &ByteString) -> Option<u64> {

@@ -8,7 +8,7 @@ use crate::mqtt::packet::PacketId;
 use crate::replica::ConnectionRef;
 use crate::replica::channel::durable_group::RESUME_WAIT_MS;
 use crate::replica::record::encode;
-use crate::replica::testing::{connect, filter, subscription};
+use crate::replica::testing::{connect, disconnect, filter, subscription};
 
 const FILTER: &str = "$kubemq/filter/store/s";
 
@@ -236,6 +236,20 @@ fn a_staged_message_is_stored_once_and_in_order_with_other_transfers() {
     }
     assert_eq!(rig.peek("q"), ["first#2/0", "requeued#3/0", "last#4/0"]);
     assert_eq!(rig.bench.state.first_transfer(), None);
+}
+
+#[test]
+fn a_backup_waits_for_the_staged_message_of_an_offline_publisher() {
+    let (mut rig, connection) = (Rig::new(), on(LEADER, 1, 1));
+    let can_back_up = |rig: &Rig| crate::replica::backup::Cut::of(&[&rig.bench.state]).is_some();
+    rig.apply(LEADER, Command::Connect(Arc::new(connect("sender", connection))));
+    let (packet_id, message) = (PacketId::MIN, Some(staged("m")));
+    rig.run(DurableCommand::Stage { client: "sender".into(), connection, packet_id, message }.into());
+    assert!(can_back_up(&rig), "a backup has no Packet Identifiers of a connected client");
+    rig.apply(LEADER, disconnect("sender", connection, false));
+    assert!(!can_back_up(&rig));
+    rig.run(DurableCommand::Forward { source: ShardId(0), after: 0, number: 1, message: staged("m") }.into());
+    assert!(can_back_up(&rig));
 }
 
 fn hex(bytes: &[u8]) -> String {
