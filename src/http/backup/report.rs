@@ -96,7 +96,7 @@ fn detail(kind: ItemKind, reason: LeftOutReason) -> &'static str {
         }
         LeftOutReason::NoMember => "the shared subscription has no member; restore again when it has one",
         LeftOutReason::QueueFull => {
-            "the connector's queue is at its byte limit; raise the limit or let it drain, and restore again"
+            "the connector's queue is at its byte limit; raise the limit until the whole backlog fits, and restore again"
         }
         LeftOutReason::StoreFull => {
             "the store is at its retention limit and would lose newer events; raise the limit, send an event, and restore again"
