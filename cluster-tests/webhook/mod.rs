@@ -147,3 +147,19 @@ async fn losses_in_the_queue_are_counted_and_logged_once() {
     publish_all(&node, "t", numbers(5..6)).await;
     wait_left_out(&node, "webhook-hook", "queue_full", 1);
 }
+
+#[tokio::test]
+async fn a_qos_0_message_that_a_storage_limit_refuses_is_counted_and_logged() {
+    let _permit = acquire(Weight::Node);
+    let mut receiver = Receiver::start(|_| (200, ""));
+    receiver.stop();
+    let node = node_with(section(&receiver, "") + "<resources><stored-max-bytes>250kB</stored-max-bytes></resources>");
+    let mut sensor = Client::connect(node.mqtt(), &Options::v5("sensor")).await;
+    let payload = vec![b'x'; 150_000];
+    assert!(!sensor.publish("t", &payload, QoS::AtLeastOnce).await.is_error());
+    assert!(sensor.publish("t", &payload, QoS::AtLeastOnce).await.is_error(), "its publisher is told, so it is not counted");
+    for _ in 0..3 {
+        sensor.publish("t", &payload, QoS::AtMostOnce).await;
+    }
+    wait_left_out(&node, "webhook-hook", "not_stored", 3);
+}

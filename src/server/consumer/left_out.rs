@@ -19,7 +19,7 @@ pub enum LeftOut {
     DuplicateKey,
     /// The external system deleted the message before it was read.
     Deleted,
-    /// An incoming QoS 0 message could not be stored, and does not come again.
+    /// A message could not be stored, and its sender does not send it again.
     NotStored,
     /// The message was passed on without one of its headers.
     InvalidHeader,

@@ -143,6 +143,13 @@ impl Observer for Registry {
         }
     }
 
+    fn not_queued(&self, consumer: &str, message: &Message) {
+        if let Some(reporter) = self.find(consumer) {
+            let detail = "a storage limit of the broker is reached";
+            reporter.left_out(LeftOut::NotStored, 1, format_args!("{detail} (topic {:?})", message.topic));
+        }
+    }
+
     fn shard_loaded(&self, _: ShardId, _: &State) {
         self.wake_all();
     }

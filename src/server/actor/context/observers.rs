@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 
-use crate::mqtt::ReasonCode;
+use crate::mqtt::{Message, ReasonCode};
 use crate::replica::{ConnectionRef, Event, ShardId, State};
 use crate::routing::Table;
 use crate::signal::{ConnectionFacts, Initiator, Signal};
@@ -26,6 +26,10 @@ pub trait Observer: Send + Sync + 'static {
 
     /// A signal that only this node knows: a dead message, or a loss of an in-memory queue.
     fn local_signal(&self, _signal: &Signal) {}
+
+    /// A storage limit kept a message from a durable consumer's queue, and its publisher is not told.
+    #[doc(hidden)]
+    fn not_queued(&self, _consumer: &str, _message: &Message) {}
 
     /// A shard registered a connection of any node. `at_ms` is the time of the log entry.
     fn connection_registered(&self, _facts: &ConnectionFacts, _connection: ConnectionRef, _at_ms: u64) {}

@@ -75,6 +75,9 @@ pub(crate) fn publish_to(
     sequence: Option<&Arc<PublishSequence>>,
 ) -> Published {
     if stored_limits::refuses(node, message, matches, can_reject) {
+        if message.qos == QoS::AtMostOnce && !can_reject {
+            report_not_queued(node, message, matches);
+        }
         return Published::Done(ReasonCode::QuotaExceeded);
     }
     let code = code_of(matches);
@@ -82,7 +85,10 @@ pub(crate) fn publish_to(
     let (charge, may_store) = match disk_reserve::admit(node, cluster, message, matches, false) {
         Admission::Admitted(charge) => (charge, true),
         Admission::Refused => return Published::Done(ReasonCode::QuotaExceeded),
-        Admission::NotStored => (None, false),
+        Admission::NotStored => {
+            report_not_queued(node, message, matches);
+            (None, false)
+        }
     };
     let retained = match reserve_retained(node, cluster, message) {
         Some(Some(_)) if !may_store => None,
@@ -123,6 +129,14 @@ pub(crate) fn publish_to(
     match stored.into_inner() {
         Ok([only]) => once_stored(only.map_ok(|outcome| [outcome]), code, charge),
         Err(several) => once_stored(try_join_all(several), code, charge),
+    }
+}
+
+/// Lets each matching connector count a message that it does not get.
+fn report_not_queued(node: &ServerContext, message: &Message, matches: &Matches) {
+    let queued_for = matches.clients.iter().filter(|found| is_stored_for(message, found));
+    for name in queued_for.filter_map(|found| consumer::name_of(&found.route.client)) {
+        node.observers.each(|observer| observer.not_queued(name, message));
     }
 }
 
