@@ -226,7 +226,7 @@ fuzz: ## Fuzz every target, or TARGET=name, for TIME=60 seconds each (nightly, c
 
 # A seed always gives the same run, and a failure prints the command that replays it. ARGS=--help lists the options.
 sim: ## Simulate clusters under faults: ARGS='--seeds 1..100 --nodes 3 --hours 10'
-	$(CARGO) run --profile sim --features sim --bin troupemq-sim -- $(ARGS)
+	$(CARGO) run --profile sim --no-default-features --features sim --bin troupemq-sim -- $(ARGS)
 
 # The second clippy run checks the production build, which has no simulator or test hooks.
 lint: $(LINT)/.done ## Check the format and run the linters
