@@ -17,10 +17,11 @@ use parking_lot::Mutex;
 use crate::env::clock::{monotonic_ms, wall_ms};
 use crate::replica::NodeId;
 
-/// Differences between clocks up to this are ignored.
-const TOLERANCE_MS: i64 = 1_000;
+/// Differences between clocks up to this are ignored. The errors add up: a message's time is converted
+/// twice for each of the up to three shards that it passes.
+const TOLERANCE_MS: i64 = 200;
 /// A stamp that seems older than this when it is applied is a reason to measure again.
-const STAMP_AGE_MS_MAX: i64 = 750;
+const STAMP_AGE_MS_MAX: i64 = 300;
 /// The cached skew is used until the wall clock has moved this far against the monotonic clock.
 const STEP_MS: u64 = 100;
 
@@ -95,7 +96,7 @@ impl Estimate {
     }
 
     fn may_be_ahead(&self) -> bool {
-        self.latest.is_some_and(|latest| latest - self.followed > STAMP_AGE_MS_MAX)
+        self.latest.and(self.earliest).is_some_and(|earliest| earliest - self.followed > STAMP_AGE_MS_MAX)
     }
 
     /// Corrects the skew if the bounds rule it out.
@@ -224,9 +225,20 @@ mod tests {
     fn small_differences_leave_no_skew() {
         let mut estimate = Estimate::default();
         estimate.lead(Reading::of(START_MS, 0));
-        assert_eq!(estimate.lead(Reading::of(START_MS + 900, 100)), START_MS + 900);
-        assert_eq!(estimate.lead(Reading::of(START_MS + 200, 200)), START_MS + 1_000, "it never goes back");
+        assert_eq!(estimate.lead(Reading::of(START_MS + 280, 100)), START_MS + 280);
+        assert_eq!(estimate.lead(Reading::of(START_MS + 200, 200)), START_MS + 380, "it never goes back");
         assert_eq!(estimate.skew_ms, 0);
+    }
+
+    #[test]
+    fn a_difference_that_would_shorten_an_interval_by_seconds_over_three_shards_is_corrected() {
+        for ahead_ms in [-400, 400] {
+            let now = Reading::of(START_MS.saturating_add_signed(ahead_ms), 0);
+            let mut estimate = loaded(0, now);
+            estimate.limit(START_MS + 10, now);
+            estimate.correct(now);
+            assert_eq!(estimate.skew_ms, -ahead_ms);
+        }
     }
 
     #[test]
@@ -269,11 +281,11 @@ mod tests {
         let at = |monotonic_ms| Reading::of(START_MS + monotonic_ms, monotonic_ms);
         let mut estimate = loaded(0, at(0));
         estimate.limit(START_MS + 10, at(0));
-        estimate.follow(START_MS + 9_600, at(10_000));
+        estimate.follow(START_MS + 9_800, at(10_000));
         assert!(!estimate.may_be_ahead());
-        estimate.follow(START_MS + 19_200, at(20_000));
+        estimate.follow(START_MS + 19_600, at(20_000));
         assert!(estimate.may_be_ahead());
-        estimate.limit(START_MS + 19_210, at(20_000));
+        estimate.limit(START_MS + 19_610, at(20_000));
         assert!(!estimate.may_be_ahead());
     }
 
