@@ -574,8 +574,9 @@ impl Group {
             let request = TransferLeaderRequest::new(vote, successor, None);
             self.raft.handle_transfer_leader(request).await.map_err(|error| error.to_string()).map(|taken| format!("{taken:?}"))
         } else if successor == self.node {
-            // An earlier candidate was not elected. The lease was already dropped for it.
-            self.raft.trigger().elect(false).await.map_err(|error| error.to_string()).map(|()| "again".to_owned())
+            // An earlier candidate was not elected, and the lease was already dropped for it. The pre-vote
+            // protects a new leader that this replica has not heard of yet.
+            self.raft.trigger().elect(true).await.map_err(|error| error.to_string()).map(|()| "again".to_owned())
         } else {
             return;
         };

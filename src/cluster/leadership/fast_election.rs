@@ -6,14 +6,17 @@
 //! a majority of a group's voters report the same, the leader can commit nothing. Raft is safe even if
 //! it is running behind a firewall. Its serving lease stays valid, and `failure_detector` waits for that.
 //!
-//! A peer that stays behind (`visibility::lag`) is reported in the same way. Its heartbeats prevent any
-//! other election, and its disk or link may be too slow for a leadership transfer.
+//! A peer that stays behind (`visibility::lag`) or answers late (`congestion`) is reported in the same way. Its
+//! heartbeats prevent any other election, and its disk or link may be too slow for a leadership transfer.
 //!
 //! The voter with the longest log then stands for election as if the leader had transferred to it,
 //! and the others drop the lease. Ties go to the preferred leader. All nodes see the same reports
-//! and choose the same candidate, so votes do not split. If it loses, the next one tries. A
-//! stopping, draining or lagging node stands only if no other can win, since it would lose leadership
+//! and choose the same candidate, so votes do not split. If it loses, the next one that can win tries.
+//! A stopping, draining or lagging node stands only if no other can win, since it would lose leadership
 //! again at once.
+//!
+//! A lagging leader still appends, so the first choice may rest on old reports. That candidate must not
+//! try again: openraft refuses it without adopting its term, so it would stay ahead of the one that can win.
 //!
 //! A silent leader may still be running, so `early_election` waits for its lease.
 
@@ -31,24 +34,42 @@ use crate::state::ClusterState;
 use crate::transport::Transport;
 use crate::visibility::tracker::Tracker;
 
+use super::congestion::Congestion;
 use super::{drain, successor};
 
 /// Interval of checks, and of repeated reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Before the next voter stands for election.
-const ATTEMPT: Duration = Duration::from_millis(200);
+/// The time for each attempt. It grows, so that an election can finish on slow disks.
+const ATTEMPTS_MS: [u64; 6] = [200, 200, 200, 400, 800, 1_600];
+/// The least time between two attempts.
+const VOID_ATTEMPT_MS: u64 = 50;
 
 /// The elections started for one group.
 struct Attempts {
     of: NodeId,
     count: usize,
+    chosen: NodeId,
+    /// The candidate that had this node's vote when the last attempt began.
+    voted_for: Option<NodeId>,
     last: Instant,
+}
+
+impl Attempts {
+    /// Whether the last attempt may still succeed. `voted_for` is the candidate that has this node's vote.
+    fn is_open(&self, candidates: &[NodeId], own: NodeId, voted_for: Option<NodeId>) -> bool {
+        let limit_ms = ATTEMPTS_MS[(self.count - 1).min(ATTEMPTS_MS.len() - 1)];
+        let has_lost =
+            self.chosen == own && voted_for != self.voted_for && voted_for.is_some_and(|other| !candidates.contains(&other));
+        let is_void = has_lost || !candidates.contains(&self.chosen);
+        self.last.elapsed() < Duration::from_millis(if is_void { VOID_ATTEMPT_MS } else { limit_ms })
+    }
 }
 
 pub async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else { return };
     let mut attempts: BTreeMap<u16, Attempts> = BTreeMap::new();
     let mut reported: BTreeMap<NodeId, Instant> = BTreeMap::new();
+    let mut congestion = Congestion::default();
     loop {
         tokio::select! {
             biased;
@@ -58,10 +79,14 @@ pub async fn run(node: Arc<ClusterState>) {
         let peers = transport.peers().into_iter();
         let refused: Vec<NodeId> = peers.filter(|peer| peer.refused).map(|peer| peer.id).collect();
         let slow = node.visibility.read(Tracker::slow_peers).into_iter().map(|(peer, _)| peer);
-        let gone: Vec<NodeId> = slow.filter(|peer| !refused.contains(peer)).chain(refused.iter().copied()).collect();
+        let mut gone: Vec<NodeId> = slow.filter(|peer| !refused.contains(peer)).chain(refused.iter().copied()).collect();
         if std::mem::replace(&mut *node.failure_reports.suspected.lock(), gone.clone()) != gone {
             node.hooks.suspects_changed();
         }
+        let congested = congestion.poll(&node);
+        gone.extend(&congested);
+        gone.sort_unstable();
+        gone.dedup();
         node.failure_reports.forget_all_but(&gone);
         reported.retain(|peer, _| gone.contains(peer));
         attempts.retain(|_, attempts| gone.contains(&attempts.of));
@@ -81,6 +106,9 @@ pub async fn run(node: Arc<ClusterState>) {
                 node.link_notify.notify_one();
             }
             let reports = node.failure_reports.of(gone);
+            if congested.contains(&gone) && is_reported_by_majority(&node, gone) {
+                node.track(|tracker| tracker.mark_slow(gone));
+            }
             for group in leaderless {
                 replace_leader(&node, group, gone, &reports, &mut attempts);
             }
@@ -91,9 +119,10 @@ pub async fn run(node: Arc<ClusterState>) {
 /// Whether a peer's process is gone, according to this node and a majority of the `meta` voters.
 pub fn is_gone(node: &ClusterState, peer: NodeId) -> bool {
     let refused = |transport: &Arc<Transport>| transport.peers().iter().any(|known| known.id == peer && known.refused);
-    if !node.transport.as_ref().is_some_and(refused) {
-        return false;
-    }
+    node.transport.as_ref().is_some_and(refused) && is_reported_by_majority(node, peer)
+}
+
+fn is_reported_by_majority(node: &ClusterState, peer: NodeId) -> bool {
     let voters = node.meta_group().metrics().membership_config.voter_ids().collect();
     is_majority(&voters, peer, |voter| node.failure_reports.of(peer).contains_key(&voter))
 }
@@ -147,13 +176,14 @@ fn replace_leader(
         return;
     }
     let tried = attempts.get(&group.index).filter(|tried| tried.of == gone);
+    let voted_for = (!metrics.vote.is_committed()).then_some(metrics.vote.leader_id.node_id);
     let count = match tried {
-        Some(tried) if tried.last.elapsed() < ATTEMPT => return,
+        Some(tried) if tried.is_open(&candidates, node.id, voted_for) => return,
         Some(tried) => tried.count,
         None => 0,
     };
-    attempts.insert(group.index, Attempts { of: gone, count: count + 1, last: Instant::now() });
     let chosen = candidates[count % candidates.len()];
+    attempts.insert(group.index, Attempts { of: gone, count: count + 1, chosen, voted_for, last: Instant::now() });
     if chosen == node.id {
         let why = if node.is_connected_to(gone) { "the leader is lagging" } else { "the leader's process is gone" };
         tracing::info!(group = group.name(), gone = node.name_of(gone), "{why}; standing for election");
@@ -163,8 +193,8 @@ fn replace_leader(
     tokio::spawn(async move { group.replace_leader(gone, chosen).await });
 }
 
-/// The candidates, in the order in which they stand. Empty until a majority of the voters report
-/// the leader gone.
+/// The candidates that can win, in the order in which they stand. Empty until a majority of the voters
+/// report the leader gone.
 fn candidates(
     group: u16,
     voters: &BTreeSet<NodeId>,
@@ -181,8 +211,8 @@ fn candidates(
     let end = |voter: NodeId| ends.get(&voter).copied().flatten();
     // A candidate can win if a majority's logs are no longer than its own.
     let can_win = |voter: NodeId| alive.iter().filter(|other| end(**other) <= end(voter)).count() * 2 > voters.len();
-    candidates
-        .sort_by_key(|&voter| (!can_win(voter), drains(voter), std::cmp::Reverse(end(voter)), Some(voter) != preferred, voter));
+    candidates.retain(|voter| can_win(*voter));
+    candidates.sort_by_key(|&voter| (drains(voter), std::cmp::Reverse(end(voter)), Some(voter) != preferred, voter));
     candidates
 }
 
@@ -216,13 +246,29 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_log_stands_first_then_who_is_preferred() {
+    fn only_a_voter_that_can_win_stands_and_ties_go_to_the_preferred_one() {
         let voters: BTreeSet<NodeId> = [1, 2, 3].into();
-        assert_eq!(candidates(4, &voters, 1, &ends(&[(2, 5, 9), (3, 5, 10)]), |_| false), [3, 2]);
-        assert_eq!(candidates(4, &voters, 1, &ends(&[(2, 6, 1), (3, 5, 10)]), |_| false), [2, 3]);
+        assert_eq!(candidates(4, &voters, 1, &ends(&[(2, 5, 9), (3, 5, 10)]), |_| false), [3]);
+        assert_eq!(candidates(4, &voters, 1, &ends(&[(2, 6, 1), (3, 5, 10)]), |_| false), [2]);
         // Groups 4 and 5 prefer different nodes among the two that remain.
         assert_eq!(candidates(4, &voters, 1, &ends(&[(2, 5, 9), (3, 5, 9)]), |_| false), [2, 3]);
         assert_eq!(candidates(5, &voters, 1, &ends(&[(2, 5, 9), (3, 5, 9)]), |_| false), [3, 2]);
+    }
+
+    #[test]
+    fn an_attempt_ends_early_only_if_it_cannot_succeed_and_later_ones_get_more_time() {
+        let attempt = |count, age_ms| Attempts {
+            of: 1,
+            count,
+            chosen: 2,
+            voted_for: None,
+            last: Instant::now() - Duration::from_millis(age_ms),
+        };
+        let last = ATTEMPTS_MS.len();
+        assert!(attempt(last, 300).is_open(&[2], 2, Some(2)) && !attempt(1, 300).is_open(&[2], 2, Some(2)));
+        assert!(attempt(last + 1, 300).is_open(&[2, 3], 2, Some(3)), "the other candidate can win");
+        assert!(!attempt(last, 300).is_open(&[2], 2, Some(3)), "it lost to one that cannot win");
+        assert!(!attempt(last, 300).is_open(&[3], 3, None), "newer reports rule the candidate out");
     }
 
     #[test]
@@ -231,7 +277,7 @@ mod tests {
         let drains = |voter| voter == 2;
         assert_eq!(candidates(4, &three, 1, &ends(&[(2, 5, 9), (3, 5, 9)]), drains), [3, 2]);
         // Without the vote of 2, which holds more, 3 has no majority.
-        assert_eq!(candidates(4, &three, 1, &ends(&[(2, 5, 10), (3, 5, 9)]), drains), [2, 3]);
+        assert_eq!(candidates(4, &three, 1, &ends(&[(2, 5, 10), (3, 5, 9)]), drains), [2]);
         let five: BTreeSet<NodeId> = [1, 2, 3, 4, 5].into();
         let ends = ends(&[(2, 5, 10), (3, 5, 9), (4, 5, 9), (5, 5, 8)]);
         assert_eq!(candidates(4, &five, 1, &ends, drains).first().copied().map(drains), Some(false));

@@ -35,7 +35,8 @@ const QUEUE_BYTES_MAX: usize = 32 * 1024 * 1024;
 const WRITE_FRAMES_MAX: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-const MESSAGES_PING_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const MESSAGES_PING_MS: u64 = 500;
+const MESSAGES_PING_INTERVAL: Duration = Duration::from_millis(MESSAGES_PING_MS);
 /// Short, so that a busy node misses many pings before its peers find it silent.
 const CONSENSUS_PING_INTERVAL: Duration = Duration::from_millis(100);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);

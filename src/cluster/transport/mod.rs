@@ -307,6 +307,22 @@ impl Transport {
         self.peer(node).is_some_and(|peer| knows(&peer) && peer.messages.send(&Outbound::Control(control)))
     }
 
+    /// Like `send_control`, but on the consensus link, so that it does not wait behind commands and messages.
+    pub(crate) fn send_urgent_control(&self, node: NodeId, control: Control) -> bool {
+        let since = control.since();
+        let knows = |peer: &Peer| peer.who().is_some_and(|who| who.version >= since);
+        self.peer(node).is_some_and(|peer| knows(&peer) && peer.consensus.send(&Outbound::Control(control)))
+    }
+
+    /// For how long a pong on the message link is overdue. `None` if a link to the peer is down, relayed or
+    /// may be broken, so that only a backlog counts.
+    pub(crate) fn message_delay_ms(&self, node: NodeId) -> Option<u64> {
+        let peer = self.peer(node).filter(|peer| peer.consensus.is_direct() && peer.messages.is_direct())?;
+        let answered_ms = peer.messages.heard_ms();
+        (answered_ms > 0 && peer.consensus.silent_ms() <= link::MESSAGES_PING_MS / 2)
+            .then(|| monotonic_ms().saturating_sub(answered_ms + link::MESSAGES_PING_MS))
+    }
+
     /// Sends on the consensus link. Returns false if it is down or full.
     pub fn send_progress(&self, node: NodeId, progress: Progress) -> bool {
         let since = progress.since();

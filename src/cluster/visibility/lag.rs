@@ -16,6 +16,8 @@ use super::local::Local;
 /// When a peer is behind, and how much later it is slow, in eighths of a lease.
 const BEHIND_AFTER: u64 = 7;
 const SLOW_AFTER: u64 = 6;
+/// A large entry on a slow link looks like a broken link, so this must still end a delay within 2 s.
+const RELAYED_AFTER: u64 = 11;
 /// Also limits for how long a lagging node serves a connection that was taken over.
 const HARMLESS_UNTIL: u64 = 18;
 const PROBATION_MS: u64 = 2_000;
@@ -53,6 +55,8 @@ struct Peer {
     suspects: Vec<NodeId>,
     /// Until when another node's acknowledgements count as waiting for it.
     awaited_until_ms: u64,
+    /// When this node sent the newest lease request that it answered.
+    answered_ms: Option<u64>,
     behind_since_ms: Option<u64>,
     /// When the peer became slow, and when its probation ends.
     slow: Option<(u64, u64)>,
@@ -71,6 +75,22 @@ impl Lag {
         for id in &request.awaited {
             self.peers.entry(*id).and_modify(|peer| peer.awaited_until_ms = now_ms + AWAITED_MS);
         }
+    }
+
+    pub fn answered(&mut self, by: NodeId, sent_ms: u64) {
+        self.peers.entry(by).and_modify(|peer| peer.answered_ms = peer.answered_ms.max(Some(sent_ms)));
+    }
+
+    /// Treats a peer as slow, although it may not be behind yet.
+    pub fn mark_slow(&mut self, id: NodeId, now_ms: u64) {
+        let mark =
+            |peer: &mut Peer| peer.slow = Some((peer.slow.map_or(now_ms, |(since_ms, _)| since_ms), now_ms + PROBATION_MS));
+        self.peers.entry(id).and_modify(mark);
+    }
+
+    /// The peers that have answered, each with the time of the newest request that it answered.
+    pub fn answers(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.answered_ms?)))
     }
 
     /// Records this node's positions, and updates which peers are slow. A silent peer is not slow,
@@ -135,15 +155,22 @@ impl Lag {
 
     fn is_late(&self, id: NodeId, peer: &Peer, local: &Local) -> bool {
         let is_awaited = local.now_ms < peer.awaited_until_ms || local.awaited.contains(&id);
-        let matters = |leader: Option<NodeId>| {
-            // A peer that hears this node but not the leader has one broken link, which a relay will replace.
+        let allowed_eighths = |leader: Option<NodeId>| {
+            // A peer that hears this node but not the leader may have one broken link, which a relay will replace.
             let needs_relay = leader.is_some_and(|leader| peer.suspects.contains(&leader)) && !peer.suspects.contains(&local.id);
-            // A paused peer must show that it keeps up.
-            !peer.is_serving || leader == Some(id) || (is_awaited && !needs_relay)
+            match (is_awaited, needs_relay) {
+                // A paused peer must show that it keeps up.
+                _ if !peer.is_serving || leader == Some(id) => BEHIND_AFTER,
+                (true, false) => BEHIND_AFTER,
+                (true, true) => RELAYED_AFTER,
+                (false, _) => HARMLESS_UNTIL,
+            }
         };
-        let due = self.positions_before(behind_ms(local.lease_ms), local);
-        peer.applied.iter().zip(due).zip(&local.leaders).any(|((applied, due), leader)| applied < due && matters(*leader))
-            || lacks(&peer.applied, self.positions_before(local.lease_ms * HARMLESS_UNTIL / 8, local))
+        peer.applied.iter().zip(&local.leaders).enumerate().any(|(shard, (applied, leader))| {
+            self.positions_before(local.lease_ms * allowed_eighths(*leader) / 8, local)
+                .get(shard)
+                .is_some_and(|due| applied < due)
+        })
     }
 
     fn is_paused_by_disk(&self, peer: &Peer, local: &Local) -> bool {

@@ -242,6 +242,7 @@ impl Tracker {
         if reply.to != self.local.incarnation || reply.sent_ms > now_ms {
             return;
         }
+        self.lag.answered(from, reply.sent_ms);
         if reply.lease_ms > 0 {
             self.held.record(from, reply.sent_ms, reply.lease_ms);
         }
@@ -311,6 +312,16 @@ impl Tracker {
     pub fn slow_peers(&self) -> Vec<(NodeId, u64)> {
         let judges = self.is_serving() && self.local.needs_majority && !is_serving_fault(ServingFault::LaggingNodeNotExcluded);
         self.lag.slow().filter(|_| judges).collect()
+    }
+
+    /// Stops renewing the lease of a leader that a majority finds congested.
+    pub fn mark_slow(&mut self, peer: NodeId) {
+        self.lag.mark_slow(peer, self.local.now_ms);
+    }
+
+    /// See [`Lag::answers`].
+    pub fn answers(&self) -> Vec<(NodeId, u64)> {
+        self.lag.answers().collect()
     }
 
     pub fn has_serving_peer(&self) -> bool {

@@ -265,12 +265,12 @@ fn a_lag_that_delays_nobody_may_last_longer_unless_the_node_leads() {
 }
 
 #[test]
-fn a_node_whose_link_to_the_leader_is_cut_has_two_seconds_to_find_a_relay() {
+fn a_node_whose_link_to_the_leader_is_cut_has_time_for_a_relay_and_still_stops_within_two_seconds() {
     let mut world = World::serving(3);
     world.cut.extend([(0, 2), (2, 0)]);
     world.node(2).is_applying = false;
-    world.run_while(2_200, |world| world.serves(2));
-    assert!(world.until(|world| !world.serves(2)) <= 600);
+    world.run_while(1_600, |world| world.serves(2));
+    assert!(world.until(|world| !world.serves(2)) <= 400);
 }
 
 #[test]

@@ -183,6 +183,11 @@ impl Pending {
         self.incarnation
     }
 
+    /// When the oldest command in flight was submitted. The parts of a large payload do not count.
+    pub fn oldest_ms(&self) -> Option<u64> {
+        self.sent.iter().map(|sent| sent.submitted_ms).min().filter(|at_ms| *at_ms < u64::MAX)
+    }
+
     /// When a command was last completed, or the queue was empty.
     pub fn progress_ms(&self) -> u64 {
         self.progress_ms

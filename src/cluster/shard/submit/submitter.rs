@@ -186,6 +186,11 @@ impl Submitter {
         self.pending.lock().len()
     }
 
+    /// See [`Pending::oldest_ms`].
+    pub(crate) fn oldest_ms(&self) -> Option<u64> {
+        self.pending.lock().oldest_ms()
+    }
+
     /// The fill ratio of the pending queue. At 1, commands are refused.
     pub fn fullness(&self) -> f64 {
         self.pending.lock().fullness()

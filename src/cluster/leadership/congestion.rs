@@ -1,0 +1,173 @@
+//! Finds a leader whose links cannot carry the traffic of its shards. Such a leader delays commits for
+//! all replicas alike, so `visibility::lag` finds nobody behind.
+//!
+//! Lease requests and pings wait behind the data. A node suspects a leader whose answers stay late while
+//! commands wait for it, and another peer answers promptly. If a majority does, `fast_election` replaces
+//! the leader, and it counts as lagging. If only one node does, either end may be the slow one. That node
+//! then asks the leader to hand the shard to a third, which is harmless if the leader was not the cause.
+//! If it was, it falls behind as a follower.
+
+use std::collections::BTreeMap;
+
+use crate::env::clock::monotonic_ms;
+use crate::group::Group;
+use crate::protocol::control::Control;
+use crate::protocol::lease::MAJORITY_LEASES;
+use crate::replica::NodeId;
+use crate::state::ClusterState;
+use crate::visibility::lag::behind_ms;
+use crate::visibility::tracker::Tracker;
+
+use super::{drain, successor};
+
+/// The least time between two samples.
+const SAMPLE_MS: u64 = 90;
+/// A link is congested if its last sample is late, and `LATE_MIN` of the last `SAMPLES` are.
+const SAMPLES: u32 = 7;
+const LATE_MIN: u32 = 5;
+/// How long a node waits for a majority before it asks for a handover.
+const MAJORITY_WAIT_MS: u64 = 250;
+/// The pause after that request, so that a slow sender does not keep the leadership moving.
+const HANDOVER_INTERVAL_MS: u64 = 20_000;
+
+#[derive(Debug, Clone, Copy)]
+struct Link {
+    peer: NodeId,
+    /// The age of the newest lease request that it answered, or the delay of the message link if that is more.
+    answer_ms: u64,
+    silent_ms: u64,
+}
+
+fn links(node: &ClusterState) -> Vec<Link> {
+    let Some(transport) = node.transport.as_ref().filter(|_| node.cluster_version() >= MAJORITY_LEASES) else {
+        return Vec::new();
+    };
+    let (answers, now_ms) = (node.visibility.read(Tracker::answers), monotonic_ms());
+    let link = |(peer, answered_ms): (NodeId, u64)| {
+        let answer_ms = now_ms.saturating_sub(answered_ms).max(transport.message_delay_ms(peer).unwrap_or(0));
+        Some(Link { peer, answer_ms, silent_ms: transport.silent_ms(peer)? })
+    };
+    answers.into_iter().filter_map(link).collect()
+}
+
+/// The shards that a peer leads, and in which a command of this node has waited for long.
+fn stalled_shards(node: &ClusterState, leader: NodeId) -> impl Iterator<Item = &Group> {
+    let due_ms = monotonic_ms().saturating_sub(behind_ms(node.settings.serving_lease_ms()));
+    let stalled = node.shards.iter().filter(move |shard| shard.submitter.oldest_ms().is_some_and(|at_ms| at_ms <= due_ms));
+    stalled
+        .filter_map(|shard| node.group_of(shard.id))
+        .map(|group| &**group)
+        .filter(move |group| group.view().leader == Some(leader))
+}
+
+/// The recent delays of the links to the peers.
+#[derive(Debug, Default)]
+pub(super) struct Congestion {
+    sampled_ms: u64,
+    peers: BTreeMap<NodeId, History>,
+    /// Since when this node has suspected a leader.
+    suspected_ms: Option<u64>,
+    next_handover_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct History {
+    /// The link's usual delay, so that distance does not count as congestion. It rises slowly.
+    floor_ms: u64,
+    /// One bit per sample, the newest lowest.
+    late: u32,
+    is_heard: bool,
+}
+
+impl Congestion {
+    /// Returns the peers that this node would replace as leaders. Call it every 0.1 s or more often.
+    pub(super) fn poll(&mut self, node: &ClusterState) -> Vec<NodeId> {
+        let now_ms = monotonic_ms();
+        if now_ms - self.sampled_ms >= SAMPLE_MS {
+            self.sampled_ms = now_ms;
+            self.sample(&links(node), node.settings.serving_lease_ms());
+        }
+        // A node without commands of its own confirms another's report, if its link agrees.
+        let is_reported = |peer| node.failure_reports.of(peer).keys().any(|by| *by != node.id);
+        let suspects: Vec<NodeId> =
+            self.congested().filter(|peer| stalled_shards(node, *peer).next().is_some() || is_reported(*peer)).collect();
+        self.suspected_ms = suspects.first().map(|_| self.suspected_ms.unwrap_or(now_ms));
+        if now_ms >= self.next_handover_ms
+            && self.suspected_ms.is_some_and(|since_ms| now_ms - since_ms >= MAJORITY_WAIT_MS)
+            && suspects.iter().any(|leader| self.ask_for_handover(node, *leader))
+        {
+            self.next_handover_ms = now_ms + HANDOVER_INTERVAL_MS;
+        }
+        suspects
+    }
+
+    /// Returns whether a request was sent. A broken link needs a relay instead.
+    fn ask_for_handover(&self, node: &ClusterState, leader: NodeId) -> bool {
+        let Some(transport) = node.transport.as_ref().filter(|transport| transport.message_delay_ms(leader).is_some()) else {
+            return false;
+        };
+        let is_fit = |voter: &NodeId| {
+            self.peers.get(voter).is_some_and(|history| history.late == 0)
+                && !drain::is_draining(node, *voter)
+                && !successor::is_lagging(node, *voter)
+        };
+        let mut has_asked = false;
+        for group in stalled_shards(node, leader) {
+            let Some(to) = group.metrics().membership_config.voter_ids().find(is_fit) else { continue };
+            tracing::warn!(
+                group = group.name(),
+                leader = node.name_of(leader),
+                to = node.name_of(to),
+                "the link to the leader is congested; asking it to transfer leadership"
+            );
+            has_asked |= transport.send_urgent_control(leader, Control::Transfer { group: group.index, to: Some(to) });
+        }
+        has_asked
+    }
+
+    fn sample(&mut self, links: &[Link], lease_ms: u64) {
+        let next = |link: &Link| {
+            let before = self.peers.get(&link.peer);
+            let floor_ms = before.map_or(link.answer_ms, |before| link.answer_ms.min(before.floor_ms + 1));
+            let late = before.map_or(0, |before| before.late << 1) | u32::from(link.answer_ms > floor_ms + lease_ms / 3);
+            (link.peer, History { floor_ms, late: late & ((1 << SAMPLES) - 1), is_heard: link.silent_ms <= lease_ms * 2 / 3 })
+        };
+        self.peers = links.iter().map(next).collect();
+    }
+
+    /// Empty unless some link was never late, because otherwise this node is the slow one, or all are busy.
+    /// A silent peer is left to `early_election`.
+    fn congested(&self) -> impl Iterator<Item = NodeId> {
+        let has_prompt_link = self.peers.values().any(|history| history.late == 0);
+        let is_congested = |history: &History| history.is_heard && history.late & 1 == 1 && history.late.count_ones() >= LATE_MIN;
+        self.peers.iter().filter(move |(_, history)| has_prompt_link && is_congested(history)).map(|(peer, _)| *peer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEASE_MS: u64 = 750;
+
+    /// Whether peer 2 is congested after these ages of its answers, and of those of peer 3.
+    fn is_congested(ages_ms: &[u64], others_ms: u64, silent_ms: u64) -> bool {
+        let mut congestion = Congestion::default();
+        for (index, answer_ms) in ages_ms.iter().copied().enumerate() {
+            let other = Link { peer: 3, answer_ms: if index == 0 { 50 } else { others_ms }, silent_ms: 0 };
+            congestion.sample(&[Link { peer: 2, answer_ms, silent_ms }, other], LEASE_MS);
+        }
+        congestion.congested().any(|peer| peer == 2)
+    }
+
+    #[test]
+    fn only_a_link_that_alone_stays_slower_than_usual_is_congested() {
+        let backlog = [50, 400, 500, 200, 600, 700, 500];
+        assert!(is_congested(&backlog, 50, 10));
+        assert!(!is_congested(&backlog, 400, 10), "all links are slow");
+        assert!(!is_congested(&backlog, 50, 600), "silent");
+        assert!(!is_congested(&[50, 150, 250, 350, 450, 550], 50, 10), "a short pause");
+        assert!(!is_congested(&[50, 350, 450, 550, 650, 750, 50], 50, 10), "it has recovered");
+        assert!(!is_congested(&[500; 10], 50, 10), "far away");
+    }
+}
