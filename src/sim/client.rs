@@ -160,7 +160,8 @@ impl SimClient {
 
     /// Sends CONNECT on a fresh connection.
     pub fn open(&mut self, node: usize, pipe: Rc<RefCell<Pipe>>, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
-        let will = self.profile.will_delays_s.choose(rng).map(|delay_s| (oracle.will_created(self.index, *delay_s), *delay_s));
+        let will =
+            self.profile.will_delays_s.choose(rng).map(|delay_s| (oracle.will_created(self.index, node, *delay_s), *delay_s));
         let connect = Connect {
             protocol: VERSION,
             clean_start: !self.profile.persistent,

@@ -356,7 +356,6 @@ impl SimNode {
     }
 
     /// Whether it reads nothing from its clients, because it may lack acknowledged commands.
-    #[cfg(test)]
     pub fn is_stale(&self) -> bool {
         self.query(Cluster::is_stale).unwrap_or(true)
     }

@@ -299,6 +299,9 @@ impl World {
             if !self.nodes[node].is_paused(now_ms) {
                 self.nodes[node].turn(&net, STEP_MS, now_ms);
             }
+            if self.nodes[node].is_paused(now_ms) || self.nodes[node].is_stale() {
+                self.oracle.node_is_stale(node, now_ms);
+            }
         }
         self.check_channels();
         // These nodes have read their disks, and have not yet heard a term from a peer.

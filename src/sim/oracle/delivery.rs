@@ -21,6 +21,8 @@ struct Session {
     seen: BTreeMap<usize, u16>,
     /// The newest message per stream.
     newest: BTreeMap<Stream, usize>,
+    /// Its node failed or closed it. Reports that only this node knew may have been lost with it.
+    ended_by_node: bool,
 }
 
 /// Messages that must stay in order: the publisher, its session, the topic and the QoS.
@@ -81,6 +83,10 @@ impl Deliveries {
         if !session.seen.is_empty() {
             self.ended.push((client, session));
         }
+    }
+
+    pub(super) fn ended_by_node(&mut self, client: usize) {
+        self.sessions[client].ended_by_node = true;
     }
 
     pub(super) fn dropped(&mut self, message: usize, receiver: &str) {
@@ -207,7 +213,7 @@ impl Deliveries {
                 // A session that ended may have missed the end of a stream, but has no gap in it.
                 let is_passed =
                     || published.sends == 1 && session.newest.get(&stream(published)).is_some_and(|newest| *newest >= message);
-                if !is_live && !is_passed() {
+                if !is_live && (!is_passed() || (session.ended_by_node && published.expiry_s.is_some())) {
                     continue;
                 }
                 owed += 1;

@@ -78,6 +78,8 @@ pub struct Oracle {
     refused: BTreeSet<usize>,
     /// Messages that reached somebody.
     arrived: BTreeSet<usize>,
+    /// When each node last had no serving lease, or had not caught up.
+    stale_ms: Vec<u64>,
     availability: Availability,
     lifetimes: Lifetimes,
     deliveries: Deliveries,
@@ -100,6 +102,7 @@ impl Oracle {
             scenario,
             refused: BTreeSet::new(),
             arrived: BTreeSet::new(),
+            stale_ms: vec![0; nodes],
             availability: Availability::new(profiles.len()),
             lifetimes: Lifetimes::default(),
             deliveries: Deliveries::new(&profiles),
@@ -201,6 +204,9 @@ impl Oracle {
         if how == Ending::Takeover {
             self.coverage.hit("takeovers");
         }
+        if how == Ending::ByNode {
+            self.deliveries.ended_by_node(client);
+        }
         self.wills.ended(will, how, now_ms);
         self.retained.left(client);
     }
@@ -249,6 +255,12 @@ impl Oracle {
         self.retained.node_cut_off(node, now_ms);
     }
 
+    /// Records that a node reads nothing from its clients.
+    pub fn node_is_stale(&mut self, node: usize, now_ms: u64) {
+        self.stale_ms[node] = now_ms;
+        self.wills.node_is_stale(node, now_ms);
+    }
+
     /// Records that a node's process has ended.
     pub fn node_crashed(&mut self, now_ms: u64) {
         self.wills.node_crashed(now_ms);
@@ -268,8 +280,8 @@ impl Oracle {
         self.lifetimes.clock_stepped(now_ms);
     }
 
-    pub fn will_created(&mut self, client: usize, delay_s: u32) -> usize {
-        self.wills.created(client, delay_s)
+    pub fn will_created(&mut self, client: usize, node: usize, delay_s: u32) -> usize {
+        self.wills.created(client, node, delay_s)
     }
 
     /// Checks a message that reached a client's application.
@@ -370,7 +382,9 @@ impl Oracle {
         }
         if let Some(connection) = published.birth_of {
             // A message that is still on its way may follow a newer retained one.
-            if !publish.retain {
+            // A node without a lease takes forwarded messages, but may apply the will later.
+            let was_stale = !self.profiles[client].persistent && self.stale_ms[node] >= published.first_sent_ms;
+            if !publish.retain && !was_stale {
                 self.availability.birth_delivered(client, &published.topic, connection);
             }
             return Ok(());

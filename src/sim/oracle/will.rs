@@ -4,16 +4,17 @@
 use super::super::workload::{Profile, Role};
 use super::Ending;
 
-/// A DISCONNECT sent within this time of a node's crash may not have been read.
+/// A DISCONNECT sent within this time of a node's crash, or of the end of its lease, may not take effect.
 const UNREAD_MS: u64 = 3_000;
 
 struct Will {
     client: usize,
+    node: usize,
     delay_s: u32,
     /// Whether the CONNACK arrived, so that the broker has stored the will.
     connected: bool,
     ended: Option<(Ending, u64)>,
-    /// Whether a node crashed at about the time the connection ended.
+    /// Whether a node crashed, or its own lost its lease, at about the time the connection ended.
     doubtful: bool,
     /// The packet identifier of its delivery.
     seen: Option<u16>,
@@ -26,8 +27,8 @@ pub(super) struct Wills {
 }
 
 impl Wills {
-    pub(super) fn created(&mut self, client: usize, delay_s: u32) -> usize {
-        self.all.push(Will { client, delay_s, connected: false, ended: None, doubtful: false, seen: None });
+    pub(super) fn created(&mut self, client: usize, node: usize, delay_s: u32) -> usize {
+        self.all.push(Will { client, node, delay_s, connected: false, ended: None, doubtful: false, seen: None });
         self.all.len() - 1
     }
 
@@ -51,6 +52,12 @@ impl Wills {
     pub(super) fn node_crashed(&mut self, now_ms: u64) {
         self.last_crash_ms = Some(now_ms);
         for will in &mut self.all {
+            will.doubtful |= will.ended.is_some_and(|(_, at)| now_ms < at + UNREAD_MS);
+        }
+    }
+
+    pub(super) fn node_is_stale(&mut self, node: usize, now_ms: u64) {
+        for will in self.all.iter_mut().filter(|will| will.node == node) {
             will.doubtful |= will.ended.is_some_and(|(_, at)| now_ms < at + UNREAD_MS);
         }
     }
