@@ -78,8 +78,12 @@ fn an_expired_message_is_not_resent_after_its_successor() {
     let mut world = idle(1, Protocol::default(), |world| leader(world, 1));
     let (old, new) = (leader(&world, 0), leader(&world, 1));
     move_to(&mut world, "all-2", old);
-    // To this node, a message with an interval of 1 s has expired when it arrives.
-    world.nodes[old].jump(900);
+    // To this node, a message with an interval of 1 s has expired when it arrives. Its clocks run ahead
+    // together, because it would notice a step of the wall clock.
+    run_for(&mut world, 2_000);
+    world.nodes[old].drift_ppm = 3_000_000;
+    run_for(&mut world, 300);
+    world.nodes[old].drift_ppm = 0;
     for other in others(old) {
         for (from, to) in [(old, other), (other, old)] {
             world.net.change_direction(from, to, |direction| direction.delay_ms = (150, 150));
