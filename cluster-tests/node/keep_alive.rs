@@ -182,10 +182,15 @@ async fn a_client_that_takes_a_large_message_slowly_is_not_cut() {
     const SIZE: usize = 30 * 1024 * 1024;
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    let payload = vec![b'x'; SIZE];
     let mut reader = Client::connect(node.mqtt(), &Options::v5("reader").keep_alive(1)).await;
     reader.subscribe("large", QoS::AtMostOnce).await;
-    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    publisher.publish("large", &vec![b'x'; SIZE], QoS::AtMostOnce).await;
+    // The reader pings meanwhile, because sending the message can take longer than its Keep Alive.
+    let publishing = tokio::spawn(async move {
+        publisher.publish("large", &payload, QoS::AtMostOnce).await;
+        publisher
+    });
     let since = Instant::now();
     let mut taken = 0;
     while taken < SIZE {
@@ -195,6 +200,7 @@ async fn a_client_that_takes_a_large_message_slowly_is_not_cut() {
         tokio::time::sleep(Duration::from_millis(150)).await;
     }
     assert!(since.elapsed() > Duration::from_millis(2 * 1500));
+    publishing.await.unwrap();
 }
 
 #[tokio::test]
