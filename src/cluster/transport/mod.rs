@@ -302,16 +302,18 @@ impl Transport {
     }
 
     pub fn send_control(&self, node: NodeId, control: Control) -> bool {
-        let since = control.since();
-        let knows = |peer: &Peer| peer.who().is_some_and(|who| who.version >= since);
-        self.peer(node).is_some_and(|peer| knows(&peer) && peer.messages.send(&Outbound::Control(control)))
+        self.send_control_on(Class::Messages, node, control)
     }
 
     /// Like `send_control`, but on the consensus link, so that it does not wait behind commands and messages.
     pub(crate) fn send_urgent_control(&self, node: NodeId, control: Control) -> bool {
+        self.send_control_on(Class::Consensus, node, control)
+    }
+
+    fn send_control_on(&self, class: Class, node: NodeId, control: Control) -> bool {
         let since = control.since();
         let knows = |peer: &Peer| peer.who().is_some_and(|who| who.version >= since);
-        self.peer(node).is_some_and(|peer| knows(&peer) && peer.consensus.send(&Outbound::Control(control)))
+        self.peer(node).is_some_and(|peer| knows(&peer) && peer.link(class).send(&Outbound::Control(control)))
     }
 
     /// For how long a pong on the message link is overdue. `None` if a link to the peer is down, relayed or
