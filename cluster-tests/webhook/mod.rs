@@ -157,7 +157,10 @@ async fn a_qos_0_message_that_a_storage_limit_refuses_is_counted_and_logged() {
     let mut sensor = Client::connect(node.mqtt(), &Options::v5("sensor")).await;
     let payload = vec![b'x'; 150_000];
     assert!(!sensor.publish("t", &payload, QoS::AtLeastOnce).await.is_error());
-    assert!(sensor.publish("t", &payload, QoS::AtLeastOnce).await.is_error(), "its publisher is told, so it is not counted");
+    assert!(
+        sensor.publish("t", &payload, QoS::AtLeastOnce).await.is_error(),
+        "its publisher gets an error, so it is not counted"
+    );
     for _ in 0..3 {
         sensor.publish("t", &payload, QoS::AtMostOnce).await;
     }

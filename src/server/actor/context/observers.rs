@@ -27,7 +27,7 @@ pub trait Observer: Send + Sync + 'static {
     /// A signal that only this node knows: a dead message, or a loss of an in-memory queue.
     fn local_signal(&self, _signal: &Signal) {}
 
-    /// A storage limit kept a message from a durable consumer's queue, and its publisher is not told.
+    /// A storage limit kept a message from a durable consumer's queue, and its publisher gets no error.
     #[doc(hidden)]
     fn not_queued(&self, _consumer: &str, _message: &Message) {}
 
