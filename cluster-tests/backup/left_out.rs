@@ -86,6 +86,7 @@ async fn what_the_cluster_has_replaced_is_named_and_what_has_expired_is_not() {
     device.subscribe("t", QoS::AtLeastOnce).await;
     device.publish_retained("state", b"new", QoS::AtLeastOnce).await;
     wait::until("the session has expired", SOON, || (client().0 == 404).then_some(()));
+    let _new_session = Client::connect(node.mqtt(), &persistent("brief")).await;
 
     let command = api::command(&node, &["restore", api::id_of(&backup)]).finish(SOON);
     assert!(command.code == Some(1) && command.stderr.contains("left out 4 of its items"), "{command:?}");
@@ -97,7 +98,7 @@ async fn what_the_cluster_has_replaced_is_named_and_what_has_expired_is_not() {
         ["WILL", "SUPERSEDED", 1, ["device"]],
     ]);
     assert_eq!((&result["state"], left_out(&result)), (&json!("RESTORE_COMPLETED"), expected));
-    assert_eq!(result["skipped"]["retainedMessages"], 1);
+    assert_eq!([&result["skipped"]["retainedMessages"], &result["skipped"]["subscriptions"]], [1, 1]);
 }
 
 #[tokio::test]

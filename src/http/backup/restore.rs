@@ -145,7 +145,7 @@ impl<S: Source> Restorer<'_, S> {
                     Reader::Session { client, .. } => (format!("{client}: store/{}", position.store), Some(client)),
                 };
                 if let Some(client) = client
-                    && self.read(client, |state| persistent(state, client).is_none())?
+                    && (self.has_expired(client) || self.read(client, |state| persistent(state, client).is_none())?)
                 {
                     job.record(ItemKind::StorePosition, &name, self.without_session(client));
                 } else {
@@ -235,13 +235,19 @@ impl<S: Source> Restorer<'_, S> {
 
     /// The verdict for an item of a client that has no persistent session.
     fn without_session(&self, client: &str) -> Verdict {
-        let has_expired = self.expiry_ms.get(client).is_some_and(|at_ms| *at_ms <= wall_ms());
-        if has_expired { Verdict::Skipped } else { Verdict::LeftOut(LeftOutReason::NoSession) }
+        if self.has_expired(client) { Verdict::Skipped } else { Verdict::LeftOut(LeftOutReason::NoSession) }
+    }
+
+    /// The items of an expired session have expired with it, also if the client has a new session.
+    fn has_expired(&self, client: &str) -> bool {
+        self.expiry_ms.get(client).is_some_and(|at_ms| *at_ms <= wall_ms())
     }
 
     /// Plans an item that needs the client's persistent session.
     fn in_session(&self, client: &str, plan: impl FnOnce(&State, &Session) -> Plan) -> Result<Plan, BackupError> {
-        let planned = self.read(client, |state| persistent(state, client).map(|session| plan(state, session)))?;
+        let is_current = !self.has_expired(client);
+        let planned =
+            self.read(client, |state| persistent(state, client).filter(|_| is_current).map(|session| plan(state, session)))?;
         Ok(planned.unwrap_or_else(|| Plan::Decided(self.without_session(client))))
     }
 
@@ -252,6 +258,7 @@ impl<S: Source> Restorer<'_, S> {
             self.read(&client, |state| persistent(state, &client).map(|session| session.received.contains(&packet_id)))?;
         Ok(match is_present {
             Some(true) => Plan::Decided(Verdict::Skipped),
+            _ if self.has_expired(&client) => Plan::Decided(Verdict::Skipped),
             _ if self.created.contains(&client) => Plan::Apply(Step::Received { client, packet_id }),
             Some(false) => Plan::Decided(SUPERSEDED),
             None => Plan::Decided(self.without_session(&client)),
