@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use tokio::task::JoinSet;
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{ProtocolVersion, QoS};
@@ -11,7 +13,7 @@ use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::trio::Trio;
+use crate::harness::trio::{Trio, leader_of};
 use crate::harness::{SOON, wait};
 
 const VERSIONS: [ProtocolVersion; 3] = [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1, ProtocolVersion::V5];
@@ -30,6 +32,23 @@ async fn the_birth_message_follows_the_old_will_on_one_node() {
 async fn the_birth_message_follows_the_old_will_across_nodes() {
     let trio = Trio::ready(Weight::Cluster);
     check(&trio.all_mqtt()).await;
+}
+
+/// A node that lags would otherwise deliver the Will later, also to subscriptions that are made after the birth.
+#[tokio::test]
+async fn the_birth_message_waits_for_a_lagging_node_although_nobody_subscribes() {
+    let mut trio = Trio::ready(Weight::Cluster);
+    let options = Options::v5("plug").persistent().will("state/plug", "Offline", 0);
+    let _old = Client::connect(trio.mqtt(0), &options).await;
+    let leader = wait::until("the shard has a leader", SOON, || leader_of(&trio.nodes[0], "plug"));
+    let frozen_at = Instant::now();
+    trio.nodes[if leader == 1 { 2 } else { 1 }].signal(Signal::STOP);
+
+    let mut new = Client::connect(trio.mqtt(0), &options).await;
+    new.publish("state/plug", b"Online", QoS::AtLeastOnce).await;
+    // The metric is counted just after the acknowledgements are released.
+    let has_waited = frozen_at.elapsed() >= Duration::from_millis(400);
+    assert!(has_waited || trio.nodes[0].metric("troupemq_peers_left_out_total") >= 1.0, "the frozen node still had its lease");
 }
 
 async fn check(nodes: &[SocketAddr]) {

@@ -159,6 +159,12 @@ impl Cluster {
         self.submit_everywhere_in_sequence(shard, command, None)
     }
 
+    /// Whether all nodes that serve clients are known to have applied an entry that this node has applied.
+    #[doc(hidden)]
+    pub fn is_applied_everywhere(&self, shard: ShardId, index: u64) -> bool {
+        self.inner.node.visibility.is_everywhere(shard, index)
+    }
+
     /// Combines `submit_everywhere` and `submit_in_sequence`.
     pub fn submit_everywhere_in_sequence(
         &self,

@@ -64,7 +64,8 @@ impl<W> Ledger<W> {
         self.applied.get(&peer).copied().unwrap_or(0)
     }
 
-    fn floor(&self, peers: &[NodeId]) -> u64 {
+    /// The index that all `peers` have applied.
+    pub fn floor(&self, peers: &[NodeId]) -> u64 {
         peers.iter().map(|peer| self.of(*peer)).min().unwrap_or(u64::MAX)
     }
 }

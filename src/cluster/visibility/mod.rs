@@ -123,6 +123,12 @@ impl Visibility {
         }
     }
 
+    /// Whether `everywhere` would resolve at once.
+    pub fn is_everywhere(&self, shard: ShardId, index: u64) -> bool {
+        let floor = |ledger: &Mutex<Ledger<_>>| ledger.lock().floor(&self.counted.read());
+        !self.is_stale() && self.ledgers.get(usize::from(shard.0)).is_some_and(|ledger| floor(ledger) >= index)
+    }
+
     fn wait_for_counted(&self, shard: ShardId, index: u64) -> Option<oneshot::Receiver<()>> {
         let mut ledger = self.ledgers.get(usize::from(shard.0))?.lock();
         let counted = Arc::clone(&self.counted.read());

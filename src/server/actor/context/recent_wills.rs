@@ -32,6 +32,7 @@ pub(crate) struct RecentWill {
     pub(crate) retain: bool,
     /// Its position in the outbox of the client's shard.
     pub(crate) position: Position,
+    published_at_ms: u64,
 }
 
 #[derive(Default)]
@@ -58,14 +59,15 @@ impl RecentWills {
         let Some(client) = will.publisher() else { return };
         // Copies, because the originals may be slices of a large packet.
         let key: Key = (ByteString::from(&**client), ByteString::from(&*will.topic));
-        let recent = RecentWill { topic: key.1.clone(), qos: will.qos, retain: will.retain, position };
+        let (topic, published_at_ms) = (key.1.clone(), will.received_at_ms);
+        let recent = RecentWill { topic, qos: will.qos, retain: will.retain, position, published_at_ms };
         let mut entries = self.0.lock();
         entries.bytes += size_bytes(&key);
         entries.history.push_back(Recorded { key: key.clone(), shard, position, at: Instant::now() });
         let known = entries.wills.entry(key).or_insert_with(|| recent.clone());
         // The entry also stands for the earlier Wills, which may have more receivers.
         (known.qos, known.retain) = (known.qos.max(recent.qos), known.retain || recent.retain);
-        known.position = known.position.max(position);
+        (known.position, known.published_at_ms) = (known.position, known.published_at_ms).max((position, published_at_ms));
         while entries.bytes > BYTES_MAX {
             entries.forget_oldest();
         }
@@ -76,6 +78,12 @@ impl RecentWills {
         let entries = self.0.lock();
         let from_client = entries.wills.range((client.clone(), ByteString::new())..);
         from_client.take_while(|((of, _), _)| of == client).map(|(_, will)| will.clone()).collect()
+    }
+
+    /// Whether the message is the latest Will of its client on its topic.
+    pub(crate) fn contains(&self, message: &Message) -> bool {
+        let Some(key) = message.publisher().map(|client| (client.clone(), message.topic.clone())) else { return false };
+        self.0.lock().wills.get(&key).is_some_and(|will| will.published_at_ms == message.received_at_ms)
     }
 
     /// Forgets Wills that are known to have taken effect everywhere.
@@ -156,6 +164,16 @@ mod tests {
         assert_eq!((indexes(&wills, "a"), indexes(&wills, "ab"), indexes(&wills, "b")), (vec![4, 2], vec![3], vec![]));
         wills.forget(&"a".into(), &before);
         assert_eq!(indexes(&wills, "a"), [4], "a later Will stays");
+    }
+
+    #[test]
+    fn a_will_is_distinguished_from_the_other_messages_of_its_client() {
+        let wills = RecentWills::default();
+        let at_ms =
+            |received_at_ms| Message { received_at_ms, origin: Origin::Client("a".into()), ..Message::clone(&message(0)) };
+        wills.record(ShardId(0), at(1), &at_ms(20));
+        wills.record(ShardId(0), at(2), &at_ms(10));
+        assert_eq!([9, 10, 20].map(|ms| wills.contains(&at_ms(ms))), [false, true, false]);
     }
 
     #[test]

@@ -174,7 +174,8 @@ impl RetainedFeed {
             if scan.skipped.insert(self.hasher.hash_one(&*live.topic))
                 && let Some(stored) = source.get(&live.topic)
             {
-                let newest = if stored.received_at_ms > live.received_at_ms { &stored } else { live };
+                // A lagging node delivers a Will late, and its time comes from another clock.
+                let newest = if stored.received_at_ms > live.received_at_ms || source.is_will(live) { &stored } else { live };
                 if !newest.payload.is_empty() {
                     self.add(&scan.wanted, newest, page);
                 }

@@ -7,6 +7,8 @@ use crate::replica::retained_cursor::RetainedRange;
 
 const SHARDS: u16 = 3;
 const QOS1: QoS = QoS::AtLeastOnce;
+/// Messages with this arrival time are Wills.
+const WILL_AT_MS: u64 = 99;
 
 struct Store(Vec<RetainedTree>);
 
@@ -36,6 +38,10 @@ impl RetainedSource for Store {
 
     fn shard_of(&self, topic: &str) -> ShardId {
         ShardId::of(topic, SHARDS)
+    }
+
+    fn is_will(&self, message: &Message) -> bool {
+        message.received_at_ms == WILL_AT_MS
     }
 
     fn read(&self, filter: &str, cursor: &RetainedCursor, max: usize) -> Option<RetainedRange> {
@@ -84,6 +90,13 @@ fn every_message_is_sent_once_from_at_most_a_page_and_a_half() {
         let sent = drain(&mut subscribed(&store, wanted(QOS1, false), &[]).0, &store);
         assert_eq!((sent.len(), sent.iter().collect::<BTreeSet<_>>().len()), (count, count));
     }
+}
+
+#[test]
+fn a_will_that_arrives_during_a_subscribe_does_not_hide_the_stored_message() {
+    let store = Store::of(1, QOS1);
+    let sent = drain(&mut subscribed(&store, wanted(QOS1, false), &[message("t/0", QOS1, WILL_AT_MS, true)]).0, &store);
+    assert_eq!(times_of(&sent, "t/0"), [1]);
 }
 
 #[test]

@@ -18,6 +18,9 @@ pub(crate) trait RetainedSource {
     /// shard cannot be read now.
     fn read(&self, filter: &str, cursor: &RetainedCursor, max: usize) -> Option<RetainedRange>;
 
+    /// Whether a live message is a Will. `read` includes a Will as soon as this node delivers it.
+    fn is_will(&self, message: &Message) -> bool;
+
     /// The message that is retained for a topic.
     fn get(&self, topic: &str) -> Option<Arc<Message>> {
         self.read(topic, &RetainedCursor::start_of(self.shard_of(topic)), 1)?.messages.pop()
@@ -31,6 +34,10 @@ impl RetainedSource for ServerContext {
 
     fn shard_of(&self, topic: &str) -> ShardId {
         Self::shard_of(self, topic)
+    }
+
+    fn is_will(&self, message: &Message) -> bool {
+        self.wills.contains(message)
     }
 
     /// Reads the shard, and then applies the messages that are still in outboxes. In this order, a
