@@ -124,6 +124,14 @@ impl Failover {
         self.node == other.node && self.incarnation == other.incarnation && (both_dead || self.overlaps(other))
     }
 
+    /// Whether `other` is only this failover as its node saw it. A node that is cut off sees all others leave.
+    /// One that was frozen may see only some leave, because its links return one after the other.
+    fn explains(&self, other: &Self) -> bool {
+        let is_unconfirmed =
+            self.declared_dead_at.is_some() && other.cause == FailoverCause::Lost && other.declared_dead_at.is_none();
+        self.node == other.observer && !self.majority_lost && self.overlaps(other) && (other.majority_lost || is_unconfirmed)
+    }
+
     /// Whether a connection of the node that ended at `at_ms` was ended by this failover.
     pub fn ended_connection(&self, incarnation: Incarnation, at_ms: u64) -> bool {
         let in_time = at_ms <= self.end_ms() || self.declared_dead_at.is_some();
@@ -197,6 +205,8 @@ pub struct Timeline {
     /// Oldest first.
     entries: VecDeque<Entry>,
     members: BTreeMap<NodeId, MemberView>,
+    /// When each serving member was first seen to serve. It may fall silent before its first chart sample.
+    serving_since_ms: BTreeMap<NodeId, u64>,
     /// The last known leader of each group.
     leaders: BTreeMap<String, NodeId>,
     /// Recent leader changes that no failover explains yet.
@@ -212,13 +222,14 @@ impl Timeline {
     pub fn observe(&mut self, view: &View, now_ms: u64) {
         let before = std::mem::replace(&mut self.members, view.members.iter().map(|m| (m.id, m.clone())).collect());
         for member in view.members.iter().filter(|member| member.id != view.own) {
-            if let Some(before) = before.get(&member.id)
-                && before.is_serving()
-                && (!member.is_serving() || member.incarnation != before.incarnation)
-            {
-                self.open(view.own, member, before.incarnation, now_ms);
+            let served = before.get(&member.id).filter(|before| before.is_serving()).map(|before| before.incarnation);
+            let serves = member.is_serving().then_some(member.incarnation);
+            if serves != served {
+                served.into_iter().for_each(|incarnation| self.open(view.own, member, incarnation, now_ms));
+                self.serving_since_ms.insert(member.id, now_ms);
             }
         }
+        self.serving_since_ms.retain(|id, _| self.members.contains_key(id));
         for (group, leader) in &view.leaders {
             if let Some(to) = *leader
                 && let Some(from) = self.leaders.insert(group.clone(), to)
@@ -251,7 +262,8 @@ impl Timeline {
             return;
         }
         let is_silent = |heard_ms: &u64| (SILENT_MS..SILENT_MS_MAX).contains(&now_ms.saturating_sub(*heard_ms));
-        let started_ms = member.heard_ms.filter(|heard_ms| !member.draining && is_silent(heard_ms)).unwrap_or(now_ms);
+        let active_ms = member.heard_ms.max(self.serving_since_ms.get(&member.id).copied());
+        let started_ms = active_ms.filter(|active_ms| !member.draining && is_silent(active_ms)).unwrap_or(now_ms);
         let is_effect = |moved: &Move| moved.from == member.id && moved.change.at.is_some_and(|at| started_ms <= at.0 + EARLY_MS);
         let mut leadership: Vec<_> =
             self.moves.iter().filter(|moved| is_effect(moved)).map(|moved| moved.change.clone()).collect();
@@ -397,13 +409,9 @@ pub fn merge(timelines: Vec<Vec<Failover>>) -> Vec<Failover> {
     let mut all: Vec<Failover> = timelines.into_iter().flatten().collect();
     all.sort_by_key(|failover| failover.majority_lost);
     let mut merged: Vec<Failover> = Vec::new();
-    for failover in all {
-        // A node that was cut off saw all others leave. The majority's record says what happened.
-        let was_cut_off = |known: &Failover| {
-            failover.majority_lost && !known.majority_lost && known.node == failover.observer && known.overlaps(&failover)
-        };
-        if !merged.iter().any(|known| known.is_same(&failover) || was_cut_off(known)) {
-            merged.push(failover);
+    for failover in &all {
+        if !merged.iter().any(|known| known.is_same(failover)) && !all.iter().any(|other| other.explains(failover)) {
+            merged.push(failover.clone());
         }
     }
     merged.sort_by_key(|failover| std::cmp::Reverse(failover.started_at));

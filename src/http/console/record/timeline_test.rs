@@ -6,6 +6,7 @@ const T: u64 = 1_000_000;
 struct Bench {
     view: View,
     timeline: Timeline,
+    sends_samples: bool,
 }
 
 impl Bench {
@@ -13,13 +14,15 @@ impl Bench {
         let member =
             |id| MemberView { id, name: format!("n{id}"), incarnation: 1, alive: true, connected: true, ..MemberView::default() };
         let leaders = vec![("meta".to_owned(), Some(3)), ("0".to_owned(), Some(3)), ("1".to_owned(), Some(2))];
-        let mut bench =
-            Self { view: View { own, members: (1..=3).map(member).collect(), leaders }, timeline: Timeline::default() };
+        let view = View { own, members: (1..=3).map(member).collect(), leaders };
+        let mut bench = Self { view, timeline: Timeline::default(), sends_samples: false };
         bench.at(0, |_| {});
+        bench.sends_samples = true;
         bench
     }
 
     fn at(&mut self, ms: u64, change: impl FnOnce(&mut View)) {
+        self.view.members.iter_mut().filter(|_| self.sends_samples).for_each(|member| member.heard_ms = Some(T + ms));
         change(&mut self.view);
         self.timeline.observe(&self.view, T + ms);
     }
@@ -86,11 +89,23 @@ fn a_killed_node_is_followed_until_it_leads_again() {
 fn a_silent_node_is_dated_from_when_it_was_last_heard() {
     let mut bench = Bench::new(1);
     bench.at(1_000, |view| view.leaders[1].1 = Some(2));
+    bench.sends_samples = false;
     bench.at(7_000, |view| (view.leaders[0].1, view.members[2].heard_ms) = (Some(1), Some(T + 5_000)));
     bench.at(8_000, |view| view.members[2].connected = false);
     let failover = bench.only();
     assert_eq!(ms(Some(failover.started_at)), Some(5_000));
     assert_eq!(leaders(&failover.leadership), [("meta", Some("n1"), Some(7_000))], "balancing is not part of it");
+}
+
+#[test]
+fn a_node_that_falls_silent_before_its_first_sample_is_dated_from_when_it_began_to_serve() {
+    let mut bench = Bench::new(1);
+    bench.sends_samples = false;
+    bench.at(1_400, |view| view.leaders[0].1 = Some(1));
+    bench.at(3_000, |view| view.members[2].connected = false);
+    let failover = bench.only();
+    assert_eq!(ms(Some(failover.started_at)), Some(0));
+    assert_eq!(leaders(&failover.leadership), [("meta", Some("n1"), Some(1_400)), ("0", None, None)]);
 }
 
 #[test]
@@ -117,6 +132,17 @@ fn a_node_that_restarts_before_it_is_declared_dead_is_one_failover() {
     bench.client(1_700, 1, 3, false);
     let failover = bench.only();
     assert_eq!((ms(failover.returned_at), failover.clients.disconnected), (Some(1_600), 1));
+}
+
+#[test]
+fn a_peer_that_only_a_frozen_node_saw_leave_is_left_out() {
+    let (mut first, mut frozen) = (Bench::new(1), Bench::new(3));
+    first.at(1_000, |view| view.members[2].connected = false);
+    first.at(1_100, |view| view.members[2].alive = false);
+    frozen.at(2_000, |view| view.members[0].connected = false);
+    frozen.at(2_050, |view| view.members[0].connected = true);
+    first.at(2_400, |view| restarted(&mut view.members[2]));
+    assert_eq!(merge(vec![frozen.all(), first.all()]), first.all());
 }
 
 #[test]
