@@ -102,6 +102,23 @@ async fn what_the_cluster_has_replaced_is_named_and_what_has_expired_is_not() {
 }
 
 #[tokio::test]
+async fn a_connected_client_gets_its_items_if_the_restore_outlasts_its_expiry_interval() {
+    let _permit = acquire(Weight::Cluster);
+    let (old, new) = (lone_node(|_| {}), lone_node(|_| {}));
+    for number in 0..30 {
+        leave_subscribed(old.mqtt(), &format!("bulk-{number}"), "bulk").await;
+    }
+    publish_all(&old, "bulk", numbers(0..1000)).await;
+    let options = Options::v5("device").persistent().expiry(1);
+    let mut before = Client::connect(old.mqtt(), &options).await;
+    before.subscribe("t", QoS::AtLeastOnce).await;
+    let backup = api::upload(&new, &api::download(&old, &api::create(&old)));
+
+    let _connected = Client::connect(new.mqtt(), &options).await;
+    assert_eq!(api::restore(&new, &backup)["restored"]["subscriptions"], 31);
+}
+
+#[tokio::test]
 async fn a_backlog_beyond_the_byte_limit_of_a_connector_is_named() {
     let _permit = acquire(Weight::Cluster);
     let closed = ports::reserve();

@@ -55,6 +55,7 @@ pub(super) async fn run(job: &Job, source: &impl Source, is_repeated: bool) -> R
         batches: (0..job.cluster.shards()).map(|_| Batch::default()).collect(),
         created: HashSet::new(),
         expiry_ms: HashMap::new(),
+        expired: HashSet::new(),
         queue: None,
         channels: ChannelImport::default(),
         stores: Stores::default(),
@@ -79,6 +80,8 @@ struct Restorer<'a, S> {
     created: HashSet<ByteString>,
     /// When the sessions of the backup expire, on the wall clock.
     expiry_ms: HashMap<ByteString, u64>,
+    /// The clients whose sessions had expired before the restore. A new session gets none of their items.
+    expired: HashSet<ByteString>,
     queue: Option<CurrentQueue>,
     channels: ChannelImport,
     stores: Stores,
@@ -145,7 +148,7 @@ impl<S: Source> Restorer<'_, S> {
                     Reader::Session { client, .. } => (format!("{client}: store/{}", position.store), Some(client)),
                 };
                 if let Some(client) = client
-                    && (self.has_expired(client) || self.read(client, |state| persistent(state, client).is_none())?)
+                    && (self.expired.contains(client) || self.read(client, |state| persistent(state, client).is_none())?)
                 {
                     job.record(ItemKind::StorePosition, &name, self.without_session(client));
                 } else {
@@ -213,6 +216,7 @@ impl<S: Source> Restorer<'_, S> {
         self.expiry_ms.extend(expires_at_ms.map(|at_ms| (client.clone(), at_ms)));
         let expires_in_ms = expires_at_ms.map(|at_ms| at_ms.saturating_sub(now_ms));
         if expires_in_ms == Some(0) {
+            self.expired.insert(client.clone());
             return Ok(Plan::Decided(Verdict::Skipped));
         }
         // Every connection has a listener. So a session with these facts was restored, and its client
@@ -235,17 +239,13 @@ impl<S: Source> Restorer<'_, S> {
 
     /// The verdict for an item of a client that has no persistent session.
     fn without_session(&self, client: &str) -> Verdict {
-        if self.has_expired(client) { Verdict::Skipped } else { Verdict::LeftOut(LeftOutReason::NoSession) }
-    }
-
-    /// The items of an expired session have expired with it, also if the client has a new session.
-    fn has_expired(&self, client: &str) -> bool {
-        self.expiry_ms.get(client).is_some_and(|at_ms| *at_ms <= wall_ms())
+        let has_expired = self.expiry_ms.get(client).is_some_and(|at_ms| *at_ms <= wall_ms());
+        if has_expired { Verdict::Skipped } else { Verdict::LeftOut(LeftOutReason::NoSession) }
     }
 
     /// Plans an item that needs the client's persistent session.
     fn in_session(&self, client: &str, plan: impl FnOnce(&State, &Session) -> Plan) -> Result<Plan, BackupError> {
-        let is_current = !self.has_expired(client);
+        let is_current = !self.expired.contains(client);
         let planned =
             self.read(client, |state| persistent(state, client).filter(|_| is_current).map(|session| plan(state, session)))?;
         Ok(planned.unwrap_or_else(|| Plan::Decided(self.without_session(client))))
@@ -258,7 +258,7 @@ impl<S: Source> Restorer<'_, S> {
             self.read(&client, |state| persistent(state, &client).map(|session| session.received.contains(&packet_id)))?;
         Ok(match is_present {
             Some(true) => Plan::Decided(Verdict::Skipped),
-            _ if self.has_expired(&client) => Plan::Decided(Verdict::Skipped),
+            _ if self.expired.contains(&client) => Plan::Decided(Verdict::Skipped),
             _ if self.created.contains(&client) => Plan::Apply(Step::Received { client, packet_id }),
             Some(false) => Plan::Decided(SUPERSEDED),
             None => Plan::Decided(self.without_session(&client)),
