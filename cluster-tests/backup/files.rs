@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::api::{self, BACKUPS, FILES, lone_node};
 use super::{leave_subscribed, persistent};
+use crate::harness::SOON;
 use crate::harness::client::Client;
 use crate::harness::permit::{Weight, acquire};
 use crate::mongodb::{numbers, publish_all};
@@ -38,6 +39,10 @@ async fn a_damaged_file_is_refused_before_anything_changes() {
     fs::write(folder.join("truncated.backup"), truncated).unwrap();
     assert_eq!(api::finished(&new, "truncated")["state"], "FAILED");
     assert!(detail(&api::json(&new, "POST", &format!("{BACKUPS}/truncated"), b"", 400)).contains("its end is missing"));
+    for (source, cause) in [("truncated", "its end is missing"), ("no/such.backup", "neither a file nor a backup")] {
+        let command = api::command(&new, &["restore", source]).finish(SOON);
+        assert!(command.code == Some(1) && command.stderr.contains(cause), "{command:?}");
+    }
     api::start_restore(&new, "flipped");
     let failed = api::finished(&new, "flipped");
     assert!(

@@ -165,9 +165,10 @@ fn list(api: &Api, json: bool) -> Result<(), Error> {
 fn restore(api: &Api, source: &Path, json: bool) -> Result<(), Error> {
     let neither = || Error::Failed(format!("{} is neither a file nor a backup; see `troupemq backup list`", source.display()));
     let id = if source.exists() { upload(api, source)? } else { source.to_str().ok_or_else(neither)?.to_owned() };
-    let started = api.json(api.request(Method::POST, &format!("management/backups/{}", segment(&id)?)));
-    let started = started.map_err(|error| match error {
-        Error::Refused { status: 400 | 404, .. } if !source.exists() => neither(),
+    let path = format!("management/backups/{}", segment(&id)?);
+    let started = api.json(api.request(Method::POST, &path)).map_err(|error| match error {
+        // A damaged backup is listed, and the refusal says what is wrong with it.
+        Error::Refused { status: 400 | 404, .. } if !source.exists() && api.get(&path).is_err() => neither(),
         other => other,
     })?;
     let (answer, backup) = finish(api, started).map_err(|error| {
