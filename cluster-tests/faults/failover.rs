@@ -19,6 +19,7 @@ use crate::harness::trio::Trio;
 struct Times {
     suback: Duration,
     delivery: Duration,
+    /// Includes the PUBACK of a first message, which follows the client's Will.
     resumption: Duration,
 }
 
@@ -48,7 +49,8 @@ async fn fail(trio: &mut Trio, victim: usize, signal: Signal) -> Times {
     let mut receiver = Client::connect(trio.mqtt(a), &options("receiver")).await;
     receiver.subscribe(&topic, QoS::AtLeastOnce).await;
     let mut publisher = Client::connect(trio.mqtt(b), &Options::v5(&format!("publisher-{victim}"))).await;
-    let _abandoned = Client::connect(trio.mqtt(victim), &options("moves")).await;
+    let moves = options("moves").will("state", "Offline", 0);
+    let _abandoned = Client::connect(trio.mqtt(victim), &moves).await;
 
     trio.nodes[victim].signal(signal);
     let began = Instant::now();
@@ -63,7 +65,9 @@ async fn fail(trio: &mut Trio, victim: usize, signal: Signal) -> Times {
             began.elapsed()
         },
         async {
-            assert!(resume(trio, &[b], &options("moves"), Session::default()).await.session_present());
+            let mut moved = resume(trio, &[b], &moves, Session::default()).await;
+            assert!(moved.session_present());
+            moved.publish("state", b"Online", QoS::AtLeastOnce).await;
             began.elapsed()
         },
     );
@@ -80,6 +84,7 @@ fn median(all: &[Times], of: impl Fn(&Times) -> Duration) -> Duration {
 async fn after_a_kill_delivery_and_resumption_wait_for_no_lease_and_a_suback_only_for_one() {
     let all = fail_each_node(Signal::KILL).await;
     assert!(all.iter().all(|times| times.suback < Duration::from_millis(2_400)), "{all:?}");
+    assert!(median(&all, |times| times.suback) < Duration::from_millis(1_500), "{all:?}");
     // Waiting for a lease or an election timeout takes at least 0.8 s.
     assert!(median(&all, |times| times.delivery) < Duration::from_millis(750), "{all:?}");
     assert!(median(&all, |times| times.resumption) < Duration::from_millis(750), "{all:?}");
@@ -91,4 +96,5 @@ async fn after_a_freeze_nothing_waits_until_the_node_is_declared_dead() {
     // A silent node is declared dead after about 3 s.
     let limit = Duration::from_millis(2_800);
     assert!(all.iter().all(|times| times.suback.max(times.delivery).max(times.resumption) < limit), "{all:?}");
+    assert!(median(&all, |times| times.suback) < Duration::from_millis(1_800), "{all:?}");
 }

@@ -165,6 +165,12 @@ impl Cluster {
         self.inner.node.visibility.is_everywhere(shard, index)
     }
 
+    /// Whether `submit_everywhere` would wait for the lease of a peer that has no connection to this node.
+    #[doc(hidden)]
+    pub fn awaits_disconnected_peer(&self) -> bool {
+        self.inner.node.visibility.counts_disconnected_peer()
+    }
+
     /// Combines `submit_everywhere` and `submit_in_sequence`.
     pub fn submit_everywhere_in_sequence(
         &self,

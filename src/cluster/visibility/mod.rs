@@ -129,6 +129,11 @@ impl Visibility {
         !self.is_stale() && self.ledgers.get(usize::from(shard.0)).is_some_and(|ledger| floor(ledger) >= index)
     }
 
+    pub fn counts_disconnected_peer(&self) -> bool {
+        let counted = Arc::clone(&self.counted.read());
+        self.transport.as_ref().is_some_and(|transport| counted.iter().any(|peer| !transport.connected(*peer)))
+    }
+
     fn wait_for_counted(&self, shard: ShardId, index: u64) -> Option<oneshot::Receiver<()>> {
         let mut ledger = self.ledgers.get(usize::from(shard.0))?.lock();
         let counted = Arc::clone(&self.counted.read());

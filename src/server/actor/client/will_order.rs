@@ -8,7 +8,8 @@
 //! - until all nodes have applied the log entry. A node hands the Will to its own subscribers while it
 //!   applies that entry, and a lagging node does so also for subscriptions that were made meanwhile.
 //!
-//! CONNACK never waits for this.
+//! Without such subscribers, the second condition is waived while a peer has just crashed, so that its
+//! clients need not wait for the end of its lease. CONNACK never waits for any of this.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,8 +71,8 @@ pub(super) struct EarlierWills {
     wills: Vec<RecentWill>,
     /// Shards that have yet to consume the outbox of `source` up to a position.
     shards: Vec<(ShardId, Position)>,
-    /// Whether every node that serves clients has delivered the Wills to its own connections.
-    are_applied_everywhere: bool,
+    /// Whether another node may have yet to deliver one of the Wills to its own connections.
+    awaits_peers: bool,
 }
 
 impl EarlierWills {
@@ -83,10 +84,11 @@ impl EarlierWills {
             return None;
         }
         let (client, source) = (identity.client().clone(), identity.shard);
-        let are_applied_everywhere = wills.iter().all(|will| cluster.is_applied_everywhere(source, will.position.index));
-        let mut earlier = Self { client, source, wills: Vec::new(), shards: Vec::new(), are_applied_everywhere };
+        let awaits_peers = !cluster.awaits_disconnected_peer();
+        let mut earlier = Self { client, source, wills: Vec::new(), shards: Vec::new(), awaits_peers };
         wills.into_iter().for_each(|will| earlier.add(node, will));
-        (!earlier.are_consumed(cluster) || !are_applied_everywhere).then_some(earlier)
+        earlier.awaits_peers &= !earlier.wills.iter().all(|will| cluster.is_applied_everywhere(source, will.position.index));
+        (!earlier.are_consumed(cluster) || earlier.awaits_peers).then_some(earlier)
     }
 
     /// Adds the receivers of a Will. Other shards are left out, because a shard that matches nothing
@@ -95,8 +97,14 @@ impl EarlierWills {
         let matches = node.routing.matches(&will.topic, Some(&self.client));
         let mut shards: Vec<ShardId> = matches.groups.iter().map(|found| node.shard_of_group(&found.group)).collect();
         shards.extend(will.retain.then(|| node.shard_of(&will.topic)));
-        let queued = matches.clients.iter().filter(|found| will.qos.min(found.qos) != QoS::AtMostOnce);
-        shards.extend(queued.filter(|found| found.route.state().persistent).map(|found| ShardId(found.route.shard)));
+        for found in &matches.clients {
+            let state = found.route.state();
+            if state.persistent && will.qos.min(found.qos) != QoS::AtMostOnce {
+                shards.push(ShardId(found.route.shard));
+            } else {
+                self.awaits_peers |= state.connection.is_some_and(|connection| !node.is_local(connection));
+            }
+        }
         shards.sort_unstable();
         shards.dedup();
         self.shards.extend(shards.into_iter().map(|shard| (shard, will.position)));
@@ -113,7 +121,7 @@ impl EarlierWills {
     pub(super) async fn wait(mut self, node: Arc<ServerContext>, connection: ConnectionRef) -> bool {
         let Some(cluster) = node.cluster() else { return false };
         let waited = async {
-            if !self.are_applied_everywhere {
+            if self.awaits_peers {
                 // A no-op that follows the Wills in the log, and whose application all nodes report.
                 let barrier = Command::Unsubscribe { client: self.client.clone(), connection, filters: Vec::new() };
                 if cluster.submit_everywhere(self.source, barrier).await.is_err() {
