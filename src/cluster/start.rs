@@ -18,7 +18,7 @@ use crate::group::network::Network;
 use crate::group::restart_lease::RestartLease;
 use crate::group::{Group, raft_config};
 use crate::hooks::Hooks;
-use crate::leadership::{balancer, drain, early_election, fast_election, transfer};
+use crate::leadership::{balancer, congestion, drain, early_election, fast_election, transfer};
 use crate::membership::bootstrap::{self, Source};
 use crate::membership::removal::{self, remove_from_led};
 use crate::membership::{self, Empty, addresses, dead_voters, failure_detector, liveness, node_info, versions, voters, zones};
@@ -51,7 +51,20 @@ const QUEUE_MEMORY_BYTES: usize = 24 * 1024 * 1024;
 impl ClusterState {
     /// Loads the stored state, and starts all groups and, if clustering is enabled, the peer
     /// transport.
-    pub async fn start(
+    ///
+    /// An async function is compiled in each crate that awaits it, with that crate's optimisation level.
+    /// The box keeps openraft's generic code in this one.
+    #[inline(never)]
+    pub fn start(
+        settings: ClusterSettings,
+        policy: MembershipPolicy,
+        storage: Arc<Storage>,
+        hooks: Arc<dyn Hooks>,
+    ) -> BoxFuture<'static, Result<Arc<Self>, ClusterError>> {
+        Box::pin(Self::load_and_start(settings, policy, storage, hooks))
+    }
+
+    async fn load_and_start(
         settings: ClusterSettings,
         policy: MembershipPolicy,
         storage: Arc<Storage>,
@@ -325,6 +338,7 @@ async fn handle_controls(node: Arc<ClusterState>, mut controls: mpsc::Receiver<(
                 }
             }
             Control::Transfer { group, to } => transfer::on_request(&node, group, to),
+            Control::Congested { group, to } => congestion::on_request(&node, group, to),
             Control::KeepLeading { group } => node.operator.keep(group),
             Control::Remove { node: removed } => remove_from_led(&node, removed),
             Control::Cluster { id, members } => membership::on_cluster_message(&node, from, &id, members, Source::Joined).await,

@@ -51,8 +51,6 @@ impl World {
         let bytes_per_s =
             self.rng.random_range(if self.scenario == Scenario::Mixed { 10_000..100_000 } else { 200_000..400_000 });
         let led: Vec<u16> = (0..SHARDS).filter(|shard| self.nodes[node].leads(ShardId(*shard))).collect();
-        // The limit of 2 s does not hold if only the traffic to the leader of all shards is slow. `silence_test` has that case.
-        let both_ways = both_ways || (self.scenario == Scenario::SlowLink && led.len() == usize::from(SHARDS));
         self.fault(
             "links with little bandwidth",
             format_args!("node {node}, leader of {led:?}, {bytes_per_s} B/s, both ways {both_ways}, for {for_ms} ms"),

@@ -164,27 +164,50 @@ fn a_link_whose_relay_fails_returns_to_the_direct_route_at_once() {
     assert!(paused_ms <= 1_000, "{paused_ms}");
 }
 
+fn led_shards(world: &World, node: usize) -> usize {
+    (0..SHARDS).filter(|shard| world.nodes[node].leads(ShardId(*shard))).count()
+}
+
+/// A cluster whose clients publish large messages at these nodes, while node 2 leads all shards.
+fn led_by_node_2(homes: &[usize]) -> World {
+    let mut world = balance(World::new(1, Scenario::SlowLink, &Options::default()), Protocol::default());
+    for shard in (0..SHARDS).map(ShardId) {
+        world.nodes[2].take_leadership(&world.net, shard);
+        run_until(&mut world, |world| world.nodes[2].leads(shard));
+    }
+    connect_clients(&mut world, homes);
+    assert_eq!(led_shards(&world, 2), usize::from(SHARDS));
+    world
+}
+
+#[test]
+fn a_leader_that_a_slow_sender_asks_for_a_handover_keeps_serving() {
+    let mut world = led_by_node_2(&[0]);
+    for to in others(0) {
+        world.net.change_direction(0, to, |link| link.bytes_per_s = Some(200_000));
+    }
+    run_until(&mut world, |world| led_shards(world, 2) < usize::from(SHARDS));
+    let end_ms = world.now_ms + 3_000;
+    run_until(&mut world, |world| {
+        assert!(!world.nodes[2].is_stale(), "paused at {} ms", world.now_ms);
+        world.now_ms >= end_ms
+    });
+}
+
 /// No other replica can get ahead of it, so it does not lag until it has lost a shard.
 #[test]
-fn a_leader_of_all_shards_behind_a_slow_link_is_replaced() {
+fn a_leader_of_all_shards_behind_a_slow_link_is_replaced_and_delays_other_clients_once() {
     // With one sender and one slow direction, no majority is affected.
     for (homes, both_ways) in [(&[0, 1][..], true), (&[0][..], false)] {
-        let mut world = balance(World::new(1, Scenario::SlowLink, &Options::default()), Protocol::default());
-        let led = |world: &World| (0..SHARDS).filter(|shard| world.nodes[2].leads(ShardId(*shard))).count();
-        for shard in (0..SHARDS).map(ShardId) {
-            world.nodes[2].take_leadership(&world.net, shard);
-            run_until(&mut world, |world| world.nodes[2].leads(shard));
-        }
-        connect_clients(&mut world, homes);
-        assert_eq!(led(&world), usize::from(SHARDS));
+        let mut world = led_by_node_2(homes);
         for (from, to) in others(2).into_iter().flat_map(|other| [(other, 2), (2, other)]) {
             world.net.change_direction(from, to, |link| link.bytes_per_s = (both_ways || to == 2).then_some(200_000));
         }
-        let began_ms = world.now_ms;
+        world.oracle.expect_service(vec![2], world.now_ms);
         run_until(&mut world, |world| {
-            led(world) == 0 && (0..SHARDS).all(|shard| world.nodes.iter().any(|node| node.leads(ShardId(shard))))
+            led_shards(world, 2) == 0 && (0..SHARDS).all(|shard| world.nodes.iter().any(|node| node.leads(ShardId(shard))))
         });
-        eprintln!("both ways {both_ways}: replaced after {} ms", world.now_ms - began_ms);
-        assert!(world.now_ms - began_ms <= 4_000, "both ways {both_ways}: {} ms", world.now_ms - began_ms);
+        run_until(&mut world, |world| world.nodes[2].is_stale());
+        run_for(&mut world, 3_000);
     }
 }

@@ -5,9 +5,11 @@
 //! commands wait for it, and another peer answers promptly. If a majority does, `fast_election` replaces
 //! the leader, and it counts as lagging. If only one node does, either end may be the slow one. That node
 //! then asks the leader to hand the shard to a third, which is harmless if the leader was not the cause.
-//! If it was, it falls behind as a follower.
+//! If it was, its link to the new leader becomes late too. It then gives up its serving lease, so that
+//! acknowledgements do not also wait until it has fallen behind as a follower.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::env::clock::monotonic_ms;
 use crate::group::Group;
@@ -18,7 +20,7 @@ use crate::state::ClusterState;
 use crate::visibility::lag::behind_ms;
 use crate::visibility::tracker::Tracker;
 
-use super::{drain, successor};
+use super::{drain, successor, transfer};
 
 /// The least time between two samples.
 const SAMPLE_MS: u64 = 90;
@@ -29,6 +31,8 @@ const LATE_MIN: u32 = 5;
 const MAJORITY_WAIT_MS: u64 = 250;
 /// The pause after that request, so that a slow sender does not keep the leadership moving.
 const HANDOVER_INTERVAL_MS: u64 = 20_000;
+/// For how long after that request a late link to the successor is taken to have the same cause.
+const SUCCESSOR_WATCH_MS: u64 = 1_500;
 
 #[derive(Debug, Clone, Copy)]
 struct Link {
@@ -60,6 +64,14 @@ fn stalled_shards(node: &ClusterState, leader: NodeId) -> impl Iterator<Item = &
         .filter(move |group| group.view().leader == Some(leader))
 }
 
+/// Handles a peer's request to hand over a group, because its link to this node is congested.
+pub fn on_request(node: &Arc<ClusterState>, group: u16, to: NodeId) {
+    if node.meta.member(to).is_some() && node.groups.get(usize::from(group)).is_some_and(|group| group.view().leads) {
+        node.failure_reports.successors.lock().insert(to);
+        transfer::on_request(node, group, Some(to));
+    }
+}
+
 /// The recent delays of the links to the peers.
 #[derive(Debug, Default)]
 pub(super) struct Congestion {
@@ -68,6 +80,8 @@ pub(super) struct Congestion {
     /// Since when this node has suspected a leader.
     suspected_ms: Option<u64>,
     next_handover_ms: u64,
+    /// The peers to which this node was asked to hand shards, and when.
+    successors: BTreeMap<NodeId, u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -86,6 +100,15 @@ impl Congestion {
         if now_ms - self.sampled_ms >= SAMPLE_MS {
             self.sampled_ms = now_ms;
             self.sample(&links(node), node.settings.serving_lease_ms());
+            let successors = std::mem::take(&mut *node.failure_reports.successors.lock());
+            self.successors.extend(successors.into_iter().map(|to| (to, now_ms)));
+            if self.is_slow_end(now_ms) {
+                tracing::warn!("this node's link is congested whichever node leads; giving up its serving lease");
+                node.track(|tracker| {
+                    tracker.withdraw();
+                    self.peers.keys().for_each(|peer| node.request_lease(tracker, *peer));
+                });
+            }
         }
         // A node without commands of its own confirms another's report, if its link agrees.
         let is_reported = |peer| node.failure_reports.of(peer).keys().any(|by| *by != node.id);
@@ -120,7 +143,7 @@ impl Congestion {
                 to = node.name_of(to),
                 "the link to the leader is congested; asking it to transfer leadership"
             );
-            has_asked |= transport.send_urgent_control(leader, Control::Transfer { group: group.index, to: Some(to) });
+            has_asked |= transport.send_urgent_control(leader, Control::Congested { group: group.index, to });
         }
         has_asked
     }
@@ -133,6 +156,18 @@ impl Congestion {
             (link.peer, History { floor_ms, late: late & ((1 << SAMPLES) - 1), is_heard: link.silent_ms <= lease_ms * 2 / 3 })
         };
         self.peers = links.iter().map(next).collect();
+    }
+
+    /// Whether the link to a successor was late in the last two samples, so that this node is the slow end of
+    /// the reported link.
+    fn is_slow_end(&mut self, now_ms: u64) -> bool {
+        self.successors.retain(|_, asked_ms| now_ms - *asked_ms <= SUCCESSOR_WATCH_MS);
+        let is_late = |peer: &NodeId| self.peers.get(peer).is_some_and(|history| history.is_heard && history.late & 0b11 == 0b11);
+        let is_slow_end = self.successors.keys().any(is_late);
+        if is_slow_end {
+            self.successors.clear();
+        }
+        is_slow_end
     }
 
     /// Empty unless some link was never late, because otherwise this node is the slow one, or all are busy.
@@ -158,6 +193,30 @@ mod tests {
             congestion.sample(&[Link { peer: 2, answer_ms, silent_ms }, other], LEASE_MS);
         }
         congestion.congested().any(|peer| peer == 2)
+    }
+
+    #[test]
+    fn the_request_keeps_its_encoding() {
+        assert_eq!(crate::protocol::codec::encode(&Control::Congested { group: 2, to: 7 }).unwrap(), [1, 24, 2, 7]);
+    }
+
+    #[test]
+    fn a_former_leader_is_the_slow_end_if_the_link_to_its_successor_becomes_late_too() {
+        let is_slow_end = |successor, ages_ms: [u64; 3], now_ms| {
+            let mut congestion = Congestion { successors: [(successor, 0)].into(), ..Congestion::default() };
+            for answer_ms in ages_ms {
+                congestion.sample(
+                    &[Link { peer: 2, answer_ms, silent_ms: 0 }, Link { peer: 3, answer_ms: 50, silent_ms: 0 }],
+                    LEASE_MS,
+                );
+            }
+            [(); 2].map(|()| congestion.is_slow_end(now_ms))
+        };
+        let backlog = [50, 400, 500];
+        assert_eq!(is_slow_end(2, [50, 50, 400], 500), [false; 2], "one late sample");
+        assert_eq!(is_slow_end(2, backlog, 500), [true, false], "once per request");
+        assert_eq!(is_slow_end(3, backlog, 500), [false; 2], "the sender was the slow end");
+        assert_eq!(is_slow_end(2, backlog, SUCCESSOR_WATCH_MS + 1), [false; 2]);
     }
 
     #[test]

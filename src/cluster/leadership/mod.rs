@@ -1,7 +1,7 @@
 //! Moves Raft leadership: balancing, congestion, drain, transfer on request, and fast and early election.
 
 pub mod balancer;
-mod congestion;
+pub mod congestion;
 pub mod drain;
 pub mod early_election;
 pub mod fast_election;

@@ -81,6 +81,8 @@ pub enum Control {
     AskShardTimes { sent_ms: u64 },
     /// The time of each shard, if the sender has measured it.
     ShardTimes { sent_ms: u64, times_ms: Vec<Option<u64>> },
+    /// Like `Transfer`, from a node whose link to the leader is congested.
+    Congested { group: u16, to: NodeId },
 }
 
 impl Control {
@@ -108,6 +110,7 @@ impl Control {
             Self::LeaderIds { .. } | Self::Addresses(_) | Self::BootstrapApproved => LEADER_IDS,
             Self::NoMajority { .. } => ZONES,
             Self::AskShardTimes { .. } | Self::ShardTimes { .. } => SHARD_TIMES,
+            Self::Congested { .. } => MAJORITY_LEASES,
         }
     }
 }

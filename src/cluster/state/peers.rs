@@ -1,6 +1,6 @@
 //! Information received from peers: their versions and settings, and their failure reports.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -61,6 +61,8 @@ pub struct FailureReports {
     pub notify: Notify,
     /// The peers that this node reports, because they refuse connections or stay behind.
     pub(crate) suspected: Mutex<Vec<NodeId>>,
+    /// The successors that peers have named because their links to this node are congested.
+    pub(crate) successors: Mutex<BTreeSet<NodeId>>,
 }
 
 /// The reports about one peer, by reporter, with their time.

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::protocol::lease::{LeaseRequest, Phase};
-use crate::replica::NodeId;
+use crate::replica::{Incarnation, NodeId};
 
 use super::local::Local;
 
@@ -47,6 +47,7 @@ pub struct Lag {
 
 #[derive(Debug, Default)]
 struct Peer {
+    incarnation: Incarnation,
     applied: Vec<u64>,
     has_served: bool,
     is_serving: bool,
@@ -67,6 +68,10 @@ impl Lag {
         let peer = self.peers.entry(from).or_default();
         if !request.has_served {
             *peer = Peer::default();
+        }
+        // A new incarnation stays on probation, but gets the full time before it is declared dead.
+        if std::mem::replace(&mut peer.incarnation, request.incarnation) != request.incarnation {
+            peer.slow = peer.slow.map(|(_, until_ms)| (now_ms, until_ms));
         }
         peer.applied.clone_from(&request.applied);
         peer.suspects.clone_from(&request.suspects);

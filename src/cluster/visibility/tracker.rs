@@ -38,6 +38,8 @@ pub struct Tracker {
     was_registered: bool,
     /// The incarnation that has given up serving.
     resigned: Incarnation,
+    /// This node uses no lease before this time.
+    withdrawn_until_ms: u64,
     has_served: bool,
     /// Incarnations whose death this node has proposed, as this leader of `meta`. They are not admitted
     /// until the outcome is known.
@@ -59,6 +61,7 @@ impl Tracker {
             needs_majority_ms: None,
             was_registered: false,
             resigned: 0,
+            withdrawn_until_ms: 0,
             has_served: false,
             condemned: BTreeMap::new(),
         }
@@ -97,7 +100,7 @@ impl Tracker {
         if local.may_vote {
             self.held.record(self.own, local.now_ms, local.lease_ms);
         }
-        let until_ms = match (self.is_active(), local.needs_majority) {
+        let until_ms = match (self.is_active() && local.now_ms >= self.withdrawn_until_ms, local.needs_majority) {
             (false, _) => 0,
             (true, true) => self.held.until_ms(&local.voters),
             (true, false) => self.leader_leases.until_ms().min(local.now_ms + UPDATE_GAP_MS_MAX),
@@ -149,6 +152,13 @@ impl Tracker {
     /// Ends the service of this incarnation for good.
     pub fn resign(&mut self) {
         self.resigned = self.local.incarnation;
+        self.refresh();
+    }
+
+    /// Ends the round, so that the peers need not wait for the lease to lapse. The next one begins two
+    /// leases later. By then the peers have found out whether this node lags.
+    pub fn withdraw(&mut self) {
+        self.withdrawn_until_ms = self.local.now_ms + 2 * self.local.lease_ms;
         self.refresh();
     }
 

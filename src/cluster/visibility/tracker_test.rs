@@ -250,6 +250,15 @@ fn a_lagging_node_is_excluded_once_and_no_timer_ends_its_catch_up() {
 }
 
 #[test]
+fn a_node_that_withdraws_is_excluded_at_once_and_returns_if_it_keeps_up() {
+    let mut world = World::serving(3);
+    world.update(2).withdraw();
+    assert!(world.until(|world| !world.counts(0, 2) && !world.counts(1, 2)) <= 200);
+    world.run_while(1_000, |world| !world.serves(2) && !world.counts(0, 2));
+    assert!(world.until(|world| world.serves(2)) <= 1_000);
+}
+
+#[test]
 fn a_lag_that_delays_nobody_may_last_longer_unless_the_node_leads() {
     for (id, limits_ms) in [(2, 2_400..=2_800), (0, 1_300..=1_700)] {
         let mut world = World::serving(3);
@@ -341,6 +350,19 @@ fn a_new_incarnation_inherits_nothing_and_is_not_waited_for_before_it_keeps_up()
     world.run_while(5_000, |world| !world.serves(2) && !world.counts(0, 2));
     world.node(2).is_applying = true;
     world.until(|world| world.serves(2) && world.counts(0, 2));
+}
+
+#[test]
+fn a_new_incarnation_of_a_slow_node_counts_as_slow_from_its_own_start() {
+    let mut world = World::serving(3);
+    world.node(2).is_applying = false;
+    world.run(5_000);
+    let mut request = world.update(2).request(0, true);
+    let before = world.update(0).slow_peers();
+    request.incarnation += 1;
+    world.update(0).on_request(2, &request);
+    let after = world.update(0).slow_peers();
+    assert!(after[0].1 >= before[0].1 + 2_000, "{before:?} {after:?}");
 }
 
 #[test]
