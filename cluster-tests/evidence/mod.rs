@@ -18,7 +18,7 @@ use crate::harness::skipped;
 const LONGEST_SHOWN: usize = 10;
 
 /// Fails if a cited test did not run or failed. What rests on a test that the machine made return
-/// early is not counted as proved.
+/// early is not counted as proved, which fails in CI.
 #[test]
 #[ignore = "`make test` runs it last, with the results of the others in TROUPEMQ_RESULTS"]
 fn report() {
@@ -56,8 +56,12 @@ fn report() {
     let guarantees = guarantees::all();
     let unproved: Vec<_> = guarantees.iter().filter(|guarantee| !is_proved(&guarantee.tests)).collect();
     println!("Guarantees: {} of {} proved in this run", guarantees.len() - unproved.len(), guarantees.len());
-    for guarantee in unproved {
+    for guarantee in &unproved {
         println!("Not proved: {}: {}", guarantee.page, guarantee.quote);
     }
     assert!(missing.is_empty(), "these tests are cited as proof, and failed or did not run: {missing:#?}");
+    assert!(
+        unproved.is_empty() || std::env::var_os("CI").is_none(),
+        "CI must prove every guarantee; see the skipped tests above"
+    );
 }
