@@ -203,10 +203,12 @@ fn a_leader_of_all_shards_behind_a_slow_link_is_replaced_and_delays_other_client
         for (from, to) in others(2).into_iter().flat_map(|other| [(other, 2), (2, other)]) {
             world.net.change_direction(from, to, |link| link.bytes_per_s = (both_ways || to == 2).then_some(200_000));
         }
-        world.oracle.expect_service(vec![2], world.now_ms);
+        let began_ms = world.now_ms;
+        world.oracle.expect_service(vec![2], began_ms);
         run_until(&mut world, |world| {
             led_shards(world, 2) == 0 && (0..SHARDS).all(|shard| world.nodes.iter().any(|node| node.leads(ShardId(shard))))
         });
+        assert!(world.now_ms - began_ms <= 4_000, "both ways {both_ways}: {} ms", world.now_ms - began_ms);
         run_until(&mut world, |world| world.nodes[2].is_stale());
         run_for(&mut world, 3_000);
     }
