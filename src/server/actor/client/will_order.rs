@@ -8,8 +8,9 @@
 //! - until all nodes have applied the log entry. A node hands the Will to its own subscribers while it
 //!   applies that entry, and a lagging node does so also for subscriptions that were made meanwhile.
 //!
-//! Without such subscribers, the second condition is waived while a peer has just crashed, so that its
-//! clients need not wait for the end of its lease. CONNACK never waits for any of this.
+//! The second condition is waived while a peer that may still serve is disconnected, so that a crashed node's
+//! clients do not wait for its lease. It is kept if another node has a subscriber without a replicated
+//! queue. CONNACK never waits for any of this.
 
 use std::sync::Arc;
 use std::time::Duration;
