@@ -125,6 +125,7 @@ async fn a_topic_that_appears_later_is_read_from_its_first_record() {
         &from_kafka("in", "late-(.)*", "").replace("kafka-topic>", "kafka-topic-pattern>"),
     ));
     let mut receiver = subscriber(node.mqtt(), "#").await;
+    receiver.patience = RECOVERY;
     wait_running(&node, "kafka/in");
     mock.create("late-1", 1);
     servers::write(&mock.servers, "late-1", &[Record::new("k", "first")]);

@@ -16,7 +16,9 @@ use rdkafka::metadata::{Metadata, MetadataPartition, MetadataTopic};
 
 use super::metrics::Counters;
 
-const PROBE_INTERVAL: Duration = Duration::from_secs(3);
+/// Out of step with a group's join delays, which are whole seconds (3 s by default). librdkafka restarts
+/// a join if a list of all topics arrives while it prepares the assignment.
+const PROBE_INTERVAL: Duration = Duration::from_millis(2_600);
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout while Kafka is slow or down. A probe ends as soon as a broker answers.
 const SLOW_PROBE_TIMEOUT: Duration = Duration::from_secs(20);
