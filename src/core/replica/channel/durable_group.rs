@@ -59,7 +59,7 @@ pub(super) struct DurableGroup {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Member {
-    /// 0 if no later member can be identified as the same client.
+    /// The hash of its client id, inverted if other members share that id. 0 if it cannot resume.
     owner: u64,
     /// The sequence that it asked for.
     joined_at: Option<u64>,
@@ -120,14 +120,14 @@ impl DurableGroup {
         let resumes_at = sequence.filter(|_| sequence != self.began_at);
         if !resumes_at.is_some_and(|sequence| self.resume(owner, sequence)) {
             // Clients that share an id cannot be told apart, so none of them confirms by resuming.
-            let is_shared = self.members.values().any(|other| other.owner == owner);
-            if is_shared {
-                self.members.values_mut().filter(|other| other.owner == owner).for_each(|other| other.owner = 0);
-                owner = 0;
+            let shared = !owner;
+            if owner != 0 && self.members.values().any(|other| other.owner == owner || other.owner == shared) {
+                self.members.values_mut().filter(|other| other.owner == owner).for_each(|other| other.owner = shared);
+                owner = shared;
             }
             self.release(u64::MAX);
             if let Some(sequence) = resumes_at {
-                let held = self.held().collect();
+                let held = self.members.values().flat_map(|member| member.unconfirmed.exact_ranges()).collect();
                 self.returned.add_except(sequence..self.next_sequence, held);
             }
         }

@@ -33,6 +33,11 @@ impl Unconfirmed {
         self.0.iter().map(|claims| claims.sequences.clone())
     }
 
+    /// The ranges that hold only this member's events. Joined claims also cover the events between them.
+    pub(super) fn exact_ranges(&self) -> impl Iterator<Item = Range<u64>> + '_ {
+        self.0.iter().filter(|claims| claims.numbers.end - claims.numbers.start == 1).map(|claims| claims.sequences.clone())
+    }
+
     /// Adds the claim with this number. The first has number 0.
     pub(super) fn push(&mut self, number: u64, sequences: Range<u64>) {
         self.0.push(Claims { numbers: number..number + 1, sequences, is_ascending: true });

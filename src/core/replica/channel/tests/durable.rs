@@ -137,7 +137,33 @@ fn members_that_share_a_client_id_confirm_nothing_for_each_other() {
     assert_eq!(rig.take_all(&mut a), [1, 2, 3, 4]);
     let mut b = rig.join(3, 7, Start::Sequence(4));
     rig.leave("g", &a);
+    rig.pass(RESUME_WAIT_MS);
     assert_eq!(rig.take_all(&mut b), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_sequence_is_honoured_between_the_joined_claims_of_another_member() {
+    let mut rig = Rig::with_events(100);
+    let (mut a, mut b) = (rig.join(1, 1, Start::First), rig.join(2, 2, Start::First));
+    let of_a: Vec<u64> = (0..50).map(|_| [&mut a, &mut b].map(|member| rig.take(member, 0, 1))[0].start).collect();
+    rig.take(&mut a, 50, 0);
+    rig.leave("g", &a);
+    let mut a = rig.join(1, 1, Start::Sequence(2));
+    let again = rig.take_all(&mut a);
+    assert!(of_a[1..].iter().all(|sequence| again.contains(sequence)), "{again:?}");
+}
+
+#[test]
+fn a_third_member_with_the_same_client_id_keeps_its_unconfirmed_events() {
+    let mut rig = Rig::with_events(120);
+    let mut members = [1, 2, 3].map(|node| rig.join(node, 7, Start::First));
+    for _ in 0..40 {
+        members.iter_mut().for_each(|member| _ = rig.take(member, 0, 1));
+    }
+    // The first member has seen event 10, which lies between two joined claims of the third.
+    members.iter().for_each(|member| rig.leave("g", member));
+    let mut first = rig.join(1, 7, Start::Sequence(11));
+    assert_eq!(rig.take_all(&mut first), Vec::from_iter(1..=120));
 }
 
 #[test]
