@@ -138,3 +138,34 @@ async fn a_reader_of_a_store_misses_no_event_of_the_backup() {
         assert_eq!(texts(&mut new.connect(&persistent("reader")).await, expected.len()).await, expected);
     }
 }
+
+#[tokio::test]
+async fn a_client_that_is_connected_during_the_restore_gets_its_events_and_subscriptions() {
+    let _permit = acquire(Weight::Cluster);
+    let topics = ["events/door", "store/orders"];
+    let old = Broker::start("");
+    for topic in topics {
+        let mut client = old.connect(&persistent(&topic[..5])).await;
+        client.subscribe(topic, QoS::AtLeastOnce).await;
+        client.disconnect().await;
+        old.send(topic, &["unread"]).await;
+    }
+    let file = api::download(&old.node, &api::create(&old.node));
+    drop(old);
+
+    let new = Broker::start("");
+    let (mut listener, mut reader) = (new.connect(&persistent("event")).await, new.connect(&persistent("store")).await);
+    assert_eq!(left_out(&api::restore(&new.node, &api::upload(&new.node, &file))), json!([]));
+    for topic in topics {
+        new.send(topic, &["new"]).await;
+    }
+    assert_eq!(texts(&mut listener, 2).await, ["unread", "new"]);
+    listener.unsubscribe("events/door").await;
+    listener.subscribe("events/end", QoS::AtLeastOnce).await;
+    new.send("events/door", &["unwanted"]).await;
+    new.send("events/end", &["end"]).await;
+    assert_eq!(listener.text().await, "end");
+
+    assert!(reader.try_message(SOON).await.is_err() && reader.disconnect.is_some());
+    assert_eq!(texts(&mut new.connect(&persistent("store")).await, 2).await, ["unread", "new"]);
+}

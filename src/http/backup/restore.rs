@@ -4,7 +4,7 @@
 //! item gets a `Verdict`. It is skipped only if it has expired or the cluster has that very item, so a
 //! restore that was interrupted can be run again.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -17,7 +17,8 @@ use troupemq_core::replica::command::{SubscriptionRecord, WillRecord};
 use troupemq_core::replica::session::{QueueEntry, Session};
 use troupemq_core::replica::{Command, Outcome, ShardId, State, consumer};
 use troupemq_core::signal::ConnectionFacts;
-use troupemq_mqtt::{GroupId, Message};
+use troupemq_mqtt::{GroupId, Message, ReasonCode};
+use troupemq_session::kubemq;
 
 use super::channels::ChannelImport;
 use super::error::BackupError;
@@ -60,12 +61,14 @@ pub(super) async fn run(job: &Job, source: &impl Source, is_repeated: bool) -> R
         channels: ChannelImport::default(),
         stores: Stores::default(),
         positions: Vec::new(),
+        outdated: BTreeSet::new(),
     };
     for part in [Part::Owners, Part::SessionQueues, Part::Subscriptions, Part::OtherMessages] {
         restorer.restore_part(part).await?;
     }
     restorer.restore_positions().await?;
     restorer.restore_part(Part::Wills).await?;
+    restorer.disconnect_outdated().await?;
     assert_eq!(job.status.lock().report.total(), source.total(), "every item has one verdict");
     Ok(())
 }
@@ -87,6 +90,8 @@ struct Restorer<'a, S> {
     stores: Stores,
     /// They wait for the events of their stores.
     positions: Vec<BackupPosition>,
+    /// The clients that were connected when they got a KubeMQ subscription, which only a CONNECT loads.
+    outdated: BTreeSet<ByteString>,
 }
 
 #[derive(Default)]
@@ -159,6 +164,14 @@ impl<S: Source> Restorer<'_, S> {
             for (name, verdict) in names.iter().zip(join_all(submitted).await) {
                 job.record(ItemKind::StorePosition, name, verdict?);
             }
+        }
+        Ok(())
+    }
+
+    async fn disconnect_outdated(&self) -> Result<(), BackupError> {
+        for client in &self.outdated {
+            let kick = Command::Kick { client: client.clone(), reason_code: ReasonCode::AdministrativeAction as u8, will: false };
+            self.job.submit(self.job.node.shard_of(client), &kick, false).await?;
         }
         Ok(())
     }
@@ -439,7 +452,7 @@ impl<S: Source> Restorer<'_, S> {
         }
         let verdicts: Vec<_> = job.read(shard, |state| restore.steps.iter().map(|step| self.check(state, step)).collect())?;
         labels.into_iter().zip(verdicts).for_each(|(Label { kind, name }, verdict)| job.record(kind, &name, verdict));
-        Ok(())
+        job.read(shard, |state| self.outdated.extend(restore.steps.iter().filter_map(|step| outdated_by(state, step))))
     }
 
     /// The verdict for a step that was applied. A client may have connected or published since it was
@@ -475,6 +488,12 @@ impl<S: Source> Restorer<'_, S> {
 
 fn persistent<'a>(state: &'a State, client: &str) -> Option<&'a Session> {
     state.session(client).filter(|session| session.is_persistent())
+}
+
+/// The client whose connection lacks the KubeMQ subscription that this step has added.
+fn outdated_by(state: &State, step: &Step) -> Option<ByteString> {
+    let Step::Subscription { client, subscription } = step else { return None };
+    (kubemq::is_marker(&subscription.filter) && persistent(state, client)?.connection.is_some()).then(|| client.clone())
 }
 
 fn retained(state: &State, topic: &str) -> Option<Arc<Message>> {

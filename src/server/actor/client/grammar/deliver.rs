@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use crate::actor::client::Client;
 use crate::actor::mailbox::patterns::{self, Finish, Note, PatternSource};
-use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source};
+use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source, topic_filter};
 use crate::replica::consumer;
 use crate::session::AckOutcome;
 use crate::session::kubemq::{ENCODED_PROPERTY, GRPC_ORIGIN, METADATA_PROPERTY, Pattern, Subscribed, channel};
@@ -44,11 +44,18 @@ impl Client {
         let is_event = matches!(delivery.source, Source::Local | Source::Queue { .. })
             && channel::pattern_of(&delivery.message.topic) == Some(Pattern::Events);
         let is_own = self.identity.as_ref().is_some_and(|identity| delivery.message.publisher() == Some(identity.client()));
+        let is_persistent = self.identity.as_ref().is_some_and(|identity| identity.persistent);
         let Some(state) = self.grammar_state().filter(|_| is_event) else { return self.send_or_delay(delivery) };
         let message = without_grpc_fields(&delivery.message);
         let matching = state.subscriptions.matching(&message.topic).filter(|one| !(is_own && one.options.no_local));
         let mut copies: SmallVec<[Delivery; 2]> =
             matching.map(|one| copy(&message, one, delivery.qos, PatternSource::untracked().into())).collect();
+        // A restore gives a persistent session messages and subscriptions that its connection does not know.
+        let routes = |one: &Subscribed| topic_filter::matches(&one.canonical.filter, &message.topic);
+        if copies.is_empty() && is_persistent && !state.subscriptions.iter().any(routes) {
+            state.connection.note(Note::EventDelivered(&message));
+            return self.send_or_delay(Delivery { message, ..delivery });
+        }
         copies.iter().for_each(|_| state.connection.note(Note::EventDelivered(&message)));
         // The last copy has the highest QoS, and stands for the queue's entry.
         copies.sort_by_key(|one| one.qos);

@@ -12,7 +12,7 @@ use crate::mqtt::{ReasonCode, SubscriptionFilter};
 use crate::replica::command::SubscriptionRecord;
 use crate::replica::event::Outcome;
 use crate::replica::{Command, State};
-use crate::session::kubemq::{Pattern, Refusal, Subscribed, Subscriptions};
+use crate::session::kubemq::{Pattern, Refusal, Subscribed, Subscriptions, channel};
 use crate::session::{Subscription, Ticket};
 
 impl Client {
@@ -112,6 +112,11 @@ impl Client {
                 let removed = state.subscriptions.remove(written);
                 state.connection.unsubscribe(written);
                 existed.push(removed.is_some());
+                // A restore may have added the record.
+                if removed.is_none() && state.subscriptions.iter().all(|known| known.canonical.filter != *written) {
+                    let is_events = channel::pattern_of(written) == Some(Pattern::Events);
+                    filters.extend(is_events.then(|| SubscriptionFilter { share: None, filter: written.clone() }));
+                }
                 filters.extend(removed.into_iter().flatten());
             }
         }
