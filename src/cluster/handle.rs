@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::config::process_env;
 use crate::config::settings::MembershipPolicy;
+use crate::env::clock::monotonic_ms;
 use crate::env::clock::wall_ms;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::group::Group;
@@ -311,6 +312,13 @@ impl Cluster {
     /// Changes when the message link to a peer reconnects. Messages sent before that may be lost.
     pub fn link_epoch(&self, node: NodeId) -> u64 {
         self.inner.node.transport.as_ref().map_or(0, |transport| transport.link_epoch(node))
+    }
+
+    /// Whether a peer has read what this node sent it until `age_ms` ago.
+    #[doc(hidden)]
+    pub fn has_read(&self, peer: NodeId, age_ms: u64) -> bool {
+        let read_ms = self.inner.node.transport.as_ref().map_or(0, |transport| transport.messages_read_ms(peer));
+        read_ms + age_ms >= monotonic_ms()
     }
 
     /// Whether this incarnation of a node has been declared dead or replaced, or the node has left.

@@ -35,10 +35,9 @@ const QUEUE_BYTES_MAX: usize = 32 * 1024 * 1024;
 const WRITE_FRAMES_MAX: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-pub(super) const MESSAGES_PING_MS: u64 = 500;
-const MESSAGES_PING_INTERVAL: Duration = Duration::from_millis(MESSAGES_PING_MS);
-/// Short, so that a busy node misses many pings before its peers find it silent.
-const CONSENSUS_PING_INTERVAL: Duration = Duration::from_millis(100);
+/// Short, so that a busy node misses many pings before its peers find it silent, and a backlog shows at once.
+pub(super) const PING_MS: u64 = 100;
+const PING_INTERVAL: Duration = Duration::from_millis(PING_MS);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
@@ -423,10 +422,9 @@ async fn use_connection(
     let link = peer.link(class);
     let leave = Notify::new();
     let pings = Pings::default();
-    let ping_interval = if class == Class::Consensus { CONSENSUS_PING_INTERVAL } else { MESSAGES_PING_INTERVAL };
     let mut next = None;
     let mut reading = std::pin::pin!(read_answers(transport, peer, link, read, &pings));
-    let mut writing = std::pin::pin!(write_frames(link, queue, write, &leave, &pings, ping_interval));
+    let mut writing = std::pin::pin!(write_frames(link, queue, write, &leave, &pings, class));
     let mut better = std::pin::pin!(relay::better(transport, peer, class, relayed));
     let mut late = std::pin::pin!(tokio::time::sleep(Duration::MAX));
     loop {
@@ -490,11 +488,11 @@ async fn write_frames(
     write: impl AsyncWrite + Unpin,
     leave: &Notify,
     pings: &Pings,
-    ping_interval: Duration,
+    class: Class,
 ) -> io::Result<()> {
     let mut write = BufWriter::with_capacity(64 * 1024, write);
     let ping = frame(&Outbound::Ping)?;
-    let mut ping_due = std::pin::pin!(tokio::time::sleep(ping_interval));
+    let mut ping_due = std::pin::pin!(tokio::time::sleep(PING_INTERVAL));
     let mut frames = Vec::with_capacity(WRITE_FRAMES_MAX);
     loop {
         let bulk_waits = !link.bulk.lock().is_empty();
@@ -510,6 +508,8 @@ async fn write_frames(
             () = leave.notified() => return Ok(()),
             () = &mut ping_due => {}
         }
+        // A ping for messages measures the backlog, which includes the frames that are queued during these writes.
+        let taken_ms = (class == Class::Messages).then(monotonic_ms);
         for bytes in frames.drain(..) {
             write.write_all(&bytes).await?;
             link.unqueued(bytes.len());
@@ -522,8 +522,8 @@ async fn write_frames(
         }
         let now = Instant::now();
         if now >= ping_due.deadline() {
-            ping_due.as_mut().reset(now + ping_interval);
-            if pings.record(monotonic_ms()) {
+            ping_due.as_mut().reset(now + PING_INTERVAL);
+            if pings.record(taken_ms.unwrap_or_else(monotonic_ms)) {
                 write.write_all(&ping).await?;
             }
         }

@@ -321,8 +321,13 @@ impl Transport {
     pub(crate) fn message_delay_ms(&self, node: NodeId) -> Option<u64> {
         let peer = self.peer(node).filter(|peer| peer.consensus.is_direct() && peer.messages.is_direct())?;
         let answered_ms = peer.messages.heard_ms();
-        (answered_ms > 0 && peer.consensus.silent_ms() <= link::MESSAGES_PING_MS / 2)
-            .then(|| monotonic_ms().saturating_sub(answered_ms + link::MESSAGES_PING_MS))
+        (answered_ms > 0 && peer.consensus.silent_ms() <= link::PING_MS * 5 / 2)
+            .then(|| monotonic_ms().saturating_sub(answered_ms + link::PING_MS))
+    }
+
+    /// The time up to which the peer has read what this node queued on the message link, or 0.
+    pub(crate) fn messages_read_ms(&self, node: NodeId) -> u64 {
+        self.peer(node).map_or(0, |peer| peer.messages.heard_ms())
     }
 
     /// Sends on the consensus link. Returns false if it is down or full.

@@ -3,6 +3,7 @@
 mod notify;
 pub mod pending;
 pub mod proposer;
+mod resend;
 pub mod sequence;
 pub mod submitter;
 

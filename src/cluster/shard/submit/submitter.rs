@@ -22,10 +22,9 @@ use crate::transport::Transport;
 
 use super::notify::Notifier;
 use super::pending::{Completed, Pending, Waiter, send_replies};
+use super::resend::ResendTimer;
 use super::{Proposer, PublishSequence};
 
-/// Pending commands are resent after this long without progress.
-const STALL_MS: u64 = 1_000;
 /// New commands are refused at once after this long without a leader.
 const LEADERLESS_MS: u64 = 5_000;
 /// The interval of link and timeout checks and, below, the delay before a refused send is retried.
@@ -204,7 +203,7 @@ impl Submitter {
         transport: Option<Arc<Transport>>,
     ) {
         let mut route = None;
-        let mut rewound_ms = 0;
+        let mut resend = ResendTimer::default();
         loop {
             let view = *leader.borrow_and_update();
             let now_route = view.leader.map(|node| (node, view.term, link_epoch(transport.as_ref(), node, self.node)));
@@ -221,7 +220,10 @@ impl Submitter {
                 biased;
                 () = self.notifier.notified(), if sent_all => {}
                 changed = leader.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(pause) => self.check_timeouts(&mut rewound_ms),
+                () = tokio::time::sleep(pause) => {
+                    let link = transport.as_ref().zip(view.leader.filter(|leader| *leader != self.node));
+                    self.check_timeouts(&mut resend, link.map_or(u64::MAX, |(transport, to)| transport.messages_read_ms(to)));
+                }
             }
         }
     }
@@ -247,14 +249,13 @@ impl Submitter {
         }
     }
 
-    fn check_timeouts(&self, rewound_ms: &mut u64) {
+    fn check_timeouts(&self, resend: &mut ResendTimer, read_ms: u64) {
         let now_ms = monotonic_ms();
         let mut pending = self.pending.lock();
         if pending.is_empty() {
             return;
         }
-        if now_ms.saturating_sub(pending.progress_ms().max(*rewound_ms)) >= STALL_MS {
-            *rewound_ms = now_ms;
+        if resend.poll(pending.progress_ms(), read_ms, now_ms) {
             pending.rewind();
         }
         let replies = pending.give_up(now_ms);

@@ -30,8 +30,9 @@ use super::{delivery, routed_sessions, send_to_node, session_target};
 /// Limit on the unacknowledged messages for one peer. Their bytes are limited to a quarter of the
 /// memory budget. Receiver windows normally slow publishers long before either is reached.
 const MESSAGES_MAX: usize = 256 * 1024;
-/// Ticks of 0.1 s without an acknowledgement, after which the stream is sent again, in case the
-/// acknowledgement was lost.
+const TICK_MS: u64 = 100;
+/// Ticks without an acknowledgement, after which the stream is sent again, in case the acknowledgement
+/// was lost. Not while the first copy is on its way, which would lengthen the backlog of a slow link.
 const RESEND_TICKS: u32 = 5;
 /// The same while a large payload is on its way, which takes longer and costs more to repeat.
 const RESEND_LARGE_TICKS: u32 = 100;
@@ -212,6 +213,7 @@ pub(crate) fn tick(node: &ServerContext) {
         } else {
             if stream.idle_ticks.is_multiple_of(if stream.large > 0 { RESEND_LARGE_TICKS } else { RESEND_TICKS })
                 && stream.messages.is_sent()
+                && cluster.has_read(peer, u64::from(stream.idle_ticks - 1) * TICK_MS)
             {
                 stream.messages.rewind();
             }
