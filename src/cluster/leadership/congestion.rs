@@ -24,11 +24,16 @@ use super::{drain, successor, transfer};
 
 /// The least time between two samples.
 const SAMPLE_MS: u64 = 90;
-/// A link is congested if its last sample is late, and `LATE_MIN` of the last `SAMPLES` are.
-const SAMPLES: u32 = 7;
+/// A link is congested if its last sample is late, and `LATE_MIN` of the last `SAMPLES` are. They need not be
+/// consecutive, because a submitter's window lets the link drain between large batches.
+const SAMPLES: u32 = 14;
 const LATE_MIN: u32 = 5;
+/// A link is prompt if none of its last samples is late.
+const PROMPT_SAMPLES: u32 = 7;
 /// How long a node waits for a majority before it asks for a handover.
-const MAJORITY_WAIT_MS: u64 = 250;
+const MAJORITY_WAIT_MS: u64 = 150;
+/// A suspicion that returns within this time does not wait again. The delay falls after each large frame.
+const SUSPICION_GAP_MS: u64 = 1_000;
 /// The pause after that request, so that a slow sender does not keep the leadership moving.
 const HANDOVER_INTERVAL_MS: u64 = 20_000;
 /// For how long after that request a late link to the successor is taken to have the same cause.
@@ -64,9 +69,15 @@ fn stalled_shards(node: &ClusterState, leader: NodeId) -> impl Iterator<Item = &
         .filter(move |group| group.view().leader == Some(leader))
 }
 
-/// Handles a peer's request to hand over a group, because its link to this node is congested.
+/// Handles a peer's request to hand over a group, because its link to the leader is congested. The
+/// successor passes a copy on, since the request itself may wait on that link.
 pub fn on_request(node: &Arc<ClusterState>, group: u16, to: NodeId) {
-    if node.meta.member(to).is_some() && node.groups.get(usize::from(group)).is_some_and(|group| group.view().leads) {
+    let Some(view) = node.groups.get(usize::from(group)).map(|group| group.view()) else { return };
+    if to == node.id {
+        if let Some((transport, leader)) = node.transport.as_ref().zip(view.leader.filter(|leader| *leader != to)) {
+            transport.send_urgent_control(leader, Control::Congested { group, to });
+        }
+    } else if view.leads && node.meta.member(to).is_some() {
         node.failure_reports.successors.lock().insert(to);
         transfer::on_request(node, group, Some(to));
     }
@@ -77,8 +88,8 @@ pub fn on_request(node: &Arc<ClusterState>, group: u16, to: NodeId) {
 pub(super) struct Congestion {
     sampled_ms: u64,
     peers: BTreeMap<NodeId, History>,
-    /// Since when this node has suspected a leader.
-    suspected_ms: Option<u64>,
+    /// When this node began to suspect a leader, and when it last did.
+    suspected_ms: Option<(u64, u64)>,
     next_handover_ms: u64,
     /// The peers to which this node was asked to hand shards, and when.
     successors: BTreeMap<NodeId, u64>,
@@ -91,6 +102,12 @@ struct History {
     /// One bit per sample, the newest lowest.
     late: u32,
     is_heard: bool,
+}
+
+impl History {
+    fn is_prompt(&self) -> bool {
+        self.late.trailing_zeros() >= PROMPT_SAMPLES
+    }
 }
 
 impl Congestion {
@@ -114,14 +131,22 @@ impl Congestion {
         let is_reported = |peer| node.failure_reports.of(peer).keys().any(|by| *by != node.id);
         let suspects: Vec<NodeId> =
             self.congested().filter(|peer| stalled_shards(node, *peer).next().is_some() || is_reported(*peer)).collect();
-        self.suspected_ms = suspects.first().map(|_| self.suspected_ms.unwrap_or(now_ms));
-        if now_ms >= self.next_handover_ms
-            && self.suspected_ms.is_some_and(|since_ms| now_ms - since_ms >= MAJORITY_WAIT_MS)
+        if !suspects.is_empty()
+            && self.suspect(now_ms) >= MAJORITY_WAIT_MS
+            && now_ms >= self.next_handover_ms
             && suspects.iter().any(|leader| self.ask_for_handover(node, *leader))
         {
             self.next_handover_ms = now_ms + HANDOVER_INTERVAL_MS;
         }
         suspects
+    }
+
+    /// Records a suspicion, and returns for how long it has lasted.
+    fn suspect(&mut self, now_ms: u64) -> u64 {
+        let recent = self.suspected_ms.filter(|(_, last_ms)| now_ms - last_ms <= SUSPICION_GAP_MS);
+        let since_ms = recent.map_or(now_ms, |(since_ms, _)| since_ms);
+        self.suspected_ms = Some((since_ms, now_ms));
+        now_ms - since_ms
     }
 
     /// Returns whether a request was sent. A broken link needs a relay instead.
@@ -130,7 +155,7 @@ impl Congestion {
             return false;
         };
         let is_fit = |voter: &NodeId| {
-            self.peers.get(voter).is_some_and(|history| history.late == 0)
+            self.peers.get(voter).is_some_and(History::is_prompt)
                 && !drain::is_draining(node, *voter)
                 && !successor::is_lagging(node, *voter)
         };
@@ -143,7 +168,9 @@ impl Congestion {
                 to = node.name_of(to),
                 "the link to the leader is congested; asking it to transfer leadership"
             );
-            has_asked |= transport.send_urgent_control(leader, Control::Congested { group: group.index, to });
+            for receiver in [leader, to] {
+                has_asked |= transport.send_urgent_control(receiver, Control::Congested { group: group.index, to });
+            }
         }
         has_asked
     }
@@ -170,10 +197,10 @@ impl Congestion {
         is_slow_end
     }
 
-    /// Empty unless some link was never late, because otherwise this node is the slow one, or all are busy.
+    /// Empty unless some link is prompt, because otherwise this node is the slow one, or all are busy.
     /// A silent peer is left to `early_election`.
     fn congested(&self) -> impl Iterator<Item = NodeId> {
-        let has_prompt_link = self.peers.values().any(|history| history.late == 0);
+        let has_prompt_link = self.peers.values().any(History::is_prompt);
         let is_congested = |history: &History| history.is_heard && history.late & 1 == 1 && history.late.count_ones() >= LATE_MIN;
         self.peers.iter().filter(move |(_, history)| has_prompt_link && is_congested(history)).map(|(peer, _)| *peer)
     }
@@ -193,6 +220,12 @@ mod tests {
             congestion.sample(&[Link { peer: 2, answer_ms, silent_ms }, other], LEASE_MS);
         }
         congestion.congested().any(|peer| peer == 2)
+    }
+
+    #[test]
+    fn a_suspicion_outlasts_a_short_gap() {
+        let mut congestion = Congestion::default();
+        assert_eq!([100, 200, 900, 2_000].map(|now_ms| congestion.suspect(now_ms)), [0, 100, 800, 0]);
     }
 
     #[test]
@@ -223,6 +256,7 @@ mod tests {
     fn only_a_link_that_alone_stays_slower_than_usual_is_congested() {
         let backlog = [50, 400, 500, 200, 600, 700, 500];
         assert!(is_congested(&backlog, 50, 10));
+        assert!(is_congested(&[50, 350, 450, 550, 650, 50, 150, 250, 350], 50, 10), "two large batches");
         assert!(!is_congested(&backlog, 400, 10), "all links are slow");
         assert!(!is_congested(&backlog, 50, 600), "silent");
         assert!(!is_congested(&[50, 150, 250, 350, 450, 550], 50, 10), "a short pause");
