@@ -54,6 +54,8 @@ pub(super) struct Deliveries {
     ended: Vec<(usize, Session)>,
     /// The reports on `$dropped`: the message, and a client id or a full shared subscription.
     dropped: BTreeSet<(usize, String)>,
+    /// Resent messages that reached a client after later ones. Their first copies must be in `dropped`.
+    overtaken: Vec<(usize, usize, String)>,
     /// Clients whose sessions outlive their connections.
     persistent: Vec<bool>,
     /// Each client's share name, if it has a shared subscription.
@@ -72,6 +74,7 @@ impl Deliveries {
             sessions: profiles.iter().map(|_| Session::default()).collect(),
             ended: Vec::new(),
             dropped: BTreeSet::new(),
+            overtaken: Vec::new(),
             persistent: profiles.iter().map(|profile| profile.persistent).collect(),
             shares: profiles.iter().map(share_of).collect(),
             shared_seen: BTreeMap::new(),
@@ -157,11 +160,15 @@ impl Deliveries {
         if published.qos == QoS::AtMostOnce {
             return Ok(false);
         }
-        if let Some(newest) = session.newest.insert(stream(published), message)
-            && newest > message
-        {
-            return Err(format!("m{message} was delivered after m{newest} of the same publisher, topic and QoS"));
+        let newest = session.newest.entry(stream(published)).or_insert(message);
+        if *newest > message {
+            let what = format!("m{message} was delivered after m{newest} of the same publisher, topic and QoS");
+            if published.sends == 1 {
+                return Err(what);
+            }
+            self.overtaken.push((message, client, what));
         }
+        *newest = message.max(*newest);
         Ok(false)
     }
 
@@ -173,6 +180,12 @@ impl Deliveries {
         expiries: &Expiries,
         may_drop: bool,
     ) -> Result<(), String> {
+        for (message, client, what) in &self.overtaken {
+            let receiver = &profiles[*client].id;
+            if !(may_drop && self.is_dropped(*message, receiver)) {
+                return Err(format!("{receiver}: {what}"));
+            }
+        }
         for (message, published) in messages.iter().enumerate() {
             for (client, profile) in profiles.iter().enumerate().filter(|(_, profile)| profile.persistent) {
                 let session = &self.sessions[client];
@@ -234,4 +247,44 @@ fn never_delivered(message: usize, published: &Published, profiles: &[Profile], 
     let Published { qos, publisher, topic, .. } = published;
     let (publisher, receiver) = (&profiles[*publisher].id, &profiles[client].id);
     format!("m{message} ({qos:?} by {publisher} on {topic}) was acknowledged but never delivered to {receiver}")
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+
+    use super::*;
+    use crate::sim::{Scenario, workload};
+
+    /// Whether a message that was sent `sends` times may arrive after its successor.
+    fn may_be_overtaken(sends: u32, is_dropped: bool) -> bool {
+        let profiles = workload::profiles(Scenario::SmallBudgets, 3, &mut SeedableRng::seed_from_u64(1));
+        let (qos, mut deliveries) = (QoS::AtLeastOnce, Deliveries::new(&profiles));
+        let messages = [sends, 1].map(|sends| Published {
+            publisher: 1,
+            session: 0,
+            topic: "t".to_owned(),
+            qos,
+            expiry_s: None,
+            retain: false,
+            padding_bytes: 0,
+            birth_of: None,
+            sends,
+            first_sent_ms: 1,
+            acked_ms: None,
+        });
+        deliveries.subscribed(0, 0);
+        let is_accepted =
+            [(1, 1), (0, 2)].iter().all(|(message, id)| deliveries.delivered(&messages, 0, *message, qos, *id).is_ok());
+        if is_dropped {
+            deliveries.dropped(0, &profiles[0].id);
+        }
+        is_accepted && deliveries.at_rest(&messages, &profiles, &Expiries::default(), true).is_ok()
+    }
+
+    #[test]
+    fn only_the_resend_of_a_dropped_message_may_be_overtaken() {
+        assert!(may_be_overtaken(2, true));
+        assert!(!may_be_overtaken(2, false) && !may_be_overtaken(1, true));
+    }
 }
