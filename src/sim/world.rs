@@ -301,6 +301,8 @@ impl World {
             }
             if self.nodes[node].is_paused(now_ms) || self.nodes[node].is_stale() {
                 self.oracle.node_is_stale(node, now_ms);
+            } else {
+                self.oracle.node_serves(node, now_ms - STEP_MS);
             }
         }
         self.check_channels();

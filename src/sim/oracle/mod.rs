@@ -261,6 +261,13 @@ impl Oracle {
         self.wills.node_is_stale(node, now_ms);
     }
 
+    /// Records that a node reads from its clients in the step that began at `since_ms`.
+    pub fn node_serves(&mut self, node: usize, since_ms: u64) {
+        if let Some(check) = self.responsiveness.as_mut().filter(|_| self.stale_ms[node] == since_ms) {
+            check.resumed(node, since_ms);
+        }
+    }
+
     /// Records that a node's process has ended.
     pub fn node_crashed(&mut self, now_ms: u64) {
         self.wills.node_crashed(now_ms);

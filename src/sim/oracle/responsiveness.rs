@@ -6,7 +6,8 @@
 const DELAY_MS_MAX: u64 = 2_300;
 /// A request that waits longer than this counts as delayed.
 const PROMPT_MS_MAX: u64 = 1_000;
-/// A node is paused after 2 s, and closes its clients about 5 s later.
+/// A node is paused after 2 s, and closes its clients about 5 s later. If it catches up in between, that
+/// time begins anew, which a request may see once.
 const OWN_CLIENT_MS_MAX: u64 = 9_000;
 
 /// A request that has no response yet.
@@ -23,11 +24,19 @@ pub(super) struct Responsiveness {
     since_ms: u64,
     /// When the first request that was delayed began to wait.
     delayed_ms: Option<u64>,
+    /// When a slow node last served again after a pause.
+    resumed_ms: u64,
 }
 
 impl Responsiveness {
     pub(super) fn new(slow: Vec<usize>, since_ms: u64) -> Self {
-        Self { slow, since_ms, delayed_ms: None }
+        Self { slow, since_ms, delayed_ms: None, resumed_ms: 0 }
+    }
+
+    pub(super) fn resumed(&mut self, node: usize, now_ms: u64) {
+        if self.slow.contains(&node) {
+            self.resumed_ms = now_ms;
+        }
     }
 
     pub(super) fn waits(&mut self, node: usize, request: Request, now_ms: u64) -> Result<(), String> {
@@ -36,7 +45,7 @@ impl Responsiveness {
         let waits = || format!("a {} has waited {waited_ms} ms on node {node}", request.packet);
         let slow = &self.slow;
         if slow.contains(&node) {
-            if waited_ms > OWN_CLIENT_MS_MAX {
+            if now_ms - self.resumed_ms.clamp(began_ms, began_ms + OWN_CLIENT_MS_MAX) > OWN_CLIENT_MS_MAX {
                 return Err(format!("{}, which stays behind but does not close its clients", waits()));
             }
         } else if waited_ms > PROMPT_MS_MAX {
@@ -81,6 +90,10 @@ mod tests {
         let mut check = Responsiveness::new(vec![2], 10_000);
         assert!(waits(&mut check, 2, 10_100, 18_000) && !waits(&mut check, 2, 10_100, 19_200));
         assert!(check.closed_by(2).is_ok());
+        check.resumed(2, 15_000);
+        assert!(waits(&mut check, 2, 10_100, 23_900) && !waits(&mut check, 2, 10_100, 24_100));
+        check.resumed(2, 23_000);
+        assert!(!waits(&mut check, 2, 10_100, 28_200), "it keeps falling behind");
     }
 
     #[test]
