@@ -16,6 +16,14 @@ use super::world::World;
 /// Long enough for the node to be excluded and then to close its clients.
 const SLOW_MS: u64 = 14_000;
 
+/// Which of a node's traffic a limit applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Traffic {
+    Inbound,
+    Outbound,
+    Both,
+}
+
 impl World {
     /// Stalls a disk. With `transfers`, the shards then get new leaders. The node cannot store its
     /// votes, so it applies nothing more, while its process and its links stay well.
@@ -45,20 +53,22 @@ impl World {
         }
     }
 
-    /// Limits the bandwidth from each peer to one node, and with `both_ways` also back.
-    pub(super) fn limit_bandwidth(&mut self, both_ways: bool) {
+    /// Limits the bandwidth between one node and each peer.
+    pub(super) fn limit_bandwidth(&mut self, traffic: Traffic) {
         let (node, for_ms) = self.choose_slow_node();
         let bytes_per_s =
             self.rng.random_range(if self.scenario == Scenario::Mixed { 10_000..100_000 } else { 200_000..400_000 });
         let led: Vec<u16> = (0..SHARDS).filter(|shard| self.nodes[node].leads(ShardId(*shard))).collect();
         self.fault(
             "links with little bandwidth",
-            format_args!("node {node}, leader of {led:?}, {bytes_per_s} B/s, both ways {both_ways}, for {for_ms} ms"),
+            format_args!("node {node}, leader of {led:?}, {bytes_per_s} B/s, {traffic:?}, for {for_ms} ms"),
         );
         let limit = |direction: &mut Direction| direction.bytes_per_s = Some(bytes_per_s);
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
-            self.change_for(other, node, for_ms, limit);
-            if both_ways {
+            if traffic != Traffic::Outbound {
+                self.change_for(other, node, for_ms, limit);
+            }
+            if traffic != Traffic::Inbound {
                 self.change_for(node, other, for_ms, limit);
             }
         }

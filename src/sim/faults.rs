@@ -6,6 +6,7 @@ use crate::replica::ShardId;
 
 use super::Scenario;
 use super::client::SimClient;
+use super::degradation::Traffic;
 use super::network::Firewall;
 use super::node::{SHARDS, SimNode, ZONES};
 use super::oracle::Ending;
@@ -74,7 +75,14 @@ fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
         Scenario::Channels => (CHANNEL_FAULTS, 3_000),
         Scenario::Consumers => (&[World::consumer_loses_power, World::transfer_leadership, World::random_fault], 3_000),
         Scenario::StalledDisk => (&[|world| world.stall_disk(true), |world| world.stall_disk(false)], 26_000),
-        Scenario::SlowLink => (&[|world| world.limit_bandwidth(true), |world| world.limit_bandwidth(false)], 26_000),
+        Scenario::SlowLink => (
+            &[
+                |world| world.limit_bandwidth(Traffic::Both),
+                |world| world.limit_bandwidth(Traffic::Outbound),
+                |world| world.limit_bandwidth(Traffic::Inbound),
+            ],
+            26_000,
+        ),
         Scenario::Resets => (&[|world| world.reject(Firewall::Packets), |world| world.reject(Firewall::Connections)], 9_000),
         Scenario::Zones => (&[|world| world.lose_zone(true), |world| world.lose_zone(false)], 12_000),
         Scenario::LargePayloads => (&[|world| world.kill(true), World::lose_disk, World::transfer_leadership], 4_000),
@@ -127,8 +135,9 @@ impl World {
             106..108 => self.clock_ahead_and_back(),
             108..111 => self.stall_disk(true),
             111..112 => self.stall_disk(false),
-            112..114 => self.limit_bandwidth(true),
-            114..116 => self.limit_bandwidth(false),
+            112..114 => self.limit_bandwidth(Traffic::Both),
+            114..115 => self.limit_bandwidth(Traffic::Inbound),
+            115..116 => self.limit_bandwidth(Traffic::Outbound),
             116..120 => self.reject(Firewall::Packets),
             120..122 => self.reject(Firewall::Connections),
             122..123 => self.lose_zone(true),

@@ -50,6 +50,23 @@ fn a_survivor_sends_suback_within_one_and_a_half_seconds_after_any_node_falls_si
 }
 
 #[test]
+fn the_balancer_returns_no_shard_to_a_node_whose_uplink_was_too_slow_for_it() {
+    let mut world = balance(World::new(1, Scenario::SlowLink, &Options::default()), Protocol::default());
+    let slow = leader(&world, 1);
+    connect_clients(&mut world, &others(slow));
+    for to in others(slow) {
+        world.net.change_direction(slow, to, |direction| direction.bytes_per_s = Some(200_000));
+    }
+    let leads = |world: &World| world.nodes[slow].leads(ShardId(0));
+    world.until("another leader", WAIT_MS_MAX, |world| {
+        !leads(world) && others(slow).iter().any(|node| world.nodes[*node].leads(ShardId(0)))
+    });
+    let end_ms = world.now_ms + 25_000;
+    run_until(&mut world, |world| world.now_ms >= end_ms || leads(world));
+    assert!(!leads(&world) && world.all_are_ready());
+}
+
+#[test]
 fn a_healthy_cluster_with_slow_links_or_slow_flushes_pauses_no_client() {
     for (delay_ms, sync_ms) in [(100, 0), (2, 100)] {
         let mut world = subscribing(1);

@@ -21,6 +21,9 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const CALM: Duration = Duration::from_secs(5);
 /// Maximum replication lag of the next leader, in entries.
 const LAG_ENTRIES_MAX: u64 = 100;
+/// A leader whose link was congested gets no group for this long. A follower sends little, so its link
+/// seems to have recovered.
+const CONGESTED_HOLD: Duration = Duration::from_secs(600);
 
 pub async fn run(node: Arc<ClusterState>) {
     let mut calm_since: Option<Instant> = None;
@@ -66,5 +69,11 @@ fn should_lead(node: &ClusterState, group: &Group) -> Option<NodeId> {
     let preferred = preferred_leader(group.index, &voters).filter(|preferred| *preferred != node.id)?;
     let matched = metrics.replication.as_ref()?.get(&preferred).copied().flatten()?.index();
     let lag = metrics.last_log_index.unwrap_or(0).saturating_sub(matched);
-    (lag <= LAG_ENTRIES_MAX && !successor::is_lagging(node, preferred)).then_some(preferred)
+    (lag <= LAG_ENTRIES_MAX && !successor::is_lagging(node, preferred) && !was_congested(node, preferred)).then_some(preferred)
+}
+
+fn was_congested(node: &ClusterState, peer: NodeId) -> bool {
+    let mut congested = node.failure_reports.congested.lock();
+    congested.retain(|_, at| at.elapsed() < CONGESTED_HOLD);
+    congested.contains_key(&peer)
 }

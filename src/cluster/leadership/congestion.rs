@@ -141,6 +141,11 @@ impl Congestion {
         suspects
     }
 
+    /// Whether enough of the recent samples of a link are late for it to be congested.
+    pub(super) fn was_late(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|history| history.late.count_ones() >= LATE_MIN)
+    }
+
     /// Records a suspicion, and returns for how long it has lasted.
     fn suspect(&mut self, now_ms: u64) -> u64 {
         let recent = self.suspected_ms.filter(|(_, last_ms)| now_ms - last_ms <= SUSPICION_GAP_MS);

@@ -96,6 +96,11 @@ pub async fn run(node: Arc<ClusterState>) {
             if leaderless.is_empty() && !counts {
                 continue;
             }
+            if refused.contains(&gone) {
+                node.failure_reports.congested.lock().remove(&gone);
+            } else if congestion.was_late(gone) {
+                node.failure_reports.congested.lock().insert(gone, Instant::now());
+            }
             if reported.get(&gone).is_none_or(|at| at.elapsed() >= POLL_INTERVAL) {
                 reported.insert(gone, Instant::now());
                 let log_ends = log_ends(&leaderless).await;

@@ -63,6 +63,8 @@ pub struct FailureReports {
     pub(crate) suspected: Mutex<Vec<NodeId>>,
     /// The successors that peers have named because their links to this node are congested.
     pub(crate) successors: Mutex<BTreeSet<NodeId>>,
+    /// When this node last reported each peer as a leader with a congested link.
+    pub(crate) congested: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 /// The reports about one peer, by reporter, with their time.
