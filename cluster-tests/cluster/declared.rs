@@ -93,10 +93,23 @@ async fn a_group_that_no_node_declares_any_more_goes_with_a_warning_and_not_befo
     }
     wait::until("the queue is gone", SOON, || (queued(&trio) == 0.0).then_some(()));
     wait::until("somebody says so", SOON, || {
-        trio.nodes.iter().any(|node| node.stderr().contains("no longer declared and has no members")).then_some(())
+        trio.nodes.iter().any(|node| node.stderr().contains("not declared and has no members")).then_some(())
     });
     let mut publisher = Client::connect(trio.mqtt(1), &Options::v5("publisher")).await;
     assert_eq!(publisher.publish("t", b"dead", QoS::AtLeastOnce).await, ReasonCode::NoMatchingSubscribers);
+}
+
+#[tokio::test]
+async fn the_messages_that_end_with_the_last_member_of_an_undeclared_group_are_logged() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::new(Config::default());
+    node.start();
+    let mut member = Client::connect(node.mqtt(), &Options::v5("member").manual_ack()).await;
+    member.subscribe("$share/g/t", QoS::AtLeastOnce).await;
+    member.publish("t", b"unfinished", QoS::AtLeastOnce).await;
+    assert_eq!(member.text().await, "unfinished");
+    member.disconnect().await;
+    wait::until("the warning", SOON, || node.stderr().contains(r#"group="$share/g/t" messages=1"#).then_some(()));
 }
 
 #[tokio::test]

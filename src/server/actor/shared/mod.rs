@@ -37,6 +37,7 @@ use crate::replica::large_payload::INLINE_BYTES_MAX;
 use crate::replica::session::Session;
 use crate::replica::{Command, ConnectionRef, Fetch, Found, Position, QueueRead, ShardId, State};
 use crate::routing::Member;
+use crate::telemetry::RateLimited;
 
 use assign::Moving;
 use offered::Offered;
@@ -53,6 +54,8 @@ const RETRY: Duration = Duration::from_millis(100);
 const BUSY_RETRY: Duration = Duration::from_millis(10);
 /// How long to wait for a remote member's result before the entry is sent again.
 const RESEND: Duration = Duration::from_secs(5);
+/// Limits the warnings about removed queues that clients can cause.
+static ABANDONED: RateLimited = RateLimited::new(Duration::from_secs(1));
 
 impl Groups {
     /// Returns the group's dispatcher, and starts it if needed.
@@ -222,8 +225,8 @@ pub struct SharedSubscription {
     moving: BTreeMap<u64, Moving>,
     /// A retry for refused entries is scheduled.
     retrying: bool,
-    /// Whether any node declared the group at the last check.
-    declared: bool,
+    /// When the group was last seen in use, no node declared it. A new leader may never have seen it in use.
+    was_undeclared: bool,
     /// The barriers that precede the queue's removal are pending.
     removing: bool,
 }
@@ -254,7 +257,7 @@ impl SharedSubscription {
             remote: BTreeMap::new(),
             moving: BTreeMap::new(),
             retrying: false,
-            declared: false,
+            was_undeclared: false,
             removing: false,
         };
         match arbiter {
@@ -269,13 +272,14 @@ impl SharedSubscription {
             return;
         }
         let all = self.node.routing.members(&self.group);
-        let was_declared = std::mem::replace(&mut self.declared, self.node.routing.is_declared(&self.group));
-        let is_unused = all.is_empty() && !self.declared;
+        let is_declared = self.node.routing.is_declared(&self.group);
+        let is_unused = all.is_empty() && !is_declared;
         self.set_members(all);
         if is_unused {
-            self.remove_queue(was_declared, ctx);
+            self.remove_queue(ctx);
             return;
         }
+        self.was_undeclared = !is_declared;
         self.forget_moved();
         self.read_ahead(ctx);
         let through = self.reserve(ctx);
@@ -322,7 +326,7 @@ impl SharedSubscription {
     /// Removes the queue after its last member has left, as HiveMQ does. The routing table may lag
     /// for another shard that has a member, so this first catches up with all shards. A queue from a
     /// backup may have to wait for its members.
-    fn remove_queue(&mut self, was_declared: bool, ctx: &mut Context<Self>) {
+    fn remove_queue(&mut self, ctx: &mut Context<Self>) {
         let Some(cluster) = self.node.cluster().filter(|_| !self.removing) else { return };
         let queue = |state: &State| {
             let group = state.group(&self.group).filter(|_| !state.waits_for_member(&self.group))?;
@@ -341,10 +345,15 @@ impl SharedSubscription {
                 return; // the timer checks again
             }
             let group = actor.group.full();
-            if was_declared && messages > 0 {
-                tracing::warn!(%group, messages, "a shared subscription is no longer declared and has no members; removing its queue");
-            } else {
-                tracing::debug!(%group, messages, "a shared subscription lost its last member: its queue is removed");
+            if messages > 0 && actor.was_undeclared {
+                crate::warn_limited!(
+                    ABANDONED,
+                    ?group,
+                    messages,
+                    "a shared subscription lost its last member; removing its queue"
+                );
+            } else if messages > 0 {
+                tracing::warn!(?group, messages, "a shared subscription is not declared and has no members; removing its queue");
             }
             let command = Command::RemoveGroup { group: actor.group.clone(), next_seq };
             if actor.node.cluster().is_none_or(|cluster| cluster.submit_nowait(actor.shard, command).is_err()) {
