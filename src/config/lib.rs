@@ -46,6 +46,8 @@ pub use reference::{AddedChapter, COMMAND as REFERENCE_COMMAND};
 pub use render::{must_agree, render};
 pub use schema::{CustomSection, Rule, Schema, Section, View};
 pub use sections::listener_options::TopicGrammar;
+#[doc(hidden)]
+pub use sections::mqtt::Backpressure;
 pub use sections::resources::ResourceSettings;
 pub use settings::Settings;
 

@@ -11,7 +11,7 @@ use crate::home::Home;
 use crate::limits::FILE_SIZE_MAX;
 use crate::render::{self, Summary};
 use crate::schema::{Context, CustomSection, Schema, View, shape};
-use crate::sections::mqtt::{REJECT, STRATEGY};
+use crate::sections::mqtt::DISCARD_OLDEST;
 use crate::sections::{listener_options, listeners};
 use crate::settings::{ListenerOptions, TopicGrammar};
 use crate::{ResourceSettings, Settings, declared, extensions, placeholder, sections, text, xml};
@@ -69,10 +69,9 @@ impl Config {
 
     /// Formats the effective settings of all sections for `troupemq config check`.
     pub fn render(&self) -> String {
-        let mut text = render::render(&self.loaded.settings);
-        if self.section::<ResourceSettings>().is_some_and(|resources| resources.reject_when_full) {
-            text = text.replace(&render::line(STRATEGY, "discard"), &render::line(STRATEGY, REJECT));
-        }
+        let resources = self.section::<ResourceSettings>().copied().unwrap_or_default();
+        let strategy = render::word(DISCARD_OLDEST, &self.loaded.settings.mqtt.discard_oldest);
+        let mut text = resources.render_queue_settings(&render::render(&self.loaded.settings), strategy);
         if let Some(zone) = &self.zone {
             let name = render::line("node-name", &self.loaded.settings.cluster.node_name);
             text = text.replace(&name, &format!("{name}{}", render::line("zone", zone)));
@@ -131,12 +130,12 @@ impl Schema {
                 summary.custom_section(&view);
             }
         }
-        if root.at("mqtt").at(STRATEGY).effective().as_deref() == Some(REJECT) {
-            // `Settings` cannot gain a field for this value.
-            match custom.iter_mut().find_map(|section| section.downcast_mut::<ResourceSettings>()) {
-                Some(resources) => resources.reject_when_full = true,
-                None => custom.push(Box::new(ResourceSettings { reject_when_full: true, ..ResourceSettings::default() })),
-            }
+        let written = custom.iter_mut().find_map(|section| section.downcast_mut::<ResourceSettings>());
+        let resources = written.as_deref().copied().unwrap_or_default().with_queue_settings(&root.at("mqtt"));
+        match written {
+            Some(written) => *written = resources,
+            None if resources != ResourceSettings::default() => custom.push(Box::new(resources)),
+            None => {}
         }
         custom.push(Box::new(sections::rest_api::read(&root, &mut summary)));
         sections::exposure::check(&root, &settings.security);

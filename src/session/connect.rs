@@ -7,6 +7,7 @@ use bytestring::ByteString;
 use super::effect::{Effect, Registration};
 use super::error::Violation;
 use super::keep_alive;
+use super::outbound::WINDOW_MAX;
 use super::peer::{PROTOCOL_MAX_PACKET_SIZE_BYTES, Peer};
 use super::settings::{RefuseConnections, SessionSettings};
 use super::will;
@@ -46,6 +47,7 @@ pub(super) fn negotiate(
     connect: Connect,
     peer: Peer,
     settings: &SessionSettings,
+    announced_window_max: u16,
     assigned_id: &dyn Fn() -> String,
     wall_ms: u64,
 ) -> Result<(Negotiated, Registration), Violation> {
@@ -78,13 +80,14 @@ pub(super) fn negotiate(
         connack.response_information = settings.response_information_of(&client_id);
     }
 
-    let receive_maximum = connect.properties.receive_maximum.unwrap_or(u16::MAX);
+    let window_max = settings.max_inflight.max(announced_window_max);
+    let window = connect.properties.receive_maximum.map_or(settings.max_inflight, |announced| announced.min(window_max));
     let negotiated = Negotiated {
         peer,
         client_id: client_id.clone(),
         session_expiry_interval_s,
         keep_alive_s,
-        send_window: usize::from(receive_maximum.min(settings.max_inflight)),
+        send_window: usize::from(window.min(WINDOW_MAX)),
         topic_alias_max: connack.topic_alias_maximum.unwrap_or(0),
         // [MQTT-3.1.2-26] [MQTT-3.1.2-27]
         sent_topic_alias_max: connect.properties.topic_alias_maximum.unwrap_or(0).min(settings.sent_topic_alias_max),

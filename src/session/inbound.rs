@@ -46,6 +46,8 @@ struct PendingAck {
     packet_id: PacketId,
     kind: Kind,
     verdict: Verdict,
+    /// The message's ticket, or else that of its predecessor. The queue is sorted by it.
+    order: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,7 +108,11 @@ impl Inbound {
     }
 
     fn queue_ack(&mut self, packet_id: PacketId, kind: Kind, verdict: Verdict) {
-        self.acks.push_back(PendingAck { packet_id, kind, verdict });
+        let order = match verdict {
+            Verdict::Awaited(ticket) => ticket.0,
+            Verdict::AsTheFirst | Verdict::Known(_) => self.acks.get().and_then(VecDeque::back).map_or(0, |last| last.order),
+        };
+        self.acks.push_back(PendingAck { packet_id, kind, verdict, order });
     }
 
     /// The verdict of the exchange's first PUBLISH, for a repeated one.
@@ -125,12 +131,11 @@ impl Inbound {
 
     /// Records a verdict. Returns false if no acknowledgement waits for the ticket.
     fn set_verdict(&mut self, ticket: Ticket, code: ReasonCode) -> bool {
-        let Some(index) = self.acks.iter().position(|p| p.verdict == Verdict::Awaited(ticket)) else {
-            return false;
-        };
-        let mut from_it = self.acks.get_mut().iter_mut().skip(index);
-        if let Some(pending) = from_it.next() {
-            pending.verdict = Verdict::Known(code);
+        let Some(acks) = self.acks.existing() else { return false };
+        let mut from_it = acks.range_mut(acks.partition_point(|p| p.order < ticket.0)..);
+        let Some(pending) = from_it.next().filter(|p| p.verdict == Verdict::Awaited(ticket)) else { return false };
+        pending.verdict = Verdict::Known(code);
+        if pending.kind == Kind::Pubrec {
             let packet_id = pending.packet_id;
             for again in from_it.filter(|p| p.packet_id == packet_id && p.verdict == Verdict::AsTheFirst) {
                 again.verdict = Verdict::Known(code);

@@ -50,6 +50,7 @@ pub struct Machine {
     acknowledges_before_close: bool,
     refusal: Option<PublishRefusal>,
     grammar: Option<Grammar>,
+    announced_window_max: u16,
 }
 
 #[derive(Debug)]
@@ -87,6 +88,7 @@ impl Machine {
             acknowledges_before_close: false,
             refusal: None,
             grammar: None,
+            announced_window_max: 0,
         }
     }
 
@@ -96,6 +98,13 @@ impl Machine {
     #[must_use]
     pub fn acknowledging_before_close(self) -> Self {
         Self { acknowledges_before_close: true, ..self }
+    }
+
+    /// Gives a client that announces a Receive Maximum above `max_inflight` that send window, up to `max`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_announced_window_max(self, max: u16) -> Self {
+        Self { announced_window_max: max, ..self }
     }
 
     /// Makes the machine serve a listener with KubeMQ's topic grammar. The machine applies the grammar
@@ -467,7 +476,9 @@ impl Machine {
         peer.kubemq = self.grammar.is_some();
         let (password, data) = (connect.password.take(), connect.properties.authentication_data.take());
         let checked = self.grammar.map_or(Ok(()), |grammar| connect::apply_grammar(grammar, &mut connect));
-        match checked.and_then(|()| connect::negotiate(connect, peer, &self.settings, assigned_id, now.wall_ms)) {
+        let negotiate =
+            |()| connect::negotiate(connect, peer, &self.settings, self.announced_window_max, assigned_id, now.wall_ms);
+        match checked.and_then(negotiate) {
             Ok((negotiated, registration)) => {
                 let authentication = Authentication::begin(negotiated, registration, password, data, now, out);
                 self.state = State::Authenticating(Box::new(authentication));

@@ -24,6 +24,8 @@ use crate::signal::DropReason;
 
 /// Identifiers 1 to this belong to the session's replicated queue.
 const QUEUE_ID_MAX: u16 = 32_767;
+/// The largest send window. Each half of the identifiers can fill it.
+pub(super) const WINDOW_MAX: u16 = QUEUE_ID_MAX;
 
 /// The outbound side of a connection.
 #[derive(Debug)]
@@ -214,8 +216,8 @@ impl Outbound {
         match source {
             Source::Queue { seq } => Some(queue_packet_id(*seq)).filter(|id| !self.in_flight.contains(*id)),
             Source::Local | Source::Share { .. } | Source::Member { .. } => {
-                // At most `in_flight.len()` steps find a used one, and the window is far smaller
-                // than the range.
+                // At most `in_flight.len()` steps find a used one, and the window is smaller than
+                // the range.
                 let first = QUEUE_ID_MAX + 1;
                 let from = self.last_assigned.checked_add(1).unwrap_or(first);
                 let ids = (from..=u16::MAX).chain(first..from);

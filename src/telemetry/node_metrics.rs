@@ -55,6 +55,11 @@ pub struct NodeMetrics {
     pub stored_limit_refusals_total: IntCounter,
     /// Publishes refused under the queue strategy `reject`, before they were submitted.
     pub queue_full_refusals_total: IntCounter,
+    /// Publishers that wait, by receiver. A series exists only while its receiver holds them back.
+    #[doc(hidden)]
+    pub backpressure_waiting_publishers: IntGaugeVec,
+    #[doc(hidden)]
+    pub backpressure_releases_total: IntCounter,
     link_up: IntGaugeVec,
     link_encrypted: IntGaugeVec,
     link_queue_bytes: IntGaugeVec,
@@ -127,6 +132,21 @@ impl NodeMetrics {
                 registry,
                 "queue_full_refusals_total",
                 "Publishes refused for all receivers under the queue strategy reject.",
+            )?,
+            backpressure_waiting_publishers: added(
+                registry,
+                IntGaugeVec::new(
+                    Opts::new(
+                        "troupemq_backpressure_waiting_publishers",
+                        "This node's publishers that wait for a full receiver.",
+                    ),
+                    &["kind", "receiver"],
+                )?,
+            )?,
+            backpressure_releases_total: counter(
+                registry,
+                "backpressure_releases_total",
+                "Times that publishers stopped waiting for a full receiver, because it was too slow.",
             )?,
             quorum_margin: added(
                 registry,

@@ -62,9 +62,27 @@ const REFUSE: &[(&str, RefuseConnections); 3] = &[
     ("always", RefuseConnections::Always),
 ];
 /// In-memory queues treat `reject` as `discard`.
-const DISCARD_OLDEST: &[(&str, bool); 3] = &[("discard", false), ("discard-oldest", true), (REJECT, false)];
+pub(crate) const DISCARD_OLDEST: &[(&str, bool); 3] = &[("discard", false), ("discard-oldest", true), (REJECT, false)];
 pub(crate) const STRATEGY: &str = "queued-messages/strategy";
 pub(crate) const REJECT: &str = "reject";
+pub(crate) const BACKPRESSURE: &str = "queued-messages/backpressure";
+pub(crate) const MAX_IN_FLIGHT: &str = "queued-messages/max-in-flight";
+pub(crate) const MAX_IN_FLIGHT_ABSENT: &str = "50, or a larger Receive Maximum up to the queue limit";
+pub(crate) const BACKPRESSURE_MODES: &[(&str, Backpressure); 3] =
+    &[("auto", Backpressure::Auto), ("always", Backpressure::Always), ("off", Backpressure::Off)];
+
+/// When publishers wait for a full receiver.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum Backpressure {
+    /// Only briefly, if another receiver of the message has room.
+    #[default]
+    Auto,
+    /// Whenever the receiver makes progress.
+    Always,
+    Off,
+}
 
 /// One above the largest Message Expiry Interval.
 const MESSAGE_EXPIRY_UNLIMITED: i64 = U32_MAX + 1;
@@ -217,6 +235,19 @@ fn messaging_rules() -> Vec<Rule> {
         )
         .hivemq()
         .prints(|s| word(DISCARD_OLDEST, &s.mqtt.discard_oldest)),
+        Rule::choice(
+            BACKPRESSURE,
+            BACKPRESSURE_MODES,
+            "When publishers [wait for a full subscriber](reliability.md#backpressure). `auto`: for at most 2 s if another \
+             receiver has room. `always`: as long as it makes progress. `off`: never, as in HiveMQ and Mosquitto.",
+        ),
+        Rule::number(
+            MAX_IN_FLIGHT,
+            1..=U16_MAX,
+            "The number of unacknowledged QoS 1 and 2 messages that the broker \
+             [sends to one subscriber](reliability.md#the-in-flight-window). A smaller Receive Maximum applies instead.",
+        )
+        .if_absent(MAX_IN_FLIGHT_ABSENT),
     ]
 }
 

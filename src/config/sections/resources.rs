@@ -2,6 +2,8 @@
 //!
 //! [`Settings`](crate::Settings) cannot gain a field, so this is a [`CustomSection`].
 
+use super::mqtt::{BACKPRESSURE, BACKPRESSURE_MODES, Backpressure, MAX_IN_FLIGHT, MAX_IN_FLIGHT_ABSENT, REJECT, STRATEGY};
+use crate::render::{line, word};
 use crate::schema::{CustomSection, Rule, Section, View};
 
 const KIB: u64 = 1024;
@@ -23,6 +25,33 @@ pub struct ResourceSettings {
     /// `<mqtt/queued-messages/strategy>` is `reject`. A file with that value always has these
     /// settings, even without `<resources>`.
     pub reject_when_full: bool,
+    /// Likewise from `<mqtt/queued-messages>`.
+    #[doc(hidden)]
+    pub backpressure: Backpressure,
+    #[doc(hidden)]
+    pub max_in_flight: Option<u16>,
+}
+
+impl ResourceSettings {
+    /// Adds the values of `<mqtt>` that `Settings` has no field for.
+    pub(crate) fn with_queue_settings(self, mqtt: &View<'_>) -> Self {
+        Self {
+            reject_when_full: mqtt.at(STRATEGY).effective().as_deref() == Some(REJECT),
+            backpressure: mqtt.choice(BACKPRESSURE, BACKPRESSURE_MODES),
+            max_in_flight: mqtt.optional(MAX_IN_FLIGHT),
+            ..self
+        }
+    }
+
+    /// Adds those values to the output of `config check`, in which the strategy is `printed`.
+    pub(crate) fn render_queue_settings(&self, text: &str, printed: &str) -> String {
+        let lines = [
+            line(STRATEGY, if self.reject_when_full { REJECT } else { printed }),
+            line(BACKPRESSURE, word(BACKPRESSURE_MODES, &self.backpressure)),
+            self.max_in_flight.map_or_else(|| line(MAX_IN_FLIGHT, MAX_IN_FLIGHT_ABSENT), |max| line(MAX_IN_FLIGHT, max)),
+        ];
+        text.replace(&line(STRATEGY, printed), &lines.concat())
+    }
 }
 
 impl Default for ResourceSettings {
@@ -34,6 +63,8 @@ impl Default for ResourceSettings {
             stored_max_bytes: None,
             memory_queue_max_bytes: None,
             reject_when_full: false,
+            backpressure: Backpressure::Auto,
+            max_in_flight: None,
         }
     }
 }
@@ -69,7 +100,7 @@ impl CustomSection for ResourceSettings {
             queue_max_bytes: resources.get("queue-max-bytes"),
             stored_max_bytes: resources.optional("stored-max-bytes"),
             memory_queue_max_bytes: resources.optional("memory-queue-max-bytes"),
-            reject_when_full: false,
+            ..Self::default()
         };
         if settings.memory_queue_max_bytes.zip(settings.memory_budget).is_some_and(|(queue, budget)| queue > budget / 3) {
             resources.at("memory-queue-max-bytes").warning(
@@ -127,7 +158,7 @@ mod tests {
             queue_max_bytes: 2 * MIB,
             stored_max_bytes: Some(3 * MIB),
             memory_queue_max_bytes: Some(4 * MIB),
-            reject_when_full: false,
+            ..Default::default()
         };
         assert_eq!(found, expected);
     }
@@ -148,6 +179,25 @@ mod tests {
             );
             assert!(!config.loaded.settings.mqtt.discard_oldest);
             assert!(config.render().lines().any(|line| line.split_whitespace().eq(["queued-messages/strategy", "reject"])));
+        }
+    }
+
+    #[test]
+    fn backpressure_and_the_window_are_read_printed_and_checked() {
+        let parse = |mode: &str, max: &str| {
+            let text = format!(
+                "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener>\
+                 </listeners><mqtt><queued-messages><backpressure>{mode}</backpressure><max-in-flight>{max}</max-in-flight>\
+                 </queued-messages></mqtt></hivemq>"
+            );
+            Schema::new().with::<ResourceSettings>().parse(text.as_bytes(), "c.xml", &|_| None)
+        };
+        let config = parse("off", "65535").unwrap();
+        let expected = ResourceSettings { backpressure: Backpressure::Off, max_in_flight: Some(65_535), ..Default::default() };
+        assert_eq!(config.section(), Some(&expected));
+        assert!(config.render().contains(&(line(BACKPRESSURE, "off") + &line(MAX_IN_FLIGHT, 65_535))));
+        for (mode, max, wrong) in [("on", "1", BACKPRESSURE), ("auto", "0", MAX_IN_FLIGHT), ("always", "65536", MAX_IN_FLIGHT)] {
+            assert!(parse(mode, max).unwrap_err().to_string().contains(wrong));
         }
     }
 

@@ -24,7 +24,9 @@ pub struct Dispatched {
 #[derive(Debug, Default)]
 pub struct Dispatcher {
     offered: u64,
-    waiting: BTreeSet<u64>,
+    /// Entries that wait for a member, with their sizes.
+    waiting: BTreeMap<u64, usize>,
+    waiting_bytes: usize,
     in_flight: BTreeMap<u64, MemberKey>,
     members: BTreeMap<MemberKey, MemberState>,
     /// Members that can take an entry, the next one first.
@@ -36,7 +38,9 @@ pub struct Dispatcher {
 #[derive(Debug, Default)]
 struct MemberState {
     window: u32,
-    held: BTreeSet<u64>,
+    /// Entries in flight, with their sizes.
+    held: BTreeMap<u64, usize>,
+    held_bytes: usize,
     /// The value of `Dispatcher::turn` when the member last got an entry.
     turn: u64,
     /// Estimated capacity. It is at most `window`, and drops when the member refuses an entry.
@@ -56,6 +60,10 @@ type Rank = (usize, u64, MemberKey);
 const GROW_AFTER_WINDOWS: u32 = 16;
 
 impl Dispatcher {
+    /// A member with this many bytes in flight gets no further entry.
+    #[doc(hidden)]
+    pub const MEMBER_BYTES_MAX: usize = 4 * 1024 * 1024;
+
     pub fn new() -> Self {
         Self::default()
     }
@@ -64,17 +72,17 @@ impl Dispatcher {
     /// members, which are dispatched again before new ones.
     pub fn set_members(&mut self, members: &[(MemberKey, u32)]) -> Vec<u64> {
         let now: BTreeMap<MemberKey, u32> = members.iter().copied().collect();
-        let mut freed = BTreeSet::new();
+        let mut freed = BTreeMap::new();
         for (key, gone) in self.members.extract_if(.., |key, _| !now.contains_key(key)) {
             if let Some(rank) = gone.rank {
                 self.ready.remove(&rank);
             }
-            debug_assert!(gone.held.iter().all(|seq| self.in_flight.get(seq) == Some(&key)));
+            debug_assert!(gone.held.keys().all(|seq| self.in_flight.get(seq) == Some(&key)));
             freed.extend(gone.held);
         }
-        for seq in &freed {
+        for (seq, bytes) in &freed {
             self.in_flight.remove(seq);
-            self.waiting.insert(*seq);
+            self.wait(*seq, *bytes);
         }
         for (key, window) in now {
             let member = self.members.entry(key).or_insert_with(|| MemberState { limit: window, ..MemberState::default() });
@@ -83,7 +91,7 @@ impl Dispatcher {
             }
             self.rank(key);
         }
-        freed.into_iter().collect()
+        freed.into_keys().collect()
     }
 
     /// The highest `seq` offered so far. The caller reads the entries after it.
@@ -93,12 +101,21 @@ impl Dispatcher {
 
     /// Adds new queue entries, in order. Entries up to `offered` are ignored.
     pub fn offer(&mut self, seqs: impl IntoIterator<Item = u64>) {
-        for seq in seqs {
-            if seq > self.offered {
-                self.offered = seq;
-                self.waiting.insert(seq);
-            }
+        seqs.into_iter().for_each(|seq| self.offer_sized(seq, 0));
+    }
+
+    /// Like `offer`, for one entry whose size counts against the limit of its member.
+    #[doc(hidden)]
+    pub fn offer_sized(&mut self, seq: u64, bytes: usize) {
+        if seq > self.offered {
+            self.offered = seq;
+            self.wait(seq, bytes);
         }
+    }
+
+    fn wait(&mut self, seq: u64, bytes: usize) {
+        self.waiting.insert(seq, bytes);
+        self.waiting_bytes += bytes;
     }
 
     /// Dispatches waiting entries up to `through`. Each goes to the member with the fewest in
@@ -107,7 +124,7 @@ impl Dispatcher {
     /// A member that returned an entry is skipped until it finishes another or `retry` is called.
     pub fn dispatch(&mut self, through: u64) -> Vec<Dispatched> {
         let mut dispatched = Vec::new();
-        while let Some(&seq) = self.waiting.first()
+        while let Some((&seq, &bytes)) = self.waiting.first_key_value()
             && seq <= through
             && let Some(&(.., key)) = self.ready.first()
         {
@@ -115,7 +132,9 @@ impl Dispatcher {
             self.waiting.pop_first();
             self.turn += 1;
             member.turn = self.turn;
-            member.held.insert(seq);
+            member.held.insert(seq, bytes);
+            member.held_bytes += bytes;
+            self.waiting_bytes -= bytes;
             self.in_flight.insert(seq, key);
             self.rank(key);
             dispatched.push(Dispatched { seq, member: key });
@@ -129,15 +148,13 @@ impl Dispatcher {
     /// Unknown entries are ignored.
     pub fn done(&mut self, seq: u64) {
         match self.take_back(seq) {
-            Some(key) => {
+            Some((key, _)) => {
                 if let Some(member) = self.members.get_mut(&key) {
                     member.finished();
                 }
                 self.rank(key);
             }
-            None => {
-                self.waiting.remove(&seq);
-            }
+            None => self.waiting_bytes -= self.waiting.remove(&seq).unwrap_or(0),
         }
     }
 
@@ -156,8 +173,8 @@ impl Dispatcher {
     }
 
     fn returned(&mut self, seq: u64, is_full: bool) {
-        let Some(key) = self.take_back(seq) else { return };
-        self.waiting.insert(seq);
+        let Some((key, bytes)) = self.take_back(seq) else { return };
+        self.wait(seq, bytes);
         if let Some(member) = self.members.get_mut(&key) {
             member.refused = true;
             if is_full {
@@ -195,15 +212,20 @@ impl Dispatcher {
         self.waiting.len()
     }
 
+    /// The size of those entries.
+    #[doc(hidden)]
+    pub fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+
     /// The waiting entries after `after`, in order.
     pub fn waiting_after(&self, after: u64) -> impl Iterator<Item = u64> {
-        self.waiting.range((Bound::Excluded(after), Bound::Unbounded)).copied()
+        self.waiting.range((Bound::Excluded(after), Bound::Unbounded)).map(|(seq, _)| *seq)
     }
 
     /// Estimated number of further entries that the members can take.
     pub fn free_capacity(&self) -> usize {
-        let free = |member: &MemberState| (member.limit.min(member.window) as usize).saturating_sub(member.held.len());
-        self.members.values().map(free).fold(0, usize::saturating_add)
+        self.members.values().map(MemberState::free).fold(0, usize::saturating_add)
     }
 
     /// The `seq` that covers the next `count` undispatched entries, including entries not yet
@@ -213,7 +235,7 @@ impl Dispatcher {
         let to_come = count.saturating_sub(self.waiting.len()) as u64;
         let last = match count.checked_sub(1) {
             _ if to_come > 0 => self.offered.saturating_add(to_come),
-            Some(before) => self.waiting.iter().nth(before).copied().unwrap_or(self.offered),
+            Some(before) => self.waiting.keys().nth(before).copied().unwrap_or(self.offered),
             None => 0,
         };
         held.max(last)
@@ -229,12 +251,12 @@ impl Dispatcher {
     }
 
     /// Removes an entry from the in-flight set. The caller must rank its member again.
-    fn take_back(&mut self, seq: u64) -> Option<MemberKey> {
+    fn take_back(&mut self, seq: u64) -> Option<(MemberKey, usize)> {
         let key = self.in_flight.remove(&seq)?;
-        if let Some(member) = self.members.get_mut(&key) {
-            member.held.remove(&seq);
-        }
-        Some(key)
+        let member = self.members.get_mut(&key)?;
+        let bytes = member.held.remove(&seq).unwrap_or(0);
+        member.held_bytes -= bytes;
+        Some((key, bytes))
     }
 
     /// Updates the member's position in `ready`, or removes it if it cannot take an entry.
@@ -244,7 +266,7 @@ impl Dispatcher {
             self.ready.remove(&old);
         }
         let held = member.held.len();
-        if !member.refused && held < member.limit.min(member.window) as usize {
+        if !member.refused && member.free() > 0 {
             let rank = (held, member.turn, key);
             member.rank = Some(rank);
             self.ready.insert(rank);
@@ -253,6 +275,14 @@ impl Dispatcher {
 }
 
 impl MemberState {
+    /// The number of further entries that the member can take.
+    fn free(&self) -> usize {
+        if self.held_bytes >= Dispatcher::MEMBER_BYTES_MAX {
+            return 0;
+        }
+        (self.limit.min(self.window) as usize).saturating_sub(self.held.len())
+    }
+
     /// Records a finished entry, and occasionally raises the limit by one.
     fn finished(&mut self) {
         self.refused = false;

@@ -277,3 +277,16 @@ proptest! {
         prop_assert_eq!(world.done, (1..=dispatcher.offered()).collect::<BTreeSet<_>>());
     }
 }
+
+#[test]
+fn a_member_holds_a_bounded_number_of_bytes() {
+    let (mut dispatcher, half) = (Dispatcher::new(), Dispatcher::MEMBER_BYTES_MAX / 2);
+    dispatcher.set_members(&[(member(1), 1000)]);
+    (1..=5).for_each(|seq| dispatcher.offer_sized(seq, half));
+    assert_eq!((dispatcher.dispatch(u64::MAX).len(), dispatcher.free_capacity(), dispatcher.waiting_bytes()), (2, 0, 3 * half));
+    dispatcher.done(1);
+    dispatcher.done(5);
+    assert_eq!(dispatcher.dispatch(u64::MAX).len(), 1);
+    dispatcher.set_members(&[]);
+    assert_eq!(dispatcher.waiting_bytes(), 3 * half);
+}

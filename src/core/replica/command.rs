@@ -21,6 +21,9 @@ use crate::signal::{ConnectionFacts, DropReason, Initiator};
 
 /// The cluster version that introduced `Command::ConnectWithin`.
 const CONNECT_WITHIN_SINCE: u16 = 3;
+/// The cluster version from which a window may exceed `IN_FLIGHT_MAX`. Older nodes would apply it as
+/// `IN_FLIGHT_MAX`.
+const LARGE_WINDOW_SINCE: u16 = 7;
 /// The cluster version that introduced `TakeOver::Lost`.
 const LOST_SINCE: u16 = 3;
 
@@ -125,7 +128,7 @@ pub enum Command {
     /// Like `AssignShared`, but the events name the shared subscription, so that unsent messages
     /// can return to it. Outcome: `Done`.
     AssignSharedFrom { group: GroupId, assignments: Vec<Assignment> },
-    /// `Connect` for a client whose send window is below `IN_FLIGHT_MAX`. Outcome: that of
+    /// `Connect` for a client whose send window is not `IN_FLIGHT_MAX`. Outcome: that of
     /// `Connect`.
     ConnectWithin { connect: Arc<ConnectCommand>, window: u16 },
     /// Sets a shared queue's prefetch window: reserves the entries up to `through` for its
@@ -204,7 +207,7 @@ impl Command {
             Self::Enqueue { targets, .. } => newest(targets.iter()),
             Self::Take(take) => newest(take.enqueue.iter().flat_map(|(_, targets)| targets)),
             Self::Declare(_) | Self::AssignSharedFrom { .. } => 3,
-            Self::ConnectWithin { connect, .. } => CONNECT_WITHIN_SINCE.max(connect.take_over.since()),
+            Self::ConnectWithin { connect, window } => Self::window_since(*window).max(connect.take_over.since()),
             Self::Connect(connect) => connect.take_over.since(),
             Self::LendShared { .. } => Self::LEND_SHARED_SINCE,
             Self::ClockSkew { .. } => Self::CLOCK_SKEW_SINCE,
@@ -230,11 +233,15 @@ impl Command {
         }
     }
 
+    fn window_since(window: u16) -> u16 {
+        if usize::from(window) > IN_FLIGHT_MAX { LARGE_WINDOW_SINCE } else { CONNECT_WITHIN_SINCE }
+    }
+
     /// Builds the connect command for a client with send window `window`, at cluster version
     /// `level`.
     ///
-    /// Before version 3, the window is taken to be `IN_FLIGHT_MAX`, and a lost connection is
-    /// reported as taken over.
+    /// A window that this version cannot store is taken to be `IN_FLIGHT_MAX`. Before version 3, a
+    /// lost connection is reported as taken over.
     pub fn connect(connect: impl Into<Arc<ConnectCommand>>, window: usize, level: u16) -> Self {
         let mut connect = connect.into();
         if let TakeOver::Lost(connection) = connect.take_over
@@ -243,7 +250,7 @@ impl Command {
             Arc::make_mut(&mut connect).take_over = TakeOver::Settled(Some(connection));
         }
         match u16::try_from(window) {
-            Ok(window) if usize::from(window) < IN_FLIGHT_MAX && level >= CONNECT_WITHIN_SINCE => {
+            Ok(window) if usize::from(window) != IN_FLIGHT_MAX && level >= Self::window_since(window) => {
                 Self::ConnectWithin { connect, window }
             }
             _ => Self::Connect(connect),

@@ -11,7 +11,7 @@ use super::session::{Queue, QueueEntry};
 use super::slot::Slot;
 use super::state::State;
 use super::time::{shift, shifted};
-use crate::mqtt::GroupId;
+use crate::mqtt::{GroupId, QoS};
 
 /// A snapshot of part of a queue.
 #[derive(Debug, Default)]
@@ -107,6 +107,17 @@ impl State {
         let Some(kept) = self.groups.get(group) else { return Vec::new() };
         let reserved = kept.queue.after(0, max).take_while(|slot| slot.seq() <= kept.queue_head.sent_seq);
         reserved.filter_map(|slot| Some((slot.seq(), shift(slot.expires_at_ms()?, self.to_local_ms())))).collect()
+    }
+
+    /// The entries of a session's send window with `seq > after` that have expired at `wall_ms`.
+    #[doc(hidden)]
+    pub fn expired_in_window(&self, client: &str, after: u64, wall_ms: u64) -> Vec<u64> {
+        let Some(session) = self.sessions.get(client) else { return Vec::new() };
+        let is_expired = |slot: &&Slot| slot.expires_at_ms().is_some_and(|at_ms| shift(at_ms, self.to_local_ms()) <= wall_ms);
+        // A QoS 2 delivery that has begun is completed [MQTT-4.3.3-7].
+        let may_expire = |slot: &&Slot| slot.qos() != QoS::ExactlyOnce || slot.seq() > session.queue_head.sent_seq;
+        let unsent = session.window().saturating_sub(self.handed_out(client, after));
+        session.queue.after(after, unsent).filter(is_expired).filter(may_expire).map(Slot::seq).collect()
     }
 
     /// The entries of `seqs` that are no longer in a shared subscription's queue.

@@ -557,3 +557,21 @@ fn a_qos_2_message_sent_beyond_the_window_does_not_expire_with_or_without_a_rest
     bench.pass(2000);
     assert_eq!(bench.queued_seqs("c"), [1, 2, 3]);
 }
+
+#[test]
+fn a_large_window_is_shielded_and_resent_from_cluster_version_7() {
+    for (version, window) in [(6, IN_FLIGHT_MAX), (7, 200)] {
+        let mut bench = Bench::new();
+        let command = ConnectCommand { queue_limit: 300, discard_oldest: true, ..connect("c", FIRST) };
+        let command = Command::connect(command, 200, version);
+        assert!(command.since() <= version);
+        bench.run(command);
+        for number in 0..300 {
+            bench.enqueue("c", &message(&number.to_string()));
+        }
+        assert_eq!(outbox_of(&bench.enqueue("c", &message("new"))), [format!("drop {window}")]);
+        assert_eq!(bench.reloaded().session("c").unwrap().window(), window);
+        bench.run(Command::NodeDown { node: FIRST.node, incarnation: FIRST.incarnation });
+        assert_eq!(bench.state.session("c").unwrap().queue_head.sent_seq, window as u64);
+    }
+}

@@ -43,7 +43,7 @@ pub(super) enum RecordKey {
     Received(ByteString, u16),
     /// The group that an entry of a session's queue was assigned from.
     Assigned(ByteString, u64),
-    /// A client's send window, if it is below `IN_FLIGHT_MAX`.
+    /// A client's send window, unless it is `IN_FLIGHT_MAX`.
     Window(ByteString),
     /// Where the retained messages for a client's subscription to a Topic Filter continue.
     RetainedCursor(ByteString, ByteString),

@@ -43,7 +43,7 @@ pub struct Session {
     /// Stored separately, because it changes with each queued message.
     #[serde(skip)]
     pub queue_head: QueueHead,
-    /// The client's send window if it is below `IN_FLIGHT_MAX`, otherwise 0. Stored separately,
+    /// The client's send window, or 0 if that is `IN_FLIGHT_MAX`. Stored separately,
     /// because this struct's encoding is released.
     #[serde(skip)]
     pub window: u16,
@@ -52,7 +52,7 @@ pub struct Session {
 impl Session {
     /// The number of entries at the head of the queue that may be in flight.
     pub fn window(&self) -> usize {
-        if self.window == 0 { IN_FLIGHT_MAX } else { usize::from(self.window).min(IN_FLIGHT_MAX) }
+        if self.window == 0 { IN_FLIGHT_MAX } else { usize::from(self.window) }
     }
 
     /// Whether the session outlives its connection.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use super::route::RouteKey;
 use super::small_set::{Iter, SmallSet};
@@ -57,6 +58,8 @@ pub(super) struct Group {
     /// A declared group exists even without members, and queues QoS 1 and 2 messages for future
     /// ones.
     declared: bool,
+    /// Counts the QoS 0 messages that this node gave to members.
+    pub(super) turn: AtomicUsize,
 }
 
 /// The result of an insertion.
@@ -162,7 +165,7 @@ impl FilterNode {
 impl Group {
     fn new(share: &str, filter: &str) -> Self {
         let id = GroupId { share: share.into(), filter: filter.into() };
-        Self { id, members: SmallSet::Empty, by_qos: [0; 3], declared: false }
+        Self { id, members: SmallSet::Empty, by_qos: [0; 3], declared: false, turn: AtomicUsize::new(0) }
     }
 
     pub(super) fn id(&self) -> &GroupId {

@@ -177,6 +177,13 @@ impl Table {
         members
     }
 
+    /// Chooses one of a group's `members`, round-robin. Each group has its own turn.
+    #[doc(hidden)]
+    pub fn next_of<'a>(&self, group: &GroupId, members: &'a [Member]) -> Option<&'a Member> {
+        let advance = |node: &FilterNode| Some(node.group(&group.share)?.turn.fetch_add(1, Ordering::Relaxed));
+        members.get(self.with_node(&group.filter, advance).flatten().unwrap_or(0).checked_rem(members.len())?)
+    }
+
     /// Marks a shared subscription as declared or not. A declared one matches even without members.
     pub fn set_declared(&self, group: &GroupId, declared: bool) {
         let GroupId { share, filter } = group;
