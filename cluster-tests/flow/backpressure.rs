@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use troupemq_mqtt::{ProtocolVersion, QoS};
 
+use super::DROPPED;
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -14,7 +15,6 @@ use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
 
-const DROPPED: &str = "com_hivemq_messages_dropped_count";
 const PUBLISHERS: usize = 30;
 /// Each publisher sends this many at once. Together that is three times a queue's limit.
 const BURST: usize = 100;

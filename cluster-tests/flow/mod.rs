@@ -1,5 +1,50 @@
-//! Backpressure, and delivery between nodes.
+//! Backpressure, windows, and delivery between nodes.
 
 mod backpressure;
 mod forwarding;
+mod groups;
+mod in_flight;
 mod rate_limits;
+mod slow_receivers;
+
+use std::net::SocketAddr;
+use std::ops::Range;
+
+use troupemq_mqtt::QoS;
+
+use crate::harness::SOON;
+use crate::harness::client::{Client, Options, publish};
+use crate::harness::config::Config;
+
+const DROPPED: &str = "com_hivemq_messages_dropped_count";
+
+fn queues(inside: &str) -> Config {
+    Config { mqtt: format!("<queued-messages>{inside}</queued-messages>"), ..Config::default() }
+}
+
+async fn subscriber(node: SocketAddr, options: &Options, filter: &str) -> Client {
+    let mut client = Client::connect(node, options).await;
+    client.subscribe(filter, QoS::AtLeastOnce).await;
+    client
+}
+
+/// Connects a publisher that sends numbered QoS 1 messages without waiting.
+async fn burst(node: SocketAddr, topic: &str, count: usize) -> Client {
+    let mut client = Client::connect(node, &Options::v3(&format!("to-{topic}"))).await;
+    for number in 0..count {
+        client.start_publish(publish(topic, number.to_string().as_bytes(), QoS::AtLeastOnce)).await.unwrap();
+    }
+    client
+}
+
+async fn acknowledged(publisher: &mut Client) {
+    while publisher.session.unacknowledged() > 0 {
+        publisher.step(SOON).await.unwrap();
+    }
+}
+
+async fn expect(subscriber: &mut Client, numbers: Range<usize>) {
+    for number in numbers {
+        assert_eq!(subscriber.text().await.trim(), number.to_string());
+    }
+}

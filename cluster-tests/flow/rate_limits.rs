@@ -2,8 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use troupemq_mqtt::Packet;
 use troupemq_mqtt::QoS::{self, AtLeastOnce, AtMostOnce};
 
+use super::expect;
+use crate::harness::SOON;
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -30,10 +33,22 @@ async fn flood(client: &mut Client, count: usize, qos: QoS) {
     }
 }
 
-async fn expect(subscriber: &mut Client, count: usize) {
-    for number in 0..count {
-        assert_eq!(subscriber.text().await.trim(), number.to_string());
-    }
+#[tokio::test]
+async fn a_ping_behind_a_backlog_is_answered_at_once_and_only_once() {
+    let _permit = acquire(Weight::Node);
+    let (node, mut subscriber) = start("<messages-per-second>50</messages-per-second>").await;
+    let mut fast = Client::connect(node.mqtt(), &Options::v3("fast")).await;
+    flood(&mut fast, 60, AtMostOnce).await;
+    fast.ping().await;
+    fast.start_publish(publish("t", b"60", AtLeastOnce)).await.unwrap();
+    expect(&mut subscriber, 0..61).await;
+    assert!(matches!(fast.next_packet(SOON).await, Ok(Packet::Puback(_))));
+
+    // These take 100 s, far longer than a ping may.
+    flood(&mut fast, 5_000, AtMostOnce).await;
+    fast.ping().await;
+    expect(&mut subscriber, 0..50).await;
+    assert!(node.metric("com_hivemq_messages_incoming_publish_count") < 5_000.0);
 }
 
 #[tokio::test]
@@ -65,7 +80,7 @@ async fn bytes_are_limited_and_a_client_may_close_before_its_messages_are_read()
     let began = Instant::now();
     flood(&mut fast, 60, AtMostOnce).await;
     drop(fast);
-    expect(&mut subscriber, 60).await;
+    expect(&mut subscriber, 0..60).await;
     assert!(began.elapsed() >= Duration::from_millis(1400), "{:?}", began.elapsed());
     let mut large = Client::connect(node.mqtt(), &Options::v5("large")).await;
     large.publish("t", &[b'x'; 1_000_000], AtLeastOnce).await;
@@ -79,7 +94,7 @@ async fn a_takeover_or_a_failed_write_loses_no_waiting_message() {
     let mut old = Client::connect(node.mqtt(), &Options::v5("device")).await;
     flood(&mut old, 40, AtMostOnce).await;
     let _new = Client::connect(node.mqtt(), &Options::v5("device")).await;
-    expect(&mut subscriber, 40).await;
+    expect(&mut subscriber, 0..40).await;
 
     // The broker's first answer after the close gets a reset. The client writes once, because its
     // own kernel discards unsent bytes at that point.
@@ -89,7 +104,7 @@ async fn a_takeover_or_a_failed_write_loses_no_waiting_message() {
         let mut closing = Client::connect(node.mqtt(), &Options::v3("closing")).await;
         closing.send_bytes(&bytes).await.unwrap();
         drop(closing);
-        expect(&mut subscriber, 900).await;
+        expect(&mut subscriber, 0..900).await;
     }
 }
 
@@ -102,6 +117,6 @@ async fn an_exempt_user_is_not_paused() {
     let mut backend = Client::connect(node.mqtt(), &Options::v5("backend").username("backend").password("pw")).await;
     backend.subscribe("t", AtMostOnce).await;
     flood(&mut backend, 50, AtMostOnce).await;
-    expect(&mut backend, 50).await;
+    expect(&mut backend, 0..50).await;
     assert_eq!(node.metrics()[PAUSES], 0.0);
 }

@@ -12,7 +12,7 @@ use crate::mqtt::QoS;
 use crate::queue::QueueLimits;
 use crate::session::{AliasMemory, ServerReference, SessionSettings};
 
-/// The most messages in flight to one client, as in HiveMQ.
+/// The default number of messages in flight to one client, as in HiveMQ.
 const MAX_INFLIGHT: u16 = 50;
 /// The most QoS 0 bytes that may wait for one client, as in HiveMQ.
 const QOS0_CLIENT_BYTES_MAX: usize = 5_242_880;
@@ -25,7 +25,7 @@ pub fn node(settings: &Settings) -> NodeSettings {
 /// The actors' settings. Byte limits that `settings` leaves open derive from the memory budget.
 pub fn node_within(settings: &Settings, resources: &Resources) -> NodeSettings {
     NodeSettings {
-        session: Arc::new(session(settings)),
+        session: Arc::new(SessionSettings { max_inflight: resources.max_in_flight.unwrap_or(MAX_INFLIGHT), ..session(settings) }),
         queue: QueueLimits {
             max_queue_size: settings.mqtt.max_queue_size,
             discard_oldest: settings.mqtt.discard_oldest,

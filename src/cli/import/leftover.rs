@@ -41,7 +41,6 @@ const REASONS: &[(&[&str], &str)] = &[
     ),
     (&["dhparamfile"], "not needed, because the key exchange uses elliptic curves"),
     (&["max_queued_bytes", "max_inflight_bytes", "memory_limit"], "set the limits in bytes in <resources>"),
-    (&["max_inflight_messages"], "MQTT 5 clients set their own Receive Maximum, and the node has a fixed limit for the others"),
     (&["queue_qos0_messages"], "QoS 0 messages are not queued for offline clients"),
     (&["upgrade_outgoing_qos"], "a message is never delivered above its own QoS"),
     (&["allow_duplicate_messages"], "overlapping subscriptions get a message once"),

@@ -21,6 +21,9 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
     let or_max = |max: i64| move |value: i64| if value > 0 { value.min(max) } else { max };
     let queued = global.number("max_queued_messages", output);
     root.set_some("mqtt/queued-messages/max-queue-size", queued.map(or_max(i32::MAX.into())));
+    root.set("mqtt/queued-messages/backpressure", "off");
+    let in_flight = global.number("max_inflight_messages", output);
+    root.set_some("mqtt/queued-messages/max-in-flight", in_flight.map(or_max(u16::MAX.into())));
     root.set("mqtt/keep-alive/policy", "mosquitto");
     root.set_some("mqtt/keep-alive/max-keep-alive", global.number("max_keepalive", output).filter(|max_s| *max_s > 0));
     let payload = global.take(&["message_size_limit"]).and_then(|line| {

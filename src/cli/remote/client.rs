@@ -147,7 +147,7 @@ fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
             parse::<Vec<Subscription>>(&all["subscriptions"])?.into_iter().map(|it| [it.topic_filter, qos(it.qos)]);
         let queued = |message: &MessageView| [message.topic.clone(), time(message.received_at), output::payload(message)];
         let parts = [
-            details(parse(&all["client"])?),
+            details(parse(&all["client"])?, all["client"]["holdingPublishers"] == true),
             table(["SUBSCRIPTION", "QOS"], subscriptions, "no subscriptions"),
             table(["OLDEST QUEUED", "RECEIVED", "PAYLOAD"], parse::<Vec<_>>(&all["queue"])?.iter().map(queued), ""),
             table(["TIME", "EVENT", "NODE", "DETAILS"], parse::<Vec<_>>(&all["events"])?.into_iter().map(event), ""),
@@ -156,7 +156,7 @@ fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
     })
 }
 
-fn details(client: ClientDetails) -> String {
+fn details(client: ClientDetails, is_holding_publishers: bool) -> String {
     let connection = client.connection.as_ref();
     let limit = client.restrictions.as_ref().map(|limits| format!(" of {}", limits.max_queue_size)).unwrap_or_default();
     let expiry = match client.session_expiry_interval {
@@ -181,6 +181,7 @@ fn details(client: ClientDetails) -> String {
         ("expires", Some(expiry)),
         ("will", Some(if client.will_present { "yes" } else { "no" }.to_owned())),
         ("queued", Some(format!("{}{limit}", client.message_queue_size))),
+        ("publishers", is_holding_publishers.then(|| "held back by this client's full queue".to_owned())),
     ];
     facts.into_iter().filter_map(|(name, value)| Some(format!("{name:<11} {}", visible(&value?)))).collect::<Vec<_>>().join("\n")
 }

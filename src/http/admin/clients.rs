@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytestring::ByteString;
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use troupemq_config::settings::Network;
 use troupemq_core::replica::session::Session;
@@ -26,6 +28,8 @@ use crate::rest::model::{
 const SUBSCRIPTIONS_PER_PAGE: usize = 10_000;
 /// The most keys that are compared with a cursor whose key was cut.
 pub(super) const CANDIDATES_MAX: usize = 2_500;
+/// A node that does not answer delays a client's details by at most this.
+const HOLDING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Conditions that a client must all meet.
 #[derive(Debug, Clone, Default)]
@@ -232,6 +236,13 @@ impl Admin {
             ..local.map(|local| local.details).unwrap_or_default()
         });
         Ok(client)
+    }
+
+    /// Whether publishers on any node that answers wait for the client.
+    pub(crate) async fn is_holding_publishers(&self, id: &str) -> bool {
+        let request = Request::IsHoldingPublishers(id.to_owned());
+        let asked = self.cluster.members().into_iter().map(|member| self.ask(member.id, &request, HOLDING_TIMEOUT));
+        join_all(asked).await.into_iter().any(|answer| answer.unwrap_or(false))
     }
 
     pub(super) async fn local_connection(&self, connection: ConnectionRef) -> Option<LocalConnection> {

@@ -44,6 +44,7 @@ pub(super) enum Request {
     Diagnostics,
     Archives,
     AuditLog(usize),
+    IsHoldingPublishers(String),
 }
 
 /// The responses of all members, ordered by name.
@@ -96,6 +97,7 @@ impl Admin {
             Request::Diagnostics => json(&self.local_diagnostics().await),
             Request::Archives => json(&self.local_archives().await),
             Request::AuditLog(limit) => json(&self.local_audit_log(limit).await),
+            Request::IsHoldingPublishers(client) => json(&Ok(self.node.is_holding_publishers(&client))),
         }
     }
 

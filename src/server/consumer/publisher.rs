@@ -9,7 +9,8 @@ use futures_util::future::BoxFuture;
 
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
-use crate::actor::publish::backpressure::{self, Offer};
+use crate::actor::publish::admission::{Admission, Request, admit};
+use crate::actor::publish::backpressure::Offer;
 use crate::actor::publish::{self, Published};
 use crate::cluster::{PublishSequence, SubmitError};
 use crate::internal_client::InternalClient;
@@ -108,15 +109,19 @@ impl Publisher {
                 tokio::time::sleep(PAUSED_POLL).await;
                 continue;
             }
-            let turn = {
+            let wait = {
                 let _routing = message.retain.then(|| node.live.routing_retained.read());
                 let matches = publish::matches(node, &message);
-                match backpressure::admit(node, &message, &matches, Offer { has_turn: self.turn > 0, via_outbox: false }) {
-                    Ok(()) => break publish::publish_to(node, &message, &matches, true, Some(&self.sequence)),
-                    Err(turn) => turn,
+                let offer = Some(Offer { node, has_turn: self.turn > 0, behind: &[] });
+                match admit(node, &message, &matches, Request { can_reject: true, exchange: None, offer }) {
+                    Admission::Accept(reserved) => {
+                        break publish::route(node, &message, &matches, reserved, Some(&self.sequence));
+                    }
+                    Admission::Wait(wait) => wait,
+                    Admission::Refuse(refusal) => break Published::Done(refusal.code()),
                 }
             };
-            self.turn = turn.await.unwrap_or(1);
+            self.turn = wait.turn.await.unwrap_or(1);
         };
         self.turn = self.turn.saturating_sub(1);
         // The caller may be a loop that never has to wait.

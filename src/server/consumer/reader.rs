@@ -109,7 +109,7 @@ impl<'a> Reader<'a> {
             }
             self.fetched.resume();
             self.fetched.begin(read.queue, first);
-            if !self.fetched.end(fetch::run(Arc::clone(&self.node.fetches), pending.of(first, last)).await) {
+            if !self.fetched.end(fetch::run(Arc::clone(&self.node.limits.fetches), pending.of(first, last)).await) {
                 self.fetched.stop_where_missing(self.node);
                 tokio::time::sleep(fetch::RETRY).await;
             }

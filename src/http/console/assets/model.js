@@ -44,7 +44,8 @@
  */
 /**
  * @typedef {{id: string, connected: boolean, sessionExpiryInterval: number, connectedAt?: string, messageQueueSize: number,
- *   willPresent: boolean, restrictions?: {maxMessageSize?: number, maxQueueSize: number, queuedMessageStrategy: string},
+ *   willPresent: boolean, holdingPublishers?: boolean,
+ *   restrictions?: {maxMessageSize?: number, maxQueueSize: number, queuedMessageStrategy: string},
  *   connection?: {keepAlive?: number, mqttVersion: string, connectedListenerId?: string, connectedNodeId: string,
  *   username?: string, cleanStart?: boolean, sourceIp?: string, tlsInformation?: {cipherSuite: string, tlsVersion: string,
  *   certificateInformation?: {commonName?: string, validUntil: string}}}}} Client

@@ -40,6 +40,24 @@ pub struct ClientResponse {
     pub client: ClientDetails,
 }
 
+// The released `ClientResponse` and `ClientDetails` cannot gain a field.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ClientResponse)]
+pub(crate) struct ClientStatusResponse {
+    pub(crate) client: ClientStatus,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClientStatus {
+    #[serde(flatten)]
+    pub(crate) details: ClientDetails,
+    /// Whether publishers wait for room in the client's queue, or in that of one of its shared subscriptions.
+    /// Absent while the client is offline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) holding_publishers: Option<bool>,
+}
+
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientDetails {

@@ -8,7 +8,9 @@ use utoipa::IntoParams;
 use super::paging::{After, LIMIT_MAX, page, within};
 use super::{Answer, module, no_content};
 use crate::admin::{Admin, ClientSearch, Listing, parse_network};
-use crate::rest::model::{ClientItem, ClientResponse, ConnectionResponse, ConnectionState, Links, Page, Subscription};
+use crate::rest::model::{
+    ClientItem, ClientStatus, ClientStatusResponse, ConnectionResponse, ConnectionState, Links, Page, Subscription,
+};
 use crate::rest::{ApiError, Module, Params};
 
 const LIMIT_MIN: usize = 50;
@@ -78,10 +80,12 @@ async fn list_clients(
 }
 
 /// Show a client
-#[utoipa::path(tag = "Clients", responses((status = 200, description = "The client, without its password.", body = ClientResponse)))]
+#[utoipa::path(tag = "Clients", responses((status = 200, description = "The client, without its password.", body = ClientStatusResponse)))]
 #[get("/api/v1/mqtt/clients/{clientId}")]
-async fn get_client(admin: Data<Admin>, id: Path<String>) -> Answer<ClientResponse> {
-    Ok(Json(ClientResponse { client: admin.client(&id).await? }))
+async fn get_client(admin: Data<Admin>, id: Path<String>) -> Answer<ClientStatusResponse> {
+    let details = admin.client(&id).await?;
+    let holding_publishers = if details.connected { Some(admin.is_holding_publishers(&id).await) } else { None };
+    Ok(Json(ClientStatusResponse { client: ClientStatus { details, holding_publishers } }))
 }
 
 /// Delete a client's session

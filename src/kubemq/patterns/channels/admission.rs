@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use troupemq_cluster::PublishSequence;
 use troupemq_core::replica::ShardId;
@@ -21,8 +20,6 @@ const OVERHEAD_BYTES: usize = 256;
 /// ids and up to three channel names. SDKs refuse a response above the limit, which would lose a
 /// message that is acknowledged on receipt.
 const ATTRIBUTE_PARTS: usize = 512;
-/// Delays an acknowledgement while disk space is used faster than it is sampled.
-const SLOW_DOWN: Duration = Duration::from_millis(100);
 /// The indexes of stored messages may take one of this many parts of the memory budget.
 const INDEX_BUDGET_PARTS: u64 = 4;
 
@@ -99,12 +96,8 @@ impl Channels {
         Ok(async move {
             let ChannelOutcome::Stored { sequence, at_ms } = submitted.await? else { return Err(ChannelError::OutcomeUnknown) };
             let at_ms = at_ms.saturating_add_signed(storing.channels.skew_ms(shard).saturating_neg());
-            let should_slow = charge.should_slow;
-            drop((storing, charge));
-            if should_slow {
-                // Boxed, so that other messages do not carry a timer.
-                Box::pin(tokio::time::sleep(SLOW_DOWN)).await;
-            }
+            drop(storing);
+            charge.finish().await;
             Ok((sequence, at_ms))
         })
     }
@@ -112,9 +105,7 @@ impl Channels {
     fn admit_bytes(&self, bytes: usize) -> Result<(Storing, Charge)> {
         let node = &self.0.node;
         self.check_index_memory()?;
-        if let Some(max) = node.resources().stored_max_bytes
-            && self.cluster()?.local_shards().iter().map(|shard| shard.stored_bytes()).sum::<u64>() + bytes as u64 > max
-        {
+        if node.exceeds_stored_bytes(bytes) {
             node.metrics.vitals.stored_limit_refusals_total.inc();
             return Err(ChannelError::StorageFull("the limit on all stored messages is reached"));
         }

@@ -16,7 +16,7 @@ use crate::cluster::SubmitError;
 use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source};
 use crate::replica::command::{QueueStep, SubscriptionRecord, TakeOver, WillRecord};
 use crate::replica::event::Outcome;
-use crate::replica::{Command, ConnectCommand, ConnectionRef};
+use crate::replica::{Command, ConnectCommand, ConnectionRef, IN_FLIGHT_MAX};
 use crate::session::{AckOutcome, Effect, End, Registered, Registration, Stage, Subscription, Ticket};
 use crate::signal::{ConnectionFacts, DropReason, Initiator, Receiver, TlsNames};
 use crate::telemetry::RateLimited;
@@ -81,6 +81,9 @@ impl Client {
         }
         self.report_to_patterns();
         self.submit_steps(ctx);
+        if usize::from(self.window) > IN_FLIGHT_MAX {
+            self.local.set_delaying(self.connection.connection, !self.delayed.is_empty());
+        }
         if self.completed > 0 {
             let completed = std::mem::take(&mut self.completed);
             self.local.completed(self.connection.connection, completed as usize);
@@ -148,7 +151,10 @@ impl Client {
         let window = registration.send_window;
         let (clean_start, expiry_s) = (registration.clean_start, registration.session_expiry_interval_s);
         let command = Arc::new(self.connect_command(registration, &identity));
-        let (connected, minority) = (takeover::connect(Arc::clone(&node), identity.shard, command, window), cluster.minority());
+        // KubeMQ's own window is for its channels. Stored queues keep that of the node.
+        let stored_window = if self.has_grammar() { window.min(node.settings.session.max_inflight.into()) } else { window };
+        let (connected, minority) =
+            (takeover::connect(Arc::clone(&node), identity.shard, command, stored_window), cluster.minority());
         let (withdrawn_from, shard, connection) = (cluster.clone(), identity.shard, self.connection);
         let submitted = async move {
             tokio::select! {

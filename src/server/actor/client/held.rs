@@ -1,16 +1,21 @@
-//! Holds a client's messages, in order, while a receiver has no room for the first of them. They are
-//! not acknowledged meanwhile, so a client with a bounded window stops sending. Reading continues up
-//! to `STORING_BYTES_MAX`, so that the client can ping and acknowledge its own deliveries.
+//! Holds a client's messages while their receivers have no room. They are not acknowledged meanwhile,
+//! so a client with a bounded window stops sending. Reading continues up to `STORING_BYTES_MAX`, so that
+//! the client can ping, acknowledge its own deliveries and publish to other receivers.
+//!
+//! Messages wait in one backlog per receiver. Those of one topic are always in the same backlog, which
+//! keeps their order.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
 
 use actix::Context;
+use ahash::AHashMap;
+use bytestring::ByteString;
 
+use crate::actor::flow::receiver_window::{Delayed, ReceiverKey, Turn, Wait};
 use crate::actor::mailbox::byte_budget::Charge;
-use crate::actor::publish;
-use crate::actor::publish::backpressure::{self, Offer, Turn};
+use crate::mqtt::QoS;
 
 use super::Client;
 use super::publishes::{PublishRequest, STORING_BYTES_MAX, STORING_BYTES_MIN};
@@ -18,107 +23,170 @@ use super::publishes::{PublishRequest, STORING_BYTES_MAX, STORING_BYTES_MIN};
 /// The memory that a held message takes beyond its content. With it, no message is too small to count
 /// against the memory budget.
 const OVERHEAD_BYTES: usize = 512;
+/// Limits on a client that has messages held: requests in progress, and acknowledgements that it is owed.
+const REQUESTS_MAX: usize = 1024;
+const OWED_ACKS_MAX: usize = 65_535;
+/// The shortest time between two regroupings of a backlog, each of which visits all its messages.
+const REGROUP_MS: u64 = 250;
 
-fn bytes_of(request: &PublishRequest) -> usize {
-    request.message.size_bytes() + OVERHEAD_BYTES
+/// The messages of a client that wait.
+#[derive(Debug, Default)]
+pub(super) struct Held {
+    backlogs: Vec<Backlog>,
+    topics: AHashMap<ByteString, HeldTopic>,
+    bytes: usize,
 }
 
-/// The messages of a client that is waiting for its turn.
 #[derive(Debug)]
-pub(super) struct Held {
-    /// Each counts against the memory budget for messages that are not stored yet.
-    messages: VecDeque<(PublishRequest, Option<Charge>)>,
-    bytes: usize,
+struct Backlog {
+    receiver: ReceiverKey,
+    /// With their sizes. Each counts against the memory budget for messages that are not stored yet.
+    messages: VecDeque<(PublishRequest, usize, Option<Charge>)>,
     turn: Turn,
+    since_ms: u64,
+}
+
+#[derive(Debug)]
+struct HeldTopic {
+    backlog: ReceiverKey,
+    messages: usize,
+    _delayed: Delayed,
+}
+
+impl Held {
+    /// Stops counting a message that has left its backlog.
+    fn remove(&mut self, request: &PublishRequest, bytes: usize) {
+        self.bytes -= bytes;
+        let Some(topic) = self.topics.get_mut(&request.message.topic) else { return };
+        topic.messages -= 1;
+        if topic.messages == 0 {
+            self.topics.remove(&request.message.topic);
+        }
+    }
 }
 
 impl Client {
     /// Routes a message, or holds it.
     pub(super) fn offer(&mut self, request: PublishRequest) {
-        if let Some(held) = self.extras.existing().and_then(|extras| extras.held.as_mut()) {
-            let charge = self.local.node().memory().storing.charge(bytes_of(&request));
-            held.bytes += bytes_of(&request);
-            held.messages.push_back((request, charge));
-        } else if let Err((request, turn)) = self.try_route(request, false) {
-            self.local.node().metrics.hivemq.backpressure_active.inc();
-            let charge = self.local.node().memory().storing.charge(bytes_of(&request));
-            let held = Held { bytes: bytes_of(&request), messages: VecDeque::from([(request, charge)]), turn };
-            self.extras.get_mut().held = Some(Box::new(held));
+        if self.holds_messages() {
+            self.with_held(|client, held| client.offer_behind(held, request));
+        } else if let Some(wait) = self.route(&request, Some((false, &[]))) {
+            self.with_held(|client, held| client.hold(held, request, Some(wait)));
         }
     }
 
-    fn try_route(&mut self, request: PublishRequest, has_turn: bool) -> Result<(), (PublishRequest, Turn)> {
-        let (node, message) = (self.local.node(), &request.message);
-        let matches = publish::matches(node, message);
-        if let Err(turn) = backpressure::admit(node, message, &matches, Offer { has_turn, via_outbox: request.receive.is_some() })
-        {
-            return Err((request, turn));
-        }
-        self.route(request, &matches);
-        Ok(())
+    /// Lends out the held messages, and keeps the gauge of waiting publishers current.
+    fn with_held(&mut self, change: impl FnOnce(&mut Self, &mut Held)) {
+        let before = i64::from(self.holds_messages());
+        let mut held = self.extras.get_mut().held.take().unwrap_or_default();
+        change(self, &mut held);
+        debug_assert_eq!(held.backlogs.is_empty(), held.topics.is_empty() && held.bytes == 0);
+        self.extras.get_mut().held = Some(held).filter(|held| !held.backlogs.is_empty());
+        self.local.node().metrics.hivemq.backpressure_active.add(i64::from(self.holds_messages()) - before);
     }
 
-    /// Routes held messages when it is this client's turn.
+    fn offer_behind(&mut self, held: &mut Held, request: PublishRequest) {
+        let message = &request.message;
+        // A retained message keeps its place at any QoS, because the last one of a topic stays.
+        if (message.qos != QoS::AtMostOnce || message.retain) && held.topics.contains_key(&message.topic) {
+            return self.hold(held, request, None);
+        }
+        let behind: Vec<ReceiverKey> = held.backlogs.iter().map(|backlog| backlog.receiver).collect();
+        if let Some(wait) = self.route(&request, Some((false, &behind))) {
+            self.hold(held, request, Some(wait));
+        }
+    }
+
+    /// Appends a message to the backlog of its topic. The first of a topic comes with a `wait`.
+    fn hold(&self, held: &mut Held, request: PublishRequest, wait: Option<Wait>) {
+        let mut bytes = request.message.size_bytes() + OVERHEAD_BYTES;
+        if let Some(Wait { receiver, turn, delayed }) = wait {
+            bytes += size_of_val(delayed.as_slice());
+            held.topics.insert(request.message.topic.clone(), HeldTopic { backlog: receiver, messages: 0, _delayed: delayed });
+            if held.backlogs.iter().all(|backlog| backlog.receiver != receiver) {
+                held.backlogs.push(Backlog { receiver, messages: VecDeque::new(), turn, since_ms: self.now.mono_ms });
+            }
+        }
+        let topic = held.topics.get_mut(&request.message.topic);
+        let found = topic.and_then(|topic| Some((held.backlogs.iter_mut().find(|it| it.receiver == topic.backlog)?, topic)));
+        let Some((backlog, topic)) = found else { unreachable!("a held topic has a backlog") };
+        (topic.messages, held.bytes) = (topic.messages + 1, held.bytes + bytes);
+        backlog.messages.push_back((request, bytes, self.local.node().memory().storing.charge(bytes)));
+    }
+
+    /// Routes the held messages whose turn it is.
     pub(super) fn poll_held(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
         // After a takeover, the messages would follow those of the next connection.
         while !self.has_ended()
             && let Some(extras) = self.extras.existing()
             && let Some(held) = extras.held.as_mut()
         {
-            if !extras.takeover_flushes.is_empty() {
+            if extras.takeover_flushes.is_empty() {
+                let mut turns = held.backlogs.iter_mut().map(|backlog| Pin::new(&mut backlog.turn).poll(cx)).enumerate();
+                let Some((index, Poll::Ready(turn))) = turns.find(|(_, turn)| turn.is_ready()) else { return };
+                self.with_held(|client, held| client.take_turn(held, index, turn.unwrap_or(0)));
+            } else {
                 // The client's next connection must not overtake these messages.
                 self.route_held();
-            } else {
-                let Poll::Ready(turn) = Pin::new(&mut held.turn).poll(cx) else { return };
-                self.take_turn(turn.unwrap_or(0));
             }
             self.run_effects(ctx);
         }
     }
 
-    /// Routes held messages until one must wait. The first `ahead` of them go before those of other
+    /// Routes a backlog until a message must wait. The first `ahead` messages go before those of other
     /// waiting publishers.
-    fn take_turn(&mut self, mut ahead: u32) {
-        let Some(mut held) = self.extras.existing().and_then(|extras| extras.held.take()) else { return };
-        while let Some((request, charge)) = held.messages.pop_front() {
-            let bytes = bytes_of(&request);
-            if let Err((request, turn)) = self.try_route(request, ahead > 0) {
-                held.messages.push_front((request, charge));
-                held.turn = turn;
-                self.extras.get_mut().held = Some(held);
-                return;
+    fn take_turn(&mut self, held: &mut Held, index: usize, mut ahead: u32) {
+        let mut backlog = held.backlogs.remove(index);
+        let (wait, topic) = loop {
+            let Some((request, bytes, _)) = backlog.messages.front() else { return };
+            if let Some(wait) = self.route(request, Some((ahead > 0, &[]))) {
+                break (wait, held.topics.get_mut(&request.message.topic));
             }
-            (held.bytes, ahead) = (held.bytes - bytes, ahead.saturating_sub(1));
+            held.remove(request, *bytes);
+            backlog.messages.pop_front();
+            ahead = ahead.saturating_sub(1);
+        };
+        if wait.receiver == backlog.receiver || self.now.mono_ms < backlog.since_ms + REGROUP_MS {
+            if let Some(topic) = topic {
+                *topic = HeldTopic { _delayed: wait.delayed, ..*topic };
+            }
+            return held.backlogs.push(Backlog { turn: wait.turn, ..backlog });
         }
-        self.local.node().metrics.hivemq.backpressure_active.dec();
+        // The first message now waits for another receiver, which the later ones may not have.
+        backlog.messages.iter().for_each(|(request, bytes, _)| held.remove(request, *bytes));
+        backlog.messages.into_iter().for_each(|(request, ..)| self.offer_behind(held, request));
     }
 
     /// Routes all held messages without waiting, because the client's Will or its next connection
     /// must not overtake them.
     pub(super) fn route_held(&mut self) {
-        let Some(held) = self.extras.existing().and_then(|extras| extras.held.take()) else { return };
-        self.local.node().metrics.hivemq.backpressure_active.dec();
-        for (request, _) in held.messages {
-            let matches = publish::matches(self.local.node(), &request.message);
-            self.route(request, &matches);
+        if self.holds_messages() {
+            self.with_held(|client, held| {
+                for (request, ..) in std::mem::take(held).backlogs.into_iter().flat_map(|backlog| backlog.messages) {
+                    client.route(&request, None);
+                }
+            });
         }
     }
 
-    /// Whether the session machine takes another packet. Held messages do not count towards its limit
-    /// on pending requests: the acknowledgements that make room for them may be behind them in the socket.
+    /// Whether the session machine takes another packet. Held messages, and those that have passed them, do
+    /// not count towards its limit on pending requests: the acknowledgements that make room may be
+    /// behind them in the socket.
     pub(super) fn wants_input(&self) -> bool {
-        let held = self.extras.get().and_then(|extras| extras.held.as_ref()).map_or(0, |held| held.messages.len());
-        self.machine.wants_input_besides(held)
+        let may_exceed = self.holds_messages() && self.deferred.len() < REQUESTS_MAX;
+        self.machine.wants_input_besides(if may_exceed { OWED_ACKS_MAX } else { 0 })
     }
 
     pub(super) fn holds_messages(&self) -> bool {
         self.extras.get().is_some_and(|extras| extras.held.is_some())
     }
 
-    /// Whether reading must wait until held messages are routed.
+    /// Whether reading must wait until held messages are routed. Half of the node's budget stays for the
+    /// publishers that do not wait.
     pub(super) fn holds_too_much(&self) -> bool {
         self.extras.get().and_then(|extras| extras.held.as_ref()).is_some_and(|held| {
-            held.bytes > STORING_BYTES_MAX || (held.bytes > STORING_BYTES_MIN && self.local.node().memory().storing.is_exceeded())
+            let budget = &self.local.node().memory().storing;
+            held.bytes > STORING_BYTES_MAX || (held.bytes > STORING_BYTES_MIN && budget.used() > budget.max() / 2)
         })
     }
 }

@@ -160,6 +160,7 @@ impl Client {
         let details = self.refusal_details(&packet);
         let assigned = || effects::assigned_client_id(self.connection);
         self.machine.handle_packet(packet, &assigned, self.now, &mut self.effects);
+        self.skip_answered_ping();
         if let Some(details) = details {
             self.record_early_refusal(details);
         }

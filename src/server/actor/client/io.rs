@@ -208,7 +208,7 @@ impl IoLoop {
         let max = client.rate_read_bytes(max);
         let outcome = READ_BUFFER.with_borrow_mut(|buffer| {
             let buffer = buffer.get_mut(..max.min(READ_BUFFER_BYTES)).unwrap_or_default();
-            match client.transport.poll_read(cx, buffer) {
+            match client.poll_input(cx, buffer) {
                 Poll::Ready(Ok(count)) => {
                     if count > 0 {
                         // Refresh the time, because Keep Alive counts from the arrival of the
@@ -313,6 +313,9 @@ impl ActorFuture<Client> for IoLoop {
                 if client.is_spent() {
                     client.pause_reads();
                 }
+            }
+            if client.paused_since_ms.is_some() {
+                more |= READ_BUFFER.with_borrow_mut(|buffer| client.read_ahead(cx, buffer));
             }
             more |= client.turn_packets >= TURN_PACKETS_MAX;
             // Credits that ran out in this turn may be back by its end. The client is then not

@@ -48,6 +48,7 @@ use tokio::sync::oneshot;
 use crate::actor::auth::Login;
 use crate::actor::flow::credits::{self, Spent};
 use crate::actor::flow::rate_limit::RateUsage;
+use crate::actor::flow::read_ahead::ReadAhead;
 use crate::actor::flow::read_budget::PartialPacket;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::inbox::{Inbox, Mailbox};
@@ -113,6 +114,8 @@ struct ClientExtras {
     spent: Spent,
     /// The use of `<client-rate-limits>`.
     rate: RateUsage,
+    /// Input behind `partial` that waits for those limits.
+    read_ahead: Option<Box<ReadAhead>>,
     /// Messages that wait for the Will of an earlier connection.
     behind_will: Vec<publishes::PublishRequest>,
     /// Messages that wait until their receivers have room.
@@ -212,7 +215,10 @@ impl Client {
         let node = Arc::clone(local.node());
         let connection = node.new_connection(local.arbiter());
         let now = clock::now();
-        let machine = Machine::new(Arc::clone(&node.settings.session), now).acknowledging_before_close();
+        let queue_len_max = u16::try_from(node.settings.queue.max_queue_size).unwrap_or(u16::MAX);
+        let machine = Machine::new(Arc::clone(&node.settings.session), now)
+            .acknowledging_before_close()
+            .with_announced_window_max(node.resources().max_in_flight.unwrap_or(queue_len_max));
         Self {
             local: Rc::clone(local),
             transport,

@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use actix::Context;
 
+use crate::actor::flow::receiver_window::{ReceiverKey, Wait};
 use crate::actor::mailbox::byte_budget::Charge;
 use crate::actor::mailbox::clock;
+use crate::actor::publish::admission::{Admission, Refusal, Request, admit};
+use crate::actor::publish::backpressure::Offer;
 use crate::actor::publish::{self, Published, retained_limits};
-use crate::cluster::{PublishSequence, SubmitError};
+use crate::cluster::SubmitError;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, PublishRefusal, ReasonCode, SubscriptionIds};
 use crate::replica::{Command, State};
-use crate::routing::Matches;
 use crate::session::Ticket;
 use crate::signal::{DropReason, Receiver};
 
@@ -100,10 +102,14 @@ impl Client {
         });
     }
 
-    pub(super) fn route(&mut self, PublishRequest { ticket, message, receive }: PublishRequest, matches: &Matches) {
+    /// Routes or refuses a message, or returns what it must wait for. It waits only with a `position`: whether
+    /// it is the client's turn, and the receivers that its earlier messages wait for.
+    pub(super) fn route(&mut self, request: &PublishRequest, position: Option<(bool, &[ReceiverKey])>) -> Option<Wait> {
+        let (ticket, message) = (request.ticket, &request.message);
         let Some(sequence) = self.sequence.as_ref().filter(|sequence| !sequence.is_broken()) else {
             // This message would overtake an earlier one that the client must send again.
-            return self.not_stored();
+            self.not_stored();
+            return None;
         };
         let node = self.local.node();
         if let Some(identity) = &self.identity
@@ -111,19 +117,32 @@ impl Client {
         {
             // As in HiveMQ, the message is acknowledged normally, and the dropped signal names the
             // publisher because there is no receiver.
-            let kept_back = publish::delivery(&message, message.qos, message.retain, SubscriptionIds::new());
+            let kept_back = publish::delivery(message, message.qos, message.retain, SubscriptionIds::new());
             let (receiver, reason) = (Receiver::Client(identity.client().clone()), DropReason::ExtensionPreventedInbound);
             node.signals.dropped(&kept_back, receiver, reason, clock::wall_ms());
             self.count_refusal(PublishRefusal::Prevented);
-            return self.answer_publish(ticket, ReasonCode::Success);
+            self.answer_publish(ticket, ReasonCode::Success);
+            return None;
         }
         let can_reject =
             self.identity.as_ref().is_some_and(|identity| retained_limits::can_reject(identity.facts.protocol, message.qos));
-        match self.submit(&message, matches, receive, can_reject, sequence) {
-            Published::Done(code @ ReasonCode::QuotaExceeded) if can_reject && retained_limits::refuses(node, &message) => {
-                self.count_refusal(PublishRefusal::RetainedLimit);
-                self.machine.handle_published(ticket, code, self.now, &mut self.effects);
+        let exchange = self.identity.as_ref().map(|identity| identity.client()).zip(request.receive);
+        let (matches, offer) =
+            (publish::matches(node, message), position.map(|(has_turn, behind)| Offer { node, has_turn, behind }));
+        let published = match (admit(node, message, &matches, Request { can_reject, exchange, offer }), exchange) {
+            (Admission::Accept(reserved), None) => publish::route(node, message, &matches, reserved, Some(sequence)),
+            (Admission::Accept(reserved), Some((client, packet_id))) => {
+                publish::route_via_outbox(node, message, (client, self.connection, packet_id), &matches, reserved, sequence)
             }
+            (Admission::Wait(wait), _) => return Some(wait),
+            (Admission::Refuse(refusal @ Refusal::RetainedLimit), _) => {
+                self.count_refusal(PublishRefusal::RetainedLimit);
+                self.machine.handle_published(ticket, refusal.code(), self.now, &mut self.effects);
+                return None;
+            }
+            (Admission::Refuse(refusal), _) => Published::Done(refusal.code()),
+        };
+        match published {
             Published::Done(code) => self.answer_publish(ticket, code),
             Published::Stored(stored) => {
                 let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
@@ -132,6 +151,7 @@ impl Client {
                 self.deferred.push_back(Deferred::Publish(stored, Storing { ticket, bytes, _charge: charge }));
             }
         }
+        None
     }
 
     /// Handles the result of storing a message. The caller runs the effects of a success.
@@ -150,23 +170,6 @@ impl Client {
         }
         // A refusal may end the connection, which must happen before the next result is handled.
         self.run_effects(ctx);
-    }
-
-    fn submit(
-        &self,
-        message: &Arc<Message>,
-        matches: &Matches,
-        receive: Option<PacketId>,
-        can_reject: bool,
-        sequence: &Arc<PublishSequence>,
-    ) -> Published {
-        let node = self.local.node();
-        match (receive, &self.identity) {
-            (Some(packet_id), Some(identity)) => {
-                publish::receive(node, message, (identity.client(), self.connection, packet_id), can_reject, sequence)
-            }
-            _ => publish::publish_to(node, message, matches, can_reject, Some(sequence)),
-        }
     }
 
     pub(super) fn answer_publish(&mut self, ticket: Ticket, code: ReasonCode) {

@@ -1,11 +1,17 @@
 //! Applies `<client-rate-limits>` to a connection.
 
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use crate::actor::flow::read_ahead::ReadAhead;
 use crate::mqtt::Packet;
+use crate::session::Effect;
 
 use super::Client;
 
-/// The size of a read under rate limits. Packets that were read but must wait stay in the node's
-/// memory, so the rest is better left in the socket.
+/// The size of a read under rate limits. Packets that were read but must wait count as incomplete, and a
+/// connection ends if the budget for those is used up.
 const READ_BYTES: usize = 4096;
 
 impl Client {
@@ -22,6 +28,54 @@ impl Client {
             && !limits.exempts(self.principal.user_name().map(|name| &**name), &self.accepted.listener.name)
         {
             limits.charge(&mut self.extras.get_mut().rate, size_bytes, self.now.mono_ms);
+        }
+    }
+
+    /// Reads once from a client that is ahead of its rates, and answers its pings. Returns true if more input may
+    /// be waiting. The end of the stream is handled once the input before it is.
+    pub(super) fn read_ahead(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> bool {
+        if !self.is_over_rate() || !self.flags.writable || self.has_ended() || self.is_node_paused() {
+            return false;
+        }
+        let slot = &mut self.extras.get_mut().read_ahead;
+        let answered = slot.as_ref().map_or(0, |ahead| ahead.pings);
+        let start = || Box::new(ReadAhead::new(Arc::clone(&self.local.node().incomplete), self.partial.bytes()));
+        let ahead = slot.get_or_insert_with(start);
+        let mut has_read = false;
+        if ahead.has_room() {
+            match self.transport.poll_read(cx, buffer) {
+                Poll::Ready(Ok(count @ 1..)) => {
+                    ahead.push(buffer.get(..count).unwrap_or_default());
+                    has_read = true;
+                }
+                Poll::Ready(end) => ahead.end = Some(end),
+                Poll::Pending => {}
+            }
+        }
+        (answered..ahead.pings).for_each(|_| self.write(&Packet::Pingresp));
+        has_read
+    }
+
+    /// Reads the next input, beginning with what was read ahead.
+    pub(super) fn poll_input(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        if let Some(extras) = self.extras.existing()
+            && let Some(ahead) = &mut extras.read_ahead
+        {
+            if let Some(result) = ahead.pop(buffer).map(Ok).or_else(|| ahead.end.take()) {
+                return Poll::Ready(result);
+            }
+            extras.read_ahead = None;
+        }
+        self.transport.poll_read(cx, buffer)
+    }
+
+    /// Withdraws the machine's answer to a ping that `read_ahead` has answered.
+    pub(super) fn skip_answered_ping(&mut self) {
+        if let Some(ahead) = self.extras.existing().and_then(|extras| extras.read_ahead.as_mut())
+            && ahead.pings > 0
+            && self.effects.pop_if(|effect| matches!(effect, Effect::Send(Packet::Pingresp))).is_some()
+        {
+            ahead.pings -= 1;
         }
     }
 

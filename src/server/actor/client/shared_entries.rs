@@ -1,5 +1,7 @@
 //! The entries of shared subscriptions that were given to one client.
 
+use std::collections::BTreeSet;
+
 use crate::mqtt::GroupId;
 
 /// A client's entries, by group. A group is listed while it has entries.
@@ -10,29 +12,30 @@ pub(super) struct SharedEntries(Vec<OfGroup>);
 struct OfGroup {
     group: GroupId,
     /// Unfinished entries, at most the client's window.
-    held: Vec<u64>,
+    held: BTreeSet<u64>,
     /// Finished entries that are not yet reported to the dispatcher.
     done: Vec<u64>,
 }
 
 impl SharedEntries {
     /// The unfinished entries of a group.
-    pub(super) fn held(&self, group: &GroupId) -> &[u64] {
-        self.0.iter().find(|of| of.group == *group).map_or(&[], |of| &of.held)
+    pub(super) fn held(&self, group: &GroupId) -> &BTreeSet<u64> {
+        static NONE: BTreeSet<u64> = BTreeSet::new();
+        self.0.iter().find(|of| of.group == *group).map_or(&NONE, |of| &of.held)
     }
 
     pub(super) fn hold(&mut self, group: &GroupId, seq: u64) {
-        self.of(group).held.push(seq);
+        self.of(group).held.insert(seq);
     }
 
     /// Forgets an entry without reporting it as finished.
     pub(super) fn release(&mut self, group: &GroupId, seq: u64) {
-        self.of(group).held.retain(|held| *held != seq);
+        self.of(group).held.remove(&seq);
     }
 
     pub(super) fn finish(&mut self, group: &GroupId, seq: u64) {
         let of = self.of(group);
-        of.held.retain(|held| *held != seq);
+        of.held.remove(&seq);
         of.done.push(seq);
     }
 
@@ -48,7 +51,7 @@ impl SharedEntries {
 
     fn of(&mut self, group: &GroupId) -> &mut OfGroup {
         let index = self.0.iter().position(|of| of.group == *group).unwrap_or_else(|| {
-            self.0.push(OfGroup { group: group.clone(), held: Vec::new(), done: Vec::new() });
+            self.0.push(OfGroup { group: group.clone(), held: BTreeSet::new(), done: Vec::new() });
             self.0.len() - 1
         });
         &mut self.0[index]
@@ -75,6 +78,6 @@ mod tests {
             entries.report(|group, seqs| reported.push((group.clone(), seqs)));
         }
         assert_eq!(reported, [(one.clone(), vec![3, 1])]);
-        assert_eq!((entries.held(&one), entries.0.len()), (&[2][..], 1));
+        assert_eq!((entries.held(&one), entries.0.len()), (&BTreeSet::from([2]), 1));
     }
 }

@@ -133,7 +133,6 @@ pub(crate) struct LiveSubscribers {
     queues: RwLock<AHashMap<ByteString, Arc<LiveQueue>>>,
     bytes: Arc<AtomicUsize>,
     next_id: AtomicUsize,
-    next_member: AtomicUsize,
     /// The number of the live session's connection, or 0 if there is none.
     pub(crate) connection: Mutex<u64>,
     /// A publisher outside the arbiters holds the read lock from matching a retained message until
@@ -148,7 +147,6 @@ impl Default for LiveSubscribers {
             queues: RwLock::default(),
             bytes: Arc::default(),
             next_id: AtomicUsize::new(0),
-            next_member: AtomicUsize::new(0),
             connection: Mutex::new(0),
             routing_retained: RwLock::new(()),
         }
@@ -225,8 +223,7 @@ impl ServerContext {
             None => live.table.matches(&message.topic, None).clients.iter().for_each(|found| push(&found.route.client)),
             Some(group) => {
                 let members = live.table.members(group);
-                let turn = live.next_member.fetch_add(1, Ordering::Relaxed);
-                members.get(turn % members.len().max(1)).into_iter().for_each(|member| push(&member.route.client));
+                live.table.next_of(group, &members).into_iter().for_each(|member| push(&member.route.client));
             }
         }
     }

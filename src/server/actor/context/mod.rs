@@ -3,6 +3,7 @@
 pub mod calls;
 pub mod flapping;
 pub(crate) mod held_connects;
+pub(crate) mod limits;
 pub(crate) mod live;
 pub mod memory;
 pub mod observers;
@@ -23,7 +24,6 @@ use std::sync::{Arc, OnceLock};
 
 use actix_rt::ArbiterHandle;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
 use crate::actor::auth::AuthService;
 use crate::actor::flow::congestion::{Congestion, Transit};
@@ -31,9 +31,7 @@ use crate::actor::flow::disk_budget::DiskBudget;
 use crate::actor::flow::load::Load;
 use crate::actor::flow::rate_limit::RateLimits;
 use crate::actor::flow::read_budget::ReadBudget;
-use crate::actor::flow::receiver_window::ReceiverWindows;
 use crate::actor::flow::throttle::Throttle;
-use crate::actor::mailbox::inbox::InboxPressure;
 use crate::actor::mailbox::messages::{ConsumerMailbox, HubMailbox};
 use crate::actor::mailbox::patterns::PatternsSlot;
 use crate::cluster::Cluster;
@@ -48,8 +46,8 @@ use crate::telemetry::metrics::Metrics;
 use calls::Calls;
 use flapping::FlappingDetector;
 use held_connects::HeldConnects;
+use limits::Limits;
 use live::LiveSubscribers;
-use memory::Memory;
 use observers::Observers;
 use packet_tap::PacketTap;
 use peer_streams::PeerStreams;
@@ -59,7 +57,7 @@ use render::Renderer;
 use resources::Resources;
 use retain_order::RetainOrder;
 use signal_bus::SignalBus;
-use state::{FETCHES_MAX, Groups, PendingTakeovers, RetainedLimits, RetainedReservations};
+use state::{Groups, PendingTakeovers, RetainedLimits, RetainedReservations};
 
 /// Settings for the actors.
 #[derive(Debug, Clone)]
@@ -96,7 +94,7 @@ pub struct ServerContext {
     pub congestion: Arc<Congestion>,
     #[doc(hidden)]
     pub transit: Transit,
-    pub(crate) windows: ReceiverWindows,
+    pub(crate) limits: Limits,
     pub(crate) peer_streams: PeerStreams,
     /// The last outbox event of each shard that this node has passed to its own clients.
     pub(crate) outbox_handled: Mutex<BTreeMap<ShardId, Position>>,
@@ -123,8 +121,6 @@ pub struct ServerContext {
     pub disk: DiskBudget,
     /// QoS 0 messages that are buffered on unwritable sockets.
     pub stuffed: AtomicUsize,
-    /// Permits for reading queued messages from disk.
-    pub(crate) fetches: Arc<Semaphore>,
     /// `None` if reads are not throttled.
     pub throttle: Option<Throttle>,
     /// Set before the listeners open, if clients have rate limits.
@@ -132,13 +128,10 @@ pub struct ServerContext {
     pub connections: AtomicU64,
     /// Whether the node is disconnecting clients to rebalance.
     pub rebalancing: AtomicBool,
-    resources: Resources,
-    memory: Memory,
     /// `None` if all clients are accepted.
     auth_service: Option<Arc<AuthService>>,
     cluster: OnceLock<Cluster>,
     hubs: OnceLock<Vec<HubMailbox>>,
-    pub(crate) hub_pressure: Arc<InboxPressure>,
     outbox_consumers: OnceLock<Vec<ConsumerMailbox>>,
     arbiters: OnceLock<Vec<ArbiterHandle>>,
     next_connection: AtomicU64,
@@ -149,7 +142,7 @@ impl ServerContext {
     pub fn new(settings: NodeSettings, metrics: Arc<Metrics>, renderer: Arc<dyn Renderer>) -> Self {
         let resources = Resources::default();
         Self {
-            memory: Memory::new(&settings, &resources),
+            limits: Limits::new(&settings, resources),
             signals: SignalBus::within(resources.signals_bytes(), Arc::clone(&metrics)),
             throttle: Throttle::new(settings.inbound_bytes_per_s),
             rate_limits: OnceLock::new(),
@@ -170,7 +163,6 @@ impl ServerContext {
             renderer,
             groups: Groups::default(),
             congestion: Arc::default(),
-            windows: ReceiverWindows::default(),
             peer_streams: PeerStreams::default(),
             outbox_handled: Mutex::default(),
             settling: PendingTakeovers::default(),
@@ -182,14 +174,11 @@ impl ServerContext {
             qos0_bytes: AtomicUsize::new(0),
             disk: DiskBudget::default(),
             stuffed: AtomicUsize::new(0),
-            fetches: Arc::new(Semaphore::new(FETCHES_MAX)),
             connections: AtomicU64::new(0),
             rebalancing: AtomicBool::new(false),
-            resources,
             auth_service: None,
             cluster: OnceLock::new(),
             hubs: OnceLock::new(),
-            hub_pressure: Arc::new(InboxPressure::new(HUB_ITEMS_MAX)),
             outbox_consumers: OnceLock::new(),
             arbiters: OnceLock::new(),
             next_connection: AtomicU64::new(1),
@@ -202,24 +191,6 @@ impl ServerContext {
     pub fn with_auth_service(mut self, auth_service: Option<Arc<AuthService>>) -> Self {
         self.auth_service = auth_service;
         self
-    }
-
-    /// Sets the memory budget and the other byte limits. The node's settings should come from
-    /// [`crate::settings::node_within`] with the same value.
-    #[must_use]
-    pub fn with_resources(mut self, resources: Resources) -> Self {
-        self.memory = Memory::new(&self.settings, &resources);
-        self.signals.limit_bytes(resources.signals_bytes());
-        self.resources = resources;
-        self
-    }
-
-    pub fn resources(&self) -> &Resources {
-        &self.resources
-    }
-
-    pub fn memory(&self) -> &Memory {
-        &self.memory
     }
 
     /// Sets the event log.
@@ -356,35 +327,9 @@ impl ServerContext {
         arbiters.get(number % arbiters.len().max(1)).cloned()
     }
 
-    /// The next round-robin index for choosing a member of a shared subscription.
+    /// The next value of a node-wide round-robin counter.
     pub fn next_turn(&self) -> usize {
         self.next_member.fetch_add(1, Ordering::Relaxed)
-    }
-
-    /// Whether so much work waits for the hubs or the add-ons that reads must pause.
-    pub fn is_backpressured(&self) -> bool {
-        self.hub_pressure.is_any() || self.memory.hub_inboxes.is_exceeded() || self.signals.is_backpressured()
-    }
-
-    /// Whether reads from registered clients are paused.
-    pub fn pauses_clients(&self) -> bool {
-        self.is_backpressured() || self.is_stale() || self.is_behind_with_events()
-    }
-
-    /// Whether reads from unregistered connections are paused. A stale node that accepts no clients
-    /// still reads them, in order to refuse them.
-    pub fn pauses_new_connections(&self) -> bool {
-        self.is_backpressured()
-            || self.is_behind_with_events()
-            || (self.is_stale() && self.cluster().is_some_and(Cluster::accepts_clients))
-    }
-
-    /// Whether so many events wait in outboxes that reads must pause. Outboxes are held in memory,
-    /// and clients cause the events.
-    fn is_behind_with_events(&self) -> bool {
-        self.cluster().is_some_and(|cluster| {
-            cluster.unconsumed_events() > OUTBOX_EVENTS_MAX || cluster.local_shards().iter().any(|shard| shard.is_outbox_full())
-        })
     }
 
     /// Whether client input must wait because this node may have missed acknowledged changes: it
@@ -396,8 +341,3 @@ impl ServerContext {
 
 const ARBITER_BITS: u32 = 8;
 const ARBITER_MASK: u64 = 0xFF;
-/// Reads pause when more items than this wait for one arbiter.
-pub(crate) const HUB_ITEMS_MAX: usize = 20_000;
-/// Reads pause when more events than this wait in all outboxes. It is a few seconds' worth at the
-/// highest rate.
-pub(crate) const OUTBOX_EVENTS_MAX: usize = 200_000;

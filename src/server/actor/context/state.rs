@@ -15,9 +15,6 @@ use crate::mqtt::GroupId;
 
 use super::ServerContext;
 
-/// Concurrent disk reads for all queues of the node.
-pub(crate) const FETCHES_MAX: usize = 4;
-
 /// This node's dispatchers, by group.
 #[derive(Default)]
 pub struct Groups {

@@ -238,7 +238,7 @@ impl NodeHooks {
             }
             Event::GroupRemoved { group } => {
                 node.groups.remove(group);
-                node.windows.remove_group(group);
+                node.limits.windows.remove_group(group);
             }
             Event::GroupDeclared { group, declared } => {
                 node.routing.set_declared(group, *declared);

@@ -19,7 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::actor::context::{HUB_ITEMS_MAX, OUTBOX_EVENTS_MAX, ServerContext};
+use crate::actor::context::ServerContext;
+use crate::actor::context::limits::{HUB_ITEMS_MAX, OUTBOX_EVENTS_MAX};
 use crate::actor::flow::credits;
 use crate::actor::flow::load::{Meter, Overload, Resource, measure};
 use crate::actor::mailbox::clock;

@@ -68,6 +68,20 @@ pub struct Charge {
     pub should_slow: bool,
 }
 
+impl Charge {
+    /// Ends the charge of a stored message. Delays the acknowledgement while space is used faster than it
+    /// is sampled, which keeps a fast publisher from being refused while there is space.
+    #[doc(hidden)]
+    pub async fn finish(self) {
+        let should_slow = self.should_slow;
+        drop(self);
+        if should_slow {
+            // Boxed, so that other messages do not carry a timer.
+            Box::pin(tokio::time::sleep(std::time::Duration::from_millis(100))).await;
+        }
+    }
+}
+
 impl Drop for Charge {
     fn drop(&mut self) {
         self.completed.fetch_add(self.bytes, Ordering::Relaxed);

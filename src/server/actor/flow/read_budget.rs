@@ -31,16 +31,24 @@ impl ReadBudget {
         self.used.load(Ordering::Relaxed)
     }
 
+    pub(super) fn max(&self) -> usize {
+        self.max
+    }
+
+    /// Returns the use before.
+    pub(super) fn add(&self, bytes: usize) -> usize {
+        self.used.fetch_add(bytes, Ordering::Relaxed)
+    }
+
     fn take(&self, bytes: usize) -> bool {
-        let before = self.used.fetch_add(bytes, Ordering::Relaxed);
-        let fits = before.saturating_add(bytes) <= self.max;
+        let fits = self.add(bytes).saturating_add(bytes) <= self.max;
         if !fits {
             self.give_back(bytes);
         }
         fits
     }
 
-    fn give_back(&self, bytes: usize) {
+    pub(super) fn give_back(&self, bytes: usize) {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
     }
 }

@@ -5,7 +5,7 @@
 //! queue, and fills the queue only up to a *ceiling* that leaves room for the other nodes' windows.
 //! So a queue does not overflow, however many publishers there are and however late a node's view is.
 //!
-//! `publish::backpressure` applies these rules and reads the queues.
+//! `publish::backpressure` applies these rules, and `publish::monitor` reads the queues.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use ahash::AHashMap;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, oneshot};
 
+use super::pace::{Grace, Pace};
 use crate::cluster::QueueReading;
 use crate::mqtt::GroupId;
 
@@ -24,13 +25,8 @@ pub(crate) const FULL: u32 = 1 << 20;
 const USABLE: u32 = FULL / 4 * 3;
 /// The fewest messages that a publisher may send in its turn, so that its writes are batched.
 const TURN_MIN: u32 = 8;
-
-/// A receiver that finishes no message for this long no longer holds up publishers.
-const STALLED_MS: u64 = 2_000;
-/// A receiver that finishes fewer than `SLOW_MESSAGES` in `SLOW_PERIOD_MS` does not hold up
-/// messages that have other receivers.
-const SLOW_PERIOD_MS: u64 = 500;
-const SLOW_MESSAGES: u32 = 10;
+/// A full receiver is reported once publishers have waited for it for this long.
+const HELD_MS: u64 = 500;
 
 /// The size of `part` relative to `limit`, at most `FULL`.
 pub(crate) fn fraction(part: u64, limit: u64) -> u32 {
@@ -124,59 +120,78 @@ impl Usage<'_> {
         let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 
-    /// Identifies the receiver for as long as a monitor keeps the counter alive.
-    fn key(self) -> usize {
-        std::ptr::from_ref(self.0).addr()
+    pub(crate) fn key(self) -> ReceiverKey {
+        ReceiverKey(std::ptr::from_ref(self.0).addr())
     }
 }
 
-/// How fast a receiver empties its queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Pace {
-    #[default]
-    Normal,
-    Slow,
-    Stalled,
-}
+/// Identifies a receiver for as long as a monitor keeps its counter alive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct ReceiverKey(usize);
 
-/// Derives a receiver's pace from successive readings of its queue.
-#[derive(Debug, Default)]
-pub(crate) struct Progress {
-    pub(crate) pace: Pace,
-    last: Option<u64>,
-    idle_ms: u64,
-    period_ms: u64,
-    finished: u64,
-}
+/// Resolves when the publisher should try again, with the number of messages that it may send ahead
+/// of other waiting publishers. The channel closes if there is nothing to wait for.
+pub(crate) type Turn = oneshot::Receiver<u32>;
 
-impl Progress {
-    /// Takes a reading after `waited_ms`. Returns true if the receiver finished a message.
-    pub(crate) fn observe(&mut self, reading: QueueReading, waited_ms: u64) -> bool {
-        let finished = self.last.replace(reading.position).map_or(0, |last| reading.position.saturating_sub(last));
-        self.finished += finished;
-        self.period_ms += waited_ms;
-        self.idle_ms = if finished > 0 { 0 } else { self.idle_ms + waited_ms };
-        // A queue that is full with few messages holds large ones, which take longer.
-        let is_enough = self.finished >= u64::from((reading.messages / 8).clamp(1, SLOW_MESSAGES));
-        if is_enough || reading.messages == 0 {
-            *self = Self { last: self.last, ..Self::default() };
-        } else if self.idle_ms >= STALLED_MS {
-            self.pace = Pace::Stalled;
-        } else if self.period_ms >= SLOW_PERIOD_MS || self.pace == Pace::Stalled {
-            (self.pace, self.period_ms, self.finished) = (Pace::Slow, 0, 0);
-        }
-        finished > 0
-    }
+/// While these exist, a waiting message's full receivers count as delaying its other receivers.
+pub(crate) type Delayed = Vec<Arc<()>>;
+
+/// What a message waits for.
+#[derive(Debug)]
+pub(crate) struct Wait {
+    pub(crate) receiver: ReceiverKey,
+    pub(crate) turn: Turn,
+    pub(crate) delayed: Delayed,
 }
 
 /// The state of a receiver whose queue is being read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Monitor {
     fill: u32,
     pace: Pace,
+    grace: Grace,
     /// Waiting publishers, oldest first. Each gets the number of messages that it may send.
     waiting: VecDeque<oneshot::Sender<u32>>,
+    /// The weight of the last message that had to wait.
+    waiting_weight: u32,
+    /// Other receivers of the waiting messages, each with its handle for `Delayed`.
+    delayed: AHashMap<ReceiverKey, Arc<()>>,
+    /// Rises while publishers wait for the full queue, and falls otherwise.
+    held_ms: u64,
+    held_publishers: u32,
     wanted: Arc<Notify>,
+}
+
+impl Monitor {
+    fn is_released(&self) -> bool {
+        self.pace == Pace::Stalled || self.grace.is_released()
+    }
+
+    /// Whether the queue is above two thirds of the ceiling, which is half of its limit on a single node.
+    fn is_full(&self, limits: Limits) -> bool {
+        self.fill > limits.ceiling / 3 * 2 || self.fill + self.waiting_weight > FULL
+    }
+}
+
+/// A reading of a queue.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sample {
+    /// The part of the count that the reading includes.
+    pub(crate) seen: u32,
+    pub(crate) fill: u32,
+    pub(crate) pace: Pace,
+    /// The time since the reading before.
+    pub(crate) elapsed_ms: u64,
+}
+
+/// A monitored receiver at its last reading.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Status {
+    pub(crate) fill: u32,
+    /// No publisher waits for the receiver, however full it is.
+    pub(crate) is_released: bool,
+    /// The waiting publishers, unless the wait is brief.
+    pub(crate) held_publishers: u32,
 }
 
 /// The answer for one message and one receiver.
@@ -186,7 +201,7 @@ pub(crate) enum Verdict {
     Wait,
     /// Wait, unless the message has other receivers.
     WaitIfAlone,
-    /// The receiver is stalled, and may lose the message.
+    /// The receiver is stalled or released, and may lose the message.
     Ignore,
 }
 
@@ -205,7 +220,7 @@ pub(crate) struct ReceiverWindows {
     /// The number of live nodes, and when it was counted (monotonic ms).
     pub(crate) nodes: AtomicU32,
     pub(crate) counted_ms: AtomicU64,
-    monitors: Mutex<AHashMap<usize, Monitor>>,
+    monitors: Mutex<AHashMap<ReceiverKey, Monitor>>,
     /// The counters of shared subscriptions. Those of clients are in their routes.
     groups: RwLock<AHashMap<GroupId, Arc<AtomicU32>>>,
     /// The latest reading of each local connection's in-memory queue that was asked for one.
@@ -231,16 +246,31 @@ impl ReceiverWindows {
         self.groups.write().remove(group);
     }
 
-    /// Decides on one message. Returns `None` if the receiver has no monitor.
-    pub(crate) fn verdict(&self, usage: Usage<'_>, weight: u32, has_turn: bool) -> Option<Verdict> {
-        let monitors = self.monitors.lock();
-        let monitor = monitors.get(&usage.key())?;
+    pub(crate) fn status(&self, usage: Usage<'_>) -> Option<Status> {
+        let status = |it: &Monitor| Status { fill: it.fill, is_released: it.is_released(), held_publishers: it.held_publishers };
+        self.monitors.lock().get(&usage.key()).map(status)
+    }
+
+    /// The status of a shared subscription. Unlike `group`, it creates no counter.
+    pub(crate) fn group_status(&self, group: &GroupId) -> Option<Status> {
+        self.status(Usage(self.groups.read().get(group)?))
+    }
+
+    /// Decides on one message, which `is_shared` if it has other receivers. Returns `None` if the receiver
+    /// has no monitor.
+    pub(crate) fn verdict(&self, usage: Usage<'_>, weight: u32, has_turn: bool, is_shared: bool) -> Option<Verdict> {
+        let mut monitors = self.monitors.lock();
+        let monitor = monitors.get_mut(&usage.key())?;
+        if is_shared {
+            monitor.grace.on_shared_message();
+        }
         let is_next = has_turn || monitor.waiting.is_empty();
         Some(match monitor.pace {
-            Pace::Stalled => Verdict::Ignore,
+            _ if monitor.is_released() => Verdict::Ignore,
             _ if is_next && self.limits().admits(monitor.fill, usage.used(), weight) => Verdict::Admit,
             Pace::Slow => Verdict::WaitIfAlone,
-            Pace::Normal => {
+            Pace::Normal | Pace::Stalled => {
+                monitor.waiting_weight = weight;
                 monitor.wanted.notify_one();
                 Verdict::Wait
             }
@@ -255,7 +285,8 @@ impl ReceiverWindows {
             return None;
         }
         let wanted = Arc::new(Notify::new());
-        let monitor = Monitor { fill, pace: Pace::Normal, waiting: VecDeque::new(), wanted: Arc::clone(&wanted) };
+        let grace = if fill > FULL - FULL / 64 { Grace::after_overflow() } else { Grace::default() };
+        let monitor = Monitor { fill, grace, wanted: Arc::clone(&wanted), ..Monitor::default() };
         usage.update(0, self.flags(&monitor));
         monitors.insert(usage.key(), monitor);
         Some(wanted)
@@ -268,34 +299,52 @@ impl ReceiverWindows {
         }
     }
 
-    /// Queues a publisher for its turn. The channel closes if there is nothing to wait for.
-    pub(crate) fn wait(&self, usage: Usage<'_>) -> oneshot::Receiver<u32> {
-        let (sender, turn) = oneshot::channel();
-        if let Some(monitor) = self.monitors.lock().get_mut(&usage.key()) {
+    /// Queues a publisher for its turn at one of the `full` receivers. Each of those uses its grace while
+    /// one of the `others` has room.
+    pub(crate) fn wait(&self, usage: Usage<'_>, full: impl Iterator<Item = ReceiverKey>, others: &[ReceiverKey]) -> Wait {
+        let (mut monitors, (sender, turn), mut delayed) = (self.monitors.lock(), oneshot::channel(), Delayed::new());
+        if let Some(monitor) = monitors.get_mut(&usage.key()) {
             monitor.waiting.push_back(sender);
             monitor.wanted.notify_one();
             usage.restrict();
         }
-        turn
+        for key in full {
+            let Some(monitor) = monitors.get_mut(&key) else { continue };
+            let others = others.iter().filter(|other| **other != key);
+            delayed.extend(others.map(|other| Arc::clone(monitor.delayed.entry(*other).or_default())));
+        }
+        Wait { receiver: usage.key(), turn, delayed }
     }
 
-    /// Records a reading that includes `seen` of the counted messages, and resumes as many
-    /// publishers as fit. `unit` is the weight of a small message.
-    pub(crate) fn record(&self, usage: Usage<'_>, seen: u32, (fill, pace): (u32, Pace), unit: u32) -> Next {
-        let mut monitors = self.monitors.lock();
+    /// Records a reading, and resumes as many publishers as fit. `unit` is the weight of a small message.
+    pub(crate) fn record(&self, usage: Usage<'_>, Sample { seen, fill, pace, elapsed_ms }: Sample, unit: u32) -> Next {
+        let (mut monitors, limits) = (self.monitors.lock(), self.limits());
+        let has_room = |key| monitors.get(key).is_none_or(|other| !other.is_released() && !other.is_full(limits));
+        let mut delayed = monitors.get(&usage.key()).into_iter().flat_map(|monitor| &monitor.delayed);
+        let delays_others = delayed.any(|(key, handle)| Arc::strong_count(handle) > 1 && has_room(key));
         let Some(monitor) = monitors.get_mut(&usage.key()) else { return Next::Stop };
-        let (limits, used) = (self.limits(), usage.used().saturating_sub(seen));
+        let used = usage.used().saturating_sub(seen);
         let has_slowed = std::mem::replace(&mut monitor.pace, pace) != pace && pace != Pace::Normal;
         monitor.fill = fill;
         monitor.waiting.retain(|waiting| !waiting.is_closed());
-        if monitor.waiting.is_empty() && fill <= limits.relaxed() && used <= limits.window / 2 {
+        monitor.delayed.retain(|_, handle| Arc::strong_count(handle) > 1);
+        let (waiting, is_full) = (u32::try_from(monitor.waiting.len()).unwrap_or(u32::MAX), monitor.is_full(limits));
+        if is_full {
+            monitor.grace.on_full(elapsed_ms, delays_others);
+        } else {
+            monitor.grace.on_half_empty(elapsed_ms, FULL / unit.max(1));
+        }
+        let is_holding = is_full && (waiting > 0 || delays_others);
+        monitor.held_ms =
+            if is_holding { (monitor.held_ms + elapsed_ms).min(2 * HELD_MS) } else { monitor.held_ms.saturating_sub(elapsed_ms) };
+        monitor.held_publishers = if monitor.held_ms < HELD_MS || monitor.is_released() { 0 } else { waiting.max(1) };
+        if waiting == 0 && fill <= limits.relaxed() && used <= limits.window / 2 && monitor.grace.is_unused() {
             monitors.remove(&usage.key());
             usage.update(seen, 0);
             return Next::Stop;
         }
-        let next = if monitor.waiting.is_empty() && fill > limits.relaxed() { Next::Later } else { Next::Soon };
-        let waiting = u32::try_from(monitor.waiting.len()).unwrap_or(u32::MAX);
-        let (count, turn) = if has_slowed || pace == Pace::Stalled {
+        let next = if waiting == 0 && fill > limits.relaxed() { Next::Later } else { Next::Soon };
+        let (count, turn) = if has_slowed || monitor.is_released() {
             (waiting, TURN_MIN)
         } else if limits.admits(fill, used, unit) {
             let room = (limits.allowance(fill).saturating_sub(used) / unit.max(1)).max(1);

@@ -2,8 +2,8 @@ use super::*;
 
 const UNIT: u32 = FULL / 1000;
 
-fn reading(messages: u32, position: u64) -> QueueReading {
-    QueueReading { fill: messages * UNIT, messages, position }
+fn sample(fill: u32, pace: Pace) -> Sample {
+    Sample { seen: 0, fill, pace, elapsed_ms: 100 }
 }
 
 #[test]
@@ -29,41 +29,45 @@ fn a_small_queue_is_never_overfilled_and_never_blocked_while_empty() {
 }
 
 #[test]
-fn the_pace_follows_the_progress() {
-    let mut progress = Progress::default();
-    let mut after = |waited_ms, position| {
-        progress.observe(reading(700, position), waited_ms);
-        progress.pace
-    };
-    assert_eq!(
-        [after(0, 0), after(400, 10), after(400, 19), after(100, 19)],
-        [Pace::Normal, Pace::Normal, Pace::Normal, Pace::Slow]
-    );
-    assert_eq!(
-        [after(1_800, 19), after(100, 19), after(100, 20), after(100, 30)],
-        [Pace::Slow, Pace::Stalled, Pace::Slow, Pace::Normal]
-    );
+fn a_full_receiver_is_released_only_while_a_waiting_message_has_a_receiver_with_room() {
+    for (other_fill, is_waiting, is_released) in [(0, true, true), (USABLE, true, false), (0, false, false)] {
+        let (windows, counters) = (ReceiverWindows::default(), [0, 0].map(AtomicU32::new));
+        let [full, other] = counters.each_ref().map(Usage);
+        windows.start(full, USABLE);
+        windows.start(other, other_fill);
+        let Wait { mut turn, delayed, .. } = windows.wait(full, [full.key()].into_iter(), &[full.key(), other.key()]);
+        let _delayed = is_waiting.then_some(delayed);
+        for _ in 0..19 {
+            windows.record(full, sample(USABLE, Pace::Normal), UNIT);
+        }
+        assert_eq!(windows.status(full).unwrap().held_publishers, 1);
+        windows.record(full, sample(USABLE, Pace::Normal), UNIT);
+        assert_eq!([turn.try_recv().is_ok(), windows.status(full).unwrap().is_released], [is_released; 2]);
+    }
 }
 
 #[test]
 fn publishers_resume_in_order_as_far_as_there_is_room() {
     let (windows, counter) = (ReceiverWindows::default(), AtomicU32::new(0));
     let usage = Usage(&counter);
-    assert_eq!(windows.verdict(usage, UNIT, false), None);
+    assert_eq!(windows.verdict(usage, UNIT, false, false), None);
     assert!(windows.start(usage, USABLE).is_some() && windows.start(usage, USABLE).is_none());
     assert!(!usage.has_room(UNIT, windows.limits()));
-    assert_eq!(windows.verdict(usage, UNIT, false), Some(Verdict::Wait));
-    let mut turns: Vec<_> = (0..3).map(|_| windows.wait(usage)).collect();
+    assert_eq!(windows.verdict(usage, UNIT, false, false), Some(Verdict::Wait));
+    let mut turns: Vec<_> = (0..3).map(|_| windows.wait(usage, std::iter::empty(), &[]).turn).collect();
 
-    assert_eq!(windows.record(usage, 0, (USABLE - 16 * UNIT, Pace::Normal), UNIT), Next::Soon);
+    assert_eq!(windows.record(usage, sample(USABLE - 16 * UNIT, Pace::Normal), UNIT), Next::Soon);
     assert_eq!(turns.iter_mut().map(|turn| turn.try_recv().ok()).collect::<Vec<_>>(), [Some(8), Some(8), None]);
-    assert_eq!([true, false].map(|has_turn| windows.verdict(usage, UNIT, has_turn)), [Some(Verdict::Admit), Some(Verdict::Wait)]);
+    assert_eq!(
+        [true, false].map(|has_turn| windows.verdict(usage, UNIT, has_turn, false)),
+        [Some(Verdict::Admit), Some(Verdict::Wait)]
+    );
 
-    windows.record(usage, 0, (USABLE, Pace::Stalled), UNIT);
+    windows.record(usage, sample(USABLE, Pace::Stalled), UNIT);
     assert!(turns[2].try_recv().is_ok());
-    assert_eq!(windows.verdict(usage, UNIT, false), Some(Verdict::Ignore));
+    assert_eq!(windows.verdict(usage, UNIT, false, false), Some(Verdict::Ignore));
 
-    assert_eq!(windows.record(usage, 0, (0, Pace::Normal), UNIT), Next::Stop);
+    assert_eq!(windows.record(usage, sample(0, Pace::Normal), UNIT), Next::Stop);
     assert!(usage.has_room(UNIT, windows.limits()) && windows.monitors.lock().is_empty());
 }
 

@@ -1,22 +1,22 @@
 //! Routes a message to local connections, peers and shards: steps 3 to 5 of the PUBLISH path in
 //! ARCHITECTURE.md.
 
+pub(crate) mod admission;
 pub(crate) mod backpressure;
-mod disk_reserve;
 pub(crate) mod forward;
+mod monitor;
 pub mod outbox_consumer;
 pub(crate) mod probe;
 mod readable;
 pub mod retained_limits;
 pub(crate) mod routed_sessions;
-mod stored_limits;
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use futures_util::future::{TryFutureExt, try_join_all};
+use futures_util::future::{OptionFuture, TryFutureExt, try_join_all};
 use smallvec::{SmallVec, smallvec};
 
 use crate::actor::context::ServerContext;
@@ -28,15 +28,14 @@ use crate::actor::mailbox::messages::{HubItem, LocalTarget, LocalTargets};
 use crate::cluster::{Cluster, PeerMessage, PublishSequence, SubmitError};
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::packet::PacketId;
-use crate::mqtt::{Delivery, Message, Origin, QoS, ReasonCode, Source, SubscriptionIds, topic_name};
+use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source, SubscriptionIds, topic_name};
 use crate::replica::event::Outcome;
 use crate::replica::{Command, ConnectionRef, NodeId, ShardId, Target, consumer};
 use crate::routing::{ClientMatch, GroupMatch, Matches, Member};
 use crate::signal::{DropReason, Receiver};
 
-use disk_reserve::Admission;
+use admission::{Admission, Request, Reservations, admit};
 pub use readable::matches;
-use retained_limits::Capacity;
 
 /// Resolves when a message is stored as durably as its QoS requires.
 pub type Stored = Pin<Box<dyn Future<Output = Result<ReasonCode, SubmitError>> + Send>>;
@@ -55,7 +54,7 @@ pub enum Published {
 ///
 /// If `can_reject` is set, a message that exceeds the retained limits is rejected and not routed. So
 /// is any QoS 1 or 2 message of a client that would be stored below the disk reserve.
-/// `lane` is the publish sequence of the sending connection. The caller must close that connection
+/// `sequence` is the publish sequence of the sending connection. The caller must close that connection
 /// as soon as the sequence breaks, because the result may be waiting behind other commands.
 pub fn publish(
     node: &ServerContext,
@@ -63,38 +62,34 @@ pub fn publish(
     can_reject: bool,
     sequence: Option<&Arc<PublishSequence>>,
 ) -> Published {
-    publish_to(node, message, &matches(node, message), can_reject, sequence)
+    let request = Request { can_reject, ..Request::default() };
+    without_waiting(node, message, request, |matches, reservations| route(node, message, matches, reservations, sequence))
 }
 
-/// Like `publish`, for a message that has been matched.
-pub(crate) fn publish_to(
+fn without_waiting(
+    node: &ServerContext,
+    message: &Arc<Message>,
+    request: Request<'_>,
+    route: impl FnOnce(&Matches, Reservations) -> Published,
+) -> Published {
+    let matches = matches(node, message);
+    match admit(node, message, &matches, request) {
+        Admission::Accept(reservations) => route(&matches, reservations),
+        Admission::Refuse(refusal) => Published::Done(refusal.code()),
+        Admission::Wait(_) => unreachable!("only a request with an offer waits"),
+    }
+}
+
+/// Routes an admitted message.
+pub(crate) fn route(
     node: &ServerContext,
     message: &Arc<Message>,
     matches: &Matches,
-    can_reject: bool,
+    Reservations { disk: charge, retained, may_queue }: Reservations,
     sequence: Option<&Arc<PublishSequence>>,
 ) -> Published {
-    if stored_limits::refuses(node, message, matches, can_reject) {
-        if message.qos == QoS::AtMostOnce && !can_reject {
-            report_not_queued(node, message, matches);
-        }
-        return Published::Done(ReasonCode::QuotaExceeded);
-    }
     let code = code_of(matches);
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
-    let (charge, may_store) = match disk_reserve::admit(node, cluster, message, matches, false) {
-        Admission::Admitted(charge) => (charge, true),
-        Admission::Refused => return Published::Done(ReasonCode::QuotaExceeded),
-        Admission::NotStored => {
-            report_not_queued(node, message, matches);
-            (None, false)
-        }
-    };
-    let retained = match reserve_retained(node, cluster, message) {
-        Some(Some(_)) if !may_store => None,
-        None if can_reject => return Published::Done(ReasonCode::QuotaExceeded),
-        retained => retained,
-    };
     let mut plan = Plan::default();
     let clients = matches.clients.iter().filter(|found| plan.add_client(node, message, found)).count();
     let groups = matches.groups.iter().filter(|found| plan.add_group(node, message, found)).count();
@@ -102,12 +97,8 @@ pub(crate) fn publish_to(
         node.renderer.enqueued(message, clients + groups);
     }
     let mut stored: SmallVec<[Submitted; 1]> = SmallVec::new();
-    match retained {
-        Some(Some(reserved)) => stored.push(retain(node, cluster, message, reserved, sequence)),
-        Some(None) => {}
-        None => retained_limits::raise_not_retained(node, message),
-    }
-    let mut enqueued = plan.shards.drain(..).filter(|_| may_store).map(|(shard, targets)| {
+    stored.extend(retained.map(|reserved| retain(node, cluster, message, reserved, sequence)));
+    let mut enqueued = plan.shards.drain(..).filter(|_| may_queue).map(|(shard, targets)| {
         cluster.submit_in_sequence(shard, Command::Enqueue { message: Arc::clone(message), targets }, sequence)
     });
     let first = enqueued.next();
@@ -132,14 +123,6 @@ pub(crate) fn publish_to(
     }
 }
 
-/// Lets each matching connector count a message that it does not get.
-fn report_not_queued(node: &ServerContext, message: &Message, matches: &Matches) {
-    let queued_for = matches.clients.iter().filter(|found| is_stored_for(message, found));
-    for name in queued_for.filter_map(|found| consumer::name_of(&found.route.client)) {
-        node.observers.each(|observer| observer.not_queued(name, message));
-    }
-}
-
 /// Resolves with the last refusal among the outcomes, or else with `code`.
 fn once_stored<T: IntoIterator<Item = Outcome>>(
     outcomes: impl Future<Output = Result<T, SubmitError>> + Send + 'static,
@@ -149,22 +132,9 @@ fn once_stored<T: IntoIterator<Item = Outcome>>(
     Published::Stored(Box::pin(async move {
         let refused = |code, outcome| if let Outcome::Refused(refused) = outcome { refused } else { code };
         let code = outcomes.await?.into_iter().fold(code, refused);
-        disk_reserve::settle(charge).await;
+        OptionFuture::from(charge.map(Charge::finish)).await;
         Ok(code)
     }))
-}
-
-/// Reserves retained capacity. Returns `Some(None)` if the message is not retained, and `None` if a
-/// limit is reached.
-#[expect(clippy::option_option, reason = "three outcomes, looked at where they are made")]
-fn reserve_retained(node: &ServerContext, cluster: &Cluster, message: &Message) -> Option<Option<Reserved>> {
-    if !message.retain || !matches!(message.origin, Origin::Client(_)) {
-        return Some(None);
-    }
-    match retained_limits::reserve(node, cluster, message) {
-        Capacity::There(reserved) => Some(Some(reserved)),
-        Capacity::Full => None,
-    }
 }
 
 /// Submits a retained message. With QoS 1 or 2 this waits for all nodes, so that any later
@@ -216,37 +186,28 @@ pub fn receive(
     can_reject: bool,
     sequence: &Arc<PublishSequence>,
 ) -> Published {
-    let matches = matches(node, message);
-    if stored_limits::refuses_qos2(node, message, &matches, client, packet_id) {
-        return Published::Done(ReasonCode::QuotaExceeded);
-    }
-    let code = code_of(&matches);
-    let dead = !matches.any;
+    without_waiting(
+        node,
+        message,
+        Request { can_reject, exchange: Some((client, packet_id)), offer: None },
+        |matches, reserved| route_via_outbox(node, message, (client, connection, packet_id), matches, reserved, sequence),
+    )
+}
+
+/// Like `receive`, for an admitted message.
+pub(crate) fn route_via_outbox(
+    node: &Arc<ServerContext>,
+    message: &Arc<Message>,
+    (client, connection, packet_id): (&ByteString, ConnectionRef, PacketId),
+    matches: &Matches,
+    Reservations { disk: charge, retained: reserved, .. }: Reservations,
+    sequence: &Arc<PublishSequence>,
+) -> Published {
+    let (code, dead, shard) = (code_of(matches), !matches.any, node.shard_of(client));
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
-    let shard = node.shard_of(client);
-    // A resend of a message that was already accepted succeeds at any limit.
-    let is_resend = || {
-        cluster.read(shard, |state| state.session(client).is_some_and(|s| s.received.contains(&packet_id.get()))) == Some(true)
-    };
-    let Admission::Admitted(charge) = disk_reserve::admit(node, cluster, message, &matches, true) else {
-        return Published::Done(if is_resend() { ReasonCode::Success } else { ReasonCode::QuotaExceeded });
-    };
-    let Some(reserved) = reserve_retained(node, cluster, message) else {
-        if is_resend() {
-            return Published::Done(ReasonCode::Success);
-        }
-        if can_reject {
-            return Published::Done(ReasonCode::QuotaExceeded);
-        }
-        retained_limits::raise_not_retained(node, message);
-        return receive(
-            node,
-            &Arc::new(Message { retain: false, ..Message::clone(message) }),
-            (client, connection, packet_id),
-            can_reject,
-            sequence,
-        );
-    };
+    let unretained =
+        (message.retain && reserved.is_none()).then(|| Arc::new(Message { retain: false, ..Message::clone(message) }));
+    let message = unretained.as_ref().unwrap_or(message);
     let pending = if message.retain { node.detours.enter(message) } else { None };
     let command = Command::Receive { client: client.clone(), connection, packet_id, message: Arc::clone(message), dead };
     // After PUBREC, every subscriber must find a retained message. It is in the outbox until the
@@ -271,7 +232,7 @@ pub fn receive(
             Outcome::Received { duplicate: false } if dead => node.signals.dead(&message, clock::wall_ms()),
             _ => {}
         }
-        disk_reserve::settle(charge).await;
+        OptionFuture::from(charge.map(Charge::finish)).await;
         Ok(code)
     }))
 }
@@ -302,7 +263,7 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
     if members.is_empty() {
         return false; // as in HiveMQ, QoS 0 for offline members is neither queued nor counted
     }
-    let Some(member) = members.get(node.next_turn() % members.len()) else { return false };
+    let Some(member) = node.routing.next_of(&found.group, &members) else { return false };
     let Some(connection) = member.route.state().connection else { return false };
     let retain = message.retain && member.options.retain_as_published;
     let subscription_ids: SubscriptionIds = member.identifier.into_iter().collect();

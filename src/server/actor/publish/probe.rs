@@ -13,9 +13,9 @@ use crate::actor::context::ServerContext;
 use crate::actor::flow::receiver_window::{Usage, fraction};
 use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::{Cluster, PeerMessage, QueueReading};
-use crate::mqtt::GroupId;
+use crate::mqtt::{GroupId, QoS};
 use crate::replica::session::{Queue, QueueHead};
-use crate::replica::{Command, NodeId, OutboxEvent, Position, ShardId, State};
+use crate::replica::{Command, NodeId, OutboxEvent, Position, ShardId, State, consumer};
 use crate::routing::ClientRoute;
 
 use super::forward;
@@ -50,8 +50,13 @@ impl Watched {
         }
     }
 
+    /// Whether a subscription with this QoS gets messages while the receiver is not connected.
+    pub(super) fn queues_offline(&self, qos: QoS) -> bool {
+        qos != QoS::AtMostOnce || matches!(self, Self::Client(route) if consumer::is_internal(&route.client))
+    }
+
     /// The shard of the receiver's queue, if that is replicated.
-    fn shard(&self, node: &ServerContext) -> Option<ShardId> {
+    pub(super) fn shard(&self, node: &ServerContext) -> Option<ShardId> {
         match self {
             Self::Client(route) => route.state().persistent.then_some(ShardId(route.shard)),
             Self::Group(group, _) => Some(node.shard_of_group(group)),
@@ -167,7 +172,7 @@ fn in_memory(node: &ServerContext, connection: u64) -> impl Future<Output = Queu
     }
     async move {
         let _ = waiting.await;
-        node.windows.readings.lock().get(&connection).copied().unwrap_or_default()
+        node.limits.windows.readings.lock().get(&connection).copied().unwrap_or_default()
     }
 }
 
@@ -175,11 +180,11 @@ async fn on_peer(node: &ServerContext, cluster: &Cluster, peer: NodeId, connecti
     if !forward::is_flushed(node, cluster, peer) {
         return None;
     }
-    let (ticket, (sender, answer)) = (node.windows.next_probe.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-    node.windows.probes.lock().insert(ticket, sender);
+    let (ticket, (sender, answer)) = (node.limits.windows.next_probe.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+    node.limits.windows.probes.lock().insert(ticket, sender);
     let is_sent = cluster.send(peer, PeerMessage::ReadQueue { ticket, connection });
     let reading = if is_sent { timeout(PEER_WAIT_MAX, answer).await.ok().and_then(Result::ok) } else { None };
-    node.windows.probes.lock().remove(&ticket);
+    node.limits.windows.probes.lock().remove(&ticket);
     reading
 }
 
@@ -195,7 +200,7 @@ pub(crate) fn for_peer(node: &Arc<ServerContext>, peer: NodeId, ticket: u64, con
 
 /// Passes a peer's reading to the task that asked for it.
 pub(crate) fn from_peer(node: &ServerContext, ticket: u64, reading: QueueReading) {
-    if let Some(asked) = node.windows.probes.lock().remove(&ticket) {
+    if let Some(asked) = node.limits.windows.probes.lock().remove(&ticket) {
         let _ = asked.send(reading);
     }
 }

@@ -81,11 +81,6 @@ fn is_far_below_limits(node: &ServerContext, cluster: &Cluster, more_bytes: usiz
     (messages as u64) < limits.messages_max / 2 && (bytes + more_bytes) as u64 <= limits.bytes_max / 2
 }
 
-/// Whether the limits leave no room for this message now.
-pub(crate) fn refuses(node: &ServerContext, message: &Message) -> bool {
-    message.retain && node.cluster().is_some_and(|cluster| matches!(reserve(node, cluster, message), Capacity::Full))
-}
-
 /// Whether a refusal can be reported to the publisher. If not, the message is acknowledged and
 /// delivered to current subscribers, but not retained.
 pub fn can_reject(protocol: ProtocolVersion, qos: QoS) -> bool {

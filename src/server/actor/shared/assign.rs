@@ -8,6 +8,7 @@ use actix::{AsyncContext, Context, WrapFuture};
 use bytestring::ByteString;
 
 use crate::mqtt::GroupId;
+use crate::queue::Dispatcher;
 use crate::replica::command::Assignment;
 use crate::replica::{Command, OutboxEvent, ShardId, State};
 use crate::routing::Member;
@@ -36,13 +37,15 @@ impl SharedSubscription {
         let client = &member.route.client;
         let queue = |state: &State| {
             let session = state.session(client)?;
-            Some((session.queue.entries.len(), session.queue_head.limit as usize))
+            Some((session.queue.entries.len(), session.queue_head.limit as usize, session.queue.bytes()))
         };
         let read = self.node.cluster().and_then(|cluster| cluster.read(ShardId(member.route.shard), queue)).flatten();
-        let Some((queued, limit)) = read else { return false };
-        let window = self.windows.get(&key).copied().unwrap_or(MEMBER_WINDOW) as usize;
+        let Some((queued, limit, bytes)) = read else { return false };
+        let window = self.windows.get(&key).copied().unwrap_or(MEMBER_WINDOW).min(self.window_max) as usize;
         let moving = self.moving.values().filter(|moving| moving.client == *client).count();
-        queued + moving >= limit.min(window).max(1)
+        // These entries are exempt from the byte limit of the member's queue.
+        let is_large = queued >= MEMBER_WINDOW as usize && bytes >= Dispatcher::MEMBER_BYTES_MAX as u64;
+        queued + moving >= limit.min(window).max(1) || moving >= MEMBER_WINDOW as usize || is_large
     }
 
     /// Moves entries to their members' queues.

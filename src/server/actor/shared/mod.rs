@@ -42,12 +42,14 @@ use crate::telemetry::RateLimited;
 use assign::Moving;
 use offered::Offered;
 
-/// The most entries that one member may hold.
-const MEMBER_WINDOW: u32 = 32;
-/// Entries read ahead from the replica.
+/// The window of a member at QoS 0. No member's window is lowered below it for the sake of the others.
+const MEMBER_WINDOW: u32 = 50;
+/// Entries that are read from the replica and wait for a member.
 const AHEAD_MAX: usize = 512;
 /// Approximate byte limit for those entries. A larger entry is read alone.
-const AHEAD_BYTES_MAX: usize = 4 * 1024 * 1024;
+const AHEAD_BYTES_MAX: usize = 1024 * 1024;
+/// Those entries and the ones in flight take at most one of this many parts of the memory budget.
+const BUDGET_PARTS: u64 = 16;
 /// Retry delay for an entry that a member refused or that could not be sent to its node.
 const RETRY: Duration = Duration::from_millis(100);
 /// Retry delay when a member's own queue is full. An acknowledgement soon frees space.
@@ -159,7 +161,7 @@ pub async fn take_stored(
         let QueueRead { mut found, fetch, .. } = node.cluster().and_then(|cluster| cluster.read(shard, read)).unwrap_or_default();
         let entry = match (found.pop().filter(|found| found.seq == seq).map(|found| found.entry), fetch) {
             (Some(None), Some(fetch)) => {
-                let read = fetch::run(Arc::clone(&node.fetches), fetch).await.unwrap_or_default();
+                let read = fetch::run(Arc::clone(&node.limits.fetches), fetch).await.unwrap_or_default();
                 read.into_iter().find(|entry| entry.seq == seq)
             }
             (found, _) => found.flatten(),
@@ -213,6 +215,8 @@ pub struct SharedSubscription {
     members: AHashMap<(u64, u64, u64), Member>,
     /// Each member's window for QoS 1 and 2.
     windows: AHashMap<(u64, u64, u64), u32>,
+    /// The most entries that any member gets.
+    window_max: u32,
     prefetch: PrefetchWindow,
     /// Counts batches of finished entries. `stall_from` is its value when the stall timer started.
     finished: u64,
@@ -250,6 +254,7 @@ impl SharedSubscription {
             fetched: Fetched::default(),
             members: AHashMap::new(),
             windows: AHashMap::new(),
+            window_max: MEMBER_WINDOW,
             prefetch: PrefetchWindow::default(),
             finished: 0,
             stall_from: None,
@@ -283,7 +288,12 @@ impl SharedSubscription {
         self.forget_moved();
         self.read_ahead(ctx);
         let through = self.reserve(ctx);
+        let has_read_enough = !self.may_read_ahead();
         self.dispatch(through, ctx);
+        if has_read_enough && self.may_read_ahead() && self.dispatcher.waiting() == 0 {
+            // The members' windows take more than one read.
+            Mailbox::new(Arc::clone(&self.inbox)).post(GroupItem::Look);
+        }
         if !self.moving.is_empty() {
             self.retry_after(BUSY_RETRY, ctx);
         }
@@ -306,9 +316,12 @@ impl SharedSubscription {
         for (key, member) in &self.members {
             self.windows.entry(*key).or_insert_with(|| window(&self.node, member));
         }
+        // A member that stops must not hold the whole queue, or much more than the others.
+        let share = self.node.settings.queue.max_queue_size / u32::try_from(self.members.len().max(1)).unwrap_or(u32::MAX);
+        self.window_max = self.windows.values().copied().fold(share, u32::min).max(MEMBER_WINDOW);
         let window = |(key, member): (&(u64, u64, u64), &Member)| {
             let known = self.windows.get(key).filter(|_| member.options.qos != QoS::AtMostOnce);
-            (*key, known.copied().unwrap_or(MEMBER_WINDOW))
+            (*key, known.copied().unwrap_or(MEMBER_WINDOW).min(self.window_max))
         };
         let mut connected: Vec<_> = self.members.iter().map(window).collect();
         connected.sort_unstable();
@@ -362,16 +375,24 @@ impl SharedSubscription {
         }));
     }
 
+    /// Entries in flight count only against the memory budget, so that a member that keeps its entries does
+    /// not stop the others.
+    fn may_read_ahead(&self) -> bool {
+        self.dispatcher.waiting() < AHEAD_MAX
+            && self.dispatcher.waiting_bytes() < AHEAD_BYTES_MAX
+            && self.entries.bytes() < self.node.resources().budget_share(BUDGET_PARTS).max(2 * Dispatcher::MEMBER_BYTES_MAX)
+    }
+
     fn read_ahead(&mut self, ctx: &mut Context<Self>) {
-        if self.members.is_empty() || self.entries.len() >= AHEAD_MAX || self.entries.bytes() >= AHEAD_BYTES_MAX {
+        if self.members.is_empty() || !self.may_read_ahead() {
             return;
         }
-        let (after, want) = (self.dispatcher.offered(), AHEAD_MAX - self.entries.len());
+        let (after, want) = (self.dispatcher.offered(), AHEAD_MAX - self.dispatcher.waiting());
         let Some(cluster) = self.node.cluster() else { return };
         let read = cluster.read(self.shard, |state| state.read_group_queue(&self.group, after, want));
         let QueueRead { queue, found, fetch } = read.unwrap_or_default();
         let mut found = found.into_iter();
-        while self.entries.bytes() < AHEAD_BYTES_MAX
+        while self.may_read_ahead()
             && let Some(Found { seq, entry, .. }) = found.next()
         {
             let Some(entry) = entry.or_else(|| self.fetched.take(queue, seq)) else {
@@ -385,8 +406,7 @@ impl SharedSubscription {
             if entry.message.as_ref().is_some_and(|message| message.expires_at_ms().is_some()) {
                 self.prefetch.saw_expiry();
             }
-            self.dispatcher.offer([seq]);
-            self.entries.insert(seq, entry.message);
+            self.dispatcher.offer_sized(seq, self.entries.insert(seq, entry.message));
         }
     }
 
@@ -395,7 +415,7 @@ impl SharedSubscription {
         if !self.fetched.begin(queue, first) {
             return;
         }
-        let reading = fetch::run(Arc::clone(&self.node.fetches), fetch).into_actor(self);
+        let reading = fetch::run(Arc::clone(&self.node.limits.fetches), fetch).into_actor(self);
         ctx.spawn(reading.map(|read, actor, ctx| {
             if actor.fetched.end(read) {
                 actor.advance(ctx);
@@ -632,5 +652,5 @@ impl InboxHandler for SharedSubscription {
 fn window(node: &ServerContext, member: &Member) -> u32 {
     let window = |state: &State| state.session(&member.route.client).map(Session::window);
     let read = node.cluster().and_then(|cluster| cluster.read(ShardId(member.route.shard), window)).flatten();
-    read.and_then(|window| u32::try_from(window).ok()).map_or(MEMBER_WINDOW, |window| window.min(MEMBER_WINDOW))
+    read.and_then(|window| u32::try_from(window).ok()).unwrap_or(MEMBER_WINDOW)
 }

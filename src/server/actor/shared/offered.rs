@@ -15,12 +15,14 @@ pub(super) struct Offered {
 }
 
 impl Offered {
-    pub(super) fn insert(&mut self, seq: u64, message: Option<Arc<Message>>) {
+    /// Returns the size of the message.
+    pub(super) fn insert(&mut self, seq: u64, message: Option<Arc<Message>>) -> usize {
         let bytes = message.as_ref().map_or(0, |message| message.size_bytes());
         self.bytes += bytes;
         if let Some((_, replaced)) = self.messages.insert(seq, (message, bytes)) {
             self.bytes -= replaced;
         }
+        bytes
     }
 
     pub(super) fn remove(&mut self, seq: u64) {

@@ -19,8 +19,8 @@ const STALL: Duration = Duration::from_millis(250);
 /// Longest and shortest interval between expiry checks of the reserved entries.
 const EXPIRY_CHECK: Duration = Duration::from_millis(500);
 const EXPIRY_CHECK_MIN: Duration = Duration::from_millis(20);
-/// Entries read per expiry check. It exceeds the entries that can be held, reserved ahead or
-/// awaiting removal.
+/// Entries read per expiry check, beyond those offered. It exceeds the entries that can be reserved ahead
+/// or awaiting removal.
 const RESERVED_MAX: usize = 2 * (AHEAD_MAX + PREFETCH_MAX);
 impl SharedSubscription {
     fn view(&self) -> Option<SharedQueueView> {
@@ -104,7 +104,7 @@ impl SharedSubscription {
     /// Removes expired reserved entries that no member holds, because the shard leaves them alone.
     /// Repeats while entries are waiting.
     fn expire_reserved(&mut self, through: u64, ctx: &mut Context<Self>) {
-        let expiring = |state: &State| state.reserved_expiring(&self.group, RESERVED_MAX);
+        let expiring = |state: &State| state.reserved_expiring(&self.group, RESERVED_MAX + self.entries.len());
         let reserved = self.node.cluster().and_then(|cluster| cluster.read(self.shard, expiring)).unwrap_or_default();
         let now_ms = clock::wall_ms();
         let is_free = |seq| seq <= through && self.prefetch.is_known(seq) && self.dispatcher.holder(seq).is_none();

@@ -20,6 +20,8 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 pub(crate) struct FastPath {
     /// Unfinished QoS 1 and 2 deliveries, through the queue or the fast path.
     in_flight: Cell<usize>,
+    /// Finished ones, from which publishers see the receiver's pace.
+    pub(super) finished: Cell<u64>,
     /// The limit for `in_flight` while the path is open.
     window: Cell<Option<usize>>,
 }
@@ -58,6 +60,7 @@ impl FastPath {
 
     pub(crate) fn completed(&self, count: usize) {
         self.in_flight.update(|in_flight| in_flight.saturating_sub(count));
+        self.finished.update(|finished| finished + count as u64);
     }
 }
 

@@ -180,6 +180,13 @@ impl Local {
         }
     }
 
+    /// Tells a queue actor whether its client actor holds deliveries that it cannot send yet.
+    pub(crate) fn set_delaying(&self, connection: u64, is_delaying: bool) {
+        if let Some(queue) = self.queue(connection).filter(|queue| queue.is_delaying.replace(is_delaying) != is_delaying) {
+            queue.post(QueueItem::Completed(0));
+        }
+    }
+
     /// The connection's queue actor, if it has been started.
     pub(crate) fn queue(&self, connection: u64) -> Option<Rc<QueueMailbox>> {
         self.clients.borrow().get(&connection)?.queue.clone()
@@ -231,7 +238,7 @@ impl Hub {
     /// Starts the hub of the current arbiter.
     pub fn start(local: Rc<Local>) -> HubMailbox {
         inspection::attach(&local);
-        let (inbox, pressure) = (Arc::new(Inbox::default()), Arc::clone(&local.node.hub_pressure));
+        let (inbox, pressure) = (Arc::new(Inbox::default()), Arc::clone(&local.node.limits.hub_pressure));
         let bytes = Arc::clone(&local.node.memory().hub_inboxes);
         Self { _critical: Critical("a hub"), local, inbox: Arc::clone(&inbox), batch: Vec::new(), ticks: 0 }.start();
         HubMailbox { mailbox: Mailbox::new(inbox), pressure, bytes }
@@ -363,7 +370,7 @@ impl InboxHandler for Hub {
 
     fn on_mail(&mut self, _: &mut Self::Context) {
         let mut batch = std::mem::take(&mut self.batch);
-        self.local.node.hub_pressure.take(&self.inbox, &mut batch);
+        self.local.node.limits.hub_pressure.take(&self.inbox, &mut batch);
         for item in batch.drain(..) {
             self.local.node.memory().hub_inboxes.remove(item.message_bytes());
             self.handle_item(item);

@@ -6,7 +6,7 @@
 
 mod retained;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::mqtt::{Delivery, Message, QoS, Source};
 use crate::queue::Pop;
 use crate::replica::command::QueueStep;
 use crate::replica::session::QueueEntry;
-use crate::replica::{Command, Fetch, Found, QueueRead, State};
+use crate::replica::{Command, Fetch, Found, IN_FLIGHT_MAX, QueueRead, State};
 use crate::signal::{DropReason, Receiver};
 
 use super::fast_path::FastPath;
@@ -72,6 +72,8 @@ pub enum QueueItem {
 pub(crate) struct QueueMailbox {
     mailbox: Mailbox<QueueItem>,
     pub(crate) fast_path: FastPath,
+    /// The client actor holds deliveries that it cannot send yet.
+    pub(super) is_delaying: Cell<bool>,
     /// The retained messages left to send. The client actor adds subscriptions to it.
     pub(crate) retained: RefCell<Option<Box<RetainedFeed>>>,
     /// Requests of the admin service, which are served at the next barrier.
@@ -133,8 +135,6 @@ pub struct Queue {
     /// The client actor has not finished a large batch.
     batch_pending: bool,
     connection: u64,
-    /// QoS 1 and 2 messages taken from `waiting` so far.
-    handed_out: u64,
     /// `ReceiverWindows::readings` has an entry for this connection.
     has_reading: bool,
     /// A `Tick` has been requested.
@@ -149,6 +149,7 @@ impl Queue {
         let mailbox = Rc::new(QueueMailbox {
             mailbox: Mailbox::new(Arc::clone(&inbox)),
             fast_path: FastPath::default(),
+            is_delaying: Cell::new(false),
             retained: RefCell::default(),
             requests: RefCell::default(),
         });
@@ -168,7 +169,6 @@ impl Queue {
             writable: true,
             batch_pending: false,
             connection,
-            handed_out: 0,
             has_reading: false,
             ticking: false,
         };
@@ -220,11 +220,18 @@ impl Queue {
         self.grant = Some(grant);
     }
 
+    /// The limit on unfinished deliveries. No byte limit covers those that wait in the client actor, so a
+    /// large window applies only while it sends them at once.
+    fn window(&self) -> usize {
+        let window = self.grant.as_ref().map_or(0, |grant| grant.window.into());
+        if self.own.is_delaying.get() { window.min(IN_FLIGHT_MAX) } else { window }
+    }
+
     fn push(&mut self, delivery: Box<Delivery>, retained: bool) {
         let receiving = Receiving {
             is_ready: self.writable && !self.batch_pending && self.grant.is_some(),
             in_flight: self.own.fast_path.in_flight(),
-            window: self.grant.as_ref().map_or(0, |grant| grant.window.into()),
+            window: self.window(),
         };
         let dropped = raise_dropped(&self.local, self.grant.as_ref());
         if self.is_retained_feed_full() {
@@ -244,7 +251,11 @@ impl Queue {
         let messages = u32::try_from(self.waiting.queue().counted_len() + self.own.fast_path.in_flight()).unwrap_or(u32::MAX);
         let fill = fraction(messages.into(), node.settings.queue.max_queue_size.into());
         let fill = fill.max(fraction(self.waiting.percent_of_bytes(&self.local) as u64, 100));
-        node.windows.readings.lock().insert(self.connection, QueueReading { fill, messages, position: self.handed_out });
+        node.limits
+            .windows
+            .readings
+            .lock()
+            .insert(self.connection, QueueReading { fill, messages, position: self.own.fast_path.finished.get() });
         self.has_reading = true;
     }
 
@@ -254,9 +265,9 @@ impl Queue {
             && !self.may_have_entries
             && self.waiting.queue().is_empty()
             && self.inbox.is_empty();
-        if let Some(grant) = self.grant.as_ref().filter(|_| is_idle && !self.has_retained()) {
+        if self.grant.is_some() && is_idle && !self.has_retained() {
             // As in HiveMQ, messages in flight count against the queue's limit.
-            self.own.fast_path.open(usize::from(grant.window).min(self.local.node().settings.queue.max_queue_size as usize));
+            self.own.fast_path.open(self.window().min(self.local.node().settings.queue.max_queue_size as usize));
         }
     }
 
@@ -295,15 +306,18 @@ impl Queue {
 
     /// Sends as many messages as the window and the socket allow.
     fn deliver(&mut self, ctx: &mut Context<Self>) {
-        let Some(grant) = &self.grant else { return };
-        if !self.writable || self.batch_pending {
+        if self.grant.is_none() || !self.writable || self.batch_pending {
             return;
         }
-        let window = usize::from(grant.window);
+        let window = self.window();
         let mut batch = Batch::default();
         self.sync_retained();
-        if self.may_have_entries && self.own.fast_path.in_flight() < window {
+        while self.may_have_entries && self.own.fast_path.in_flight() < window {
+            let before = batch.messages;
             self.deliver_entries(window - self.own.fast_path.in_flight(), &mut batch, ctx);
+            if batch.messages - before < READ_MAX {
+                break;
+            }
         }
         let now_ms = clock::wall_ms();
         let is_held = self.holds_expired(self.waiting.queue().next_expiry_ms());
@@ -316,7 +330,6 @@ impl Queue {
                 Pop::Deliver(delivery) => {
                     if delivery.qos != QoS::AtMostOnce {
                         self.own.fast_path.handed_out();
-                        self.handed_out += 1;
                     }
                     batch.add(Some(&delivery.message));
                     self.client.post(ClientItem::Deliver(delivery));
@@ -385,7 +398,7 @@ impl Queue {
         if !self.fetched.begin(queue, first) {
             return;
         }
-        let reading = fetch::run(Arc::clone(&self.local.node().fetches), fetch).into_actor(self);
+        let reading = fetch::run(Arc::clone(&self.local.node().limits.fetches), fetch).into_actor(self);
         ctx.spawn(reading.map(|read, queue, ctx| {
             if queue.fetched.end(read) {
                 queue.deliver(ctx);
@@ -420,9 +433,9 @@ impl Queue {
     /// first entries of a connected client to this node, which alone knows which of them were sent.
     fn expire_entries(&self, now_ms: u64) {
         let Some(grant) = self.grant.as_ref().filter(|_| self.may_have_entries) else { return };
-        let expired = |found: &Found| found.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
-        let found = self.entries_after(grant, self.cursor, READ_MAX).read.found.into_iter();
-        let steps: Vec<_> = found.filter(expired).map(|found| (found.seq, QueueStep::Expired)).collect();
+        let read = |state: &State| state.expired_in_window(grant.client(), self.cursor, now_ms);
+        let expired = self.local.node().cluster().and_then(|cluster| cluster.read(grant.shard, read)).unwrap_or_default();
+        let steps: Vec<_> = expired.into_iter().map(|seq| (seq, QueueStep::Expired)).collect();
         if steps.is_empty() {
             return;
         }
@@ -484,7 +497,7 @@ impl Actor for Queue {
         self.sync_retained();
         self.local.ledger.report(self.local.node().memory());
         if self.has_reading {
-            self.local.node().windows.readings.lock().remove(&self.connection);
+            self.local.node().limits.windows.readings.lock().remove(&self.connection);
         }
     }
 }

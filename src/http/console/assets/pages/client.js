@@ -64,7 +64,7 @@ export default function client(context) {
 }
 
 /** @param {Client} client */
-function details({ connection, connectedAt, sessionExpiryInterval, messageQueueSize, willPresent, restrictions }) {
+function details({ connection, connectedAt, sessionExpiryInterval, messageQueueSize, willPresent, restrictions, holdingPublishers }) {
   const tls = connection?.tlsInformation;
   const certificate = tls?.certificateInformation;
   const seconds = (/** @type {number} */ value) => format.duration(value * 1000);
@@ -81,6 +81,7 @@ function details({ connection, connectedAt, sessionExpiryInterval, messageQueueS
     ["Session expires", sessionExpiryInterval >= NEVER_EXPIRES ? "Never" : expiry],
     ["Will", willPresent ? "Yes" : "No"],
     ["Queued", format.number(messageQueueSize) + (restrictions ? ` of ${format.number(restrictions.maxQueueSize)}` : "")],
+    holdingPublishers && ["Publishers", "Held back by this client's full queue"],
     restrictions && ["When the queue is full", format.words(restrictions.queuedMessageStrategy)],
     tls && ["TLS", `${tls.tlsVersion}, ${tls.cipherSuite}`],
     certificate && ["Certificate", [code(certificate.commonName), " until ", time(certificate.validUntil)]],

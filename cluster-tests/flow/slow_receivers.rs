@@ -1,0 +1,161 @@
+//! A slow receiver delays neither the other receivers of its messages nor other topics.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
+
+use super::{DROPPED, acknowledged, burst, expect, queues, subscriber};
+use crate::harness::client::{Client, Options, publish};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::Weight;
+use crate::harness::trio::Trio;
+use crate::harness::{SOON, wait};
+use crate::rest::api::{self, Api};
+
+const RELEASES: &str = "troupemq_backpressure_releases_total";
+const SHORT: &str = "<max-queue-size>100</max-queue-size>";
+
+/// Starts a subscriber that works on each message for `pause_ms`. It ends with the first `count` of them.
+async fn slow(node: SocketAddr, options: Options, filter: &str, pause_ms: u64, count: usize) -> JoinHandle<Vec<String>> {
+    let mut client = subscriber(node, &options, filter).await;
+    tokio::spawn(async move {
+        let mut texts = Vec::new();
+        while texts.len() < count {
+            texts.push(client.text().await);
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        }
+        texts
+    })
+}
+
+/// At its own pace, a watcher would get all messages, and none would be dropped.
+async fn watchers_overflow_alone(nodes: &[&Node]) {
+    let at = |index: usize| nodes[index % nodes.len()].mqtt();
+    let mut reports = subscriber(at(0), &Options::v5("reports"), "$dropped/#").await;
+    for (options, filter) in
+        [(Options::v5("clean"), "#"), (Options::v5("stored").persistent(), "#"), (Options::v5("g"), "$share/g/#")]
+    {
+        slow(at(1), options, filter, 25, usize::MAX).await;
+    }
+    let mut healthy = subscriber(at(2), &Options::v5("healthy"), "t").await;
+    let mut publisher = burst(at(0), "t", 1_400).await;
+    expect(&mut healthy, 0..1_400).await;
+    acknowledged(&mut publisher).await;
+    assert_eq!(reports.message().await.topic, "$dropped/t");
+    assert!(nodes[0].metric(RELEASES) >= 3.0);
+    // Nor do they hold back a message that only they get.
+    acknowledged(&mut burst(at(0), "unwatched", 1).await).await;
+}
+
+#[tokio::test]
+async fn slow_watchers_overflow_and_a_healthy_subscriber_gets_everything_on_one_node() {
+    watchers_overflow_alone(&[&Node::ready(Config { addons: true, ..Config::default() })]).await;
+}
+
+#[tokio::test]
+async fn slow_watchers_overflow_and_a_healthy_subscriber_gets_everything_across_nodes() {
+    let trio = Trio::ready_with(Weight::Cluster, |config| config.addons = true);
+    watchers_overflow_alone(&trio.nodes.iter().collect::<Vec<_>>()).await;
+}
+
+#[tokio::test]
+async fn an_offline_session_with_room_ends_the_wait() {
+    let node = Node::ready(queues(SHORT));
+    let away = Options::v5("away").persistent();
+    subscriber(node.mqtt(), &away, "t").await.disconnect().await;
+    slow(node.mqtt(), Options::v5("watcher").persistent(), "#", 500, usize::MAX).await;
+    acknowledged(&mut burst(node.mqtt(), "t", 100).await).await;
+    assert_eq!(node.metric(RELEASES), 1.0);
+    expect(&mut Client::connect(node.mqtt(), &away).await, 0..100).await;
+}
+
+#[tokio::test]
+async fn nobody_waits_for_a_lone_slow_clean_session_or_without_backpressure() {
+    for (mode, options) in [("auto", Options::v5("person")), ("off", Options::v5("worker").persistent())] {
+        let node = Node::ready(queues(&format!("{SHORT}<backpressure>{mode}</backpressure>")));
+        slow(node.mqtt(), options, "#", 200, usize::MAX).await;
+        acknowledged(&mut burst(node.mqtt(), "t", 200).await).await;
+        wait::until(mode, SOON, || (node.metric(DROPPED) > 0.0).then_some(()));
+    }
+}
+
+#[tokio::test]
+async fn with_always_a_slow_worker_loses_nothing_beside_an_offline_session() {
+    let node = Node::ready(queues(&format!("{SHORT}<backpressure>always</backpressure>")));
+    subscriber(node.mqtt(), &Options::v5("away").persistent(), "t").await.disconnect().await;
+    slow(node.mqtt(), Options::v5("worker"), "t", 150, usize::MAX).await;
+    acknowledged(&mut burst(node.mqtt(), "t", 100).await).await;
+    assert_eq!([RELEASES, DROPPED].map(|name| node.metric(name)), [0.0; 2]);
+}
+
+#[tokio::test]
+async fn workers_that_are_equally_slow_lose_nothing() {
+    let node = Node::ready(queues(SHORT));
+    let worker = slow(node.mqtt(), Options::v5("worker").persistent(), "t", 20, 250).await;
+    let member = slow(node.mqtt(), Options::v5("member"), "$share/g/t", 20, 250).await;
+    let _publisher = burst(node.mqtt(), "t", 250).await;
+    let all: Vec<String> = (0..250).map(|number| number.to_string()).collect();
+    assert_eq!([worker.await.unwrap(), member.await.unwrap()], [all.clone(), all]);
+}
+
+#[tokio::test]
+async fn other_topics_pass_a_waiting_message_and_are_acknowledged_after_it() {
+    for mode in ["auto", "always"] {
+        let node = Node::ready(queues(&format!("{SHORT}<backpressure>{mode}</backpressure>")));
+        let worker = slow(node.mqtt(), Options::v5("worker").persistent(), "jobs", 100, usize::MAX).await;
+        let mut siren = subscriber(node.mqtt(), &Options::v5("siren"), "alarm").await;
+        let mut gateway = burst(node.mqtt(), "jobs", 2_000).await;
+        // More than the requests that a client may have pending.
+        for (qos, count) in [(AtMostOnce, 1), (AtLeastOnce, 400), (ExactlyOnce, 1)] {
+            for number in 0..count {
+                gateway.start_publish(publish("alarm", number.to_string().as_bytes(), qos)).await.unwrap();
+            }
+            expect(&mut siren, 0..count).await;
+        }
+        assert_eq!(node.metric(DROPPED), 0.0);
+        worker.abort();
+        for id in 1..=2_400 {
+            let packet = gateway.next_packet(SOON).await.unwrap();
+            assert!(matches!(&packet, troupemq_mqtt::Packet::Puback(ack) if ack.packet_id.get() == id), "{id}: {packet:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_alarm_that_a_slow_watcher_also_gets_does_not_wait_for_its_backlog() {
+    let node = Node::ready(queues(SHORT));
+    slow(node.mqtt(), Options::v5("watcher").persistent(), "#", 100, usize::MAX).await;
+    let mut siren = subscriber(node.mqtt(), &Options::v5("siren"), "alarm").await;
+    let mut gateway = burst(node.mqtt(), "meter", 2_000).await;
+    gateway.start_publish(publish("alarm", b"fire", AtLeastOnce)).await.unwrap();
+    assert_eq!(siren.text().await, "fire");
+}
+
+#[tokio::test]
+async fn the_log_a_metric_and_the_details_name_a_receiver_that_holds_publishers_back() {
+    let trio = Trio::ready_with(Weight::Cluster, |config| {
+        config.mqtt = queues(SHORT).mqtt;
+        api::enable(config);
+    });
+    let (api, node) = (Api::of(&trio.nodes[2]), &trio.nodes[0]);
+    let is_holding = async |id: &str| api.json(&format!("mqtt/clients/{id}")).await["client"]["holdingPublishers"].clone();
+    for (id, filter, topic, kind, name) in
+        [("worker", "a", "a", "client", "worker"), ("member", "$share/g/b", "b", "shared", "$share/g/b")]
+    {
+        let worker = slow(trio.mqtt(1), Options::v5(id).persistent(), filter, 100, usize::MAX).await;
+        assert_eq!(is_holding(id).await, false);
+        let _publisher = burst(node.mqtt(), topic, 1_000).await;
+        let series = format!("troupemq_backpressure_waiting_publishers{{kind=\"{kind}\",receiver=\"{name}\"}}");
+        let is_logged =
+            || (node.stdout() + &node.stderr()).lines().any(|line| line.contains("holding publishers") && line.contains(name));
+        wait::until_async(&series, SOON, async || {
+            (is_holding(id).await == true && node.metric(&series) == 1.0 && is_logged()).then_some(())
+        })
+        .await;
+        worker.abort();
+        wait::until_async("the series ends", SOON, async || (!node.metrics().contains_key(&series)).then_some(())).await;
+    }
+}

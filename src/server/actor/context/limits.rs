@@ -1,0 +1,107 @@
+//! The part of `ServerContext` that decides whether the node takes more input.
+//!
+//! The budgets that are public fields of `ServerContext` stay there, because they are released.
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use super::memory::Memory;
+use super::resources::Resources;
+use super::{NodeSettings, ServerContext};
+use crate::actor::flow::receiver_window::{ReceiverWindows, Usage};
+use crate::actor::mailbox::inbox::InboxPressure;
+use crate::cluster::Cluster;
+use crate::mqtt::GroupId;
+
+/// Reads pause when more items than this wait for one arbiter.
+pub(crate) const HUB_ITEMS_MAX: usize = 20_000;
+/// Reads pause when more events than this wait in all outboxes. It is a few seconds' worth at the
+/// highest rate.
+pub(crate) const OUTBOX_EVENTS_MAX: usize = 200_000;
+/// Concurrent disk reads for all queues of the node.
+const FETCHES_MAX: usize = 4;
+
+/// A node's limits, and their use.
+pub(crate) struct Limits {
+    resources: Resources,
+    memory: Memory,
+    pub(crate) windows: ReceiverWindows,
+    pub(crate) hub_pressure: Arc<InboxPressure>,
+    /// Permits for reading queued messages from disk.
+    pub(crate) fetches: Arc<Semaphore>,
+}
+
+impl Limits {
+    pub(super) fn new(settings: &NodeSettings, resources: Resources) -> Self {
+        Self {
+            resources,
+            memory: Memory::new(settings, &resources),
+            windows: ReceiverWindows::default(),
+            hub_pressure: Arc::new(InboxPressure::new(HUB_ITEMS_MAX)),
+            fetches: Arc::new(Semaphore::new(FETCHES_MAX)),
+        }
+    }
+}
+
+impl ServerContext {
+    /// Sets the memory budget and the other byte limits. The node's settings should come from
+    /// [`crate::settings::node_within`] with the same value.
+    #[must_use]
+    pub fn with_resources(mut self, resources: Resources) -> Self {
+        self.signals.limit_bytes(resources.signals_bytes());
+        self.limits = Limits::new(&self.settings, resources);
+        self
+    }
+
+    pub fn resources(&self) -> &Resources {
+        &self.limits.resources
+    }
+
+    pub fn memory(&self) -> &Memory {
+        &self.limits.memory
+    }
+
+    /// Whether so much work waits for the hubs or the add-ons that reads must pause.
+    pub fn is_backpressured(&self) -> bool {
+        self.limits.hub_pressure.is_any() || self.limits.memory.hub_inboxes.is_exceeded() || self.signals.is_backpressured()
+    }
+
+    /// Whether reads from registered clients are paused.
+    pub fn pauses_clients(&self) -> bool {
+        self.is_backpressured() || self.is_stale() || self.is_behind_with_events()
+    }
+
+    /// Whether reads from unregistered connections are paused. A stale node that accepts no clients
+    /// still reads them, in order to refuse them.
+    pub fn pauses_new_connections(&self) -> bool {
+        self.is_backpressured()
+            || self.is_behind_with_events()
+            || (self.is_stale() && self.cluster().is_some_and(Cluster::accepts_clients))
+    }
+
+    /// Whether so many events wait in outboxes that reads must pause. Outboxes are held in memory,
+    /// and clients cause the events.
+    fn is_behind_with_events(&self) -> bool {
+        self.cluster().is_some_and(|cluster| {
+            cluster.unconsumed_events() > OUTBOX_EVENTS_MAX || cluster.local_shards().iter().any(|shard| shard.is_outbox_full())
+        })
+    }
+
+    /// Whether this many more stored bytes would exceed `stored-max-bytes`.
+    #[doc(hidden)]
+    pub fn exceeds_stored_bytes(&self, bytes: usize) -> bool {
+        let stored = |cluster: &Cluster| cluster.local_shards().iter().map(|shard| shard.stored_bytes()).sum::<u64>();
+        self.resources().stored_max_bytes.is_some_and(|max| self.cluster().map_or(0, stored) + bytes as u64 > max)
+    }
+
+    /// Whether publishers on this node wait for a client, or for one of its shared subscriptions.
+    #[doc(hidden)]
+    pub fn is_holding_publishers(&self, client: &str) -> bool {
+        let windows = &self.limits.windows;
+        let own = self.routing.client(client).and_then(|route| windows.status(Usage(route.routed())));
+        let filters = self.routing.subscriptions_of(client).into_iter();
+        let groups = filters.filter_map(|(it, ..)| windows.group_status(&GroupId { share: it.share?, filter: it.filter }));
+        groups.chain(own).any(|status| status.held_publishers > 0)
+    }
+}
