@@ -19,7 +19,10 @@ impl Client {
     pub(super) fn is_over_rate(&self) -> bool {
         let Some((limits, extras)) = self.local.node().rate_limits.get().zip(self.extras.get()) else { return false };
         // A connection that is about to end is read at once, or its last messages would be lost.
-        limits.is_exceeded(extras.rate, self.now.mono_ms) && !self.flags.write_failed && extras.takeover_flushes.is_empty()
+        let is_ending = self.flags.write_failed || !extras.takeover_flushes.is_empty();
+        // Likewise one that has closed, up to its last ping. The backlog would delay its Will.
+        let has_closed = extras.read_ahead.as_ref().is_some_and(|ahead| ahead.end.is_some() && ahead.pings > 0);
+        limits.is_exceeded(extras.rate, self.now.mono_ms) && !is_ending && !has_closed
     }
 
     pub(super) fn charge_rate(&mut self, packet: &Packet, size_bytes: usize) {
