@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::future::Either;
+use futures_util::future::{Either, OptionFuture};
 
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::Identity;
@@ -24,6 +24,16 @@ const RETRY: Duration = Duration::from_millis(200);
 /// Submits a disconnect, and retries until it is stored. It stops if the node's incarnation ends,
 /// because `NodeDown` then ends its connections.
 pub fn propose(node: Arc<ServerContext>, of: &Identity, command: Command, connection: ConnectionRef) {
+    actix_rt::spawn(submit(node, of, command, connection));
+}
+
+/// Like `propose`. The result awaits the first outcome, and starts a task if it has to retry.
+pub(super) fn submit(
+    node: Arc<ServerContext>,
+    of: &Identity,
+    command: Command,
+    connection: ConnectionRef,
+) -> impl Future<Output = ()> + use<> {
     let (shard, leaves_nothing) = (of.shard, of.leaves_nothing);
     let submit = move |node: &ServerContext, command: &Command| {
         let command = node.skip_unneeded_outbox(command.clone());
@@ -34,22 +44,23 @@ pub fn propose(node: Arc<ServerContext>, of: &Identity, command: Command, connec
             Either::Right(cluster.submit(shard, command))
         })
     };
-    let Some(first) = submit(&node, &command) else { return };
-    actix_rt::spawn(async move {
-        let mut outcome = first.await;
-        loop {
-            match outcome {
-                Ok(_) | Err(SubmitError::Unknown) => return,
-                Err(SubmitError::Unavailable | SubmitError::Overloaded) => {}
-            }
-            actix_rt::time::sleep(RETRY).await;
-            if node.cluster().is_none_or(|cluster| cluster.incarnation() != connection.incarnation) {
-                return;
-            }
-            let Some(again) = submit(&node, &command) else { return };
-            outcome = again.await;
+    let first = submit(&node, &command);
+    let has_failed = |outcome| matches!(outcome, Some(Err(SubmitError::Unavailable | SubmitError::Overloaded)));
+    async move {
+        if !has_failed(OptionFuture::from(first).await) {
+            return;
         }
-    });
+        actix_rt::spawn(async move {
+            loop {
+                actix_rt::time::sleep(RETRY).await;
+                if node.cluster().is_none_or(|cluster| cluster.incarnation() != connection.incarnation)
+                    || !has_failed(OptionFuture::from(submit(&node, &command)).await)
+                {
+                    return;
+                }
+            }
+        });
+    }
 }
 
 /// A registration that the shard accepted. If it is dropped without `take`, the connection is

@@ -490,6 +490,7 @@ impl Client {
             session_expiry_interval_s: end.session_expiry_interval_s,
             sent_seq: self.sent_seq,
         };
-        deregister::propose(Arc::clone(self.local.node()), identity, command, self.connection);
+        let submitted = deregister::submit(Arc::clone(self.local.node()), identity, command, self.connection);
+        self.local.close_pacer.await_outcome(identity.shard, Box::pin(submitted));
     }
 }

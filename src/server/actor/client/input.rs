@@ -10,6 +10,9 @@ use crate::telemetry::RateLimited;
 use super::state::Lifecycle;
 use super::{Client, TURN_PACKETS_MAX, WriteBuffer, effects};
 
+/// The first byte of the packet.
+const DISCONNECT: u8 = 0xE0;
+
 static BUDGET_EXCEEDED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 impl Client {
@@ -20,6 +23,8 @@ impl Client {
         // Checked after the read, because the thread may have been suspended since the last check. These
         // bytes may then follow a SUBACK that did not wait for this node.
         self.flags.awaits_lease = self.local.node().is_stale();
+        self.flags.defers_disconnect =
+            self.flags.may_defer_disconnect && self.partial.is_empty() && bytes.first() == Some(&DISCONNECT);
         let mut rest = bytes;
         while !self.partial.is_empty() && !rest.is_empty() && !self.has_ended() {
             // Copy only the bytes that complete the buffered packet.
@@ -127,6 +132,7 @@ impl Client {
             && self.turn_packets < TURN_PACKETS_MAX
             && self.wants_input()
             && !self.flags.awaits_will
+            && !self.flags.defers_disconnect
             && !self.awaits_lease()
             && !self.is_spent()
     }

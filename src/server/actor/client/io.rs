@@ -309,7 +309,16 @@ impl ActorFuture<Client> for IoLoop {
             } else if client.is_node_paused() || client.is_spent() {
                 client.pause_reads();
             } else {
+                client.flags.may_defer_disconnect = !self.has_yielded && client.local.close_pacer.is_active();
                 more = Self::read(client, ctx, cx);
+                client.flags.may_defer_disconnect = false;
+                if std::mem::take(&mut client.flags.defers_disconnect) {
+                    (self.has_yielded, self.owes_turn) = (true, true);
+                    client.local.close_pacer.defer(cx.waker());
+                    client.run_effects(ctx);
+                    buffers::give_back_effects(std::mem::take(&mut client.effects));
+                    return Poll::Pending;
+                }
                 if client.is_spent() {
                     client.pause_reads();
                 }

@@ -86,11 +86,17 @@ struct Leaving {
 #[derive(Default)]
 struct Peer {
     has_closed: Cell<bool>,
+    /// A DISCONNECT precedes the close.
+    disconnects: Cell<bool>,
     reader: Cell<Option<Waker>>,
 }
 
 impl Transport for Leaving {
-    fn poll_read(&mut self, cx: &mut TaskContext<'_>, _: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(&mut self, cx: &mut TaskContext<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        if self.peer.disconnects.take() {
+            buffer[..2].copy_from_slice(&[0xE0, 0]);
+            return Poll::Ready(Ok(2));
+        }
         self.peer.reader.set(Some(cx.waker().clone()));
         if self.peer.has_closed.get() { Poll::Ready(Ok(0)) } else { Poll::Pending }
     }
@@ -121,7 +127,7 @@ impl Drop for Leaving {
 #[test]
 fn a_task_that_is_woken_behind_a_thousand_ends_waits_for_few_of_them_and_all_end() {
     const FLEET: usize = 1_000;
-    let fleet_goes = async |is_told| {
+    let fleet_goes = async |(is_told, disconnects)| {
         let (local, closed) = (local(), Rc::new(Cell::new(0)));
         let peers: Vec<Rc<Peer>> = (0..FLEET).map(|_| Rc::default()).collect();
         for peer in &peers {
@@ -135,10 +141,14 @@ fn a_task_that_is_woken_behind_a_thousand_ends_waits_for_few_of_them_and_all_end
         assert_eq!(closed_by_its_turn().await.unwrap(), 0);
         for peer in &peers {
             peer.has_closed.set(true);
+            peer.disconnects.set(disconnects);
             peer.reader.take().unwrap().wake();
         }
         let before = closed_by_its_turn().await.unwrap();
         assert!(before < FLEET / 10, "{before}");
+        if disconnects {
+            assert!(local.node().incomplete.used() > 2 * FLEET * 9 / 10, "most DISCONNECTs are not handled yet");
+        }
         let mut passes = 0;
         while closed_by_its_turn().await.unwrap() < FLEET {
             passes += 1;
@@ -146,7 +156,25 @@ fn a_task_that_is_woken_behind_a_thousand_ends_waits_for_few_of_them_and_all_end
         }
         assert_eq!(local.node().connections.load(Ordering::Relaxed), 0);
     };
-    for is_told in [true, false] {
-        actix_rt::System::new().block_on(fleet_goes(is_told));
+    for case in [(true, false), (false, false), (false, true)] {
+        actix_rt::System::new().block_on(fleet_goes(case));
     }
+}
+
+#[test]
+fn the_outcomes_of_a_thousand_disconnects_wake_one_task() {
+    actix_rt::System::new().block_on(async {
+        let (local, wakers) = (local(), Rc::new(RefCell::new(Vec::new())));
+        for _ in 0..1_000 {
+            let wakers = Rc::clone(&wakers);
+            let outcome = poll_fn(move |cx| {
+                wakers.borrow_mut().push(cx.waker().clone());
+                Poll::Ready(())
+            });
+            local.close_pacer.await_outcome(crate::replica::ShardId(0), Box::pin(outcome));
+        }
+        actix_rt::spawn(async {}).await.unwrap();
+        let wakers = wakers.borrow();
+        assert_eq!(wakers.iter().filter(|waker| waker.data() == wakers[0].data()).count(), 1_000);
+    });
 }

@@ -79,6 +79,9 @@ pub(super) struct Flags {
     pub(super) awaits_will: bool,
     /// The buffered bytes were read without a serving lease, and wait until the node has caught up.
     pub(super) awaits_lease: bool,
+    /// During one read of a mass disconnect: a DISCONNECT may stay buffered for a later pass, and one does.
+    pub(super) may_defer_disconnect: bool,
+    pub(super) defers_disconnect: bool,
     /// The client has lost the permission to publish its Will.
     pub(super) will_revoked: bool,
     /// The actor stopped normally, so `Drop` has nothing to clean up.

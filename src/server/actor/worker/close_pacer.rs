@@ -7,24 +7,35 @@
 //! No timer is involved, so an otherwise idle arbiter finishes just as soon.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::task::Waker;
+use std::time::Duration;
 
-/// Teardowns per pass, which is 1 to 2 ms of work.
-const PASS_TEARDOWNS: usize = 32;
-/// Or this fraction of the waiting ones, if that is more. Passes are long on a busy arbiter, and
-/// teardowns must keep up with accepts.
-const PASS_PART: usize = 64;
+use futures_util::future::LocalBoxFuture;
+use tokio::time::Instant;
+
+use crate::replica::ShardId;
+
+/// Teardowns per pass, which is less than 1 ms of work.
+const PASS_TEARDOWNS: usize = 16;
+/// A busy arbiter has long passes. It resumes one connection for each such time, up to
+/// `PASS_TEARDOWNS_MAX`.
+const RESUME_EVERY: Duration = Duration::from_micros(500);
+const PASS_TEARDOWNS_MAX: usize = 128;
 
 /// Paces the teardowns of one arbiter.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct ClosePacer {
     /// Teardowns in the current pass.
     teardowns: Cell<usize>,
+    /// New connections in the current pass.
+    accepts: Cell<usize>,
     waiting: RefCell<VecDeque<Waker>>,
     /// The task that resumes waiting connections is running.
     running: Cell<bool>,
+    /// Submitted disconnects. A shard has an entry while its task runs.
+    outcomes: RefCell<BTreeMap<ShardId, VecDeque<LocalBoxFuture<'static, ()>>>>,
 }
 
 impl ClosePacer {
@@ -34,6 +45,10 @@ impl ClosePacer {
         if !self.running.replace(true) {
             actix_rt::spawn(Rc::clone(self).run());
         }
+    }
+
+    pub(super) fn count_accept(&self) {
+        self.accepts.update(|accepts| accepts + usize::from(self.running.get()));
     }
 
     /// Whether an ending connection should yield.
@@ -46,19 +61,42 @@ impl ClosePacer {
         self.waiting.borrow_mut().push_back(task.clone());
     }
 
+    /// Awaits the outcomes of a shard's disconnects in one task.
+    ///
+    /// A busy arbiter runs one task that another thread woke for every 30 others. With a task per outcome,
+    /// the hub would wait behind thousands of them, and so would every message from another arbiter.
+    pub(crate) fn await_outcome(self: &Rc<Self>, shard: ShardId, outcome: LocalBoxFuture<'static, ()>) {
+        let start = || {
+            let pacer = Rc::clone(self);
+            actix_rt::spawn(async move {
+                let next = || pacer.outcomes.borrow_mut().get_mut(&shard)?.pop_front();
+                while let Some(outcome) = next() {
+                    outcome.await;
+                }
+                pacer.outcomes.borrow_mut().remove(&shard);
+            });
+            VecDeque::new()
+        };
+        self.outcomes.borrow_mut().entry(shard).or_insert_with(start).push_back(outcome);
+    }
+
     /// Runs once per pass while connections are waiting.
     async fn run(self: Rc<Self>) {
-        while self.wake_batch() {
+        let mut began = Instant::now();
+        while self.wake_batch(began.elapsed()) {
+            began = Instant::now();
             tokio::task::yield_now().await;
         }
         self.running.set(false);
     }
 
     /// Wakes the next batch. Returns true if more are waiting.
-    fn wake_batch(&self) -> bool {
+    fn wake_batch(&self, pass: Duration) -> bool {
         self.teardowns.set(0);
         let mut waiting = self.waiting.borrow_mut();
-        let count = (waiting.len() / PASS_PART).max(PASS_TEARDOWNS).min(waiting.len());
+        let due = usize::try_from(pass.as_micros() / RESUME_EVERY.as_micros()).unwrap_or(usize::MAX);
+        // Teardowns must keep up with accepts, and a connection yields up to twice.
+        let count = (due.clamp(PASS_TEARDOWNS, PASS_TEARDOWNS_MAX) + 2 * self.accepts.take()).min(waiting.len());
         waiting.drain(..count).for_each(Waker::wake);
         if waiting.is_empty() {
             *waiting = VecDeque::new();

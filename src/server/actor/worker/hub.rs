@@ -101,6 +101,7 @@ impl Local {
 
     /// Adds a connection, so that it can receive deliveries.
     pub fn insert(&self, connection: u64, mailbox: ClientMailbox) {
+        self.close_pacer.count_accept();
         self.clients.borrow_mut().insert(connection, LocalClient::new(mailbox));
     }
 
