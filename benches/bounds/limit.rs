@@ -60,7 +60,7 @@ pub fn run(run: &mut Run<'_>) -> Result<(), Failure> {
             scope.spawn(|| loads::queue(nodes[0], "expiry", GIGABYTE / scale, Some(deadline)));
             scope.spawn(|| loads::queue(nodes[nodes.len() - 1], "writes", GIGABYTE / scale, None));
             scope.spawn(|| drop(loads::stall(&nodes, 900 / scale)));
-            scope.spawn(|| loads::flood(program, &nodes, "fanin --session-expiry 60", 10).unwrap());
+            scope.spawn(|| loads::flood(program, &nodes, "fanin --warm-up 1 --session-expiry 60", 10).unwrap());
             loads::publish_firmware(nodes[0], "firmware")
         });
         thread::sleep(deadline.saturating_duration_since(Instant::now()) + Duration::from_secs(2));

@@ -91,7 +91,7 @@ pub fn flood(program: &Program, nodes: &[SocketAddr], arguments: &str, seconds: 
     let output = Command::new(&program.path)
         .arg("bench")
         .args(arguments.split_whitespace())
-        .args(["--publishers", "100", "--warm-up", "1", "--quiet", "--json", "-", "--duration", &seconds.to_string()])
+        .args(["--publishers", "100", "--quiet", "--json", "-", "--duration", &seconds.to_string()])
         .args(nodes.iter().map(ToString::to_string))
         .output()?;
     let json: Value = serde_json::from_slice(&output.stdout)?;

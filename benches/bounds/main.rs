@@ -62,12 +62,13 @@ fn run() -> Result<bool, Failure> {
     let (began, quick, program, wanted) = (Instant::now(), environment::is_quick(), Program::under_test()?, Scenes::read());
     let mut report = Report::new(&(environment::variables(&[]).concat() + "make bench-bounds"), quick);
     let only = environment::number("TROUPEMQ_BENCH_NODES", 0)?;
-    let scenes: [(&str, Scene); 7] = [
+    let scenes: [(&str, Scene); 8] = [
         ("firmware", scenes::firmware),
         ("expiry", scenes::expiry),
         ("stalled", scenes::stalled),
         ("volume", volume::run),
         ("backpressure", scenes::backpressure),
+        ("watcher", scenes::watcher),
         ("writes", scenes::writes),
         ("limit", limit::run),
     ];

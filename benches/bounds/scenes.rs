@@ -94,10 +94,39 @@ pub fn backpressure(run: &mut Run<'_>) -> Result<(), Failure> {
     let consumers =
         [("persistent consumer", "fanin --session-expiry 60"), ("shared group", "shared"), ("clean consumer", "fanin")];
     for (consumer, scene) in consumers {
-        let (paced, _) = loads::flood(run.program, &trio.mqtt(), &format!("{scene} --until-received --in-flight 5"), seconds)?;
-        let (full, lost) = loads::flood(run.program, &trio.mqtt(), scene, seconds)?;
+        let (paced, _) =
+            loads::flood(run.program, &trio.mqtt(), &format!("{scene} --warm-up 1 --until-received --in-flight 5"), seconds)?;
+        let (full, lost) = loads::flood(run.program, &trio.mqtt(), &format!("{scene} --warm-up 1"), seconds)?;
         let value = format!("{full:.0}/s, {:.0} % of paced, {lost} lost", 100.0 * full / paced);
         run.add(&format!("100 publishers to a {consumer}"), value, "80 %, 0 lost", full >= 0.8 * paced && lost == 0.0);
+    }
+    Ok(())
+}
+
+/// A healthy subscriber beside a watcher of `#` that takes 40 messages a second, compared with one alone.
+pub fn watcher(run: &mut Run<'_>) -> Result<(), Failure> {
+    let (trio, seconds) = (run.start("")?, if run.scale == 1 { 5 } else { 1 });
+    let (program, nodes) = (run.program, trio.mqtt());
+    for (load, rate) in [("5,000 messages/s", "--rate 5000"), ("Full speed", "")] {
+        // The warm-up covers the watcher's grace.
+        let flood = || loads::flood(program, &nodes, &format!("fanin --warm-up 4 {rate}"), seconds);
+        for (kind, is_persistent) in [("clean", false), ("persistent", true)] {
+            let (alone, _) = flood()?;
+            let mut watcher = Client::connect(nodes[nodes.len() - 1], "watcher", is_persistent);
+            watcher.subscribe("#");
+            let (beside, lost) = thread::scope(|scope| {
+                let flooding = scope.spawn(flood);
+                while !flooding.is_finished() {
+                    watcher.receive(1, |_, _| {});
+                    thread::sleep(Duration::from_millis(25));
+                }
+                flooding.join().unwrap()
+            })?;
+            // Clean Start ends the watcher's session.
+            Client::connect(nodes[0], "watcher", false).disconnect();
+            let value = format!("{beside:.0}/s, {:.0} % of the rate without it, {lost} lost", 100.0 * beside / alone);
+            run.add(&format!("{load} beside a slow {kind} watcher"), value, "90 %, 0 lost", beside >= 0.9 * alone && lost == 0.0);
+        }
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 //!
 //! - `_SCENES=overload,ebb,outrun,tls,growth,churn`: the scenes to run
 //! - `_BROKER`: the program under test
+//! - `_BASE`: a build of f9ac5ac6, which alternates with it in `ebb`
 //! - `_QUICK=1`: small numbers
 //! - `_KEEP=1`: keep the node's configuration, data and log in `target/bench`
 //! - `_LIMIT`: connects per second that the listener allows
@@ -19,6 +20,7 @@ pub struct Settings {
     pub quick: bool,
     pub scenes: Scenes,
     pub program: Program,
+    pub base: Option<Program>,
     /// Connects per second that the listener allows.
     pub limit: u32,
     pub storm: usize,
@@ -45,6 +47,7 @@ impl Settings {
             quick,
             scenes: Scenes::read(),
             program: Program::under_test()?,
+            base: environment::text("TROUPEMQ_BENCH_BASE").map(|path| Program::at("before", path.into())).transpose()?,
             limit: number("TROUPEMQ_BENCH_LIMIT", if quick { 200 } else { 1_000 })?,
             storm: number("TROUPEMQ_BENCH_STORM", pick(15_000, 1_000))?,
             pairs: pick(100, 20),

@@ -178,6 +178,8 @@ impl SimClient {
             password: None,
             properties: ConnectProperties {
                 session_expiry_interval: self.profile.persistent.then_some(EXPIRY_S),
+                // Half of the clients change between the default window and a large one.
+                receive_maximum: (self.index % 2 == 1 && node % 2 == 1).then_some(400),
                 ..ConnectProperties::default()
             },
         };
