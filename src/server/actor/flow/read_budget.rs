@@ -41,7 +41,9 @@ impl ReadBudget {
     }
 
     fn take(&self, bytes: usize) -> bool {
-        let fits = self.add(bytes).saturating_add(bytes) <= self.max;
+        // Large packets that never end must not cost other clients their connections.
+        let reserve = if bytes <= COPY_BYTES_MAX.min(self.max / 64) { self.max / 8 } else { 0 };
+        let fits = self.add(bytes).saturating_add(bytes) <= self.max.saturating_add(reserve);
         if !fits {
             self.give_back(bytes);
         }
@@ -207,6 +209,14 @@ mod tests {
         assert_eq!(partial.take(second.len()), second);
         drop(partial);
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn small_packets_have_a_bounded_reserve_beside_large_ones() {
+        let (budget, packet) = (Arc::new(ReadBudget::new(80_000)), publish_of(100_000));
+        let mut partials: Vec<_> = (0..20).map(|_| PartialPacket::new(Arc::clone(&budget))).collect();
+        assert!(partials[0].append(&packet[..80_000], MAX));
+        assert_eq!(partials[1..].iter_mut().map(|partial| usize::from(partial.append(&packet[..1_000], MAX))).sum::<usize>(), 10);
     }
 
     #[test]

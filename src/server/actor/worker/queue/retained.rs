@@ -1,6 +1,7 @@
 //! The queue actor's part in sending retained messages. See `worker::retained`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::fut::ActorFutureExt;
 use actix::{AsyncContext, Context, WrapFuture};
@@ -20,6 +21,8 @@ use crate::replica::{Command, State};
 const STORED_RETAINED_MAX: u32 = 512;
 /// A feed may always use this much memory, however low the queue's limit is.
 const FEED_BYTES_MIN: usize = 1024 * 1024;
+/// The time for the arbiter's other clients after a long search.
+const SEARCH_PAUSE: Duration = Duration::from_millis(10);
 
 /// How to go on with an entry of the replicated queue.
 pub(super) enum EntryStep {
@@ -123,6 +126,13 @@ impl Queue {
             if !goes_on {
                 break;
             }
+        }
+        if page.has_searched_long() {
+            feed.is_yielding = true;
+            ctx.run_later(SEARCH_PAUSE, |queue, _| {
+                queue.own.retained.borrow_mut().iter_mut().for_each(|feed| feed.is_yielding = false);
+                queue.own.post(super::QueueItem::Queued);
+            });
         }
         let Some(page) = page.for_shard(grant.client(), grant.connection) else { return };
         feed.begin_storing(false);

@@ -17,6 +17,8 @@ use crate::replica::{ConnectionRef, ShardId};
 /// Limits of one page. The message that reaches the byte limit is included.
 const PAGE_MESSAGES: usize = 256;
 const PAGE_BYTES: usize = 1024 * 1024;
+/// A page also ends after searching this long. A filter with `+` may visit many topics and match none.
+const PAGE_SEARCH_MS: u64 = 20;
 /// The next page is read when at most this many messages, and half a page's bytes, are unsent.
 const REFILL_MESSAGES: usize = PAGE_MESSAGES / 2;
 /// Above this many unsent messages, a SUBSCRIBE gets no page at once, and every live message waits
@@ -82,6 +84,7 @@ impl Scan {
 /// The part of a page that the session's shard must store.
 #[derive(Debug, Default)]
 pub(crate) struct Page {
+    searched_ms: u64,
     entries: Vec<RetainedEntry>,
     cursors: Vec<(ByteString, Option<RetainedCursor>)>,
     /// The size of the whole page, including the messages that stay in memory.
@@ -90,8 +93,12 @@ pub(crate) struct Page {
 }
 
 impl Page {
+    pub(crate) fn has_searched_long(&self) -> bool {
+        self.searched_ms >= PAGE_SEARCH_MS
+    }
+
     fn is_full(&self) -> bool {
-        self.messages >= PAGE_MESSAGES || self.bytes >= PAGE_BYTES
+        self.has_searched_long() || self.messages >= PAGE_MESSAGES || self.bytes >= PAGE_BYTES
     }
 
     /// `None` if there is nothing to store.
@@ -109,6 +116,8 @@ impl Page {
 /// The unsent retained messages of one connection.
 #[derive(Debug)]
 pub(crate) struct RetainedFeed {
+    /// No page is read until other tasks have run.
+    pub(crate) is_yielding: bool,
     /// Incomplete scans, in the order of their subscriptions.
     scans: VecDeque<Scan>,
     /// The filters of `scans`.
@@ -148,6 +157,7 @@ impl RetainedFeed {
             live_from: None,
             live_from_seq,
             live_turns: None,
+            is_yielding: false,
         }
     }
 
@@ -205,7 +215,7 @@ impl RetainedFeed {
     pub(crate) fn due(&self) -> Option<&ByteString> {
         let unsent = || self.ready.iter().chain(&self.stored).map(|delivery| delivery.message.size_bytes());
         let scan = self.scans.front().filter(|_| self.storing == 0 && self.ready.len() + self.stored.len() <= REFILL_MESSAGES)?;
-        (unsent().sum::<usize>() <= PAGE_BYTES / 2).then_some(&scan.wanted.filter)
+        (!self.is_yielding && unsent().sum::<usize>() <= PAGE_BYTES / 2).then_some(&scan.wanted.filter)
     }
 
     /// Adds to `page` from the scan that is due, with its subscription's current QoS and identifier.
@@ -225,6 +235,7 @@ impl RetainedFeed {
     fn advance(&mut self, scan: &mut Scan, page: &mut Page, source: &impl RetainedSource) {
         while !scan.is_complete()
             && !page.is_full()
+            && let began_ms = scan.wanted.filter.contains('+').then(|| source.mono_ms())
             && let Some(range) = source.read(&scan.wanted.filter, &scan.cursor, PAGE_MESSAGES - page.messages)
         {
             let mut through = range.through;
@@ -238,6 +249,7 @@ impl RetainedFeed {
                     break;
                 }
             }
+            page.searched_ms += began_ms.map_or(0, |began_ms| source.mono_ms().saturating_sub(began_ms));
             scan.cursor = match through {
                 Some(after) => RetainedCursor { shard: scan.cursor.shard, after: Some(after) },
                 None => RetainedCursor::start_of(ShardId(scan.cursor.shard.0 + 1)),

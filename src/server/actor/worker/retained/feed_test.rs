@@ -1,3 +1,4 @@
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use super::*;
@@ -10,12 +11,13 @@ const QOS1: QoS = QoS::AtLeastOnce;
 /// Messages with this arrival time are Wills.
 const WILL_AT_MS: u64 = 99;
 
-struct Store(Vec<RetainedTree>);
+/// The shards, and a clock that each search without a match advances.
+struct Store(Vec<RetainedTree>, Cell<u64>);
 
 impl Store {
     /// Retains `t/0` and the following topics, all received at time 1.
     fn of(count: usize, qos: QoS) -> Self {
-        let mut store = Self(vec![RetainedTree::new(); SHARDS.into()]);
+        let mut store = Self(vec![RetainedTree::new(); SHARDS.into()], Cell::new(0));
         (0..count).for_each(|number| store.put(message(&format!("t/{number}"), qos, 1, true)));
         store
     }
@@ -32,6 +34,10 @@ impl Store {
 }
 
 impl RetainedSource for Store {
+    fn mono_ms(&self) -> u64 {
+        self.1.get()
+    }
+
     fn shards(&self) -> u16 {
         SHARDS
     }
@@ -48,6 +54,7 @@ impl RetainedSource for Store {
         let mut matching = self.0[usize::from(cursor.shard.0)].matching_after(filter, cursor.after.as_deref());
         let messages: Vec<_> = matching.by_ref().take(max).cloned().collect();
         let through = matching.next().and(messages.last()).map(|last| last.topic.clone());
+        self.1.update(|ms| ms + u64::from(messages.is_empty()));
         Some(RetainedRange { messages, through })
     }
 }
@@ -190,4 +197,14 @@ fn live_messages_get_turns_only_once_their_queue_fills_during_a_long_scan() {
     assert_eq!((0..20).filter(|_| long.take_live_turn(false)).count(), usize::from(LIVE_TURNS) - 1);
     long.pop(1).unwrap();
     assert!(long.take_live_turn(false));
+}
+
+#[test]
+fn filters_that_search_in_vain_are_spread_over_pages() {
+    let (store, mut feed, mut page) = (Store::of(10, QOS1), RetainedFeed::new(0), Page::default());
+    for filter in (0..100).map(|number| format!("t/+/{number}")).chain(["t/+".to_owned()]) {
+        feed.subscribe(Wanted { filter: filter.into(), ..wanted(QOS1, false) }, &[], &mut page, &store);
+    }
+    assert_eq!(store.mono_ms(), PAGE_SEARCH_MS);
+    assert_eq!(drain(&mut feed, &store).len(), 10);
 }

@@ -12,6 +12,9 @@ use crate::replica::{ShardId, State};
 pub(crate) trait RetainedSource {
     fn shards(&self) -> u16;
 
+    /// The clock that times searches.
+    fn mono_ms(&self) -> u64;
+
     fn shard_of(&self, topic: &str) -> ShardId;
 
     /// About `max` matching messages after the cursor, from the cursor's shard only. `None` if the
@@ -28,6 +31,10 @@ pub(crate) trait RetainedSource {
 }
 
 impl RetainedSource for ServerContext {
+    fn mono_ms(&self) -> u64 {
+        clock::now().mono_ms
+    }
+
     fn shards(&self) -> u16 {
         self.cluster().map_or(0, crate::cluster::Cluster::shards)
     }
