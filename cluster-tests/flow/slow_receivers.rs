@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
+use troupemq_mqtt::packet::Publish;
 
 use super::{DROPPED, acknowledged, burst, expect, queues, subscriber};
 use crate::harness::client::{Client, Options, publish};
@@ -46,8 +47,17 @@ async fn watchers_overflow_alone(nodes: &[&Node]) {
     acknowledged(&mut publisher).await;
     assert_eq!(reports.message().await.topic, "$dropped/t");
     assert!(nodes[0].metric(RELEASES) >= 3.0);
-    // Nor do they hold back a message that only they get.
-    acknowledged(&mut burst(at(0), "unwatched", 1).await).await;
+    // Nor do they hold back a message that only they get, from any node, while their queues stay full.
+    let mut other = burst(at(2), "unwatched", 300).await;
+    wait::until_async("the other publisher is acknowledged", SOON, async || {
+        for number in 0..50 {
+            publisher.start_publish(publish("t", number.to_string().as_bytes(), AtLeastOnce)).await.unwrap();
+        }
+        expect(&mut healthy, 0..50).await;
+        while other.step(Duration::from_millis(1)).await.is_ok() {}
+        (other.session.unacknowledged() == 0).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -146,7 +156,7 @@ async fn the_log_a_metric_and_the_details_name_a_receiver_that_holds_publishers_
         [("worker", "a", "a", "client", "worker"), ("member", "$share/g/b", "b", "shared", "$share/g/b")]
     {
         let worker = slow(trio.mqtt(1), Options::v5(id).persistent(), filter, 100, usize::MAX).await;
-        assert_eq!(is_holding(id).await, false);
+        assert!(is_holding(id).await.is_null());
         let _publisher = burst(node.mqtt(), topic, 1_000).await;
         let series = format!("troupemq_backpressure_waiting_publishers{{kind=\"{kind}\",receiver=\"{name}\"}}");
         let is_logged =
@@ -158,4 +168,32 @@ async fn the_log_a_metric_and_the_details_name_a_receiver_that_holds_publishers_
         worker.abort();
         wait::until_async("the series ends", SOON, async || (!node.metrics().contains_key(&series)).then_some(())).await;
     }
+}
+
+#[tokio::test]
+async fn a_lone_worker_with_a_large_window_is_not_taken_for_stalled() {
+    // The first fills its socket, and the second reserves its whole queue.
+    for (strategy, filter, bytes) in [("discard", "t", 10_000), ("discard-oldest", "$share/g/t", 10)] {
+        let node = Node::ready(queues(&format!("<strategy>{strategy}</strategy>")));
+        let worker =
+            slow(node.mqtt(), Options::v5("worker").persistent().receive_maximum(u16::MAX), filter, 60, usize::MAX).await;
+        let mut publisher = Client::connect(node.mqtt(), &Options::v3("publisher")).await;
+        for _ in 0..820 {
+            publisher.start_publish(publish("t", &vec![b'x'; bytes], AtLeastOnce)).await.unwrap();
+        }
+        acknowledged(&mut publisher).await;
+        assert_eq!(node.metric(RELEASES), 0.0, "{strategy}");
+        worker.abort();
+    }
+}
+
+#[tokio::test]
+async fn qos_0_keeps_its_order_behind_a_retained_message_that_waits() {
+    let node = Node::ready(queues(SHORT));
+    let worker = slow(node.mqtt(), Options::v5("worker").persistent(), "t", 5, 202).await;
+    let mut publisher = burst(node.mqtt(), "t", 200).await;
+    for (text, retain) in [("first", true), ("second", false)] {
+        publisher.start_publish(Publish { retain, ..publish("t", text.as_bytes(), AtMostOnce) }).await.unwrap();
+    }
+    assert_eq!(worker.await.unwrap().iter().filter(|text| text.len() > 3).collect::<Vec<_>>(), ["first", "second"]);
 }

@@ -11,7 +11,6 @@ use crate::home::Home;
 use crate::limits::FILE_SIZE_MAX;
 use crate::render::{self, Summary};
 use crate::schema::{Context, CustomSection, Schema, View, shape};
-use crate::sections::mqtt::DISCARD_OLDEST;
 use crate::sections::{listener_options, listeners};
 use crate::settings::{ListenerOptions, TopicGrammar};
 use crate::{ResourceSettings, Settings, declared, extensions, placeholder, sections, text, xml};
@@ -70,8 +69,7 @@ impl Config {
     /// Formats the effective settings of all sections for `troupemq config check`.
     pub fn render(&self) -> String {
         let resources = self.section::<ResourceSettings>().copied().unwrap_or_default();
-        let strategy = render::word(DISCARD_OLDEST, &self.loaded.settings.mqtt.discard_oldest);
-        let mut text = resources.render_queue_settings(&render::render(&self.loaded.settings), strategy);
+        let mut text = resources.render_queue_settings(&render::render(&self.loaded.settings));
         if let Some(zone) = &self.zone {
             let name = render::line("node-name", &self.loaded.settings.cluster.node_name);
             text = text.replace(&name, &format!("{name}{}", render::line("zone", zone)));

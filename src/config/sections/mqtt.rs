@@ -62,7 +62,7 @@ const REFUSE: &[(&str, RefuseConnections); 3] = &[
     ("always", RefuseConnections::Always),
 ];
 /// In-memory queues treat `reject` as `discard`.
-pub(crate) const DISCARD_OLDEST: &[(&str, bool); 3] = &[("discard", false), ("discard-oldest", true), (REJECT, false)];
+const DISCARD_OLDEST: &[(&str, bool); 3] = &[("discard", false), ("discard-oldest", true), (REJECT, false)];
 pub(crate) const STRATEGY: &str = "queued-messages/strategy";
 pub(crate) const REJECT: &str = "reject";
 pub(crate) const BACKPRESSURE: &str = "queued-messages/backpressure";
@@ -240,14 +240,19 @@ fn messaging_rules() -> Vec<Rule> {
             BACKPRESSURE_MODES,
             "When publishers [wait for a full subscriber](reliability.md#backpressure). `auto`: for at most 2 s if another \
              receiver has room. `always`: as long as it makes progress. `off`: never, as in HiveMQ and Mosquitto.",
-        ),
+        )
+        // `Settings` lacks this value and the next, so nodes cannot compare them, and `Config::render` fills them in.
+        .per_node()
+        .prints(|_| "auto"),
         Rule::number(
             MAX_IN_FLIGHT,
             1..=U16_MAX,
             "The number of unacknowledged QoS 1 and 2 messages that the broker \
              [sends to one subscriber](reliability.md#the-in-flight-window). A smaller Receive Maximum applies instead.",
         )
-        .if_absent(MAX_IN_FLIGHT_ABSENT),
+        .if_absent(MAX_IN_FLIGHT_ABSENT)
+        .per_node()
+        .prints(|_| MAX_IN_FLIGHT_ABSENT),
     ]
 }
 

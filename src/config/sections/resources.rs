@@ -43,14 +43,12 @@ impl ResourceSettings {
         }
     }
 
-    /// Adds those values to the output of `config check`, in which the strategy is `printed`.
-    pub(crate) fn render_queue_settings(&self, text: &str, printed: &str) -> String {
-        let lines = [
-            line(STRATEGY, if self.reject_when_full { REJECT } else { printed }),
-            line(BACKPRESSURE, word(BACKPRESSURE_MODES, &self.backpressure)),
-            self.max_in_flight.map_or_else(|| line(MAX_IN_FLIGHT, MAX_IN_FLIGHT_ABSENT), |max| line(MAX_IN_FLIGHT, max)),
-        ];
-        text.replace(&line(STRATEGY, printed), &lines.concat())
+    /// Replaces their defaults in the output of `config check`.
+    pub(crate) fn render_queue_settings(&self, text: &str) -> String {
+        let max_in_flight = self.max_in_flight.map_or_else(|| MAX_IN_FLIGHT_ABSENT.to_owned(), |max| max.to_string());
+        text.replace(&line(STRATEGY, "discard"), &line(STRATEGY, if self.reject_when_full { REJECT } else { "discard" }))
+            .replace(&line(BACKPRESSURE, "auto"), &line(BACKPRESSURE, word(BACKPRESSURE_MODES, &self.backpressure)))
+            .replace(&line(MAX_IN_FLIGHT, MAX_IN_FLIGHT_ABSENT), &line(MAX_IN_FLIGHT, max_in_flight))
     }
 }
 

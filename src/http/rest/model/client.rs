@@ -52,8 +52,8 @@ pub(crate) struct ClientStatusResponse {
 pub(crate) struct ClientStatus {
     #[serde(flatten)]
     pub(crate) details: ClientDetails,
-    /// Whether publishers wait for room in the client's queue, or in that of one of its shared subscriptions.
-    /// Absent while the client is offline.
+    /// True while publishers wait for room in the client's queue, or in that of one of its shared subscriptions.
+    /// Otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holding_publishers: Option<bool>,
 }

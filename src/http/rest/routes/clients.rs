@@ -84,7 +84,7 @@ async fn list_clients(
 #[get("/api/v1/mqtt/clients/{clientId}")]
 async fn get_client(admin: Data<Admin>, id: Path<String>) -> Answer<ClientStatusResponse> {
     let details = admin.client(&id).await?;
-    let holding_publishers = if details.connected { Some(admin.is_holding_publishers(&id).await) } else { None };
+    let holding_publishers = (details.connected && admin.is_holding_publishers(&id).await).then_some(true);
     Ok(Json(ClientStatusResponse { client: ClientStatus { details, holding_publishers } }))
 }
 

@@ -12,6 +12,7 @@ use std::task::{Context as TaskContext, Poll};
 use actix::Context;
 use ahash::AHashMap;
 use bytestring::ByteString;
+use tokio::sync::oneshot;
 
 use crate::actor::flow::receiver_window::{Delayed, ReceiverKey, Turn, Wait};
 use crate::actor::mailbox::byte_budget::Charge;
@@ -24,8 +25,10 @@ use super::publishes::{PublishRequest, STORING_BYTES_MAX, STORING_BYTES_MIN};
 /// against the memory budget.
 const OVERHEAD_BYTES: usize = 512;
 /// Limits on a client that has messages held: requests in progress, and acknowledgements that it is owed.
-const REQUESTS_MAX: usize = 1024;
+const REQUESTS_MAX: usize = 256;
 const OWED_ACKS_MAX: usize = 65_535;
+/// Held messages are routed while less than this of the client's is being stored.
+const ROUTED_BYTES_MAX: usize = 1024 * 1024;
 /// The shortest time between two regroupings of a backlog, each of which visits all its messages.
 const REGROUP_MS: u64 = 250;
 
@@ -50,6 +53,8 @@ struct Backlog {
 struct HeldTopic {
     backlog: ReceiverKey,
     messages: usize,
+    /// Those of them with QoS 0.
+    qos0: usize,
     _delayed: Delayed,
 }
 
@@ -59,6 +64,7 @@ impl Held {
         self.bytes -= bytes;
         let Some(topic) = self.topics.get_mut(&request.message.topic) else { return };
         topic.messages -= 1;
+        topic.qos0 -= usize::from(request.message.qos == QoS::AtMostOnce);
         if topic.messages == 0 {
             self.topics.remove(&request.message.topic);
         }
@@ -88,7 +94,8 @@ impl Client {
     fn offer_behind(&mut self, held: &mut Held, request: PublishRequest) {
         let message = &request.message;
         // A retained message keeps its place at any QoS, because the last one of a topic stays.
-        if (message.qos != QoS::AtMostOnce || message.retain) && held.topics.contains_key(&message.topic) {
+        if held.topics.get(&message.topic).is_some_and(|topic| message.qos != QoS::AtMostOnce || message.retain || topic.qos0 > 0)
+        {
             return self.hold(held, request, None);
         }
         let behind: Vec<ReceiverKey> = held.backlogs.iter().map(|backlog| backlog.receiver).collect();
@@ -102,7 +109,8 @@ impl Client {
         let mut bytes = request.message.size_bytes() + OVERHEAD_BYTES;
         if let Some(Wait { receiver, turn, delayed }) = wait {
             bytes += size_of_val(delayed.as_slice());
-            held.topics.insert(request.message.topic.clone(), HeldTopic { backlog: receiver, messages: 0, _delayed: delayed });
+            held.topics
+                .insert(request.message.topic.clone(), HeldTopic { backlog: receiver, messages: 0, qos0: 0, _delayed: delayed });
             if held.backlogs.iter().all(|backlog| backlog.receiver != receiver) {
                 held.backlogs.push(Backlog { receiver, messages: VecDeque::new(), turn, since_ms: self.now.mono_ms });
             }
@@ -111,6 +119,7 @@ impl Client {
         let found = topic.and_then(|topic| Some((held.backlogs.iter_mut().find(|it| it.receiver == topic.backlog)?, topic)));
         let Some((backlog, topic)) = found else { unreachable!("a held topic has a backlog") };
         (topic.messages, held.bytes) = (topic.messages + 1, held.bytes + bytes);
+        topic.qos0 += usize::from(request.message.qos == QoS::AtMostOnce);
         backlog.messages.push_back((request, bytes, self.local.node().memory().storing.charge(bytes)));
     }
 
@@ -118,10 +127,14 @@ impl Client {
     pub(super) fn poll_held(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
         // After a takeover, the messages would follow those of the next connection.
         while !self.has_ended()
+            && let is_busy = self.is_busy_storing()
             && let Some(extras) = self.extras.existing()
             && let Some(held) = extras.held.as_mut()
         {
             if extras.takeover_flushes.is_empty() {
+                if is_busy {
+                    return;
+                }
                 let mut turns = held.backlogs.iter_mut().map(|backlog| Pin::new(&mut backlog.turn).poll(cx)).enumerate();
                 let Some((index, Poll::Ready(turn))) = turns.find(|(_, turn)| turn.is_ready()) else { return };
                 self.with_held(|client, held| client.take_turn(held, index, turn.unwrap_or(0)));
@@ -139,6 +152,11 @@ impl Client {
         let mut backlog = held.backlogs.remove(index);
         let (wait, topic) = loop {
             let Some((request, bytes, _)) = backlog.messages.front() else { return };
+            if self.is_busy_storing() {
+                let (resume, turn) = oneshot::channel();
+                let _ = resume.send(ahead);
+                return held.backlogs.push(Backlog { turn, ..backlog });
+            }
             if let Some(wait) = self.route(request, Some((ahead > 0, &[]))) {
                 break (wait, held.topics.get_mut(&request.message.topic));
             }
@@ -157,6 +175,12 @@ impl Client {
         backlog.messages.into_iter().for_each(|(request, ..)| self.offer_behind(held, request));
     }
 
+    /// Whether held messages must wait for the client's earlier requests. After a release, all backlogs at once
+    /// would overload a shard.
+    pub(super) fn is_busy_storing(&self) -> bool {
+        self.deferred.len() >= REQUESTS_MAX || self.storing_bytes > ROUTED_BYTES_MAX
+    }
+
     /// Routes all held messages without waiting, because the client's Will or its next connection
     /// must not overtake them.
     pub(super) fn route_held(&mut self) {
@@ -173,8 +197,10 @@ impl Client {
     /// not count towards its limit on pending requests: the acknowledgements that make room may be
     /// behind them in the socket.
     pub(super) fn wants_input(&self) -> bool {
-        let may_exceed = self.holds_messages() && self.deferred.len() < REQUESTS_MAX;
-        self.machine.wants_input_besides(if may_exceed { OWED_ACKS_MAX } else { 0 })
+        if !self.holds_messages() {
+            return self.machine.wants_input();
+        }
+        !self.is_busy_storing() && self.machine.wants_input_besides(OWED_ACKS_MAX)
     }
 
     pub(super) fn holds_messages(&self) -> bool {

@@ -163,10 +163,9 @@ impl IoLoop {
     fn read(client: &mut Client, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) -> bool {
         let local = Rc::clone(&client.local);
         let Some(throttle) = &local.node().throttle else {
-            // A client that does not read its responses is not read either.
-            return (0..READS_MAX).all(|_| client.flags.writable && Self::read_once(client, READ_BUFFER_BYTES, ctx, cx) > 0);
+            return (0..READS_MAX).all(|_| client.takes_responses() && Self::read_once(client, READ_BUFFER_BYTES, ctx, cx) > 0);
         };
-        if !client.flags.writable || !client.takes_packets() {
+        if !client.takes_responses() || !client.takes_packets() {
             return false;
         }
         // Read only once, because other connections may be waiting for the same bandwidth.
@@ -283,8 +282,8 @@ impl ActorFuture<Client> for IoLoop {
             client.on_mail(ctx);
         }
         client.turn_packets = 0;
-        client.poll_held(ctx, cx);
         client.poll_deferred(ctx, cx);
+        client.poll_held(ctx, cx);
         client.close_if_broken(ctx);
         client.flags.awaits_lease = client.flags.awaits_lease && client.local.node().is_stale();
         // Packets buffered while the machine accepted no input, or after the limit per turn.
@@ -343,7 +342,11 @@ impl ActorFuture<Client> for IoLoop {
         let could_read = client.may_read();
         client.poll_held(ctx, cx);
         self.finish_takeover_flush(client, ctx, will_read || is_unfinished);
+        let was_busy = client.holds_messages() && client.is_busy_storing();
         client.poll_deferred(ctx, cx);
+        if was_busy && !client.is_busy_storing() {
+            cx.waker().wake_by_ref(); // held messages may have their turn
+        }
         self.limit_owed_acks(client, ctx);
         if is_unfinished && client.machine.is_closed() {
             cx.waker().wake_by_ref(); // a takeover flush may be waiting

@@ -110,6 +110,8 @@ struct ClientExtras {
     takeover_flushes: Vec<oneshot::Sender<()>>,
     /// The Reason String of the client's DISCONNECT.
     given_reason: Option<Box<str>>,
+    /// Bytes other than messages that were buffered since the socket stopped being writable.
+    unread_response_bytes: usize,
     /// Credits used in the current tick, while credits are limited.
     spent: Spent,
     /// The use of `<client-rate-limits>`.
@@ -180,7 +182,7 @@ pub struct Client {
     /// Orders the client's publishes, and breaks if one is not stored. Created at the first
     /// PUBLISH.
     sequence: Option<Arc<PublishSequence>>,
-    /// Bytes of the client's messages that are not stored yet.
+    /// Bytes of the client's messages and filters that are not stored yet.
     storing_bytes: usize,
     /// Pending asynchronous requests, oldest first.
     deferred: LazyBox<VecDeque<deferred::Deferred>>,

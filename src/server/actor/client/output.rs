@@ -25,6 +25,9 @@ impl Client {
         self.out.push(packet, version, || self.transport.is_write_vectored());
         let size_bytes = self.out.len() - before_bytes;
         self.local.node().metrics.sent_bytes(matches!(packet, Packet::Publish(_)), size_bytes);
+        if !self.flags.writable && !matches!(packet, Packet::Publish(_)) {
+            self.extras.get_mut().unread_response_bytes += size_bytes;
+        }
         if self.flags.writable && self.out.len() > HIGH_WATER_BYTES {
             // A long turn does not mean a slow reader, so try to write first.
             self.write_early();
@@ -32,6 +35,14 @@ impl Client {
                 self.set_writable(false);
             }
         }
+    }
+
+    /// A client that does not read its responses is not read either. But deliveries alone can fill a socket for
+    /// seconds, and their acknowledgements show that the client is not stalled.
+    pub(super) fn takes_responses(&self) -> bool {
+        self.flags.writable
+            || (self.machine.send_quota() < self.window.into()
+                && self.extras.get().is_none_or(|extras| extras.unread_response_bytes < LOW_WATER_BYTES))
     }
 
     /// Writes without waiting for the end of the turn.
@@ -75,6 +86,9 @@ impl Client {
         if writable {
             gauge.dec();
             self.release_unflushed();
+            if let Some(extras) = self.extras.existing() {
+                extras.unread_response_bytes = 0;
+            }
         } else {
             gauge.inc()
         }

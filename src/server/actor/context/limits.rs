@@ -101,7 +101,7 @@ impl ServerContext {
         let windows = &self.limits.windows;
         let own = self.routing.client(client).and_then(|route| windows.status(Usage(route.routed())));
         let filters = self.routing.subscriptions_of(client).into_iter();
-        let groups = filters.filter_map(|(it, ..)| windows.group_status(&GroupId { share: it.share?, filter: it.filter }));
-        groups.chain(own).any(|status| status.held_publishers > 0)
+        let groups = filters.filter_map(|(it, ..)| windows.existing_group(&GroupId { share: it.share?, filter: it.filter }));
+        groups.filter_map(|counter| windows.status(Usage(&counter))).chain(own).any(|status| status.held_publishers > 0)
     }
 }

@@ -96,6 +96,18 @@ impl Grace {
         self.release_ms > 0
     }
 
+    /// The time until the release ends.
+    pub(crate) fn release_ms(&self) -> u64 {
+        self.release_ms
+    }
+
+    /// Follows another node's release, unless the queue has emptied since.
+    pub(crate) fn release(&mut self, for_ms: u64) {
+        if self.half_empty_ms.is_none() {
+            (self.used_ms, self.release_ms) = (GRACE_MS, self.release_ms.max(for_ms));
+        }
+    }
+
     /// Notes a message that has other receivers too.
     pub(crate) fn on_shared_message(&mut self) {
         if self.is_released() {

@@ -8,8 +8,8 @@
 //! `publish::backpressure` applies these rules, and `publish::monitor` reads the queues.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ahash::AHashMap;
 use parking_lot::{Mutex, RwLock};
@@ -18,6 +18,7 @@ use tokio::sync::{Notify, oneshot};
 use super::pace::{Grace, Pace};
 use crate::cluster::QueueReading;
 use crate::mqtt::GroupId;
+use crate::routing::{ClientRoute, RouteState};
 
 /// The size of a full queue.
 pub(crate) const FULL: u32 = 1 << 20;
@@ -133,8 +134,11 @@ pub(crate) struct ReceiverKey(usize);
 /// of other waiting publishers. The channel closes if there is nothing to wait for.
 pub(crate) type Turn = oneshot::Receiver<u32>;
 
+/// Another receiver of a waiting message, with its route if it is a client.
+pub(crate) type Other = (ReceiverKey, Option<Arc<ClientRoute>>);
+
 /// While these exist, a waiting message's full receivers count as delaying its other receivers.
-pub(crate) type Delayed = Vec<Arc<()>>;
+pub(crate) type Delayed = Vec<Arc<Other>>;
 
 /// What a message waits for.
 #[derive(Debug)]
@@ -155,7 +159,7 @@ struct Monitor {
     /// The weight of the last message that had to wait.
     waiting_weight: u32,
     /// Other receivers of the waiting messages, each with its handle for `Delayed`.
-    delayed: AHashMap<ReceiverKey, Arc<()>>,
+    delayed: AHashMap<ReceiverKey, Arc<Other>>,
     /// Rises while publishers wait for the full queue, and falls otherwise.
     held_ms: u64,
     held_publishers: u32,
@@ -190,6 +194,8 @@ pub(crate) struct Status {
     pub(crate) fill: u32,
     /// No publisher waits for the receiver, however full it is.
     pub(crate) is_released: bool,
+    /// What is left of a release for a used grace.
+    pub(crate) release_ms: u64,
     /// The waiting publishers, unless the wait is brief.
     pub(crate) held_publishers: u32,
 }
@@ -228,6 +234,8 @@ pub(crate) struct ReceiverWindows {
     /// Requests to peers for a reading, by ticket.
     pub(crate) probes: Mutex<AHashMap<u64, oneshot::Sender<QueueReading>>>,
     pub(crate) next_probe: AtomicU64,
+    /// Set once the node takes its peers' releases.
+    pub(crate) listening: OnceLock<()>,
 }
 
 impl ReceiverWindows {
@@ -236,10 +244,11 @@ impl ReceiverWindows {
     }
 
     pub(crate) fn group(&self, group: &GroupId) -> Arc<AtomicU32> {
-        if let Some(counter) = self.groups.read().get(group) {
-            return Arc::clone(counter);
-        }
-        Arc::clone(self.groups.write().entry(group.clone()).or_default())
+        self.existing_group(group).unwrap_or_else(|| Arc::clone(self.groups.write().entry(group.clone()).or_default()))
+    }
+
+    pub(crate) fn existing_group(&self, group: &GroupId) -> Option<Arc<AtomicU32>> {
+        self.groups.read().get(group).cloned()
     }
 
     pub(crate) fn remove_group(&self, group: &GroupId) {
@@ -247,13 +256,19 @@ impl ReceiverWindows {
     }
 
     pub(crate) fn status(&self, usage: Usage<'_>) -> Option<Status> {
-        let status = |it: &Monitor| Status { fill: it.fill, is_released: it.is_released(), held_publishers: it.held_publishers };
+        let status = |it: &Monitor| Status {
+            fill: it.fill,
+            is_released: it.is_released(),
+            release_ms: it.grace.release_ms(),
+            held_publishers: it.held_publishers,
+        };
         self.monitors.lock().get(&usage.key()).map(status)
     }
 
-    /// The status of a shared subscription. Unlike `group`, it creates no counter.
-    pub(crate) fn group_status(&self, group: &GroupId) -> Option<Status> {
-        self.status(Usage(self.groups.read().get(group)?))
+    pub(crate) fn release(&self, usage: Usage<'_>, for_ms: u64) {
+        if let Some(monitor) = self.monitors.lock().get_mut(&usage.key()) {
+            monitor.grace.release(for_ms);
+        }
     }
 
     /// Decides on one message, which `is_shared` if it has other receivers. Returns `None` if the receiver
@@ -301,7 +316,7 @@ impl ReceiverWindows {
 
     /// Queues a publisher for its turn at one of the `full` receivers. Each of those uses its grace while
     /// one of the `others` has room.
-    pub(crate) fn wait(&self, usage: Usage<'_>, full: impl Iterator<Item = ReceiverKey>, others: &[ReceiverKey]) -> Wait {
+    pub(crate) fn wait(&self, usage: Usage<'_>, full: impl Iterator<Item = ReceiverKey>, others: &[Other]) -> Wait {
         let (mut monitors, (sender, turn), mut delayed) = (self.monitors.lock(), oneshot::channel(), Delayed::new());
         if let Some(monitor) = monitors.get_mut(&usage.key()) {
             monitor.waiting.push_back(sender);
@@ -310,8 +325,10 @@ impl ReceiverWindows {
         }
         for key in full {
             let Some(monitor) = monitors.get_mut(&key) else { continue };
-            let others = others.iter().filter(|other| **other != key);
-            delayed.extend(others.map(|other| Arc::clone(monitor.delayed.entry(*other).or_default())));
+            let others = others.iter().filter(|other| other.0 != key);
+            delayed.extend(
+                others.map(|other| Arc::clone(monitor.delayed.entry(other.0).or_insert_with(|| Arc::new(other.clone())))),
+            );
         }
         Wait { receiver: usage.key(), turn, delayed }
     }
@@ -320,8 +337,9 @@ impl ReceiverWindows {
     pub(crate) fn record(&self, usage: Usage<'_>, Sample { seen, fill, pace, elapsed_ms }: Sample, unit: u32) -> Next {
         let (mut monitors, limits) = (self.monitors.lock(), self.limits());
         let has_room = |key| monitors.get(key).is_none_or(|other| !other.is_released() && !other.is_full(limits));
+        let exists = |other: &Other| other.1.as_ref().is_none_or(|route| route.state() != RouteState::default());
         let mut delayed = monitors.get(&usage.key()).into_iter().flat_map(|monitor| &monitor.delayed);
-        let delays_others = delayed.any(|(key, handle)| Arc::strong_count(handle) > 1 && has_room(key));
+        let delays_others = delayed.any(|(key, handle)| Arc::strong_count(handle) > 1 && has_room(key) && exists(handle));
         let Some(monitor) = monitors.get_mut(&usage.key()) else { return Next::Stop };
         let used = usage.used().saturating_sub(seen);
         let has_slowed = std::mem::replace(&mut monitor.pace, pace) != pace && pace != Pace::Normal;

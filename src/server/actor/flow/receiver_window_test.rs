@@ -30,12 +30,15 @@ fn a_small_queue_is_never_overfilled_and_never_blocked_while_empty() {
 
 #[test]
 fn a_full_receiver_is_released_only_while_a_waiting_message_has_a_receiver_with_room() {
-    for (other_fill, is_waiting, is_released) in [(0, true, true), (USABLE, true, false), (0, false, false)] {
+    for (other_fill, has_session, is_waiting) in [(0, true, true), (USABLE, true, true), (0, false, true), (0, true, false)] {
+        let is_released = other_fill == 0 && has_session && is_waiting;
+        let route = Arc::new(ClientRoute::new("other".into(), 0, RouteState { connection: None, persistent: has_session }));
         let (windows, counters) = (ReceiverWindows::default(), [0, 0].map(AtomicU32::new));
         let [full, other] = counters.each_ref().map(Usage);
         windows.start(full, USABLE);
         windows.start(other, other_fill);
-        let Wait { mut turn, delayed, .. } = windows.wait(full, [full.key()].into_iter(), &[full.key(), other.key()]);
+        let Wait { mut turn, delayed, .. } =
+            windows.wait(full, [full.key()].into_iter(), &[(full.key(), None), (other.key(), Some(route))]);
         let _delayed = is_waiting.then_some(delayed);
         for _ in 0..19 {
             windows.record(full, sample(USABLE, Pace::Normal), UNIT);

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use smallvec::SmallVec;
 
 use crate::actor::context::ServerContext;
-use crate::actor::flow::receiver_window::{FULL, ReceiverKey, Usage, Verdict, Wait, fraction};
+use crate::actor::flow::receiver_window::{FULL, Other, ReceiverKey, Usage, Verdict, Wait, fraction};
 use crate::actor::mailbox::clock;
 use crate::config::Backpressure;
 use crate::mqtt::{Message, QoS};
@@ -90,7 +90,7 @@ pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_
 }
 
 /// The receivers of a message that are most likely to have room while it waits.
-fn emptiest(node: &ServerContext, matches: &Matches) -> Vec<ReceiverKey> {
+fn emptiest(node: &ServerContext, matches: &Matches) -> Vec<Other> {
     let windows = &node.limits.windows;
     let clients = matches.clients.iter().map(|found| (Watched::Client(Arc::clone(&found.route)), found.qos));
     // A group at QoS 0 has no queue, whose removal would free a counter.
@@ -104,14 +104,15 @@ fn emptiest(node: &ServerContext, matches: &Matches) -> Vec<ReceiverKey> {
             receiver.is_connected(node)
                 || (receiver.queues_offline(qos) && probe::stored(node, &receiver).is_none_or(|reading| reading.fill < FULL))
         };
+        let other = (receiver.usage().key(), if let Watched::Client(route) = &receiver { Some(Arc::clone(route)) } else { None });
         match windows.status(receiver.usage()) {
-            None if has_room() => return vec![receiver.usage().key()],
-            Some(status) => monitored.push(((status.is_released, status.fill), receiver.usage().key())),
+            None if has_room() => return vec![other],
+            Some(status) => monitored.push(((status.is_released, status.fill), other)),
             None => {}
         }
     }
     monitored.sort_by_key(|(rank, _)| *rank);
-    monitored.into_iter().take(EMPTIEST_MAX).map(|(_, key)| key).collect()
+    monitored.into_iter().take(EMPTIEST_MAX).map(|(_, other)| other).collect()
 }
 
 /// Makes the next message for a persistent session check its queue, which may have filled while the

@@ -8,6 +8,7 @@ mod monitor;
 pub mod outbox_consumer;
 pub(crate) mod probe;
 mod readable;
+mod releases;
 pub mod retained_limits;
 pub(crate) mod routed_sessions;
 

@@ -8,6 +8,7 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::probe::{self, Probed, Watched};
+use super::releases;
 use crate::actor::context::ServerContext;
 use crate::actor::flow::pace::{Pace, Progress};
 use crate::actor::flow::receiver_window::{FULL, Next, Sample, Status};
@@ -38,7 +39,8 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
     let (windows, usage) = (&node.limits.windows, receiver.usage());
     let mut report = Report { node: &node, receiver: &receiver, last: Status::default(), is_logged: false, series: None };
     let (mut progress, mut read_at) = (Progress::default(), Instant::now());
-    let (mut pause_ms, mut waited_ms) = (PAUSE_MIN_MS, 0);
+    let (mut pause_ms, mut waited_ms, mut announce_at) = (PAUSE_MIN_MS, 0, read_at);
+    releases::listen(&node);
     loop {
         let (seen, via_outbox) = usage.begin_reading();
         let catch_up = !report.last.is_released && (seen > 0 || pause_ms == PAUSE_MAX_MS);
@@ -67,6 +69,10 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
         };
         let next = windows.record(usage, Sample { seen, fill, pace, elapsed_ms }, unit);
         report.update(windows.status(usage).unwrap_or_default());
+        if report.last.release_ms > 0 && read_at >= announce_at {
+            announce_at = read_at + Duration::from_millis(releases::INTERVAL_MS);
+            releases::announce(&node, &receiver, report.last.release_ms);
+        }
         waited_ms = match next {
             Next::Stop => return,
             Next::Soon if !report.last.is_released && usage.used() > windows.limits().window / 2 => 0,

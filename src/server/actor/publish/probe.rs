@@ -27,6 +27,8 @@ const OUTBOX_WAIT_MAX: Duration = Duration::from_secs(1);
 /// With more waiting events than this, an outbox is not searched for a receiver's messages.
 const OUTBOX_SEARCH_MAX: usize = 4096;
 const OUTBOX_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Added to a group's position, so that reaching the limit never counts as progress.
+const BELOW_LIMIT: u64 = 1 << 40;
 
 /// A receiver, with the counter of what this node routed to it.
 #[derive(Debug, Clone)]
@@ -158,7 +160,13 @@ pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueRe
         }),
         Watched::Group(group, _) => state.group(group).map(|group| {
             let (queue, head) = (&group.queue, &group.queue_head);
-            reading(queue, head, if head.discard_oldest { head.sent_seq } else { removed(queue, head) })
+            // The end of the reservation moves in large steps, so it serves only while the queue may discard.
+            let is_at_limit = queue.entries.len() >= head.limit as usize || queue.bytes() > bytes_max / 8 * 7;
+            reading(
+                queue,
+                head,
+                if head.discard_oldest && is_at_limit { head.sent_seq } else { removed(queue, head) + BELOW_LIMIT },
+            )
         }),
     };
     node.cluster()?.read(receiver.shard(node)?, read)?
