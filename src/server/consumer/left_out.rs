@@ -21,7 +21,7 @@ pub enum LeftOut {
     Deleted,
     /// A message could not be stored, and its sender does not send it again.
     NotStored,
-    /// The message was passed on without one of its headers.
+    /// The message was passed on without one of its headers or properties.
     InvalidHeader,
     QueueFull,
     Expired,

@@ -15,7 +15,7 @@ const GAUGES: [Metric; 6] = [
     ("troupemq_connector_running", "1 if this node runs the connector and it works", |status| {
         u64::from(status.state == ConnectorState::Running)
     }),
-    ("troupemq_connector_failing", "1 if this node runs the connector and it is retrying", |status| {
+    ("troupemq_connector_failing", "1 if this node runs the connector and it is retrying or falling behind", |status| {
         u64::from(status.state == ConnectorState::Failing)
     }),
     ("troupemq_connector_backlog_messages", "Messages in the connector's queue", |status| status.backlog),

@@ -6,8 +6,15 @@
 //!
 //! All three are created through [`crate::internal_client::InternalClient`].
 
+mod aside;
+mod backlog;
+mod batch_size;
 mod checkpoint;
 mod durable;
+mod evidence;
+mod isolation;
+#[cfg(test)]
+mod isolation_test;
 mod left_out;
 mod live;
 mod metrics;
@@ -15,6 +22,7 @@ mod orphans;
 mod publisher;
 mod reader;
 mod registry;
+mod resemblance;
 mod runner;
 mod sink;
 mod status;
@@ -26,7 +34,7 @@ pub use live::{LiveSubscription, SubscribeError};
 pub use publisher::{PublishError, Publisher, Receipt, new_message, origin, source_of};
 pub(crate) use registry::Registry;
 #[doc(hidden)]
-pub use sink::Skipped;
+pub use sink::{Cause, Skipped};
 pub use sink::{DeliveryId, Failure, Item, Sink, Verdict, Written};
 pub use status::{ConnectorState, ConnectorStatus, Reporter};
 

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
+use super::aside::Aside;
 use super::durable::{self, ConsumerSpec, submit};
 use super::sink::{DeliveryId, Item};
 use crate::actor::context::ServerContext;
 use crate::actor::worker::fetch::{self, Fetched};
 use crate::cluster::{Cluster, SubmitError};
+use crate::mqtt::Message;
 use crate::replica::command::QueueStep;
 use crate::replica::consumer::{self, ConsumerAction};
 use crate::replica::{ShardId, State};
@@ -31,6 +33,8 @@ pub(super) struct Reader<'a> {
     bytes: usize,
     is_full: bool,
     fetched: Fetched,
+    /// The reads of `read_at`.
+    fetched_singly: Fetched,
 }
 
 impl<'a> Reader<'a> {
@@ -49,26 +53,86 @@ impl<'a> Reader<'a> {
             bytes: 0,
             is_full: false,
             fetched: Fetched::default(),
+            fetched_singly: Fetched::default(),
         }
     }
 
-    pub(super) fn first(&self) -> Option<&Item> {
-        self.items.first()
+    pub(super) fn items(&self) -> &[Item] {
+        &self.items
     }
 
     pub(super) fn is_full(&self) -> bool {
         self.is_full
     }
 
-    pub(super) fn take(&mut self) -> Vec<Item> {
-        (self.bytes, self.is_full) = (0, false);
-        std::mem::take(&mut self.items)
+    /// Takes the first messages.
+    pub(super) fn take(&mut self, messages: usize) -> Vec<Item> {
+        let taken: Vec<Item> = self.items.drain(..messages).collect();
+        self.bytes -= size_bytes(&taken);
+        self.is_full = self.items.len() >= self.messages_max;
+        taken
+    }
+
+    /// Returns unfinished messages to the front.
+    pub(super) fn put_back(&mut self, items: Vec<Item>) {
+        self.bytes += size_bytes(&items);
+        self.items.splice(..0, items);
+        self.is_full |= self.items.len() >= self.messages_max;
+    }
+
+    /// The first messages, within the byte limit of a batch and up to a number and a position.
+    pub(super) fn head(&self, messages: usize, through: u64) -> &[Item] {
+        let mut bytes = 0;
+        let fits = |item: &&Item| {
+            let is_first = bytes == 0;
+            bytes += item.message.size_bytes();
+            is_first || (item.id.position <= through && bytes <= self.bytes_max)
+        };
+        &self.items[..self.items.iter().take(messages).take_while(fits).count()]
     }
 
     /// Starts again at the head of the queue.
     pub(super) fn rewind(&mut self) {
-        self.take();
+        self.take(self.items.len());
         (self.after, self.fetched) = (0, Fetched::default());
+    }
+
+    pub(super) fn is_queued(&self, position: u64) -> bool {
+        self.cluster.read(self.shard, |state| state.is_queued(&self.client, position)) != Some(false)
+    }
+
+    /// Reads single messages, up to the byte limit of a batch. Returns `None` if the reader must be
+    /// rewound first, because it may hold the budget that a read from disk would wait for.
+    pub(super) async fn read_at(&mut self, positions: &[u64]) -> Option<Vec<Item>> {
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        for &position in positions {
+            let read = self.cluster.read(self.shard, |state| state.read_queue(&self.client, position - 1, 1)).unwrap_or_default();
+            let Some(found) = read.found.into_iter().find(|found| found.seq == position) else { continue };
+            let mut entry = found.entry;
+            if let Some(pending) = read.fetch {
+                if pending.is_budget_spent() && (self.after > 0 || !items.is_empty()) {
+                    return Some(items).filter(|items| !items.is_empty());
+                }
+                let fetched = &mut self.fetched_singly;
+                fetched.resume();
+                fetched.begin(read.queue, position);
+                if !fetched.end(fetch::run(Arc::clone(&self.node.fetches), pending.of(position, position)).await) {
+                    fetched.stop_where_missing(self.node);
+                }
+                entry = fetched.take(read.queue, position);
+            }
+            let Some(message) = entry.and_then(|entry| entry.message) else { continue };
+            bytes += message.size_bytes();
+            if !items.is_empty() && bytes > self.bytes_max {
+                break;
+            }
+            items.push(self.item(position, message));
+        }
+        Some(items)
+    }
+
+    fn item(&self, position: u64, message: Arc<Message>) -> Item {
+        Item { id: DeliveryId { queue: Arc::clone(&self.queue), position }, message }
     }
 
     /// Removes the items that have expired or were discarded since they were read.
@@ -76,15 +140,21 @@ impl<'a> Reader<'a> {
         self.cluster.read(self.shard, |state| items.retain(|item| state.is_queued(&self.client, item.id.position)));
     }
 
-    /// Adds queued messages to the batch, until it is full or the queue has no more.
-    pub(super) async fn fill(&mut self) {
+    /// Adds the messages that are not aside, until the batch is full or the queue has no more.
+    pub(super) async fn fill(&mut self, aside: &Aside) {
         while !self.is_full {
             let wanted = self.messages_max - self.items.len();
             let Some(read) = self.cluster.read(self.shard, |state| state.read_queue(&self.client, self.after, wanted)) else {
                 return;
             };
             let (mut missing, last) = (None, read.found.last().map_or(0, |found| found.seq));
+            let has_more = read.found.len() == wanted;
             for found in read.found {
+                if aside.contains(found.seq) {
+                    drop(self.fetched.take(read.queue, found.seq));
+                    self.after = found.seq;
+                    continue;
+                }
                 let Some(entry) = found.entry.or_else(|| self.fetched.take(read.queue, found.seq)) else {
                     missing = Some(found.seq);
                     break;
@@ -96,11 +166,14 @@ impl<'a> Reader<'a> {
                         return;
                     }
                     self.bytes += bytes;
-                    self.items.push(Item { id: DeliveryId { queue: Arc::clone(&self.queue), position: found.seq }, message });
+                    self.items.push(self.item(found.seq, message));
                 }
                 self.after = found.seq;
             }
             self.is_full = self.items.len() >= self.messages_max;
+            if missing.is_none() && has_more {
+                continue;
+            }
             let (Some(first), Some(pending)) = (missing, read.fetch) else { return };
             // This batch may hold the budget that the read would wait for.
             if !self.items.is_empty() && pending.is_budget_spent() {
@@ -115,6 +188,10 @@ impl<'a> Reader<'a> {
             }
         }
     }
+}
+
+fn size_bytes(items: &[Item]) -> usize {
+    items.iter().map(|item| item.message.size_bytes()).sum()
 }
 
 /// Drops the messages that are queued now.

@@ -16,7 +16,6 @@ use super::metrics::{ConnectorMetrics, Sample};
 use super::status::{ConnectorState, ConnectorStatus, Reported, Reporter};
 use crate::actor::context::ServerContext;
 use crate::actor::context::observers::Observer;
-use crate::actor::mailbox::clock;
 use crate::internal_client::InternalClient;
 use crate::mqtt::Message;
 use crate::replica::{Event, NodeId, OutboxEvent, ShardId, State, consumer};
@@ -96,9 +95,8 @@ impl Registry {
         reporters.retain(|reporter| reporter.strong_count() > 0);
         let mut found = BTreeMap::new();
         for reported in reporters.iter().filter_map(Weak::upgrade) {
-            let reported = reported.lock();
-            let oldest_age_ms = reported.oldest_ms.map(|at_ms| clock::wall_ms().saturating_sub(at_ms));
-            found.insert(reported.status.name.clone(), ConnectorStatus { oldest_age_ms, ..reported.status.clone() });
+            let status = reported.lock().current();
+            found.insert(status.name.clone(), status);
         }
         drop(reporters);
         let Some(cluster) = node.cluster() else { return found.into_values().collect() };

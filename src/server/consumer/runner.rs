@@ -1,17 +1,21 @@
 //! Moves a consumer's messages into its sink, on the leader of its shard.
 //!
 //! While one batch is written, the next is read and the previous one's acknowledgement is
-//! replicated. After a failure the runner starts again at the head of the queue.
+//! replicated. [`Isolation`] chooses each write. After a pause the runner starts again at the head
+//! of the queue.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::durable::{self, ConsumerSpec, Control, submit};
+use super::isolation::{Attempt, Decision, Fate, Isolation, Step, Tried};
 use super::left_out::LeftOut;
 use super::reader::Reader;
-use super::sink::{Failure, Item, Sink, Skipped, Verdict, Written};
+use super::resemblance::Resemblance;
+use super::sink::{Cause, Failure, Item, Sink, Skipped, Verdict, Written};
 use super::status::Reporter;
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
@@ -19,12 +23,17 @@ use crate::cluster::{Cluster, SubmitError};
 use crate::replica::Outcome;
 use crate::replica::command::QueueStep;
 use crate::replica::consumer::ConsumerAction;
+use crate::signal::DropReason;
 
 /// An idle sink is checked this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest pause that an external system can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 const RESUBMIT_PAUSE: Duration = Duration::from_millis(50);
+/// The small writes of a search may have this many acknowledgements under way, for one batch in all.
+const ACKNOWLEDGEMENTS_MAX: usize = 16;
+/// A backlog is late if its next message has waited this long beyond the linger time.
+const LATE: Duration = Duration::from_secs(3);
 
 pub(super) struct Runner<'a> {
     pub(super) node: &'a ServerContext,
@@ -37,44 +46,82 @@ pub(super) struct Runner<'a> {
 /// A command that was submitted, and is repeated if it fails. Consumer commands are idempotent.
 struct Submitted(ConsumerAction, BoxFuture<'static, Result<Outcome, SubmitError>>);
 
+/// The state of a runner between writes.
+struct Progress<'a> {
+    epoch: u64,
+    reader: Reader<'a>,
+    isolation: Isolation,
+    resemblance: Resemblance,
+    /// The acknowledgements that may not be applied yet, each with its number of messages.
+    acknowledging: VecDeque<(Submitted, usize)>,
+}
+
+enum Work {
+    New(Vec<Item>),
+    Retry(Vec<u64>),
+    Check,
+}
+
+/// Why the runner stops writing.
+enum Interruption {
+    Failed(Failure),
+    /// The consumer is stopped, or its queue was removed.
+    Ended,
+}
+
 impl Runner<'_> {
     /// Returns when the consumer is stopped, or its queue was removed.
     pub(super) async fn run(&self, mut sink: impl Sink) {
         let Some(epoch) = durable::read(self.cluster, &self.spec.name).map(|queue| queue.epoch) else {
             return sleep(Duration::from_millis(500)).await;
         };
-        let mut reader = Reader::new(self.node, self.cluster, self.spec, epoch);
-        let mut pause = self.spec.retry_pause.0;
+        let mut progress = Progress {
+            epoch,
+            reader: Reader::new(self.node, self.cluster, self.spec, epoch),
+            isolation: Isolation::new(self.spec.batch_messages_max, self.spec.retry_pause, sink.answers_in_order()),
+            resemblance: Resemblance::default(),
+            acknowledging: VecDeque::new(),
+        };
+        tokio::select! {
+            biased;
+            _ = self.write_with_pauses(&mut sink, &mut progress) => {}
+            () = self.watch_backlog() => {}
+        }
+    }
+
+    async fn write_with_pauses(&self, sink: &mut impl Sink, progress: &mut Progress<'_>) -> Result<(), Interruption> {
         loop {
-            // This ends an earlier reservation, and follows all acknowledgements of a former leader.
-            if self.applied(self.submit(ConsumerAction::Reserve { epoch, through: 0 })).await.is_none() {
-                return;
-            }
-            reader.rewind();
-            reader.fill().await;
-            self.reporter.set_oldest(reader.first().map(|item| item.message.received_at_ms));
-            reader.rewind();
-            let failure = match self.control.stop.run_until_cancelled(sink.check()).await {
-                None => return,
-                Some(Some(Err(failure))) => Some(failure),
-                Some(checked) => {
-                    self.note_check(checked.is_some());
-                    match self.write_all(&mut sink, &mut reader, epoch, &mut pause).await {
-                        Some(failure) => failure,
-                        None => return,
-                    }
-                }
-            };
-            let Some(failure) = failure else { continue };
+            let result = self.write_all(sink, progress).await;
+            self.rewind(progress).await?;
+            let Err(Interruption::Failed(failure)) = result else { return result };
             self.reporter.failing(&failure.text);
             // The queue may discard and expire its oldest messages during the pause.
-            drop(self.submit(ConsumerAction::Reserve { epoch, through: 0 }));
-            let wait = pause.max(failure.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX));
-            if self.control.stop.run_until_cancelled(sleep(wait)).await.is_none() {
-                return;
-            }
-            pause = (pause * 2).min(self.spec.retry_pause.1);
+            drop(self.end_reservation(progress));
+            let wait = progress.isolation.back_off().max(failure.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX));
+            self.unless_stopped(sleep(wait)).await?;
         }
+    }
+
+    async fn watch_backlog(&self) {
+        loop {
+            if let Some(queue) = durable::read(self.cluster, &self.spec.name) {
+                let (messages, limits) = (queue.messages as u64, &queue.declaration);
+                let is_near = |used: u64, max: u64| used >= max - max / 10;
+                let is_full = is_near(messages, limits.messages_max.into()) || is_near(queue.bytes, limits.bytes_max);
+                self.reporter.sample_backlog(messages, self.reporter.is_late(self.spec.linger + LATE), is_full);
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn check(&self, sink: &mut impl Sink, progress: &mut Progress<'_>) -> Result<(), Interruption> {
+        let checked = self.unless_stopped(sink.check()).await?;
+        if let Some(Err(failure)) = checked {
+            progress.isolation.outage();
+            return Err(Interruption::Failed(failure));
+        }
+        self.note_check(checked.is_some());
+        Ok(())
     }
 
     /// A successful check ends a failure only if no message waits, because a write may still fail.
@@ -85,109 +132,233 @@ impl Runner<'_> {
         }
     }
 
-    /// Writes batches until messages must be retried, and returns the sink's reason if it gave
-    /// one. Returns `None` if the runner must end.
-    async fn write_all(
-        &self,
-        sink: &mut impl Sink,
-        reader: &mut Reader<'_>,
-        epoch: u64,
-        pause: &mut Duration,
-    ) -> Option<Option<Failure>> {
-        let mut acknowledging = None;
-        let result = loop {
-            let Some(has_batch) = self.control.stop.run_until_cancelled(self.collect(reader)).await else { break None };
-            if !has_batch {
-                match self.control.stop.run_until_cancelled(sink.check()).await {
-                    Some(Some(Err(failure))) => break Some(Some(failure)),
-                    checked => self.note_check(checked.flatten().is_some()),
+    /// Writes until it is interrupted.
+    async fn write_all(&self, sink: &mut impl Sink, progress: &mut Progress<'_>) -> Result<(), Interruption> {
+        // This also follows all acknowledgements of a former leader.
+        self.applied(self.end_reservation(progress)).await?;
+        self.fill(progress).await;
+        progress.reader.rewind();
+        self.check(sink, progress).await?;
+        loop {
+            match self.unless_stopped(self.next_work(sink, progress)).await? {
+                Work::Check => {
+                    self.await_acknowledgements(progress).await?;
+                    self.check(sink, progress).await?;
                 }
-                continue;
+                Work::New(batch) => self.write(sink, progress, batch, false).await?,
+                Work::Retry(positions) => {
+                    let batch = self.read_aside(progress, positions).await?;
+                    self.write(sink, progress, batch, true).await?;
+                }
             }
-            let mut batch = reader.take();
-            self.reporter.set_oldest(batch.first().map(|item| item.message.received_at_ms));
-            let mut steps = self.prepare(reader, &mut batch, epoch).await?;
-            let (written, ()) = tokio::join!(write(sink, &batch), reader.fill());
-            let finished = self.record(&batch, &written, &sink.take_skipped(), &mut steps);
-            let next = (!steps.is_empty()).then(|| self.submit(ConsumerAction::Acknowledge { epoch, steps }));
-            if let Some(previous) = std::mem::replace(&mut acknowledging, next) {
-                self.applied(previous).await?;
-            }
-            if finished < batch.len() {
-                let no_progress = || (finished == 0).then(|| Failure::new("the connector wrote none of a batch"));
-                break Some(written.failure.or_else(no_progress));
-            }
-            if !batch.is_empty() {
-                self.reporter.running();
-                *pause = self.spec.retry_pause.0;
-            }
-        };
-        if let Some(last) = acknowledging {
-            self.applied(last).await?;
         }
-        result
     }
 
-    /// Waits for a batch. Returns false if there was no message for `CHECK_INTERVAL`.
-    async fn collect(&self, reader: &mut Reader<'_>) -> bool {
-        let mut until = Instant::now() + CHECK_INTERVAL;
-        let mut has_message = false;
+    async fn fill(&self, Progress { reader, isolation, .. }: &mut Progress<'_>) {
+        reader.fill(isolation.aside()).await;
+        self.reporter.set_oldest(reader.items().first().map(|item| item.message.received_at_ms), isolation.aside().oldest_ms());
+    }
+
+    /// Waits until there is something to write, or for `CHECK_INTERVAL`.
+    async fn next_work(&self, sink: &mut impl Sink, progress: &mut Progress<'_>) -> Work {
+        let (check_at, mut linger_until) = (Instant::now() + CHECK_INTERVAL, None);
         loop {
-            reader.fill().await;
-            if reader.is_full() || (reader.first().is_some() && self.spec.linger.is_zero()) {
-                return true;
-            }
-            if let Some(first) = reader.first().filter(|_| !has_message) {
+            self.fill(progress).await;
+            let (now, Progress { reader, isolation, resemblance, .. }) = (Instant::now(), &mut *progress);
+            let ready = reader.items().first().filter(|first| {
                 let waited = Duration::from_millis(clock::wall_ms().saturating_sub(first.message.received_at_ms));
-                (has_message, until) = (true, Instant::now() + self.spec.linger.saturating_sub(waited));
-            }
-            if Instant::now() >= until || timeout_at(until, self.control.queued.notified()).await.is_err() {
-                return has_message;
+                let until = *linger_until.get_or_insert(now + self.spec.linger.saturating_sub(waited));
+                now >= until || reader.is_full() || isolation.is_enough(reader.items().len())
+            });
+            match isolation.next(ready.map(|first| first.id.position), now) {
+                Step::Write { messages, through } => {
+                    let head = reader.head(messages, through);
+                    let messages = sink.fitting(head).clamp(1, resemblance.fitting(head));
+                    return Work::New(reader.take(messages));
+                }
+                Step::Retry(positions) => return Work::Retry(positions),
+                Step::Wait(retry_at) => {
+                    let until = linger_until.filter(|_| ready.is_none()).unwrap_or(check_at);
+                    if now >= until {
+                        return Work::Check;
+                    }
+                    _ = timeout_at(retry_at.map_or(until, |at| at.min(until)), self.control.queued.notified()).await;
+                }
             }
         }
+    }
+
+    async fn read_aside(&self, progress: &mut Progress<'_>, mut positions: Vec<u64>) -> Result<Vec<Item>, Interruption> {
+        let gone = positions.extract_if(.., |position| !progress.reader.is_queued(*position));
+        gone.for_each(|position| progress.isolation.forget(position));
+        loop {
+            if let Some(batch) = progress.reader.read_at(&positions).await {
+                if batch.is_empty() && !positions.is_empty() {
+                    sleep(RESUBMIT_PAUSE).await;
+                }
+                return Ok(batch);
+            }
+            self.rewind(progress).await?;
+        }
+    }
+
+    /// Writes one batch, and acknowledges its finished messages.
+    async fn write(
+        &self,
+        sink: &mut impl Sink,
+        progress: &mut Progress<'_>,
+        mut batch: Vec<Item>,
+        is_retry: bool,
+    ) -> Result<(), Interruption> {
+        let mut steps = self.prepare(&progress.reader, &mut batch, progress.epoch).await?;
+        steps.iter().for_each(|(position, _)| progress.isolation.forget(*position));
+        if batch.is_empty() {
+            return self.acknowledge(progress, steps).await;
+        }
+        let began = Instant::now();
+        let writing = async { (sink.write(&batch).await, began.elapsed()) };
+        let ((written, took), ()) = tokio::join!(writing, progress.reader.fill(progress.isolation.aside()));
+        let messages = self.record(&batch, &written, &sink.take_skipped(), &mut steps);
+        let unfinished = messages.iter().filter(|tried| tried.fate == Fate::Unfinished).count();
+        let attempt = Attempt { messages, cause: sink.take_cause(), took };
+        let decision = if attempt.cause.is_none() && (unfinished == batch.len() || (unfinished > 0 && written.failure.is_some()))
+        {
+            progress.isolation.outage();
+            Decision::Pause
+        } else if is_retry {
+            progress.isolation.retried(&attempt, Instant::now())
+        } else {
+            progress.isolation.written(&attempt, Instant::now())
+        };
+        if let [item] = batch.as_slice() {
+            match written.verdicts.first() {
+                Some(Verdict::Done) => progress.resemblance.passed(item),
+                // Such a refusal costs the other messages of a batch nothing.
+                Some(Verdict::Rejected { .. }) if sink.answers_in_order() && written.failure.is_none() => {}
+                Some(Verdict::Rejected { .. }) => progress.resemblance.refused(item),
+                _ if !is_retry && attempt.cause.is_some_and(Cause::may_be_the_message) => progress.resemblance.refused(item),
+                _ => {}
+            }
+        }
+        let has_progress = unfinished == 0 || (attempt.cause == Some(Cause::Deferred) && unfinished < batch.len());
+        match (decision, &written.failure, batch.first()) {
+            (Decision::Drop, failure, Some(item)) => {
+                let cause = failure.as_ref().map_or("no reason given", |failure| &failure.text);
+                let detail = format!("the message failed alone at every attempt: {cause} (topic {:?})", item.message.topic);
+                self.reporter.left_out(LeftOut::Refused, 1, detail);
+                steps.push((item.id.position, QueueStep::Dropped(DropReason::InternalError)));
+            }
+            (Decision::Report, Some(failure), _) => {
+                self.reporter.failing(&failure.text);
+            }
+            _ if has_progress => self.reporter.running(),
+            _ => {}
+        }
+        if decision == Decision::Drop && progress.isolation.aside().oldest_ms().is_none() {
+            self.reporter.running();
+        }
+        let is_next =
+            |tried: &Tried| !is_retry && tried.fate == Fate::Unfinished && !progress.isolation.aside().contains(tried.position);
+        let rest = batch.into_iter().zip(&attempt.messages).filter(|(_, tried)| is_next(tried)).map(|(item, _)| item).collect();
+        progress.reader.put_back(rest);
+        self.acknowledge(progress, steps).await?;
+        match decision {
+            Decision::Pause => {
+                Err(Interruption::Failed(written.failure.unwrap_or_else(|| Failure::new("the connector wrote none of a batch"))))
+            }
+            Decision::Rewind => self.rewind(progress).await,
+            // The queue may discard and expire messages until the next round.
+            Decision::Report if !has_progress => {
+                self.await_acknowledgements(progress).await?;
+                drop(self.end_reservation(progress));
+                Ok(())
+            }
+            Decision::Continue | Decision::Report | Decision::Drop => Ok(()),
+        }
+    }
+
+    /// Submits the steps, and waits for earlier ones, which limits what a failover repeats.
+    async fn acknowledge(&self, progress: &mut Progress<'_>, steps: Vec<(u64, QueueStep)>) -> Result<(), Interruption> {
+        let (pending, messages) = (&mut progress.acknowledging, steps.len());
+        if messages > 0 {
+            pending.push_back((self.submit(ConsumerAction::Acknowledge { epoch: progress.epoch, steps }), messages));
+        }
+        let max = if progress.isolation.expects_refusals(Instant::now()) { ACKNOWLEDGEMENTS_MAX } else { 1 };
+        while (pending.len() > max || pending.iter().map(|(_, messages)| messages).sum::<usize>() > self.spec.batch_messages_max)
+            && let Some((oldest, _)) = pending.pop_front()
+        {
+            self.applied(oldest).await?;
+        }
+        Ok(())
+    }
+
+    async fn await_acknowledgements(&self, progress: &mut Progress<'_>) -> Result<(), Interruption> {
+        while let Some((oldest, _)) = progress.acknowledging.pop_front() {
+            self.applied(oldest).await?;
+        }
+        Ok(())
+    }
+
+    async fn rewind(&self, progress: &mut Progress<'_>) -> Result<(), Interruption> {
+        progress.reader.rewind();
+        self.await_acknowledgements(progress).await
+    }
+
+    fn end_reservation(&self, progress: &Progress<'_>) -> Submitted {
+        self.submit(ConsumerAction::Reserve { epoch: progress.epoch, through: 0 })
+    }
+
+    async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, Interruption> {
+        self.control.stop.run_until_cancelled(work).await.ok_or(Interruption::Ended)
     }
 
     /// Keeps the shard from discarding or expiring messages while they are written, which would
     /// report a loss that did not happen. Takes expired messages out, and returns their steps.
-    async fn prepare(&self, reader: &Reader<'_>, batch: &mut Vec<Item>, epoch: u64) -> Option<Vec<(u64, QueueStep)>> {
+    async fn prepare(
+        &self,
+        reader: &Reader<'_>,
+        batch: &mut Vec<Item>,
+        epoch: u64,
+    ) -> Result<Vec<(u64, QueueStep)>, Interruption> {
         if self.spec.discard_oldest || batch.iter().any(|item| item.message.message_expiry_interval.is_some()) {
             let through = batch.last().map_or(0, |item| item.id.position);
             self.applied(self.submit(ConsumerAction::Reserve { epoch, through })).await?;
         }
         reader.keep_queued(batch);
         let now_ms = clock::wall_ms();
-        Some(
-            batch
-                .extract_if(.., |item| item.message.is_expired(now_ms))
-                .map(|item| (item.id.position, QueueStep::Expired))
-                .collect(),
-        )
+        Ok(batch
+            .extract_if(.., |item| item.message.is_expired(now_ms))
+            .map(|item| (item.id.position, QueueStep::Expired))
+            .collect())
     }
 
-    /// Adds the steps for the finished messages, and returns their number.
-    fn record(&self, batch: &[Item], written: &Written, skipped: &[Skipped], steps: &mut Vec<(u64, QueueStep)>) -> usize {
-        let (before, mut done) = (steps.len(), 0);
-        for (index, (item, verdict)) in batch.iter().zip(&written.verdicts).enumerate() {
+    /// Adds the steps for the finished messages, and returns the result of each message.
+    fn record(&self, batch: &[Item], written: &Written, skipped: &[Skipped], steps: &mut Vec<(u64, QueueStep)>) -> Vec<Tried> {
+        let mut messages = Vec::with_capacity(batch.len());
+        for (index, item) in batch.iter().enumerate() {
             let left_out = |reason, detail: &str| {
                 self.reporter.left_out(reason, 1, format_args!("{detail} (topic {:?})", item.message.topic));
+                Fate::LeftOut
             };
-            match verdict {
-                Verdict::Done => {
-                    match skipped.iter().find(|(at, ..)| *at == index) {
-                        Some(&(_, reason, detail)) => left_out(reason, detail),
-                        None => done += 1,
-                    }
-                    steps.push((item.id.position, QueueStep::Completed));
+            let position = item.id.position;
+            let fate = match written.verdicts.get(index) {
+                Some(Verdict::Done) => {
+                    steps.push((position, QueueStep::Completed));
+                    skipped
+                        .iter()
+                        .find(|(at, ..)| *at == index)
+                        .map_or(Fate::Passed, |&(_, reason, detail)| left_out(reason, detail))
                 }
-                Verdict::Rejected { reason, detail } => {
-                    left_out(LeftOut::of_rejection(*reason), detail);
-                    steps.push((item.id.position, QueueStep::Dropped(*reason)));
+                Some(Verdict::Rejected { reason, detail }) => {
+                    steps.push((position, QueueStep::Dropped(*reason)));
+                    left_out(LeftOut::of_rejection(*reason), detail)
                 }
-                Verdict::Retry => {}
-            }
+                Some(Verdict::Retry) | None => Fate::Unfinished,
+            };
+            messages.push(Tried { position, received_at_ms: item.message.received_at_ms, fate });
         }
-        self.reporter.delivered(done);
-        steps.len() - before
+        self.reporter.delivered(messages.iter().filter(|tried| tried.fate == Fate::Passed).count() as u64);
+        messages
     }
 
     fn submit(&self, action: ConsumerAction) -> Submitted {
@@ -195,18 +366,14 @@ impl Runner<'_> {
         Submitted(action, outcome)
     }
 
-    /// Waits until a command is applied. Returns `None` if the queue is not the one that was read.
-    async fn applied(&self, mut submitted: Submitted) -> Option<()> {
+    /// Waits until a command is applied. Fails if the queue is not the one that was read.
+    async fn applied(&self, mut submitted: Submitted) -> Result<(), Interruption> {
         loop {
             match submitted.1.await {
-                Ok(outcome) => return matches!(outcome, Outcome::Done).then_some(()),
+                Ok(outcome) => return matches!(outcome, Outcome::Done).then_some(()).ok_or(Interruption::Ended),
                 Err(_) => sleep(RESUBMIT_PAUSE).await,
             }
             submitted = self.submit(submitted.0);
         }
     }
-}
-
-async fn write(sink: &mut impl Sink, batch: &[Item]) -> Written {
-    if batch.is_empty() { Written::all_done(batch) } else { sink.write(batch).await }
 }

@@ -31,6 +31,55 @@ pub trait Sink: Send + 'static {
     fn take_skipped(&mut self) -> Vec<Skipped> {
         Vec::new()
     }
+
+    /// Why the last write left messages unfinished. With `None`, a failure counts as an outage.
+    #[doc(hidden)]
+    fn take_cause(&mut self) -> Option<Cause> {
+        None
+    }
+
+    /// Whether the external system answers each message in turn, so that a failure points to the
+    /// first unfinished one.
+    #[doc(hidden)]
+    fn answers_in_order(&self) -> bool {
+        false
+    }
+
+    /// How many messages from the start of a batch can share one write.
+    #[doc(hidden)]
+    fn fitting(&self, batch: &[Item]) -> usize {
+        batch.len()
+    }
+}
+
+/// What a failed write says about its messages.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    /// Nothing. The same write is repeated.
+    Outage,
+    /// A timeout that no single message causes. Writes get smaller.
+    Slow,
+    /// A timeout that a message may cause. Writes get smaller, and it counts as `Unclear`.
+    TimedOut,
+    /// A message or an outage. A message that keeps failing while others pass is dropped.
+    Unclear,
+    /// Like `Unclear`, but the message is known to be one that such systems refuse in this way.
+    Likely,
+    /// Like `Unclear`, but the refusal can end, so the message is never dropped.
+    Busy,
+    /// One of several messages is refused for good. Alone, it gets `Verdict::Rejected`.
+    Refused,
+    /// Each unfinished message was refused by itself. It is retried aside until the sink finishes it.
+    Deferred,
+}
+
+impl Cause {
+    /// Whether only further writes can tell a refused message from an outage.
+    pub(super) fn may_be_the_message(self) -> bool {
+        matches!(self, Self::TimedOut | Self::Unclear | Self::Likely | Self::Busy)
+    }
 }
 
 /// The index of a message in its batch, the reason, and a text for the log.

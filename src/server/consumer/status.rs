@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::backlog::Trend;
 use super::left_out::LeftOut;
 use crate::actor::mailbox::clock;
 use crate::telemetry::RateLimited;
@@ -16,6 +17,9 @@ use crate::telemetry::RateLimited;
 const ERROR_CHARS_MAX: usize = 1_000;
 /// A failing connector logs a changed error at most this often.
 const RELOG_MS: u64 = 10_000;
+/// A message that is aside counts as late this much later than others, because its retries take time.
+const ASIDE_GRACE_MS: u64 = 15_000;
+const BEHIND: &str = "the backlog keeps growing: messages arrive faster than the connector can pass them on";
 
 /// What a connector is doing on one node. Later variants take precedence in the cluster's view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -28,7 +32,7 @@ pub enum ConnectorState {
     Standby,
     Starting,
     Running,
-    /// It retries; see the last error.
+    /// It retries, or its backlog keeps growing; see the last error.
     Failing,
 }
 
@@ -75,8 +79,11 @@ pub struct ConnectorStatus {
 
 pub(super) struct Reported {
     pub(super) status: ConnectorStatus,
-    /// When the message at the head of the queue arrived, in Unix ms.
-    pub(super) oldest_ms: Option<u64>,
+    /// When the next message to write arrived, and the oldest that is aside, in Unix ms.
+    oldest_ms: (Option<u64>, Option<u64>),
+    trend: Trend,
+    /// Since when the backlog keeps growing, in Unix ms.
+    behind_since_ms: Option<u64>,
     logged_ms: u64,
     /// When this was created, in Unix ms.
     pub(super) started_ms: u64,
@@ -114,13 +121,30 @@ impl ConnectorStatus {
     }
 }
 
+impl Reported {
+    /// The status, without the figures of the queue.
+    pub(super) fn current(&self) -> ConnectorStatus {
+        let oldest_ms = self.oldest_ms.0.into_iter().chain(self.oldest_ms.1).min();
+        let oldest_age_ms = oldest_ms.map(|at_ms| clock::wall_ms().saturating_sub(at_ms));
+        let status = ConnectorStatus { oldest_age_ms, ..self.status.clone() };
+        match self.behind_since_ms.filter(|_| status.state != ConnectorState::Failing) {
+            Some(since_ms) => {
+                ConnectorStatus { state: ConnectorState::Failing, since_ms, last_error: Some(BEHIND.to_owned()), ..status }
+            }
+            None => status,
+        }
+    }
+}
+
 impl Reporter {
     pub(super) fn new(name: &str, kind: &str) -> Self {
         let status = ConnectorStatus::new(name, kind, ConnectorState::Starting);
         Self(Arc::new(Mutex::new(Reported {
             started_ms: status.since_ms,
             status,
-            oldest_ms: None,
+            oldest_ms: (None, None),
+            trend: Trend::default(),
+            behind_since_ms: None,
             logged_ms: 0,
             left_out: BTreeMap::new(),
         })))
@@ -186,15 +210,37 @@ impl Reporter {
     pub(super) fn enter(&self, state: ConnectorState) {
         let mut reported = self.0.lock();
         reported.status.enter(state);
-        reported.oldest_ms = None;
+        (reported.oldest_ms, reported.trend, reported.behind_since_ms) = ((None, None), Trend::default(), None);
     }
 
     pub(super) fn is_failing(&self) -> bool {
         self.0.lock().status.state == ConnectorState::Failing
     }
 
-    pub(super) fn set_oldest(&self, received_at_ms: Option<u64>) {
-        self.0.lock().oldest_ms = received_at_ms;
+    pub(super) fn set_oldest(&self, next_ms: Option<u64>, aside_ms: Option<u64>) {
+        self.0.lock().oldest_ms = (next_ms, aside_ms);
+    }
+
+    /// Whether a queued message has waited for longer than `limit`.
+    pub(super) fn is_late(&self, limit: Duration) -> bool {
+        let (next_ms, aside_ms) = self.0.lock().oldest_ms;
+        let mut arrivals = next_ms.into_iter().chain(aside_ms.map(|at_ms| at_ms + ASIDE_GRACE_MS));
+        arrivals.any(|at_ms| Duration::from_millis(clock::wall_ms().saturating_sub(at_ms)) > limit)
+    }
+
+    /// Call this every second or two. The connector is shown as failing while its backlog is late,
+    /// and keeps growing or is at its limit.
+    #[doc(hidden)]
+    pub fn sample_backlog(&self, messages: u64, is_late: bool, is_full: bool) {
+        let Reported { status, trend, behind_since_ms, .. } = &mut *self.0.lock();
+        if !trend.sample(messages, is_late, is_full) {
+            if behind_since_ms.take().is_some() {
+                tracing::info!(connector = status.name, messages, "the connector's backlog has stopped growing");
+            }
+        } else if behind_since_ms.is_none() && status.state != ConnectorState::Failing {
+            *behind_since_ms = Some(clock::wall_ms());
+            tracing::warn!(connector = status.name, messages, "the connector's backlog keeps growing");
+        }
     }
 }
 
