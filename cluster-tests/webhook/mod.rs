@@ -2,6 +2,7 @@
 
 mod failover;
 pub mod receiver;
+mod refusals;
 
 use std::process::Command;
 use std::time::Duration;

@@ -12,6 +12,9 @@ use serde_json::Value;
 use crate::harness::{ports, wait};
 
 const ARRIVAL: Duration = Duration::from_secs(60);
+/// In place of a status: close the connection, or wait until the broker does.
+pub const CLOSE: u16 = 998;
+pub const HANG: u16 = 999;
 
 #[derive(Debug, Clone)]
 pub struct Request {
@@ -111,8 +114,15 @@ fn serve(mut stream: &TcpStream, state: &Mutex<(Vec<Request>, Answer)>) -> Optio
     let mut body = vec![0; request.header("content-length")?.parse().ok()?];
     reader.read_exact(&mut body).ok()?;
     request.body = String::from_utf8(body).unwrap();
-    let (requests, answer) = &mut *state.lock().unwrap();
+    let mut state = state.lock().unwrap();
+    let (requests, answer) = &mut *state;
     let (status, headers) = answer(&request);
     requests.push(Request { status, ..request });
+    drop(state);
+    match status {
+        CLOSE => return None,
+        HANG => return reader.read_exact(&mut [0]).ok(),
+        _ => {}
+    }
     stream.write_all(format!("HTTP/1.1 {status} -\r\n{headers}content-length: 0\r\nconnection: close\r\n\r\n").as_bytes()).ok()
 }

@@ -7,7 +7,7 @@ use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap, RETRY_AFTER};
 use reqwest::{Client, StatusCode};
 use troupemq_cluster::clock::wall_ms;
 use troupemq_core::signal::DropReason;
-use troupemq_server::consumer::{Failure, Item, Sink, Verdict, Written};
+use troupemq_server::consumer::{Cause, Failure, Item, Sink, Verdict, Written};
 
 use super::settings::Webhook;
 use super::{body, signature};
@@ -19,19 +19,17 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 pub(super) struct WebhookSink {
     webhook: Arc<Webhook>,
     client: Client,
-    /// The last position of the request that failed. Its retry takes no later messages, so that it
-    /// has the same `webhook-id`.
-    unconfirmed_through: Option<u64>,
+    cause: Option<Cause>,
 }
 
 impl WebhookSink {
     pub(super) fn new(webhook: Arc<Webhook>, client: Client) -> Self {
-        Self { webhook, client, unconfirmed_through: None }
+        Self { webhook, client, cause: None }
     }
 
     /// Returns the status of the response, and its `Retry-After`.
-    async fn post(&self, batch: &[Item]) -> Result<(StatusCode, Option<Duration>), Failure> {
-        let body = body::encode(batch).map_err(|error| Failure::new(error.to_string()))?;
+    async fn post(&self, batch: &[Item]) -> Result<(StatusCode, Option<Duration>), (Cause, Failure)> {
+        let body = body::encode(batch).map_err(|error| (Cause::Unclear, Failure::new(error.to_string())))?;
         let (id, timestamp_s) = (body::id(batch), wall_ms() / 1000);
         let mut request = self.client.post(self.webhook.url.clone()).header(CONTENT_TYPE, "application/json");
         if !self.webhook.keys.is_empty() {
@@ -39,7 +37,7 @@ impl WebhookSink {
         }
         let request =
             request.header("webhook-id", id).header("webhook-timestamp", timestamp_s).headers(self.webhook.headers.clone());
-        let response = request.body(body).send().await.map_err(|error| Failure::new(http_client::describe(error)))?;
+        let response = request.body(body).send().await.map_err(unanswered)?;
         let answer = (response.status(), retry_after(response.headers(), wall_ms()));
         // The status alone decides.
         let _ = http_client::read_body(response, RESPONSE_BYTES_MAX).await;
@@ -49,39 +47,46 @@ impl WebhookSink {
 
 impl Sink for WebhookSink {
     async fn write(&mut self, batch: &[Item]) -> Written {
-        let unconfirmed =
-            self.unconfirmed_through.take().map_or(0, |last| batch.partition_point(|item| item.id.position <= last));
-        let (first, second) = batch.split_at(unconfirmed);
-        // A stack, so the last part is sent first.
-        let mut parts = vec![second, first];
-        let mut verdicts = Vec::with_capacity(batch.len());
-        while let Some(part) = parts.pop() {
-            let Some(last) = part.last() else { continue };
-            let failure = match self.post(part).await {
-                Ok((status, _)) if status.is_success() => {
-                    verdicts.resize(verdicts.len() + part.len(), Verdict::Done);
-                    continue;
+        let (cause, failure) = match self.post(batch).await {
+            Ok((status, _)) if status.is_success() => return Written::all_done(batch),
+            Ok((status, retry_after)) => {
+                let is_final = self.webhook.drop_statuses.contains(&status.as_u16());
+                if is_final && batch.len() == 1 {
+                    return Written { verdicts: vec![rejected(status)], failure: None };
                 }
-                Ok((status, retry_after)) => {
-                    let is_final = self.webhook.drop_statuses.contains(&status.as_u16());
-                    if part.len() > 1 && (is_final || status == StatusCode::PAYLOAD_TOO_LARGE) {
-                        let (first, second) = part.split_at(part.len() / 2);
-                        parts.extend([second, first]);
-                        continue;
-                    }
-                    if is_final {
-                        verdicts.push(rejected(status));
-                        continue;
-                    }
-                    Failure { text: format!("the server answered {status}{}", advice(status)), retry_after }
-                }
-                Err(failure) => failure,
-            };
-            self.unconfirmed_through = Some(last.id.position);
-            return Written { verdicts, failure: Some(failure) };
-        }
-        Written { verdicts, failure: None }
+                let cause = match status.as_u16() {
+                    code if is_final || (code == 413 && batch.len() > 1) => Cause::Refused,
+                    code if code < 400 || retry_after.is_some() => Cause::Outage,
+                    401 | 407 | 429 | 503 => Cause::Busy,
+                    408 | 504 => Cause::TimedOut,
+                    _ => Cause::Unclear,
+                };
+                (cause, Failure { text: format!("the server answered {status}{}", advice(status)), retry_after })
+            }
+            Err(failed) => failed,
+        };
+        self.cause = Some(match cause {
+            Cause::Unclear if self.webhook.drop_statuses.is_empty() => Cause::Busy,
+            Cause::TimedOut if self.webhook.drop_statuses.is_empty() => Cause::Slow,
+            cause => cause,
+        });
+        Written::failed(failure)
     }
+
+    fn take_cause(&mut self) -> Option<Cause> {
+        self.cause.take()
+    }
+}
+
+fn unanswered(error: reqwest::Error) -> (Cause, Failure) {
+    let (cause, advice) = if error.is_connect() {
+        (Cause::Outage, "")
+    } else if error.is_timeout() {
+        (Cause::TimedOut, "; if this repeats, raise <timeout-ms> or lower batch/max-messages")
+    } else {
+        (Cause::Unclear, "")
+    };
+    (cause, Failure::new(http_client::describe(error) + advice))
 }
 
 fn rejected(status: StatusCode) -> Verdict {
@@ -95,7 +100,7 @@ fn advice(status: StatusCode) -> &'static str {
         300..=399 => "; redirects are not followed, so put the final address into <url>",
         401 | 403 => "; check <secret> and <header>",
         404 | 405 | 410 => "; check <url>",
-        400 | 413 | 415 | 422 => "; to drop the messages that it refuses, add the status to <drop-statuses>",
+        400 | 413 | 415 | 422 => "; to drop the messages that it refuses at once, add the status to <drop-statuses>",
         _ => "",
     }
 }

@@ -1,0 +1,97 @@
+//! Servers that fail for one message, for all, or for large batches.
+
+use std::time::Duration;
+
+use troupemq_mqtt::QoS;
+
+use super::receiver::{CLOSE, HANG, Receiver};
+use super::section;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::{SOON, wait};
+use crate::kafka::support::{connect, count_in_order, wait_left_out};
+use crate::mongodb::connector::{self, logged, node_with};
+use crate::mongodb::{numbers, publish_all, watch_dropped};
+
+fn refusing(status: u16) -> Receiver {
+    Receiver::start(move |request| (if request.payloads().contains(&"bad".to_owned()) { status } else { 200 }, ""))
+}
+
+#[tokio::test]
+async fn a_message_that_fails_while_others_pass_is_dropped_with_the_reason() {
+    let _permit = acquire(Weight::Node);
+    for (status, reason) in [(400, "400 Bad Request"), (500, "500 Internal"), (CLOSE, "the request failed")] {
+        let mut receiver = refusing(status);
+        receiver.stop();
+        let node = node_with(section(&receiver, ""));
+        let mut watcher = watch_dropped(&node).await;
+        publish_all(&node, "t", [numbers(0..5), vec!["bad".to_owned(); 3], numbers(5..20)].concat()).await;
+        receiver.listen();
+        assert_eq!(receiver.payloads(20), numbers(0..20));
+        assert_eq!(watcher.text().await, "bad");
+        wait_left_out(&node, "webhook-hook", "refused", 3);
+        assert!(logged(&node, "left out")[0].contains(reason), "{}", node.stderr());
+        connector::wait_for(&node, "running", 1);
+    }
+}
+
+#[tokio::test]
+async fn a_lone_message_that_hangs_is_kept_until_another_passes() {
+    let _permit = acquire(Weight::Node);
+    let receiver = refusing(HANG);
+    let node = node_with(section(&receiver, "<timeout-ms>250</timeout-ms>"));
+    publish_all(&node, "t", ["bad"]).await;
+    wait::until("several timeouts", SOON, || (receiver.requests().len() > 4).then_some(()));
+    assert!(connector::health(&node).contains("timeout-ms"));
+    assert_eq!(connector::metric(&node, "backlog_messages"), 1);
+    publish_all(&node, "t", numbers(0..5)).await;
+    receiver.payloads(5);
+    wait_left_out(&node, "webhook-hook", "refused", 1);
+}
+
+#[tokio::test]
+async fn an_outage_that_outlasts_the_search_drops_nothing() {
+    let _permit = acquire(Weight::Node);
+    let mut failures = 0..40;
+    let receiver = Receiver::start(move |_| (failures.next().map_or(200, |_| 500), ""));
+    let node = node_with(section(&receiver, ""));
+    publish_all(&node, "t", numbers(0..30)).await;
+    connector::wait_for(&node, "delivered_total", 30);
+    assert_eq!(receiver.accepted().len(), 30);
+}
+
+#[tokio::test]
+async fn a_batch_that_times_out_gets_smaller() {
+    let _permit = acquire(Weight::Node);
+    let mut receiver = Receiver::start(|request| (if request.payloads().len() > 20 { HANG } else { 200 }, ""));
+    receiver.stop();
+    let node = node_with(section(&receiver, "<timeout-ms>1000</timeout-ms>"));
+    publish_all(&node, "t", numbers(0..60)).await;
+    receiver.listen();
+    connector::wait_for(&node, "delivered_total", 60);
+    assert_eq!(count_in_order(receiver.payloads(60)), 60);
+}
+
+#[tokio::test]
+async fn a_backlog_that_keeps_growing_is_not_healthy() {
+    let _permit = acquire(Weight::Node);
+    // The server takes one message for every three that are published.
+    let (allow, allowed) = std::sync::mpsc::sync_channel(1_000);
+    let receiver = Receiver::start(move |_| {
+        _ = allowed.recv_timeout(SOON);
+        (200, "")
+    });
+    let node = node_with(section(&receiver, "<batch><max-messages>1</max-messages></batch>"));
+    let (mut client, mut ticks) = (connect(node.mqtt(), "sensor").await, tokio::time::interval(Duration::from_millis(500)));
+    for _ in (0..120).take_while(|_| connector::metric(&node, "failing") == 0) {
+        for _ in 0..3 {
+            client.publish("t", b"x", QoS::AtLeastOnce).await;
+        }
+        allow.send(()).unwrap();
+        ticks.tick().await;
+    }
+    let health = connector::health(&node);
+    drop(allow);
+    assert!(health.contains("DEGRADED") && health.contains("keeps growing"), "{health}");
+    connector::wait_for(&node, "running", 1);
+    assert_eq!(logged(&node, "keeps growing").len(), 1);
+}
