@@ -5,6 +5,7 @@ mod forwarding;
 mod loops;
 pub mod mosquitto;
 mod outages;
+mod refusals;
 
 use crate::harness::config::Config;
 use crate::harness::node::Node;

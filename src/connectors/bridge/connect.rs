@@ -151,7 +151,8 @@ async fn log_in(
     stream.flush().await.map_err(closed)?;
     let mut input = BytesMut::new();
     let connack = loop {
-        match next_packet(&mut input, version, CONNACK_BYTES_MAX) {
+        let decode = |(frame, bytes)| codec::decode(frame, bytes, Some(version));
+        match next_frame(&mut input, CONNACK_BYTES_MAX).and_then(|next| next.map(decode).transpose()) {
             Ok(Some(Packet::Connack(connack))) => break connack,
             Ok(None) => {}
             Ok(Some(_)) | Err(_) => {
@@ -212,13 +213,9 @@ fn connect_packet(forwarding: &Forwarding, as_bridge: bool) -> BytesMut {
 }
 
 /// Takes the first packet from `input`, if it is complete.
-pub(super) fn next_packet(
-    input: &mut BytesMut,
-    version: ProtocolVersion,
-    max_bytes: usize,
-) -> Result<Option<Packet>, codec::DecodeError> {
+pub(super) fn next_frame(input: &mut BytesMut, max_bytes: usize) -> Result<Option<(codec::Frame, Bytes)>, codec::DecodeError> {
     let Some(frame) = codec::frame(input, max_bytes)?.filter(|frame| frame.total_len() <= input.len()) else { return Ok(None) };
     // A copy, so that a small stored message does not keep the whole read buffer alive.
     let packet = Bytes::copy_from_slice(&input.split_to(frame.total_len()));
-    codec::decode(frame, packet, Some(version)).map(Some)
+    Ok(Some((frame, packet)))
 }

@@ -4,7 +4,7 @@
 //! a reused identifier makes the remote broker discard a new message as a duplicate. An incoming
 //! message is acknowledged when it is stored, so the remote session holds it until then.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,19 +12,21 @@ use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
 use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
-use troupemq_core::signal::DropReason;
 use troupemq_mqtt::packet::{
     ConnackProperties, PacketId, Publish, PublishAck, PublishProperties, RetainHandling, Suback, Subscribe, SubscriptionOptions,
     SubscriptionRequest,
 };
 use troupemq_mqtt::{Message, Origin, Packet, QoS, ReasonCode, UserProperties, codec};
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::consumer::{LeftOut, PublishError, Publisher, Reporter, Verdict, origin};
+use troupemq_server::consumer::{Cause, LeftOut, PublishError, Publisher, Reporter, origin};
 
-use super::connect::{Connected, next_packet};
+use super::connect::{Connected, next_frame};
 use super::forwarding::Forwarding;
+use super::job::Job;
+use super::lenient::{self, Decoded};
+use super::refusal;
 use crate::bridging::ingress::publish_all;
 
 /// Unacknowledged messages towards a broker that announces no Receive Maximum, and towards any.
@@ -38,25 +40,11 @@ const INBOX_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The ping interval if the Keep Alive is 0.
 const PING_DEFAULT: Duration = Duration::from_secs(60);
 /// A remote broker that answers pings, but no message for this long, gets a new connection.
-const PUBACK_WAIT: Duration = Duration::from_secs(60);
+const PUBACK_WAIT: Duration = Duration::from_secs(30);
+/// The interval of the pings while an acknowledgement is overdue.
+const OVERDUE_PING: Duration = Duration::from_secs(5);
 /// After the broker has refused an incoming message, the link ends within this time, in order to get it again.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
-
-/// Outgoing packets, each with its index in the batch.
-pub(super) struct Job {
-    pub packets: VecDeque<(usize, Publish)>,
-    pub verdicts: Vec<Verdict>,
-    /// Sends one message at a time, to find the one that makes the remote broker disconnect.
-    pub one_by_one: bool,
-    pub reply: oneshot::Sender<Outcome>,
-}
-
-pub(super) struct Outcome {
-    pub verdicts: Vec<Verdict>,
-    pub failure: Option<String>,
-    /// The remote broker disconnected because of one of several messages.
-    pub has_suspects: bool,
-}
 
 /// What the sink knows about a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,15 +74,13 @@ pub(super) struct Link {
     output: BytesMut,
     last_id: PacketId,
     job: Option<Job>,
-    /// The first reason why a message of the job must be sent again.
-    job_failure: Option<String>,
-    has_suspects: bool,
+    /// What the end of the connection says about the messages in flight.
+    ending: Cause,
     /// The batch index of each unacknowledged packet, or `None` for the notification.
     in_flight: HashMap<PacketId, Option<usize>>,
     /// When a message was last sent or acknowledged.
     progressed_at: Instant,
-    /// QoS 0 messages of the job that may not have reached the socket.
-    unflushed: Vec<usize>,
+    unanswered_pings: u32,
     /// The filter of each unacknowledged SUBSCRIBE.
     subscribing: HashMap<PacketId, String>,
     inbox: Vec<Received>,
@@ -121,11 +107,10 @@ impl Link {
             output: BytesMut::new(),
             last_id: PacketId::MAX,
             job: None,
-            job_failure: None,
-            has_suspects: false,
+            ending: Cause::Unclear,
             in_flight: HashMap::new(),
             progressed_at: Instant::now(),
-            unflushed: Vec::new(),
+            unanswered_pings: 0,
             subscribing: HashMap::new(),
             inbox: Vec::new(),
             inbox_bytes: 0,
@@ -145,8 +130,9 @@ impl Link {
         stored.into_iter().flatten().for_each(|stored| self.acknowledge(stored));
         let reason = format!("{address}: {reason}");
         self.state.send_replace(State::Ended(reason.clone()));
-        self.job_failure = Some(reason);
-        self.finish_job();
+        if let Some(job) = self.job.take() {
+            job.abort(self.ending, reason);
+        }
     }
 
     async fn serve(
@@ -163,22 +149,16 @@ impl Link {
         let period = if keep_alive_s == 0 { PING_DEFAULT } else { Duration::from_secs(keep_alive_s.into()) };
         let mut pings = interval_at(Instant::now() + period, period);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut overdue = interval_at(Instant::now() + OVERDUE_PING, OVERDUE_PING);
+        overdue.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut is_silent, mut must_flush) = (false, false);
         loop {
-            let version = self.forwarding.bridge.remote.version;
-            while let Some(packet) =
-                next_packet(&mut input, version, codec::MAX_PACKET_SIZE).map_err(|error| format!("invalid packet: {error}"))?
-            {
-                self.handle(packet)?;
-            }
+            self.handle_input(&mut input)?;
             *storing = storing.take().or_else(|| self.store());
             self.send_job();
             must_flush |= !self.output.is_empty();
-            if !must_flush
-                && self.job.as_ref().is_some_and(|job| job.packets.is_empty())
-                && self.in_flight.values().all(Option::is_none)
-            {
-                self.finish_job();
+            if let Some(job) = self.job.take_if(|job| job.is_answered()) {
+                job.finish();
             }
             // A remote broker that sends without reading must not make the acknowledgements pile up.
             let may_read = self.inbox_bytes < INBOX_BYTES_MAX && (self.job.is_some() || self.output.len() < INBOX_BYTES_MAX);
@@ -189,23 +169,24 @@ impl Link {
                 Some(()) = OptionFuture::from(ends_at) => return Err(self.refusal.take().map(|(reason, _)| reason).unwrap_or_default()),
                 _ = pings.tick() => {
                     if is_silent && self.inbox_bytes < INBOX_BYTES_MAX {
+                        self.ending = Cause::Slow;
                         return Err(format!("no answer to a ping within {} s", period.as_secs()));
                     }
-                    if !self.in_flight.is_empty() && self.output.is_empty() && self.progressed_at.elapsed() > PUBACK_WAIT {
-                        return Err("the remote broker does not acknowledge messages; check the user's permissions".to_owned());
-                    }
                     is_silent = true;
-                    self.send(&Packet::Pingreq);
+                    self.ping();
                 }
+                _ = overdue.tick(), if !self.in_flight.is_empty() => self.check_overdue()?,
                 written = write(&mut writer, &mut self.output), if must_flush => {
+                    if written.is_err() {
+                        // Acknowledgements may have arrived before the reset.
+                        _ = timeout(Duration::from_millis(10), reader.read_buf(&mut input)).await;
+                        self.handle_input(&mut input)?;
+                    }
                     match written.map_err(|error| format!("the connection failed: {error}"))? {
                         // The ping waits behind a large message that is still moving.
                         Written::Part if !self.output.is_empty() => (is_silent, self.progressed_at) = (false, Instant::now()),
                         Written::Part => {}
-                        Written::Flushed => {
-                            must_flush = false;
-                            self.flushed();
-                        }
+                        Written::Flushed => must_flush = false,
                     }
                 }
                 Some(stored) = OptionFuture::from(storing.as_mut()) => {
@@ -226,8 +207,26 @@ impl Link {
         }
     }
 
+    fn ping(&mut self) {
+        self.unanswered_pings += 1;
+        self.send(&Packet::Pingreq);
+    }
+
+    /// A remote broker that answers no ping either is left to the Keep Alive.
+    fn check_overdue(&mut self) -> Result<(), String> {
+        if self.unanswered_pings > 0 || self.progressed_at.elapsed() < OVERDUE_PING {
+            return Ok(());
+        }
+        if self.progressed_at.elapsed() > PUBACK_WAIT {
+            self.ending = Cause::TimedOut;
+            return Err("the remote broker does not acknowledge messages; check the user's permissions".to_owned());
+        }
+        self.ping();
+        Ok(())
+    }
+
     fn closed_by_remote(&self) -> String {
-        let hint = if self.in_flight.is_empty() {
+        let hint = if self.job.is_none() && self.in_flight.is_empty() {
             "another client with the same id"
         } else {
             "a message that it refuses, and <max-packet-size>"
@@ -276,28 +275,51 @@ impl Link {
         }
     }
 
+    fn handle_input(&mut self, input: &mut BytesMut) -> Result<(), String> {
+        let invalid = |error| format!("invalid packet: {error}");
+        while let Some((frame, bytes)) = next_frame(input, codec::MAX_PACKET_SIZE).map_err(invalid)? {
+            match lenient::decode(frame, &bytes, self.forwarding.bridge.remote.version).map_err(invalid)? {
+                Decoded::Packet(packet) => self.handle(packet)?,
+                Decoded::Repaired(publish, error) => {
+                    let detail = format!("an incoming message is passed on without an invalid part: {error}");
+                    self.left_out(LeftOut::InvalidHeader, &detail, &publish.topic);
+                    self.receive(*publish);
+                }
+                Decoded::Unusable { topic, qos, packet_id, error } => {
+                    self.left_out(LeftOut::Invalid, &format!("an incoming message is invalid: {error}"), &topic);
+                    self.add_to_inbox(None, qos, packet_id);
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn handle(&mut self, packet: Packet) -> Result<(), String> {
         match packet {
             Packet::Publish(publish) => self.receive(*publish),
             Packet::Puback(ack) => {
                 self.progressed_at = Instant::now();
-                if let Some(Some(index)) = self.in_flight.remove(&ack.packet_id) {
-                    self.answered(index, ack.reason_code);
+                if let (Some(Some(index)), Some(job)) = (self.in_flight.remove(&ack.packet_id), &mut self.job) {
+                    job.acknowledged(index, ack.reason_code);
                 }
             }
             // A session that another client left behind may hold QoS 2 messages.
             Packet::Pubrel(ack) => self.send(&Packet::Pubcomp(PublishAck::new(ack.packet_id, ReasonCode::Success))),
             Packet::Suback(suback) => self.subscribed(&suback),
-            Packet::Pingresp => {}
+            Packet::Pingresp => {
+                self.unanswered_pings = self.unanswered_pings.saturating_sub(1);
+                if let Some(job) = self.job.as_mut().filter(|_| self.unanswered_pings == 0) {
+                    job.pings_answered();
+                }
+            }
             Packet::Disconnect(disconnect) => {
                 let code = disconnect.reason_code;
-                let suspects: Vec<usize> = self.in_flight.values().flatten().copied().collect();
-                let is_alone = self.job.as_ref().is_some_and(|job| job.one_by_one) && self.in_flight.len() == 1;
-                match suspects.as_slice() {
-                    // A broker also sends Not authorized when a login expires.
-                    _ if rejection(code).is_none() || code == ReasonCode::NotAuthorized => {}
-                    [index] if is_alone => self.answered(*index, code),
-                    _ => self.has_suspects = true,
+                self.ending = refusal::cause_of(code);
+                if self.ending == Cause::Refused && self.in_flight.values().any(Option::is_none) {
+                    // The notification may be what it refuses.
+                    self.ending = Cause::Unclear;
+                } else if let Some(job) = self.job.as_mut().filter(|_| self.ending == Cause::Refused) {
+                    job.reject_if_alone(code);
                 }
                 return Err(format!("the remote broker disconnected: {}", code.name()));
             }
@@ -324,17 +346,15 @@ impl Link {
     }
 
     fn send_job(&mut self) {
-        let one_by_one = self.job.as_ref().is_some_and(|job| job.one_by_one);
-        let window = if one_by_one { 1 } else { self.limits.receive_maximum.unwrap_or(WINDOW_DEFAULT).clamp(1, WINDOW_MAX) };
+        let window = self.limits.receive_maximum.unwrap_or(WINDOW_DEFAULT).clamp(1, WINDOW_MAX);
         while self.in_flight.len() < usize::from(window)
             && self.output.len() < OUTPUT_BYTES_MAX
-            && let Some((index, mut publish)) = self.job.as_mut().and_then(|job| job.packets.pop_front())
+            && let Some((index, publish)) = self.job.as_mut().and_then(Job::next_packet)
         {
-            if one_by_one {
-                // Only an acknowledgement shows that a message was harmless.
-                publish.qos = QoS::AtLeastOnce;
-            }
             self.publish(Some(index), publish);
+        }
+        if self.job.as_mut().is_some_and(Job::take_ping) {
+            self.ping();
         }
     }
 
@@ -348,58 +368,34 @@ impl Link {
         // The length is 0 for a packet above the protocol's limit.
         let len = codec::encoded_len(&packet, version);
         if len == 0 || limit.is_some_and(|limit| len > limit as usize) {
-            index.into_iter().for_each(|index| self.answered(index, ReasonCode::PacketTooLarge));
+            if let Some((job, index)) = self.job.as_mut().zip(index) {
+                job.answered(index, ReasonCode::PacketTooLarge);
+            }
             return;
         }
         self.send(&packet);
         self.progressed_at = Instant::now();
-        match packet_id {
-            Some(packet_id) => _ = self.in_flight.insert(packet_id, index),
-            None => self.unflushed.extend(index),
-        }
-    }
-
-    fn flushed(&mut self) {
-        for index in std::mem::take(&mut self.unflushed) {
-            self.answered(index, ReasonCode::Success);
-        }
-    }
-
-    fn answered(&mut self, index: usize, code: ReasonCode) {
-        let Some(job) = &mut self.job else { return };
-        let detail = || format!("the remote broker does not take the message: {}", code.name());
-        match (job.verdicts.get_mut(index), rejection(code)) {
-            (Some(verdict), _) if !code.is_error() => *verdict = Verdict::Done,
-            (Some(verdict), Some(reason)) => *verdict = Verdict::Rejected { reason, detail: detail() },
-            _ => {
-                // Later messages would overtake this one.
-                job.packets.clear();
-                self.job_failure.get_or_insert_with(detail);
-            }
-        }
-    }
-
-    fn finish_job(&mut self) {
-        if let Some(job) = self.job.take() {
-            _ = job.reply.send(Outcome {
-                verdicts: job.verdicts,
-                failure: self.job_failure.take(),
-                has_suspects: self.has_suspects,
-            });
+        self.in_flight.extend(packet_id.map(|packet_id| (packet_id, index)));
+        if let Some((job, index)) = self.job.as_mut().zip(index) {
+            job.sent(index, packet_id.is_some());
         }
     }
 
     fn receive(&mut self, publish: Publish) {
-        let kind = if publish.qos == QoS::ExactlyOnce { Packet::Pubrec } else { Packet::Puback };
-        let acknowledgement = publish.packet_id.map(|id| kind(PublishAck::new(id, ReasonCode::Success)));
-        let topic = publish.topic.clone();
+        let (topic, qos, packet_id) = (publish.topic.clone(), publish.qos, publish.packet_id);
         let message = self.forwarding.inbound(publish, self.origin.clone(), clock::wall_ms());
         if let Err(held) = message {
             let (reason, detail) = held.explain();
             self.left_out(reason, detail, &topic);
         }
+        self.add_to_inbox(message.ok(), qos, packet_id);
+    }
+
+    fn add_to_inbox(&mut self, message: Option<Message>, qos: QoS, packet_id: Option<PacketId>) {
+        let kind = if qos == QoS::ExactlyOnce { Packet::Pubrec } else { Packet::Puback };
+        let acknowledgement = packet_id.map(|id| kind(PublishAck::new(id, ReasonCode::Success)));
         self.inbox_bytes += message.as_ref().map_or(size_of::<Received>(), Message::size_bytes);
-        self.inbox.push(Received { message: message.ok(), acknowledgement });
+        self.inbox.push(Received { message, acknowledgement });
         if self.refusal.is_some() {
             self.discard_inbox();
         }
@@ -470,16 +466,6 @@ impl Link {
                 return self.last_id;
             }
         }
-    }
-}
-
-/// The reason for `$dropped`, if the code means that the remote broker never takes the message.
-fn rejection(code: ReasonCode) -> Option<DropReason> {
-    use ReasonCode::{MalformedPacket, NotAuthorized, PacketTooLarge, PayloadFormatInvalid, TopicNameInvalid};
-    match code {
-        PacketTooLarge => Some(DropReason::MaximumPacketSizeExceeded),
-        NotAuthorized | TopicNameInvalid | PayloadFormatInvalid | MalformedPacket => Some(DropReason::InternalError),
-        _ => None,
     }
 }
 

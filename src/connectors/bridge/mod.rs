@@ -5,8 +5,11 @@
 
 mod connect;
 mod forwarding;
+mod job;
+mod lenient;
 mod link;
 mod mark;
+mod refusal;
 mod settings;
 #[cfg(test)]
 mod settings_test;

@@ -8,13 +8,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use troupemq_core::signal::DropReason;
+use troupemq_mqtt::QoS;
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::consumer::{Failure, Item, Reporter, Sink, Skipped, Verdict, Written};
+use troupemq_server::consumer::{Cause, Failure, Item, Reporter, Sink, Skipped, Verdict, Written};
 use troupemq_server::internal_client::InternalClient;
 
 use super::connect::connect;
 use super::forwarding::{Forwarding, Held};
-use super::link::{Job, Link, State};
+use super::job::Job;
+use super::link::{Link, State};
+use super::refusal::Discouraged;
 use super::settings::Bridge;
 
 const SUBACK_WAIT: Duration = Duration::from_secs(10);
@@ -26,7 +29,10 @@ pub(super) struct BridgeSink {
     client: InternalClient,
     reporter: Arc<OnceLock<Reporter>>,
     link: Option<Running>,
-    one_by_one: bool,
+    discouraged: Discouraged,
+    /// The last position of the writes that a message may have made fail.
+    failed_through: u64,
+    cause: Option<Cause>,
     skipped: Vec<Skipped>,
 }
 
@@ -40,7 +46,8 @@ struct Running {
 
 impl BridgeSink {
     pub fn new(bridge: Arc<Bridge>, client: InternalClient, reporter: Arc<OnceLock<Reporter>>) -> Self {
-        Self { bridge, client, reporter, link: None, one_by_one: false, skipped: Vec::new() }
+        let discouraged = Discouraged::new(bridge.remote.version);
+        Self { bridge, client, reporter, link: None, discouraged, failed_through: 0, cause: None, skipped: Vec::new() }
     }
 
     /// The current link, or a new one if that has ended.
@@ -85,16 +92,23 @@ impl BridgeSink {
 
 impl Sink for BridgeSink {
     async fn write(&mut self, batch: &[Item]) -> Written {
-        let one_by_one = self.one_by_one;
+        let failed_through = self.failed_through;
         let link = match self.link().await {
             Ok(link) => link,
-            Err(failure) => return Written::failed(failure),
+            Err(failure) => {
+                self.cause = Some(Cause::Outage);
+                return Written::failed(failure);
+            }
         };
         let (mut packets, mut verdicts, now_ms) = (VecDeque::new(), Vec::with_capacity(batch.len()), clock::wall_ms());
         let mut skipped = Vec::new();
         for (index, item) in batch.iter().enumerate() {
             verdicts.push(match link.forwarding.outbound(&item.message, now_ms) {
-                Ok(packet) => {
+                Ok(mut packet) => {
+                    if item.id.position <= failed_through && batch.len() > 1 {
+                        // The acknowledgements show how far the remote broker gets.
+                        packet.qos = QoS::AtLeastOnce;
+                    }
                     packets.push_back((index, packet));
                     Verdict::Retry
                 }
@@ -111,16 +125,37 @@ impl Sink for BridgeSink {
         }
         let (reply, outcome) = oneshot::channel();
         // If the link has ended, the reply is dropped.
-        _ = link.jobs.send(Job { packets, verdicts, one_by_one, reply }).await;
+        _ = link.jobs.send(Job::new(packets, verdicts, reply)).await;
         let Ok(outcome) = outcome.await else {
             return Written::failed(Failure::new("the connection to the remote broker ended"));
         };
-        self.skipped = skipped;
-        let has_found = outcome.verdicts.iter().any(|verdict| matches!(verdict, Verdict::Rejected { .. }));
-        self.one_by_one = outcome.has_suspects || one_by_one && outcome.failure.is_some() && !has_found;
+        let (mut cause, failure) = outcome.failure.unzip();
+        if let [item] = batch {
+            if outcome.verdicts == [Verdict::Done] && skipped.is_empty() {
+                self.discouraged.accepted(&item.message);
+            } else if cause == Some(Cause::Unclear) && self.discouraged.is_in(&item.message) {
+                cause = Some(Cause::Likely);
+            }
+        } else if matches!(cause, Some(Cause::Unclear | Cause::Refused)) {
+            self.failed_through = batch.last().map_or(0, |item| item.id.position).max(failed_through);
+        }
+        (self.skipped, self.cause) = (skipped, cause);
         // The failure is reported with the result.
-        self.link.take_if(|link| outcome.failure.is_some() && matches!(*link.state.borrow(), State::Ended(_)));
-        Written { verdicts: outcome.verdicts, failure: outcome.failure.map(Failure::new) }
+        self.link.take_if(|link| failure.is_some() && matches!(*link.state.borrow(), State::Ended(_)));
+        Written { verdicts: outcome.verdicts, failure: failure.map(Failure::new) }
+    }
+
+    fn take_cause(&mut self) -> Option<Cause> {
+        self.cause.take()
+    }
+
+    fn answers_in_order(&self) -> bool {
+        true
+    }
+
+    /// A message that may end the connection goes alone, so that no other has to be repeated.
+    fn fitting(&self, batch: &[Item]) -> usize {
+        batch.iter().position(|item| self.discouraged.is_in(&item.message)).unwrap_or(batch.len()).max(1)
     }
 
     fn take_skipped(&mut self) -> Vec<Skipped> {

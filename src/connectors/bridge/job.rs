@@ -1,0 +1,116 @@
+//! One batch of outgoing messages, and the remote broker's answers.
+//!
+//! A QoS 0 message is done when a later packet is answered. A message that ends the connection would
+//! otherwise take the QoS 0 messages behind it along, without a trace.
+
+use std::collections::VecDeque;
+
+use tokio::sync::oneshot;
+use troupemq_mqtt::ReasonCode;
+use troupemq_mqtt::packet::Publish;
+use troupemq_server::consumer::{Cause, Verdict};
+
+use super::refusal;
+
+pub(super) struct Job {
+    /// The unsent packets, each with its index in the batch.
+    packets: VecDeque<(usize, Publish)>,
+    unacknowledged: usize,
+    /// The QoS 0 messages that no answer has followed yet.
+    unconfirmed: VecDeque<usize>,
+    ends_with_qos_0: bool,
+    has_pinged: bool,
+    outcome: Outcome,
+    reply: oneshot::Sender<Outcome>,
+}
+
+pub(super) struct Outcome {
+    pub verdicts: Vec<Verdict>,
+    /// Why messages must be sent again.
+    pub failure: Option<(Cause, String)>,
+}
+
+impl Job {
+    pub fn new(packets: VecDeque<(usize, Publish)>, verdicts: Vec<Verdict>, reply: oneshot::Sender<Outcome>) -> Self {
+        let outcome = Outcome { verdicts, failure: None };
+        Self {
+            packets,
+            unacknowledged: 0,
+            unconfirmed: VecDeque::new(),
+            ends_with_qos_0: false,
+            has_pinged: false,
+            outcome,
+            reply,
+        }
+    }
+
+    pub fn next_packet(&mut self) -> Option<(usize, Publish)> {
+        self.packets.pop_front()
+    }
+
+    pub fn sent(&mut self, index: usize, has_packet_id: bool) {
+        self.ends_with_qos_0 = !has_packet_id;
+        if has_packet_id {
+            self.unacknowledged += 1;
+        } else {
+            self.unconfirmed.push_back(index);
+        }
+    }
+
+    /// Returns true once, if a PINGREQ must follow the last message.
+    pub fn take_ping(&mut self) -> bool {
+        self.packets.is_empty() && self.ends_with_qos_0 && !std::mem::replace(&mut self.has_pinged, true)
+    }
+
+    pub fn pings_answered(&mut self) {
+        if self.has_pinged {
+            self.confirm_before(usize::MAX);
+        }
+    }
+
+    pub fn acknowledged(&mut self, index: usize, code: ReasonCode) {
+        self.unacknowledged = self.unacknowledged.saturating_sub(1);
+        self.confirm_before(index);
+        self.answered(index, code);
+    }
+
+    /// Applies the code of a DISCONNECT, if it can only mean one message.
+    pub fn reject_if_alone(&mut self, code: ReasonCode) {
+        if self.outcome.verdicts == [Verdict::Retry] && self.packets.is_empty() {
+            self.answered(0, code);
+        }
+    }
+
+    pub fn answered(&mut self, index: usize, code: ReasonCode) {
+        let detail = || format!("the remote broker does not take the message: {}", code.name());
+        match (self.outcome.verdicts.get_mut(index), refusal::rejection(code)) {
+            (Some(verdict), _) if !code.is_error() => *verdict = Verdict::Done,
+            (Some(verdict), Some(reason)) => *verdict = Verdict::Rejected { reason, detail: detail() },
+            _ => {
+                // Later messages would overtake this one.
+                self.packets.clear();
+                self.outcome.failure.get_or_insert_with(|| (refusal::cause_of(code), detail()));
+            }
+        }
+    }
+
+    pub fn is_answered(&self) -> bool {
+        self.packets.is_empty() && self.unacknowledged == 0 && self.unconfirmed.is_empty()
+    }
+
+    pub fn finish(self) {
+        _ = self.reply.send(self.outcome);
+    }
+
+    /// The connection has ended.
+    pub fn abort(mut self, cause: Cause, reason: String) {
+        self.outcome.failure = Some((cause, reason));
+        self.finish();
+    }
+
+    fn confirm_before(&mut self, end: usize) {
+        while let Some(index) = self.unconfirmed.pop_front_if(|index| *index < end) {
+            self.answered(index, ReasonCode::Success);
+        }
+    }
+}
