@@ -7,7 +7,7 @@ use troupemq_mqtt::QoS;
 
 use super::connector::{self, logged, node_with};
 use super::server::{Mongo, STORED};
-use super::{publish_all, watch_dropped};
+use super::{numbers, publish_all, watch_dropped};
 use crate::harness::client::{Options, user_property};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -108,4 +108,52 @@ async fn a_message_above_the_size_limit_leaves_a_dead_letter_without_payload() {
         (&letter["payload"], &letter["_deadLetter"]["omittedPayloadBytes"]["$numberLong"]),
         (&json!(null), &json!("16777216"))
     );
+}
+
+#[tokio::test]
+async fn later_documents_pass_those_that_wait_for_a_retry() {
+    let _permit = acquire(Weight::Node);
+    let Some(mut mongo) = Mongo::any() else { return };
+    refuse_bad_topic(&mut mongo, "c");
+    let drain = "<drain><batch-size>2</batch-size><flush-interval-ms>10</flush-interval-ms><retry-delay-ms>600000</retry-delay-ms></drain>";
+    let node = node_with(mongo.section(&[("s/#", "c")], drain));
+    publish_all(&node, "s/bad", numbers(0..5)).await;
+    publish_all(&node, "s/good", numbers(0..20)).await;
+    assert_eq!(mongo.payloads("c", 20), numbers(0..20));
+    connector::wait_for(&node, "backlog_messages", 5);
+    assert_eq!(mongo.count(LETTERS), 0);
+}
+
+#[tokio::test]
+async fn a_retry_does_not_replace_a_later_document() {
+    let _permit = acquire(Weight::Node);
+    let Some(mut mongo) = Mongo::any() else { return };
+    refuse_bad_topic(&mut mongo, "strict");
+    let more = "<id-strategy>payload-field</id-strategy><drain><flush-interval-ms>10</flush-interval-ms><max-retries>1000</max-retries></drain>";
+    let node = node_with(mongo.section(&[("s/#", "strict"), ("s/#", "lax")], more));
+    for topic in ["s/bad", "s/good"] {
+        publish_all(&node, topic, [r#"{"messageId":1}"#]).await;
+    }
+    mongo.documents("strict", 1);
+    accept_all(&mut mongo, "strict");
+    connector::wait_for(&node, "backlog_messages", 0);
+    for (collection, topic) in [("strict", "s/good"), ("lax", "s/good"), (LETTERS, "s/bad")] {
+        assert_eq!(mongo.documents(collection, 1)[0]["topic"], topic, "{collection}");
+    }
+}
+
+#[tokio::test]
+async fn a_missing_privilege_for_one_collection_does_not_hold_up_the_others() {
+    let _permit = acquire(Weight::Node);
+    let Some(mut mongo) = Mongo::replica_set() else { return };
+    let failure = "{'failCommands': ['insert'], 'namespace': db.name + '.closed', 'errorCode': 13}";
+    mongo.eval(&format!("client.admin.command('configureFailPoint', 'failCommand', mode='alwaysOn', data={failure})"));
+    let node = node_with(mongo.section(&[("closed", "closed"), ("open", "open")], ""));
+    publish_all(&node, "closed", numbers(0..5)).await;
+    connector::wait_for(&node, "failing", 1);
+    publish_all(&node, "open", numbers(0..5)).await;
+    assert_eq!(mongo.payloads("open", 5), numbers(0..5));
+    mongo.eval("client.admin.command('configureFailPoint', 'failCommand', mode='off')");
+    assert_eq!(mongo.payloads("closed", 5), numbers(0..5));
+    assert_eq!(mongo.count(LETTERS), 0);
 }

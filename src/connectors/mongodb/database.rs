@@ -25,7 +25,7 @@ const REASON_BYTES_MAX: usize = 1024;
 /// failover, timeout, lock, authorization, sharding, overload and disk space.
 const SERVER_CONDITIONS: &[i32] = &[
     6, 7, 13, 18, 24, 46, 50, 63, 64, 70, 71, 75, 82, 83, 89, 91, 112, 117, 133, 134, 146, 150, 189, 202, 215, 249, 262, 358,
-    365, 384, 391, 402, 462, 8000, 9001, 10_107, 11_600, 11_601, 11_602, 12_501, 13_388, 13_435, 13_436, 14_031,
+    365, 371, 384, 391, 402, 462, 8000, 9001, 10_107, 11_600, 11_601, 11_602, 12_501, 13_388, 13_435, 13_436, 14_031, 16_500,
 ];
 
 /// A write whose result is unknown, such as with the server down. Repeating it is safe, because
@@ -33,6 +33,22 @@ const SERVER_CONDITIONS: &[i32] = &[
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Unavailable(pub String);
+
+const NO_ANSWER: &str = "MongoDB did not answer";
+const NO_MAJORITY: &str = "MongoDB did not confirm the write on a majority";
+const COMMAND_REFUSED: &str = "MongoDB refused the command";
+const UNAUTHORIZED: i32 = 13;
+
+impl Unavailable {
+    pub(super) fn is_timeout(&self) -> bool {
+        self.0.starts_with(NO_ANSWER) || self.0.starts_with(NO_MAJORITY)
+    }
+
+    /// Whether the server works, so that a write to another collection may succeed.
+    pub(super) fn is_refusal(&self) -> bool {
+        self.0.starts_with(COMMAND_REFUSED)
+    }
+}
 
 /// The server's decision about one document.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,7 +160,7 @@ impl Server {
     async fn run(&self, database: &str, command: RawDocumentBuf) -> Result<Document, Unavailable> {
         let database = self.client.database(database);
         let reply = tokio::time::timeout(COMMAND_TIMEOUT, database.run_raw_command(command)).await;
-        Ok(reply.map_err(|_| Unavailable(format!("MongoDB did not answer within {} s", COMMAND_TIMEOUT.as_secs())))??)
+        Ok(reply.map_err(|_| Unavailable(format!("{NO_ANSWER} within {} s", COMMAND_TIMEOUT.as_secs())))??)
     }
 }
 
@@ -169,7 +185,7 @@ fn with_write_concern((name, collection): (&CStr, &str), (field, statements): (&
 /// statements to `verdicts`.
 fn read_reply(reply: &Document, indices: &[usize], verdicts: &mut [Verdict]) -> Result<(), Unavailable> {
     if let Ok(error) = reply.get_document("writeConcernError") {
-        return Err(Unavailable(format!("MongoDB did not confirm the write on a majority: {}", reason(error))));
+        return Err(Unavailable(format!("{NO_MAJORITY}: {}", reason(error))));
     }
     let empty = doc! {};
     for error in reply.get_array("writeErrors").into_iter().flatten().map(|error| error.as_document().unwrap_or(&empty)) {
@@ -214,7 +230,9 @@ impl From<Error> for Unavailable {
             ErrorKind::Command(error) => {
                 // The server may quote the whole command, with its payloads.
                 let message = error.message.split(" {").next().unwrap_or_default();
-                format!("MongoDB refused the command: {message} (code {})", error.code)
+                let is_condition = error.code != UNAUTHORIZED && SERVER_CONDITIONS.contains(&error.code);
+                let summary = if is_condition { "MongoDB cannot write at present" } else { COMMAND_REFUSED };
+                format!("{summary}: {message} (code {})", error.code)
             }
             ErrorKind::DnsResolve { message, .. } => format!("cannot resolve the host in <uri>: {message}"),
             kind => format!("the connection to MongoDB failed: {kind}"),

@@ -23,6 +23,8 @@ mod sink;
 mod store;
 #[cfg(feature = "mongodb")]
 mod uri;
+#[cfg(feature = "mongodb")]
+mod waiting;
 
 pub use settings::{BufferSettings, BufferStrategy, DrainSettings, MongoSettings, NOT_BUILT, Target};
 #[cfg(feature = "mongodb")]

@@ -1,14 +1,13 @@
 //! Starts the consumer, and connects it to the store.
 
-use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use troupemq_cluster::Cluster;
 use troupemq_cluster::clock::wall_ms;
 use troupemq_core::replica::{ShardId, consumer};
 use troupemq_mqtt::{Message, topic_filter};
-use troupemq_server::consumer::{ConsumerSpec, Failure, Item, LeftOut, Sink, Verdict, Written};
+use troupemq_server::consumer::{Cause, ConsumerSpec, Failure, Item, LeftOut, Sink, Verdict, Written};
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
@@ -16,12 +15,15 @@ use super::database::{Server, Unavailable};
 use super::document::{Nanos, Reception};
 use super::metrics::Counters;
 use super::settings::{BufferStrategy, MongoSettings};
-use super::store::{Pending, Store};
+use super::store::Store;
+use super::waiting::Waiting;
 use super::{NAME, max_wait};
 
 /// The longest pause between attempts to reach the server, unless `retry-delay-ms` is longer.
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(5);
 const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(10);
+/// Messages that stay queued make the sink fail only if no other was stored for this long.
+const PROGRESS_WITHIN: Duration = Duration::from_secs(2);
 /// A batch fits into one command.
 const BATCH_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
@@ -45,7 +47,9 @@ pub fn start(context: &ServiceContext, settings: &MongoSettings) -> Result<(), S
         server: None,
         has_stored_retained: false,
         nanos: Nanos::default(),
-        kept: HashSet::new(),
+        waiting: Waiting::default(),
+        cause: None,
+        stored_at: None,
     })?;
     store.reporter.get_or_init(|| consumer.reporter().clone());
     Ok(())
@@ -80,13 +84,25 @@ struct MongoSink {
     /// Whether the retained messages from before the queue existed are stored.
     has_stored_retained: bool,
     nanos: Nanos,
-    /// The positions of messages whose dead letters were refused too.
-    kept: HashSet<u64>,
+    waiting: Waiting,
+    cause: Option<Cause>,
+    /// When a write last finished a message.
+    stored_at: Option<Instant>,
 }
 
 impl Sink for MongoSink {
     async fn write(&mut self, batch: &[Item]) -> Written {
-        self.try_write(batch).await.unwrap_or_else(|Unavailable(text)| Written::failed(Failure::new(text)))
+        let written = self.try_write(batch).await;
+        self.cause = match &written {
+            Ok(_) => Some(Cause::Deferred),
+            Err(error) if error.is_timeout() => Some(Cause::Slow),
+            Err(_) => None,
+        };
+        written.unwrap_or_else(|Unavailable(text)| Written::failed(Failure::new(text)))
+    }
+
+    fn take_cause(&mut self) -> Option<Cause> {
+        self.cause.take()
     }
 
     async fn check(&mut self) -> Option<Result<(), Failure>> {
@@ -119,16 +135,18 @@ impl MongoSink {
         let mut pending = Vec::with_capacity(batch.len());
         for Item { id, message } in batch {
             let (stored_at_ms, nanos) = (stored_at_ms(message, skew_ms), self.nanos.of(id.position, message.received_at_ms));
-            let reception = Reception { message, queue: &id.queue, position: Some(id.position), stored_at_ms, nanos };
-            pending.push(Pending { reception, may_retry: !self.kept.contains(&id.position) });
+            pending.push(Reception { message, queue: &id.queue, position: Some(id.position), stored_at_ms, nanos });
         }
-        let stored = self.store.store(&server, &pending).await?;
-        let kept = batch.iter().zip(&stored.verdicts).filter(|(_, verdict)| **verdict == Verdict::Retry);
-        self.kept = kept.map(|(item, _)| item.id.position).collect();
-        // A failure would pause the consumer, and so slow down the messages behind the kept ones.
-        let has_progress = self.kept.len() < batch.len();
+        let client = consumer::client_id(NAME);
+        self.waiting
+            .prune(|position| self.cluster.read(shard(&self.cluster), |state| state.is_queued(&client, position)) != Some(false));
+        let stored = self.store.store(&server, &pending, &mut self.waiting).await?;
+        if stored.verdicts.contains(&Verdict::Done) {
+            self.stored_at = Some(Instant::now());
+        }
+        let has_progress = self.stored_at.is_some_and(|at| at.elapsed() < PROGRESS_WITHIN);
         if let Some(error) = stored.kept_because.as_ref().filter(|_| has_progress) {
-            warn_limited!(KEPT, connector = NAME, error, "cannot store a dead letter");
+            warn_limited!(KEPT, connector = NAME, error, "messages stay queued while later ones are stored");
         }
         Ok(Written { verdicts: stored.verdicts, failure: stored.kept_because.filter(|_| !has_progress).map(Failure::new) })
     }
@@ -161,11 +179,10 @@ impl MongoSink {
                     let mut pending = Vec::new();
                     for message in page.messages.iter().filter(is_new) {
                         let stored_at_ms = stored_at_ms(message, self.skew_ms(shard));
-                        let reception = Reception { message, queue: &queue, position: None, stored_at_ms, nanos: 0 };
-                        pending.push(Pending { reception, may_retry: false });
+                        pending.push(Reception { message, queue: &queue, position: None, stored_at_ms, nanos: 0 });
                     }
                     // The broker still has these messages, so one that is refused is not written again.
-                    let stored = self.store.store(server, &pending).await?;
+                    let stored = self.store.store(server, &pending, &mut Waiting::default()).await?;
                     for (pending, verdict) in pending.iter().zip(&stored.verdicts) {
                         match verdict {
                             Verdict::Done => {}

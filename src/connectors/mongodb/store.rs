@@ -1,8 +1,8 @@
-//! Stores a batch of messages in their collections. Refused documents are retried, and then become
-//! dead letters.
+//! Stores a batch of messages in their collections. A document that is refused at its last attempt
+//! becomes a dead letter.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use mongodb::bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use troupemq_core::signal::DropReason;
@@ -15,8 +15,7 @@ use super::document::Reception;
 use super::id_field;
 use super::metrics::Counters;
 use super::settings::{MongoSettings, Target};
-
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+use super::waiting::{Document, Waiting};
 
 /// What all instances of the sink on one node share.
 pub(super) struct Store {
@@ -26,17 +25,10 @@ pub(super) struct Store {
     pub reporter: OnceLock<Reporter>,
 }
 
-/// A message to store.
-pub(super) struct Pending<'a> {
-    pub reception: Reception<'a>,
-    /// False if an earlier batch has used up its retries.
-    pub may_retry: bool,
-}
-
 /// The result of a batch.
 pub(super) struct Stored {
     pub verdicts: Vec<consumer::Verdict>,
-    /// Why the messages with the verdict `Retry` stay queued.
+    /// Why messages stay queued without a limit on their retries.
     pub kept_because: Option<String>,
 }
 
@@ -50,25 +42,71 @@ struct Record<'a> {
 
 impl Store {
     /// After an error, the whole batch must be stored again.
-    pub(super) async fn store(&self, server: &Server, batch: &[Pending<'_>]) -> Result<Stored, Unavailable> {
-        let payload_id = |pending: &Pending<'_>| {
+    pub(super) async fn store(
+        &self,
+        server: &Server,
+        batch: &[Reception<'_>],
+        waiting: &mut Waiting,
+    ) -> Result<Stored, Unavailable> {
+        let payload_id = |reception: &Reception<'_>| {
             let field = self.settings.id_field.as_deref()?;
-            id_field::read(str::from_utf8(&pending.reception.message.payload).ok()?, field)
+            id_field::read(str::from_utf8(&reception.message.payload).ok()?, field)
         };
         let payload_ids: Vec<Option<RawBson>> = batch.iter().map(payload_id).collect();
         let mut stored = Stored { verdicts: vec![consumer::Verdict::Done; batch.len()], kept_because: None };
         let mut has_target = vec![false; batch.len()];
-        for target in &self.settings.targets {
-            let mut records = Vec::new();
-            for (source, (pending, payload_id)) in batch.iter().zip(&payload_ids).enumerate() {
-                if target.filters.iter().any(|filter| topic_filter::matches(filter, &pending.reception.message.topic)) {
+        let mut unfinished = Vec::new();
+        for (index, target) in self.settings.targets.iter().enumerate() {
+            let (mut records, mut given_up) = (Vec::new(), Vec::new());
+            for (source, (reception, payload_id)) in batch.iter().zip(&payload_ids).enumerate() {
+                if target.filters.iter().any(|filter| topic_filter::matches(filter, &reception.message.topic)) {
                     has_target[source] = true;
-                    records.push(Record::new(source, &pending.reception, payload_id.as_ref(), target));
+                    if waiting.is_finished(reception, index) {
+                        continue;
+                    }
+                    let record = Record::new(source, reception, payload_id.as_ref(), target);
+                    match waiting.superseded(reception, index) {
+                        Some(reason) => given_up.push((record, reason)),
+                        None => records.push(record),
+                    }
                 }
             }
-            let refused = self.write_with_retries(server, target, records, batch).await?;
-            self.file_dead_letters(server, target, &refused, batch, &mut stored).await;
+            let sources: Vec<usize> = records.iter().map(|record| record.source).collect();
+            let mut kept = BTreeMap::new();
+            match self.write(server, target, records, batch).await {
+                Ok(refused) => {
+                    for (record, reason) in refused {
+                        let has_retries =
+                            waiting.attempts(&batch[record.source]).is_some_and(|made| made < self.settings.drain.max_retries);
+                        if has_retries && record.statement.as_bytes().len() <= DOCUMENT_BYTES_MAX {
+                            kept.insert(record.source, Some(reason));
+                        } else {
+                            given_up.push((record, reason));
+                        }
+                    }
+                }
+                // The other collections continue.
+                Err(error)
+                    if error.is_refusal()
+                        && self.settings.targets.len() > 1
+                        && batch.iter().all(|reception| reception.position.is_some()) =>
+                {
+                    kept.extend(sources.iter().map(|source| (*source, None)));
+                    stored.kept_because = Some(format!("{}.{}: {error}", target.database, target.collection));
+                }
+                Err(error) => return Err(error),
+            }
+            let refused: BTreeSet<usize> = given_up.iter().map(|(record, _)| record.source).collect();
+            kept.extend(self.file_dead_letters(server, target, &given_up, batch, &mut stored).await);
+            let id = |source: usize| payload_ids[source].as_ref();
+            kept.keys().for_each(|source| waiting.watch(index, id(*source)));
+            for source in sources.into_iter().filter(|source| !kept.contains_key(source) && !refused.contains(source)) {
+                waiting.stored(&batch[source], index, id(source));
+            }
+            unfinished.extend(kept.into_iter().map(|(source, reason)| (source, Document::new(index, id(source), reason))));
         }
+        unfinished.iter().for_each(|(source, _)| stored.verdicts[*source] = consumer::Verdict::Retry);
+        waiting.update(batch, unfinished);
         for ((verdict, has_target), payload_id) in stored.verdicts.iter_mut().zip(has_target).zip(&payload_ids) {
             if !has_target {
                 let detail = "the message was queued for a <mongo-sink> that is no longer configured".to_owned();
@@ -80,37 +118,10 @@ impl Store {
         Ok(stored)
     }
 
-    pub(super) fn left_out(&self, reason: LeftOut, detail: &str, pending: &Pending<'_>) {
+    pub(super) fn left_out(&self, reason: LeftOut, detail: &str, reception: &Reception<'_>) {
         if let Some(reporter) = self.reporter.get() {
-            reporter.left_out(reason, 1, format_args!("{detail} (topic {:?})", pending.reception.message.topic));
+            reporter.left_out(reason, 1, format_args!("{detail} (topic {:?})", reception.message.topic));
         }
-    }
-
-    /// Returns the documents that MongoDB has refused at every attempt, with its reasons.
-    async fn write_with_retries<'a>(
-        &self,
-        server: &Server,
-        target: &Target,
-        mut records: Vec<Record<'a>>,
-        batch: &[Pending<'_>],
-    ) -> Result<Vec<(Record<'a>, String)>, Unavailable> {
-        let drain = self.settings.drain;
-        let (mut given_up, mut delay) = (Vec::new(), drain.retry_delay);
-        for retries_left in (0..=drain.max_retries).rev() {
-            for (record, reason) in self.write(server, target, std::mem::take(&mut records), batch).await? {
-                if retries_left > 0 && batch[record.source].may_retry && record.statement.as_bytes().len() <= DOCUMENT_BYTES_MAX {
-                    records.push(record);
-                } else {
-                    given_up.push((record, reason));
-                }
-            }
-            if records.is_empty() {
-                break;
-            }
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(RETRY_DELAY_MAX.max(drain.retry_delay));
-        }
-        Ok(given_up)
     }
 
     /// Makes one attempt, and returns the refused documents.
@@ -119,7 +130,7 @@ impl Store {
         server: &Server,
         target: &Target,
         records: Vec<Record<'a>>,
-        batch: &[Pending<'_>],
+        batch: &[Reception<'_>],
     ) -> Result<Vec<(Record<'a>, String)>, Unavailable> {
         let (upserts, inserts): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.payload_id.is_some());
         let mut refused = Vec::new();
@@ -144,18 +155,20 @@ impl Store {
         Ok(refused)
     }
 
+    /// Returns the messages whose dead letters were refused too, with the first refusal.
     async fn file_dead_letters(
         &self,
         server: &Server,
         target: &Target,
         refused: &[(Record<'_>, String)],
-        batch: &[Pending<'_>],
+        batch: &[Reception<'_>],
         stored: &mut Stored,
-    ) {
+    ) -> Vec<(usize, Option<String>)> {
+        let mut kept = Vec::new();
         let collection = self.settings.dead_letter_collection.as_str();
         let letters: Vec<Refused<'_>> = refused
             .iter()
-            .map(|(record, reason)| Refused { reception: batch[record.source].reception, payload_id: record.payload_id, reason })
+            .map(|(record, reason)| Refused { reception: batch[record.source], payload_id: record.payload_id, reason })
             .collect();
         let filed = match dead_letter::file(server, target, collection, &letters).await {
             Ok(filed) => filed,
@@ -179,13 +192,14 @@ impl Store {
                     }
                 }
                 Filed::Not(why) => {
-                    *verdict = consumer::Verdict::Retry;
+                    kept.push((record.source, Some(reason.clone())));
                     stored.kept_because.get_or_insert_with(|| {
                         format!("{refusal}; the message stays queued, because {database}.{collection} did not take its dead letter: {why}")
                     });
                 }
             }
         }
+        kept
     }
 }
 
