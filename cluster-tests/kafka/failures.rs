@@ -6,7 +6,7 @@ use rdkafka::types::RDKafkaRespErr::{
     RD_KAFKA_RESP_ERR_RECORD_LIST_TOO_LARGE, RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
     RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART,
 };
-use troupemq_mqtt::QoS::AtLeastOnce;
+use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 
 use super::front::{self, Front};
 use super::servers::{Mock, Reader, Record};
@@ -80,6 +80,30 @@ async fn one_large_message_among_small_ones_is_dropped_alone() {
     }
     dropped.nothing().await;
     assert_eq!(node.metric("troupemq_kafka_failed_total{mapping=\"out\",reason=\"too_large\"}"), 3.0);
+}
+
+#[tokio::test]
+async fn only_the_first_of_many_large_messages_needs_a_search_and_other_mappings_do_not_wait() {
+    if interop_skipped("Kafka") {
+        return;
+    }
+    let mock = Mock::new(1, &[("out", 1), ("missing", 1)]);
+    mock.with(|cluster| cluster.topic_error("missing", RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART).unwrap());
+    let (front, reader) = (Front::new(&mock), Reader::new(&mock.servers, "out"));
+    front.state().limit = Some((10_000, RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE));
+    let mappings = ["out", "missing"].map(|topic| to_kafka(topic, &["n"], topic, "")).concat();
+    let (node, _extension) = start(&kafka_file(&front.servers, "", &mappings, ""));
+    let mut client = connect(node.mqtt(), "sensor").await;
+    for number in 0..400 {
+        if number % 20 == 0 {
+            client.publish("n", &[b'x'; 12_000], AtLeastOnce).await;
+        }
+        client.publish("n", number.to_string().as_bytes(), AtMostOnce).await;
+    }
+    assert_eq!(reader.numbers(400).len(), 400);
+    assert_eq!(connector_metric(&node, "kafka/out", "rejected_total"), 20.0);
+    let refused = front.state().requests.iter().filter(|(_, body)| body.len() > 10_000).count();
+    assert!(refused <= 30, "{refused} refused requests");
 }
 
 #[tokio::test]

@@ -33,6 +33,8 @@ pub(super) fn producer(mapping: &ToKafka) -> Result<ClientConfig, String> {
         .set("message.max.bytes", request_bytes.to_string())
         .set("queue.buffering.max.kbytes", ((request_bytes + ROUND_BYTES_MAX) / 1024 + 1).to_string())
         .set("linger.ms", "1")
+        // Half of this lies between a new producer's first two connections.
+        .set("reconnect.backoff.ms", "20")
         .set("topic.metadata.propagation.max.ms", "3000");
     add_properties(&mut config, &mapping.cluster);
     // Stops the producer when Kafka refuses a batch, so that later records do not overtake it.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
 
 use bytestring::ByteString;
 use parking_lot::Mutex;
@@ -17,6 +18,8 @@ use troupemq_server::consumer::source_of;
 use super::client;
 use super::health::Health;
 use super::settings::{RecordKey, ToKafka};
+
+const WARM_UP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Kafka's answer for one record.
 pub(super) type Report = Result<(), RDKafkaErrorCode>;
@@ -50,6 +53,9 @@ impl Producer {
         let (stop, stopped) = sync_channel(0);
         let (probed, topic) = (Arc::clone(&native), mapping.topic.clone());
         let monitor = move || {
+            // Each refused record needs a new producer. librdkafka asks for its id when metadata arrives
+            // from a broker that an earlier response has named, or else only after 500 ms.
+            _ = (0..2).try_for_each(|_| probed.client().fetch_metadata(Some(&topic), WARM_UP_TIMEOUT).map(drop));
             health.monitor(&stopped, |timeout| {
                 health.check_topics(&probed.client().fetch_metadata(Some(&topic), timeout)?, |name| name == topic)
             });

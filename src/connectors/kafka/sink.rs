@@ -1,7 +1,7 @@
 //! Writes the messages of an `<mqtt-to-kafka-mapping>`.
 //!
-//! A batch is sent in rounds, usually one. Kafka refuses records only in whole record batches, so
-//! after a refusal the rounds shrink until the record at fault is sent alone.
+//! Kafka refuses records only in whole record batches, so a record is rejected only if it was
+//! written alone.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,9 +10,8 @@ use rdkafka::error::RDKafkaErrorCode;
 use tokio::time::{Instant, sleep, timeout};
 use troupemq_core::signal::DropReason;
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::consumer::{Failure, Item, LeftOut, Reporter, Sink, Skipped, Verdict, Written, source_of};
+use troupemq_server::consumer::{Cause, Failure, Item, LeftOut, Reporter, Sink, Skipped, Verdict, Written, source_of};
 
-use super::client::ROUND_BYTES_MAX;
 use super::health::{self, Health, PROBE_TIMEOUT};
 use super::mappings::Current;
 use super::metrics::Counters;
@@ -23,8 +22,6 @@ const TICK: Duration = Duration::from_millis(250);
 /// How long Kafka may answer probes without acknowledging a record, before the producer is replaced.
 const PATIENCE: Duration = Duration::from_secs(30);
 const PATIENCE_AFTER_ERROR: Duration = Duration::from_secs(12);
-/// How long rounds stay small after a refusal that no single record explains.
-const SMALL_ROUNDS_FOR: Duration = Duration::from_secs(60);
 
 pub(super) struct KafkaSink {
     mapping: Arc<ToKafka>,
@@ -36,8 +33,7 @@ pub(super) struct KafkaSink {
     producer: Option<Producer>,
     /// Whether the last check failed.
     was_down: bool,
-    /// The reduced size of a round in bytes, and when it was set.
-    small_rounds: Option<(usize, Instant)>,
+    cause: Option<Cause>,
     skipped: Vec<Skipped>,
 }
 
@@ -54,17 +50,7 @@ enum Ending {
 impl KafkaSink {
     pub fn new(mapping: Arc<ToKafka>, current: Current, counters: Arc<Counters>, reporter: Arc<OnceLock<Reporter>>) -> Self {
         let health = Arc::new(Health::new(Arc::clone(&counters)));
-        Self {
-            mapping,
-            current,
-            counters,
-            reporter,
-            health,
-            producer: None,
-            was_down: false,
-            small_rounds: None,
-            skipped: Vec::new(),
-        }
+        Self { mapping, current, counters, reporter, health, producer: None, was_down: false, cause: None, skipped: Vec::new() }
     }
 
     async fn take_producer(&mut self) -> Result<Producer, Failure> {
@@ -85,33 +71,12 @@ impl KafkaSink {
         })
     }
 
-    /// The indices of the next unfinished messages, and their size. At least one, if there is any.
-    fn next_round(&mut self, batch: &[Item], verdicts: &[Verdict]) -> (Vec<usize>, usize) {
-        self.small_rounds.take_if(|(_, since)| since.elapsed() > SMALL_ROUNDS_FOR);
-        let limit = self.small_rounds.map_or(ROUND_BYTES_MAX, |(bytes, _)| bytes);
-        let (mut round, mut bytes) = (Vec::new(), 0);
-        for index in (0..batch.len()).filter(|&index| verdicts[index] == Verdict::Retry) {
-            let size = batch[index].message.size_bytes();
-            if !round.is_empty() && bytes + size > limit {
-                break;
-            }
-            bytes += size;
-            round.push(index);
-        }
-        (round, bytes)
-    }
-
-    /// Sends one round and records its results.
-    async fn write_round(
-        &mut self,
-        batch: &[Item],
-        round: &[usize],
-        bytes: usize,
-        verdicts: &mut [Verdict],
-    ) -> Result<(), Failure> {
+    /// Sends the unfinished messages, as far as the producer has room, and records the results.
+    async fn write_round(&mut self, batch: &[Item], verdicts: &mut [Verdict]) -> Result<(), Failure> {
+        let round: Vec<usize> = (0..batch.len()).filter(|&index| verdicts[index] == Verdict::Retry).collect();
         let producer = self.take_producer().await?;
         let (mut sent, mut errors) = (0, Vec::new());
-        for &index in round {
+        for &index in &round {
             let item = &batch[index];
             match producer.send(index, &item.message, || item.id.to_string()) {
                 Ok(()) => sent += 1,
@@ -146,17 +111,29 @@ impl KafkaSink {
         }
         errors.retain(|(_, code)| !matches!(code, RDKafkaErrorCode::PurgeQueue | RDKafkaErrorCode::Fatal));
         match errors.iter().find(|(_, code)| !is_about_records(*code)).or(errors.first()) {
-            Some(&(_, code)) if !is_about_records(code) => Err(Failure::new(health::topic_failure(&self.mapping.topic, code))),
+            Some(&(_, code)) if !is_about_records(code) => {
+                self.cause = match code {
+                    RDKafkaErrorCode::PolicyViolation => Some(Cause::Unclear),
+                    // One record can cause these, but so can one server of the cluster.
+                    RDKafkaErrorCode::Unknown
+                    | RDKafkaErrorCode::InvalidRequest
+                    | RDKafkaErrorCode::UnsupportedForMessageFormat => Some(Cause::Busy),
+                    _ => None,
+                };
+                Err(Failure::new(health::topic_failure(&self.mapping.topic, code)))
+            }
             Some(&(index, code)) if round.len() == 1 => {
                 verdicts[index] = self.reject(code, format!("Kafka refused the record: {code}"));
-                self.small_rounds = None;
                 Ok(())
             }
-            Some(_) => {
-                self.small_rounds = Some((bytes / 2, Instant::now()));
-                Ok(())
+            Some((_, code)) => {
+                self.cause = Some(Cause::Refused);
+                Err(Failure::new(format!("Kafka refused a record batch: {code}")))
             }
-            None => Err(Failure::new(self.explain(ending, &producer))),
+            None => {
+                self.cause = matches!(ending, Ending::Stalled).then_some(Cause::Slow);
+                Err(Failure::new(self.explain(ending, &producer)))
+            }
         }
     }
 
@@ -202,15 +179,18 @@ impl KafkaSink {
     }
 
     fn reject(&self, code: RDKafkaErrorCode, detail: String) -> Verdict {
-        let (label, reason) = match code {
-            RDKafkaErrorCode::MessageSizeTooLarge | RDKafkaErrorCode::MessageBatchTooLarge => {
-                ("too_large", DropReason::MaximumPacketSizeExceeded)
-            }
-            _ => ("invalid", DropReason::InternalError),
+        let (label, reason) = if is_about_size(code) {
+            ("too_large", DropReason::MaximumPacketSizeExceeded)
+        } else {
+            ("invalid", DropReason::InternalError)
         };
         self.counters.update(|counts| *counts.failed.entry(label).or_default() += 1);
         Verdict::Rejected { reason, detail }
     }
+}
+
+fn is_about_size(code: RDKafkaErrorCode) -> bool {
+    matches!(code, RDKafkaErrorCode::MessageSizeTooLarge | RDKafkaErrorCode::MessageBatchTooLarge)
 }
 
 /// Whether Kafka would refuse the same records again.
@@ -229,15 +209,12 @@ impl Sink for KafkaSink {
             self.counters.skip("loop");
             verdicts[*index] = Verdict::Done;
         }
-        loop {
-            let (round, bytes) = self.next_round(batch, &verdicts);
-            if round.is_empty() {
-                return Written { verdicts, failure: None };
-            }
-            if let Err(failure) = self.write_round(batch, &round, bytes, &mut verdicts).await {
-                return Written { verdicts, failure: Some(failure) };
-            }
-        }
+        let failure = self.write_round(batch, &mut verdicts).await.err();
+        Written { verdicts, failure }
+    }
+
+    fn take_cause(&mut self) -> Option<Cause> {
+        self.cause.take()
     }
 
     fn take_skipped(&mut self) -> Vec<Skipped> {

@@ -369,6 +369,7 @@ impl ClientContext for Context {
             .filter_map(|partition| u64::try_from(partition.consumer_lag_stored).or(u64::try_from(partition.consumer_lag)).ok())
             .sum();
         self.counters.update(|counts| counts.lag = lag);
+        self.reporter.sample_backlog(lag, lag > BATCH_RECORDS_MAX, false);
         for (name, topic) in &statistics.topics {
             topic
                 .partitions
