@@ -80,6 +80,10 @@ impl NodeMetrics {
         let link = |name: &str, help: &str| Opts::new(format!("troupemq_peer_link_{name}"), help);
         let shard = |name: &str, help: &str| Opts::new(format!("troupemq_shard_{name}"), help);
         let by_shard = |name: &str, help: &str| added(registry, IntGaugeVec::new(shard(name, help), &["shard"])?);
+        let waiting = "This node's publishers that wait for a full receiver.";
+        let waiting = IntGaugeVec::new(Opts::new("troupemq_backpressure_waiting_publishers", waiting), &["kind", "receiver"])?;
+        // A sum over the receivers is then 0 instead of absent.
+        waiting.with_label_values(&["", ""]).set(0);
         Ok(Self {
             loop_lag: added(registry, HistogramVec::new(lag, &["arbiter"])?)?,
             flushes: Distribution::register(
@@ -133,16 +137,7 @@ impl NodeMetrics {
                 "queue_full_refusals_total",
                 "Publishes refused for all receivers under the queue strategy reject.",
             )?,
-            backpressure_waiting_publishers: added(
-                registry,
-                IntGaugeVec::new(
-                    Opts::new(
-                        "troupemq_backpressure_waiting_publishers",
-                        "This node's publishers that wait for a full receiver.",
-                    ),
-                    &["kind", "receiver"],
-                )?,
-            )?,
+            backpressure_waiting_publishers: added(registry, waiting)?,
             backpressure_releases_total: counter(
                 registry,
                 "backpressure_releases_total",
