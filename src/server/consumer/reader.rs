@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
                 let fetched = &mut self.fetched_singly;
                 fetched.resume();
                 fetched.begin(read.queue, position);
-                if !fetched.end(fetch::run(Arc::clone(&self.node.fetches), pending.of(position, position)).await) {
+                if !fetched.end(fetch::run(Arc::clone(&self.node.limits.fetches), pending.of(position, position)).await) {
                     fetched.stop_where_missing(self.node);
                 }
                 entry = fetched.take(read.queue, position);
