@@ -2,6 +2,7 @@
 
 mod jwks;
 mod logins;
+mod overload;
 mod server;
 
 use troupemq_mqtt::ReasonCode;

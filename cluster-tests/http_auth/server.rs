@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -16,6 +17,7 @@ struct State {
     /// The head and the JSON body of each request.
     requests: Mutex<Vec<(String, Value)>>,
     is_held: watch::Sender<bool>,
+    delay: Mutex<Duration>,
     open: AtomicUsize,
 }
 
@@ -30,7 +32,13 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/auth", listener.local_addr().unwrap());
         let respond = Mutex::new(Box::new(respond) as Respond);
-        let state = Arc::new(State { respond, requests: Mutex::default(), is_held: watch::Sender::new(false), open: 0.into() });
+        let state = Arc::new(State {
+            respond,
+            requests: Mutex::default(),
+            is_held: watch::Sender::new(false),
+            delay: Mutex::default(),
+            open: 0.into(),
+        });
         let shared = Arc::clone(&state);
         let accepting = tokio::spawn(async move {
             loop {
@@ -49,6 +57,11 @@ impl Server {
     /// Delays all responses while `is_held` is true.
     pub fn hold(&self, is_held: bool) {
         self.state.is_held.send_replace(is_held);
+    }
+
+    /// Makes each further response take this long.
+    pub fn delay(&self, delay: Duration) {
+        *self.state.delay.lock().unwrap() = delay;
     }
 
     pub fn requests(&self) -> Vec<(String, Value)> {
@@ -80,6 +93,8 @@ async fn serve(stream: TcpStream, state: Arc<State>) -> std::io::Result<()> {
     state.requests.lock().unwrap().push((head, body.clone()));
     state.open.fetch_add(1, Ordering::SeqCst);
     drop(state.is_held.subscribe().wait_for(|is_held| !is_held).await);
+    let delay = *state.delay.lock().unwrap();
+    tokio::time::sleep(delay).await;
     state.open.fetch_sub(1, Ordering::SeqCst);
     let (status, text) = state.respond.lock().unwrap()(&body);
     let head =

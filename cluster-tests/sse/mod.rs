@@ -29,7 +29,7 @@ fn start(inside: &str) -> (Node, Reader) {
 }
 
 /// The address in the start banner.
-fn address(node: &Node) -> SocketAddr {
+pub fn address(node: &Node) -> SocketAddr {
     let line = crate::harness::wait::until("the banner names the SSE port", crate::harness::SOON, || {
         node.stdout().lines().find_map(|line| Some(line.strip_suffix("/mqtt-sse")?.split_once("://")?.1.to_owned()))
     });

@@ -1,17 +1,14 @@
 //! Asks a web service whether a client may connect.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, Opts};
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use ring::hmac;
-use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
 use troupemq_server::actor::auth::remote::{RemoteAnswer, RemoteAuthenticator};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::service::{ServiceContext, StartError};
@@ -19,22 +16,24 @@ use troupemq_session::auth::{FileRbac, Refusal, Request, Verdict};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::cache::{Cache, Key};
+use super::concurrency::Concurrency;
 use super::decision::{self, Decision, Grant};
-use super::endpoint::{self, Endpoint};
+use super::endpoint::{self, Endpoint, Started};
+use super::pending::{Answer, Outcome, Pending};
 use super::settings::HttpAuthSettings;
 use crate::http_client;
 
-/// The most logins that wait for the service, and the size of their requests. Further ones are
-/// refused with 0x89.
-const WAITING_MAX: usize = 10_000;
-const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The wait for a turn and the request together. With `RESEND_WITHIN`, it is below the 30 s that a
+/// login may take.
+const LOGIN_MAX: Duration = Duration::from_secs(28);
+/// A request whose connection fails within this time is sent once more.
+const RESEND_WITHIN: Duration = Duration::from_secs(1);
 /// The memory of a cache entry, beside twice the size of its answer.
 const ENTRY_BYTES: usize = 256;
 
 static NO_PERMISSIONS: RateLimited = RateLimited::new(Duration::from_secs(60));
+static OVERLOADED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
-/// `None` if the service gave no usable answer.
-type Pending = Shared<BoxFuture<'static, Option<Decision>>>;
 type IsLocal = Box<dyn Fn(&Request) -> bool + Send + Sync>;
 
 /// The authenticator. Clones share its cache.
@@ -50,16 +49,44 @@ struct Inner {
     /// Hashes requests, so that the cache holds no password.
     secret: hmac::Key,
     state: Mutex<State>,
-    turns: Semaphore,
     logins: IntCounterVec,
     cache_hits: IntCounter,
 }
 
 struct State {
     cache: Cache<Arc<Grant>>,
-    /// Equal logins share one request.
-    pending: HashMap<Key, Pending>,
-    pending_bytes: usize,
+    pending: Pending,
+}
+
+/// A login that waits for the service. Dropping it withdraws a request that has not been sent.
+struct Waiter {
+    inner: Arc<Inner>,
+    /// `None` after `withdraw`.
+    key: Option<Key>,
+    answer: Answer,
+}
+
+impl Waiter {
+    async fn outcome(&mut self) -> Outcome {
+        let request_time = self.inner.endpoint.timeout;
+        if timeout(request_time.min(LOGIN_MAX.saturating_sub(request_time)), self.answer.changed()).await.is_err() {
+            if self.withdraw() {
+                return Err(Refusal::BUSY);
+            }
+            _ = self.answer.changed().await;
+        }
+        self.answer.borrow().clone()
+    }
+
+    fn withdraw(&mut self) -> bool {
+        self.key.take().is_some_and(|key| self.inner.state.lock().pending.withdraw(&key, &self.answer))
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        self.withdraw();
+    }
 }
 
 impl HttpAuthenticator {
@@ -85,8 +112,7 @@ impl HttpAuthenticator {
             rbac,
             is_local: Box::new(is_local),
             secret: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
-            state: Mutex::new(State { cache, pending: HashMap::new(), pending_bytes: 0 }),
-            turns: Semaphore::new(settings.requests_max),
+            state: Mutex::new(State { cache, pending: Pending::new(Concurrency::new(settings.requests_max, target.timeout)) }),
             logins,
             cache_hits,
         }))))
@@ -109,8 +135,7 @@ impl RemoteAuthenticator for HttpAuthenticator {
             return RemoteAnswer::Now(None);
         }
         let body = decision::request_body(&inner.settings, request, address);
-        let (Ok(key), Some(started)) = (Key::try_from(hmac::sign(&inner.secret, &body).as_ref()), inner.endpoint.started())
-        else {
+        let (Ok(key), Some(_)) = (Key::try_from(hmac::sign(&inner.secret, &body).as_ref()), inner.endpoint.started()) else {
             return RemoteAnswer::Now(Some(Verdict::Refuse(Refusal::UNAVAILABLE)));
         };
         let mut state = inner.state.lock();
@@ -119,51 +144,64 @@ impl RemoteAuthenticator for HttpAuthenticator {
         {
             drop(state);
             inner.cache_hits.inc();
-            return RemoteAnswer::Now(inner.verdict(Some(Decision::Allow(grant)), request));
+            return RemoteAnswer::Now(inner.verdict(Ok(Decision::Allow(grant)), request));
         }
-        let pending = match state.pending.get(&key) {
-            Some(pending) => pending.clone(),
-            None if state.pending.len() >= WAITING_MAX || state.pending_bytes >= WAITING_BYTES_MAX => {
-                return RemoteAnswer::Now(Some(Verdict::Refuse(Refusal::BUSY)));
+        let answer = state.pending.join(key, body.into(), address);
+        drop(state);
+        inner.send_waiting();
+        let (mut waiter, request) = (Waiter { inner: Arc::clone(inner), key: Some(key), answer }, request.clone());
+        RemoteAnswer::Later(Box::pin(async move {
+            let outcome = waiter.outcome().await;
+            if outcome.as_ref().err() == Some(&Refusal::BUSY) {
+                warn_limited!(
+                    OVERLOADED,
+                    "refusing logins that got no turn at the HTTP service; raise <max-concurrent-requests> if the service can \
+                     take more"
+                );
             }
-            None => {
-                state.pending_bytes += body.len();
-                let task = started.runtime.spawn(Arc::clone(inner).decide(key, body.into()));
-                let pending = task.map(|decision| decision.ok().flatten()).boxed().shared();
-                state.pending.insert(key, pending.clone());
-                pending
-            }
-        };
-        let (inner, request) = (Arc::clone(inner), request.clone());
-        RemoteAnswer::Later(Box::pin(async move { inner.verdict(pending.await, &request) }))
+            waiter.inner.verdict(outcome, &request)
+        }))
     }
 }
 
 impl Inner {
-    fn verdict(&self, decision: Option<Decision>, request: &Request) -> Option<Verdict> {
-        match decision {
-            Some(Decision::Allow(grant)) => {
+    fn verdict(&self, outcome: Outcome, request: &Request) -> Option<Verdict> {
+        match outcome {
+            Ok(Decision::Allow(grant)) => {
                 Some(grant.verdict(request, self.settings.is_unrestricted_by_default, self.rbac.as_ref()))
             }
-            Some(Decision::Deny) => Some(Verdict::Refuse(Refusal::CREDENTIALS)),
-            Some(Decision::Ignore) => None,
-            None => Some(Verdict::Refuse(Refusal::UNAVAILABLE)),
+            Ok(Decision::Deny) => Some(Verdict::Refuse(Refusal::CREDENTIALS)),
+            Ok(Decision::Ignore) => None,
+            Err(refusal) => Some(Verdict::Refuse(refusal)),
         }
     }
 
-    /// Asks the service, and records the outcome.
-    async fn decide(self: Arc<Self>, key: Key, body: Bytes) -> Option<Decision> {
-        let answer = tokio::time::timeout(self.endpoint.timeout, self.ask(&body)).await;
-        let answer = answer.unwrap_or_else(|_| Err("the request timed out".to_owned()));
-        {
-            let mut state = self.state.lock();
-            state.pending.remove(&key);
-            state.pending_bytes -= body.len();
-            if let Ok((Decision::Allow(grant), bytes)) = &answer {
-                state.cache.put(key, Arc::clone(grant), ENTRY_BYTES + 2 * bytes, clock::now().mono_ms);
-            }
+    /// Sends the requests whose turn it is. Each runs to its end even if its clients leave, because
+    /// the service works on it anyway, and the cache then serves their next attempt.
+    fn send_waiting(self: &Arc<Self>) {
+        let Some(started) = self.endpoint.started() else { return };
+        for (key, body) in std::iter::from_fn(|| self.state.lock().pending.start_next()) {
+            started.runtime.spawn(Arc::clone(self).decide(key, body));
         }
-        let result = match &answer {
+    }
+
+    /// Asks the service, and answers the logins.
+    async fn decide(self: Arc<Self>, key: Key, body: Bytes) {
+        let began = Instant::now();
+        let answer = self.ask(&body).await;
+        self.report(&answer);
+        let mut state = self.state.lock();
+        if let Ok((Decision::Allow(grant), bytes)) = &answer {
+            state.cache.put(key, Arc::clone(grant), ENTRY_BYTES + 2 * bytes, clock::now().mono_ms);
+        }
+        state.pending.finish(&key, answer.map(|(decision, _)| decision).map_err(|_| Refusal::UNAVAILABLE), began.elapsed());
+        drop(state);
+        self.send_waiting();
+    }
+
+    /// Records an answer in the metrics and the health details.
+    fn report(&self, answer: &Result<(Decision, usize), String>) {
+        let result = match answer {
             Ok((Decision::Allow(grant), _)) => {
                 if grant.names_no_permissions() && !self.settings.is_unrestricted_by_default {
                     warn_limited!(
@@ -179,20 +217,19 @@ impl Inner {
             Err(_) => "unavailable",
         };
         self.logins.with_label_values(&[result]).inc();
-        let reporter = &self.endpoint.started()?.reporter;
-        match &answer {
+        let Some(Started { reporter, .. }) = self.endpoint.started() else { return };
+        match answer {
             Ok(_) => reporter.running(),
             Err(error) => reporter.failing(&format!("{error}; new clients are refused")),
         }
-        answer.ok().map(|(decision, _)| decision)
     }
 
-    /// Returns the decision and the size of the answer.
+    /// Returns the decision and the size of the answer. The HTTP client applies the timeout.
     async fn ask(&self, body: &Bytes) -> Result<(Decision, usize), String> {
-        let _turn = self.turns.acquire().await.map_err(|error| error.to_string())?;
+        let began = Instant::now();
         // The server may have closed a pooled connection just now. Asking twice does no harm.
         let response = match self.send(body).await {
-            Err(error) if !error.is_connect() && !error.is_timeout() => self.send(body).await,
+            Err(error) if !error.is_connect() && !error.is_timeout() && began.elapsed() < RESEND_WITHIN => self.send(body).await,
             response => response,
         };
         let response = response.map_err(http_client::describe)?;

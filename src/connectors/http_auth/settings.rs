@@ -45,7 +45,7 @@ impl CustomSection for HttpAuthSettings {
             Rule::text("url", "Receives a POST for each login.").format("an `http` or `https` URL").if_absent("required"),
             Rule::secret("authorization", "The `Authorization` header of these requests, such as `Bearer ${TOKEN}`.")
                 .if_absent("none"),
-            Rule::number("timeout-ms", 1..=25_000, "The time for an answer, including the wait for a turn.")
+            Rule::number("timeout-ms", 1..=25_000, "The time for an answer. A login waits at most as long again for its turn.")
                 .default(5000)
                 .unit("ms"),
             Rule::number("max-concurrent-requests", 1..=1024, "Requests that one node has open at once.").default(32),

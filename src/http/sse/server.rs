@@ -30,6 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// kernel reset the connection, and the client could lose the response.
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: u64 = 1024 * 1024;
+/// A client that closes only its sending side still gets an answer that is ready within this time.
+const HALF_CLOSE_GRACE: Duration = Duration::from_millis(250);
 
 static NO_FILES: RateLimited = RateLimited::new(Duration::from_secs(5));
 static HANDSHAKE: RateLimited = RateLimited::new(Duration::from_secs(5));
@@ -80,7 +82,11 @@ async fn requests(service: &Service, stream: TcpStream, peer: SocketAddr) -> io:
         let (request, Answer { response, stream }) = match timeout(TIMEOUT, read_head(&mut socket, &mut buffer)).await?? {
             None => return Ok(None),
             Some(Ok(request)) => {
-                let answer = routes::answer(service, &request, &peer).await;
+                let answer = tokio::select! {
+                    biased;
+                    answer = routes::answer(service, &request, &peer) => answer,
+                    () = abandoned(&mut socket, &mut buffer) => return Ok(None),
+                };
                 (request, answer)
             }
             Some(Err(error)) => (Request::default(), unreadable(&error).closing().into()),
@@ -121,6 +127,14 @@ async fn read_head(socket: &mut Socket, buffer: &mut Vec<u8>) -> io::Result<Opti
         if socket.read_buf(buffer).await? == 0 {
             return Ok(None);
         }
+    }
+}
+
+/// Resolves if the client closes the connection while it waits, so that its login leaves the queue.
+async fn abandoned(socket: &mut Socket, buffer: &mut Vec<u8>) {
+    tokio::time::sleep(HALF_CLOSE_GRACE).await;
+    if !buffer.is_empty() || socket.read_buf(buffer).await.is_ok_and(|count| count > 0) {
+        std::future::pending::<()>().await;
     }
 }
 

@@ -7,6 +7,8 @@ pub mod credentials_reload;
 pub mod decoy_key;
 pub mod jwt_reload;
 mod pool;
+#[doc(hidden)]
+pub mod queue;
 pub mod remote;
 
 use std::future::Future;
@@ -37,6 +39,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::native_metrics::LoginFailure;
 
 use pool::Pool;
+use queue::network;
 use remote::{RemoteAnswer, RemoteAuthenticator};
 
 /// Concurrent authentications. Further ones are refused with 0x89.
@@ -364,12 +367,10 @@ fn step(service: &Arc<AuthService>, subject: &Subject, answer: Answer) -> Step {
             outcome
         }));
     };
-    let Some(computed) = service.pool.run(computation) else {
-        return Step::Now(conclude(service, subject, Answer::Decided(Verdict::Refuse(Refusal::BUSY))).0);
-    };
+    let computed = service.pool.run(subject.address.as_deref(), computation);
     let (service, subject) = (Arc::clone(service), subject.clone());
     Step::Later(Box::pin(async move {
-        let answer = computed.await.unwrap_or(Answer::Decided(Verdict::Refuse(Refusal::BUSY)));
+        let answer = computed.answer().await.unwrap_or(Answer::Decided(Verdict::Refuse(Refusal::BUSY)));
         let (outcome, wait) = conclude(&service, &subject, answer);
         delay(wait).await;
         outcome
@@ -423,14 +424,6 @@ fn short(name: &str) -> &str {
 /// Random printable ASCII without commas.
 fn nonce() -> String {
     STANDARD.encode(rand::random::<[u8; NONCE_LEN]>())
-}
-
-/// Identifies one subscriber's network: an IPv4 address, or the first 64 bits of an IPv6 address.
-fn network(address: IpAddr) -> u64 {
-    match address.to_canonical() {
-        IpAddr::V4(address) => u64::from(address.to_bits()),
-        IpAddr::V6(address) => (address.to_bits() >> 64) as u64,
-    }
 }
 
 #[cfg(test)]

@@ -1,17 +1,17 @@
 //! A thread pool with a bounded queue for slow computations such as password hashes, so that they
 //! do not block an arbiter.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
+use super::queue::{LoginQueue, Ticket};
 use crate::auth::{Answer, Computation};
 
-/// The most computations that may wait.
+/// The most computations that may wait. MQTT limits the size of their credentials.
 const QUEUED_MAX: usize = 1024;
 /// A computation that has waited this long is dropped. It is well below the time limit of a login,
 /// so that a queue that stays full does not spend its threads on answers that come too late.
@@ -20,12 +20,10 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 struct Job {
     computation: Computation,
     answer: oneshot::Sender<Answer>,
-    expires: Instant,
 }
 
-#[derive(Default)]
 struct JobQueue {
-    jobs: VecDeque<Job>,
+    jobs: LoginQueue<Job>,
     closed: bool,
 }
 
@@ -37,7 +35,8 @@ pub(super) struct Pool(Shared);
 impl Pool {
     /// Starts one thread per two cores, so that a flood of logins leaves CPU for connected clients.
     pub(super) fn start() -> std::io::Result<Self> {
-        let shared = Shared::default();
+        let queue = JobQueue { jobs: LoginQueue::new(QUEUED_MAX, usize::MAX), closed: false };
+        let shared = Arc::new((Mutex::new(queue), Condvar::new()));
         let pool = Self(Arc::clone(&shared));
         let threads = thread::available_parallelism().map_or(1, usize::from).div_ceil(2);
         for number in 0..threads {
@@ -47,24 +46,42 @@ impl Pool {
         Ok(pool)
     }
 
-    /// Queues a computation, or returns `None` if the queue is full. The sender is dropped if the
-    /// computation waits too long or panics.
-    pub(super) fn run(&self, computation: Computation) -> Option<oneshot::Receiver<Answer>> {
-        self.run_before(Instant::now() + WAIT_MAX, computation)
-    }
-
-    fn run_before(&self, expires: Instant, computation: Computation) -> Option<oneshot::Receiver<Answer>> {
+    /// Queues a computation for the client at `address`.
+    pub(super) fn run(&self, address: Option<&str>, computation: Computation) -> Queued {
         let (queue, wake) = &*self.0;
         let (answer, receiver) = oneshot::channel();
-        {
-            let mut queue = queue.lock();
-            if queue.jobs.len() >= QUEUED_MAX {
-                return None;
-            }
-            queue.jobs.push_back(Job { computation, answer, expires });
-        }
+        let (ticket, _evicted) = queue.lock().jobs.push(address, Job { computation, answer }, 0);
         wake.notify_one();
-        Some(receiver)
+        Queued { shared: Arc::clone(&self.0), ticket, receiver }
+    }
+}
+
+/// A computation in the pool. Dropping it frees its place in the queue.
+pub(super) struct Queued {
+    shared: Shared,
+    ticket: Ticket,
+    receiver: oneshot::Receiver<Answer>,
+}
+
+impl Queued {
+    /// Returns `None` if the computation was evicted, waited too long or panicked.
+    pub(super) async fn answer(mut self) -> Option<Answer> {
+        if let Ok(answer) = tokio::time::timeout(WAIT_MAX, &mut self.receiver).await {
+            return answer.ok();
+        }
+        self.withdraw();
+        (&mut self.receiver).await.ok()
+    }
+
+    /// Has no effect on a computation that has started.
+    fn withdraw(&self) {
+        self.shared.0.lock().jobs.remove(self.ticket);
+    }
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        self.withdraw();
     }
 }
 
@@ -82,17 +99,13 @@ fn work(shared: &Shared) {
         let job = {
             let mut queue = queue.lock();
             loop {
-                match queue.jobs.pop_front() {
+                match queue.jobs.pop() {
                     Some(job) => break job,
                     None if queue.closed => return,
                     None => wake.wait(&mut queue),
                 }
             }
         };
-        // Skip the jobs of clients that have disconnected or waited too long.
-        if job.answer.is_closed() || Instant::now() >= job.expires {
-            continue;
-        }
         // A panic loses one answer, not the thread.
         let computation = std::panic::AssertUnwindSafe(job.computation);
         if let Ok(answer) = std::panic::catch_unwind(|| { computation }.0()) {
@@ -110,46 +123,36 @@ mod tests {
         Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS))
     }
 
-    #[test]
-    fn what_does_not_fit_into_the_line_is_not_taken_and_the_rest_is_answered() {
-        let pool = Pool::start().unwrap();
-        let blocker = Arc::new(Mutex::new(()));
-        let held = blocker.lock();
-        let waits = || {
-            let blocker = Arc::clone(&blocker);
-            let computation: Computation = Box::new(move || {
-                drop(blocker.lock());
-                refuse()
-            });
-            pool.run(computation)
-        };
-        let mut taken = Vec::new();
-        // Jobs that threads have taken are no longer in the queue.
-        let threads = thread::available_parallelism().map_or(1, usize::from);
-        while let Some(receiver) = waits() {
-            taken.push(receiver);
-            assert!(taken.len() <= QUEUED_MAX + threads);
-        }
-        assert!(taken.len() >= QUEUED_MAX);
-        drop(held);
-        for receiver in taken {
-            assert!(matches!(receiver.blocking_recv(), Ok(Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS)))));
-        }
+    fn without_threads() -> Pool {
+        Pool(Arc::new((Mutex::new(JobQueue { jobs: LoginQueue::new(QUEUED_MAX, usize::MAX), closed: true }), Condvar::new())))
     }
 
-    #[test]
-    fn a_computation_that_waited_too_long_is_dropped() {
-        let pool = Pool::start().unwrap();
-        assert!(pool.run_before(Instant::now(), Box::new(refuse)).unwrap().blocking_recv().is_err());
+    #[tokio::test]
+    async fn an_address_that_fills_the_queue_loses_only_its_own_logins() {
+        let pool = without_threads();
+        let flood: Vec<_> = (0..2 * QUEUED_MAX).map(|_| pool.run(Some("192.0.2.1"), Box::new(refuse))).collect();
+        let other = pool.run(Some("192.0.2.2"), Box::new(refuse));
+        work(&pool.0);
+        assert!(other.answer().await.is_some());
+        let answers = futures_util::future::join_all(flood.into_iter().map(Queued::answer)).await;
+        assert_eq!(answers.iter().flatten().count(), QUEUED_MAX - 1);
     }
 
-    #[test]
-    fn a_computation_that_panics_costs_its_own_answer() {
+    #[tokio::test(start_paused = true)]
+    async fn a_computation_that_is_dropped_or_waited_too_long_leaves_the_queue() {
+        let pool = without_threads();
+        drop(pool.run(None, Box::new(refuse)));
+        assert!(pool.run(None, Box::new(refuse)).answer().await.is_none());
+        assert!(pool.0.0.lock().jobs.pop().is_none());
+    }
+
+    #[tokio::test]
+    async fn a_computation_that_panics_costs_its_own_answer() {
         let pool = Pool::start().unwrap();
         let threads = thread::available_parallelism().map_or(1, usize::from);
         for _ in 0..threads * 2 {
-            assert!(pool.run(Box::new(|| panic!("a test"))).unwrap().blocking_recv().is_err());
+            assert!(pool.run(None, Box::new(|| panic!("a test"))).answer().await.is_none());
         }
-        assert!(pool.run(Box::new(refuse)).unwrap().blocking_recv().is_ok());
+        assert!(pool.run(None, Box::new(refuse)).answer().await.is_some());
     }
 }

@@ -15,7 +15,7 @@ pub trait RemoteAuthenticator: Send + Sync {
 /// A verdict, or `None` to let the next authenticator decide.
 pub enum RemoteAnswer {
     Now(Option<Verdict>),
-    /// The future must end within the authenticator's own timeout. It is dropped if the client
+    /// The future must end within the 30 s that a login may take. It is dropped if the client
     /// disconnects.
     Later(BoxFuture<'static, Option<Verdict>>),
 }
