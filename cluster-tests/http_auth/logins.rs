@@ -82,6 +82,7 @@ async fn while_the_service_is_down_new_clients_get_0x88_and_the_others_continue(
     server.stop().await;
     assert_eq!(code(&node, login("late", "hunter2")).await, ServerUnavailable);
     assert_eq!(Reader::of(&node).status("/mqtt-sse?username=late&password=x").await, 503);
+    Reader::of(&node).is_told_to_retry("username=late&password=x").await;
 
     assert_eq!(code(&node, login("new", "hunter2")).await, Success, "from the cache");
     assert_eq!([code(&node, login("admin", "pw")).await, code(&node, login("admin", "no")).await], [Success, NotAuthorized]);

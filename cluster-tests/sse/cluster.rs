@@ -73,6 +73,7 @@ async fn a_node_that_is_cut_off_ends_its_streams_and_serves_again_later() {
     wired.set_alone(0, true);
     stream.ends().await;
     assert_eq!(reader.status("/mqtt-sse").await, 503);
+    reader.is_told_to_retry("").await;
     wired.set_alone(0, false);
     wait::until_async("the node serves again", 2 * SOON, async || (reader.status("/mqtt-sse").await == 200).then_some(())).await;
     let mut stream = reader.stream("").await;

@@ -67,8 +67,10 @@ async fn a_closed_stream_frees_its_place_and_its_subscription() {
     let (mut node, reader) = start(&format!("{limits}<keep-alive-ms>0</keep-alive-ms>"));
     let (first, second) = (reader.stream("topic=a").await, reader.stream("topic=a").await);
     reader.stream("topic=a").await.ends().await;
+    reader.is_told_to_retry("topic=a").await;
     let mut other = reader.stream("topic=%23").await;
     assert_eq!(reader.status("/mqtt-sse?topic=c").await, 503);
+    reader.is_told_to_retry("topic=c").await;
     assert_eq!([node.metric("troupemq_sse_open_connections"), node.metric("troupemq_sse_topic_filters")], [3.0, 2.0]);
     drop((first, second));
     reader.stat_becomes("topicFilters", 1).await;

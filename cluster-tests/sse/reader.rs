@@ -48,6 +48,13 @@ impl Reader {
         (response.status().as_u16(), response.json().await.unwrap())
     }
 
+    /// Expects that an `EventSource` is told to try again.
+    pub async fn is_told_to_retry(&self, query: &str) {
+        let mut stream = Stream::open(self.get(&format!("/mqtt-sse?{query}")).header("Accept", "text/event-stream")).await;
+        assert!(stream.frame().await.contains("\nretry:"));
+        stream.ends().await;
+    }
+
     /// Waits until a number of `/mqtt/stats` has this value.
     pub async fn stat_becomes(&self, name: &str, value: u64) {
         let has_value = async || (self.json("/mqtt/stats").await.1[name] == value).then_some(());
@@ -69,7 +76,11 @@ impl Stream {
         let response = request.send().await.unwrap();
         assert_eq!(response.status(), 200);
         assert_eq!(response.headers()["content-type"], "text/event-stream; charset=utf-8");
-        Self { response, buffer: Vec::new() }
+        let mut stream = Self { response, buffer: Vec::new() };
+        if stream.response.content_length().is_none() {
+            assert_eq!(stream.frame().await, ":\n\n", "the opening comment");
+        }
+        stream
     }
 
     /// The text up to the next blank line, or `None` if the response has ended.

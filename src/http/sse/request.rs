@@ -20,6 +20,8 @@ pub(super) struct Request {
     pub(super) origin: Option<String>,
     /// The request came from a script or an `EventSource`, which should not open a login dialog.
     pub(super) is_from_script: bool,
+    /// `Accept` names `text/event-stream`, as it does for an `EventSource`.
+    pub(super) accepts_events: bool,
     authorization: Option<String>,
     cookies: Vec<String>,
 }
@@ -59,6 +61,7 @@ impl Request {
         for header in &*head.headers {
             let value = String::from_utf8_lossy(header.value).into_owned();
             match header.name.to_ascii_lowercase().as_str() {
+                "accept" => request.accepts_events |= value.to_ascii_lowercase().contains("text/event-stream"),
                 "origin" => request.origin = Some(value),
                 "authorization" => request.authorization = Some(value),
                 "cookie" => request.cookies.push(value),

@@ -1,11 +1,15 @@
 //! HTTP responses, and the CORS policy.
 
 use std::fmt::Write;
+use std::ops::Range;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::json;
 use troupemq_server::actor::mailbox::clock;
 use url::{Host, Url};
+
+/// When a refused `EventSource` tries again. The time is random, so that browsers do not return together.
+const RETRY_MS: Range<u32> = 1000..3000;
 
 /// A response whose body is complete, or the head of a stream.
 pub(super) struct Response {
@@ -16,11 +20,13 @@ pub(super) struct Response {
     pub(super) refusal: Option<&'static str>,
     /// The connection ends after this response.
     pub(super) is_last: bool,
+    /// The cause of a refusal that a later attempt may not get.
+    temporary_cause: Option<&'static str>,
 }
 
 impl Response {
     pub(super) fn new(status: &'static str) -> Self {
-        Self { status, headers: String::new(), body: Vec::new(), refusal: None, is_last: false }
+        Self { status, headers: String::new(), body: Vec::new(), refusal: None, is_last: false, temporary_cause: None }
     }
 
     pub(super) fn json(status: &'static str, body: Vec<u8>) -> Self {
@@ -37,8 +43,8 @@ impl Response {
         Self::error("400 Bad Request", message).refused("bad-request")
     }
 
-    pub(super) fn unavailable(message: &str) -> Self {
-        Self::error("503 Service Unavailable", message).header("Retry-After", "5").refused("unavailable")
+    pub(super) fn unavailable(message: &'static str) -> Self {
+        Self::error("503 Service Unavailable", message).header("Retry-After", "5").refused("unavailable").temporary(message)
     }
 
     pub(super) fn forbidden(filter: &str) -> Self {
@@ -46,11 +52,33 @@ impl Response {
         Self::json("403 Forbidden", body.to_string().into()).refused("forbidden")
     }
 
-    /// The head of an event stream. `X-Accel-Buffering` turns off the buffering of nginx.
+    /// The start of an event stream. It has a comment, because some proxies hold the head back until
+    /// the body begins.
     pub(super) fn stream(is_chunked: bool) -> Self {
-        let head =
-            Self::new("200 OK").header("Content-Type", "text/event-stream; charset=utf-8").header("X-Accel-Buffering", "no");
-        if is_chunked { head.header("Transfer-Encoding", "chunked") } else { head }
+        if is_chunked { Self::events("3\r\n:\n\n\r\n").header("Transfer-Encoding", "chunked") } else { Self::events(":\n\n") }
+    }
+
+    /// An event stream that ends after `body`.
+    pub(super) fn ended_stream(body: &str) -> Self {
+        Self::events(body).header("Content-Length", &body.len().to_string())
+    }
+
+    /// `X-Accel-Buffering` turns off the buffering of nginx.
+    fn events(body: &str) -> Self {
+        let response = Self { body: body.into(), ..Self::new("200 OK") };
+        response.header("Content-Type", "text/event-stream; charset=utf-8").header("X-Accel-Buffering", "no")
+    }
+
+    pub(super) fn temporary(self, cause: &'static str) -> Self {
+        Self { temporary_cause: Some(cause), ..self }
+    }
+
+    /// Turns a temporary refusal into a stream that ends at once, because `EventSource` never reconnects
+    /// after an error status. The connection closes, so that a load balancer can choose another node.
+    pub(super) fn for_event_source(self) -> Self {
+        let Some(cause) = self.temporary_cause else { return self };
+        let body = format!(":{cause}\nretry:{}\n\n", rand::random_range(RETRY_MS));
+        Self { refusal: self.refusal, ..Self::ended_stream(&body).closing() }
     }
 
     pub(super) fn refused(self, reason: &'static str) -> Self {

@@ -73,6 +73,9 @@ pub(super) async fn answer(service: &Service, request: &Request, peer: &Peer) ->
         }
         Err(response) => (response.into(), false),
     };
+    let is_event_source =
+        request.accepts_events && request.method == "GET" && matches!(route(&request.path), Some(Route::Stream));
+    let response = if is_event_source { response.for_event_source() } else { response };
     let sharing = sharing(&service.settings.allowed_origins, request.origin.as_deref(), is_ambient);
     Answer { response: response.shared(sharing), stream }
 }
@@ -104,7 +107,9 @@ fn preflight() -> Response {
 fn refused(request: &Request, Refusal { code, reason }: Refusal) -> Response {
     let response = match code {
         ReasonCode::ServerBusy | ReasonCode::ServerUnavailable => return Response::unavailable(reason),
-        ReasonCode::ConnectionRateExceeded => Response::error("429 Too Many Requests", reason).header("Retry-After", "5"),
+        ReasonCode::ConnectionRateExceeded => {
+            Response::error("429 Too Many Requests", reason).header("Retry-After", "5").temporary(reason)
+        }
         ReasonCode::Banned => Response::error("403 Forbidden", reason),
         _ => {
             let challenge = if request.is_from_script { "Bearer realm=\"TroupeMQ\"" } else { "Basic realm=\"TroupeMQ\"" };
@@ -148,7 +153,7 @@ async fn open(service: &Service, request: &Request, caller: Caller) -> Result<An
         return Err(Response::unavailable("this node is not ready"));
     }
     if request.method == "HEAD" {
-        return Ok(Response::stream(false).header("Content-Length", "0").into());
+        return Ok(Response::ended_stream("").into());
     }
     let Joined { listener, mut is_subscribed } = service.router.join(&filter.filter, qos).map_err(full)?;
     if !matches!(tokio::time::timeout(SUBSCRIBE_TIMEOUT, is_subscribed.wait_for(|is| *is)).await, Ok(Ok(_))) {
@@ -162,9 +167,10 @@ async fn open(service: &Service, request: &Request, caller: Caller) -> Result<An
 fn full(limit: Full) -> Response {
     let (element, response) = match limit {
         Full::Node => ("max-connections", Response::unavailable("this node has too many open streams")),
-        // As in RESTHeart, the stream ends at once. `EventSource` then tries again, which it does
-        // not after an error status.
-        Full::Filter => ("max-connections-per-topic", Response::stream(false).header("Content-Length", "0").closing()),
+        // As in RESTHeart, the stream ends at once.
+        Full::Filter => {
+            ("max-connections-per-topic", Response::ended_stream("").closing().temporary("the filter has too many open streams"))
+        }
     };
     warn_limited!(FULL, "refusing an SSE stream: <sse><{element}> is reached");
     response.refused("limit")
