@@ -1,11 +1,12 @@
 //! Tests of KubeMQ's topic grammar and gRPC service.
 //!
-//! `grammar` and `sessions` use the harness's MQTT client. `sdk` runs the scripts in `clients/`, which use KubeMQ's
-//! SDKs, grpcurl and paho.
+//! `sdk` runs the scripts in `clients/`, which use KubeMQ's SDKs, grpcurl and paho. The other modules use the
+//! harness's MQTT client.
 
 mod grammar;
 mod sdk;
 mod sessions;
+mod slow_clients;
 
 use std::net::SocketAddr;
 use std::process::Command;

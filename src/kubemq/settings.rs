@@ -129,7 +129,8 @@ fn mqtt_rules(defaults: &KubeMqSettings) -> Vec<Rule> {
         Rule::number(
             "queue-ack-timeout-seconds",
             1..=I32_MAX,
-            "A queue message without a PUBACK goes back to the queue after this time.",
+            "A queue message without a PUBACK goes back to the queue after this time. Each PUBACK for an earlier \
+             message restarts it.",
         )
         .default(defaults.queue_ack_timeout.as_secs())
         .unit("s"),
@@ -143,7 +144,8 @@ fn mqtt_rules(defaults: &KubeMqSettings) -> Vec<Rule> {
         Rule::number(
             "rpc-max-pending",
             1..=1_000_000,
-            "The most commands and queries, from MQTT and gRPC together, that wait on one node.",
+            "The most commands and queries, from MQTT and gRPC together, that wait on one node. An eighth more is \
+             reserved for channels with few of them.",
         )
         .default(defaults.rpc_pending_max),
         Rule::bytes("query-cache-max-bytes", 0, "The size of one node's query cache.").default(defaults.cache_bytes_max),

@@ -5,23 +5,27 @@
 //! a stored event advances the position of a persistent session.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::future::ready;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytestring::ByteString;
+use futures_util::future::join_all;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use troupemq_mqtt::ReasonCode;
 use troupemq_server::actor::mailbox::patterns::{Answer, Finish, PatternSource};
 use troupemq_session::kubemq::{Pattern, Subscribed, marker};
+use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::audit::AuditEvent;
 use super::connection::{Session, code_of};
+use super::leases::Leases;
 use super::message_of;
 use super::metrics::{MqttMetrics, Operation, Status};
+use super::prefetch::Prefetch;
 use crate::patterns::channels::{self, ChannelError, Content};
 use crate::patterns::queue::{Receive, Settlement, Transaction};
 use crate::patterns::store::{EventId, Progress};
@@ -35,6 +39,12 @@ const RECEIVE_WAIT_S: u32 = 60;
 const YIELD_PAUSE: Duration = Duration::from_millis(500);
 /// The pause after a receive has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How often the grace period looks for other consumers.
+const GRACE_POLL: Duration = Duration::from_millis(500);
+/// A connection with messages of more queues gets no grace period, which bounds the calls to other nodes.
+const GRACE_QUEUES_MAX: usize = 32;
+
+static TIMED_OUT: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 /// The unfinished deliveries of one subscription.
 struct Window {
@@ -43,6 +53,10 @@ struct Window {
     bytes: Cell<usize>,
     freed: Notify,
     must_yield: Notify,
+    /// Has a second reference while the subscription waits in a receive.
+    receiving: Rc<()>,
+    /// Limits only a queue subscription.
+    prefetch: RefCell<Prefetch>,
     /// For a store subscription of a persistent session.
     progress: RefCell<Option<Progress>>,
 }
@@ -65,7 +79,6 @@ struct Lease {
     /// Dropping the last reference returns whatever a failed settlement has left open.
     transaction: Rc<Transaction>,
     sequence: u64,
-    deadline: Instant,
 }
 
 /// Counts a queue subscription under its group until it is dropped.
@@ -84,8 +97,7 @@ pub(super) struct Feeds {
     timer: RefCell<Option<AbortOnDropHandle<()>>>,
     last_token: Cell<u64>,
     unfinished: RefCell<HashMap<u64, Unfinished>>,
-    /// By token, which is also the order of their deadlines.
-    leases: RefCell<BTreeMap<u64, Lease>>,
+    leases: RefCell<Leases<Lease>>,
     leased: Notify,
 }
 
@@ -101,12 +113,12 @@ fn settle(leases: &[(Lease, Settlement)]) {
 impl Feeds {
     pub(super) fn new(session: Session) -> Rc<Self> {
         Rc::new(Self {
+            leases: RefCell::new(Leases::new(session.front.operations.settings.queue_ack_timeout)),
             session,
             tasks: RefCell::default(),
             timer: RefCell::default(),
             last_token: Cell::new(0),
             unfinished: RefCell::default(),
-            leases: RefCell::default(),
             leased: Notify::new(),
         })
     }
@@ -122,6 +134,8 @@ impl Feeds {
             bytes: Cell::new(0),
             freed: Notify::new(),
             must_yield: Notify::new(),
+            receiving: Rc::default(),
+            prefetch: RefCell::new(Prefetch::new(self.session.front.operations.settings.queue_ack_timeout, Instant::now())),
             progress: RefCell::default(),
         });
         let (started, answer) = oneshot::channel();
@@ -146,17 +160,17 @@ impl Feeds {
     /// Stops all tasks, and rejects the leased messages.
     pub(super) fn close(&self) {
         drop((self.tasks.take(), self.timer.take()));
-        settle(&self.leases.take().into_values().map(|lease| (lease, Settlement::Reject)).collect::<Vec<_>>());
+        settle(&self.leases.borrow_mut().take_all().into_iter().map(|lease| (lease, Settlement::Reject)).collect::<Vec<_>>());
     }
 
     pub(super) fn is_current(&self, token: u64) -> bool {
         let is_store = |unfinished: &Unfinished| unfinished.event.is_some();
-        self.leases.borrow().contains_key(&token) || self.unfinished.borrow().get(&token).is_some_and(is_store)
+        self.leases.borrow().contains(token) || self.unfinished.borrow().get(&token).is_some_and(is_store)
     }
 
     pub(super) fn finished(&self, deliveries: &[(PatternSource, Finish)]) {
         let (mut unfinished, mut leases) = (self.unfinished.borrow_mut(), self.leases.borrow_mut());
-        let (mut settled, mut advanced) = (Vec::new(), Vec::new());
+        let (mut settled, mut advanced, now) = (Vec::new(), Vec::new(), Instant::now());
         for (source, finish) in deliveries {
             let Some(Unfinished { window, bytes, event }) = unfinished.remove(&source.token) else { continue };
             window.messages.set(window.messages.get() - 1);
@@ -172,12 +186,21 @@ impl Feeds {
                 }
                 Finish::Unsent => (Status::Dropped, Settlement::Release),
             };
+            let is_acknowledged = matches!(finish, Finish::Accepted | Finish::Rejected);
+            if is_acknowledged {
+                leases.restart_after(source.token, now);
+            }
             if let Some(event) = event {
                 self.session.front.metrics.count(Operation::DeliverStore, status);
                 if *finish != Finish::Unsent && window.track(|progress| progress.acknowledged(event)).is_some() {
                     advanced.push(window);
                 }
-            } else if let Some(lease) = leases.remove(&source.token) {
+            } else if let Some(lease) = leases.remove(source.token) {
+                if is_acknowledged {
+                    window.prefetch.borrow_mut().acknowledged(now);
+                } else {
+                    window.prefetch.borrow_mut().returned();
+                }
                 self.session.front.metrics.count(Operation::DeliverQueues, status);
                 settled.push((lease, how));
             }
@@ -191,11 +214,12 @@ impl Feeds {
     /// Waits until the subscription has room, and returns it in messages and bytes.
     async fn room(&self, window: &Window) -> (usize, usize) {
         let max = self.session.front.operations.settings.subscription_window.min(self.session.entry.client.window);
-        while window.messages.get() >= max || window.bytes.get() >= WINDOW_BYTES {
+        let messages = || max.saturating_sub(window.messages.get()).min(window.prefetch.borrow().capacity());
+        while messages() == 0 || window.bytes.get() >= WINDOW_BYTES {
             window.track(Progress::save);
             window.freed.notified().await;
         }
-        (max - window.messages.get(), WINDOW_BYTES - window.bytes.get())
+        (messages(), WINDOW_BYTES - window.bytes.get())
     }
 
     /// Passes a message to the client actor, and returns its token.
@@ -291,12 +315,14 @@ impl Feeds {
             wait: Duration::from_secs(RECEIVE_WAIT_S.min(operations.settings.channels.wait_max_s).into()),
             ..Receive::default()
         };
+        let _receiving = Rc::clone(&window.receiving);
         let received = operations.channels.queues().receive(name, receive).await?;
         let Some(transaction) = received.transaction.map(Rc::new) else { return Ok(()) };
-        let deadline = Instant::now() + operations.settings.queue_ack_timeout;
+        let now = Instant::now();
+        window.prefetch.borrow_mut().leased(received.messages.len(), now);
         for message in &received.messages {
-            let lease = Lease { transaction: Rc::clone(&transaction), sequence: message.sequence, deadline };
-            self.leases.borrow_mut().insert(self.deliver(window, &message.content, None), lease);
+            let lease = Lease { transaction: Rc::clone(&transaction), sequence: message.sequence };
+            self.leases.borrow_mut().insert(self.deliver(window, &message.content, None), lease, now);
         }
         self.leased.notify_one();
         Ok(())
@@ -304,12 +330,17 @@ impl Feeds {
 
     async fn time_out_leases(self: Rc<Self>) {
         loop {
-            let first = self.leases.borrow().first_key_value().map(|(_, lease)| lease.deadline);
+            let first = self.leases.borrow().next_deadline();
             match first {
                 Some(deadline) => sleep_until(deadline).await,
                 None => self.leased.notified().await,
             }
-            let overdue = self.take_overdue(Instant::now());
+            let now = Instant::now();
+            if self.has_grace(now).await {
+                sleep(GRACE_POLL).await;
+                continue;
+            }
+            let overdue = self.take_overdue(now);
             if !overdue.is_empty() {
                 // Let the subscriptions withdraw their receives, which would get these messages again.
                 tokio::task::yield_now().await;
@@ -318,12 +349,37 @@ impl Feeds {
         }
     }
 
+    /// Whether overdue messages stay with the client, for at most a second timeout. paho's network thread
+    /// handles the next message before it writes a PUBACK. Without another consumer, returning the
+    /// messages would only repeat them.
+    async fn has_grace(&self, now: Instant) -> bool {
+        let first = self.leases.borrow().recently_overdue(now);
+        if !first.is_some_and(|token| self.unfinished.borrow().contains_key(&(token + 1))) {
+            return false;
+        }
+        let queue_of =
+            |one: &Unfinished| one.event.is_none().then(|| (one.window.subscribed.written.clone(), Rc::clone(&one.window)));
+        let windows: HashMap<_, _> = self.unfinished.borrow().values().filter_map(queue_of).collect();
+        let operations = &self.session.front.operations;
+        let is_wanted = |window: Rc<Window>| async move {
+            operations.has_other_receivers(&window.subscribed.channel(), Rc::strong_count(&window.receiving) - 1).await
+        };
+        windows.len() <= GRACE_QUEUES_MAX && !join_all(windows.into_values().map(is_wanted)).await.contains(&true)
+    }
+
     fn take_overdue(&self, now: Instant) -> Vec<(Lease, Settlement)> {
         let (mut leases, mut overdue) = (self.leases.borrow_mut(), Vec::new());
-        while let Some(first) = leases.first_entry().filter(|first| first.get().deadline <= now) {
-            let (token, lease) = first.remove_entry();
-            if let Some(unfinished) = self.unfinished.borrow().get(&token) {
-                unfinished.window.must_yield.notify_one();
+        while let Some((token, lease)) = leases.pop_overdue(now) {
+            if let Some(Unfinished { window, .. }) = self.unfinished.borrow().get(&token) {
+                window.prefetch.borrow_mut().returned();
+                window.must_yield.notify_one();
+                warn_limited!(
+                    TIMED_OUT,
+                    client_id = ?self.session.entry.client_id(),
+                    channel = ?window.subscribed.channel(),
+                    "a queue message got no PUBACK in time and returns to its queue; raise <queue-ack-timeout-seconds> if a job \
+                     takes longer"
+                );
             }
             self.session.front.metrics.count(Operation::DeliverQueues, Status::Error);
             overdue.push((lease, Settlement::Reject));

@@ -4,7 +4,9 @@ mod audit;
 mod connection;
 mod directory;
 mod feeds;
+mod leases;
 mod metrics;
+mod prefetch;
 mod requests;
 mod wills;
 

@@ -4,7 +4,9 @@ mod cache;
 pub mod channels;
 pub mod events;
 mod once;
+mod pending;
 pub mod queue;
+mod receivers;
 pub mod rpc;
 pub mod store;
 
@@ -31,6 +33,7 @@ pub struct Operations {
 impl Operations {
     pub fn new(client: InternalClient, settings: KubeMqSettings) -> Self {
         let channels = Channels::new(Arc::clone(client.node()), settings.channels.clone());
+        receivers::serve(client.node(), &channels);
         Self { rpc: Rpc::new(client.clone(), channels.clone(), &settings), settings, client, channels }
     }
 

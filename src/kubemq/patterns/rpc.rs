@@ -6,7 +6,6 @@
 //!
 //! Nodes of different releases exchange the structs of this file, so their encodings never change.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +25,7 @@ use troupemq_session::kubemq::{GRPC_ORIGIN, Pattern, channel};
 
 use super::cache::Cache;
 use super::channels::{Channels, Traffic};
+use super::pending::PendingRequests;
 use super::registered;
 use crate::settings::KubeMqSettings;
 
@@ -98,14 +98,13 @@ pub fn request_of(message: &Message) -> Option<Request> {
 }
 
 struct Tables {
-    /// By the random part of the reply channel.
-    pending: Mutex<HashMap<u128, oneshot::Sender<Response>>>,
+    pending: Mutex<PendingRequests<oneshot::Sender<Response>>>,
     cache: Mutex<Cache>,
 }
 
 impl Tables {
     fn complete(&self, key: u128, response: Response) {
-        if let Some(requester) = self.pending.lock().remove(&key) {
+        if let Some(requester) = self.pending.lock().remove(key) {
             _ = requester.send(response);
         }
     }
@@ -120,7 +119,7 @@ struct Pending(Arc<Tables>, u128);
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        self.0.pending.lock().remove(&self.1);
+        self.0.pending.lock().remove(self.1);
     }
 }
 
@@ -130,12 +129,14 @@ pub struct Rpc {
     client: InternalClient,
     channels: Channels,
     tables: Arc<Tables>,
-    pending_max: usize,
 }
 
 impl Rpc {
     pub(super) fn new(client: InternalClient, channels: Channels, settings: &KubeMqSettings) -> Self {
-        let tables = Arc::new(Tables { pending: Mutex::default(), cache: Mutex::new(Cache::new(settings.cache_bytes_max)) });
+        let tables = Arc::new(Tables {
+            pending: Mutex::new(PendingRequests::new(settings.rpc_pending_max)),
+            cache: Mutex::new(Cache::new(settings.cache_bytes_max)),
+        });
         let serve = |service, handle: fn(&Tables, &[u8]) -> Option<()>| {
             let tables = Arc::clone(&tables);
             client.node().serve_calls(service, move |_, body| {
@@ -144,7 +145,7 @@ impl Rpc {
         };
         serve(RESPONSE_SERVICE, |tables, body| decode(body).map(|(key, response)| tables.complete(key, response)));
         serve(CACHE_SERVICE, |tables, body| decode(body).map(|entry| tables.cache(entry)));
-        Self { client, channels, tables, pending_max: settings.rpc_pending_max }
+        Self { client, channels, tables }
     }
 
     /// The number of this node's requests that wait for a response.
@@ -173,14 +174,10 @@ impl Rpc {
             return Err(RpcError::NotUpgraded);
         }
         let (key, (requester, response)) = (rand::random(), oneshot::channel());
-        let pending = {
-            let mut pending = self.tables.pending.lock();
-            if pending.len() >= self.pending_max {
-                return Err(RpcError::TooManyPending);
-            }
-            pending.insert(key, requester);
-            Pending(Arc::clone(&self.tables), key)
-        };
+        if !self.tables.pending.lock().insert(key, &request.channel, &request.client_id, requester) {
+            return Err(RpcError::TooManyPending);
+        }
+        let pending = Pending(Arc::clone(&self.tables), key);
         let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.into());
         request.reply_channel = format!("{REPLY_PREFIX}{:x}.{key:x}", node.id()).into();
         let message = new_message(topic(pattern, &request.channel), encode(&request), QoS::AtMostOnce, origin(GRPC_ORIGIN));

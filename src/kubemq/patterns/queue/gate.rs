@@ -20,8 +20,10 @@ use crate::patterns::channels::{Channels, Result};
 const YIELD: Duration = Duration::from_millis(20);
 
 /// The gates of the queues that have receivers on this node, with the number of those receivers.
-#[derive(Default)]
-pub(in crate::patterns) struct Gates(Mutex<BTreeMap<ChannelKey, (Arc<Gate>, usize)>>);
+#[derive(Clone, Default)]
+pub(in crate::patterns) struct Gates(Arc<Mutex<ByQueue>>);
+
+type ByQueue = BTreeMap<ChannelKey, (Arc<Gate>, usize)>;
 
 #[derive(Default)]
 struct Gate {
