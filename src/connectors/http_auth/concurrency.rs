@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 /// Prompt answers that raise the limit by one. The limit then grows by half per round trip, so a
-/// response time of half the timeout does not grow beyond the timeout.
+/// prompt response time does not grow beyond the timeout.
 const ANSWERS_PER_STEP: usize = 2;
 
 pub(super) struct Concurrency {
@@ -35,7 +35,7 @@ impl Concurrency {
     pub(super) fn end(&mut self, elapsed: Duration) {
         if elapsed < self.timeout {
             self.fastest = self.fastest.min(elapsed);
-            if elapsed <= (self.fastest + self.timeout) / 2 {
+            if elapsed <= self.fastest + (self.timeout - self.fastest) / 4 {
                 self.credit = (self.credit + 1).min(self.max * ANSWERS_PER_STEP);
             }
         } else if !self.has_capacity() {
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn a_service_that_answers_one_request_at_a_time_keeps_its_rate() {
-        for each_ms in [10, 200, 500, 1000] {
+        for each_ms in [10, 200, 300, 500, 700, 1000] {
             let mut free_ms = 0;
             let answers = answers(|now_ms| {
                 free_ms = now_ms.max(free_ms) + each_ms;
