@@ -54,6 +54,7 @@ async fn the_service_is_not_asked_about_a_client_that_gave_up() {
     let others = async {
         wait::until_async("the first request is open", SOON, async || (server.open() == 1).then_some(())).await;
         give_up(crate::sse::address(&node), b"GET /mqtt-sse?username=gone&password=pw HTTP/1.1\r\n\r\n").await;
+        give_up(node.mqtt(), b"\x10\x13\0\x04MQTT\x04\xC2\0\0\0\x01c\0\x01u\0\x01p").await;
         server.hold(false);
     };
     assert_eq!(tokio::join!(code(&node, login("first", "pw")), others).0, Success);

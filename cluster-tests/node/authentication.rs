@@ -447,8 +447,9 @@ async fn a_client_that_authenticates_again_loses_subscriptions_that_it_may_not_h
     let data = challenge(&mut client, method, ReasonCode::ContinueAuthentication).await;
     client.send(&further(method, &scram.last(&data).0)).await.expect("sent");
     challenge(&mut client, method, ReasonCode::Success).await;
+    // A probe that was connected during the reload counts too.
     wait::until("the subscription is gone", SOON, || {
-        (node.metric("troupemq_subscriptions_withdrawn_total") == 1.0).then_some(())
+        (node.metric("troupemq_subscriptions_withdrawn_total") >= 1.0).then_some(())
     });
     for topic in ["dev/carol/x", "one/x"] {
         publisher.publish(topic, topic.as_bytes(), QoS::AtLeastOnce).await;

@@ -48,6 +48,8 @@ const IN_PROGRESS_MAX: usize = 10_000;
 const NAME_CHARS_MAX: usize = 100;
 /// Random bytes in the server's part of a nonce.
 const NONCE_LEN: usize = 18;
+/// A client that closes only its sending side still gets a verdict that is ready within this time.
+const HALF_CLOSE_GRACE: Duration = Duration::from_millis(250);
 
 static FAILED: RateLimited = RateLimited::new(Duration::from_secs(5));
 
@@ -90,6 +92,7 @@ pub struct Login {
     service: Arc<AuthService>,
     exchange: Option<Exchange>,
     subject: Subject,
+    grace: Option<Pin<Box<tokio::time::Sleep>>>,
 }
 
 /// The client that a failure is attributed to.
@@ -251,7 +254,7 @@ impl AuthService {
             address_key: self.keys.hash_one(network),
             user_key,
         };
-        Some(Login { service: Arc::clone(self), exchange: None, subject })
+        Some(Login { service: Arc::clone(self), exchange: None, subject, grace: None })
     }
 
     /// Whether a user name is safe to log, because it is not a credential.
@@ -304,6 +307,11 @@ impl Login {
             None => Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS)),
         };
         step(&self.service, &self.subject, answer).into_reply()
+    }
+
+    /// Whether the end of the client's stream now means that it has given up. Wakes the task when it does.
+    pub(crate) fn is_past_grace(&mut self, cx: &mut std::task::Context<'_>) -> bool {
+        self.grace.get_or_insert_with(|| Box::pin(tokio::time::sleep(HALF_CLOSE_GRACE))).as_mut().poll(cx).is_ready()
     }
 
     /// Stores the exchange state for the client's next step.

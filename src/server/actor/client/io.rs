@@ -347,6 +347,7 @@ impl ActorFuture<Client> for IoLoop {
         if was_busy && !client.is_busy_storing() {
             cx.waker().wake_by_ref(); // held messages may have their turn
         }
+        client.end_abandoned_login(ctx, cx);
         self.limit_owed_acks(client, ctx);
         if is_unfinished && client.machine.is_closed() {
             cx.waker().wake_by_ref(); // a takeover flush may be waiting

@@ -1,6 +1,7 @@
 //! Connects the session machine's authentication steps to the node's `AuthService`.
 
 use std::sync::{Arc, LazyLock};
+use std::task::{Context as TaskContext, Poll};
 
 use actix::Context;
 use bytestring::ByteString;
@@ -70,6 +71,24 @@ impl Client {
                 client.authenticated(outcome);
                 client.run_effects(ctx);
             }),
+        }
+    }
+
+    /// Ends a waiting login if its client has closed the connection, so that it leaves its queue. The
+    /// login continues if packets follow the CONNECT, because they must still be handled.
+    pub(super) fn end_abandoned_login(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
+        let is_waiting = self.identity.is_none() && self.partial.is_empty() && !self.wants_input() && !self.has_ended();
+        if !is_waiting || !self.login.as_mut().is_some_and(|login| login.is_past_grace(cx)) {
+            return;
+        }
+        let mut bytes = [0; 512];
+        match self.transport.poll_read(cx, &mut bytes) {
+            Poll::Pending => {}
+            Poll::Ready(Ok(0) | Err(_)) => {
+                self.machine.disconnect(ReasonCode::ServerBusy, Refusal::BUSY.reason, false, self.now, &mut self.effects);
+                self.run_effects(ctx);
+            }
+            Poll::Ready(Ok(count)) => self.on_bytes(bytes.get(..count).unwrap_or_default(), ctx),
         }
     }
 
