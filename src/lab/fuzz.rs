@@ -47,7 +47,7 @@ pub(crate) const CONNECT: &[u8] = b"\x10\x0e\0\x04MQTT\x05\x02\0\x0a\0\0\x01c";
 pub(crate) fn segment(up: bool, flags: u8, seq: u32, payload: &[u8]) -> Segment<'_> {
     let (client, broker) = (([127, 0, 0, 1], 50_000).into(), ([127, 0, 0, 1], 1883).into());
     let (source, destination) = if up { (client, broker) } else { (broker, client) };
-    Segment { source, destination, seq, ack: 0, flags, payload, missing: 0 }
+    Segment { source, destination, seq, ack: 0, flags, ttl: 64, payload, missing: 0 }
 }
 
 /// The sequence numbers wrap after a few bytes.

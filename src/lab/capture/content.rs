@@ -1,6 +1,7 @@
 //! Decides from the decoded bytes whether a TCP connection carries MQTT, and which end is the client.
 
 use super::tcp::{Chunk, Stamp};
+use crate::diagnosis::Path;
 use crate::event::{Direction, Kind, Transport};
 use crate::wire::{Decoder, PacketType, Piece};
 
@@ -27,6 +28,7 @@ pub(super) struct Decoded {
     pub(super) saw_payload: bool,
     pub(super) level: Option<u8>,
     pub(super) transport: Option<Transport>,
+    pub(super) path: Path,
     /// Events that the connection has not received yet, each with the side that sent it.
     pub(super) held: Vec<(usize, Stamp, Kind)>,
 }
@@ -38,11 +40,21 @@ impl Decoded {
         if self.content == Content::Reportable {
             decoder.expect_mqtt();
         }
+        let known = self.held.len();
         decoder.push(chunk.bytes, chunk.missing, &mut |piece| {
             if let Some(kind) = self.classify(side, piece) {
                 self.held.push((side, chunk.stamp, kind));
             }
         });
+        let mut last_packet = None;
+        for (_, _, kind) in &self.held[known..] {
+            match kind {
+                Kind::Packet(packet) if packet.kind != PacketType::Disconnect => last_packet = Some(packet.kind),
+                Kind::Packet(_) | Kind::WebsocketClose => self.path.close(chunk.stamp.time_us),
+                _ => {}
+            }
+        }
+        self.path.send(side, chunk.bytes.len() + chunk.missing, last_packet, chunk.stamp.time_us);
     }
 
     fn classify(&mut self, side: usize, piece: Piece<'_>) -> Option<Kind> {

@@ -93,6 +93,12 @@ impl Flow {
     pub(super) fn push(&mut self, segment: &Segment<'_>, stamp: Stamp, observe: Observe<'_>) {
         let side = self.side(segment);
         self.last_us = self.last_us.max(stamp.time_us);
+        // A firewall can answer a SYN for the broker, and can close in the name of either end.
+        self.decoded.path.see(side, (!segment.has(SYN | FIN | RST)).then_some(segment.ttl));
+        if segment.has(FIN | RST) {
+            self.decoded.path.check_close(side, segment.ttl, segment.has(RST) && !segment.has(ACK));
+            self.decoded.path.close(stamp.time_us);
+        }
         if self.decoded.content != Content::Other {
             self.decode(side, segment, stamp);
         }
@@ -117,6 +123,9 @@ impl Flow {
             }
         }
         self.release(observe);
+        if let Some(client) = self.decoded.client {
+            self.connection.set_path(std::mem::take(&mut self.decoded.path), client);
+        }
     }
 
     fn side(&self, segment: &Segment<'_>) -> usize {
@@ -145,10 +154,8 @@ impl Flow {
         }
         if segment.has(ACK)
             && let Some(peer) = &mut self.halves[1 - side]
-            && peer.tcp.acknowledge(segment.ack, stamp)
-            && let Some(client) = self.decoded.client
         {
-            self.connection.acknowledge(direction(1 - side, client), stamp.time_us);
+            self.decoded.path.acknowledge(1 - side, peer.tcp.acknowledge(segment.ack, stamp), stamp.time_us);
         }
         // The payload of a reset is a diagnostic text, not a part of the stream.
         if (segment.len() > 0 || segment.has(FIN)) && !segment.has(RST) {
@@ -177,6 +184,7 @@ impl Flow {
         } else if segment.len() > 1 && stamp.time_us - *last_new_us > DUPLICATE_WINDOW {
             // A repeat of one byte is a TCP keepalive probe.
             decoded.held.push((side, stamp, Kind::Retransmission { bytes: segment.len() as u64 }));
+            decoded.path.retransmit(side, stamp.time_us);
         }
         if let Some(masked) = decoder.masked() {
             decoded.client.get_or_insert(if masked { side } else { 1 - side });

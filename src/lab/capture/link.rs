@@ -20,6 +20,8 @@ pub(crate) struct Segment<'a> {
     pub(crate) seq: u32,
     pub(crate) ack: u32,
     pub(crate) flags: u8,
+    /// The TTL of IPv4, or the Hop Limit of IPv6.
+    pub(crate) ttl: u8,
     pub(crate) payload: &'a [u8],
     /// The bytes at the end of the payload that were not captured.
     pub(crate) missing: usize,
@@ -67,16 +69,16 @@ pub(crate) fn segment(link_type: u16, frame: &[u8], cut: usize) -> Result<Segmen
 
 fn transport(packet: Option<LaxSlicedPacket<'_>>, cut: usize, depth: u8) -> Result<Segment<'_>, Skipped> {
     let packet = packet.filter(|_| depth <= TUNNEL_DEPTH_MAX).ok_or(Skipped::NotTcp)?;
-    let (source, destination, declared_len, body): (IpAddr, IpAddr, _, _) = match &packet.net {
+    let (source, destination, ttl, declared_len, body): (IpAddr, IpAddr, _, _, _) = match &packet.net {
         Some(LaxNetSlice::Ipv4(ip)) => {
             let header = ip.header();
             let len = usize::from(header.total_len()).checked_sub(header.slice().len());
-            (header.source_addr().into(), header.destination_addr().into(), len, ip.payload().clone())
+            (header.source_addr().into(), header.destination_addr().into(), header.ttl(), len, ip.payload().clone())
         }
         Some(LaxNetSlice::Ipv6(ip)) => {
             let header = ip.header();
             let len = usize::from(header.payload_length()).checked_sub(ip.extensions().slice().len());
-            (header.source_addr().into(), header.destination_addr().into(), len, ip.payload().clone())
+            (header.source_addr().into(), header.destination_addr().into(), header.hop_limit(), len, ip.payload().clone())
         }
         _ => return Err(if cut > 0 && packet.stop_err.is_some() { Skipped::Cut } else { Skipped::NotTcp }),
     };
@@ -85,7 +87,7 @@ fn transport(packet: Option<LaxSlicedPacket<'_>>, cut: usize, depth: u8) -> Resu
         (IpNumber::TCP, _) => {
             // With segmentation offload, the IP header has a length of 0.
             let len = declared_len.filter(|len| *len > 0).unwrap_or(body.payload.len() + cut);
-            tcp(source, destination, body.payload, len).ok_or(Skipped::Cut)
+            tcp(source, destination, ttl, body.payload, len).ok_or(Skipped::Cut)
         }
         (IpNumber::IPV4 | IpNumber::IPV6, _) => transport(LaxSlicedPacket::from_ip(body.payload).ok(), cut, depth + 1),
         (_, Some(TransportSlice::Udp(udp))) if VXLAN_PORTS.contains(&udp.destination_port()) => {
@@ -96,7 +98,7 @@ fn transport(packet: Option<LaxSlicedPacket<'_>>, cut: usize, depth: u8) -> Resu
 }
 
 /// Reads the fixed part of the header itself, because the library rejects a header whose options were cut off.
-fn tcp(source: IpAddr, destination: IpAddr, bytes: &[u8], len: usize) -> Option<Segment<'_>> {
+fn tcp(source: IpAddr, destination: IpAddr, ttl: u8, bytes: &[u8], len: usize) -> Option<Segment<'_>> {
     let header: &[u8; 14] = bytes.first_chunk()?;
     let header_len = Some(usize::from(header[12] >> 4) * 4).filter(|len| *len >= 20)?;
     let payload = bytes.get(header_len..).unwrap_or_default();
@@ -106,6 +108,7 @@ fn tcp(source: IpAddr, destination: IpAddr, bytes: &[u8], len: usize) -> Option<
         seq: u32::from_be_bytes([header[4], header[5], header[6], header[7]]),
         ack: u32::from_be_bytes([header[8], header[9], header[10], header[11]]),
         flags: header[13],
+        ttl,
         payload,
         missing: len.saturating_sub(header_len + payload.len()),
     })

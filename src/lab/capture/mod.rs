@@ -13,5 +13,7 @@ mod tcp;
 
 #[cfg(test)]
 mod flows_test;
+#[cfg(test)]
+mod path_test;
 
 pub(crate) use flows::Flows;

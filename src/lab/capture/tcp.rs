@@ -78,13 +78,13 @@ impl Reassembler {
         is_new
     }
 
-    /// Notes the receiver's acknowledgement. Returns whether it covers all delivered bytes.
-    pub(crate) fn acknowledge(&mut self, ack: u32, stamp: Stamp) -> bool {
+    /// Notes the receiver's acknowledgement. Returns the highest acknowledged position.
+    pub(crate) fn acknowledge(&mut self, ack: u32, stamp: Stamp) -> i64 {
         self.acknowledged = self.acknowledged.max(self.position(ack));
         if self.is_overtaken() {
             self.overtaken.get_or_insert(stamp);
         }
-        self.acknowledged >= self.next
+        self.acknowledged
     }
 
     /// Gives up holes that the receiver acknowledged long enough ago.

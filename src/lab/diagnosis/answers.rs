@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use super::facts::{Facts, Signal};
 use super::loss::{losses, packet_loss};
+use super::path::Doubt;
 use super::report::Answers;
 use super::timeline::Timeline;
-use super::verdict::{Finding, KEEP_ALIVE_TIMEOUT};
+use super::verdict::{Finding, KEEP_ALIVE_TIMEOUT, Uncertainty};
 use super::{ClosedBy, Report, Verdict, timeout_window};
-use crate::event::{Direction, Micros, SECOND, Transport, seconds};
+use crate::event::{Direction, Micros, SECOND, seconds};
 use crate::text::{connack_code, counted, disconnect_code, timestamp};
 use crate::wire::{Packet, PacketType};
 
@@ -105,15 +106,42 @@ fn summary(facts: &Facts, finding: &Finding) -> String {
         }
         (Verdict::ClosedByProxy, Some(Signal::Proxy(reason))) => format!("The proxy ended the connection: {reason}."),
         (Verdict::StillOpen, _) => "The connection was still open at the end of the observation.".to_owned(),
-        _ if facts.transport == Transport::Tls => {
-            "TLS hides the MQTT packets. Terminate TLS in `lab proxy` to see them.".to_owned()
-        }
-        _ if facts.roles_in_doubt => "The capture does not show which end is the broker. Name its port with --port.".to_owned(),
-        _ if facts.lacks_broker_side() => {
-            "The capture has nothing from the broker, which may have closed first. Capture both directions.".to_owned()
-        }
-        _ => "Unreadable bytes just before the close may have held a DISCONNECT.".to_owned(),
+        _ => finding.uncertainty.map(|uncertainty| explain(facts, uncertainty)).unwrap_or_default(),
     }
+}
+
+fn explain(facts: &Facts, uncertainty: Uncertainty) -> String {
+    match uncertainty {
+        Uncertainty::Roles => "The capture does not show which end is the broker. Name its port with --port.".to_owned(),
+        Uncertainty::MissingDirection(direction) => format!(
+            "The capture has nothing from the {}, which may have closed first. Capture both directions; if this capture did, \
+             the path was already dead.",
+            direction.sender()
+        ),
+        Uncertainty::Stalled(direction, stall) => format!(
+            "The path has been dead in at least one direction since +{:.3} s or earlier: the {} got no acknowledgement despite {}. \
+             A close may be hidden, because a FIN waits behind unacknowledged bytes.",
+            seconds(stall.since_us - facts.start_us),
+            direction.sender(),
+            counted(stall.retransmissions, "retransmission")
+        ),
+        Uncertainty::DoubtedClose(direction, Doubt::Ttl { close, usual }) => format!(
+            "The closing segment has TTL {close}, but the {0}'s segments have {usual}. A device in between, such as a firewall \
+             or NAT gateway, probably sent it. A capture at the {0} would confirm that.",
+            direction.sender()
+        ),
+        Uncertainty::DoubtedClose(direction, Doubt::UnknownConnection) => format!(
+            "The sender of the reset did not know the connection. Either a device in between, such as a firewall or NAT gateway, \
+             sent it, or the {0} had closed or restarted earlier. A capture at the {0} would show which.",
+            direction.sender()
+        ),
+        Uncertainty::Encrypted => "TLS hides the MQTT packets. Terminate TLS in `lab proxy` to see them.".to_owned(),
+        Uncertainty::UnreadableBytes => "Unreadable bytes just before the close may have held a DISCONNECT.".to_owned(),
+    }
+}
+
+pub(super) fn nothing_from(direction: Direction) -> String {
+    format!("the capture has nothing from the {}", direction.sender())
 }
 
 /// Without the CONNECT, the interval of the pings is the only sign of the Keep Alive.
@@ -144,7 +172,7 @@ fn keep_alive(facts: &Facts) -> String {
             format!("none: the broker refused the connection; the client requested {requested} s")
         }
         (None, _, Some(requested)) => format!("unknown: the client requested {requested} s, but no whole CONNACK was observed"),
-        _ if facts.transport == Transport::Tls => ENCRYPTED.to_owned(),
+        _ if facts.is_encrypted() => ENCRYPTED.to_owned(),
         _ => {
             let pings =
                 facts.pings.interval_us.map(|interval| format!("; the last PINGREQs were {:.1} s apart", seconds(interval)));
@@ -167,15 +195,32 @@ fn closed_first(facts: &Facts, finding: &Finding) -> String {
     };
     let sender = close.direction.map_or("proxy", Direction::sender);
     let at = seconds(close.time_us - facts.start_us);
-    match finding.closed_by {
-        ClosedBy::Unknown if facts.roles_in_doubt => format!("unknown: the roles are unknown; the first sign was {signal}"),
-        ClosedBy::Unknown => format!("unknown: the {sender} sent {signal} first, but just after unreadable bytes from its peer"),
-        _ => format!("the {sender}, with {signal} at +{at:.3} s"),
+    let stalled_peer =
+        close.direction.map(Direction::reverse).filter(|peer| facts.path.senders[peer.index()].is_retransmitting());
+    match (finding.uncertainty, stalled_peer) {
+        (Some(Uncertainty::Roles), _) => format!("unknown: the roles are unknown; the first sign was {signal}"),
+        (Some(Uncertainty::MissingDirection(direction)), _) => {
+            format!("unknown: the {sender} sent {signal} at +{at:.3} s, but {}", nothing_from(direction))
+        }
+        (Some(Uncertainty::DoubtedClose(..)), _) => {
+            format!("unknown: {signal} at +{at:.3} s has the {sender}'s address, but a device in between may have sent it")
+        }
+        _ if finding.closed_by == ClosedBy::Unknown => {
+            format!("unknown: the {sender} sent {signal} first, but just after unreadable bytes from its peer")
+        }
+        (_, Some(peer)) => format!(
+            "the {sender}, with {signal} at +{at:.3} s, unless the {}'s close was waiting behind its unacknowledged bytes",
+            peer.sender()
+        ),
+        (_, None) => format!("the {sender}, with {signal} at +{at:.3} s"),
     }
 }
 
 fn upstream_traffic(facts: &Facts, finding: &Finding) -> String {
-    if facts.transport == Transport::Tls {
+    if facts.missing_direction() == Some(Direction::Up) {
+        return format!("unknown: {}", nothing_from(Direction::Up));
+    }
+    if facts.is_encrypted() {
         return ENCRYPTED.to_owned();
     }
     let mut others = facts.sent[Direction::Up.index()];
@@ -204,11 +249,17 @@ fn upstream_traffic(facts: &Facts, finding: &Finding) -> String {
 fn observation(facts: &Facts, finding: &Finding) -> (bool, String) {
     let duration_us = finding.end_us - facts.start_us;
     let span = format!("{:.1} s with {}", seconds(duration_us), counted(facts.pings.heartbeats, "heartbeat"));
-    if facts.transport == Transport::Tls {
+    if facts.is_encrypted() {
         return (false, format!("{ENCRYPTED} ({:.1} s observed)", seconds(duration_us)));
     }
     if finding.verdict == Verdict::ConnectRefused {
         return (true, "yes: the refusal was observed".to_owned());
+    }
+    if let Some(direction) = facts.missing_direction() {
+        return (false, format!("no: {:.1} s, but {}", seconds(duration_us), nothing_from(direction)));
+    }
+    if let Some(Uncertainty::Stalled(..)) = finding.uncertainty {
+        return (false, format!("no: {span}; the dead path hides the outcome"));
     }
     let Some(keep_alive) = facts.keep_alive() else {
         let why = if facts.saw_start { "the Keep Alive is unknown" } else { "the capture starts mid-connection" };

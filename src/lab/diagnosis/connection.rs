@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use super::facts::{Facts, Legs, Pair};
 use super::timeline::{Limits, Timeline};
-use super::{Report, answers, verdict};
+use super::{Path, Report, answers, verdict};
 use crate::event::{Direction, Event, Leg, Micros};
 
 #[derive(Debug)]
@@ -49,13 +49,11 @@ impl Connection {
         }
     }
 
-    /// Notes that the receiver's TCP has acknowledged all bytes of `direction`.
-    pub(crate) fn acknowledge(&mut self, direction: Direction, time_us: Micros) {
-        let facts = &mut self.facts;
-        if facts.close.as_ref().is_none_or(|close| time_us <= close.time_us) {
-            facts.last_acknowledged[direction.index()] = facts.last[direction.index()];
-            facts.unacknowledged_retransmissions[direction.index()] = 0;
-        }
+    /// Adds the evidence of a capture, in which the client is the side `client`.
+    pub(crate) fn set_path(&mut self, mut path: Path, client: usize) {
+        path.senders.swap(Direction::Up.index(), client);
+        self.facts.saw_broker = path.senders[Direction::Down.index()].seen;
+        self.facts.path = path;
     }
 
     pub(crate) fn push(&mut self, event: Event) {

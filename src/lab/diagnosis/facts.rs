@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::path::{Doubt, Path, Stall};
 use crate::event::{Direction, Event, Kind, Leg, Micros, Transport};
 use crate::wire::{Packet, PacketType};
 
@@ -32,11 +33,10 @@ pub(super) struct Facts {
     pub(super) last: [Option<Mark>; 2],
     /// The last client packet, not counting PINGREQs that got no answer.
     pub(super) last_answered: Option<Mark>,
-    /// The last packet that the receiver's TCP acknowledged.
-    pub(super) last_acknowledged: [Option<Mark>; 2],
+    /// The packets that entered the proxy and were neither forwarded nor dropped.
+    pub(super) in_proxy: Counts,
+    pub(super) path: Path,
     pub(super) retransmissions: [u64; 2],
-    /// Retransmissions since the receiver's TCP last acknowledged everything.
-    pub(super) unacknowledged_retransmissions: [u64; 2],
     /// When bytes passed that could not be read, if no packet came after them.
     pub(super) unreadable_us: [Option<Micros>; 2],
     pub(super) missing_bytes: u64,
@@ -116,10 +116,30 @@ impl Facts {
         })
     }
 
-    /// Whether the capture has nothing from the broker, not even a TCP acknowledgement. It may then
-    /// have been filtered by direction.
-    pub(super) fn lacks_broker_side(&self) -> bool {
-        !self.proxied && !self.saw_broker && self.last_acknowledged[Direction::Up.index()].is_none()
+    /// The direction of which the capture has nothing, not even a TCP acknowledgement.
+    pub(super) fn missing_direction(&self) -> Option<Direction> {
+        let [client, broker] = &self.path.senders;
+        if !self.proxied && !self.saw_broker {
+            return Some(Direction::Down);
+        }
+        // A lone FIN is the normal end of a client that has gone away.
+        (!client.seen && broker.has_sent_data()).then_some(Direction::Up)
+    }
+
+    /// The direction that is stalled at `end_us`. Unacknowledged bytes are the stronger evidence.
+    pub(super) fn stall(&self, end_us: Micros) -> Option<(Direction, Stall)> {
+        let stall = |direction: Direction| Some((direction, self.path.senders[direction.index()].stall(end_us)?));
+        Direction::BOTH.into_iter().filter_map(stall).min_by_key(|(_, stall)| (stall.acknowledged, stall.since_us))
+    }
+
+    /// The apparent sender of the first close, if the capture gives a reason to doubt it.
+    pub(super) fn doubted_close(&self) -> Option<(Direction, Doubt)> {
+        let close = self.close.as_ref().filter(|close| matches!(close.signal, Signal::Fin | Signal::Reset))?;
+        close.direction.zip(self.path.doubt)
+    }
+
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.transport == Transport::Tls
     }
 
     /// The packet counts of both legs of a proxy, if the capture has all of both.
@@ -154,6 +174,14 @@ impl Facts {
                 if !event.is_outbound() {
                     self.add_sent(event.time_us, direction, &event.kind);
                 }
+                if let Kind::Packet(packet) | Kind::Dropped(packet) = &event.kind
+                    && event.leg.is_some()
+                    && self.close.is_none()
+                {
+                    let leaves = event.is_outbound() || matches!(event.kind, Kind::Dropped(_));
+                    let count = &mut self.in_proxy[direction.index()][packet.kind.index()];
+                    *count = count.saturating_add_signed(if leaves { -1 } else { 1 });
+                }
                 if let Kind::Packet(packet) | Kind::Injected(packet) = &event.kind
                     && (event.leg.is_none() || event.is_outbound())
                 {
@@ -181,10 +209,7 @@ impl Facts {
                     self.unreadable_us[index] = Some(time_us);
                 }
             }
-            Kind::Retransmission { .. } => {
-                self.retransmissions[index] += 1;
-                self.unacknowledged_retransmissions[index] += u64::from(self.close.is_none());
-            }
+            Kind::Retransmission { .. } => self.retransmissions[index] += 1,
             Kind::WebsocketClose => self.close(time_us, Some(direction), Signal::WebsocketClose),
             Kind::Fin => self.close(time_us, Some(direction), Signal::Fin),
             Kind::Reset => self.close(time_us, Some(direction), Signal::Reset),

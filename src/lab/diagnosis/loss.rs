@@ -1,11 +1,11 @@
 //! Finds where packets disappeared.
 
 use super::Verdict;
-use super::answers::ENCRYPTED;
+use super::answers::{ENCRYPTED, nothing_from};
 use super::facts::Facts;
 use super::report::Loss;
 use super::verdict::Finding;
-use crate::event::{Direction, Leg, Transport};
+use crate::event::{Direction, Leg};
 use crate::text::counted;
 use crate::wire::PacketType;
 
@@ -40,16 +40,11 @@ pub(super) fn packet_loss(facts: &Facts, finding: &Finding, lost: &[Loss]) -> St
         let other = facts.pair.as_ref().map(|pair| format!(" (its other leg is connection {})", pair.other)).unwrap_or_default();
         return format!("in the proxy{other}: {}", lost.iter().map(describe).collect::<Vec<_>>().join("; "));
     }
-    if facts.transport == Transport::Tls {
-        return ENCRYPTED.to_owned();
+    if let Some(answer) = delayed_in_proxy(facts, finding).or_else(|| lost_on_path(facts, finding)) {
+        return answer;
     }
-    for direction in Direction::BOTH {
-        if let count @ 1.. = facts.unacknowledged_retransmissions[direction.index()] {
-            let (repeats, receiver) = (counted(count, "retransmission"), direction.receiver());
-            return format!(
-                "between the capture point and the {receiver}: its TCP did not acknowledge the last bytes, despite {repeats}"
-            );
-        }
+    if facts.is_encrypted() {
+        return ENCRYPTED.to_owned();
     }
     let up = Direction::Up.index();
     let unanswered = facts.pings.unanswered;
@@ -58,9 +53,7 @@ pub(super) fn packet_loss(facts: &Facts, finding: &Finding, lost: &[Loss]) -> St
         "between the capture point and the broker: the client's last packets passed here, but did not restart the broker's timer"
             .to_owned()
     } else if finding.ping_wait_us.is_some() && facts.proxied {
-        format!(
-            "not in the proxy: {unanswered} PINGREQ got no PINGRESP in time; the broker did not answer, or a toxic delayed a packet"
-        )
+        format!("not in the proxy: {unanswered} PINGREQ went on to the broker, and no PINGRESP came back in time")
     } else if finding.ping_wait_us.is_some() {
         format!(
             "unknown: {unanswered} PINGREQ passed the capture point and no PINGRESP came back; a capture at the broker would show which was lost"
@@ -73,4 +66,39 @@ pub(super) fn packet_loss(facts: &Facts, finding: &Finding, lost: &[Loss]) -> St
     } else {
         "no loss was observed".to_owned()
     }
+}
+
+/// The packets that a timer was waiting for while the proxy held them.
+fn delayed_in_proxy(facts: &Facts, finding: &Finding) -> Option<String> {
+    let mut delayed = Vec::new();
+    for direction in Direction::BOTH {
+        for (kind, name) in PacketType::ALL {
+            let broker_waited = direction == Direction::Up && finding.verdict == Verdict::BrokerKeepAliveTimeout;
+            let client_waited = matches!(kind, PacketType::Pingreq | PacketType::Pingresp) && finding.ping_wait_us.is_some();
+            let count = facts.in_proxy[direction.index()][kind.index()];
+            if count > 0 && (broker_waited || client_waited) {
+                delayed.push(format!("{count} {name} from the {}", direction.sender()));
+            }
+        }
+    }
+    (!delayed.is_empty()).then(|| format!("in the proxy: it was still delaying {}", delayed.join(" and ")))
+}
+
+fn lost_on_path(facts: &Facts, finding: &Finding) -> Option<String> {
+    if let Some(direction) = facts.missing_direction() {
+        return Some(format!("unknown: {}", nothing_from(direction)));
+    }
+    if let Some((direction, stall)) = facts.stall(finding.end_us) {
+        let (repeats, sender, receiver) =
+            (counted(stall.retransmissions, "retransmission"), direction.sender(), direction.receiver());
+        return Some(if stall.acknowledged {
+            format!("between the capture point and the {sender}: it sent {repeats} of bytes that the {receiver} had acknowledged")
+        } else {
+            format!(
+                "between the capture point and the {receiver}: no acknowledgement of the last bytes came back, despite {repeats}"
+            )
+        });
+    }
+    let (direction, _) = facts.doubted_close()?;
+    Some(format!("unknown: a device between the capture point and the {} may have rejected the last packets", direction.sender()))
 }

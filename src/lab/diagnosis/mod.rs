@@ -1,12 +1,13 @@
 //! Pure diagnosis of one connection from its events.
 //!
-//! `facts` folds events into bounded state, `verdict` decides why the connection ended, and
-//! `answers` words the five questions of a [`Report`].
+//! `facts` folds events into bounded state, `path` does so for TCP and IP headers, `verdict` decides
+//! why the connection ended, and `answers` words the five questions of a [`Report`].
 
 mod answers;
 mod connection;
 mod facts;
 mod loss;
+mod path;
 mod report;
 mod timeline;
 mod verdict;
@@ -15,6 +16,7 @@ mod verdict;
 mod verdict_test;
 
 pub(crate) use connection::Connection;
+pub(crate) use path::Path;
 pub(crate) use report::{ClosedBy, Report};
 pub(crate) use timeline::Limits;
 pub(crate) use verdict::{Verdict, timeout_window};

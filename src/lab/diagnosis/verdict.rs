@@ -6,7 +6,8 @@ use serde::Serialize;
 
 use super::ClosedBy;
 use super::facts::{Close, Facts, Mark, Signal};
-use crate::event::{Direction, Micros, SECOND, Transport};
+use super::path::{Doubt, STALL_MIN, Stall};
+use crate::event::{Direction, Micros, SECOND};
 use crate::wire::PacketType;
 
 pub(super) const KEEP_ALIVE_TIMEOUT: u8 = 0x8D;
@@ -55,9 +56,21 @@ impl Serialize for Verdict {
     }
 }
 
+/// Why a verdict is `unknown`.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Uncertainty {
+    Roles,
+    MissingDirection(Direction),
+    Stalled(Direction, Stall),
+    DoubtedClose(Direction, Doubt),
+    Encrypted,
+    UnreadableBytes,
+}
+
 #[derive(Debug)]
 pub(super) struct Finding {
     pub(super) verdict: Verdict,
+    pub(super) uncertainty: Option<Uncertainty>,
     pub(super) closed_by: ClosedBy,
     /// The code in the closing side's own DISCONNECT.
     pub(super) reason_code: Option<u8>,
@@ -83,40 +96,82 @@ pub(super) fn decide(facts: &Facts, observed_until_us: Micros) -> Finding {
     let end_us = facts.close.as_ref().map_or(observed_until_us, |close| close.time_us);
     let mut finding = Finding {
         verdict: Verdict::Unknown,
+        uncertainty: None,
         closed_by: ClosedBy::Unknown,
         reason_code: None,
         end_us,
-        last_accepted: facts.last[UP].filter(|_| facts.unreadable_us[UP].is_none()),
+        last_accepted: last_accepted(facts).filter(|_| facts.unreadable_us[UP].is_none()),
         ping_wait_us: ping_wait(facts, end_us),
     };
-    finding.verdict = match &facts.close {
-        None if facts.transport == Transport::Tls => Verdict::Unknown,
-        None => Verdict::StillOpen,
-        Some(Close { direction: None, .. }) => Verdict::ClosedByProxy,
+    let verdict = match &facts.close {
+        None => open(facts, end_us),
+        Some(Close { direction: None, .. }) => Ok(Verdict::ClosedByProxy),
         Some(close @ Close { direction: Some(direction), .. }) => closed(facts, close, *direction, &mut finding),
     };
-    finding
+    Finding { verdict: verdict.unwrap_or(Verdict::Unknown), uncertainty: verdict.err(), ..finding }
 }
 
-fn closed(facts: &Facts, close: &Close, direction: Direction, finding: &mut Finding) -> Verdict {
+/// A capture near the client also shows packets that never arrived.
+fn last_accepted(facts: &Facts) -> Option<Mark> {
+    let client = &facts.path.senders[UP];
+    let broker_closed = facts.close.as_ref().is_some_and(|close| close.direction == Some(Direction::Down));
+    if !client.has_in_flight() {
+        facts.last[UP]
+    } else if facts.doubted_close().is_some() {
+        None
+    } else if broker_closed && client.last_acknowledged.is_some() {
+        // The broker's closing segment acknowledges all that it has received.
+        client.last_acknowledged
+    } else {
+        // A retransmission does not show whether the bytes or their acknowledgement were lost.
+        facts.last[UP].filter(|_| !client.is_retransmitting())
+    }
+}
+
+fn open(facts: &Facts, end_us: Micros) -> Result<Verdict, Uncertainty> {
+    let stall = facts.stall(end_us).filter(|(_, stall)| end_us - stall.since_us >= STALL_MIN);
+    match (facts.missing_direction(), stall) {
+        (None, None) if facts.is_encrypted() => Err(Uncertainty::Encrypted),
+        (None, None) => Ok(Verdict::StillOpen),
+        _ if facts.roles_in_doubt => Err(Uncertainty::Roles),
+        (Some(direction), _) => Err(Uncertainty::MissingDirection(direction)),
+        (None, Some((direction, stall))) => Err(Uncertainty::Stalled(direction, stall)),
+    }
+}
+
+fn closed(facts: &Facts, close: &Close, direction: Direction, finding: &mut Finding) -> Result<Verdict, Uncertainty> {
     let may_hide_disconnect =
         |side: Direction| facts.unreadable_us[side.index()].is_some_and(|time_us| close.time_us - time_us < REACTION_TIME);
+    let unreadable = if facts.is_encrypted() { Uncertainty::Encrypted } else { Uncertainty::UnreadableBytes };
     let disconnect = facts.disconnect[direction.index()].as_ref();
+    let is_refusal = matches!(close.signal, Signal::Refusal(_));
     finding.reason_code = disconnect.and_then(|packet| packet.reason_code);
-    if facts.roles_in_doubt || disconnect.is_none() && (may_hide_disconnect(direction.reverse()) || facts.lacks_broker_side()) {
-        return Verdict::Unknown;
+    if facts.roles_in_doubt {
+        return Err(Uncertainty::Roles);
+    }
+    if let Some((direction, doubt)) = facts.doubted_close() {
+        finding.reason_code = None;
+        return Err(Uncertainty::DoubtedClose(direction, doubt));
+    }
+    if disconnect.is_none() && !is_refusal {
+        if let Some(direction) = facts.missing_direction() {
+            return Err(Uncertainty::MissingDirection(direction));
+        }
+        if may_hide_disconnect(direction.reverse()) {
+            return Err(unreadable);
+        }
     }
     finding.closed_by = if direction == Direction::Up { ClosedBy::Client } else { ClosedBy::Broker };
-    if let Signal::Refusal(_) = close.signal {
-        return Verdict::ConnectRefused;
+    if is_refusal {
+        return Ok(Verdict::ConnectRefused);
     }
-    if facts.transport == Transport::Tls || disconnect.is_none() && may_hide_disconnect(direction) {
-        return Verdict::Unknown;
+    if disconnect.is_none() && (facts.is_encrypted() || may_hide_disconnect(direction)) {
+        return Err(unreadable);
     }
-    match direction {
+    Ok(match direction {
         Direction::Up => client_closed(facts, disconnect.is_some(), finding),
         Direction::Down => broker_closed(facts, disconnect.is_some(), finding),
-    }
+    })
 }
 
 fn client_closed(facts: &Facts, sent_disconnect: bool, finding: &Finding) -> Verdict {
@@ -143,14 +198,12 @@ fn broker_closed(facts: &Facts, sent_disconnect: bool, finding: &mut Finding) ->
     if finding.last_accepted.zip(window.as_ref()).is_some_and(|(last, window)| idle(&last) >= *window.start()) {
         return Verdict::BrokerKeepAliveTimeout;
     }
-    // A capture near the client also shows packets that never arrived. The broker's timer did not
-    // start at a PINGREQ that it left unanswered, or at bytes that its TCP did not acknowledge.
+    // A proxy behind the capture point acknowledges a PINGREQ even if it then drops it.
     if !facts.proxied && finding.last_accepted.is_some() {
         let fits = |mark: &Mark| {
             window.as_ref().map_or(stated, |window| window.contains(&idle(mark)) || stated && idle(mark) > *window.end())
         };
-        let earlier = [facts.last_answered, facts.last_acknowledged[UP]].into_iter().flatten();
-        if let Some(mark) = earlier.filter(|mark| Some(*mark) != facts.last[UP]).find(fits) {
+        if let Some(mark) = facts.last_answered.filter(|mark| Some(*mark) != facts.last[UP]).filter(fits) {
             finding.last_accepted = Some(mark);
             return Verdict::BrokerKeepAliveTimeout;
         }
@@ -160,10 +213,10 @@ fn broker_closed(facts: &Facts, sent_disconnect: bool, finding: &mut Finding) ->
 
 fn ping_wait(facts: &Facts, end_us: Micros) -> Option<Micros> {
     // A capture near the broker shows the PINGRESP, but TCP keeps retransmitting it.
-    let undelivered = facts.last[DOWN]
-        .filter(|last| last.kind == PacketType::Pingresp && facts.unacknowledged_retransmissions[DOWN] > 0)
-        .and(facts.pings.last_us);
+    let broker = &facts.path.senders[DOWN];
+    let undelivered = facts.pings.last_us.filter(|_| broker.is_retransmitting() && broker.is_in_flight(PacketType::Pingresp));
     let since_us = facts.pings.unanswered_since_us.or(undelivered)?;
-    let may_be_hidden = facts.unreadable_us[DOWN].is_some_and(|time_us| time_us >= since_us);
+    let may_be_hidden =
+        facts.missing_direction().is_some() || facts.unreadable_us[DOWN].is_some_and(|time_us| time_us >= since_us);
     Some(end_us - since_us).filter(|wait| *wait >= RESPONSE_WAIT_MIN && !may_be_hidden)
 }

@@ -49,3 +49,16 @@ fn a_capture_of_the_clients_side_alone_does_not_tell_who_closed() {
     let report = connection.finish(30 * SECOND);
     assert_eq!((report.verdict, report.closed_by), (Verdict::Unknown, ClosedBy::Unknown));
 }
+
+#[test]
+fn a_heartbeat_that_the_proxy_delays_is_located_in_the_proxy() {
+    let [request, response] = [PINGREQ, b"\xD0\0"].map(|bytes| Kind::Packet(summarize(bytes, Some(5))));
+    let events = [Event::inbound(0, Up, request.clone()), Event::outbound(0, Up, request), Event::inbound(0, Down, response)];
+    for (len, expected) in [(1, "delaying 1 PINGREQ"), (2, "not in the proxy"), (3, "delaying 1 PINGRESP")] {
+        let mut connection = Connection::new(1, 0, Limits { timeline_len: 0 });
+        events[..len].iter().for_each(|event| connection.push(event.clone()));
+        connection.push(Event::inbound(4 * SECOND, Up, Kind::Fin));
+        let answer = connection.finish(6 * SECOND).answers.packet_loss;
+        assert!(answer.contains(expected), "{answer}");
+    }
+}

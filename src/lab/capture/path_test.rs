@@ -1,0 +1,95 @@
+//! Verdicts that depend on acknowledgements, retransmissions and TTLs.
+
+use super::Flows;
+use super::link::{ACK, FIN, RST, SYN, Segment};
+use crate::diagnosis::{ClosedBy, Limits, Report, Verdict};
+use crate::event::{Micros, SECOND};
+use crate::fuzz::{CONNECT, segment};
+
+type Step = (Micros, Segment<'static>);
+const PINGREQ: &[u8] = b"\xC0\0";
+const PINGRESP: &[u8] = b"\xD0\0";
+const PUBLISH: &[u8] = b"\x30\x04\0\x01t\0";
+
+fn up(at: Micros, flags: u8, seq: u32, ack: u32, payload: &'static [u8]) -> Step {
+    (at, Segment { ack, ..segment(true, flags, seq, payload) })
+}
+
+fn down(at: Micros, flags: u8, seq: u32, ack: u32, payload: &'static [u8]) -> Step {
+    (at, Segment { ack, ..segment(false, flags, seq, payload) })
+}
+
+/// Keep Alive is 10 s. After the heartbeat at 10 s, the client's sequence number is 19 and the broker's is 8.
+fn filtered(steps: &[Step], keep: fn(&Segment<'_>) -> bool) -> Report {
+    let start = [
+        up(0, SYN, 0, 0, b""),
+        down(0, SYN | ACK, 0, 1, b""),
+        up(0, ACK, 1, 1, CONNECT),
+        down(0, ACK, 1, 17, b"\x20\x03\0\0\0"),
+        up(10, ACK, 17, 6, PINGREQ),
+        down(10, ACK, 6, 19, PINGRESP),
+        up(10, ACK, 19, 8, b""),
+    ];
+    let (mut flows, mut reports) = (Flows::new(Vec::new(), Limits { timeline_len: 50 }), Vec::new());
+    for (at, segment) in start.iter().chain(steps).filter(|(_, segment)| keep(segment)) {
+        flows.push(segment, at * SECOND, 1, &mut reports);
+    }
+    flows.advance(30 * SECOND);
+    flows.finish(&mut reports);
+    reports.remove(0)
+}
+
+fn report(steps: &[Step]) -> Report {
+    filtered(steps, |_| true)
+}
+
+#[track_caller]
+fn assert_unknown(report: &Report, reason: &str) {
+    assert_eq!((report.verdict, report.closed_by), (Verdict::Unknown, ClosedBy::Unknown), "{report}");
+    assert!(report.summary.contains(reason) && !report.answers.packet_loss.contains("no loss"), "{report}");
+}
+
+#[test]
+fn a_path_is_dead_until_an_acknowledgement_arrives() {
+    let repeats = [20, 21, 23].map(|at| up(at, ACK, 19, 8, PINGREQ));
+    assert_unknown(&report(&repeats), "since +20.000 s");
+    assert_eq!(report(&repeats).idle_seconds, None);
+    assert_eq!(report(&[&repeats[..], &[down(23, ACK, 8, 21, PINGRESP)]].concat()).verdict, Verdict::StillOpen);
+}
+
+#[test]
+fn repeats_of_acknowledged_bytes_show_loss_towards_their_sender() {
+    let repeats = [20, 21, 23, 27].map(|at| [up(at, ACK, 19, 8, PUBLISH), down(at, ACK, 8, 25, b"")]).concat();
+    assert_unknown(&report(&repeats), "the client got no acknowledgement");
+    assert!(report(&repeats).answers.packet_loss.starts_with("between the capture point and the client"));
+    assert_eq!(report(&repeats[..4]).verdict, Verdict::StillOpen);
+}
+
+#[test]
+fn the_idle_time_starts_at_the_last_acknowledged_packet() {
+    for (ack, idle) in [(19, 18.0), (25, 17.0), (31, 16.0)] {
+        let report = report(&[up(11, ACK, 19, 8, PUBLISH), up(12, ACK, 25, 8, PUBLISH), down(28, FIN | ACK, 8, ack, b"")]);
+        assert_eq!((report.verdict, report.idle_seconds), (Verdict::BrokerKeepAliveTimeout, Some(idle)));
+    }
+}
+
+#[test]
+fn a_close_that_another_device_may_have_sent_is_attributed_to_neither_end() {
+    for (at, close) in [down(25, RST | ACK, 8, 19, b""), down(25, FIN | ACK, 8, 19, b""), up(25, RST, 19, 0, b"")] {
+        assert_ne!(report(&[(at, close)]).closed_by, ClosedBy::Unknown);
+        assert_unknown(&report(&[(at, Segment { ttl: 255, ..close })]), "TTL 255");
+    }
+    assert_unknown(&report(&[up(20, ACK, 19, 8, PINGREQ), down(20, RST, 8, 0, b"")]), "did not know the connection");
+}
+
+#[test]
+fn one_direction_gives_a_verdict_only_with_a_disconnect() {
+    let from_client = |segment: &Segment<'_>| segment.source.port() != 1883;
+    let from_broker = |segment: &Segment<'_>| segment.source.port() == 1883;
+    let steps = [up(25, ACK, 19, 8, b"\xE0\0"), down(27, FIN | ACK, 8, 19, b"")];
+    let report = filtered(&steps, from_client);
+    assert_eq!((report.verdict, report.pingresp_wait_seconds), (Verdict::ClientDisconnect, None));
+    assert_unknown(&filtered(&steps, from_broker), "nothing from the client");
+    assert_unknown(&filtered(&[], from_broker), "nothing from the client");
+    assert_unknown(&filtered(&[], from_client), "nothing from the broker");
+}
