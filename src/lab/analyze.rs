@@ -1,16 +1,17 @@
 //! Recognises the format of a file and reports its connections.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 
 use serde::Serialize;
 
 use crate::capture::Flows;
-use crate::capture::file::{self, Frame};
-use crate::capture::link::{self, Skipped};
+use crate::capture::file;
+use crate::capture::link;
+use crate::capture::skipped::SkippedFrames;
 use crate::diagnosis::{Limits, Sink};
 use crate::input::{Damage, Input};
 use crate::recording;
-use crate::text::counted;
 
 /// Facts about the whole file.
 #[derive(Debug, Default, Serialize)]
@@ -21,6 +22,8 @@ pub(crate) struct Summary {
     /// The frames of a capture, or the events of a recording.
     pub(crate) records: u64,
     pub(crate) other_tcp_connections: u64,
+    /// The frames that belong to no TCP connection of the analysis, by kind.
+    pub(crate) skipped_frames: BTreeMap<String, u64>,
     pub(crate) warnings: Vec<String>,
     /// Everything before the damage has been reported.
     pub(crate) error: Option<Damage>,
@@ -52,56 +55,16 @@ fn read(input: &mut Input<'_>, ports: &[u16], limits: Limits, summary: &mut Summ
     let result = reader(input, &mut |frame| {
         summary.records += 1;
         flows.advance(frame.time_us);
-        match link::segment(frame.link_type, frame.data, frame.cut) {
-            Ok(segment) => flows.push(&segment, frame.time_us, summary.records, sink),
-            Err(reason) => skipped.count(reason, &frame),
+        let segment = link::segment(frame.link_type, frame.data, frame.cut);
+        if let Some(kind) = segment.map_or_else(Some, |segment| flows.push(&segment, frame.time_us, summary.records, sink)) {
+            skipped.count(kind, &frame);
         }
         !sink.is_closed()
     });
     flows.finish(sink);
     summary.other_tcp_connections = flows.ignored;
-    result.and(skipped.explain(summary))
-}
-
-#[derive(Default)]
-struct SkippedFrames {
-    unsupported: u64,
-    /// The offset and link type of the first unsupported frame.
-    first_unsupported: Option<(u64, u16)>,
-    fragments: u64,
-    cut: u64,
-}
-
-impl SkippedFrames {
-    fn count(&mut self, reason: Skipped, frame: &Frame<'_>) {
-        match reason {
-            Skipped::UnsupportedLink => {
-                self.unsupported += 1;
-                self.first_unsupported.get_or_insert((frame.offset, frame.link_type));
-            }
-            Skipped::Fragment => self.fragments += 1,
-            Skipped::Cut => self.cut += 1,
-            Skipped::NotTcp => {}
-        }
-    }
-
-    fn explain(&self, summary: &mut Summary) -> Result<(), Damage> {
-        if self.fragments > 0 {
-            summary.warnings.push(format!("skipped {}; their bytes count as missing", counted(self.fragments, "IP fragment")));
-        }
-        if self.cut > 0 {
-            let frames = counted(self.cut, "frame");
-            summary.warnings.push(format!("skipped {frames} without a whole TCP header; capture with `-s 0`"));
-        }
-        let Some((offset, link_type)) = self.first_unsupported else { return Ok(()) };
-        let cause =
-            format!("link type {link_type} is not supported; capture on an Ethernet or loopback interface, or with `-i any`");
-        if self.unsupported == summary.records {
-            return Err(Damage::new(offset, cause));
-        }
-        summary.warnings.push(format!("skipped {}: {cause}", counted(self.unsupported, "frame")));
-        Ok(())
-    }
+    summary.skipped_frames = skipped.by_name();
+    result.and(skipped.warn(summary.records, &mut summary.warnings))
 }
 
 fn describe_foreign(start: &[u8]) -> String {

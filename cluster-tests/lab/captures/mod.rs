@@ -13,6 +13,7 @@
 
 mod rewrite;
 mod tshark;
+mod tunnels;
 
 use std::fs;
 use std::path::PathBuf;

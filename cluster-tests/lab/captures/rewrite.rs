@@ -26,7 +26,7 @@ pub fn frames(file: &[u8]) -> Vec<Frame<'_>> {
 /// The same Ethernet frames in big-endian files with nanosecond times.
 pub fn variants(file: &[u8]) -> [(&'static str, Vec<u8>); 2] {
     let frames = frames(file);
-    [("loopback.pcap", pcap(&frames)), ("mixed-links.pcapng", pcapng(&frames))]
+    [("loopback.pcap", pcap(&frames, LINK_TYPES[2], |_, data| relinked(2, data))), ("mixed-links.pcapng", pcapng(&frames))]
 }
 
 fn relinked(interface: usize, ethernet: &[u8]) -> Vec<u8> {
@@ -42,10 +42,11 @@ fn relinked(interface: usize, ethernet: &[u8]) -> Vec<u8> {
     }
 }
 
-fn pcap(frames: &[Frame<'_>]) -> Vec<u8> {
-    let mut file = words(&[0xA1B2_3C4D, 0x0002_0004, 0, 0, 262_144, LINK_TYPES[2].into()]);
-    for frame in frames {
-        let data = relinked(2, frame.data);
+/// `rewrite` gets the index and the data of each frame.
+pub fn pcap(frames: &[Frame<'_>], link_type: u16, rewrite: impl Fn(usize, &[u8]) -> Vec<u8>) -> Vec<u8> {
+    let mut file = words(&[0xA1B2_3C4D, 0x0002_0004, 0, 0, 262_144, link_type.into()]);
+    for (index, frame) in frames.iter().enumerate() {
+        let data = rewrite(index, frame.data);
         let len = u32::try_from(data.len()).unwrap();
         file.extend([words(&[frame.seconds, frame.micros * 1000, len, len]), data].concat());
     }

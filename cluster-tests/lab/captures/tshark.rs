@@ -43,7 +43,7 @@ fn ours(folder: &Path, file: &str, ports: &str, names: &[&str]) -> Vec<String> {
     frames.into_iter().map(line).collect()
 }
 
-fn compare(folder: &Path, file: &str) {
+pub fn compare(folder: &Path, file: &str) {
     // tshark needs this option for reordered segments, but with it stops at a gap.
     let reorder = format!("-o tcp.reassemble_out_of_order:{}", file.contains("lossy").to_string().to_uppercase());
     let expected = tshark(

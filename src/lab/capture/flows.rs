@@ -7,6 +7,7 @@ use ahash::{AHashMap, AHashSet};
 
 use super::flow::Flow;
 use super::link::{FIN, RST, SYN, Segment};
+use super::skipped::Skipped;
 use super::tcp::Stamp;
 use crate::diagnosis::{Connection, Limits, Sink};
 use crate::event::{Event, Kind, Micros, SECOND};
@@ -72,11 +73,12 @@ impl Flows {
         self.now_us = self.now_us.max(time_us);
     }
 
-    pub(crate) fn push(&mut self, segment: &Segment<'_>, time_us: Micros, frame: u64, sink: &mut dyn Sink) {
+    /// Returns the reason if it skips the segment.
+    pub(crate) fn push(&mut self, segment: &Segment<'_>, time_us: Micros, frame: u64, sink: &mut dyn Sink) -> Option<Skipped> {
         self.advance(time_us);
         let ends = [segment.source, segment.destination];
         if !self.ports.is_empty() && !ends.iter().any(|end| self.ports.contains(&end.port())) {
-            return;
+            return Some(Skipped::Unrelated("TCP on other ports"));
         }
         let key = (ends[0].min(ends[1]), ends[0].max(ends[1]));
         if segment.has(SYN) && self.open.get(&key).is_some_and(|flow| flow.is_replaced_by(segment, time_us)) {
@@ -90,7 +92,7 @@ impl Flows {
                 // One byte is a TCP keepalive probe, and the payload of a reset is no part of the stream.
                 let has_data = !segment.has(RST) && segment.len() > usize::from(!segment.has(FIN));
                 if !(segment.has(SYN) || has_data || broker == Some(0) && self.is_first_close(segment, time_us)) {
-                    return;
+                    return Some(Skipped::Unrelated("TCP without data or a known connection"));
                 }
                 self.count += 1;
                 self.open.entry(key).or_insert(Box::new(Flow::new(self.count, segment, time_us, broker, self.limits)))
@@ -109,6 +111,7 @@ impl Flows {
             self.track_handshake(key, kind);
         }
         self.evict(frame, sink);
+        None
     }
 
     /// Reports the connections that are still in the table.

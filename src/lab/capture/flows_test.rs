@@ -37,7 +37,7 @@ const CONNACK: &[u8] = b"\x20\x03\0\0\0";
 fn reports(segments: &[(Micros, Segment<'_>)]) -> Vec<Report> {
     let (mut flows, mut reports) = (Flows::new(Vec::new(), Limits { timeline_len: 8 }), Vec::new());
     flows.advance(0);
-    segments.iter().for_each(|(at, segment)| flows.push(segment, at * SECOND, 1, &mut reports));
+    segments.iter().for_each(|(at, segment)| _ = flows.push(segment, at * SECOND, 1, &mut reports));
     flows.finish(&mut reports);
     reports
 }

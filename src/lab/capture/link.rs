@@ -4,9 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use etherparse::{EtherType, IpNumber, LaxNetSlice, LaxSlicedPacket, TransportSlice};
 
-/// The UDP ports of VXLAN: IANA's, and the one that Linux and Flannel use.
-const VXLAN_PORTS: [u16; 2] = [4789, 8472];
-const TUNNEL_DEPTH_MAX: u8 = 2;
+use super::skipped::Skipped;
+use super::tunnel;
+
+const TUNNEL_DEPTH_MAX: u8 = 4;
 
 pub(crate) const FIN: u8 = 0x01;
 pub(crate) const SYN: u8 = 0x02;
@@ -37,19 +38,9 @@ impl Segment<'_> {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Skipped {
-    UnsupportedLink,
-    /// A fragment of a TCP segment. Its bytes count as missing.
-    Fragment,
-    /// The capture cut the frame before the end of the TCP header's fixed part.
-    Cut,
-    NotTcp,
-}
-
 /// `cut` is the number of bytes that the snapshot length removed from the frame.
 pub(crate) fn segment(link_type: u16, frame: &[u8], cut: usize) -> Result<Segment<'_>, Skipped> {
-    let ip = |at: usize| LaxSlicedPacket::from_ip(frame.get(at..)?).ok();
+    let ip = |at: usize| tunnel::ip(frame, at);
     let cooked = |type_at: usize, header_len: usize| {
         let ether_type = u16::from_be_bytes(*frame.get(type_at..)?.first_chunk()?);
         Some(LaxSlicedPacket::from_ether_type(EtherType(ether_type), frame.get(header_len..)?))
@@ -64,11 +55,18 @@ pub(crate) fn segment(link_type: u16, frame: &[u8], cut: usize) -> Result<Segmen
         276 => cooked(0, 20),
         _ => return Err(Skipped::UnsupportedLink),
     };
-    transport(packet, cut, 0)
+    transport(&packet.ok_or(undecodable(cut))?, cut, 0)
 }
 
-fn transport(packet: Option<LaxSlicedPacket<'_>>, cut: usize, depth: u8) -> Result<Segment<'_>, Skipped> {
-    let packet = packet.filter(|_| depth <= TUNNEL_DEPTH_MAX).ok_or(Skipped::NotTcp)?;
+fn undecodable(cut: usize) -> Skipped {
+    if cut > 0 { Skipped::Cut } else { Skipped::Malformed }
+}
+
+fn transport<'a>(packet: &LaxSlicedPacket<'a>, cut: usize, depth: u8) -> Result<Segment<'a>, Skipped> {
+    if depth > TUNNEL_DEPTH_MAX {
+        return Err(Skipped::NestedTooDeeply);
+    }
+    let enter = |inner: Option<LaxSlicedPacket<'a>>, otherwise: Skipped| transport(&inner.ok_or(otherwise)?, cut, depth + 1);
     let (source, destination, ttl, declared_len, body): (IpAddr, IpAddr, _, _, _) = match &packet.net {
         Some(LaxNetSlice::Ipv4(ip)) => {
             let header = ip.header();
@@ -80,20 +78,25 @@ fn transport(packet: Option<LaxSlicedPacket<'_>>, cut: usize, depth: u8) -> Resu
             let len = usize::from(header.payload_length()).checked_sub(ip.extensions().slice().len());
             (header.source_addr().into(), header.destination_addr().into(), header.hop_limit(), len, ip.payload().clone())
         }
-        _ => return Err(if cut > 0 && packet.stop_err.is_some() { Skipped::Cut } else { Skipped::NotTcp }),
+        _ => {
+            let body = packet.ether_payload().filter(|_| packet.stop_err.is_none()).ok_or(undecodable(cut))?;
+            return enter(tunnel::in_ethernet(body.ether_type.0, body.payload), Skipped::ether_type(body.ether_type.0));
+        }
     };
     match (body.ip_number, &packet.transport) {
-        (IpNumber::TCP, _) if body.fragmented => Err(Skipped::Fragment),
+        _ if body.fragmented => Err(Skipped::Fragment),
         (IpNumber::TCP, _) => {
             // With segmentation offload, the IP header has a length of 0.
             let len = declared_len.filter(|len| *len > 0).unwrap_or(body.payload.len() + cut);
             tcp(source, destination, ttl, body.payload, len).ok_or(Skipped::Cut)
         }
-        (IpNumber::IPV4 | IpNumber::IPV6, _) => transport(LaxSlicedPacket::from_ip(body.payload).ok(), cut, depth + 1),
-        (_, Some(TransportSlice::Udp(udp))) if VXLAN_PORTS.contains(&udp.destination_port()) => {
-            transport(udp.payload().get(8..).and_then(|inner| LaxSlicedPacket::from_ethernet(inner).ok()), cut, depth + 1)
+        (IpNumber::IPV4 | IpNumber::IPV6, _) => enter(tunnel::ip(body.payload, 0), undecodable(cut)),
+        (IpNumber::GRE, _) => enter(tunnel::in_gre(body.payload), Skipped::ip_protocol(body.ip_number.0)),
+        (_, Some(TransportSlice::Udp(udp))) => {
+            let port = udp.destination_port();
+            enter(tunnel::in_udp(port, udp.payload()), Skipped::udp(port.min(udp.source_port())))
         }
-        _ => Err(Skipped::NotTcp),
+        (IpNumber(number), _) => Err(Skipped::ip_protocol(number)),
     }
 }
 

@@ -2,14 +2,16 @@
 //!
 //! `file` yields frames, `link` turns a frame into a TCP segment, `tcp` orders the segments of one
 //! direction, `flow` decodes both directions, `content` recognises MQTT, and `flows` holds the open
-//! connections. Only `file` does I/O.
+//! connections. `tunnel` removes tunnel headers, and `skipped` counts unused frames. Only `file` does I/O.
 
 mod content;
 pub(crate) mod file;
 mod flow;
 mod flows;
 pub(crate) mod link;
+pub(crate) mod skipped;
 mod tcp;
+mod tunnel;
 
 #[cfg(test)]
 mod flows_test;

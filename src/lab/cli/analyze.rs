@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use super::say;
 use crate::analyze::{Summary, analyze};
+use crate::capture::skipped;
 use crate::diagnosis::{Connection, Limits, Report, Sink};
 use crate::event::{Event, Kind};
 use crate::text::{clock, counted};
@@ -100,6 +101,9 @@ impl Output<'_> {
             let (connections, records) = (counted(self.written, "connection"), counted(summary.records, "record"));
             let others = counted(summary.other_tcp_connections, "other TCP connection");
             writeln!(self.out, "{connections} in {records} ({format}); {others}. Times are UTC.")?;
+            if !summary.skipped_frames.is_empty() {
+                writeln!(self.out, "Skipped {}.", skipped::list(&summary.skipped_frames))?;
+            }
         }
         self.out.flush()
     }
