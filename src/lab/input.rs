@@ -38,6 +38,8 @@ pub(crate) struct Input<'a> {
     start: usize,
     end: usize,
     offset: u64,
+    /// A decompressor reports an error only once, so it is kept for later reads.
+    failure: Option<Damage>,
 }
 
 impl<'a> Input<'a> {
@@ -53,7 +55,7 @@ impl<'a> Input<'a> {
     }
 
     fn plain(source: Box<dyn Read + 'a>, compressed: bool) -> Self {
-        Self { source, compressed, buffer: vec![0; READ_BYTES], start: 0, end: 0, offset: 0 }
+        Self { source, compressed, buffer: vec![0; READ_BYTES], start: 0, end: 0, offset: 0, failure: None }
     }
 
     pub(crate) fn offset(&self) -> u64 {
@@ -109,6 +111,7 @@ impl<'a> Input<'a> {
 
     /// Reads more. Returns false at the end of the input.
     fn fill(&mut self) -> Result<bool, Damage> {
+        self.failure.clone().map_or(Ok(()), Err)?;
         if self.end == self.buffer.len() {
             self.buffer.copy_within(self.start..self.end, 0);
             (self.start, self.end) = (0, self.end - self.start);
@@ -123,11 +126,12 @@ impl<'a> Input<'a> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
                     let offset = self.offset + (self.end - self.start) as u64;
-                    return Err(match (self.compressed, error.kind()) {
+                    let damage = match (self.compressed, error.kind()) {
                         (true, io::ErrorKind::UnexpectedEof) => Damage::truncated(offset, "the gzip stream is truncated"),
                         (true, _) => Damage::corrupt(offset, &format!("cannot decompress: {error}")),
                         (false, _) => Damage::new(offset, format!("cannot read: {error}")),
-                    });
+                    };
+                    return Err(self.failure.insert(damage).clone());
                 }
             }
         }

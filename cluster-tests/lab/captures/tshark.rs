@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{ethernet, files, rewrite};
 use crate::harness::{SOON, repository, script};
-use crate::lab::lab;
+use crate::lab::{analyze, lab};
 
 const TYPES: &str =
     "- CONNECT CONNACK PUBLISH PUBACK PUBREC PUBREL PUBCOMP SUBSCRIBE SUBACK UNSUBSCRIBE UNSUBACK PINGREQ PINGRESP DISCONNECT";
@@ -102,4 +102,17 @@ fn the_packets_in_websocket_frames_agree_with_tshark() {
         }
     }
     assert_eq!(ours(&files(), "ethernet.pcap", "--port 41885", &["type", "bytes"]), expected);
+}
+
+#[test]
+fn each_pcap_variant_of_editcap_gives_the_same_report() {
+    if script::interop_skipped("each_pcap_variant_of_editcap_gives_the_same_report") {
+        return;
+    }
+    let (folder, expected) = (tempfile::tempdir().unwrap(), analyze(&files(), "ethernet.pcap"));
+    for variant in ["modpcap", "nokiapcap", "rh6_1pcap", "suse6_3pcap"] {
+        let paths = [files().join("ethernet.pcap"), folder.path().join(variant)];
+        assert_eq!(script::run(Command::new("editcap").args(["-F", variant]).args(paths), SOON).code, Some(0));
+        assert_eq!(analyze(folder.path(), variant), expected, "{variant}");
+    }
 }
