@@ -36,12 +36,13 @@ pub(super) struct Candidate {
 
 pub(super) fn compare(probes: &[Probe], traits: Traits) -> Vec<Candidate> {
     let limit = probes.iter().find_map(|probe| probe.server_keep_alive);
+    let limits_mqtt_3 = probes.iter().any(|probe| probe.connack_code == Some(2));
     let candidate = |(policy, expected): (&'static str, [bool; 3])| {
         let mut differences: Vec<String> = (traits.described().into_iter().zip(expected))
             .filter(|((_, observed), expected)| *observed == Some(!expected))
             .map(|((text, _), expected)| format!("{text}: expected {expected}"))
             .collect();
-        let odd = probes.iter().find(|probe| probe.connack_code.is_some() && !fits(policy, limit, probe));
+        let odd = probes.iter().find(|probe| probe.connack_code.is_some() && !fits(policy, limit, limits_mqtt_3, probe));
         differences
             .extend(odd.map(|probe| format!("The CONNACK for MQTT {} with Keep Alive {}", probe.mqtt_version, probe.requested)));
         Candidate { policy, connacks_fit: odd.is_none(), differences }
@@ -50,7 +51,7 @@ pub(super) fn compare(probes: &[Probe], traits: Traits) -> Vec<Candidate> {
 }
 
 /// `limit` is the Server Keep Alive that the broker uses, if any.
-fn fits(policy: &str, limit: Option<u16>, probe: &Probe) -> bool {
+fn fits(policy: &str, limit: Option<u16>, limits_mqtt_3: bool, probe: &Probe) -> bool {
     let above = limit.is_some_and(|limit| probe.requested > limit);
     let outside = above || limit.is_some() && probe.requested == 0;
     if probe.mqtt_version != "5.0" {
@@ -59,8 +60,9 @@ fn fits(policy: &str, limit: Option<u16>, probe: &Probe) -> bool {
             return true;
         }
         let refused = probe.connack_code == Some(2);
-        // Older releases of Mosquitto 2 accept a Keep Alive of 0 from MQTT 3 whatever the maximum.
-        return if policy == "mosquitto" {
+        // Older releases of Mosquitto 2 accept a Keep Alive of 0 from MQTT 3 whatever the maximum,
+        // and 2.0.11 accepts any.
+        return if policy == "mosquitto" && limits_mqtt_3 {
             refused == outside || probe.requested == 0 && limit.is_some()
         } else {
             probe.connack_code == Some(0)

@@ -28,8 +28,8 @@ fn fitting(server_keep_alives: [Option<u16>; 3], mqtt_3_codes: [u8; 3], traits: 
 #[test]
 fn the_connacks_under_a_limit_of_ten_seconds_name_the_policy() {
     assert_eq!(fitting([Some(10); 3], [0; 3], UNOBSERVED), ["emqx"]);
-    assert_eq!(fitting([None, None, Some(10)], [0; 3], UNOBSERVED), ["hivemq"]);
-    assert_eq!(fitting([Some(10), None, Some(10)], [0; 3], UNOBSERVED), ["hivemq"]);
+    assert_eq!(fitting([None, None, Some(10)], [0; 3], UNOBSERVED), ["hivemq", "mosquitto"]);
+    assert_eq!(fitting([Some(10), None, Some(10)], [0; 3], UNOBSERVED), ["hivemq", "mosquitto"]);
     assert_eq!(fitting([Some(10), None, Some(10)], [2, 0, 2], UNOBSERVED), ["mosquitto"]);
 }
 
@@ -47,4 +47,12 @@ fn a_trickle_proves_nothing_unless_it_reaches_the_timeout() {
         |open_s, closed, timeout_s| Trickle { keep_alive: 10, open_us: open_s * SECOND, closed }.counts_as_activity(timeout_s);
     assert_eq!([counts(15, true, Some(15.0)), counts(31, false, Some(15.0))], [Some(false), Some(true)]);
     assert_eq!([counts(1, true, Some(15.0)), counts(31, false, Some(40.0)), counts(31, false, None)], [None; 3]);
+}
+
+#[test]
+fn a_mosquitto_that_does_not_limit_mqtt_3_differs_from_hivemq_in_its_timeout() {
+    for (sends, policy) in [(false, "mosquitto"), (true, "hivemq")] {
+        let traits = Traits { timeout_sends_disconnect: Some(sends), ..UNOBSERVED };
+        assert_eq!(fitting([None, None, Some(10)], [0; 3], traits), [policy]);
+    }
 }
