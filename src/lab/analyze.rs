@@ -5,10 +5,10 @@ use std::io::Read;
 
 use serde::Serialize;
 
-use crate::capture::Flows;
 use crate::capture::file;
 use crate::capture::link;
 use crate::capture::skipped::SkippedFrames;
+use crate::capture::{Flows, KeyLog};
 use crate::diagnosis::{Limits, Sink};
 use crate::input::{Damage, Input};
 use crate::recording;
@@ -30,17 +30,24 @@ pub(crate) struct Summary {
 }
 
 /// `ports` limits a capture to these broker ports, unless it is empty.
-pub(crate) fn analyze(source: impl Read, ports: &[u16], limits: Limits, sink: &mut dyn Sink) -> Summary {
+pub(crate) fn analyze(source: impl Read, ports: &[u16], keys: &KeyLog, limits: Limits, sink: &mut dyn Sink) -> Summary {
     let mut summary = Summary::default();
-    summary.error = Input::new(source).and_then(|mut input| read(&mut input, ports, limits, &mut summary, sink)).err();
+    summary.error = Input::new(source).and_then(|mut input| read(&mut input, ports, keys, limits, &mut summary, sink)).err();
     summary
 }
 
-fn read(input: &mut Input<'_>, ports: &[u16], limits: Limits, summary: &mut Summary, sink: &mut dyn Sink) -> Result<(), Damage> {
+fn read(
+    input: &mut Input<'_>,
+    ports: &[u16],
+    keys: &KeyLog,
+    limits: Limits,
+    summary: &mut Summary,
+    sink: &mut dyn Sink,
+) -> Result<(), Damage> {
     summary.gzip = input.compressed;
     let magic = input.peek(4)?;
-    let (format, reader): (_, fn(&mut Input<'_>, file::Visit<'_>) -> _) = if file::is_pcap(magic) {
-        ("pcap", file::read_pcap)
+    let (format, reader): (_, fn(&mut Input<'_>, &KeyLog, file::Visit<'_>) -> _) = if file::is_pcap(magic) {
+        ("pcap", |input, _, visit| file::read_pcap(input, visit))
     } else if magic == file::PCAPNG_MAGIC {
         ("pcapng", file::read_pcapng)
     } else if recording::is_recording(input.peek(512)?) {
@@ -50,9 +57,9 @@ fn read(input: &mut Input<'_>, ports: &[u16], limits: Limits, summary: &mut Summ
         return Err(Damage::new(0, describe_foreign(input.peek(16)?)));
     };
     summary.format = Some(format);
-    let mut flows = Flows::new(ports.to_vec(), limits);
+    let mut flows = Flows::new(ports.to_vec(), limits).with_keys(keys.clone());
     let mut skipped = SkippedFrames::default();
-    let result = reader(input, &mut |frame| {
+    let result = reader(input, keys, &mut |frame| {
         summary.records += 1;
         flows.advance(frame.time_us);
         let segment = link::segment(frame.link_type, frame.data, frame.cut);

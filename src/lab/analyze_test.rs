@@ -6,6 +6,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::analyze::{Summary, analyze};
+use crate::capture::KeyLog;
 use crate::diagnosis::{Limits, Report};
 
 fn corpus() -> Vec<Vec<u8>> {
@@ -16,7 +17,7 @@ fn corpus() -> Vec<Vec<u8>> {
 
 fn read(file: &[u8]) -> (Summary, Vec<Report>) {
     let mut reports = Vec::new();
-    (analyze(file, &[], Limits { timeline_len: 30 }, &mut reports), reports)
+    (analyze(file, &[], &KeyLog::default(), Limits { timeline_len: 30 }, &mut reports), reports)
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::text::printable;
+use crate::text::{printable, tls_alert};
 use crate::wire::Packet;
 
 /// Microseconds: a time since the Unix epoch, or a difference of two times.
@@ -123,6 +123,10 @@ pub(crate) enum Kind {
         bytes: u64,
     },
     WebsocketClose,
+    /// `close_notify` or a fatal alert, in a capture with a key log.
+    TlsAlert {
+        description: u8,
+    },
     Fin,
     Reset,
     /// The proxy ended the connection itself.
@@ -143,7 +147,7 @@ pub(crate) enum Transport {
     #[default]
     Tcp,
     Websocket,
-    /// TLS that the lab cannot read.
+    /// TLS that the proxy does not terminate.
     Tls,
 }
 
@@ -217,6 +221,7 @@ impl fmt::Display for Kind {
             Self::Missing { bytes } => write!(f, "{bytes} bytes missing from the capture or not decodable"),
             Self::Retransmission { bytes } => write!(f, "TCP retransmission of {bytes} bytes"),
             Self::WebsocketClose => f.write_str("WebSocket Close"),
+            Self::TlsAlert { description } => f.write_str(&tls_alert(*description)),
             Self::Fin => f.write_str("TCP FIN"),
             Self::Reset => f.write_str("TCP RST"),
             Self::ProxyClose { reason } => write!(f, "the proxy closes the connection: {}", printable(reason)),

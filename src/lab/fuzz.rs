@@ -1,8 +1,8 @@
 //! The `reassembly` fuzz target.
 
 use crate::analyze::analyze;
-use crate::capture::Flows;
 use crate::capture::link::{ACK, SYN, Segment};
+use crate::capture::{Flows, KeyLog};
 use crate::diagnosis::{Limits, Report};
 use crate::event::{Event, Kind};
 use crate::wire::Packet;
@@ -16,7 +16,7 @@ const LIMITS: Limits = Limits { timeline_len: usize::MAX };
 /// If reassembly panics or depends on the order.
 pub fn reassembly(data: &[u8]) {
     let mut reports: Vec<Report> = Vec::new();
-    analyze(data, &[], LIMITS, &mut reports);
+    analyze(data, &[], &KeyLog::default(), LIMITS, &mut reports);
     let mut flows = Flows::new(Vec::new(), LIMITS);
     let (mut rest, mut time_us) = (data, 0);
     while let Some((&[flags, seq, ack, len, odd], after)) = rest.split_first_chunk() {

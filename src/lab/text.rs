@@ -3,6 +3,7 @@
 use std::fmt::{self, Write};
 
 use time::OffsetDateTime;
+use tokio_rustls::rustls::AlertDescription;
 
 use crate::event::Micros;
 use crate::mqtt::ReasonCode;
@@ -68,6 +69,11 @@ pub(crate) fn connack_code(code: u8) -> String {
 /// Formats the code of a DISCONNECT.
 pub(crate) fn disconnect_code(code: u8) -> String {
     if code == 0 { "0x00 (Normal disconnection)".to_owned() } else { reason_code(code) }
+}
+
+/// Formats a TLS alert, such as `TLS alert 0 (CloseNotify)`.
+pub(crate) fn tls_alert(description: u8) -> String {
+    format!("TLS alert {description} ({})", AlertDescription::from(description).as_str().unwrap_or("undefined"))
 }
 
 /// Formats a count with its noun, such as `1 heartbeat` or `2 heartbeats`.

@@ -1,6 +1,7 @@
 //! Decides from the decoded bytes whether a TCP connection carries MQTT, and which end is the client.
 
 use super::tcp::{Chunk, Stamp};
+use super::tls::{Failure, KeyLog, Output, Session};
 use crate::diagnosis::Path;
 use crate::event::{Direction, Kind, Transport};
 use crate::wire::{Decoder, PacketType, Piece};
@@ -29,6 +30,10 @@ pub(super) struct Decoded {
     pub(super) level: Option<u8>,
     pub(super) transport: Option<Transport>,
     pub(super) path: Path,
+    pub(super) keys: KeyLog,
+    pub(super) tls: Option<Box<Session>>,
+    /// The first failure to decrypt, if it came before the close.
+    pub(super) tls_failure: Option<Failure>,
     /// Events that the connection has not received yet, each with the side that sent it.
     pub(super) held: Vec<(usize, Stamp, Kind)>,
 }
@@ -42,7 +47,9 @@ impl Decoded {
         }
         let known = self.held.len();
         decoder.push(chunk.bytes, chunk.missing, &mut |piece| {
-            if let Some(kind) = self.classify(side, piece) {
+            if !self.decrypt(side, &piece, chunk.stamp)
+                && let Some(kind) = self.classify(side, piece)
+            {
                 self.held.push((side, chunk.stamp, kind));
             }
         });
@@ -50,11 +57,43 @@ impl Decoded {
         for (_, _, kind) in &self.held[known..] {
             match kind {
                 Kind::Packet(packet) if packet.kind != PacketType::Disconnect => last_packet = Some(packet.kind),
-                Kind::Packet(_) | Kind::WebsocketClose => self.path.close(chunk.stamp.time_us),
+                Kind::Packet(_) | Kind::WebsocketClose | Kind::TlsAlert { .. } => self.path.close(chunk.stamp.time_us),
                 _ => {}
             }
         }
         self.path.send(side, chunk.bytes.len() + chunk.missing, last_packet, chunk.stamp.time_us);
+    }
+
+    /// Passes a piece to the TLS session, if there is one. Returns whether the session has read it.
+    fn decrypt(&mut self, side: usize, piece: &Piece<'_>, stamp: Stamp) -> bool {
+        if matches!(piece, Piece::Transport(Transport::Tls)) && !self.keys.is_empty() {
+            self.tls.get_or_insert_with(|| Box::new(Session::new(self.keys.clone())));
+        }
+        let Some(mut session) = self.tls.take() else { return false };
+        let result = match piece {
+            Piece::Opaque(bytes) => {
+                session.push(side, bytes, self.level, &mut |output| self.add_decrypted(side, output, stamp)).map(|()| true)
+            }
+            Piece::Missing(_) => Err(session.fail(side, Failure::Gap)),
+            _ => Ok(false),
+        };
+        self.tls = Some(session);
+        if self.path.is_open_at(stamp.time_us) {
+            self.tls_failure = self.tls_failure.or(result.err());
+        }
+        result.unwrap_or(false)
+    }
+
+    fn add_decrypted(&mut self, side: usize, output: Output<'_>, stamp: Stamp) {
+        let kind = match output {
+            Output::Alert(description) => Some(Kind::TlsAlert { description }),
+            Output::Piece(Piece::Opaque(_) | Piece::Missing(_)) if self.level.is_none() && !self.on_mqtt_port => {
+                self.content = Content::Other;
+                None
+            }
+            Output::Piece(piece) => self.classify(side, piece),
+        };
+        self.held.extend(kind.map(|kind| (side, stamp, kind)));
     }
 
     fn classify(&mut self, side: usize, piece: Piece<'_>) -> Option<Kind> {

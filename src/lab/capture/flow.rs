@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use super::content::{Content, Decoded};
 use super::link::{ACK, FIN, RST, SYN, Segment};
 use super::tcp::{Chunk, Reassembler, Stamp};
+use super::tls::KeyLog;
 use crate::diagnosis::{Connection, Limits};
 use crate::event::{Direction, Event, Kind, Micros, Transport};
 use crate::wire::Decoder;
@@ -45,7 +46,14 @@ pub(super) struct Flow {
 }
 
 impl Flow {
-    pub(super) fn new(number: u64, first: &Segment<'_>, time_us: Micros, known_broker: Option<usize>, limits: Limits) -> Self {
+    pub(super) fn new(
+        number: u64,
+        first: &Segment<'_>,
+        time_us: Micros,
+        known_broker: Option<usize>,
+        limits: Limits,
+        keys: KeyLog,
+    ) -> Self {
         Self {
             connection: Connection::new(number, time_us, limits),
             last_us: time_us,
@@ -54,7 +62,7 @@ impl Flow {
             known_broker,
             fin: [false; 2],
             reset: false,
-            decoded: Decoded { on_mqtt_port: known_broker.is_some(), ..Decoded::default() },
+            decoded: Decoded { on_mqtt_port: known_broker.is_some(), keys, ..Decoded::default() },
         }
     }
 
@@ -123,6 +131,12 @@ impl Flow {
             }
         }
         self.release(observe);
+        if let Some(failure) = self.decoded.tls_failure {
+            self.connection.set_decryption(Err(failure.to_string()));
+        } else if let Some(session) = &self.decoded.tls {
+            self.connection
+                .set_decryption(session.has_decrypted.then_some(()).ok_or_else(|| "the TLS handshake did not finish".to_owned()));
+        }
         if let Some(client) = self.decoded.client {
             self.connection.set_path(std::mem::take(&mut self.decoded.path), client);
         }

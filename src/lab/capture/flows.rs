@@ -9,6 +9,7 @@ use super::flow::Flow;
 use super::link::{FIN, RST, SYN, Segment};
 use super::skipped::Skipped;
 use super::tcp::Stamp;
+use super::tls::KeyLog;
 use crate::diagnosis::{Connection, Limits, Sink};
 use crate::event::{Event, Kind, Micros, SECOND};
 use crate::wire::PacketType;
@@ -40,6 +41,7 @@ pub(crate) struct Flows {
     /// Connections that await their CONNACK, by the hash of the client id.
     connecting: AHashMap<u64, Key>,
     limits: Limits,
+    keys: KeyLog,
     count: u64,
     has_removed: bool,
     start_us: Option<Micros>,
@@ -58,6 +60,7 @@ impl Flows {
             brokers: AHashSet::new(),
             connecting: AHashMap::new(),
             limits,
+            keys: KeyLog::default(),
             count: 0,
             has_removed: false,
             start_us: None,
@@ -65,6 +68,10 @@ impl Flows {
             next_sweep: SWEEP_EVERY_FRAMES,
             ignored: 0,
         }
+    }
+
+    pub(crate) fn with_keys(self, keys: KeyLog) -> Self {
+        Self { keys, ..self }
     }
 
     /// Notes that the capture ran until `time_us`.
@@ -95,7 +102,14 @@ impl Flows {
                     return Some(Skipped::Unrelated("TCP without data or a known connection"));
                 }
                 self.count += 1;
-                self.open.entry(key).or_insert(Box::new(Flow::new(self.count, segment, time_us, broker, self.limits)))
+                self.open.entry(key).or_insert(Box::new(Flow::new(
+                    self.count,
+                    segment,
+                    time_us,
+                    broker,
+                    self.limits,
+                    self.keys.clone(),
+                )))
             }
         };
         let was_closed = flow.is_closed();

@@ -2,7 +2,8 @@
 //!
 //! `file` yields frames, `link` turns a frame into a TCP segment, `tcp` orders the segments of one
 //! direction, `flow` decodes both directions, `content` recognises MQTT, and `flows` holds the open
-//! connections. `tunnel` removes tunnel headers, and `skipped` counts unused frames. Only `file` does I/O.
+//! connections. `tunnel` removes tunnel headers, `tls` decrypts, and `skipped` counts unused frames.
+//! Only `file` and the key log do I/O.
 
 mod content;
 pub(crate) mod file;
@@ -11,6 +12,7 @@ mod flows;
 pub(crate) mod link;
 pub(crate) mod skipped;
 mod tcp;
+mod tls;
 mod tunnel;
 
 #[cfg(test)]
@@ -19,3 +21,4 @@ mod flows_test;
 mod path_test;
 
 pub(crate) use flows::Flows;
+pub(crate) use tls::KeyLog;

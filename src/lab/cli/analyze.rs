@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use super::say;
 use crate::analyze::{Summary, analyze};
-use crate::capture::skipped;
+use crate::capture::{KeyLog, skipped};
 use crate::diagnosis::{Connection, Limits, Report, Sink};
 use crate::event::{Event, Kind};
 use crate::text::{clock, counted};
@@ -28,6 +28,9 @@ pub(super) struct AnalyzeArgs {
     /// Read only connections to this broker port; can be repeated [default: any port]
     #[arg(long, value_name = "PORT")]
     port: Vec<u16>,
+    /// Decrypt TLS with the secrets in this file, as SSLKEYLOGFILE makes clients write it
+    #[arg(long, value_name = "FILE")]
+    key_log: Option<PathBuf>,
     /// Report only this client id
     #[arg(long, value_name = "ID", conflicts_with = "packets")]
     client_id: Option<String>,
@@ -45,6 +48,7 @@ pub(super) fn run(args: &AnalyzeArgs) -> Result<ExitCode, String> {
     if args.file.is_dir() {
         return Err(format!("{name} is a directory; name one capture or recording"));
     }
+    let keys = args.key_log.as_deref().map(read_key_log).transpose()?.unwrap_or_default();
     let source: Box<dyn Read> = if args.file == Path::new("-") {
         Box::new(io::stdin().lock())
     } else {
@@ -52,7 +56,8 @@ pub(super) fn run(args: &AnalyzeArgs) -> Result<ExitCode, String> {
     };
     let mut output =
         Output { args, out: BufWriter::new(io::stdout().lock()), waiting: BTreeMap::new(), written: 0, failure: None };
-    let summary = analyze(source, &args.port, Limits { timeline_len: if args.packets { 0 } else { args.timeline } }, &mut output);
+    let summary =
+        analyze(source, &args.port, &keys, Limits { timeline_len: if args.packets { 0 } else { args.timeline } }, &mut output);
     match output.finish(&summary) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return Err(format!("cannot write the report: {error}")),
         _ => summary.warnings.iter().for_each(|warning| say(&format!("warning: {warning}"))),
@@ -60,6 +65,18 @@ pub(super) fn run(args: &AnalyzeArgs) -> Result<ExitCode, String> {
     let decompressed = if summary.gzip { " (decompressed)" } else { "" };
     let partial = if summary.records > 0 { ". The report covers everything before this offset." } else { "" };
     summary.error.map_or(Ok(ExitCode::SUCCESS), |damage| Err(format!("{name}{decompressed}: {damage}{partial}")))
+}
+
+fn read_key_log(path: &Path) -> Result<KeyLog, String> {
+    let (name, keys) = (path.display(), KeyLog::default());
+    let file = std::fs::File::open(path).map_err(|error| format!("cannot open {name}: {error}"))?;
+    keys.read(file).map_err(|damage| format!("{name}: {damage}"))?;
+    if keys.is_empty() {
+        return Err(format!(
+            "{name} holds no TLS secrets; a key log has lines that start with CLIENT_RANDOM or CLIENT_TRAFFIC_SECRET_0"
+        ));
+    }
+    Ok(keys)
 }
 
 struct Output<'a> {

@@ -10,7 +10,7 @@ use super::timeline::Timeline;
 use super::verdict::{Finding, KEEP_ALIVE_TIMEOUT, Uncertainty};
 use super::{ClosedBy, Report, Verdict, timeout_window};
 use crate::event::{Direction, Micros, SECOND, seconds};
-use crate::text::{connack_code, counted, disconnect_code, timestamp};
+use crate::text::{connack_code, counted, disconnect_code, timestamp, tls_alert};
 use crate::wire::{Packet, PacketType};
 
 pub(super) const ENCRYPTED: &str = "unknown: the packets are encrypted";
@@ -95,6 +95,9 @@ fn summary(facts: &Facts, finding: &Finding) -> String {
             seconds(finding.ping_wait_us.unwrap_or(0))
         ),
         (Verdict::ClientDisconnect, _) => format!("The client sent DISCONNECT{code}."),
+        (Verdict::ClientClosed | Verdict::BrokerClosed, Some(Signal::TlsAlert(description @ 1..))) => {
+            format!("The connection ended with the fatal {}.", tls_alert(*description))
+        }
         (Verdict::ClientClosed, _) => "The client closed without DISCONNECT. The cause is unknown.".to_owned(),
         (Verdict::BrokerDisconnect, _) => format!("The broker sent DISCONNECT{code}."),
         (Verdict::BrokerClosed, _) => {
@@ -135,7 +138,10 @@ fn explain(facts: &Facts, uncertainty: Uncertainty) -> String {
              sent it, or the {0} had closed or restarted earlier. A capture at the {0} would show which.",
             direction.sender()
         ),
-        Uncertainty::Encrypted => "TLS hides the MQTT packets. Terminate TLS in `lab proxy` to see them.".to_owned(),
+        Uncertainty::Encrypted => match &facts.decryption {
+            Some(Err(reason)) => format!("TLS hides MQTT packets: {reason}."),
+            _ => "TLS hides the MQTT packets. Analyse a capture with --key-log, or terminate TLS in `lab proxy`.".to_owned(),
+        },
         Uncertainty::UnreadableBytes => "Unreadable bytes just before the close may have held a DISCONNECT.".to_owned(),
     }
 }
@@ -190,6 +196,7 @@ fn closed_first(facts: &Facts, finding: &Finding) -> String {
         }
         Signal::Refusal(code) => format!("CONNACK {}", connack_code(*code)),
         Signal::WebsocketClose => "a WebSocket Close frame".to_owned(),
+        Signal::TlsAlert(description) => tls_alert(*description),
         Signal::Fin => "TCP FIN".to_owned(),
         Signal::Reset => "TCP RST".to_owned(),
     };

@@ -32,6 +32,10 @@ impl Connection {
         self.facts.addresses = Some((client, broker));
     }
 
+    pub(crate) fn set_decryption(&mut self, result: Result<(), String>) {
+        self.facts.decryption = Some(result);
+    }
+
     pub(crate) fn doubt_roles(&mut self) {
         self.facts.roles_in_doubt = true;
     }

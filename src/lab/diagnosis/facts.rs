@@ -17,6 +17,8 @@ pub(super) struct Facts {
     pub(super) number: u64,
     pub(super) addresses: Option<(String, String)>,
     pub(super) transport: Transport,
+    /// Whether a key log decrypted the connection up to its close, or why not.
+    pub(super) decryption: Option<Result<(), String>>,
     pub(super) start_us: Micros,
     pub(super) saw_start: bool,
     /// The events come from the proxy, which sees both legs.
@@ -79,6 +81,7 @@ pub(super) enum Signal {
     Disconnect,
     Refusal(u8),
     WebsocketClose,
+    TlsAlert(u8),
     Fin,
     Reset,
     Proxy(String),
@@ -139,7 +142,7 @@ impl Facts {
     }
 
     pub(super) fn is_encrypted(&self) -> bool {
-        self.transport == Transport::Tls
+        self.transport == Transport::Tls && self.decryption != Some(Ok(()))
     }
 
     /// The packet counts of both legs of a proxy, if the capture has all of both.
@@ -211,6 +214,7 @@ impl Facts {
             }
             Kind::Retransmission { .. } => self.retransmissions[index] += 1,
             Kind::WebsocketClose => self.close(time_us, Some(direction), Signal::WebsocketClose),
+            Kind::TlsAlert { description } => self.close(time_us, Some(direction), Signal::TlsAlert(*description)),
             Kind::Fin => self.close(time_us, Some(direction), Signal::Fin),
             Kind::Reset => self.close(time_us, Some(direction), Signal::Reset),
             _ => {}

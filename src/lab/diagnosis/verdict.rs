@@ -165,6 +165,9 @@ fn closed(facts: &Facts, close: &Close, direction: Direction, finding: &mut Find
     if is_refusal {
         return Ok(Verdict::ConnectRefused);
     }
+    if let Signal::TlsAlert(1..) = close.signal {
+        return Ok(if direction == Direction::Up { Verdict::ClientClosed } else { Verdict::BrokerClosed });
+    }
     if disconnect.is_none() && (facts.is_encrypted() || may_hide_disconnect(direction)) {
         return Err(unreadable);
     }

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::rustls::crypto;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, ServerConfig};
+use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, KeyLogFile, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::verify::Verifier;
@@ -52,12 +52,14 @@ impl TlsArgs {
         let trusted = || certificates(self.ca_file.as_deref().or(system).ok_or("this system has no CA bundle; pass --ca-file")?);
         let verifier = Verifier::new(provider, (!self.insecure).then(trusted).transpose()?);
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-        let config = match self.cert.as_deref().zip(self.key.as_deref()) {
+        let mut config = match self.cert.as_deref().zip(self.key.as_deref()) {
             Some((cert, key)) => {
                 builder.with_client_auth_cert(certificates(cert)?, private_key(key)?).map_err(unusable(cert, key))?
             }
             None => builder.with_no_client_auth(),
         };
+        // This writes only if SSLKEYLOGFILE names a file.
+        config.key_log = Arc::new(KeyLogFile::new());
         let name = self.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(name.to_owned()).map_err(|_| format!("{name:?} is not a valid server name"))?;
         Ok(Client { connector: Arc::new(config).into(), name })

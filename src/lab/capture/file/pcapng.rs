@@ -3,12 +3,14 @@
 use pcap_parser::pcapng::{self, Block, OptionCode};
 
 use super::{BLOCK_BYTES_MAX, Frame, Visit, link_type, word};
+use crate::capture::KeyLog;
 use crate::event::{Micros, TIME_US_MAX};
 use crate::input::{Damage, Input};
 
 const INTERFACES_MAX: usize = 65_536;
 pub(crate) const PCAPNG_MAGIC: [u8; 4] = [0x0A, 0x0D, 0x0D, 0x0A];
 const OBSOLETE_PACKET_BLOCK: u32 = 2;
+const TLS_KEY_LOG: u32 = 0x544C_534B;
 
 struct Interface {
     link_type: u16,
@@ -17,9 +19,11 @@ struct Interface {
     offset_s: i64,
 }
 
+/// Adds the TLS secrets that the file embeds to `keys`.
+///
 /// # Errors
 /// The first damaged block. All frames before it have been visited.
-pub(crate) fn read_pcapng(input: &mut Input<'_>, visit: Visit<'_>) -> Result<(), Damage> {
+pub(crate) fn read_pcapng(input: &mut Input<'_>, keys: &KeyLog, visit: Visit<'_>) -> Result<(), Damage> {
     let mut interfaces = Vec::new();
     let mut big_endian = false;
     let mut time_us = 0;
@@ -52,6 +56,12 @@ pub(crate) fn read_pcapng(input: &mut Input<'_>, visit: Visit<'_>) -> Result<(),
                 let field = |at| word(bytes, at, big_endian);
                 let id = if big_endian { field(8) >> 16 } else { field(8) & 0xFFFF };
                 Some((id, Some((field(12), field(16))), &bytes[28..len - 4], field(20), field(24)))
+            }
+            pcapng::DSB_MAGIC if word(bytes, 8, big_endian) == TLS_KEY_LOG => {
+                let secrets = bytes.get(16..len - 4).and_then(|body| body.get(..word(bytes, 12, big_endian) as usize));
+                keys.read(secrets.ok_or_else(|| damage("the secrets do not fit their block"))?)
+                    .map_err(|error| Damage::new(offset, error.cause))?;
+                None
             }
             pcapng::SHB_MAGIC | pcapng::IDB_MAGIC | pcapng::EPB_MAGIC | pcapng::SPB_MAGIC => match parse()? {
                 Block::EnhancedPacket(block) => {
