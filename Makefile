@@ -33,9 +33,9 @@ PEER_PACKAGES := mongod:mongodb=8.0.23 grpcurl:grpcurl=1.9.3
 # A program that the tests call, and the Debian package that has it.
 TEST_COMMANDS := mosquitto:mosquitto mosquitto_pub:mosquitto-clients mosquitto_sub:mosquitto-clients
 INTEROP_COMMANDS := curl:curl node:nodejs npm:npm chromium:chromium prometheus:prometheus promtool:prometheus faketime:faketime tshark:tshark \
-  haproxy:haproxy keytool:default-jre-headless openssl:openssl
+  dumpcap:wireshark-common editcap:wireshark-common haproxy:haproxy keytool:default-jre-headless openssl:openssl
 # For the tests in namespaces and on file systems of their own, and for the release archive.
-SYSTEM_COMMANDS := ip:iproute2 nsenter:util-linux unshare:util-linux setpriv:util-linux mount:mount mkfs.ext4:e2fsprogs readelf:binutils
+SYSTEM_COMMANDS := ip:iproute2 nft:nftables nsenter:util-linux unshare:util-linux setpriv:util-linux mount:mount mkfs.ext4:e2fsprogs readelf:binutils
 # playwright-core and eslint need Node.js 20.19. If the system's is older, conda-forge's goes first on the PATH.
 NODE_PACKAGE := nodejs=22
 export PATH := $(CURDIR)/$(TEST_PROGRAMS)/nodejs/bin:$(PATH)

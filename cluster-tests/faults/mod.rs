@@ -21,7 +21,7 @@ mod islands;
 mod isolation;
 mod kit;
 mod lag;
-mod net;
+pub mod net;
 mod overload;
 mod partitions;
 mod probes;

@@ -55,11 +55,14 @@ fn node(keep_alive: &str) -> Node {
     Node::ready(Config { mqtt: format!("<keep-alive>{keep_alive}</keep-alive>"), ..Config::default() })
 }
 
+fn mosquitto_program() -> &'static str {
+    if Path::new("/usr/sbin/mosquitto").exists() { "/usr/sbin/mosquitto" } else { "mosquitto" }
+}
+
 fn mosquitto(folder: &Path) -> (Running, u16) {
     let (port, config) = (ports::reserve(), folder.join("mosquitto.conf"));
     std::fs::write(&config, format!("listener {port} 127.0.0.1\nallow_anonymous true\nlog_dest none\n")).unwrap();
-    let program = if Path::new("/usr/sbin/mosquitto").exists() { "/usr/sbin/mosquitto" } else { "mosquitto" };
-    let broker = script::start(Command::new(program).arg("-c").arg(config));
+    let broker = script::start(Command::new(mosquitto_program()).arg("-c").arg(config));
     wait::until("Mosquitto listens", SOON, || TcpStream::connect(("127.0.0.1", port)).ok());
     (broker, port)
 }

@@ -11,6 +11,8 @@
 //!
 //! Mosquitto listened on the ports 41883, 41886 (TLS) and 41887, and TroupeMQ on 41884 and 41885 (WebSocket).
 
+mod firewall;
+mod network;
 mod rewrite;
 mod tshark;
 mod tunnels;
@@ -129,4 +131,10 @@ fn a_damaged_file_is_reported_up_to_the_offset_of_the_damage() {
             (connections, &json!(offset))
         );
     }
+}
+
+#[test]
+fn a_file_that_is_no_key_log_is_refused() {
+    assert_error(&lab(&files(), "analyze ethernet.pcap --key-log absent"), "cannot open absent");
+    assert_error(&lab(&files(), "analyze ethernet.pcap --key-log .gitattributes"), "holds no TLS secrets");
 }
