@@ -2,7 +2,7 @@
 
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 
-use super::{DROPPED, burst, subscriber};
+use super::{DROPPED, acknowledged, burst, expect, subscriber};
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -52,4 +52,12 @@ async fn members_that_stop_take_no_more_than_the_smallest_window_each() {
         healthy.message().await;
     }
     assert_eq!(node.metric(DROPPED), 0.0);
+}
+
+#[tokio::test]
+async fn a_first_member_that_stops_leaves_a_third_of_the_queue_for_later_ones() {
+    let node = Node::ready(Config::default());
+    let _stopped = subscriber(node.mqtt(), &Options::v5("stopped").receive_maximum(u16::MAX).manual_ack(), "$share/g/t").await;
+    acknowledged(&mut burst(node.mqtt(), "t", 1_000).await).await;
+    expect(&mut subscriber(node.mqtt(), &Options::v5("healthy"), "$share/g/t").await, 666..1_000).await;
 }

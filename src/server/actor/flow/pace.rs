@@ -12,6 +12,11 @@ const GRACE_MS: u64 = 2_000;
 /// The grace is renewed once the queue has been half empty for this long. A receiver that
 /// acknowledges in batches would otherwise get a new one with each batch.
 const RENEW_MS: u64 = 500;
+/// A renewal is followed by this many times the renewed time without another, which bounds the share of time
+/// for which a receiver delays the others.
+const RENEW_FACTOR: u64 = 15;
+/// A fast receiver is this many messages ahead of a rate of one per millisecond.
+const FAST_LEAD: u64 = 100;
 /// A receiver that empties half of its queue within this time uses none of its grace, so that fast
 /// receivers of a flood do not use up each other's.
 const REFUND_MAX_MS: u64 = 100;
@@ -35,12 +40,19 @@ pub(crate) struct Progress {
     pub(crate) stays_slow: bool,
     last: Option<u64>,
     idle_ms: u64,
+    lead: u64,
     /// The time and the finished messages of the current periods for `pace` and `stays_slow`.
     short: (u64, u64),
     long: (u64, u64),
 }
 
 impl Progress {
+    /// Whether the receiver steadily finishes 1,000 messages a second. Call it after each reading.
+    pub(crate) fn is_fast(&mut self, elapsed_ms: u64) -> bool {
+        self.lead = self.lead.saturating_sub(elapsed_ms).min(2 * FAST_LEAD);
+        self.lead >= FAST_LEAD
+    }
+
     /// Takes a reading after `waited_ms`. `unit` is the weight of a small message. Returns true if the
     /// receiver finished a message.
     pub(crate) fn observe(&mut self, reading: QueueReading, waited_ms: u64, unit: u32) -> bool {
@@ -50,6 +62,7 @@ impl Progress {
             return finished > 0;
         }
         [self.short, self.long] = [self.short, self.long].map(|(ms, count)| (ms + waited_ms, count + finished));
+        self.lead += finished;
         self.idle_ms = if finished > 0 { 0 } else { self.idle_ms + waited_ms };
         // A queue that is full with few messages holds large ones, which take longer.
         let enough = u64::from((reading.messages / 8).clamp(1, SLOW_MESSAGES));
@@ -79,6 +92,7 @@ pub(crate) struct Grace {
     half_empty_ms: Option<u64>,
     /// The time until the release ends, unless another message is shared.
     release_ms: u64,
+    renewable_in_ms: u64,
 }
 
 impl Grace {
@@ -89,7 +103,7 @@ impl Grace {
     }
 
     pub(crate) fn is_unused(&self) -> bool {
-        self.used_ms == 0
+        self.used_ms == 0 && self.renewable_in_ms == 0
     }
 
     pub(crate) fn is_released(&self) -> bool {
@@ -115,8 +129,14 @@ impl Grace {
         }
     }
 
+    fn advance(&mut self, elapsed_ms: u64) {
+        self.release_ms = self.release_ms.saturating_sub(elapsed_ms);
+        self.renewable_in_ms = self.renewable_in_ms.saturating_sub(elapsed_ms);
+    }
+
     pub(crate) fn on_full(&mut self, elapsed_ms: u64, delays_others: bool) {
-        (self.half_empty_ms, self.release_ms) = (None, self.release_ms.saturating_sub(elapsed_ms));
+        self.advance(elapsed_ms);
+        self.half_empty_ms = None;
         if delays_others {
             self.used_ms += elapsed_ms;
             self.release_ms = if self.used_ms >= GRACE_MS { ALONE_MS } else { 0 };
@@ -129,8 +149,9 @@ impl Grace {
             self.used_ms = self.used_ms.saturating_sub(REFUND_MAX_MS.min((queue_len_max / 10).into()));
         }
         self.half_empty_ms = Some(self.half_empty_ms.map_or(0, |ms| ms + elapsed_ms));
-        if self.half_empty_ms >= Some(RENEW_MS) {
-            *self = Self::default();
+        self.advance(elapsed_ms);
+        if self.half_empty_ms >= Some(RENEW_MS) && self.renewable_in_ms == 0 {
+            (self.renewable_in_ms, self.used_ms, self.release_ms) = (self.used_ms.min(GRACE_MS) * RENEW_FACTOR, 0, 0);
         }
     }
 }

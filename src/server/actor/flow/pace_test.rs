@@ -48,7 +48,9 @@ fn the_grace_counts_only_while_others_are_delayed_and_returns_at_half_empty() {
         assert!(grace.is_released());
     }
     grace.on_half_empty(100, 1000);
-    assert!(!grace.is_released() && grace.is_unused());
+    assert!(!grace.is_released());
+    grace.on_half_empty(30_000, 1000);
+    assert!(grace.is_unused());
 }
 
 #[test]
@@ -76,4 +78,31 @@ fn a_receiver_that_is_left_alone_is_waited_for_again_without_a_new_grace() {
     assert!(!grace.is_released());
     grace.on_full(1, true);
     assert!(grace.is_released());
+}
+
+#[test]
+fn a_receiver_that_fills_and_empties_in_turn_delays_others_for_less_than_a_tenth_of_the_time() {
+    let (mut grace, mut delayed) = (Grace::default(), 0);
+    for step in 0..3_000 {
+        grace.on_shared_message();
+        if step % 20 < 10 {
+            grace.on_half_empty(100, 1000);
+        } else {
+            delayed += u32::from(!grace.is_released());
+            grace.on_full(100, !grace.is_released());
+        }
+    }
+    assert!((20..300).contains(&delayed), "{delayed} of 3,000");
+}
+
+#[test]
+fn only_a_steady_thousand_messages_a_second_are_fast() {
+    for (batch, every_ms, is_fast) in [(50, 20, true), (50, 100, false), (750, 500, false)] {
+        let mut progress = Progress::default();
+        let fast = (0..10_000).step_by(10).filter(|now_ms| {
+            progress.observe(reading(700, now_ms / every_ms * batch), 10, UNIT);
+            progress.is_fast(10)
+        });
+        assert_eq!(fast.count() > 300, is_fast, "{batch} in {every_ms} ms");
+    }
 }

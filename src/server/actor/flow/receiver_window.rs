@@ -186,6 +186,7 @@ pub(crate) struct Sample {
     pub(crate) pace: Pace,
     /// The time since the reading before.
     pub(crate) elapsed_ms: u64,
+    pub(crate) uses_grace: bool,
 }
 
 /// A monitored receiver at its last reading.
@@ -334,7 +335,12 @@ impl ReceiverWindows {
     }
 
     /// Records a reading, and resumes as many publishers as fit. `unit` is the weight of a small message.
-    pub(crate) fn record(&self, usage: Usage<'_>, Sample { seen, fill, pace, elapsed_ms }: Sample, unit: u32) -> Next {
+    pub(crate) fn record(
+        &self,
+        usage: Usage<'_>,
+        Sample { seen, fill, pace, elapsed_ms, uses_grace }: Sample,
+        unit: u32,
+    ) -> Next {
         let (mut monitors, limits) = (self.monitors.lock(), self.limits());
         let has_room = |key| monitors.get(key).is_none_or(|other| !other.is_released() && !other.is_full(limits));
         let exists = |other: &Other| other.1.as_ref().is_none_or(|route| route.state() != RouteState::default());
@@ -348,7 +354,7 @@ impl ReceiverWindows {
         monitor.delayed.retain(|_, handle| Arc::strong_count(handle) > 1);
         let (waiting, is_full) = (u32::try_from(monitor.waiting.len()).unwrap_or(u32::MAX), monitor.is_full(limits));
         if is_full {
-            monitor.grace.on_full(elapsed_ms, delays_others);
+            monitor.grace.on_full(elapsed_ms, delays_others && uses_grace);
         } else {
             monitor.grace.on_half_empty(elapsed_ms, FULL / unit.max(1));
         }
@@ -361,7 +367,8 @@ impl ReceiverWindows {
             usage.update(seen, 0);
             return Next::Stop;
         }
-        let next = if waiting == 0 && fill > limits.relaxed() { Next::Later } else { Next::Soon };
+        let next =
+            if waiting == 0 && (fill > limits.relaxed() || seen + used < limits.window / 8) { Next::Later } else { Next::Soon };
         let (count, turn) = if has_slowed || monitor.is_released() {
             (waiting, TURN_MIN)
         } else if limits.admits(fill, used, unit) {

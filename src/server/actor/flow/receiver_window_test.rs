@@ -3,7 +3,7 @@ use super::*;
 const UNIT: u32 = FULL / 1000;
 
 fn sample(fill: u32, pace: Pace) -> Sample {
-    Sample { seen: 0, fill, pace, elapsed_ms: 100 }
+    Sample { seen: 0, fill, pace, elapsed_ms: 100, uses_grace: true }
 }
 
 #[test]

@@ -67,7 +67,9 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
                 continue;
             }
         };
-        let next = windows.record(usage, Sample { seen, fill, pace, elapsed_ms }, unit);
+        // At such a rate, the commits of a replicated queue set its pace, and not the client.
+        let uses_grace = !progress.is_fast(elapsed_ms) || receiver.shard(&node).is_none();
+        let next = windows.record(usage, Sample { seen, fill, pace, elapsed_ms, uses_grace }, unit);
         report.update(windows.status(usage).unwrap_or_default());
         if report.last.release_ms > 0 && read_at >= announce_at {
             announce_at = read_at + Duration::from_millis(releases::INTERVAL_MS);

@@ -317,7 +317,9 @@ impl SharedSubscription {
             self.windows.entry(*key).or_insert_with(|| window(&self.node, member));
         }
         // A member that stops must not hold the whole queue, or much more than the others.
-        let share = self.node.settings.queue.max_queue_size / u32::try_from(self.members.len().max(1)).unwrap_or(u32::MAX);
+        let limit = self.node.settings.queue.max_queue_size;
+        let lone_max = self.node.resources().max_in_flight.map_or(limit / 3 * 2, u32::from);
+        let share = lone_max.min(limit / u32::try_from(self.members.len().max(1)).unwrap_or(u32::MAX));
         self.window_max = self.windows.values().copied().fold(share, u32::min).max(MEMBER_WINDOW);
         let window = |(key, member): (&(u64, u64, u64), &Member)| {
             let known = self.windows.get(key).filter(|_| member.options.qos != QoS::AtMostOnce);
