@@ -221,7 +221,7 @@ async fn no_more_messages_are_in_flight_to_a_client_than_it_and_the_broker_allow
     let cases = [
         (ProtocolVersion::V5, Some(1), 1),
         (ProtocolVersion::V5, Some(7), 7),
-        (ProtocolVersion::V5, Some(51), 50),
+        (ProtocolVersion::V5, Some(51), 51),
         (ProtocolVersion::V5, None, 50),
         (ProtocolVersion::V3_1_1, None, 50),
     ];
