@@ -52,6 +52,7 @@ impl Client {
             || (self.storing_bytes > STORING_BYTES_MIN && self.local.node().memory().storing.is_exceeded())
             || self.flags.awaits_will
             || self.holds_too_much()
+            || (self.holds_messages() && self.is_busy_storing())
     }
 
     /// Disconnects if one of the client's messages was not stored, although its result may be
