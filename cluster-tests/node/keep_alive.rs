@@ -119,7 +119,8 @@ async fn a_silent_client_is_closed_after_one_and_a_half_keep_alives_and_never_be
             }
         }
     }
-    assert!(node.metric("com_hivemq_keep_alive_disconnect_count") >= 12.0);
+    // A connection is counted when its actor stops, which can be after its event.
+    wait::until("all are counted", SOON, || (node.metric("com_hivemq_keep_alive_disconnect_count") >= 12.0).then_some(()));
 }
 
 #[tokio::test]
