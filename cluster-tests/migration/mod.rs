@@ -4,6 +4,7 @@
 mod bridges;
 mod hivemq;
 mod import;
+mod imported_bridges;
 mod proxies;
 mod site;
 mod stores;

@@ -118,7 +118,11 @@ fn topic(line: &Line, retain_outgoing: bool, output: &mut Output) -> Vec<Xml> {
     // As in Mosquitto, a comment may follow the QoS.
     let used = words.iter().skip(3).position(|word| word.starts_with('#')).map_or(words.len(), |comment| comment + 3);
     let word = |index: usize| words.get(index).copied().filter(|word| index < used && !word.is_empty());
-    let modes: &[&str] = match (word(1).unwrap_or("out").to_ascii_lowercase().as_str(), retain_outgoing) {
+    let remote = [word(4), word(0)].map(Option::unwrap_or_default).concat();
+    // Mosquitto applies neither prefix to the messages of a shared subscription.
+    let shared = remote.starts_with("$share/").then_some(remote);
+    let direction = word(1).unwrap_or("out").to_ascii_lowercase();
+    let modes: &[&str] = match (direction.as_str(), retain_outgoing && shared.is_none()) {
         ("out", _) => &["PUB"],
         ("in", _) => &["SUB"],
         ("both", true) => &["PUBSUB"],
@@ -131,11 +135,12 @@ fn topic(line: &Line, retain_outgoing: bool, output: &mut Output) -> Vec<Xml> {
     }
     let element = |mode: &&str| {
         let mut topic = Xml::new("topic");
-        topic.set_some("filter", word(0));
+        let shared = shared.as_deref().filter(|_| *mode == "SUB");
+        topic.set_some("filter", shared.or(word(0)));
         topic.set("mode", mode);
         topic.set("max-qos", qos);
-        topic.set_some("local-prefix", word(3));
-        topic.set_some("remote-prefix", word(4));
+        topic.set_some("local-prefix", word(3).filter(|_| shared.is_none()));
+        topic.set_some("remote-prefix", word(4).filter(|_| shared.is_none()));
         topic.set("preserve-retained", retain_outgoing || *mode == "SUB");
         topic
     };

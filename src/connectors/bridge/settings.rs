@@ -289,6 +289,15 @@ fn route(view: &View<'_>, bridge: &str, prefixes: [&str; 2]) -> Option<Route> {
         }
         valid?
     };
+    // The topics of a shared subscription's messages do not have its `$share/NAME/`.
+    let shared = SubscriptionFilter::parse(&filter.as_str().into()).ok().filter(|parsed| parsed.share.is_some());
+    let (share, filter, source_prefix) = match shared.filter(|_| share.is_none() && prefixes[0] == "remote-prefix") {
+        Some(parsed) => {
+            let rest = source_prefix.get(filter.len() - parsed.filter.len()..).unwrap_or_default();
+            (parsed.share.map(|share| share.to_string()), parsed.filter.to_string(), rest)
+        }
+        None => (share, filter, source_prefix),
+    };
     let exclude = |view: &View<'_>| {
         let filter = view.content()?;
         if !topic_filter::is_valid(filter) {

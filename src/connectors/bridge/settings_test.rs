@@ -8,6 +8,7 @@ use troupemq_server::consumer::new_message;
 use super::BridgeSettings;
 use super::forwarding::{Forwarding, Held};
 use super::settings::Bridge;
+use super::topics::Route;
 
 fn bridge(remote: &str, topic: &str) -> String {
     format!(
@@ -47,6 +48,20 @@ fn prefixes_without_a_filter_are_whole_topics() {
         .remove(0);
     assert_eq!((loaded.outbound[0].filter.as_str(), loaded.outbound[0].map("here").unwrap()), ("here", "there/x".into()));
     assert_eq!((loaded.inbound[0].filter.as_str(), loaded.inbound[0].map("there/x").unwrap()), ("there/x", "here".into()));
+}
+
+#[test]
+fn a_share_name_in_the_remote_prefix_is_no_part_of_the_topics() {
+    for (topic, subscription, remote, local) in [
+        ("<filter>jobs/#</filter><remote-prefix>$share/g/</remote-prefix>", "$share/g/jobs/#", "jobs/1", "jobs/1"),
+        ("<filter>jobs/#</filter><remote-prefix>$share/g/r/</remote-prefix>", "$share/g/r/jobs/#", "r/jobs/1", "jobs/1"),
+        ("<filter>g/jobs/#</filter><remote-prefix>$share/</remote-prefix>", "$share/g/jobs/#", "jobs/1", "jobs/1"),
+        ("<local-prefix>here</local-prefix><remote-prefix>$share/g/there</remote-prefix>", "$share/g/there", "there", "here"),
+    ] {
+        let loaded = load(&bridge("", &format!("<mode>SUB</mode>{topic}"))).unwrap().remove(0);
+        let route = Route::find(&loaded.inbound, remote).unwrap();
+        assert_eq!((route.subscription().as_str(), route.map(remote).unwrap()), (subscription, local.into()));
+    }
 }
 
 #[test]

@@ -1,0 +1,59 @@
+//! The same bridge and clients, on Mosquitto and on a node with the imported configuration.
+
+use troupemq_mqtt::QoS::AtLeastOnce;
+
+use super::site::{Daemon, Site, local};
+use crate::bridge::mosquitto::Mosquitto;
+use crate::harness::client::{Client, Options};
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::ports::reserve;
+use crate::harness::script::interop_skipped;
+use crate::harness::{SOON, wait};
+
+const IMPORT: &str = "troupemq config import mosquitto.conf --force";
+
+#[derive(Debug, Clone, Copy)]
+enum Broker {
+    Mosquitto,
+    Imported,
+}
+
+fn brokers() -> impl Iterator<Item = Broker> {
+    [Broker::Mosquitto, Broker::Imported].into_iter().filter(|_| !interop_skipped("mosquitto"))
+}
+
+fn configure(site: &Site, port: u16, remote: u16, bridge: &str) {
+    let head = format!("user root\nlistener {port} 127.0.0.1\nallow_anonymous true\nconnection up\naddress 127.0.0.1:{remote}");
+    site.put("mosquitto.conf", format!("{head}\nremote_clientid edge\nrestart_timeout 1\n{bridge}\n"));
+}
+
+/// Starts the broker with a bridge to `remote`, and connects a client to it.
+async fn start(broker: Broker, remote: &Mosquitto, bridge: &str) -> (Client, Daemon, Site) {
+    let (site, port) = (Site::new(), reserve());
+    configure(&site, port, remote.port(), bridge);
+    let daemon = match broker {
+        Broker::Mosquitto => site.start_server("mosquitto", "mosquitto -c mosquitto.conf", port),
+        Broker::Imported => {
+            site.shell(IMPORT);
+            site.start_node("troupemq-config/conf/config.xml")
+        }
+    };
+    (Client::connect(local(port), &Options::v3("near")).await, daemon, site)
+}
+
+#[tokio::test]
+async fn a_share_name_in_the_remote_prefix_joins_a_shared_subscription() {
+    let _permit = acquire(Weight::Node);
+    for broker in brokers() {
+        let remote = Mosquitto::new("log_type all", "");
+        let topics = "topic jobs/# in 1 \"\" $share/sites/\ntopic tasks/# in 1 local/ $share/sites/plant/";
+        let (mut near, _daemon, _site) = start(broker, &remote, topics).await;
+        near.subscribe("#", AtLeastOnce).await;
+        wait::until("the bridge has subscribed", SOON, || (remote.log().matches("Sending SUBACK").count() >= 2).then_some(()));
+        let mut far = Client::connect(remote.address, &Options::v3("far")).await;
+        for topic in ["jobs/1", "plant/tasks/2"] {
+            far.publish(topic, b"x", AtLeastOnce).await;
+            assert_eq!(near.message().await.topic, topic, "{broker:?}");
+        }
+    }
+}
