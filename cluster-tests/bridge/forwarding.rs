@@ -118,3 +118,18 @@ async fn tls_with_a_client_certificate_and_websocket_carry_messages() {
     let (distrustful, _extension) = start(secure, &tls(&stranger), &both, "");
     wait_failing(&distrustful, CONNECTOR, "invalid peer certificate");
 }
+
+#[tokio::test]
+async fn overlapping_filters_bring_each_message_in_once() {
+    let remote = Mosquitto::new("", "");
+    let (node, _extension) = start(remote.port(), "", &[topic("a/#", "SUB", ""), topic("a/+/alarm", "SUB", "")].concat(), "");
+    let (mut far, mut near) = (connect(remote.address, "far").await, subscriber(node.mqtt(), "a/#").await);
+    wait_running(&node, CONNECTOR);
+    let topics = ["a/1/alarm", "a/1/alarm", "a/1", "a/1", "a/2/alarm", "a/end"];
+    for topic in topics {
+        far.publish(topic, b"x", AtLeastOnce).await;
+    }
+    for topic in topics {
+        assert_eq!(near.message().await.topic, topic);
+    }
+}

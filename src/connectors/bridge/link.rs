@@ -23,6 +23,7 @@ use troupemq_server::actor::mailbox::clock;
 use troupemq_server::consumer::{Cause, LeftOut, PublishError, Publisher, Reporter, origin};
 
 use super::connect::{Connected, next_frame};
+use super::copies::{self, Copies};
 use super::forwarding::Forwarding;
 use super::job::Job;
 use super::lenient::{self, Decoded};
@@ -83,6 +84,7 @@ pub(super) struct Link {
     unanswered_pings: u32,
     /// The filter of each unacknowledged SUBSCRIBE.
     subscribing: HashMap<PacketId, String>,
+    copies: Copies,
     inbox: Vec<Received>,
     inbox_bytes: usize,
     /// `None` while a batch is being stored.
@@ -112,6 +114,7 @@ impl Link {
             progressed_at: Instant::now(),
             unanswered_pings: 0,
             subscribing: HashMap::new(),
+            copies: Copies::default(),
             inbox: Vec::new(),
             inbox_bytes: 0,
             publisher: Some(publisher),
@@ -252,12 +255,15 @@ impl Link {
                 None => subscriptions.push(SubscriptionRequest { filter, options }),
             }
         }
+        let may_identify = subscriptions.len() > 1 && self.limits.subscription_identifiers_available != Some(false);
         for request in subscriptions {
+            // A shared subscription gets only some messages, so equal ones need not be copies.
+            let is_identified = may_identify && bridge.remote.version.is_v5() && request.options.no_local;
             let packet_id = self.next_id();
             self.subscribing.insert(packet_id, request.filter.to_string());
             let subscribe = Subscribe {
                 packet_id,
-                subscription_identifier: None,
+                subscription_identifier: is_identified.then(|| copies::identifier(&request.filter)),
                 user_properties: UserProperties::new(),
                 filters: vec![request],
             };
@@ -381,14 +387,16 @@ impl Link {
         }
     }
 
-    fn receive(&mut self, publish: Publish) {
+    fn receive(&mut self, mut publish: Publish) {
+        let identifiers = std::mem::take(&mut publish.properties.subscription_identifiers);
         let (topic, qos, packet_id) = (publish.topic.clone(), publish.qos, publish.packet_id);
         let message = self.forwarding.inbound(publish, self.origin.clone(), clock::wall_ms());
         if let Err(held) = message {
             let (reason, detail) = held.explain();
             self.left_out(reason, detail, &topic);
         }
-        self.add_to_inbox(message.ok(), qos, packet_id);
+        let message = message.ok().filter(|message| !self.copies.is_copy(message, &identifiers));
+        self.add_to_inbox(message, qos, packet_id);
     }
 
     fn add_to_inbox(&mut self, message: Option<Message>, qos: QoS, packet_id: Option<PacketId>) {

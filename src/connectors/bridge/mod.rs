@@ -4,6 +4,7 @@
 //! carries both directions.
 
 mod connect;
+mod copies;
 mod forwarding;
 mod job;
 mod lenient;
