@@ -11,6 +11,7 @@ use crate::harness::script::interop_skipped;
 use crate::harness::{SOON, wait};
 
 const IMPORT: &str = "troupemq config import mosquitto.conf --force";
+const STATE: &str = "$SYS/broker/connection/edge/state";
 
 #[derive(Debug, Clone, Copy)]
 enum Broker {
@@ -39,6 +40,33 @@ async fn start(broker: Broker, remote: &Mosquitto, bridge: &str) -> (Client, Dae
         }
     };
     (Client::connect(local(port), &Options::v3("near")).await, daemon, site)
+}
+
+/// Waits until the bridge's local state is `wanted`. The client must have no other subscription.
+async fn wait_state(near: &mut Client, wanted: &str) {
+    while near.text().await != wanted {}
+}
+
+#[tokio::test]
+async fn the_state_of_a_bridge_is_retained_locally() {
+    let _permit = acquire(Weight::Node);
+    let custom = ("notification_topic links/up\nnotifications_local_only true", "links/up");
+    for (broker, (options, topic)) in brokers().flat_map(|broker| [(broker, ("", STATE)), (broker, custom)]) {
+        let mut remote = Mosquitto::new("", "");
+        let (mut near, _daemon, _site) = start(broker, &remote, &format!("topic a out 1\n{options}")).await;
+        near.subscribe(topic, AtLeastOnce).await;
+        wait_state(&mut near, "1").await;
+        near.subscribe(topic, AtLeastOnce).await;
+        let retained = loop {
+            let message = near.message().await;
+            if message.retain {
+                break message;
+            }
+        };
+        assert_eq!(retained.payload, "1", "{broker:?}");
+        remote.kill();
+        wait_state(&mut near, "0").await;
+    }
 }
 
 #[tokio::test]

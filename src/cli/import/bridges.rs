@@ -6,6 +6,7 @@ use super::listeners::{minimum_version, truststore};
 use super::output::Output;
 use super::source::{Block, Line, Options, Source};
 use super::xml::Xml;
+use crate::mqtt::topic_name;
 
 pub(super) const FILE: &str = "extensions/hivemq-bridge-extension/conf/config.xml";
 /// The folder of `config.xml`, relative to [`FILE`].
@@ -42,7 +43,7 @@ fn bridge(Block { head, options }: &mut Block, output: &mut Output) -> Option<Xm
     remote.push(tls(options, output));
 
     let mut bridge = Xml::with("bridge", [Xml::text("name", &name), remote, Xml::with("topics", topics)]);
-    bridge.set_some("notification-topic", notification_topic(options, &client_id, output));
+    notifications(head, options, &client_id, &mut bridge, output);
     Some(bridge)
 }
 
@@ -100,16 +101,21 @@ fn tls(options: &mut Options, output: &mut Output) -> Xml {
     tls
 }
 
-fn notification_topic(options: &mut Options, client_id: &str, output: &mut Output) -> Option<String> {
-    let topic = options.take(&["notification_topic"]).map(|line| line.value);
-    let enabled = options.flag("notifications", output).unwrap_or(true);
-    if let Some(line) = options.take(&["notifications_local_only"])
-        && line.flag(output) == Some(true)
-    {
-        output.skip(&line, "the bridge reports its state locally in metrics and health, and not in a topic");
-        return None;
+fn notifications(head: &Line, options: &mut Options, client_id: &str, bridge: &mut Xml, output: &mut Output) {
+    let line = options.take(&["notification_topic"]);
+    let is_local_only = options.flag("notifications_local_only", output).unwrap_or_default();
+    if options.flag("notifications", output) == Some(false) {
+        return;
     }
-    enabled.then(|| topic.unwrap_or_else(|| format!("$SYS/broker/connection/{client_id}/state")))
+    let topic = line.as_ref().map_or_else(|| format!("$SYS/broker/connection/{client_id}/state"), |line| line.value.clone());
+    bridge.set_some("notification-topic", (!is_local_only).then_some(&topic));
+    if topic_name::is_reserved(&topic) {
+        let message =
+            "the bridge's state is not published locally, because its topic is reserved; set a notification_topic without $";
+        output.note(line.as_ref().unwrap_or(head), message);
+    } else {
+        bridge.set("local-notification-topic", topic);
+    }
 }
 
 /// Converts `topic PATTERN [DIRECTION [QOS [LOCAL-PREFIX [REMOTE-PREFIX]]]]`.

@@ -38,6 +38,7 @@ pub(super) struct Bridge {
     pub inbound: Vec<Route>,
     pub loop_prevention: LoopPrevention,
     pub notification_topic: Option<String>,
+    pub local_notification_topic: Option<String>,
     pub max_queue_size: u32,
 }
 
@@ -99,6 +100,8 @@ impl ExtensionFile for BridgeSettings {
                     .if_absent("any number, but each only once")
                     .hivemq(),
                 Rule::text(&at("notification-topic"), "A retained topic on the remote broker: 1 while connected, else 0.")
+                    .if_absent("none"),
+                Rule::text(&at("local-notification-topic"), "A retained topic on this broker: 1 while connected, else 0.")
                     .if_absent("none"),
                 Rule::number(&at("max-queue-size"), 1..=U32_MAX, "The most messages that wait for the remote broker.")
                     .default(1_000_000),
@@ -210,13 +213,27 @@ fn bridge(view: &View<'_>) -> Option<Bridge> {
     if notification_topic.as_ref().is_some_and(|topic| !topic_name::is_valid(topic)) {
         view.at("notification-topic").invalid("a topic without wildcards");
     }
+    let local_notification_topic: Option<String> = view.optional("local-notification-topic");
+    if local_notification_topic.as_ref().is_some_and(|topic| !topic_name::is_valid(topic) || topic_name::is_reserved(topic)) {
+        view.at("local-notification-topic")
+            .invalid("a topic without wildcards or a leading $, or $SYS/broker/connection/ID/state");
+    }
     let loop_prevention = match view.optional("loop-prevention/hop-count-limit") {
         _ if !view.flag("loop-prevention/enabled") => LoopPrevention::Off,
         Some(limit) => LoopPrevention::HopLimit(limit),
         None => LoopPrevention::Mark,
     };
     let max_queue_size = view.get("max-queue-size");
-    Some(Bridge { name: name?.to_owned(), remote, outbound, inbound, loop_prevention, notification_topic, max_queue_size })
+    Some(Bridge {
+        name: name?.to_owned(),
+        remote,
+        outbound,
+        inbound,
+        loop_prevention,
+        notification_topic,
+        local_notification_topic,
+        max_queue_size,
+    })
 }
 
 fn remote(view: &View<'_>) -> Remote {

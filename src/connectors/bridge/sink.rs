@@ -4,13 +4,14 @@ use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use troupemq_core::signal::DropReason;
-use troupemq_mqtt::QoS;
+use troupemq_mqtt::{Message, QoS};
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::consumer::{Cause, Failure, Item, Reporter, Sink, Skipped, Verdict, Written};
+use troupemq_server::consumer::{Cause, Failure, Item, Reporter, Sink, Skipped, Verdict, Written, new_message, origin};
 use troupemq_server::internal_client::InternalClient;
 
 use super::connect::connect;
@@ -23,12 +24,16 @@ use super::settings::Bridge;
 const SUBACK_WAIT: Duration = Duration::from_secs(10);
 /// A link whose subscription was refused is replaced after this time, in order to try again.
 const IMPAIRED_FOR: Duration = Duration::from_secs(30);
+/// The longest time for which a full subscriber of the local notification delays the bridge.
+const NOTIFICATION_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) struct BridgeSink {
     bridge: Arc<Bridge>,
     client: InternalClient,
     reporter: Arc<OnceLock<Reporter>>,
     link: Option<Running>,
+    /// Whether the last stored local notification says "connected".
+    notified: Option<bool>,
     discouraged: Discouraged,
     /// The last position of the writes that a message may have made fail.
     failed_through: u64,
@@ -47,7 +52,17 @@ struct Running {
 impl BridgeSink {
     pub fn new(bridge: Arc<Bridge>, client: InternalClient, reporter: Arc<OnceLock<Reporter>>) -> Self {
         let discouraged = Discouraged::new(bridge.remote.version);
-        Self { bridge, client, reporter, link: None, discouraged, failed_through: 0, cause: None, skipped: Vec::new() }
+        Self {
+            bridge,
+            client,
+            reporter,
+            link: None,
+            notified: None,
+            discouraged,
+            failed_through: 0,
+            cause: None,
+            skipped: Vec::new(),
+        }
     }
 
     /// The current link, or a new one if that has ended.
@@ -62,9 +77,26 @@ impl BridgeSink {
         };
         let link = match self.link.take().filter(is_usable) {
             Some(link) => link,
-            None => self.open().await.map_err(Failure::new)?,
+            None => {
+                self.notify(false).await;
+                self.open().await.map_err(Failure::new)?
+            }
         };
+        self.notify(true).await;
         Ok(self.link.insert(link))
+    }
+
+    /// Publishes a changed state on the local notification topic. The next call repeats a failed attempt.
+    async fn notify(&mut self, is_connected: bool) {
+        let Some(topic) = self.bridge.local_notification_topic.as_deref().filter(|_| self.notified != Some(is_connected)) else {
+            return;
+        };
+        let (payload, origin) =
+            (Bytes::from_static(if is_connected { b"1" } else { b"0" }), origin(&self.bridge.connector_name()));
+        let retain = self.client.node().settings.session.retained_messages;
+        let message = Message { retain, ..new_message(topic, payload, QoS::AtLeastOnce, origin) };
+        let mut publisher = self.client.publisher();
+        self.notified = matches!(timeout(NOTIFICATION_WAIT, publisher.publish(message)).await, Ok(Ok(_))).then_some(is_connected);
     }
 
     async fn open(&self) -> Result<Running, String> {
