@@ -85,3 +85,33 @@ async fn a_share_name_in_the_remote_prefix_joins_a_shared_subscription() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_bridge_sends_after_an_outage_what_its_session_would_have_queued() {
+    let _permit = acquire(Weight::Node);
+    let cases = [
+        ("cleansession true", &["end"][..]),
+        ("", &["door/1", "end"]),
+        ("queue_qos0_messages true", &["door/0", "door/1", "end"]),
+    ];
+    for (broker, (option, expected)) in brokers().flat_map(|broker| cases.map(|case| (broker, case))) {
+        // Its log lists the messages, also those that arrive before a client could subscribe.
+        let mut remote = Mosquitto::new("log_type all", "");
+        let topics = format!("topic door/0 out 0\ntopic door/1 out 1\ntopic end out 1\nnotifications_local_only true\n{option}");
+        let (mut near, _daemon, _site) = start(broker, &remote, &topics).await;
+        near.subscribe(STATE, AtLeastOnce).await;
+        wait_state(&mut near, "1").await;
+        remote.kill();
+        wait_state(&mut near, "0").await;
+        for topic in ["door/0", "door/1"] {
+            near.publish(topic, b"open", AtLeastOnce).await;
+        }
+        remote.start();
+        wait_state(&mut near, "1").await;
+        near.publish("end", b"x", AtLeastOnce).await;
+        let log = wait::until("the last message has arrived", SOON, || Some(remote.log()).filter(|log| log.contains("'end'")));
+        let received: Vec<_> =
+            log.lines().filter(|line| line.contains("Received PUBLISH")).filter_map(|line| line.split('\'').nth(1)).collect();
+        assert_eq!(received, expected, "{broker:?} {option}");
+    }
+}

@@ -13,13 +13,15 @@ pub(super) const FILE: &str = "extensions/hivemq-bridge-extension/conf/config.xm
 const CONF: &str = "../../../conf/";
 
 pub(super) fn convert(source: &mut Source, output: &mut Output) {
-    let bridges: Vec<_> = source.bridges.iter_mut().filter_map(|block| bridge(block, output)).collect();
+    let qos_0 = source.global.0.iter().rfind(|line| line.name == "queue_qos0_messages");
+    let queues_qos_0 = qos_0.and_then(|line| line.flag(output)).unwrap_or_default();
+    let bridges: Vec<_> = source.bridges.iter_mut().filter_map(|block| bridge(block, queues_qos_0, output)).collect();
     if !bridges.is_empty() {
         output.add_file(FILE, Xml::with("hivemq-bridge-extension", [Xml::with("bridges", bridges)]).document().into_bytes());
     }
 }
 
-fn bridge(Block { head, options }: &mut Block, output: &mut Output) -> Option<Xml> {
+fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, output: &mut Output) -> Option<Xml> {
     if options.0.iter().any(|line| line.name == "bridge_psk") {
         output.skip(head, "the bridge is left out: TLS with pre-shared keys is not supported; use certificates");
         options.0.drain(..).for_each(|line| output.skip(&line, "its bridge is left out"));
@@ -35,7 +37,8 @@ fn bridge(Block { head, options }: &mut Block, output: &mut Output) -> Option<Xm
     let client_id = options.take(&["remote_clientid", "clientid"]).map_or_else(|| default_client_id(&name), |line| line.value);
 
     let mut remote = Xml::with("remote-broker", [Xml::with("connection", addresses)]);
-    protocol(options, &mut remote, output);
+    let is_clean = options.flag("cleansession", output).unwrap_or_default();
+    protocol(options, is_clean, &mut remote, output);
     let mut login = Xml::with("mqtt-simple-authentication", [Xml::text("client-identifier", &client_id)]);
     login.set_some("username", options.take(&["remote_username", "username"]).map(|line| line.value));
     login.set_some("password", options.take(&["remote_password", "password"]).map(|line| line.value));
@@ -44,6 +47,12 @@ fn bridge(Block { head, options }: &mut Block, output: &mut Output) -> Option<Xm
 
     let mut bridge = Xml::with("bridge", [Xml::text("name", &name), remote, Xml::with("topics", topics)]);
     notifications(head, options, &client_id, &mut bridge, output);
+    let offline = match (options.flag("local_cleansession", output).unwrap_or(is_clean), queues_qos_0) {
+        (true, _) => "discard",
+        (false, false) => "discard-qos-0",
+        (false, true) => "keep",
+    };
+    bridge.set("offline-messages", offline);
     Some(bridge)
 }
 
@@ -65,7 +74,7 @@ fn addresses(line: &Line, output: &mut Output) -> Vec<Xml> {
     words.map(address).collect()
 }
 
-fn protocol(options: &mut Options, remote: &mut Xml, output: &mut Output) {
+fn protocol(options: &mut Options, is_clean: bool, remote: &mut Xml, output: &mut Output) {
     let version = options.take(&["bridge_protocol_version"]).map_or("3.1.1", |line| match line.value.split_whitespace().next() {
         Some("mqttv31") => "3.1",
         Some("mqttv311") => "3.1.1",
@@ -76,7 +85,7 @@ fn protocol(options: &mut Options, remote: &mut Xml, output: &mut Output) {
         }
     });
     remote.set("mqtt/version", version);
-    remote.set("mqtt/clean-start", options.flag("cleansession", output).unwrap_or_default());
+    remote.set("mqtt/clean-start", is_clean);
     remote.set("mqtt/keep-alive", options.number("keepalive_interval", output).unwrap_or(60));
     remote.set_some("mqtt/session-expiry", options.number("bridge_session_expiry_interval", output));
     remote.set_some("mqtt/try-private", options.flag("try_private", output));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use troupemq_config::settings::Secret;
 use troupemq_config::tls::ClientTls;
 use troupemq_config::{ExtensionFile, Level, Rule, Section, View};
+use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{ProtocolVersion, QoS, SubscriptionFilter, UserProperties, topic_filter, topic_name};
 
 use super::topics::{Destination, Route};
@@ -22,6 +23,8 @@ const VERSIONS: &[(&str, ProtocolVersion); 4] = &[
 ];
 /// Whether a topic goes out, and whether it comes in.
 const MODES: &[(&str, (bool, bool)); 3] = &[("PUB", (true, false)), ("SUB", (false, true)), ("PUBSUB", (true, true))];
+const OFFLINE: &[(&str, Offline); 3] =
+    &[("keep", Offline::Keep), ("discard-qos-0", Offline::DiscardQos0), ("discard", Offline::Discard)];
 
 /// The contents of `hivemq-bridge-extension`.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -40,6 +43,7 @@ pub(super) struct Bridge {
     pub notification_topic: Option<String>,
     pub local_notification_topic: Option<String>,
     pub max_queue_size: u32,
+    pub offline: Offline,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -68,6 +72,21 @@ pub(super) enum LoopPrevention {
     Mark,
     /// HiveMQ's method: a message crosses at most this many bridges.
     HopLimit(u32),
+}
+
+/// What becomes of outgoing messages that were published before the present connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Offline {
+    Keep,
+    DiscardQos0,
+    Discard,
+}
+
+impl Offline {
+    /// A retained message is kept, because the remote broker would otherwise retain an older value.
+    pub fn discards(self, packet: &Publish) -> bool {
+        !packet.retain && (self == Self::Discard || (self == Self::DiscardQos0 && packet.qos == QoS::AtMostOnce))
+    }
 }
 
 impl Bridge {
@@ -105,6 +124,7 @@ impl ExtensionFile for BridgeSettings {
                     .if_absent("none"),
                 Rule::number(&at("max-queue-size"), 1..=U32_MAX, "The most messages that wait for the remote broker.")
                     .default(1_000_000),
+                Rule::choice(&at("offline-messages"), OFFLINE, "What becomes of messages from before the present connection."),
                 Rule::any(&at("internal"), "No effect.")
                     .notice(Level::Warning, "has no effect; a bridge has one connection")
                     .hivemq(),
@@ -223,7 +243,7 @@ fn bridge(view: &View<'_>) -> Option<Bridge> {
         Some(limit) => LoopPrevention::HopLimit(limit),
         None => LoopPrevention::Mark,
     };
-    let max_queue_size = view.get("max-queue-size");
+    let (max_queue_size, offline) = (view.get("max-queue-size"), view.choice("offline-messages", OFFLINE));
     Some(Bridge {
         name: name?.to_owned(),
         remote,
@@ -233,6 +253,7 @@ fn bridge(view: &View<'_>) -> Option<Bridge> {
         notification_topic,
         local_notification_topic,
         max_queue_size,
+        offline,
     })
 }
 

@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use troupemq_core::signal::DropReason;
 use troupemq_mqtt::{Message, QoS};
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::consumer::{Cause, Failure, Item, Reporter, Sink, Skipped, Verdict, Written, new_message, origin};
+use troupemq_server::consumer::{Cause, Failure, Item, LeftOut, Reporter, Sink, Skipped, Verdict, Written, new_message, origin};
 use troupemq_server::internal_client::InternalClient;
 
 use super::connect::connect;
@@ -46,6 +46,8 @@ struct Running {
     jobs: mpsc::Sender<Job>,
     state: watch::Receiver<State>,
     since: Instant,
+    /// The wall clock when the attempt to connect began.
+    opened_ms: u64,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -107,6 +109,7 @@ impl BridgeSink {
         }
         let cluster_id = node.cluster().and_then(|cluster| cluster.status().cluster_id).unwrap_or_default();
         let forwarding = Arc::new(Forwarding::new(Arc::clone(&self.bridge), &cluster_id));
+        let opened_ms = clock::wall_ms();
         let connected = connect(&forwarding).await?;
         tracing::debug!(connector = self.bridge.connector_name(), address = connected.address, "the bridge is connected");
         let ((jobs, queued), (report, mut state)) = (mpsc::channel(1), watch::channel(State::Subscribing));
@@ -118,7 +121,7 @@ impl BridgeSink {
         if let State::Ended(reason) = &*state.borrow() {
             return Err(reason.clone());
         }
-        Ok(Running { forwarding, jobs, state, since: Instant::now(), _task: task })
+        Ok(Running { forwarding, jobs, state, since: Instant::now(), opened_ms, _task: task })
     }
 }
 
@@ -136,6 +139,12 @@ impl Sink for BridgeSink {
         let mut skipped = Vec::new();
         for (index, item) in batch.iter().enumerate() {
             verdicts.push(match link.forwarding.outbound(&item.message, now_ms) {
+                Ok(packet)
+                    if item.message.received_at_ms < link.opened_ms && link.forwarding.bridge.offline.discards(&packet) =>
+                {
+                    skipped.push((index, LeftOut::Discarded, "<offline-messages> discards a message from before the connection"));
+                    Verdict::Done
+                }
                 Ok(mut packet) => {
                     if item.id.position <= failed_through && batch.len() > 1 {
                         // The acknowledgements show how far the remote broker gets.
