@@ -2,7 +2,7 @@
 
 use troupemq_mqtt::QoS::AtLeastOnce;
 
-use super::site::{Daemon, Site, local};
+use super::site::{Daemon, Site, assert_says, local};
 use crate::bridge::mosquitto::Mosquitto;
 use crate::harness::client::{Client, Options};
 use crate::harness::permit::{Weight, acquire};
@@ -113,5 +113,19 @@ async fn a_bridge_sends_after_an_outage_what_its_session_would_have_queued() {
         let received: Vec<_> =
             log.lines().filter(|line| line.contains("Received PUBLISH")).filter_map(|line| line.split('\'').nth(1)).collect();
         assert_eq!(received, expected, "{broker:?} {option}");
+    }
+}
+
+#[test]
+fn the_import_names_a_topic_line_that_behaves_differently() {
+    let site = Site::new();
+    for (line, code, text) in [
+        ("topic $aws/things/+/shadow/update out 1", 2, "is disconnected"),
+        ("topic things/+/shadow/update out 1 \"\" $aws/", 0, "not again at each connect"),
+        ("topic $SYS/# in", 0, "incoming messages are dropped"),
+        ("topic a in 2", 0, "QoS 2 is bridged as QoS 1"),
+    ] {
+        configure(&site, 1883, 1884, line);
+        assert_says(&site.try_shell(IMPORT), code, &["mosquitto.conf:8: topic: ", text]);
     }
 }

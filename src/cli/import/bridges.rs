@@ -148,6 +148,8 @@ fn topic(line: &Line, retain_outgoing: bool, output: &mut Output) -> Vec<Xml> {
     if words.is_empty() || modes.is_empty() || !["0", "1", "2"].contains(&qos) {
         output.error(line, "invalid value; allowed: PATTERN [out|in|both [0|1|2 [LOCAL-PREFIX REMOTE-PREFIX]]]");
     }
+    let local = [word(3), word(0)].map(Option::unwrap_or_default).concat();
+    report_differences(line, &local, (direction != "in", direction != "out" && shared.is_none()), qos, output);
     let element = |mode: &&str| {
         let mut topic = Xml::new("topic");
         let shared = shared.as_deref().filter(|_| *mode == "SUB");
@@ -160,6 +162,23 @@ fn topic(line: &Line, retain_outgoing: bool, output: &mut Output) -> Vec<Xml> {
         topic
     };
     modes.iter().map(element).collect()
+}
+
+/// Names what Mosquitto does for a `topic` line and the bridge does not. `local` is the filter on this broker.
+fn report_differences(line: &Line, local: &str, (goes_out, comes_in): (bool, bool), qos: &str, output: &mut Output) {
+    if goes_out && local.starts_with('$') && !local.starts_with("$SYS/") {
+        let message = "a client that publishes to a topic with a leading $ is disconnected; \
+                       use another local topic, and put the $ level into the remote prefix";
+        output.error(line, message);
+    } else if comes_in && topic_name::is_reserved(local) {
+        output.skip(line, "local topics with a leading $ are reserved, so incoming messages are dropped; add a local prefix");
+    }
+    if qos == "2" {
+        output.note(line, "QoS 2 is bridged as QoS 1, so a lost connection can repeat a message");
+    }
+    if goes_out {
+        output.note(line, "retained messages are sent when they are published, and not again at each connect");
+    }
 }
 
 /// Splits at white space outside double quotes. `""` is an empty word.
