@@ -145,7 +145,8 @@ class Transactions(Case):
         stream = Stream(stub.QueuesDownstream)
         get = pb.QueuesDownstreamRequest(RequestID="g", ClientID="c", RequestTypeData=pb.Get, Channel=self.name)
         got = stream.ask(get)
-        self.assertEqual((got.RefRequestId, got.RequestTypeData, list(got.ActiveOffsets)), ("g", pb.Get, [1, 2, 3]))
+        self.assertEqual((got.RefRequestId, got.RequestTypeData, list(got.ActiveOffsets)), ("g", pb.Get, []))
+        self.assertEqual([one.Attributes.Sequence for one in got.Messages], [1, 2, 3])
 
         def request(kind, sequences=(), transaction=got.TransactionId, client="c"):
             return pb.QueuesDownstreamRequest(
@@ -165,6 +166,8 @@ class Transactions(Case):
             self.assertIn(text, reply.Error)
         stream.send(request(pb.AckRange, [2]))
         self.assertEqual(list(stream.ask(request(pb.ActiveOffsets)).ActiveOffsets), [1, 3])
+        status = stream.ask(request(pb.TransactionStatus))
+        self.assertEqual((status.TransactionComplete, list(status.ActiveOffsets)), (False, []))
         stream.send(request(pb.CloseByClient))
         self.assertTrue(stream.ask(request(pb.TransactionStatus)).TransactionComplete)
         self.assertEqual([(one.Body, one.Attributes.ReceiveCount) for one in stream.ask(get).Messages], [(b"a", 1), (b"c", 1)])

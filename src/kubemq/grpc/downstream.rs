@@ -163,7 +163,6 @@ impl Downstream {
                 transaction_id: transaction
                     .as_ref()
                     .map_or_else(|| crate::patterns::new_id().to_string(), |open| open.id().to_string()),
-                active_offsets: messages.iter().map(|message| signed(message.sequence)).collect(),
                 messages: messages.iter().map(|message| convert::queue_message(&name, message)).collect(),
                 transaction_complete: transaction.is_none(),
                 ..reply
@@ -198,8 +197,10 @@ impl Downstream {
                 Err(error) if is_status && !error.is_transient() => Vec::new(),
                 open => open?,
             };
-            let active_offsets: Vec<i64> = open.into_iter().map(signed).collect();
-            Ok((Some(Response { transaction_complete: active_offsets.is_empty(), active_offsets, ..reply }), None))
+            let transaction_complete = open.is_empty();
+            // kubemq-js 3.0.0 cannot decode a reply with this field, so only a request for it gets it.
+            let active_offsets = if is_status { Vec::new() } else { open.into_iter().map(signed).collect() };
+            Ok((Some(Response { transaction_complete, active_offsets, ..reply }), None))
         }))
     }
 }
