@@ -134,6 +134,60 @@ class BadInput(Case):
         self.assertLessEqual(max(response.ByteSize() for response in responses), 4 * MIB)
 
 
+class Multicast(Case):
+    def drain(self, stub, channel):
+        get = pb.QueuesDownstreamRequest(ClientID="c", RequestTypeData=pb.Get, Channel=channel, AutoAck=True)
+        stream = Stream(stub.QueuesDownstream)
+        messages = stream.ask(get).Messages
+        stream.finish()
+        return messages
+
+    def tearDown(self):
+        """Other tests count the channels of the node."""
+        for kind, channel in [("queues", self.name), ("queues", self.name + "2"), ("events_store", self.name)]:
+            self.stub().SendRequest(
+                pb.Request(
+                    RequestTypeData=2,
+                    ClientID="c",
+                    Channel="kubemq.cluster.internal.requests",
+                    Metadata="delete-channel",
+                    Tags={"channel_type": kind, "channel": channel},
+                    Timeout=10_000,
+                )
+            )
+
+    def test_every_send_call_copies_to_every_destination(self):
+        stub, name = self.stub(), self.name
+        events = self.listen(stub.SubscribeToEvents, pb.Subscribe.Events, name)
+        stored = self.listen(stub.SubscribeToEvents, pb.Subscribe.EventsStore, name, EventsStoreTypeData=2)
+        fields = {"ClientID": "c", "Tags": {"k": "v"}}
+
+        def message(body):
+            return pb.QueueMessage(Channel=f"{name};{name}2;events:{name};events_store:{name}", Body=body, **fields)
+
+        queues = f"queues:{name};queues:{name}2"
+        self.assertEqual(stub.SendQueueMessage(message(b"1")).Error, "")
+        self.assertFalse(stub.SendQueueMessagesBatch(pb.QueueMessagesBatchRequest(Messages=[message(b"2")])).HaveErrors)
+        self.assertEqual(Stream(stub.QueuesUpstream).ask(pb.QueuesUpstreamRequest(Messages=[message(b"3")])).Error, "")
+        self.assertTrue(stub.SendEvent(pb.Event(Channel=f"{name};events_store:{name};{queues}", Body=b"4", **fields)).Sent)
+        event = pb.Event(Channel=f"{name};events:{name};{queues}", Body=b"5", Store=True, **fields)
+        self.assertTrue(Stream(stub.SendEventsStream).ask(event).Sent)
+
+        expected = [(body, {"k": "v", "X-KUBEMQ-ROUTED": "true"}) for body in (b"1", b"2", b"3", b"4", b"5")]
+        received = [[next(call) for _ in expected] for call in (events, stored)]
+        for copies in [*received, self.drain(stub, name), self.drain(stub, name + "2")]:
+            self.assertEqual([(one.Body, dict(one.Tags)) for one in copies], expected)
+
+    def test_a_refused_send_makes_no_copy_and_a_failed_copy_is_reported(self):
+        stub, name = self.stub(), self.name
+        refused = stub.SendQueueMessage(pb.QueueMessage(ClientID="c", Channel=f"{name};a.*", Body=b"x"))
+        self.assertIn("Error 120", refused.Error)
+        self.assertFalse(stub.SendQueueMessage(pb.QueueMessage(ClientID="c", Channel=name, Body=b"only")).IsError)
+        self.assertEqual([one.Body for one in self.drain(stub, name)], [b"only"])
+        too_large_for_a_queue = pb.Event(ClientID="c", Channel=f"a;queues:{name}", Body=bytes(4 * MIB - 4096))
+        self.assertIn(f"multicast destination `{name}`", Stream(stub.SendEventsStream).ask(too_large_for_a_queue).Error)
+
+
 class Transactions(Case):
     def fill(self, stub, *bodies):
         for body in bodies:

@@ -32,6 +32,9 @@ pub(super) enum Failure {
     /// Bad input for which KubeMQ has no number.
     #[error("{0}")]
     Other(&'static str),
+    /// One copy of a multicast failed.
+    #[error("{1} (multicast destination `{0}`; the other destinations may have the message)")]
+    Destination(String, Box<Self>),
     #[error(transparent)]
     Channel(#[from] ChannelError),
     #[error(transparent)]
@@ -47,6 +50,7 @@ impl From<Failure> for Status {
         let text = failure.to_string();
         match failure {
             Failure::Denied => Self::permission_denied(text),
+            Failure::Destination(_, cause) => Self::new(Self::from(*cause).code(), text),
             Failure::Channel(error) if error.reason_code() == ReasonCode::QuotaExceeded => Self::resource_exhausted(text),
             Failure::Publish(PublishError::QuotaExceeded) | Failure::Rpc(RpcError::TooManyPending) => {
                 Self::resource_exhausted(text)

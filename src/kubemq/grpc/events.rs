@@ -14,12 +14,14 @@ use troupemq_session::kubemq::{Pattern, channel};
 
 use super::access::{Access, Permissions};
 use super::checks::{self, Failure, require};
+use super::multicast::{Multicast, is_multicast};
 use super::pipeline::Submit;
 use super::proto::subscribe::{EventsStoreType, SubscribeType};
 use super::service::{Replies, until};
 use super::{convert, proto};
 use crate::patterns::channels::Traffic;
 use crate::patterns::events::content_of;
+use crate::patterns::queue::Policy;
 use crate::patterns::store::Start;
 
 type Sent = BoxFuture<'static, Result<(), Failure>>;
@@ -45,11 +47,22 @@ impl Sender {
 
     async fn route(&mut self, permissions: &Permissions, id: ByteString, event: proto::Event) -> Result<Sent, Failure> {
         checks::client_id(&event.client_id)?;
-        checks::channel(&event.channel)?;
+        let pattern = if event.store { Pattern::Store } else { Pattern::Events };
+        let multicast = if is_multicast(&event.channel) {
+            Some(Multicast::check(pattern, &event.channel, permissions)?)
+        } else {
+            checks::channel(&event.channel)?;
+            None
+        };
         require(checks::has_content(&event.metadata, &event.body, &event.tags), checks::EMPTY_MESSAGE)?;
-        permissions.write(if event.store { Pattern::Store } else { Pattern::Events }, &event.channel)?;
         let operations = &self.access.service.operations;
         let content = convert::content(id, event.client_id, event.metadata, event.tags, &event.body);
+        if let Some(multicast) = multicast {
+            let policy = Policy::default();
+            let copied = Box::pin(multicast.submit(operations, &mut self.publisher, content, &policy)).await;
+            return Ok(async move { copied.await.map(drop) }.boxed());
+        }
+        permissions.write(pattern, &event.channel)?;
         Ok(if event.store {
             let stored = operations.channels.store().append(&event.channel, content, None);
             async { Ok(stored.await.map(drop)?) }.boxed()

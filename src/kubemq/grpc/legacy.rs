@@ -122,7 +122,7 @@ async fn handle(
             if modified.client_id.is_empty() {
                 modified.client_id = request.client_id;
             }
-            queues::submit(operations, permissions, modified)?.await?;
+            queues::submit(operations, permissions, modified).await?.await?;
             Settlement::Ack
         }
         Kind::AckMessage | Kind::ReceiveMessage | Kind::Unknown => Settlement::Ack,

@@ -11,6 +11,7 @@ mod events;
 mod intake;
 mod legacy;
 mod management;
+mod multicast;
 mod pipeline;
 mod queues;
 mod requests;

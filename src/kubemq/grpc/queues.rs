@@ -3,11 +3,13 @@
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use tonic::Status;
+use troupemq_server::actor::mailbox::clock;
 use troupemq_session::kubemq::Pattern;
 
 use super::access::{Access, Permissions};
 use super::checks::{self, Failure, require};
 use super::convert::{self, nanoseconds, signed, small};
+use super::multicast::{Multicast, copies, is_multicast};
 use super::pipeline::Submit;
 use super::proto;
 use crate::patterns::Operations;
@@ -16,21 +18,28 @@ use crate::patterns::queue::{Policy, Receive, Sent};
 
 /// The most bytes of messages in one response. SDKs accept 4 MiB, which must also hold the attributes.
 pub(super) const RESPONSE_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The most messages that one request may send.
+/// The most messages that one request may send. Each copy of a multicast counts.
 const BATCH_MAX: usize = 16_384;
 
 type Submitted = BoxFuture<'static, Result<Sent, Failure>>;
 
 /// Checks a message and submits it.
-pub(super) fn submit(
+pub(super) async fn submit(
     operations: &Operations,
     permissions: &Permissions,
     message: proto::QueueMessage,
 ) -> Result<Submitted, Failure> {
     checks::client_id(&message.client_id)?;
-    checks::queue(&message.channel)?;
+    let multicast = if is_multicast(&message.channel) {
+        Some(Multicast::check(Pattern::Queues, &message.channel, permissions)?)
+    } else {
+        checks::queue(&message.channel)?;
+        None
+    };
     require(checks::has_content(&message.metadata, &message.body, &message.tags), checks::EMPTY_MESSAGE)?;
-    permissions.write(Pattern::Queues, &message.channel)?;
+    if multicast.is_none() {
+        permissions.write(Pattern::Queues, &message.channel)?;
+    }
     let policy = message.policy.unwrap_or_default();
     if !policy.max_receive_queue.is_empty() {
         checks::queue(&policy.max_receive_queue)?;
@@ -49,6 +58,14 @@ pub(super) fn submit(
         message.tags,
         &message.body,
     );
+    if let Some(multicast) = multicast {
+        // An invalid policy also refuses the copies that do not go to a queue.
+        policy.to_delivery(operations.channels.limits())?;
+        let mut publisher = operations.client.publisher();
+        let copied = Box::pin(multicast.submit(operations, &mut publisher, content, &policy)).await;
+        let without_queue = Sent { sequence: 0, sent_at_ms: clock::wall_ms(), expires_at_ms: 0, delayed_to_ms: 0 };
+        return Ok(async move { copied.await.map(|sent| sent.unwrap_or(without_queue)) }.boxed());
+    }
     let sent = operations.channels.queues().send(&message.channel, content, &policy, None);
     Ok(async { Ok(sent.await?) }.boxed())
 }
@@ -57,7 +74,7 @@ pub(super) fn submit(
 async fn start(access: &mut Access, mut message: proto::QueueMessage) -> Result<(String, Result<Submitted, Failure>), Status> {
     let permissions = access.login(&message.client_id).await?;
     message.message_id = convert::id_or_new(message.message_id).to_string();
-    Ok((message.message_id.clone(), submit(&access.service.operations, &permissions, message)))
+    Ok((message.message_id.clone(), submit(&access.service.operations, &permissions, message).await))
 }
 
 async fn result((message_id, submitted): (String, Result<Submitted, Failure>)) -> proto::SendQueueMessageResult {
@@ -78,8 +95,10 @@ async fn start_all(
     access: &mut Access,
     messages: Vec<proto::QueueMessage>,
 ) -> Result<BoxFuture<'static, Vec<proto::SendQueueMessageResult>>, Status> {
-    if messages.len() > BATCH_MAX {
-        return Err(Status::resource_exhausted(format!("a batch has more than {BATCH_MAX} messages; split it")));
+    if messages.iter().map(|message| copies(&message.channel)).sum::<usize>() > BATCH_MAX {
+        return Err(Status::resource_exhausted(format!(
+            "a batch has more than {BATCH_MAX} messages, with multicast copies; split it"
+        )));
     }
     let mut results = Vec::with_capacity(messages.len());
     for message in messages {

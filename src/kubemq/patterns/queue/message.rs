@@ -20,7 +20,7 @@ pub struct Policy {
 }
 
 impl Policy {
-    pub(in crate::patterns) fn to_delivery(&self, limits: &ChannelLimits) -> Result<Delivery> {
+    pub(crate) fn to_delivery(&self, limits: &ChannelLimits) -> Result<Delivery> {
         let within = |value: i32, max: u32, error| u32::try_from(value).ok().filter(|value| *value <= max).ok_or(error);
         let expiration_s = within(self.expiration_s, limits.expiration_max_s, ChannelError::InvalidExpiration)?;
         let receives = within(self.receive_count_max, limits.receive_count_max, ChannelError::InvalidReceiveCount)?;
