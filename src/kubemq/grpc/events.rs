@@ -40,6 +40,7 @@ impl Sender {
     /// Submits an event, and returns its id and its result.
     async fn start(&mut self, mut event: proto::Event) -> Result<(ByteString, Sent), Status> {
         let permissions = self.access.login(&event.client_id).await?;
+        self.access.wait_for_subscriptions().await;
         let id = convert::id_or_new(std::mem::take(&mut event.event_id));
         let sent = self.route(&permissions, id.clone(), event).await;
         Ok((id, sent.unwrap_or_else(|failure| ready(Err(failure)).boxed())))
@@ -105,6 +106,7 @@ pub(super) fn live(mut subscription: LiveSubscription) -> impl Stream<Item = Res
 
 /// Returns once the subscription is in effect on all nodes.
 pub(super) async fn subscribe(mut access: Access, request: proto::Subscribe) -> Result<Replies<proto::EventReceive>, Status> {
+    let _call = access.begin_subscribe();
     let permissions = access.login(&request.client_id).await?;
     let pattern = match request.subscribe_type_data() {
         SubscribeType::Events => Pattern::Events,

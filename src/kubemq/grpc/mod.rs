@@ -16,6 +16,7 @@ mod pipeline;
 mod queues;
 mod requests;
 mod service;
+mod subscribing;
 mod transport;
 
 #[cfg(test)]

@@ -73,6 +73,9 @@ pub(super) async fn submit(
 /// Gives a message its id and submits it.
 async fn start(access: &mut Access, mut message: proto::QueueMessage) -> Result<(String, Result<Submitted, Failure>), Status> {
     let permissions = access.login(&message.client_id).await?;
+    if is_multicast(&message.channel) {
+        access.wait_for_subscriptions().await;
+    }
     message.message_id = convert::id_or_new(message.message_id).to_string();
     Ok((message.message_id.clone(), submit(&access.service.operations, &permissions, message).await))
 }

@@ -19,6 +19,7 @@ use crate::patterns::rpc::{Request, Response, request_of};
 
 pub(super) async fn send(mut access: Access, request: proto::Request) -> Result<proto::Response, Status> {
     let permissions = access.login(&request.client_id).await?;
+    access.wait_for_subscriptions().await;
     let operations = &access.service.operations;
     let (pattern, request) = check(request)?;
     let request_id = request.id.to_string();
@@ -83,6 +84,7 @@ fn check(request: proto::Request) -> Result<(Pattern, Request), Failure> {
 
 /// Returns once the subscription is in effect on all nodes.
 pub(super) async fn subscribe(mut access: Access, request: proto::Subscribe) -> Result<Replies<proto::Request>, Status> {
+    let _call = access.begin_subscribe();
     let permissions = access.login(&request.client_id).await?;
     let (pattern, kind) = match request.subscribe_type_data() {
         SubscribeType::Commands => (Pattern::Commands, RequestType::Command),

@@ -27,6 +27,7 @@ use troupemq_telemetry::{RateLimited, warn_limited};
 use super::intake::Intake;
 use super::proto::{self, kubemq_server::KubemqServer};
 use super::service::Service;
+use super::subscribing::Subscribing;
 use crate::patterns::Operations;
 use crate::settings::GrpcSettings;
 
@@ -48,6 +49,7 @@ pub(super) struct Peer {
     pub(super) address: SocketAddr,
     /// The verified client certificate, in DER.
     pub(super) certificate: Option<Bytes>,
+    pub(super) subscribing: Subscribing,
 }
 
 pub(crate) fn start(context: &ServiceContext, operations: Arc<Operations>, settings: GrpcSettings) -> Result<(), StartError> {
@@ -130,7 +132,7 @@ async fn open(stream: TcpStream, address: SocketAddr, tls: Option<&Tls>, slot: O
         }
     };
     let preface = Some((PREFACE_BYTES, sleep(OPEN_TIMEOUT).boxed()));
-    Ok(Connection { stream, peer: Peer { address, certificate }, preface, _slot: slot })
+    Ok(Connection { stream, peer: Peer { address, certificate, subscribing: Subscribing::default() }, preface, _slot: slot })
 }
 
 /// The TLS configuration, which follows its files.
