@@ -21,11 +21,18 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const DUPLICATE_KEY: i32 = 11_000;
 const REASON_BYTES_MAX: usize = 1024;
 
-/// Codes of write errors that describe the server's condition, not the document: network, shutdown,
+/// Codes of errors that describe the server's condition, not the document: network, shutdown,
 /// failover, timeout, lock, authorization, sharding, overload and disk space.
 const SERVER_CONDITIONS: &[i32] = &[
     6, 7, 13, 18, 24, 46, 50, 63, 64, 70, 71, 75, 82, 83, 89, 91, 112, 117, 133, 134, 146, 150, 189, 202, 215, 249, 262, 358,
     365, 371, 384, 391, 402, 462, 8000, 9001, 10_107, 11_600, 11_601, 11_602, 12_501, 13_388, 13_435, 13_436, 14_031, 16_500,
+];
+
+/// Codes of write errors that describe the document: its values, field names, `_id`, shard key and
+/// size, a validator, an upsert into a time series collection (72), and keys that an index cannot hold.
+const DOCUMENT_FAULTS: &[i32] = &[
+    2, 9, 14, 15, 22, 28, 52, 53, 54, 55, 56, 57, 61, 66, 72, 111, 121, 171, 201, 10_334, 13_026, 13_027, 13_067, 13_068, 16_746,
+    16_755, 16_756, 16_766, 16_804, 17_261, 17_262, 17_280, 17_419, 17_420,
 ];
 
 /// A write whose result is unknown, such as with the server down. Repeating it is safe, because
@@ -57,8 +64,10 @@ pub(super) enum Verdict {
     /// The collection has a document with the same unique key. With the fields of that key, unless
     /// it is `_id`.
     Duplicate(Option<String>),
-    /// With the reason.
+    /// The document is at fault. With the reason.
     Refused(String),
+    /// Not stored, for a reason that may concern the server or the document.
+    Failed(String),
 }
 
 /// The kind of the statements in a write.
@@ -152,9 +161,9 @@ impl Server {
         }
         let reply = self.run(database, with_write_concern((cstr!("delete"), collection), (cstr!("deletes"), &deletes))).await?;
         read_reply(&reply, &(0..verdicts.len()).collect::<Vec<_>>(), &mut verdicts)?;
-        verdicts
-            .into_iter()
-            .try_for_each(|verdict| if let Verdict::Refused(reason) = verdict { Err(Unavailable(reason)) } else { Ok(()) })
+        verdicts.into_iter().try_for_each(|verdict| {
+            if let Verdict::Refused(reason) | Verdict::Failed(reason) = verdict { Err(Unavailable(reason)) } else { Ok(()) }
+        })
     }
 
     async fn run(&self, database: &str, command: RawDocumentBuf) -> Result<Document, Unavailable> {
@@ -194,7 +203,11 @@ fn read_reply(reply: &Document, indices: &[usize], verdicts: &mut [Verdict]) -> 
         let (Some(verdict), Some(code)) = (index.and_then(|index| verdicts.get_mut(*index)), code) else {
             return Err(Unavailable(format!("MongoDB cannot write at present: {}", reason(error))));
         };
-        *verdict = if code == DUPLICATE_KEY { Verdict::Duplicate(other_key(error)) } else { Verdict::Refused(reason(error)) };
+        *verdict = match code {
+            DUPLICATE_KEY => Verdict::Duplicate(other_key(error)),
+            code if DOCUMENT_FAULTS.contains(&code) => Verdict::Refused(reason(error)),
+            _ => Verdict::Failed(reason(error)),
+        };
     }
     Ok(())
 }
@@ -283,5 +296,12 @@ mod tests {
         assert!(verdicts(&doc! { "writeErrors": [{ "index": 0, "code": 11602, "errmsg": "stepping down" }] }).is_err());
         assert!(verdicts(&doc! { "writeErrors": [{ "index": 3, "code": 121 }] }).is_err());
         assert!(verdicts(&doc! { "n": 3, "writeConcernError": { "code": 64, "errmsg": "timeout" } }).is_err());
+    }
+
+    #[test]
+    fn an_unknown_code_is_no_refusal_of_the_document() {
+        let reply = doc! { "writeErrors": [{ "index": 0, "code": 999_999, "errmsg": "new" }] };
+        let failed = Verdict::Failed("new (code 999999)".to_owned());
+        assert_eq!(verdicts(&reply).unwrap(), [failed, Verdict::Stored, Verdict::Stored, Verdict::Stored]);
     }
 }

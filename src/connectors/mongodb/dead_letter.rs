@@ -60,7 +60,8 @@ pub(super) async fn file(
     let statements: Vec<&RawDocument> = inserts.iter().map(|(_, (letter, _))| &**letter).collect();
     let verdicts = server.write(namespace, Write::Insert, &statements).await?;
     for ((index, (_, if_stored)), verdict) in inserts.into_iter().zip(verdicts) {
-        filed[index] = Some(if let Verdict::Refused(reason) = verdict { Filed::Not(reason) } else { if_stored });
+        filed[index] =
+            Some(if let Verdict::Refused(reason) | Verdict::Failed(reason) = verdict { Filed::Not(reason) } else { if_stored });
     }
     Ok(filed.into_iter().flatten().collect())
 }

@@ -105,7 +105,7 @@ impl Replay<'_> {
                 match verdict {
                     Verdict::Stored => report.replayed += 1,
                     Verdict::Duplicate(_) => report.already_stored += 1,
-                    Verdict::Refused(reason) => {
+                    Verdict::Refused(reason) | Verdict::Failed(reason) => {
                         *report.remaining.entry(format!("{database}.{collection}: {reason}")).or_default() += 1;
                         continue;
                     }

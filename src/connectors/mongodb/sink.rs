@@ -191,7 +191,7 @@ impl MongoSink {
                             }
                             Verdict::Retry => self.store.left_out(
                                 LeftOut::Refused,
-                                "MongoDB refused a retained message and its dead letter",
+                                "MongoDB stored neither a retained message nor a dead letter for it",
                                 pending,
                             ),
                         }

@@ -40,6 +40,14 @@ struct Record<'a> {
     statement: RawDocumentBuf,
 }
 
+/// The documents that an attempt did not store, with the reasons.
+#[derive(Default)]
+struct NotStored<'a> {
+    refused: Vec<(Record<'a>, String)>,
+    /// With the index of the message. These never become dead letters.
+    failed: Vec<(usize, String)>,
+}
+
 impl Store {
     /// After an error, the whole batch must be stored again.
     pub(super) async fn store(
@@ -74,7 +82,13 @@ impl Store {
             let sources: Vec<usize> = records.iter().map(|record| record.source).collect();
             let mut kept = BTreeMap::new();
             match self.write(server, target, records, batch).await {
-                Ok(refused) => {
+                Ok(NotStored { refused, failed }) => {
+                    for (source, reason) in failed {
+                        kept.insert(source, None);
+                        stored.kept_because.get_or_insert_with(|| {
+                            format!("MongoDB did not store a document in {}.{}: {reason}", target.database, target.collection)
+                        });
+                    }
                     for (record, reason) in refused {
                         let has_retries =
                             waiting.attempts(&batch[record.source]).is_some_and(|made| made < self.settings.drain.max_retries);
@@ -124,16 +138,16 @@ impl Store {
         }
     }
 
-    /// Makes one attempt, and returns the refused documents.
+    /// Makes one attempt.
     async fn write<'a>(
         &self,
         server: &Server,
         target: &Target,
         records: Vec<Record<'a>>,
         batch: &[Reception<'_>],
-    ) -> Result<Vec<(Record<'a>, String)>, Unavailable> {
+    ) -> Result<NotStored<'a>, Unavailable> {
         let (upserts, inserts): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.payload_id.is_some());
-        let mut refused = Vec::new();
+        let mut not_stored = NotStored::default();
         for (kind, records) in [(Write::Upsert, upserts), (Write::Insert, inserts)] {
             let statements: Vec<&RawDocument> = records.iter().map(|record| &*record.statement).collect();
             let verdicts = server.write((&target.database, &target.collection), kind, &statements).await?;
@@ -148,11 +162,12 @@ impl Store {
                             self.left_out(LeftOut::DuplicateKey, &detail, &batch[record.source]);
                         }
                     }
-                    Verdict::Refused(reason) => refused.push((record, reason)),
+                    Verdict::Refused(reason) => not_stored.refused.push((record, reason)),
+                    Verdict::Failed(reason) => not_stored.failed.push((record.source, reason)),
                 }
             }
         }
-        Ok(refused)
+        Ok(not_stored)
     }
 
     /// Returns the messages whose dead letters were refused too, with the first refusal.

@@ -33,7 +33,7 @@ struct Message {
 pub(super) struct Document {
     target: usize,
     key: Option<Key>,
-    /// `None` if MongoDB refused the whole command.
+    /// `None` unless MongoDB refused the document itself.
     reason: Option<String>,
 }
 
