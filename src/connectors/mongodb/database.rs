@@ -20,6 +20,10 @@ const WRITE_CONCERN_TIMEOUT_MS: i32 = 30_000;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const DUPLICATE_KEY: i32 = 11_000;
 const REASON_BYTES_MAX: usize = 1024;
+/// Leaves room for the rest of a log line.
+const DETAILS_BYTES_MAX: usize = 640;
+/// The fields of `errInfo` that quote the document, whose payload must not reach the log.
+const QUOTED_VALUES: [&str; 4] = ["consideredValue", "consideredValues", "duplicatedValue", "additionalItems"];
 
 /// Codes of errors that describe the server's condition, not the document: network, shutdown,
 /// failover, timeout, lock, authorization, sharding, overload and disk space.
@@ -228,7 +232,23 @@ fn integer(document: &Document, key: &str) -> Option<i32> {
 
 fn reason(error: &Document) -> String {
     let message = error.get_str("errmsg").unwrap_or("no reason given");
-    format!("{} (code {})", &message[..message.floor_char_boundary(REASON_BYTES_MAX)], integer(error, "code").unwrap_or(0))
+    let summary =
+        format!("{} (code {})", &message[..message.floor_char_boundary(REASON_BYTES_MAX)], integer(error, "code").unwrap_or(0));
+    // A validator names the field and the rule here.
+    let Some(details) = error.get_document("errInfo").ok().and_then(|info| info.get("details")) else { return summary };
+    let details = without_values(details).to_string();
+    format!("{summary}: {}", &details[..details.floor_char_boundary(DETAILS_BYTES_MAX)])
+}
+
+fn without_values(details: &Bson) -> Bson {
+    match details {
+        Bson::Document(fields) => {
+            let kept = fields.iter().filter(|(key, _)| !QUOTED_VALUES.contains(&key.as_str()));
+            Bson::Document(kept.map(|(key, value)| (key.clone(), without_values(value))).collect())
+        }
+        Bson::Array(items) => Bson::Array(items.iter().map(without_values).collect()),
+        other => other.clone(),
+    }
 }
 
 impl From<Error> for Unavailable {
@@ -281,6 +301,18 @@ mod tests {
         let reply = doc! { "writeErrors": [{ "index": 2, "code": 121, "errmsg": "invalid" }, { "index": 0, "code": 11000 }] };
         let refused = Verdict::Refused("invalid (code 121)".to_owned());
         assert_eq!(verdicts(&reply).unwrap(), [Verdict::Duplicate(None), Verdict::Stored, Verdict::Stored, refused]);
+    }
+
+    #[test]
+    fn a_validator_s_reason_names_the_field_and_rule_but_no_value() {
+        let refusal = |rule: &str| {
+            let broken = doc! { "operatorName": rule, "consideredValue": "hunter2" };
+            let details = doc! { "propertyName": "payload", "details": [broken] };
+            reason(&doc! { "code": 121, "errmsg": "invalid", "errInfo": { "failingDocumentId": "hunter2", "details": details } })
+        };
+        let text = refusal("bsonType");
+        assert!(text.contains("payload") && text.contains("bsonType") && !text.contains("hunter2"), "{text}");
+        assert_eq!(refusal(&"x".repeat(10_000)).len(), "invalid (code 121): ".len() + DETAILS_BYTES_MAX);
     }
 
     #[test]
