@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::cell::OnceCell;
 
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 
 /// Configured text, split at its placeholders.
@@ -53,7 +54,7 @@ impl<'a> Fields<'a> {
         self.value
     }
 
-    /// A JSON string yields its text, and any other JSON value its serialized form. `null` counts as missing.
+    /// A JSON string yields its text, and any other JSON value its source without whitespace. `null` counts as missing.
     fn at(&self, source: &str, steps: &[Step]) -> Result<Cow<'_, [u8]>, Unresolved> {
         let root = self.json.get_or_init(|| serde_json::from_slice(self.value).ok()).as_ref().ok_or(Unresolved::NotJson)?;
         let found = steps.iter().try_fold(root, |value, step| match step {
@@ -63,9 +64,56 @@ impl<'a> Fields<'a> {
         match found {
             None | Some(Value::Null) => Err(Unresolved::Path(source.to_owned())),
             Some(Value::String(text)) => Ok(Cow::Borrowed(text.as_bytes())),
-            Some(other) => Ok(Cow::Owned(other.to_string().into_bytes())),
+            // Serializing the parsed value would round its numbers.
+            Some(_) => {
+                let text = steps.iter().try_fold(self.value.trim_ascii_start(), child);
+                text.map(|text| Cow::Owned(compact(text))).ok_or_else(|| Unresolved::Path(source.to_owned()))
+            }
         }
     }
+}
+
+/// The source of a member of a valid JSON object or array. As in [`Value`], the last of equal names counts.
+fn child<'a>(json: &'a [u8], step: &Step) -> Option<&'a [u8]> {
+    let (mut rest, mut position, mut found) = (json, 0, None);
+    while let [b'{' | b'[' | b',', member @ ..] = rest {
+        let (is_match, member) = match step {
+            Step::Index(index) => (*index == position, member),
+            Step::Field(name) => {
+                let (key, length) = first_value::<String>(member)?;
+                (key == *name, member.get(length..)?.trim_ascii_start().strip_prefix(b":")?)
+            }
+        };
+        let member = member.trim_ascii_start();
+        let (value, after) = member.split_at_checked(first_value::<IgnoredAny>(member)?.1)?;
+        if is_match {
+            found = Some(value);
+        }
+        (rest, position) = (after.trim_ascii_start(), position + 1);
+    }
+    found
+}
+
+/// The JSON value at the start, and the offset of its end.
+fn first_value<T: DeserializeOwned>(json: &[u8]) -> Option<(T, usize)> {
+    let mut values = serde_json::Deserializer::from_slice(json).into_iter::<T>();
+    let value = values.next()?.ok()?;
+    Some((value, values.byte_offset()))
+}
+
+/// Removes the whitespace outside the strings of valid JSON.
+fn compact(json: &[u8]) -> Vec<u8> {
+    let (mut out, mut is_in_string, mut is_escaped) = (Vec::with_capacity(json.len()), false, false);
+    for &byte in json {
+        if byte == b'"' && !is_escaped {
+            is_in_string = !is_in_string;
+        }
+        is_escaped = byte == b'\\' && !is_escaped;
+        if is_in_string || !byte.is_ascii_whitespace() {
+            out.push(byte);
+        }
+    }
+    out
 }
 
 impl Template {
@@ -207,6 +255,16 @@ mod tests {
     fn malformed_paths_are_refused() {
         for text in ["${//}", "${//a//b}", "${//a[}", "${//a[x]}", "${//a[0]b}", "${//a]}", "${//a b}"] {
             assert_eq!(Template::parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_number_is_inserted_as_it_is_written() {
+        let json = br#" { "id" : 1, "a" : [ "],", 1.10 , { "s" : "\" \\", "n" : -1E3 } ], "\u0069d":89440000000000000001}"#;
+        for (template, expected) in
+            [("j/${//id}", "j/89440000000000000001"), ("${//a[1]}", "1.10"), ("${//a[2]}", r#"{"s":"\" \\","n":-1E3}"#)]
+        {
+            assert_eq!(render(template, None, json).as_deref(), Ok(expected), "{template}");
         }
     }
 }
