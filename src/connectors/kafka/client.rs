@@ -2,9 +2,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use rdkafka::client::{Client, DefaultClientContext};
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::error::KafkaError;
-use rdkafka::types::RDKafkaConfRes;
+use rdkafka::types::{RDKafkaConfRes, RDKafkaType};
 use troupemq_config::tls::{ClientTls, suites};
 
 use super::settings::{Acks, Cluster, FromKafka, ToKafka, is_tls_1_3};
@@ -77,6 +78,36 @@ pub(super) fn check_property(key: &str, value: &str) -> Result<(), &'static str>
         }
         Err(_) => Err("librdkafka does not accept this value; its CONFIGURATION.md lists the valid ones"),
     }
+}
+
+/// Checks the cluster's properties together with those that the bridge sets for a producer.
+pub(super) fn check_producer(mapping: &ToKafka) -> Result<(), String> {
+    if mapping.cluster.properties.is_empty() {
+        return Ok(());
+    }
+    // Unusable TLS stores are no fault of the properties.
+    producer(mapping).map_or(Ok(()), |config| try_create(config, RDKafkaType::RD_KAFKA_PRODUCER))
+}
+
+/// Checks the cluster's properties together with those that the bridge sets for a consumer.
+pub(super) fn check_consumer(mapping: &FromKafka) -> Result<(), String> {
+    if mapping.cluster.properties.is_empty() {
+        return Ok(());
+    }
+    let Ok(config) = consumer(mapping) else { return Ok(()) };
+    if config.get("group.protocol").is_some_and(|protocol| protocol.eq_ignore_ascii_case("consumer")) {
+        return Err("the Kafka client cannot start: the bridge supports only `group.protocol=classic`".to_owned());
+    }
+    try_create(config, RDKafkaType::RD_KAFKA_CONSUMER)
+}
+
+/// The library finds conflicts only when it creates a client. This one has no server and no group,
+/// so it opens no connection.
+fn try_create(mut config: ClientConfig, kind: RDKafkaType) -> Result<(), String> {
+    config.remove("bootstrap.servers").remove("metadata.broker.list").remove("plugin.library.paths").remove("group.id");
+    // A property that is invalid by itself has its own error.
+    let Ok(native) = config.create_native_config() else { return Ok(()) };
+    Client::new(&config, native, kind, DefaultClientContext).map(drop).map_err(|error| creation_failure(&error))
 }
 
 /// Describes why a client could not be created, without the value of a property.

@@ -134,7 +134,7 @@ impl Reader {
         });
         let filters = filters.collect();
         let topic = required(view, "kafka-topic").and_then(|_| kafka_topic(&view.at("kafka-topic")));
-        Some(Arc::new(ToKafka {
+        let mapping = ToKafka {
             id: id?,
             cluster: cluster?,
             filters,
@@ -144,7 +144,10 @@ impl Reader {
             max_queue_size: view.get("max-queue-size"),
             key: view.choice("record-key", RECORD_KEYS),
             metadata: view.flag("record-metadata/enabled"),
-        }))
+        };
+        #[cfg(feature = "kafka")]
+        warn_of_conflict(view, crate::kafka::client::check_producer(&mapping));
+        Some(Arc::new(mapping))
     }
 
     fn inbound(&mut self, view: &View<'_>) -> Option<Arc<FromKafka>> {
@@ -164,7 +167,18 @@ impl Reader {
         let id = id?;
         let group = view.optional("consumer-group").unwrap_or_else(|| format!("hivemq-kafka-extension-{id}"));
         let start_at_end = view.choice("start-at", START_AT);
-        Some(Arc::new(FromKafka { id, cluster: cluster?, topics, patterns, group, start_at_end, conversion }))
+        let mapping = FromKafka { id, cluster: cluster?, topics, patterns, group, start_at_end, conversion };
+        #[cfg(feature = "kafka")]
+        warn_of_conflict(view, crate::kafka::client::check_consumer(&mapping));
+        Some(Arc::new(mapping))
+    }
+}
+
+/// A warning, because the node and the other mappings can run.
+#[cfg(feature = "kafka")]
+fn warn_of_conflict(mapping: &View<'_>, checked: Result<(), String>) {
+    if let Err(problem) = checked {
+        mapping.warning(format!("this mapping will never run, because {problem}; correct the <properties> of its cluster"));
     }
 }
 

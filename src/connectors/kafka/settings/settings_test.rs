@@ -144,3 +144,18 @@ fn a_pattern_matches_whole_names_and_no_internal_topic() {
     );
     assert!(!pattern(".*").from_kafka[0].reads("__consumer_offsets"));
 }
+
+#[test]
+#[cfg(feature = "kafka")]
+fn properties_with_which_a_client_cannot_start_are_reported() {
+    let warnings = |key: &str, value: &str| {
+        let property = format!("<properties><property><key>{key}</key><value>{value}</value></property></properties>");
+        let text = mappings(&[outbound("out", "a", "one")], &[inbound("in", "two", "")]);
+        load(&text.replace(CLUSTER, &format!("{CLUSTER}{property}"))).unwrap().1
+    };
+    for (key, value) in [("max.in.flight", "10"), ("group.protocol", "consumer"), ("max.poll.interval.ms", "5000")] {
+        let text = warnings(key, value);
+        assert!(text.matches("will never run").count() == 1 && text.contains(key), "{key}: {text}");
+    }
+    assert_eq!(warnings("max.in.flight", "5"), "");
+}
