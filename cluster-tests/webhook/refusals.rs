@@ -95,3 +95,14 @@ async fn a_backlog_that_keeps_growing_is_not_healthy() {
     connector::wait_for(&node, "running", 1);
     assert_eq!(logged(&node, "keeps growing").len(), 1);
 }
+
+#[tokio::test]
+async fn one_closed_connection_is_no_failure() {
+    let _permit = acquire(Weight::Node);
+    let mut statuses = [CLOSE].into_iter();
+    let receiver = Receiver::start(move |_| (statuses.next().unwrap_or(200), ""));
+    let node = node_with(section(&receiver, ""));
+    publish_all(&node, "t", ["a"]).await;
+    connector::wait_for(&node, "delivered_total", 1);
+    assert_eq!((receiver.requests().len(), connector::metric(&node, "failures_total")), (2, 0));
+}

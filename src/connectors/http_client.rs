@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::redirect::Policy;
-use reqwest::{Client, Response, Url};
+use reqwest::{Client, RequestBuilder, Response, Url};
+use tokio::time::Instant;
 use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
 use troupemq_config::tls::{ClientTls, TlsError};
@@ -13,6 +14,8 @@ use troupemq_config::tls::{ClientTls, TlsError};
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// Below the idle timeout of common servers, so that few requests meet a closing connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+/// A request whose connection fails within this time is sent once more.
+const RESEND_WITHIN: Duration = Duration::from_secs(1);
 
 /// A client cannot be built.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +52,17 @@ pub fn build(url: &Url, tls: &ClientTls, timeout: Duration) -> Result<Client, Bu
         .timeout(timeout)
         .pool_idle_timeout(IDLE_TIMEOUT);
     Ok(builder.build()?)
+}
+
+/// Sends a request that is safe to repeat. If its connection fails within `RESEND_WITHIN`, it is sent
+/// once more, because the server may have closed a pooled connection just then.
+pub(crate) async fn send_repeatable(request: RequestBuilder) -> reqwest::Result<Response> {
+    let (began, copy) = (Instant::now(), request.try_clone());
+    let error = match request.send().await {
+        Err(error) if !error.is_connect() && !error.is_timeout() && began.elapsed() < RESEND_WITHIN => error,
+        result => return result,
+    };
+    copy.ok_or(error)?.send().await
 }
 
 /// Describes a failed request by its root cause. The text omits the URL, which may contain a secret.

@@ -23,11 +23,9 @@ use super::pending::{Answer, Outcome, Pending};
 use super::settings::HttpAuthSettings;
 use crate::http_client;
 
-/// The wait for a turn and the request together. With `RESEND_WITHIN`, it is below the 30 s that a
+/// The wait for a turn and the request together. With a second attempt, it is below the 30 s that a
 /// login may take.
 const LOGIN_MAX: Duration = Duration::from_secs(28);
-/// A request whose connection fails within this time is sent once more.
-const RESEND_WITHIN: Duration = Duration::from_secs(1);
 /// The memory of a cache entry, beside twice the size of its answer.
 const ENTRY_BYTES: usize = 256;
 
@@ -226,13 +224,7 @@ impl Inner {
 
     /// Returns the decision and the size of the answer. The HTTP client applies the timeout.
     async fn ask(&self, body: &Bytes) -> Result<(Decision, usize), String> {
-        let began = Instant::now();
-        // The server may have closed a pooled connection just now. Asking twice does no harm.
-        let response = match self.send(body).await {
-            Err(error) if !error.is_connect() && !error.is_timeout() && began.elapsed() < RESEND_WITHIN => self.send(body).await,
-            response => response,
-        };
-        let response = response.map_err(http_client::describe)?;
+        let response = self.send(body).await.map_err(http_client::describe)?;
         let status = response.status().as_u16();
         let answer = endpoint::body(response).await?;
         Ok((Decision::of(status, &answer)?, answer.len()))
@@ -244,6 +236,6 @@ impl Inner {
         if let Some(authorization) = &self.settings.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        request.body(body.clone()).send().await
+        http_client::send_repeatable(request.body(body.clone())).await
     }
 }

@@ -37,7 +37,7 @@ impl WebhookSink {
         }
         let request =
             request.header("webhook-id", id).header("webhook-timestamp", timestamp_s).headers(self.webhook.headers.clone());
-        let response = request.body(body).send().await.map_err(unanswered)?;
+        let response = http_client::send_repeatable(request.body(body)).await.map_err(unanswered)?;
         let answer = (response.status(), retry_after(response.headers(), wall_ms()));
         // The status alone decides.
         let _ = http_client::read_body(response, RESPONSE_BYTES_MAX).await;
