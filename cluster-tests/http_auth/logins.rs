@@ -151,3 +151,19 @@ fn the_service_counts_as_an_authenticator_only_while_it_is_enabled() {
         assert!(code == Some(2) && output.contains(expected) && !output.contains("hunter2"), "{inside}: {output}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_statuses_404_and_401_are_logged_once_with_their_remedy() {
+    let _permit = acquire(Weight::Node);
+    let server = Server::start(by_password).await;
+    let node = Node::ready(config(&element(&server, "")));
+    for number in 0..3 {
+        for (status, expected) in [(404, ServerUnavailable), (401, NotAuthorized), (204, Success)] {
+            server.always(status, "");
+            assert_eq!(code(&node, login(&format!("user{number}-{status}"), "pw")).await, expected);
+        }
+    }
+    let lines = |text: &str| node.stderr().matches(text).count();
+    wait::until_async("the service counts as working", SOON * 3, async || (lines("works again") > 0).then_some(())).await;
+    assert_eq!(["403 for an unknown user", "check <authorization>", "works again"].map(lines), [1; 3], "{}", node.stderr());
+}

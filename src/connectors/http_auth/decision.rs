@@ -78,6 +78,9 @@ impl Decision {
             200 => {}
             204 => return Ok(Self::Allow(Arc::default())),
             401 | 403 => return Ok(Self::Deny),
+            404 => {
+                return Err("the service answered with HTTP status 404; check <url>, or answer 403 for an unknown user".to_owned());
+            }
             _ => return Err(format!("the service answered with HTTP status {status}")),
         }
         let answer: Map<String, Value> =

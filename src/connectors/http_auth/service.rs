@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, Opts};
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use ring::hmac;
-use tokio::time::{Instant, timeout};
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep, timeout};
 use troupemq_server::actor::auth::remote::{RemoteAnswer, RemoteAuthenticator};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::service::{ServiceContext, StartError};
@@ -26,10 +27,13 @@ use crate::http_client;
 /// The wait for a turn and the request together. With a second attempt, it is below the 30 s that a
 /// login may take.
 const LOGIN_MAX: Duration = Duration::from_secs(28);
+/// The service counts as working again when no request fails for this long after an answer.
+const RECOVERY: Duration = Duration::from_secs(10);
 /// The memory of a cache entry, beside twice the size of its answer.
 const ENTRY_BYTES: usize = 256;
 
 static NO_PERMISSIONS: RateLimited = RateLimited::new(Duration::from_secs(60));
+static UNAUTHORIZED: RateLimited = RateLimited::new(Duration::from_secs(600));
 static OVERLOADED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 type IsLocal = Box<dyn Fn(&Request) -> bool + Send + Sync>;
@@ -47,8 +51,19 @@ struct Inner {
     /// Hashes requests, so that the cache holds no password.
     secret: hmac::Key,
     state: Mutex<State>,
+    health: Mutex<Health>,
     logins: IntCounterVec,
     cache_hits: IntCounter,
+}
+
+/// Keeps a service that fails for some logins from changing the connector's state at each of them.
+#[derive(Default)]
+enum Health {
+    #[default]
+    NeverFailed,
+    Failing,
+    /// The task reports the recovery after `RECOVERY`, or has done so.
+    Recovering(AbortHandle),
 }
 
 struct State {
@@ -111,6 +126,7 @@ impl HttpAuthenticator {
             is_local: Box::new(is_local),
             secret: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
             state: Mutex::new(State { cache, pending: Pending::new(Concurrency::new(settings.requests_max, target.timeout)) }),
+            health: Mutex::default(),
             logins,
             cache_hits,
         }))))
@@ -215,10 +231,20 @@ impl Inner {
             Err(_) => "unavailable",
         };
         self.logins.with_label_values(&[result]).inc();
-        let Some(Started { reporter, .. }) = self.endpoint.started() else { return };
-        match answer {
-            Ok(_) => reporter.running(),
-            Err(error) => reporter.failing(&format!("{error}; new clients are refused")),
+        let Some(Started { reporter, runtime }) = self.endpoint.started() else { return };
+        let mut health = self.health.lock();
+        if let Err(error) = answer {
+            if let Health::Recovering(task) = std::mem::replace(&mut *health, Health::Failing) {
+                task.abort();
+            }
+            reporter.failing(&format!("{error}; new clients are refused"));
+        } else if matches!(*health, Health::Failing) {
+            let reporter = reporter.clone();
+            let task = runtime.spawn(async move {
+                sleep(RECOVERY).await;
+                reporter.running();
+            });
+            *health = Health::Recovering(task.abort_handle());
         }
     }
 
@@ -226,6 +252,13 @@ impl Inner {
     async fn ask(&self, body: &Bytes) -> Result<(Decision, usize), String> {
         let response = self.send(body).await.map_err(http_client::describe)?;
         let status = response.status().as_u16();
+        if status == 401 {
+            warn_limited!(
+                UNAUTHORIZED,
+                "the HTTP service answered 401, which denies the login; if valid clients are refused, check <authorization>, \
+                 because the service may be refusing the broker's own credentials"
+            );
+        }
         let answer = endpoint::body(response).await?;
         Ok((Decision::of(status, &answer)?, answer.len()))
     }
