@@ -371,6 +371,7 @@ fn mistakes_name_their_line_and_never_a_password() {
     let site = Site::new();
     site.put("acl", "user ann\ntopic allow a\n");
     for (config, code, text) in [
+        ("listener 0 /run/mosquitto.sock", 2, "no listener can be carried over"),
         ("listener port", 2, "mosquitto.conf:1: listener: invalid value"),
         ("\nallow_anonymous yes", 2, "mosquitto.conf:2: allow_anonymous: invalid value; allowed: true or false"),
         ("password_file /nowhere/passwd", 2, "mosquitto.conf:1: password_file: /nowhere/passwd does not exist"),

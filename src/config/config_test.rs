@@ -164,7 +164,7 @@ fn many_equal_elements_are_checked_in_reasonable_time() {
     assert_eq!(errors.errors.len(), 6000);
     assert_eq!(errors.warnings.len(), 5999);
     let errors = read(format!("<hivemq>{}{}</hivemq>", "<mqtt/>".repeat(9000), "<x/>".repeat(9000))).unwrap_err();
-    assert_eq!((errors.errors.len(), errors.warnings.len()), (9000, 9000));
+    assert_eq!((errors.errors.len(), errors.warnings.len()), (9000, 9001));
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub fn run(arguments: &ImportArgs) -> ExitCode {
     let mut output = Output::default();
     let source = Source::read(&arguments.file, &mut output);
     if !output.has_errors() {
-        convert(source, &mut output);
+        convert(&arguments.file, source, &mut output);
     }
     print_diagnostics(&output.diagnostics());
     if output.has_errors() {
@@ -72,8 +72,13 @@ pub fn run(arguments: &ImportArgs) -> ExitCode {
     check(&arguments.output.join(CONFIG_FILE))
 }
 
-fn convert(mut source: Source, output: &mut Output) {
+fn convert(file: &Path, mut source: Source, output: &mut Output) {
     let listeners = listeners::convert(&mut source, output);
+    // A config.xml without listeners would open port 1883 on all interfaces.
+    if listeners.is_empty() && !output.has_errors() {
+        let message = "no listener can be carried over; add one for TCP or WebSocket";
+        output.report(Diagnostic::new(Level::Error, file.display().to_string(), 0, message));
+    }
     let mut root = Xml::new("hivemq");
     root.push(Xml::with("listeners", listeners.iter().map(|listener| listener.xml.clone())));
     limits::convert(&mut source, &listeners, &mut root, output);

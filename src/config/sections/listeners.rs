@@ -1,7 +1,7 @@
 //! `<listeners>`: the ports that MQTT clients connect to.
 
 use std::collections::{HashMap, HashSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use super::{NO_EFFECT, listener_options, tls};
@@ -47,6 +47,9 @@ pub(super) const WEBSOCKET: &[&str] = &["websocket-listener", "tls-websocket-lis
 pub(super) const WITH_TLS: &[&str] = &["tls-tcp-listener", "tls-websocket-listener"];
 
 const DEFAULT_SUBPROTOCOLS: [&str; 2] = ["mqttv3.1", "mqtt"];
+/// The listener of a file that configures none.
+const DEFAULT_PORT: u16 = 1883;
+const DEFAULT_NAME: &str = "tcp-listener-1883";
 
 pub(super) fn section() -> Section {
     let kinds = [
@@ -80,8 +83,8 @@ pub(super) fn section() -> Section {
             .if_absent(format!("`{}`", DEFAULT_SUBPROTOCOLS.join("`, `"))),
         Rule::flag("*/allow-extensions", false, "WebSocket only.").notice(Level::Warning, NO_EFFECT).unless("false"),
     ];
-    let intro = "The ports that MQTT clients connect to. Configure at least one, in any combination. Without an authenticator, a listener \
-                 that other machines can reach requires `security/allow-anonymous`, so that a broker is never open by accident.";
+    let intro = "The ports that MQTT clients connect to. Without any, the node serves TCP on 0.0.0.0:1883, as HiveMQ does. \
+                 Without an authenticator, a listener that other machines can reach requires `security/allow-anonymous`, so that a broker is never open by accident.";
     Section::new("listeners", "Listeners", intro)
         .rules(kinds.map(|rule| rule.repeated().hivemq()))
         .rules(common.map(|rule| rule.each(ALL).hivemq()))
@@ -106,11 +109,16 @@ pub(crate) fn exists(view: &View<'_>, name: &str) -> bool {
         // A duplicate name gets a number.
         suffix.is_some_and(|suffix| suffix.is_empty() || suffix.strip_prefix('-').is_some_and(|n| n.parse::<u32>().is_ok()))
     };
-    ["sse", "grpc"].contains(&name) || elements(&view.document()).iter().any(is_named)
+    let views = elements(&view.document());
+    ["sse", "grpc"].contains(&name) || views.iter().any(is_named) || (views.is_empty() && name == DEFAULT_NAME)
 }
 
 pub(super) fn read(root: &View<'_>) -> Vec<ListenerSettings> {
+    if !root.at("listeners").has_children() {
+        return vec![default_listener(&root.at("listeners"))];
+    }
     let views = elements(root);
+    // A misspelled listener must not open the default port.
     if views.is_empty() {
         root.at("listeners").error(
             "no listener is configured; add <listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address>\
@@ -119,6 +127,21 @@ pub(super) fn read(root: &View<'_>) -> Vec<ListenerSettings> {
     }
     let mut names = Names::default();
     views.iter().map(|view| listener(view, &mut names)).collect()
+}
+
+fn default_listener(listeners: &View<'_>) -> ListenerSettings {
+    let bind_address = IpAddr::from(Ipv4Addr::UNSPECIFIED);
+    listeners.warning(format!("no listener is configured; using TCP on {bind_address}:{DEFAULT_PORT}, as HiveMQ does"));
+    listeners.serves_clients_on(bind_address, DEFAULT_PORT);
+    ListenerSettings {
+        kind: ListenerKind::Tcp,
+        name: DEFAULT_NAME.to_owned(),
+        bind_address,
+        port: DEFAULT_PORT,
+        tls: None,
+        proxy_protocol: false,
+        connect_overload: connect_overload(&listeners.at("tcp-listener/connect-overload-protection")),
+    }
 }
 
 fn listener(view: &View<'_>, names: &mut Names) -> ListenerSettings {

@@ -27,7 +27,7 @@ fn listeners_that_cannot_be_are_refused() {
     let local = "<bind-address>127.0.0.1</bind-address>";
     let cases = [
         (format!("<tcp-listener>{local}</tcp-listener>"), "c.xml:3: <listeners/tcp-listener>: the element <port> is missing"),
-        (String::new(), "c.xml:2: <listeners>: no listener is configured; add"),
+        ("<tcp-listner/>".to_owned(), "c.xml:2: <listeners>: no listener is configured; add"),
         (
             format!("<websocket-listener><port>1</port>{local}<path>mqtt</path></websocket-listener>"),
             "c.xml:3: <listeners/websocket-listener/path>: found \"mqtt\"; allowed: a path that starts with /",
@@ -63,7 +63,16 @@ fn listeners_that_cannot_be_are_refused() {
         let found = error(&listeners(&inside));
         assert!(found.starts_with(message), "{inside}: {found}");
     }
-    assert!(error("<hivemq/>").starts_with("c.xml:1: <listeners>: no listener is configured"));
+}
+
+#[test]
+fn a_file_without_listeners_serves_tcp_on_port_1883() {
+    assert!(error("<hivemq/>").starts_with("c.xml:1: <listeners>: found bind address 0.0.0.0"));
+    let anonymous = nest("security/allow-anonymous/enabled", "true");
+    let of = |xml: &str| check_text(&format!("<hivemq>{xml}{anonymous}</hivemq>")).settings.unwrap().listeners;
+    let written = of(&nest("listeners/tcp-listener/port", "1883"));
+    assert_eq!(of(""), written);
+    assert_eq!(of("<listeners/>"), written);
 }
 
 #[test]
