@@ -39,8 +39,7 @@ pub enum HttpListenerKind {
 const METRIC_PATH: &str = "/metrics";
 const REST_API_PORT: u16 = 8888;
 
-const NO_HTTPS: &str =
-    "not supported: the web console is served by <rest-api>, which has HTTPS listeners; move the element there, or remove it";
+const NO_HTTPS: &str = "this port is not opened; the web console is served by <rest-api>, which has HTTPS listeners";
 
 pub(super) fn section() -> Section {
     let prometheus = [
@@ -87,7 +86,7 @@ fn api_listener(api: &str, default_port: u16) -> [Rule; 4] {
 }
 
 fn https(api: &str) -> Rule {
-    Rule::any(&format!("{api}/listeners/https"), "An HTTPS listener.").repeated().notice(Level::Error, NO_HTTPS)
+    Rule::any(&format!("{api}/listeners/https"), "An HTTPS listener.").repeated().notice(Level::Warning, NO_HTTPS)
 }
 
 fn port(listener: &str, default: u16) -> Rule {

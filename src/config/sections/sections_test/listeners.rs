@@ -152,6 +152,14 @@ fn http_listeners_come_from_all_their_sections_once_enabled() {
 }
 
 #[test]
+fn an_https_listener_of_the_control_center_is_a_warning_and_opens_no_port() {
+    let https = nest("control-center/listeners/https", "<port>8443</port><tls><keystore><path>a.jks</path></keystore></tls>");
+    let outcome = check_text(&file(&https));
+    assert!(outcome.settings.is_some_and(|s| s.http.is_empty()), "{:?}", outcome.errors);
+    assert!(outcome.warnings.iter().any(|w| w.message.starts_with("this port is not opened")), "{:?}", outcome.warnings);
+}
+
+#[test]
 fn metrics_have_a_listener_of_their_own_where_the_file_says_so() {
     let of = |xml: &str| {
         let outcome = check_text(&file(xml));
