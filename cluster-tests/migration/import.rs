@@ -367,6 +367,23 @@ fn a_protection_that_is_not_carried_over_keeps_the_result_from_starting() {
 }
 
 #[test]
+fn the_file_of_another_broker_is_refused() {
+    let site = Site::new();
+    for (broker, config) in [
+        ("EMQX", "node {\n  name = \"emqx@127.0.0.1\"\n}\n"),
+        ("NanoMQ", "listeners.tcp {\n  bind = \"0.0.0.0:1883\"\n}\n"),
+        ("VerneMQ", "allow_anonymous = off\n"),
+        ("HiveMQ", "<?xml version=\"1.0\"?>\n<hivemq/>\n"),
+        ("FlashMQ", "allow_anonymous true\nlisten {\n  port 1883\n}\n"),
+        ("FlashMQ without a listener", "mosquitto_password_file passwd\n"),
+    ] {
+        site.put("mosquitto.conf", config);
+        assert_says(&site.try_shell(IMPORT), 2, &["is not a mosquitto.conf", "docs/migrating.md", "Nothing was written"]);
+        assert!(!site.path("troupemq-config").exists(), "{broker}");
+    }
+}
+
+#[test]
 fn mistakes_name_their_line_and_never_a_password() {
     let site = Site::new();
     site.put("acl", "user ann\ntopic allow a\n");
@@ -379,7 +396,8 @@ fn mistakes_name_their_line_and_never_a_password() {
         ("acl_file /mosquitto/config/acl", 2, "acl:2: found \"allow\""),
         ("remote_password hunter2\u{fffd}", 2, "mosquitto.conf:1: remote_password: the value is not UTF-8"),
         ("<hivemq/>", 2, "is not a mosquitto.conf"),
-        ("remote-password=hunter2", 0, "mosquitto.conf:1: remote-password: not carried over"),
+        ("remote-password hunter2", 0, "mosquitto.conf:1: remote-password: not carried over"),
+        ("remote-password=hunter2", 2, "line 1 is not a Mosquitto option"),
     ] {
         site.put("mosquitto.conf", config);
         let imported = site.try_shell(IMPORT);

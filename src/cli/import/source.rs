@@ -66,6 +66,21 @@ const BRIDGE_OPTIONS: &[&str] = &[
     "username",
 ];
 
+/// Options of FlashMQ and Moquette, whose files have Mosquitto's syntax and share some of its options.
+const FOREIGN_OPTIONS: &[&str] = &[
+    "authenticator_class",
+    "expire_sessions_after_seconds",
+    "host",
+    "listen",
+    "log_file",
+    "mosquitto_acl_file",
+    "mosquitto_password_file",
+    "storage_dir",
+    "thread_count",
+    "websocket_port",
+];
+const OTHER_BROKERS: &str = "for the files of other brokers, see docs/migrating.md";
+
 /// One option with its value.
 #[derive(Debug, Clone)]
 pub(super) struct Line {
@@ -80,6 +95,17 @@ impl Line {
     pub(super) fn diagnostic(&self, level: Level, message: &str) -> Diagnostic {
         let name: String = self.name.chars().take_while(|c| !matches!(c, '=' | ':')).take(NAME_LEN_MAX).collect();
         Diagnostic::new(level, self.file.display().to_string(), self.number, &format!("{name}: {message}"))
+    }
+
+    /// Whether the line has the syntax or an option of another broker. Mosquitto does not start with such a line.
+    fn is_foreign(&self) -> bool {
+        let name = self.name.as_str();
+        if name == "ciphers_tls1.3" || name.starts_with("plugin_opt_") || name.starts_with("auth_opt_") {
+            return false;
+        }
+        let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
+        let is_assignment = !name.ends_with("password") && matches!(mosquitto::split_word(&self.value).0, "=" | "{");
+        !is_word || is_assignment || FOREIGN_OPTIONS.contains(&name)
     }
 
     /// Parses the first word of the value. Mosquitto ignores the rest, which is often a comment.
@@ -216,13 +242,18 @@ fn lines(file: &Path, output: &mut Output) -> Vec<Line> {
     let is_xml = text.trim_start().starts_with('<');
     if is_xml || text.contains('\0') {
         let advice = if is_xml { "HiveMQ's config.xml needs no import" } else { "check that this is the right file" };
-        return refuse(&format!("is not a mosquitto.conf; {advice}"));
+        return refuse(&format!("is not a mosquitto.conf; {advice}; {OTHER_BROKERS}"));
     }
     let line = |(number, text)| {
         let (name, value) = mosquitto::split_word(text);
         Line { file: Rc::clone(&file), number, name: name.to_owned(), value: value.to_owned() }
     };
-    mosquitto::lines(&text).map(line).collect()
+    let all: Vec<Line> = mosquitto::lines(&text).map(line).collect();
+    // The line is not quoted, because it may hold a password.
+    match all.iter().find(|line| line.is_foreign()).map(|line| line.number) {
+        Some(number) => refuse(&format!("is not a mosquitto.conf: line {number} is not a Mosquitto option; {OTHER_BROKERS}")),
+        None => all,
+    }
 }
 
 /// Returns the `.conf` files of an `include_dir` in Mosquitto's order: by letter, and then by case.
