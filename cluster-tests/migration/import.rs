@@ -352,6 +352,44 @@ async fn an_imported_bridge_maps_topics_over_tls() {
 }
 
 #[test]
+fn the_file_plugins_give_the_same_policies_as_the_options() {
+    let site = Site::new();
+    site.put("passwd", "");
+    site.put("acl", "topic a\n");
+    site.put("other", "topic b\n");
+    let import = |config: String| {
+        site.put("mosquitto.conf", config);
+        site.shell(IMPORT);
+        site.read(IMPORTED)
+    };
+    let (first, second) = ("listener 1883 127.0.0.1\n", "listener 1884 127.0.0.1\n");
+    let options = "password_file passwd\nacl_file acl\n";
+    let passwords = "/usr/lib/mosquitto_password_file.so\nplugin_opt_password_file passwd\n";
+    let acl = "C:\\Program Files\\mosquitto_acl_file.dll\nplugin_opt_acl_file acl\n";
+    let separate = "per_listener_settings true\n";
+
+    let on_both = import(format!("{first}{options}{second}"));
+    assert_eq!(import(format!("{first}plugin {passwords}plugin {acl}{second}")), on_both);
+    assert_eq!(import(format!("{separate}{first}global_plugin {passwords}global_plugin {acl}{second}")), on_both);
+
+    let on_first = import(format!("{separate}{first}{options}{second}"));
+    assert_eq!(import(format!("{separate}{first}plugin {passwords}plugin {acl}{second}")), on_first);
+    assert_eq!(
+        import(format!("plugin_load p {passwords}plugin_load a {acl}{first}plugin_use p\nplugin_use a\n{second}")),
+        on_first
+    );
+
+    for (config, text) in [
+        (format!("{first}acl_file other\nplugin {acl}"), "merge the files"),
+        (format!("{separate}plugin {acl}{first}"), "it belongs to no listener"),
+        (format!("{first}plugin mosquitto_acl_file.so\nplugin other.so\nplugin_opt_acl_file acl\n"), "the plugin has no file"),
+    ] {
+        site.put("mosquitto.conf", config);
+        assert_says(&site.try_shell(IMPORT), 2, &[text]);
+    }
+}
+
+#[test]
 fn a_protection_that_is_not_carried_over_keeps_the_result_from_starting() {
     let site = Site::new();
     for line in [

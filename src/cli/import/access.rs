@@ -18,12 +18,12 @@ struct Policy {
 impl Policy {
     /// Takes the options from `options`, and those that it lacks from `self`.
     fn with(&self, options: &mut Options, output: &mut Output) -> Self {
-        let mut copy = |name, stem| options.take(&[name]).and_then(|line| output.copy(&line, stem));
-        let (password_file, acl_file) = (copy("password_file", "passwd"), copy("acl_file", "acl"));
+        let password_file = copy_file(self.password_file.clone(), "password_file", "passwd", options, output);
+        let acl_file = copy_file(self.acl_file.clone(), "acl_file", "acl", options, output);
         let general = options.flag("allow_anonymous", output);
         Self {
-            password_file: password_file.or_else(|| self.password_file.clone()),
-            acl_file: acl_file.or_else(|| self.acl_file.clone()),
+            password_file,
+            acl_file,
             allow_anonymous: options.flag("listener_allow_anonymous", output).or(general).or(self.allow_anonymous),
             ..self.clone()
         }
@@ -42,6 +42,20 @@ impl Policy {
         xml.set_some("client-id-prefix", self.client_id_prefix.as_ref());
         xml
     }
+}
+
+/// Copies the file that `option` or its plugin names, and returns the copy's name, or else `inherited`.
+fn copy_file(inherited: Option<String>, option: &str, stem: &str, options: &mut Options, output: &mut Output) -> Option<String> {
+    let plugin_option = format!("plugin_opt_{option}");
+    let of_plugins = options.take_all(&[plugin_option.as_str()]);
+    let mut file = inherited;
+    for line in options.take(&[option]).into_iter().chain(of_plugins) {
+        let Some(copy) = output.copy(&line, stem) else { continue };
+        if *file.get_or_insert_with(|| copy.clone()) != copy {
+            output.block(&line, "a listener can have only one password file and one ACL file; merge the files");
+        }
+    }
+    file
 }
 
 /// Returns the `<policy>` elements. A broker that is open to everybody needs none.

@@ -22,7 +22,10 @@ const PROTECTIONS: &[(&[&str], &str)] = &[
     (&["bridge_require_ocsp"], "OCSP stapling is not checked"),
     (&["websockets_origin"], "the Origin header is not checked; check it in a proxy"),
     (&["proxy_protocol_v2_require_tls"], "let the proxy accept only TLS"),
-    (&["password_file", "acl_file"], "with per_listener_settings it belongs to no listener; move it below a `listener` line"),
+    (
+        &["password_file", "acl_file", "plugin_opt_password_file", "plugin_opt_acl_file"],
+        "with per_listener_settings it belongs to no listener; move it below a `listener` line",
+    ),
 ];
 
 /// The reason for other options, by name or, with a trailing `*`, by prefix.

@@ -9,6 +9,7 @@ mod leftover;
 mod limits;
 mod listeners;
 mod output;
+mod plugins;
 mod source;
 mod xml;
 

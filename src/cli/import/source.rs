@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::str::FromStr;
 
 use super::output::Output;
+use super::plugins::Plugins;
 use crate::config::{Diagnostic, Level, mosquitto};
 
 /// Bytes in one configuration file.
@@ -34,6 +35,7 @@ const LISTENER_OPTIONS: &[&str] = &[
     "max_topic_alias",
     "maximum_qos",
     "mount_point",
+    "plugin_use",
     "protocol",
     "psk_hint",
     "require_certificate",
@@ -185,6 +187,7 @@ pub(super) struct Source {
     pub(super) listeners: Vec<Block>,
     pub(super) bridges: Vec<Block>,
     per_listener_settings: bool,
+    plugins: Plugins,
 }
 
 impl Source {
@@ -201,12 +204,16 @@ impl Source {
                 }
             }
         }
+        std::mem::take(&mut source.plugins).apply(&mut source, output);
         source
     }
 
     fn add(&mut self, line: Line, output: &mut Output) {
         if line.value.contains(char::REPLACEMENT_CHARACTER) {
             output.error(&line, "the value is not UTF-8 text; save the file as UTF-8");
+        }
+        if self.plugins.add(&line, self.per_listener_settings, self.listeners.len().checked_sub(1)) {
+            return;
         }
         let name = line.name.as_str();
         let of_listener = LISTENER_OPTIONS.contains(&name) || (self.per_listener_settings && SECURITY_OPTIONS.contains(&name));
