@@ -195,6 +195,24 @@ async fn forbidden_messages_take_no_space_in_an_offline_queue() {
     }
 }
 
+#[test]
+fn each_address_of_a_name_gets_a_listener_with_the_same_policy() {
+    let site = Site::new();
+    site.put("acl", "topic a\n");
+    let listener =
+        |host: &str| format!("listener 8080 {host}\nprotocol websockets\nallow_anonymous true\nacl_file acl\nmax_qos 1\n");
+    site.put("mosquitto.conf", format!("per_listener_settings true\n{}listener 1883 127.0.0.1\nmax_qos 1\n", listener("lo")));
+    site.shell(IMPORT);
+    let xml = site.read(IMPORTED);
+    let addresses = 1 + usize::from(TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok());
+    let counts =
+        ["<websocket-listener>", "<listener-name>websocket-", "<policy>\n", "<max-qos>1<"].map(|text| xml.matches(text).count());
+    assert_eq!(counts, [addresses, addresses, 2, 1], "{xml}");
+
+    site.put("mosquitto.conf", format!("per_listener_settings true\n{}", listener("localhost")));
+    assert_says(&site.try_shell(IMPORT), 0, &["listening on 127.0.0.1"]);
+}
+
 #[tokio::test]
 async fn an_ipv4_and_an_ipv6_listener_share_a_port() {
     let _permit = acquire(Weight::Node);

@@ -74,9 +74,10 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
         if listener.requires_certificate {
             policy.use_identity = options.flag("use_identity_as_username", output).unwrap_or_default();
         }
+        let own = listener.sockets.iter().map(|(name, _)| name.as_str());
         match groups.iter_mut().find(|(known, _)| *known == policy) {
-            Some((_, names)) => names.push(&listener.name),
-            None => groups.push((policy, vec![&listener.name])),
+            Some((_, names)) => names.extend(own),
+            None => groups.push((policy, own.collect())),
         }
     }
     match groups.as_slice() {

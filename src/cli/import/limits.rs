@@ -39,7 +39,7 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
     let mut total = global.take_all(&["global_max_connections"]);
     let total = total.pop().and_then(|line| line.parse::<i64>("an integer", output)).filter(|limit| *limit > 0);
     let connections = common(source, listeners, &["max_connections"], output).filter(|limit| *limit > 0);
-    let blocks = listeners.iter().filter(|listener| !listener.implicit).count().max(1);
+    let blocks = listeners.len().max(1);
     let connections = connections.map(|limit| limit.saturating_mul(i64::try_from(blocks).unwrap_or(i64::MAX)));
     root.set_some("restrictions/max-connections", total.into_iter().chain(connections).min());
     root.set_some("mqtt/quality-of-service/max-qos", common(source, listeners, &["max_qos", "maximum_qos"], output));
@@ -51,11 +51,9 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
 
 /// Returns the value of a listener option if all listeners have the same, and reports it otherwise.
 fn common(source: &mut Source, listeners: &[Listener], names: &[&str], output: &mut Output) -> Option<i64> {
-    // The implicit listeners share their options.
-    let distinct = if listeners.iter().any(|listener| listener.implicit) { 1 } else { listeners.len() };
     let lines: Vec<_> = listeners.iter().filter_map(|listener| listener.options(source).take(names)).collect();
     let values: Vec<i64> = lines.iter().filter_map(|line| line.parse("an integer", output)).collect();
-    if values.len() == distinct && values.iter().min() == values.iter().max() {
+    if values.len() == listeners.len() && values.iter().min() == values.iter().max() {
         return values.first().copied();
     }
     // A negative value means no limit.

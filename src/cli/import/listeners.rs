@@ -14,8 +14,8 @@ const DEFAULT_PORT: u16 = 1883;
 
 /// A converted listener.
 pub(super) struct Listener {
-    pub(super) name: String,
-    pub(super) xml: Xml,
+    /// The name and element for each of its addresses.
+    pub(super) sockets: Vec<(String, Xml)>,
     /// Whether Mosquitto opens it because the file has no listener. It then allows anonymous clients by
     /// default.
     pub(super) implicit: bool,
@@ -43,7 +43,7 @@ pub(super) fn convert(source: &mut Source, output: &mut Output) -> Vec<Listener>
         let host = host.as_ref().map_or("", |host| split_word(&host.value).0);
         listeners.extend(port.and_then(|port| listener(head, port, host, None, options, output)));
     } else if source.listeners.is_empty() {
-        listeners.extend(local_only());
+        listeners.push(local_only());
     }
     for (index, Block { head, options }) in source.listeners.iter_mut().enumerate() {
         let host = split_word(split_word(&head.value).1).0;
@@ -51,26 +51,28 @@ pub(super) fn convert(source: &mut Source, output: &mut Output) -> Vec<Listener>
         listeners.extend(head.parse("a port", output).and_then(|port| listener(head, port, host, Some(index), options, output)));
     }
     let mut used: Vec<String> = Vec::new();
-    for listener in &mut listeners {
-        let earlier = used.iter().filter(|name| **name == listener.name).count();
-        used.push(listener.name.clone());
+    for (name, xml) in listeners.iter_mut().flat_map(|listener| listener.sockets.iter_mut()) {
+        let earlier = used.iter().filter(|other| other.as_str() == name.as_str()).count();
+        used.push(name.clone());
         if earlier > 0 {
-            listener.name = format!("{}-{earlier}", listener.name);
+            *name = format!("{name}-{earlier}");
         }
-        listener.xml.set("name", &listener.name);
+        xml.set("name", name.as_str());
     }
     listeners
 }
 
-fn local_only() -> impl Iterator<Item = Listener> {
-    let addresses = [IpAddr::from(Ipv4Addr::LOCALHOST)].into_iter().chain(has_ipv6().then_some(Ipv6Addr::LOCALHOST.into()));
-    addresses.map(|address| Listener {
-        name: format!("tcp-listener-{DEFAULT_PORT}"),
-        xml: Xml::with("tcp-listener", [Xml::text("port", DEFAULT_PORT), Xml::text("bind-address", address)]),
-        implicit: true,
-        requires_certificate: false,
-        block: None,
-    })
+fn local_only() -> Listener {
+    let sockets = loopback().into_iter().map(|address| socket("tcp-listener", DEFAULT_PORT, address)).collect();
+    Listener { sockets, implicit: true, requires_certificate: false, block: None }
+}
+
+fn socket(element: &'static str, port: u16, address: IpAddr) -> (String, Xml) {
+    (format!("{element}-{port}"), Xml::with(element, [Xml::text("port", port), Xml::text("bind-address", address)]))
+}
+
+fn loopback() -> Vec<IpAddr> {
+    [IpAddr::from(Ipv4Addr::LOCALHOST)].into_iter().chain(has_ipv6().then_some(Ipv6Addr::LOCALHOST.into())).collect()
 }
 
 fn has_ipv6() -> bool {
@@ -111,41 +113,59 @@ fn listener(
         (true, true) => "tls-websocket-listener",
     };
     let domain = options.take(&["socket_domain"]).map(|line| split_word(&line.value).0.to_owned()).unwrap_or_default();
-    let address = address(head, host, &domain, output)?;
-    let mut xml = Xml::with(element, [Xml::text("port", port), Xml::text("bind-address", address)]);
-    // Mosquitto's IPv6 sockets accept no IPv4. Only a listener without host and domain has a socket for each.
-    if address == Ipv6Addr::UNSPECIFIED && (domain == "ipv6" || !host.is_empty()) {
-        xml.set("ipv6-only", true);
+    let proxy_protocol = options.take(&["enable_proxy_protocol"]).is_some();
+    let mut sockets = Vec::new();
+    for address in addresses(head, host, &domain, websocket, output) {
+        let (name, mut xml) = socket(element, port, address);
+        // Mosquitto's IPv6 sockets accept no IPv4. Only a listener without host and domain has a socket for each.
+        if address == Ipv6Addr::UNSPECIFIED && (domain == "ipv6" || !host.is_empty()) {
+            xml.set("ipv6-only", true);
+        }
+        if websocket {
+            xml.set("path", "*");
+        }
+        if proxy_protocol {
+            xml.set("proxy-protocol", true);
+        }
+        if let Some((tls, _)) = &tls {
+            xml.push(tls.clone());
+        }
+        sockets.push((name, xml));
     }
-    if websocket {
-        xml.set("path", "*");
-    }
-    if options.take(&["enable_proxy_protocol"]).is_some() {
-        xml.set("proxy-protocol", true);
-    }
-    let requires_certificate = tls.as_ref().is_some_and(|(_, required)| *required);
-    if let Some((tls, _)) = tls {
-        xml.push(tls);
-    }
-    Some(Listener { name: format!("{element}-{port}"), xml, implicit: false, requires_certificate, block })
+    let requires_certificate = tls.is_some_and(|(_, required)| required);
+    Some(Listener { sockets, implicit: false, requires_certificate, block })
 }
 
-fn address(head: &Line, host: &str, domain: &str, output: &mut Output) -> Option<IpAddr> {
+/// Returns the addresses that a listener binds to, or none after reporting an error.
+fn addresses(head: &Line, host: &str, domain: &str, websocket: bool, output: &mut Output) -> Vec<IpAddr> {
     if host.is_empty() {
         // `::` accepts IPv4 too.
         let both = domain == "ipv6" || (domain != "ipv4" && has_ipv6());
-        return Some(if both { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() });
+        return vec![if both { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }];
     }
-    if let Ok(address) = host.parse() {
-        return Some(address);
+    if let Ok(address) = host.parse::<IpAddr>() {
+        return vec![address];
     }
-    let resolved = (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip());
-    let address = resolved.min_by_key(|address| address.is_ipv6() != (domain == "ipv6"));
-    match address {
-        Some(address) => output.note(head, &format!("listening on {address}, which {host} resolves to")),
-        None => output.error(head, &format!("{host} cannot be resolved; write an IP address")),
+    // Mosquitto also takes the name of an interface for a WebSocket listener.
+    let mut found: Vec<IpAddr> = if websocket && matches!(host, "lo" | "lo0") {
+        loopback()
+    } else {
+        (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip()).collect()
+    };
+    found.retain(|address| match address {
+        IpAddr::V4(_) => domain != "ipv6",
+        // A link-local address needs a zone, which `<bind-address>` cannot hold.
+        IpAddr::V6(address) => domain != "ipv4" && !address.is_unicast_link_local() && has_ipv6(),
+    });
+    found.sort_unstable();
+    found.dedup();
+    if found.is_empty() {
+        output.error(head, &format!("{host} cannot be resolved; write the IP address of the host or interface"));
+    } else {
+        let list: Vec<_> = found.iter().map(IpAddr::to_string).collect();
+        output.note(head, &format!("listening on {}, which {host} resolves to", list.join(" and ")));
     }
-    address
+    found
 }
 
 /// Returns the `<tls>` block, and whether it requires client certificates. Without a certificate, the

@@ -81,7 +81,7 @@ fn convert(file: &Path, mut source: Source, output: &mut Output) {
         output.report(Diagnostic::new(Level::Error, file.display().to_string(), 0, message));
     }
     let mut root = Xml::new("hivemq");
-    root.push(Xml::with("listeners", listeners.iter().map(|listener| listener.xml.clone())));
+    root.push(Xml::with("listeners", listeners.iter().flat_map(|listener| &listener.sockets).map(|(_, xml)| xml.clone())));
     limits::convert(&mut source, &listeners, &mut root, output);
     let policies = access::convert(&mut source, &listeners, &mut root, output);
     bridges::convert(&mut source, output);
