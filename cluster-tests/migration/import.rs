@@ -253,6 +253,21 @@ fn debians_file_alone_gives_an_open_broker_on_loopback() {
 }
 
 #[test]
+fn a_listener_that_admits_nobody_and_a_widened_option_get_a_warning() {
+    let site = Site::new();
+    site.put("mosquitto.conf", "port 1883\n");
+    assert_says(&site.try_shell(IMPORT), 0, &["mosquitto.conf:1: port: no client can log in"]);
+    site.put(
+        "mosquitto.conf",
+        "per_listener_settings true\nlistener 1883 127.0.0.1\nallow_zero_length_clientid false\nallow_anonymous true\n\
+         listener 1884 127.0.0.1\nallow_anonymous true\n",
+    );
+    let imported = site.try_shell(IMPORT);
+    assert_says(&imported, 0, &["mosquitto.conf:3: allow_zero_length_clientid: applies to all listeners"]);
+    assert!(!imported.stderr.contains("no client can log in"), "{imported:?}");
+}
+
+#[test]
 fn listeners_keep_their_tls_and_their_own_access_rules() {
     if interop_skipped("mosquitto") {
         return;

@@ -4,6 +4,9 @@ use super::listeners::Listener;
 use super::output::Output;
 use super::source::{Options, Source};
 use super::xml::Xml;
+use crate::config::Level;
+
+const ADMITS_NOBODY: &str = "no client can log in on this listener, as in Mosquitto 2; add password_file, or `allow_anonymous true`, which was the default of Mosquitto 1";
 
 /// The security options of one listener.
 #[derive(Clone, Default, PartialEq)]
@@ -73,6 +76,10 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
         policy.allow_anonymous.get_or_insert(false);
         if listener.requires_certificate {
             policy.use_identity = options.flag("use_identity_as_username", output).unwrap_or_default();
+        }
+        let admits_nobody = policy.allow_anonymous != Some(true) && policy.password_file.is_none() && !policy.use_identity;
+        if let Some(head) = listener.head.as_ref().filter(|_| admits_nobody && !output.has_errors()) {
+            output.report(head.diagnostic(Level::Warning, ADMITS_NOBODY));
         }
         let own = listener.sockets.iter().map(|(name, _)| name.as_str());
         match groups.iter_mut().find(|(known, _)| *known == policy) {

@@ -4,16 +4,17 @@ use super::listeners::Listener;
 use super::output::Output;
 use super::source::{Line, Source};
 use super::xml::Xml;
+use crate::config::Level;
 
 /// Added to `message_size_limit`, which counts the payload only, for the topic and the properties.
 const HEADER_ALLOWANCE: i64 = 1024;
 const PACKET_SIZE_MAX: i64 = 268_435_460;
 
 pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xml, output: &mut Output) {
+    root.set_some("security/allow-empty-client-id/enabled", allows_empty_client_id(source, listeners, output));
     let global = &mut source.global;
     let persistent = global.take(&["persistence", "retained_persistence"]).and_then(|line| line.flag(output));
     root.set("persistence/mode", if persistent == Some(true) { "file" } else { "in-memory" });
-    root.set_some("security/allow-empty-client-id/enabled", global.flag("allow_zero_length_clientid", output));
     root.set_some("mqtt/retained-messages/enabled", global.flag("retain_available", output));
     let sys_interval_s = global.number("sys_interval", output).unwrap_or(10);
     root.set_some("sys-topics/interval", (sys_interval_s > 0).then_some(sys_interval_s.min(86_400)));
@@ -47,6 +48,21 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
         0 => root.set("mqtt/topic-alias/enabled", false),
         aliases => root.set("mqtt/topic-alias/max-per-client", aliases),
     }
+}
+
+/// An empty client id is refused on all listeners if one of them refuses it.
+fn allows_empty_client_id(source: &mut Source, listeners: &[Listener], output: &mut Output) -> Option<bool> {
+    const NAME: &str = "allow_zero_length_clientid";
+    let global = source.global.flag(NAME, output);
+    let mut refusing: Vec<_> = listeners.iter().filter_map(|listener| listener.options(source).take(&[NAME])).collect();
+    refusing.retain(|line| line.flag(output) == Some(false));
+    if refusing.len() < listeners.len() {
+        for line in &refusing {
+            let message = "applies to all listeners here; to accept empty ids, change <allow-empty-client-id> in config.xml";
+            output.report(line.diagnostic(Level::Warning, message));
+        }
+    }
+    if refusing.is_empty() { global } else { Some(false) }
 }
 
 /// Returns the value of a listener option if all listeners have the same, and reports it otherwise.

@@ -20,6 +20,8 @@ pub(super) struct Listener {
     /// default.
     pub(super) implicit: bool,
     pub(super) requires_certificate: bool,
+    /// The line that opens it, unless it is implicit.
+    pub(super) head: Option<Line>,
     /// Its options, as an index into [`Source::listeners`]. `None` means [`Source::default_listener`].
     block: Option<usize>,
 }
@@ -64,7 +66,7 @@ pub(super) fn convert(source: &mut Source, output: &mut Output) -> Vec<Listener>
 
 fn local_only() -> Listener {
     let sockets = loopback().into_iter().map(|address| socket("tcp-listener", DEFAULT_PORT, address)).collect();
-    Listener { sockets, implicit: true, requires_certificate: false, block: None }
+    Listener { sockets, implicit: true, requires_certificate: false, head: None, block: None }
 }
 
 fn socket(element: &'static str, port: u16, address: IpAddr) -> (String, Xml) {
@@ -133,7 +135,7 @@ fn listener(
         sockets.push((name, xml));
     }
     let requires_certificate = tls.is_some_and(|(_, required)| required);
-    Some(Listener { sockets, implicit: false, requires_certificate, block })
+    Some(Listener { sockets, implicit: false, requires_certificate, head: Some(head.clone()), block })
 }
 
 /// Returns the addresses that a listener binds to, or none after reporting an error.

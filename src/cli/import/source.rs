@@ -46,7 +46,7 @@ const LISTENER_OPTIONS: &[&str] = &[
     "use_username_as_clientid",
 ];
 /// Options of the current listener with `per_listener_settings`, and otherwise of all listeners.
-const SECURITY_OPTIONS: &[&str] = &["acl_file", "allow_anonymous", "password_file"];
+const SECURITY_OPTIONS: &[&str] = &["acl_file", "allow_anonymous", "allow_zero_length_clientid", "password_file"];
 /// Options of the current bridge, in addition to those that start with `bridge_`, `local_` or `remote_`.
 const BRIDGE_OPTIONS: &[&str] = &[
     "address",
