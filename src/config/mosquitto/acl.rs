@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::{DIAGNOSTICS_MAX, lines, split_word};
-use crate::diagnostic::{Report, quote};
+use crate::diagnostic::{Level, Report, quote};
 use crate::mqtt::topic_filter;
 
 /// The rules of an ACL file. Each list has its `deny` rules first.
@@ -58,6 +58,11 @@ pub(super) fn parse(text: &str, report: &Report) -> Acl {
             }
         }
     }
+    let has_placeholder = |line: &str| matches!(split_word(line).0, "topic" | "pattern") && line.contains("${");
+    for (number, _) in lines(text).filter(|(_, line)| has_placeholder(line)).take(DIAGNOSTICS_MAX) {
+        let message = "`${` is matched literally; use a `pattern` line with %u for the user name or %c for the client id";
+        report.add(Level::Warning, number, "", message);
+    }
     for rules in acl.users.values_mut().chain([&mut acl.anonymous, &mut acl.patterns]) {
         rules.sort_by_key(|rule| rule.access != Access::Deny);
     }
@@ -82,6 +87,15 @@ fn rule(text: &str) -> Result<AclRule, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_placeholder_in_a_topic_is_a_warning() {
+        let report = Report::new("acl");
+        parse("topic a/${username}\nuser ${a}\npattern a/%u\npattern deny ${clientid}/#", &report);
+        let (errors, warnings) = report.into_parts();
+        assert!(errors.is_empty(), "{errors:?}");
+        assert_eq!(warnings.iter().map(|warning| warning.line).collect::<Vec<_>>(), [1, 4]);
+    }
 
     #[test]
     fn every_mistake_is_an_error_with_its_line() {
