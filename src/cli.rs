@@ -98,7 +98,8 @@ pub enum ConfigCommand {
     /// Check a config.xml and print the effective settings
     ///
     /// Errors and warnings go to standard error, each with its file, line and element. The exit
-    /// status is 0 if a node would start with the file, even with warnings, and 2 otherwise.
+    /// status is 0 if the file has no errors, even with warnings, and 2 otherwise. A node logs some errors
+    /// and still starts: an unknown element in the MongoDB section, and conflicting Kafka properties.
     /// Placeholders such as ${NAME} take their values from the environment, as they do at startup.
     #[command(after_long_help = CHECK_EXAMPLES)]
     Check {
@@ -213,7 +214,7 @@ fn config_check(path: &Path, env: &dyn Fn(&str) -> Option<String>, out: &mut imp
         Ok(checked) => {
             write_diagnostics(err, &checked.loaded.warnings);
             write_line(out, checked.render().trim_end());
-            0
+            if checked.loaded.warnings.iter().any(|found| found.level == config::Level::Error) { EXIT_CONFIG } else { 0 }
         }
         Err(errors) => {
             write_diagnostics(err, &errors.warnings);

@@ -54,7 +54,11 @@ fn start(arguments: &StartArgs) -> ExitCode {
         return fail(&error.to_string());
     }
     for warning in &config.loaded.warnings {
-        tracing::warn!("{warning}");
+        if warning.level == config::Level::Error {
+            tracing::error!("{warning}");
+        } else {
+            tracing::warn!("{warning}");
+        }
     }
     troupemq::storage::access::restrict_new_files();
     if let Err(error) = open_files::raise_limit() {

@@ -138,3 +138,14 @@ fn every_xml_file_may_be_utf_16_or_in_its_declared_encoding() {
         assert!(checked.stdout.matches("Werk Süd").count() == 2 && checked.stdout.contains("größe"), "{checked:?}");
     }
 }
+
+#[test]
+fn a_mistyped_mongodb_key_fails_the_check_and_the_node_still_starts() {
+    let _permit = acquire(Weight::Node);
+    let site = Site::new();
+    let mongodb = "<mongodb><enabled>false</enabled><id-stratgy>payload-field</id-stratgy></mongodb>";
+    site.configure(&listener("tcp-listener", reserve(), ""), mongodb);
+    assert_says(&site.check(), 2, &["id-stratgy"]);
+    let log = site.start_node("conf/config.xml").log();
+    assert!(log.lines().any(|line| line.contains("ERROR") && line.contains("id-stratgy")), "{log}");
+}

@@ -9,7 +9,7 @@ use crate::redact;
 /// The severity of a [`Diagnostic`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// The node does not start.
+    /// `troupemq config check` fails. The node does not start, unless the error is listed among the warnings.
     Error,
     /// The node starts, but does not do exactly what the file says.
     Warning,
@@ -87,11 +87,13 @@ pub(super) struct Report {
     /// Secret element names in addition to [`redact::SECRETS`].
     secrets: Vec<String>,
     found: RefCell<Vec<Diagnostic>>,
+    /// Returned with the warnings, whatever their level.
+    non_fatal: RefCell<Vec<Diagnostic>>,
 }
 
 impl Report {
     pub(super) fn new(file: &str) -> Self {
-        Self { file: file.to_owned(), secrets: Vec::new(), found: RefCell::new(Vec::new()) }
+        Self { file: file.to_owned(), secrets: Vec::new(), found: RefCell::default(), non_fatal: RefCell::default() }
     }
 
     pub(super) fn with_secrets(self, secrets: Vec<String>) -> Self {
@@ -110,6 +112,19 @@ impl Report {
 
     pub(super) fn error(&self, line: u32, path: &str, message: impl Into<String>) {
         self.add(Level::Error, line, path, message);
+    }
+
+    /// Adds an error that fails `troupemq config check`, but neither a start nor a reload.
+    pub(super) fn non_fatal_error(&self, line: u32, path: &str, message: &str) {
+        self.adopt_non_fatal(Diagnostic {
+            path: path.to_owned(),
+            ..Diagnostic::new(Level::Error, self.file.clone(), line, message)
+        });
+    }
+
+    /// Adds a diagnostic that does not prevent a start, whatever its level.
+    pub(super) fn adopt_non_fatal(&self, diagnostic: Diagnostic) {
+        self.non_fatal.borrow_mut().push(diagnostic);
     }
 
     /// Adds a diagnostic about another file.
@@ -138,11 +153,15 @@ impl Report {
         Path::new(&self.file).parent().unwrap_or(Path::new(""))
     }
 
-    /// Returns (errors, warnings and notes), each ordered by line, with other files last.
+    /// Returns (fatal errors, all other diagnostics), each ordered by line, with other files last.
     pub(super) fn into_parts(self) -> (Vec<Diagnostic>, Vec<Diagnostic>) {
-        let mut all = self.found.into_inner();
-        all.sort_by_cached_key(|d| (d.file != self.file, d.file.clone(), d.line));
-        all.into_iter().partition(|d| d.level == Level::Error)
+        let (mut errors, mut others): (Vec<_>, Vec<_>) =
+            self.found.into_inner().into_iter().partition(|d| d.level == Level::Error);
+        others.extend(self.non_fatal.into_inner());
+        for list in [&mut errors, &mut others] {
+            list.sort_by_cached_key(|d| (d.file != self.file, d.file.clone(), d.line));
+        }
+        (errors, others)
     }
 
     /// Converts the report of a step that failed.

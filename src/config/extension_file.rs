@@ -197,7 +197,12 @@ impl Extension {
     pub(crate) fn load_into(&self, report: &Report, env: &dyn Fn(&str) -> Option<String>, home: &Home) -> ExtensionState {
         let found = self.find(home);
         let (parsed, errors, warnings) = self.load(&found, env, home);
-        errors.into_iter().chain(warnings).for_each(|diagnostic| report.adopt(diagnostic));
+        for error in errors {
+            report.adopt(error);
+        }
+        for warning in warnings {
+            report.adopt_non_fatal(warning);
+        }
         ExtensionState { id: self.id, fingerprint: found.fingerprint(), parsed }
     }
 

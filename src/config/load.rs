@@ -23,7 +23,7 @@ pub(crate) const EMBEDDED: &str = include_str!("default.xml");
 #[derive(Debug, Clone, PartialEq)]
 pub struct Loaded {
     pub settings: Settings,
-    /// Warnings and notes, ordered by line.
+    /// Warnings, notes and the errors that do not prevent a start, ordered by line.
     pub warnings: Vec<Diagnostic>,
 }
 

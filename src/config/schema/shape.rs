@@ -74,7 +74,7 @@ fn group<'a>(element: &'a Element, path: &str, schema: &'a Schema, report: &Repo
 }
 
 /// An element that belongs in exactly one other built-in place is an error, because its setting
-/// would be lost. Any other is a warning: a newer HiveMQ may define it, and adding a custom section
+/// would be lost. Any other does not prevent a start: a newer HiveMQ may define it, and adding a custom section
 /// must not invalidate a file that loaded before.
 fn unknown(element: &Element, parent: &str, parent_enabled: bool, schema: &Schema, report: &Report) {
     let path: String = path::join(parent, &element.shown_name()).chars().take(UNKNOWN_PATH_LEN_MAX).collect();
@@ -88,7 +88,12 @@ fn unknown(element: &Element, parent: &str, parent_enabled: bool, schema: &Schem
         Some(home) => format!("remove it or move it into <{home}>"),
         None => format!("allowed: {}; remove it or check its name", allowed_children(schema, parent)),
     };
-    report.add(Level::Warning, element.line, &path, format!("unknown element, ignored; {advice}"));
+    let message = format!("unknown element, ignored; {advice}");
+    // A mistyped key of the MongoDB sink can turn deduplication off.
+    if parent.split('/').next() == Some("mongodb") {
+        return report.non_fatal_error(element.line, &path, &message);
+    }
+    report.add(Level::Warning, element.line, &path, message);
 }
 
 /// Returns the error for an unknown element that configures TLS or authentication, also if it is

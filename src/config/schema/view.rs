@@ -175,6 +175,13 @@ impl<'a> View<'a> {
         self.report().error(self.line, &self.path, message);
     }
 
+    /// Reports an error that fails `troupemq config check`, but neither a start nor a reload. It is for
+    /// a mistake with which a released version starts.
+    #[doc(hidden)]
+    pub fn non_fatal_error(&self, message: &str) {
+        self.report().non_fatal_error(self.line, &self.path, message);
+    }
+
     /// Reports a warning at this element.
     pub fn warning(&self, message: impl Into<String>) {
         self.report().add(Level::Warning, self.line, &self.path, message);

@@ -108,7 +108,11 @@ impl<B: Bridges> Reloader<B> {
 }
 
 fn log(diagnostic: &Diagnostic) {
-    if diagnostic.level == Level::Info { tracing::info!("{diagnostic}") } else { tracing::warn!("{diagnostic}") }
+    match diagnostic.level {
+        Level::Error => tracing::error!("{diagnostic}"),
+        Level::Warning => tracing::warn!("{diagnostic}"),
+        Level::Info => tracing::info!("{diagnostic}"),
+    }
 }
 
 fn encode(fingerprint: &AtomicU64) -> Bytes {

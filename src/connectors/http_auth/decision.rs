@@ -79,7 +79,9 @@ impl Decision {
             204 => return Ok(Self::Allow(Arc::default())),
             401 | 403 => return Ok(Self::Deny),
             404 => {
-                return Err("the service answered with HTTP status 404; check <url>, or answer 403 for an unknown user".to_owned());
+                return Err(
+                    "the service answered with HTTP status 404; check <url>, or answer 403 for an unknown user".to_owned()
+                );
             }
             _ => return Err(format!("the service answered with HTTP status {status}")),
         }

@@ -148,12 +148,18 @@ impl CustomSection for MongoSettings {
         if !is_collection(&dead_letter_collection, longest_database) {
             mongodb.at("dead-letter-collection").invalid(COLLECTION_NAMES);
         }
+        let has_payload_id = mongodb.choice("id-strategy", ID_STRATEGIES);
+        if !has_payload_id && mongodb.at("id-field").exists() {
+            mongodb
+                .at("id-field")
+                .warning("has no effect with the strategy auto; set <id-strategy> to payload-field, or remove it");
+        }
         let milliseconds = |path| Duration::from_millis(mongodb.get(path));
         Self {
             enabled,
             uri: read_uri(mongodb),
             targets,
-            id_field: mongodb.choice("id-strategy", ID_STRATEGIES).then(|| mongodb.get("id-field")),
+            id_field: has_payload_id.then(|| mongodb.get("id-field")),
             dead_letter_collection,
             buffer: BufferSettings {
                 strategy: mongodb.choice("buffer/strategy", BUFFER_STRATEGIES),

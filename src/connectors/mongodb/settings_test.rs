@@ -75,3 +75,21 @@ fn a_mistake_is_refused_with_its_entry_or_element() {
         assert!(errors.contains(expected) && !errors.contains("hunter2"), "{inside}: {errors}");
     }
 }
+
+#[test]
+fn a_mistyped_key_is_an_error_that_does_not_prevent_a_start() {
+    use troupemq_config::Level;
+
+    let listener = "<tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener>";
+    for (inside, level, path) in [
+        ("<id-stratgy>payload-field</id-stratgy>", Level::Error, "mongodb/id-stratgy"),
+        ("<buffer><capcity>1</capcity></buffer>", Level::Error, "mongodb/buffer/capcity"),
+        ("<id-field>id</id-field>", Level::Warning, "mongodb/id-field"),
+    ] {
+        let file =
+            format!("<hivemq><listeners>{listener}</listeners><mongodb><enabled>false</enabled>{inside}</mongodb></hivemq>");
+        let config = Schema::new().with::<MongoSettings>().parse(file.as_bytes(), "c.xml", &|_| None).unwrap();
+        let found = config.loaded.warnings.iter().find(|found| found.path == path);
+        assert_eq!(found.map(|found| found.level), Some(level), "{inside}");
+    }
+}

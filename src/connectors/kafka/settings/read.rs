@@ -146,7 +146,7 @@ impl Reader {
             metadata: view.flag("record-metadata/enabled"),
         };
         #[cfg(feature = "kafka")]
-        warn_of_conflict(view, crate::kafka::client::check_producer(&mapping));
+        report_conflict(view, crate::kafka::client::check_producer(&mapping));
         Some(Arc::new(mapping))
     }
 
@@ -169,16 +169,17 @@ impl Reader {
         let start_at_end = view.choice("start-at", START_AT);
         let mapping = FromKafka { id, cluster: cluster?, topics, patterns, group, start_at_end, conversion };
         #[cfg(feature = "kafka")]
-        warn_of_conflict(view, crate::kafka::client::check_consumer(&mapping));
+        report_conflict(view, crate::kafka::client::check_consumer(&mapping));
         Some(Arc::new(mapping))
     }
 }
 
-/// A warning, because the node and the other mappings can run.
+/// Not fatal, because the node and the other mappings can run.
 #[cfg(feature = "kafka")]
-fn warn_of_conflict(mapping: &View<'_>, checked: Result<(), String>) {
+fn report_conflict(mapping: &View<'_>, checked: Result<(), String>) {
     if let Err(problem) = checked {
-        mapping.warning(format!("this mapping will never run, because {problem}; correct the <properties> of its cluster"));
+        mapping
+            .non_fatal_error(&format!("this mapping will never run, because {problem}; correct the <properties> of its cluster"));
     }
 }
 
