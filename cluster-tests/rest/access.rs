@@ -176,3 +176,21 @@ async fn https_serves_the_api_takes_a_new_certificate_and_shows_tls_clients() {
         wait::until_async("the new certificate", SOON, is_renewed).await;
     }
 }
+
+#[tokio::test]
+async fn failed_logins_count_for_the_address_that_a_trusted_proxy_reports() {
+    let _permit = acquire(Weight::Node);
+    for (proxy, other_client) in [("127.0.0.1", 200), ("192.0.2.200", 429)] {
+        let node = api::node(&format!("{}<trusted-proxies><proxy>{proxy}</proxy></trusted-proxies>", api::auth("anns-password")));
+        let api = Api::of(&node);
+        let status = async |address: &str, password: &str| {
+            let request = api.request(Method::GET, "mqtt/clients").header("X-Forwarded-For", address);
+            answer(request.basic_auth("ann", Some(password))).await.0
+        };
+        for _ in 0..5 {
+            assert_eq!(status("192.0.2.1", "guess").await, 401);
+        }
+        assert_eq!(status("192.0.2.2, 192.0.2.1", "anns-password").await, 429);
+        assert_eq!(status("192.0.2.2", "anns-password").await, other_client, "{proxy}");
+    }
+}

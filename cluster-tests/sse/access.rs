@@ -12,6 +12,7 @@ use crate::harness::jwt::{hs256, in_s};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::rbac::{Rbac, User};
+use crate::rest::api::{self, Api};
 use crate::transports::pki::Pki;
 
 const SECRET: &str = "a secret of more than thirty-two bytes";
@@ -146,4 +147,19 @@ async fn over_tls_a_certificate_authenticates_its_user() {
     let large = "x".repeat(3_000_000);
     client.publish("sensors/a", large.as_bytes(), AtLeastOnce).await;
     assert!(stream.data().await == large);
+}
+
+#[tokio::test]
+async fn a_ban_applies_to_the_address_that_a_trusted_proxy_reports() {
+    let _permit = acquire(Weight::Node);
+    for (proxy, banned_client) in [("127.0.0.1", 403), ("192.0.2.200", 200)] {
+        let more = section(&format!("<trusted-proxies><proxy>{proxy}</proxy></trusted-proxies>")) + &api::xml("");
+        let node = Node::ready(Config { more, ..Config::default() });
+        let (banned, _) = Api::of(&node).post("mqtt/bans", &json!({"address": "192.0.2.1", "durationSeconds": 600})).await;
+        assert!((200..300).contains(&banned));
+        for (address, expected) in [("192.0.2.1", banned_client), ("192.0.2.1, 192.0.2.2", 200)] {
+            let request = Reader::of(&node).get("/mqtt-sse").header("X-Forwarded-For", address);
+            assert_eq!(status(request).await, expected, "{proxy}: {address}");
+        }
+    }
 }

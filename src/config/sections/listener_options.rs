@@ -49,6 +49,33 @@ pub struct Network {
 }
 
 impl Network {
+    /// The rule for `<trusted-proxies>` in the section of an HTTP service.
+    #[doc(hidden)]
+    pub fn trusted_proxies_rule() -> Rule {
+        Rule::text("trusted-proxies/proxy", "A proxy that may report a client's address in `X-Forwarded-For`.")
+            .format("an IP address, or a range such as `10.0.0.0/8`")
+            .repeated()
+            .if_absent("the client's address is that of the connection")
+    }
+
+    /// Reads the `<trusted-proxies>` inside `parent`.
+    #[doc(hidden)]
+    pub fn read_trusted_proxies(parent: &View<'_>) -> Vec<Self> {
+        let proxies = parent.at("trusted-proxies");
+        if proxies.exists() && proxies.all("proxy").is_empty() {
+            proxies.error("found no <proxy>; add the address of each proxy, or remove the element");
+        }
+        let mut networks = Vec::new();
+        for proxy in proxies.all("proxy") {
+            match proxy.content().map(str::parse::<Self>) {
+                Some(Ok(network)) => networks.push(network),
+                Some(Err(())) => proxy.invalid("an IP address, or a range such as 10.0.0.0/8"),
+                None => {}
+            }
+        }
+        networks
+    }
+
     /// The range of `prefix_len` bits that contains `address`.
     pub fn around(address: IpAddr, prefix_len: u32) -> Self {
         let address = address.to_canonical();
@@ -153,20 +180,14 @@ pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> Listen
         print(&listener.at("tls/max-record-size"));
     }
     let proxies = listener.at("trusted-proxies");
+    options.trusted_proxies = Network::read_trusted_proxies(listener);
     for proxy in proxies.all("proxy") {
-        match proxy.content().map(str::parse) {
-            Some(Ok(network)) => options.trusted_proxies.push(network),
-            Some(Err(())) => proxy.invalid("an IP address, or a range such as 10.0.0.0/8"),
-            None => {}
-        }
         print(&proxy);
     }
     options.proxies_authenticate = proxies.flag("authenticate-clients");
     print(&proxies.at("authenticate-clients"));
     let needs_header = options.proxies_authenticate || !WEBSOCKET.contains(&kind);
-    if proxies.exists() && proxies.all("proxy").is_empty() {
-        proxies.error("found no <proxy>; add the address of each proxy, or remove the element");
-    } else if proxies.exists() && needs_header && !listener.flag("proxy-protocol") {
+    if !proxies.all("proxy").is_empty() && needs_header && !listener.flag("proxy-protocol") {
         proxies.error("has no effect without the PROXY protocol; add <proxy-protocol>true</proxy-protocol> to the listener");
     }
     options

@@ -10,7 +10,7 @@ use super::tls;
 use crate::rbac::{Hash, Password};
 use crate::render::Summary;
 use crate::schema::{CustomSection, Rule, Section, View};
-use crate::settings::{Secret, TlsSettings};
+use crate::settings::{Network, Secret, TlsSettings};
 
 /// Tokens are not throttled like passwords, so they must be too long to guess.
 const TOKEN_BYTES_MIN: usize = 16;
@@ -53,6 +53,8 @@ pub struct ApiAccess {
     pub tokens: Vec<ApiToken>,
     /// In lower case, without ports.
     pub allowed_hosts: Vec<String>,
+    /// The peers whose `X-Forwarded-For` gives the caller's address.
+    pub trusted_proxies: Vec<Network>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,6 +115,7 @@ impl CustomSection for RestApiSettings {
             Rule::word("allowed-hosts/host", "A DNS name under which callers reach the API. `*` allows all names.")
                 .repeated()
                 .if_absent("`localhost`; any name if logins are required on a listener outside loopback"),
+            Network::trusted_proxies_rule(),
             Rule::bytes("trace-max-bytes", 4096, "The size of one trace recording on one node.").default(TRACE_BYTES_DEFAULT),
         ];
         let https = [
@@ -166,7 +169,7 @@ pub(crate) fn read(root: &View<'_>, out: &mut Summary) -> RestApiSettings {
     let api = root.at("rest-api");
     let settings = RestApiSettings { audit_log: root.flag("security/rest-api-audit-log/enabled"), ..RestApiSettings::read(&api) };
     if settings.enabled {
-        let ApiAccess { authentication, anonymous_role, users, tokens, allowed_hosts } = &settings.access;
+        let ApiAccess { authentication, anonymous_role, users, tokens, allowed_hosts, .. } = &settings.access;
         let role = |role: Option<ApiRole>| ANONYMOUS_ROLES.iter().find(|(_, known)| *known == role).map_or("", |(name, _)| *name);
         out.heading("rest-api");
         for HttpsListenerSettings { name, bind_address, port, .. } in &settings.https {
@@ -179,6 +182,9 @@ pub(crate) fn read(root: &View<'_>, out: &mut Summary) -> RestApiSettings {
             .iter()
             .for_each(|token| out.line("auth/tokens/token", format_args!("{} ({})", token.name, role(Some(token.role)))));
         allowed_hosts.iter().for_each(|host| out.line("allowed-hosts/host", host));
+        for proxy in api.at("trusted-proxies").all("proxy") {
+            out.line("trusted-proxies/proxy", proxy.content().unwrap_or_default());
+        }
         out.line("trace-max-bytes", settings.trace_max_bytes);
         out.line("audit-log", settings.audit_log);
     }
@@ -221,6 +227,7 @@ fn access(api: &View<'_>) -> ApiAccess {
         users,
         tokens,
         allowed_hosts: api.at("allowed-hosts").all("host").iter().filter_map(host).collect(),
+        trusted_proxies: Network::read_trusted_proxies(api),
     }
 }
 
@@ -287,7 +294,7 @@ fn host(host: &View<'_>) -> Option<String> {
 }
 
 const INTRO: &str = "`rest-api/enabled` and the plain listeners are in the previous chapter. There is no default password. Without users \
-                     and tokens, callers on loopback are operators, and all others are refused. SIGHUP reloads `auth` and `allowed-hosts`. \
+                     and tokens, callers on loopback are operators, and all others are refused. SIGHUP reloads `auth`, `allowed-hosts` and `trusted-proxies`. \
                      See [rest-api.md](rest-api.md).";
 
 const EXAMPLE: &str = "\
@@ -340,6 +347,7 @@ mod tests {
         let token = |secret: &str| format!("<token><name>t</name><secret>{secret}</secret></token>");
         let long = token("s3cret-s3cret-s3cret");
         for (inside, expected) in [
+            ("<trusted-proxies><proxy>ingress</proxy></trusted-proxies>".to_owned(), "an IP address"),
             (users(""), "needs either <password> or <password-hash>"),
             (users("<password/>"), "needs either <password> or <password-hash>"),
             (users("<password-hash>s3cret</password-hash>"), "invalid hash"),

@@ -22,6 +22,8 @@ pub(super) struct Request {
     pub(super) is_from_script: bool,
     /// `Accept` names `text/event-stream`, as it does for an `EventSource`.
     pub(super) accepts_events: bool,
+    /// The `X-Forwarded-For` lines, in order.
+    pub(super) forwarded_for: Vec<String>,
     authorization: Option<String>,
     cookies: Vec<String>,
 }
@@ -64,6 +66,7 @@ impl Request {
                 "accept" => request.accepts_events |= value.to_ascii_lowercase().contains("text/event-stream"),
                 "origin" => request.origin = Some(value),
                 "authorization" => request.authorization = Some(value),
+                "x-forwarded-for" => request.forwarded_for.push(value),
                 "cookie" => request.cookies.push(value),
                 "sec-fetch-mode" => request.is_from_script = value != "navigate",
                 "connection" => request.is_last |= value.to_ascii_lowercase().contains("close"),

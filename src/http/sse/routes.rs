@@ -9,6 +9,7 @@ use serde_json::json;
 use troupemq_mqtt::{QoS, ReasonCode, SubscriptionFilter, topic_name};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::caller::{Caller, Credentials};
+use troupemq_server::listener::websocket::forwarded;
 use troupemq_session::auth::Refusal;
 use troupemq_telemetry::{RateLimited, warn_limited};
 
@@ -91,7 +92,9 @@ async fn admit(service: &Service, request: &Request, peer: &Peer) -> Result<(Rou
     }
     let refuse = |refusal| refused(request, refusal);
     let credentials = request.credentials(&service.settings.cookie_name).map_err(refuse)?;
-    let credentials = Credentials { address: Some(peer.address), certificate: peer.certificate.clone(), ..credentials };
+    let lines = request.forwarded_for.iter().map(String::as_bytes);
+    let address = forwarded::client_ip(peer.address, lines, &service.settings.trusted_proxies);
+    let credentials = Credentials { address: Some(address), certificate: peer.certificate.clone(), ..credentials };
     Ok((route, service.callers.authenticate(credentials).await.map_err(refuse)?))
 }
 

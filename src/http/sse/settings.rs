@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use troupemq_config::settings::{ClientAuthentication, TlsSettings};
+use troupemq_config::settings::{ClientAuthentication, Network, TlsSettings};
 use troupemq_config::{CustomSection, Level, Rule, Section, View};
 use troupemq_mqtt::{QoS, SubscriptionFilter};
 use url::Url;
@@ -38,6 +38,7 @@ pub struct SseSettings {
     pub(super) subscriptions: Vec<(ByteString, QoS)>,
     pub(super) cookie_name: String,
     pub(super) allowed_origins: Vec<String>,
+    pub(super) trusted_proxies: Vec<Network>,
     pub(super) pipelines: Vec<PipelineSettings>,
 }
 
@@ -87,6 +88,7 @@ impl CustomSection for SseSettings {
             subscriptions: entries(sse, "subscriptions", "subscription").iter().filter_map(subscription).collect(),
             cookie_name: sse.word("cookie-name").unwrap_or_default().to_owned(),
             allowed_origins: sse.at("cors").all("allowed-origin").iter().filter_map(origin).collect(),
+            trusted_proxies: Network::read_trusted_proxies(sse),
             pipelines: sse.all("pipeline").iter().filter_map(pipeline::settings::read).collect(),
         }
     }
@@ -106,6 +108,7 @@ fn listener_rules() -> Vec<Rule> {
         .format("an origin such as `https://app.example.com`, or `*`")
         .repeated()
         .if_absent("pages on loopback, and pages that send credentials themselves"),
+        Network::trusted_proxies_rule(),
         Rule::any("acl", "RESTHeart's topic permissions.").notice(Level::Error, acl),
     ]
 }

@@ -8,8 +8,10 @@ use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::Method;
 use actix_web::http::header::{self, HeaderValue};
 use actix_web::middleware::Next;
+use actix_web::web::Data;
 use actix_web::{Error, HttpMessage, HttpRequest, ResponseError};
 use troupemq_config::settings::ApiAccess;
+use troupemq_server::listener::websocket::forwarded;
 
 use super::caller::Credential;
 use super::{Access, Caller, origin};
@@ -115,11 +117,15 @@ fn is_local(request: &HttpRequest) -> bool {
     // A proxy on this machine makes every caller look local.
     let is_forwarded =
         ["forwarded", "x-forwarded-for", "x-real-ip", "via"].into_iter().any(|name| request.headers().contains_key(name));
-    !is_forwarded && peer_ip(request).is_some_and(|address| address.is_loopback())
+    !is_forwarded && request.peer_addr().is_some_and(|peer| peer.ip().to_canonical().is_loopback())
 }
 
-pub(super) fn peer_ip(request: &HttpRequest) -> Option<IpAddr> {
-    request.peer_addr().map(|peer| peer.ip().to_canonical())
+/// The peer's address, or the one that a trusted proxy reports.
+pub(super) fn client_ip(request: &HttpRequest) -> Option<IpAddr> {
+    let peer = request.peer_addr()?.ip().to_canonical();
+    let lines = request.headers().get_all("x-forwarded-for").map(HeaderValue::as_bytes);
+    let settings = request.app_data::<Data<Access>>().map(|access| access.settings());
+    Some(settings.map_or(peer, |settings| forwarded::client_ip(peer, lines, &settings.trusted_proxies)))
 }
 
 /// Writes the entry when it is dropped, so also if the caller disconnects during the request.
@@ -144,7 +150,7 @@ impl Access {
             time: Timestamp::now(),
             node: self.admin.node_name().to_owned(),
             user: user.to_owned(),
-            address: peer_ip(request).map(|address| address.to_string()),
+            address: client_ip(request).map(|address| address.to_string()),
             method: cut(request.method().as_str()),
             path: cut(request.uri().path_and_query().map_or("", |path| path.as_str())),
             status: None,

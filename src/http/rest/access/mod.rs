@@ -28,7 +28,7 @@ use super::model::{AuditEntry, Role, Timestamp};
 use crate::admin::Admin;
 use crate::admin::records::{Login, Record};
 use caller::Credential;
-use guard::peer_ip;
+use guard::client_ip;
 use throttle::Throttle;
 
 pub(super) const LOGIN_LIFETIME_S: u64 = 12 * 3600;
@@ -114,7 +114,7 @@ impl Access {
         if scheme.eq_ignore_ascii_case("bearer") {
             // A valid token always passes, so that one stale script does not lock out its host.
             return Caller::new(self, Credential::Token(value.to_owned())).ok_or_else(|| {
-                let blocked = self.throttle.lock().check_token(peer_ip(request), Instant::now());
+                let blocked = self.throttle.lock().check_token(client_ip(request), Instant::now());
                 blocked.map_or_else(|| ApiError::unauthorized("The token is unknown or has expired"), ApiError::throttled)
             });
         }
@@ -130,7 +130,7 @@ impl Access {
     /// A failure is audited, unless it is throttled, so failures cannot flood the log.
     async fn check_password(&self, name: &str, text: &str, request: &HttpRequest) -> Result<ApiUser, ApiError> {
         let _alone = self.checking.lock().await;
-        let (settings, address) = (self.settings(), peer_ip(request));
+        let (settings, address) = (self.settings(), client_ip(request));
         let user = settings.users.iter().find(|user| user.name == name);
         if let Some(seconds) = self.throttle.lock().blocked_s(address, name, Instant::now()) {
             return Err(ApiError::throttled(seconds));
