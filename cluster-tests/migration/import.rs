@@ -130,7 +130,7 @@ async fn passwords_and_acl_mean_the_same_as_in_mosquitto() {
         0,
         &["mosquitto.conf:3: pid_file: not carried over", "mosquitto.conf:8: log_dest", "local.conf:1: user"],
     );
-    let _node = site.start_node(IMPORTED);
+    let node = site.start_node(IMPORTED);
     assert_eq!(observe(broker).await, expected);
     assert!(accepts(broker, &unnamed).await);
     assert!(accepts(broker, &login("dan", Options::v5)).await);
@@ -148,6 +148,9 @@ async fn passwords_and_acl_mean_the_same_as_in_mosquitto() {
     site.shell(
         "cd troupemq-config/conf; printf 'user ann\\ntopic deny home/hall/#\\n' >> acl; mosquitto_passwd -b passwd fay fay-word",
     );
+    assert!(site.read("troupemq-config/conf/config.xml").contains("<reload-on-sighup-only>true<"));
+    assert!(!accepts(broker, &login("fay", Options::v5)).await, "the files are not reloaded before the signal");
+    site.shell(&format!("kill -HUP {}", node.pid()));
     wait::until("the files are reloaded", SOON, || site.read("node.log").contains("reloaded the password").then_some(()));
     assert!(accepts(broker, &login("fay", Options::v5)).await);
     admin.publish("home/hall/light", b"denied", QoS::AtLeastOnce).await;
@@ -420,6 +423,21 @@ fn the_file_plugins_give_the_same_policies_as_the_options() {
         site.put("mosquitto.conf", config);
         assert_says(&site.try_shell(IMPORT), 2, &[text]);
     }
+}
+
+#[tokio::test]
+async fn a_policy_without_the_sighup_setting_reloads_a_changed_file() {
+    if interop_skipped("mosquitto") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let (site, port) = (Site::new(), reserve());
+    site.put("mosquitto.conf", format!("listener {port} 127.0.0.1\npassword_file passwd\n"));
+    site.shell(&format!("mosquitto_passwd -c -b passwd ann ann-word; {IMPORT}; sed -i /reload-on-sighup-only/d {IMPORTED}"));
+    let node = site.start_node(IMPORTED);
+    site.shell("mosquitto_passwd -b troupemq-config/conf/passwd fay fay-word");
+    wait::until("the files are reloaded", SOON, || node.log().contains("reloaded the password").then_some(()));
+    assert!(accepts(local(port), &login("fay", Options::v5)).await);
 }
 
 #[test]

@@ -132,6 +132,10 @@ impl Daemon {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     fn running_log(&mut self) -> String {
         assert!(self.child.try_wait().expect("a status").is_none(), "{} ended: {}", self.log.display(), self.log());
         self.log()

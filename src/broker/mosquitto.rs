@@ -43,15 +43,22 @@ impl Policies {
 
     /// Reloads the files on a thread until the authenticators are dropped. MQTT connections check each
     /// message, but the other callers of `service` must be told about a change.
-    #[expect(clippy::disallowed_methods, reason = "the thread polls the files at a fixed interval")]
     pub(super) fn watch(mut self, service: Weak<AuthService>) -> io::Result<()> {
         if self.is_empty() {
             return Ok(());
         }
         thread::Builder::new().name("mosquitto-files".to_owned()).spawn(move || {
+            let mut requests = 0;
             while self.0.iter().any(|watched| watched.policy.is_in_use()) {
-                thread::sleep(POLL_INTERVAL);
-                self.0.iter_mut().for_each(|watched| watched.poll(&service));
+                let signalled = troupemq_server::reload::wait_for_request(&mut requests, POLL_INTERVAL);
+                for watched in &mut self.0 {
+                    match (watched.policy.policy().reload_on_sighup_only, signalled) {
+                        (true, true) => watched.reload(&service),
+                        (false, false) => watched.poll(&service),
+                        // A signal must not shorten the interval for which a polled file is unchanged.
+                        _ => {}
+                    }
+                }
             }
         })?;
         Ok(())
@@ -83,6 +90,10 @@ impl Watched {
             return;
         }
         self.loaded = states;
+        self.reload(service);
+    }
+
+    fn reload(&self, service: &Weak<AuthService>) {
         match self.policy.policy().load() {
             Ok((files, warnings)) => {
                 warnings.iter().for_each(|warning| tracing::warn!("{warning}"));

@@ -43,6 +43,7 @@ impl Policy {
         xml.set("allow-anonymous", self.allow_anonymous.unwrap_or_default());
         xml.set_some("use-identity-as-username", self.use_identity.then_some(true));
         xml.set_some("client-id-prefix", self.client_id_prefix.as_ref());
+        xml.set_some("reload-on-sighup-only", (self.password_file.is_some() || self.acl_file.is_some()).then_some(true));
         xml
     }
 }

@@ -39,6 +39,8 @@ pub struct Policy {
     pub allow_anonymous: bool,
     pub use_identity_as_username: bool,
     pub client_id_prefix: Option<String>,
+    /// The files are not polled for changes.
+    pub reload_on_sighup_only: bool,
 }
 
 impl Policy {
@@ -123,6 +125,12 @@ impl CustomSection for MosquittoAccess {
                 "Requires a client certificate, and uses its common name as the user name. The password file is not used.",
             ),
             Rule::text("policy/client-id-prefix", "Refuses clients whose id does not start with this text.").if_absent("any id"),
+            Rule::flag(
+                "policy/reload-on-sighup-only",
+                false,
+                "Reloads the files only on SIGHUP, as Mosquitto does. Otherwise a node reloads them within seconds of a change, even if a \
+                 slow script is still writing them.",
+            ),
             Rule::text(
                 "not-imported",
                 "Written by `troupemq config import` for a protection that it could not carry over. The node does not start until the element \
@@ -131,7 +139,7 @@ impl CustomSection for MosquittoAccess {
             .repeated()
             .if_absent("none"),
         ];
-        let intro = "Authenticates clients with Mosquitto's password and ACL files, which a node reloads within seconds of a change. \
+        let intro = "Authenticates clients with Mosquitto's password and ACL files. \
                      `troupemq config import` writes this section. See [migrating.md](migrating.md#from-mosquitto).";
         Section::new("mosquitto-access", "Mosquitto's password and ACL files", intro).rules(rules)
     }
@@ -151,6 +159,7 @@ impl CustomSection for MosquittoAccess {
                 allow_anonymous: view.flag("allow-anonymous"),
                 use_identity_as_username: view.flag("use-identity-as-username"),
                 client_id_prefix: view.optional("client-id-prefix"),
+                reload_on_sighup_only: view.flag("reload-on-sighup-only"),
             };
             for name in names.iter().filter(|name| !listeners::exists(name, name.content().unwrap_or_default())) {
                 name.invalid("the name of a listener, `sse` or `grpc`");
