@@ -2,7 +2,7 @@
 
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 
-use troupemq_mqtt::QoS;
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::site::{Site, assert_says, local};
 use crate::harness::client::{Client, ConnectError, Options};
@@ -156,6 +156,14 @@ async fn passwords_and_acl_mean_the_same_as_in_mosquitto() {
     admin.publish("home/hall/light", b"denied", QoS::AtLeastOnce).await;
     admin.publish("home/door", b"allowed", QoS::AtLeastOnce).await;
     assert_eq!(ann.text().await, "allowed");
+
+    // A reload disconnects a removed user and one with a new password, and nobody else.
+    let mut fay = Client::connect(broker, &login("fay", Options::v5)).await;
+    site.shell("cd troupemq-config/conf; mosquitto_passwd -D passwd ann; mosquitto_passwd -b passwd fay new-word");
+    site.shell(&format!("kill -HUP {}", node.pid()));
+    assert_eq!(ann.closed().await, Some(ReasonCode::NotAuthorized));
+    assert_eq!(fay.closed().await, Some(ReasonCode::NotAuthorized));
+    admin.publish("home/door", b"still connected", QoS::AtLeastOnce).await;
 }
 
 #[tokio::test]

@@ -100,7 +100,9 @@ pub(super) fn build(
     let acls =
         policies.session_acls(&all.listeners, |name| has_others || rbac.as_ref().is_some_and(|rbac| rbac.covers_listener(name)));
     let gate = AuthService::new(chain, Arc::clone(metrics))?.with_events(events.clone()).with_rbac(rbac);
-    let gate = Arc::new(gate.with_remotes(remotes.in_order()).with_session_acls(acls));
+    let gate = Arc::new(
+        gate.with_remotes(remotes.in_order()).with_session_acls(acls).with_password_files(policies.has_password_files()),
+    );
     policies.watch(Arc::downgrade(&gate))?;
     let watch = watch.map(|watch| watch.notifying(Arc::clone(&gate)));
     Ok(Authentication { gate: Some(gate), watch, keys, remotes })

@@ -28,6 +28,10 @@ impl Policies {
         self.0.is_empty()
     }
 
+    pub(super) fn has_password_files(&self) -> bool {
+        self.0.iter().any(|watched| watched.policy.policy().password_file.is_some())
+    }
+
     pub(super) fn authenticators(&self) -> impl Iterator<Item = Box<dyn Authenticator>> {
         self.0.iter().map(|watched| Box::new(watched.policy.clone()) as Box<dyn Authenticator>)
     }
@@ -41,8 +45,8 @@ impl Policies {
         }))
     }
 
-    /// Reloads the files on a thread until the authenticators are dropped. MQTT connections check each
-    /// message, but the other callers of `service` must be told about a change.
+    /// Reloads the files on a thread until the authenticators are dropped. After a change, the
+    /// clients of `service` check their logins and permissions again.
     pub(super) fn watch(mut self, service: Weak<AuthService>) -> io::Result<()> {
         if self.is_empty() {
             return Ok(());
@@ -99,7 +103,7 @@ impl Watched {
                 warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
                 if self.policy.replace(files) {
                     if let Some(service) = service.upgrade() {
-                        service.notify_callers();
+                        service.notify_watchers();
                     }
                     tracing::info!("reloaded the password and ACL files");
                 }

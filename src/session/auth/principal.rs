@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use super::mosquitto::AclGrant;
+use super::mosquitto::{AclGrant, PasswordLogin};
 use crate::config::rbac::{Activity, Credentials, Permission, Retain, Role, Share, Substitutes};
 use crate::mqtt::{QoS, SubscriptionFilter, topic_filter, topic_name};
 
@@ -17,6 +17,8 @@ pub struct Principal {
     roles: Option<Arc<[Arc<Role>]>>,
     /// Decides instead of the roles.
     acl: Option<Box<AclGrant>>,
+    /// Set if the client logged in with a Mosquitto password file.
+    login: Option<Box<PasswordLogin>>,
     /// Wall clock, ms since the epoch; `None` if the credentials never expire.
     expires_at_ms: Option<u64>,
     hides_claimed_name: bool,
@@ -57,6 +59,18 @@ impl Principal {
     #[must_use]
     pub(super) fn with_acl(self, acl: Option<AclGrant>) -> Self {
         Self { acl: acl.map(Box::new), ..self }
+    }
+
+    /// Records the entry of the Mosquitto password file that the client logged in with, if any.
+    #[must_use]
+    pub(super) fn with_login(self, login: Option<PasswordLogin>) -> Self {
+        Self { login: login.map(Box::new), ..self }
+    }
+
+    /// Whether the client's entry in a Mosquitto password file was removed or changed since its login.
+    #[doc(hidden)]
+    pub fn is_password_revoked(&self) -> bool {
+        self.login.as_ref().zip(self.user_name.as_ref()).is_some_and(|(login, user)| !login.is_current(user))
     }
 
     /// Sets the expiry, in wall clock ms.

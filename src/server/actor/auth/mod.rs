@@ -120,7 +120,8 @@ pub struct AuthService {
     /// The source of roles that can change while a client is connected.
     rbac: Option<FileRbac>,
     session_acls: Option<SessionAcls>,
-    /// The connections to notify after a reload of `rbac`.
+    has_password_files: bool,
+    /// The connections to notify after a reload of `rbac` or of a password file.
     watchers: Mutex<AHashMap<u64, ClientMailbox>>,
     /// The number of reloads of credentials and ACL files, for callers that are not MQTT connections.
     reloads: watch::Sender<u64>,
@@ -139,9 +140,18 @@ impl AuthService {
             events: EventLog::default(),
             rbac: None,
             session_acls: None,
+            has_password_files: false,
             watchers: Mutex::default(),
             reloads: watch::Sender::new(0),
         })
+    }
+
+    /// Sets whether connected clients follow the reloads of Mosquitto password files.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_password_files(mut self, has_password_files: bool) -> Self {
+        self.has_password_files = has_password_files;
+        self
     }
 
     /// Writes failures to this event log.
@@ -203,13 +213,13 @@ impl AuthService {
 
     /// Notifies a connection after each reload of the credentials, until `unwatch`.
     pub(crate) fn watch(&self, connection: u64, mailbox: ClientMailbox) {
-        if self.rbac.is_some() {
+        if self.rbac.is_some() || self.has_password_files {
             self.watchers.lock().insert(connection, mailbox);
         }
     }
 
     pub(crate) fn unwatch(&self, connection: u64) {
-        if self.rbac.is_some() {
+        if self.rbac.is_some() || self.has_password_files {
             self.watchers.lock().remove(&connection);
         }
     }
@@ -220,7 +230,8 @@ impl AuthService {
     }
 
     /// Makes all connections check their permissions, which they do whenever their timer fires.
-    fn notify_watchers(&self) {
+    #[doc(hidden)]
+    pub fn notify_watchers(&self) {
         self.notify_callers();
         let mailboxes: Vec<ClientMailbox> = self.watchers.lock().values().cloned().collect();
         mailboxes.iter().for_each(|mailbox| mailbox.post(ClientItem::Timeout));
@@ -228,6 +239,9 @@ impl AuthService {
 
     /// Compares a client's permissions with the current credentials.
     pub(crate) fn refresh(&self, principal: &Principal) -> Refreshed {
+        if principal.is_password_revoked() {
+            return Refreshed::UserRemoved;
+        }
         self.rbac.as_ref().map_or(Refreshed::Unchanged, |rbac| rbac.refresh(principal))
     }
 

@@ -146,6 +146,7 @@ impl Client {
                 return self.machine.set_principal(Arc::clone(&self.principal));
             }
             Refreshed::Changed(_) => "the will may not be published any more",
+            Refreshed::UserRemoved if self.principal.is_password_revoked() => "the user was removed or its password changed",
             Refreshed::UserRemoved => "the user was removed",
         };
         self.flags.will_revoked = true;

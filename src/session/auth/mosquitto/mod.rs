@@ -1,6 +1,7 @@
 //! Authenticates clients as Mosquitto does with a password file and an ACL file.
 
 mod grant;
+mod login;
 mod sessions;
 
 use std::sync::Arc;
@@ -9,10 +10,11 @@ use bytestring::ByteString;
 use parking_lot::RwLock;
 
 pub use grant::AclGrant;
+pub(crate) use login::PasswordLogin;
 pub use sessions::SessionAcls;
 
 use super::{Answer, Authenticator, Principal, Refusal, Request, Verdict, password};
-use crate::config::mosquitto::{Policy, PolicyFiles};
+use crate::config::mosquitto::{PasswordHash, Policy, PolicyFiles};
 use crate::mqtt::ReasonCode;
 
 /// One policy with the current contents of its files. Clones share them.
@@ -49,11 +51,12 @@ impl MosquittoPolicy {
         Arc::strong_count(&self.0) > 1
     }
 
-    fn admit(&self, user_name: Option<&str>, client_id: &str) -> Answer {
+    fn admit(&self, user_name: Option<&str>, client_id: &str, hash: Option<PasswordHash>) -> Answer {
         // Copies, because the slices would keep the whole CONNECT in memory.
         let (user_name, client_id) = (user_name.map(ByteString::from), ByteString::from(client_id));
         let grant = self.0.policy.acl_file.is_some().then(|| AclGrant::new(self.clone(), user_name.clone(), client_id.clone()));
-        Answer::accept(Principal::new(user_name, client_id, None).with_acl(grant), None)
+        let login = hash.map(|hash| PasswordLogin { policy: self.clone(), hash });
+        Answer::accept(Principal::new(user_name, client_id, None).with_acl(grant).with_login(login), None)
     }
 }
 
@@ -73,13 +76,13 @@ impl Authenticator for MosquittoPolicy {
         }
         if policy.use_identity_as_username {
             return match request.certificate.as_ref().and_then(|names| names.common_name.as_deref()) {
-                Some(name) if !name.is_empty() => self.admit(Some(name), client_id),
+                Some(name) if !name.is_empty() => self.admit(Some(name), client_id, None),
                 _ => Answer::refuse(ReasonCode::BadUserNameOrPassword, "a client certificate with a common name is required"),
             };
         }
         let files = self.0.files.read();
         let (Some(passwords), Some(user)) = (&files.passwords, user_name) else {
-            return if policy.allow_anonymous { self.admit(user_name.map(|name| &**name), client_id) } else { REFUSED };
+            return if policy.allow_anonymous { self.admit(user_name.map(|name| &**name), client_id, None) } else { REFUSED };
         };
         // An unknown user is checked against another user's hash, so that timing does not reveal names.
         let known = passwords.get(&**user);
@@ -89,7 +92,7 @@ impl Authenticator for MosquittoPolicy {
         let (this, known, user, client_id) = (self.clone(), known.is_some(), user.clone(), client_id.clone());
         Answer::Compute(Box::new(move || {
             let matches = std::hint::black_box(password::verify_mosquitto(&hash, &given));
-            if matches && known { this.admit(Some(&user), &client_id) } else { REFUSED }
+            if matches && known { this.admit(Some(&user), &client_id, Some(hash)) } else { REFUSED }
         }))
     }
 
