@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 /// Samples, one per second, of which the lowest counts. This hides the steps that batches cause.
 const WINDOW: usize = 8;
-/// Growth counts from a tenth of the backlog, within these bounds in messages.
-const GROWTH_MIN: (u64, u64) = (5, 100);
+/// A change counts from a tenth of the backlog, within these bounds in messages.
+const CHANGE_MIN: (u64, u64) = (5, 100);
 
 #[derive(Default)]
 pub(super) struct Trend {
@@ -22,8 +22,9 @@ impl Trend {
         self.samples.resize(3 * WINDOW, backlog);
         let lowest = |window: usize| self.samples.iter().skip(window * WINDOW).take(WINDOW).copied().min().unwrap_or(0);
         let [new, middle, old] = [0, 1, 2].map(lowest);
-        let grows = new > middle && middle > old && new - old >= (old / 10).clamp(GROWTH_MIN.0, GROWTH_MIN.1);
-        let shrinks = new < middle && new < old;
+        let is_change = new.abs_diff(old) >= (old / 10).clamp(CHANGE_MIN.0, CHANGE_MIN.1);
+        let grows = is_change && new > middle && middle > old;
+        let shrinks = is_change && new < middle && new < old;
         self.is_growing = is_late && (is_full || grows || (self.is_growing && !shrinks));
         self.is_growing
     }
@@ -50,5 +51,10 @@ mod tests {
         assert_eq!(changes(|second| 1_000 - second.abs_diff(100) * 10).len(), 2, "growth, then recovery");
         assert!(changes(|second| 100 + second % 6 * 50).is_empty(), "slow batches");
         assert!(changes(|second| if second < 30 { 0 } else { 5_000 - second * 10 }).is_empty(), "a burst");
+    }
+
+    #[test]
+    fn a_backlog_that_hardly_shrinks_is_no_recovery() {
+        assert_eq!(changes(|second| second.min(30) * 100 - second / 15 * 15), [16]);
     }
 }
