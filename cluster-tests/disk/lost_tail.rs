@@ -90,15 +90,20 @@ async fn when_all_members_lose_their_tails_they_keep_their_data_and_wait_for_the
         wait::until("the node has the last message", SOON, has_it);
     }
     trio.nodes.iter_mut().for_each(Node::kill);
-    for node in &mut trio.nodes {
-        cut_log_at(node, 39);
+    for (node, number) in trio.nodes.iter_mut().zip([20, 20, 39]) {
+        cut_log_at(node, number);
         node.launch();
     }
     assert_stays_unready(&trio.nodes[0]);
-    for node in &trio.nodes {
-        let accepted = node.admin(&["accept-loss", "--yes"]);
-        println!("{accepted:?}");
+    // The first two nodes are a majority before the one with the longest log may vote.
+    let accept_loss = |node: &Node| println!("{:?}", node.admin(&["accept-loss", "--yes"]));
+    trio.nodes[..2].iter().for_each(accept_loss);
+    for node in &trio.nodes[..2] {
+        wait::until("the node waits or serves", SOON, || {
+            (node.stderr().contains("has a longer log") || node.is_up()).then_some(())
+        });
     }
+    accept_loss(&trio.nodes[2]);
     trio.wait_ready();
     let mut client = Client::connect(trio.mqtt(0), &super::consumer("queue")).await;
     for number in 0..39 {

@@ -106,6 +106,7 @@ impl ClusterState {
             node: id,
             group,
             may_vote: may_vote(group),
+            longer_log: Arc::default(),
             restart_lease: RestartLease::default(),
         };
         let meta_store = storage.state(META_GROUP)?;

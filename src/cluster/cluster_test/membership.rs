@@ -146,6 +146,30 @@ async fn an_operator_can_give_up_what_only_lost_disks_held() {
     wait_for("votes", || may_vote(&empty), String::new).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_returns_with_applied_entries_that_were_given_up_fails_and_names_the_remedy() {
+    log();
+    let plan = Plan::new(3, Mode::File);
+    let mut nodes = plan.start_all().await;
+    wait_voters(&nodes[0], 3).await;
+    nodes.pop().unwrap().cluster.shutdown().await;
+    nodes[0].ready().await;
+    for i in 0..40 {
+        nodes[0].retain(&format!("t/{i}")).await;
+    }
+    nodes[0].cluster.close().await;
+    drop(nodes);
+    plan.wipe(1).await;
+    let (stale, empty) = (plan.start(2).await, plan.start(1).await);
+    let accepted = || empty.cluster.status().cluster_id.is_some() && empty.cluster.accept_loss().hopeless.is_empty();
+    wait_for("the loss is accepted", accepted, String::new).await;
+    stale.ready().await;
+    let returned = plan.start(0).await;
+    wait_for("a failure", || returned.cluster.failure().is_some(), || format!("{:?}", returned.cluster.status())).await;
+    assert!(returned.cluster.failure().unwrap().contains("storage recover"));
+    assert_eq!(stale.retained(), 0);
+}
+
 /// Every node's data was set aside, so no node knows the members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn where_nobody_knows_the_members_there_is_nothing_to_go_on_from() {

@@ -1,5 +1,6 @@
 //! One Raft group on this node: its replica, and this node's view of its leader.
 
+mod accepted_loss;
 pub mod empty_replica;
 pub mod failover;
 pub mod network;
@@ -9,8 +10,8 @@ mod short_lease;
 mod silent_leader;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::raft::TransferLeaderRequest;
@@ -39,6 +40,7 @@ use crate::status::GroupStatus;
 use crate::storage::{LogStore, StateStore};
 use crate::transport::Transport;
 
+use accepted_loss::LongerLog;
 use empty_replica::{TermReport, TermReports};
 use failover::Failovers;
 use network::Network;
@@ -112,6 +114,9 @@ pub struct Group {
     counts_from: AtomicU64,
     /// The terms that peers reported to an empty replica.
     term_reports: Mutex<TermReports>,
+    longer_log: Arc<LongerLog>,
+    /// The error of a replica whose state the leader's log contradicts.
+    divergence: OnceLock<String>,
     /// A membership change is in progress.
     changing: Arc<AtomicBool>,
     transport: Option<Arc<Transport>>,
@@ -173,6 +178,7 @@ impl Group {
     ) -> Result<Arc<Self>, ClusterError> {
         let node = network.node;
         let may_vote = Arc::clone(&network.may_vote);
+        let longer_log = Arc::clone(&network.longer_log);
         let lease_ms = config.election_timeout_max;
         let silence_ms = (config.election_timeout_min + config.heartbeat_interval).min(lease_ms);
         let transport = network.transport.clone();
@@ -211,6 +217,8 @@ impl Group {
             may_vote,
             counts_from: AtomicU64::new(0),
             term_reports: Mutex::default(),
+            longer_log,
+            divergence: OnceLock::new(),
             changing: Arc::default(),
             transport,
             lease_ms,
@@ -287,9 +295,9 @@ impl Group {
         self.applied.leader_before(LeaderId { term, node: self.node })
     }
 
-    /// The error that stopped the replica permanently, after a storage failure.
+    /// The error that stopped the replica permanently, such as a storage failure.
     pub fn failure(&self) -> Option<String> {
-        self.metrics().running_state.err().map(|error| error.to_string())
+        self.metrics().running_state.err().map(|error| error.to_string()).or_else(|| self.divergence.get().cloned())
     }
 
     /// The index of the current membership entry, if it is applied locally.
@@ -376,8 +384,14 @@ impl Group {
 
     /// Executes a peer's RPC.
     pub async fn execute(&self, from: NodeId, request: Request) -> Response {
+        if let Some(response) = self.answer_inquiry(&request).await {
+            return response;
+        }
         if request.is_for_election() && !self.may_vote() {
             return Response::Refused("this replica lost its data and is being filled again".to_owned());
+        }
+        if self.longer_log.blocks(&request) {
+            return Response::Refused("another reachable replica has a longer log".to_owned());
         }
         if self.restart_lease.blocks(&request, monotonic_ms()) {
             return Response::Refused("this replica has just restarted, and its leader's lease may still be valid".to_owned());
@@ -396,6 +410,9 @@ impl Group {
             return Response::Refused(
                 "this replica lost its data and does not know yet whether that leader is deposed".to_owned(),
             );
+        }
+        if self.has_diverged(&request).await {
+            return Response::Refused("this replica has applied entries that the leader lacks".to_owned());
         }
         let response = self.execute_with_short_lease(from, request).await;
         if !matches!(response, Response::Refused(_)) {

@@ -27,6 +27,7 @@ use crate::raft::type_config::{PeerNode, SnapshotMeta, TypeConfig, Vote};
 use crate::replica::NodeId;
 use crate::transport::{CallError, Transport};
 
+use super::accepted_loss::LongerLog;
 use super::restart_lease::RestartLease;
 
 /// Minimum timeout of an append with entries, which may wait for a busy disk. A broken link fails
@@ -51,6 +52,7 @@ pub struct Network {
     pub group: u16,
     /// See `Group::set_may_vote`.
     pub may_vote: Arc<AtomicBool>,
+    pub longer_log: Arc<LongerLog>,
     /// Set by `Group::start`.
     pub restart_lease: RestartLease,
 }
@@ -69,6 +71,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             group: self.group,
             target,
             may_vote,
+            longer_log: Arc::clone(&self.longer_log),
             restart_lease: self.restart_lease,
         }
     }
@@ -81,6 +84,7 @@ pub struct Caller {
     group: u16,
     target: NodeId,
     may_vote: Arc<AtomicBool>,
+    longer_log: Arc<LongerLog>,
     restart_lease: RestartLease,
 }
 
@@ -88,6 +92,9 @@ impl Caller {
     async fn call(&self, kind: RPCTypes, request: Request, timeout: Duration) -> Result<Response, RPCError<TypeConfig>> {
         if request.is_for_election() && !self.may_vote.load(Ordering::Relaxed) {
             return Err(Unreachable::from_string("an empty replica does not stand for election").into());
+        }
+        if self.longer_log.blocks(&request) {
+            return Err(Unreachable::from_string("another reachable replica has a longer log").into());
         }
         if self.restart_lease.blocks(&request, monotonic_ms()) {
             return Err(Unreachable::from_string("the previous leader's lease may still be valid").into());

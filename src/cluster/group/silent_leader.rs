@@ -38,7 +38,7 @@ impl Group {
     }
 
     /// The current vote. The metrics show it only once it is flushed.
-    async fn current_vote(&self) -> Option<Vote> {
+    pub(super) async fn current_vote(&self) -> Option<Vote> {
         self.raft.with_raft_state(|state| *state.vote_ref()).await.ok()
     }
 

@@ -99,6 +99,7 @@ pub async fn keep_member(node: Arc<ClusterState>) {
             continue;
         }
         ask_to_join(&node);
+        wait_for_longer_logs(&node).await;
         allow_votes(&node).await;
         store_other_members(&node).await;
         finish_changes(&node);
@@ -225,6 +226,29 @@ fn misses(node: &ClusterState, group: &Group) -> bool {
     moved || is_to_vote || forgotten
 }
 
+/// Keeps a replica waiting for a peer's longer log only while that peer is reachable, and the group
+/// has no leader.
+async fn wait_for_longer_logs(node: &ClusterState) {
+    for group in &node.groups {
+        if group.view().reachable || group.longer_log_holder().is_none() {
+            group.forget_longer_log();
+        } else {
+            group.find_longer_log().await;
+        }
+    }
+}
+
+async fn find_longer_log(group: &Group) {
+    group.find_longer_log().await;
+    if let Some(peer) = group.longer_log_holder() {
+        tracing::warn!(
+            group = group.name(),
+            peer,
+            "a peer has a longer log, so the group continues with that; if the peer is damaged too, run accept-loss there"
+        );
+    }
+}
+
 /// Lets each empty replica vote once that is safe (see the module comment), and stores the result.
 async fn allow_votes(node: &ClusterState) {
     for group in node.groups.iter().filter(|group| !group.may_vote()) {
@@ -235,6 +259,7 @@ async fn allow_votes(node: &ClusterState) {
             group.set_may_vote(true);
         } else if !view.reachable && node.operator.loss_accepted.lock().contains(&group.index) {
             tracing::warn!(group = group.name(), "empty replica may vote now: an operator accepted data loss");
+            find_longer_log(group).await;
             group.set_may_vote(true);
         } else if !node.storage.is_on_disk() && view.leaderless_ms(monotonic_ms()) > VOTELESS_MS_MAX {
             tracing::warn!(

@@ -349,7 +349,13 @@ impl ClusterState {
                 _ => self.bootstrap_obstacle().unwrap_or_else(|| "the cluster to be bootstrapped or discovered".to_owned()),
             });
         }
-        // Checked first, because a drain cannot complete without a majority.
+        if let Some((group, peer)) = self.groups.iter().find_map(|group| Some((group, group.longer_log_holder()?))) {
+            return Some(format!(
+                "{peer}, which has the longest log of group {}; if it is damaged too, run `troupemq cluster accept-loss` there",
+                group.name()
+            ));
+        }
+        // Checked early, because a drain cannot complete without a majority.
         if self.is_minority() {
             return Some(match self.group_without_majority().filter(|group| group.index != META_GROUP) {
                 Some(group) => format!("a majority of the voters of group {} to be reachable", group.name()),
