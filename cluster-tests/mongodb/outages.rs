@@ -1,9 +1,11 @@
 //! A server that is down, refuses the login, or loses its answer.
 
+use troupemq_mqtt::QoS;
+
 use super::connector::{self, logged, node_with};
 use super::server::{Mongo, STORED};
 use super::{numbers, publish_all, watch_dropped};
-use crate::harness::client::user_property;
+use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::wait;
 
@@ -46,6 +48,29 @@ async fn the_backlog_of_an_outage_follows_the_buffer_strategy_and_makes_no_dead_
         assert_eq!(mongo.payloads(collection, kept.len() as u64), numbers(kept), "{collection}");
     }
     assert_eq!(mongo.count("mqtt-dead-letter"), 0);
+}
+
+#[tokio::test]
+async fn an_archive_keeps_expired_messages_through_an_outage_and_a_restart() {
+    let _permit = acquire(Weight::Node);
+    let Some(mut mongo) = Mongo::own(&[]) else { return };
+    mongo.kill();
+    let mut node = node_with(mongo.section(&[("t", "c")], "<queue><keep-expired>true</keep-expired></queue>"));
+    let mut client = Client::connect(node.mqtt(), &Options::v5("sensor")).await;
+    for interval_s in [0_u32, 1] {
+        let mut packet = publish("t", interval_s.to_string().as_bytes(), QoS::AtLeastOnce);
+        packet.properties.message_expiry_interval = Some(interval_s);
+        assert!(!client.try_publish(packet).await.unwrap().is_error());
+    }
+    client.disconnect().await;
+    node.kill();
+    node.start();
+    // The first failure takes the 3 s of the server selection, in which both messages expire.
+    wait::until("a failure", STORED, || (connector::metric(&node, "failures_total") > 0).then_some(()));
+    mongo.start();
+    assert_eq!(mongo.payloads("c", 2), ["0", "1"]);
+    let lifetimes = mongo.eval("sorted((d['mqtt5']['expiresAt'] - d['receivedAt']).seconds for d in db.c.find())");
+    assert_eq!(lifetimes, serde_json::json!([0, 1]));
 }
 
 #[tokio::test]

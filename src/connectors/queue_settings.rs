@@ -19,23 +19,34 @@ pub struct QueueSettings {
     pub max_messages: u32,
     /// `None` is the default of [`ConsumerSpec::queue_bytes_max`].
     pub max_bytes: Option<u64>,
+    pub(crate) keep_expired: bool,
 }
 
 impl QueueSettings {
-    pub(crate) fn rules(path: &str) -> [Rule; 2] {
+    pub(crate) fn rules(path: &str) -> [Rule; 3] {
         let description = "The limit of the replicated queue. Further messages are dropped.";
         [
             Rule::number(&format!("{path}/max-messages"), 1..=i64::from(i32::MAX), description).default(1_000_000),
             Rule::bytes(&format!("{path}/max-bytes"), 1, description)
                 .if_absent("4 GiB, or the limit for a session if that is higher"),
+            Rule::flag(
+                &format!("{path}/keep-expired"),
+                false,
+                "Messages stay queued and are written after their Message Expiry Interval has passed.",
+            ),
         ]
     }
 
     pub(crate) fn read(queue: &View<'_>) -> Self {
-        Self { max_messages: queue.get("max-messages"), max_bytes: queue.optional("max-bytes") }
+        Self {
+            max_messages: queue.get("max-messages"),
+            max_bytes: queue.optional("max-bytes"),
+            keep_expired: queue.flag("keep-expired"),
+        }
     }
 
     pub(crate) fn apply_to(self, spec: &mut ConsumerSpec) {
         (spec.queue_messages_max, spec.queue_bytes_max) = (self.max_messages, self.max_bytes);
+        spec.keep_expired = self.keep_expired;
     }
 }

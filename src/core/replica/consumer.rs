@@ -4,6 +4,7 @@
 //! starts with U+0000, which no MQTT client can send [MQTT-1.5.4-2].
 
 mod checkpoint;
+mod keep_expired;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,6 @@ use super::apply::Scope;
 use super::command::{QueueStep, SubscriptionRecord};
 use super::enqueue::apply_steps;
 use super::event::{Event, Outcome};
-use super::expiry::DueKey;
 use super::limits::Bounds;
 use super::record_key::{ConsumerRecord, QueueOwner, RecordKey};
 use super::session::{Queue, QueueHead, Session};
@@ -27,6 +27,7 @@ use crate::signal::{ConnectionFacts, Receiver, TlsNames};
 
 #[doc(hidden)]
 pub use checkpoint::Checkpoint;
+pub(super) use keep_expired::reservation;
 
 const CONSUMER_PREFIX: &str = "\0consumer/";
 const LIVE_PREFIX: &str = "\0live/";
@@ -180,7 +181,11 @@ impl State {
 
     pub(super) fn apply_consumer(&mut self, scope: &mut Scope, command: &ConsumerCommand) -> Outcome {
         if let Some((name, next)) = Checkpoint::of(command) {
-            return self.save_checkpoint(name, next);
+            let outcome = self.save_checkpoint(name, next);
+            if name_of(name).is_some() {
+                self.update_reservation(&ByteString::from(name));
+            }
+            return outcome;
         }
         let client = client_id(&command.name);
         let owner = QueueOwner::Session(client.clone());
@@ -191,10 +196,8 @@ impl State {
                 let Some(session) = session.filter(|session| session.facts.connected_at_ms == *epoch) else {
                     return Outcome::Stale;
                 };
-                let before_ms = session.queue.next_expiry_ms();
                 session.queue_head.sent_seq = (*through).min(session.queue_head.next_seq - 1);
-                session.queue.reserve(session.queue_head.sent_seq);
-                self.due.change(before_ms, session.queue.next_expiry_ms(), || DueKey::Queue(owner.clone()));
+                self.update_reservation(&client);
                 self.dirty.mark(RecordKey::QueueHead(client));
             }
             ConsumerAction::Acknowledge { epoch, steps } => {
@@ -217,6 +220,7 @@ impl State {
         if self.sessions.get(client).is_none() {
             self.dirty.created(RecordKey::Session(client.clone()));
             self.sessions.insert(new_session(client, scope.now_ms));
+            self.update_reservation(client);
         }
         let Some(session) = self.sessions.get_mut(client) else { return };
         session.queue_head.limit = declaration.messages_max;

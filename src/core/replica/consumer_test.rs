@@ -126,3 +126,39 @@ fn checkpoints_need_version_7_and_keep_their_encoding() {
     bench.run(save(1, "ab"));
     assert!(bench.state.records().any(|(key, value)| key == b"\x19sink" && value == b"\x01\x01\x02ab"));
 }
+
+fn keep_expired(bench: &mut Bench, keep: bool) {
+    let command = Command::Consumer(Box::new(bench.state.keep_expired_command("sink", keep).unwrap()));
+    assert_eq!(command.since(), 7);
+    assert_eq!(bench.run(command).0, Outcome::Done);
+    assert_eq!(bench.state.keep_expired_command("sink", keep), None);
+}
+
+#[test]
+fn a_consumer_can_keep_expired_messages_and_still_discards_its_oldest() {
+    let (mut bench, epoch) = declared(Declaration { discard_oldest: true, ..declaration(&["#"]) });
+    assert_eq!(bench.state.keep_expired_command("sink", false), None);
+    bench.enqueue(ID, &expiring("1", Some(1), bench.now_ms));
+    keep_expired(&mut bench, true);
+    bench.enqueue(ID, &expiring("2", Some(0), bench.now_ms));
+    act(&mut bench, ConsumerAction::Reserve { epoch, through: 0 });
+    assert_eq!(outbox_of(&bench.pass(2_000)), [""; 0]);
+    bench.state = bench.reloaded();
+    bench.enqueue(ID, &expiring("3", Some(0), bench.now_ms));
+    assert_eq!(outbox_of(&bench.pass(2_000)), [""; 0]);
+    assert_eq!(bench.queued_seqs(ID), [1, 2, 3]);
+    assert_eq!(outbox_of(&bench.enqueue(ID, &message("4"))), ["drop 1"]);
+    keep_expired(&mut bench, false);
+    bench.pass(1);
+    assert_eq!(bench.queued_seqs(ID), [4]);
+}
+
+#[test]
+fn keeping_expired_messages_can_be_set_before_the_declaration() {
+    let mut bench = Bench::new();
+    keep_expired(&mut bench, true);
+    act(&mut bench, ConsumerAction::Declare(declaration(&["#"])));
+    bench.enqueue(ID, &expiring("t", Some(0), bench.now_ms));
+    bench.pass(1);
+    assert_eq!(bench.queued_seqs(ID), [1]);
+}

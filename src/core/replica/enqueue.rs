@@ -62,7 +62,7 @@ impl State {
         let bounds = self.bounds_for(client, bounds);
         let Some(session) = self.sessions.get_mut(client).filter(|session| !session.is_expired(scope.now_ms)) else { return };
         let qos = entry.qos;
-        if message.is_expired(scope.now_ms) {
+        if message.is_expired(scope.now_ms) && !session.queue.keeps_expired() {
             return self.report_expired(scope, message.clone(), qos, Receiver::Client(client.clone()));
         }
         let before_ms = session.queue.next_expiry_ms();

@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::command::SubscriptionRecord;
+use super::consumer::reservation;
 use super::event::OutboxEvent;
 use super::expiry::DueKey;
 use super::large_payload::{message_of_event_mut, with_payload};
@@ -244,7 +245,7 @@ impl State {
             session.queue.set_begun(session.queue_head.sent_seq);
             session.queue.shield(if session.connection.is_some() { session.window() } else { 0 });
             if self.consumers.contains_key(client) {
-                session.queue.reserve(session.queue_head.sent_seq);
+                session.queue.reserve(reservation(self.checkpoints.get(client), &session.queue_head));
             }
             self.due.change(None, session.will_due_ms, || DueKey::Will(client.clone()));
             self.due.change(None, session.expires_at_ms, || DueKey::Session(client.clone()));

@@ -17,7 +17,7 @@ use crate::actor::context::ServerContext;
 use crate::cluster::{Cluster, SubmitError};
 use crate::internal_client::InternalClient;
 use crate::mqtt::topic_filter;
-use crate::replica::consumer::{self, ConsumerAction, ConsumerCommand, ConsumerState, Declaration};
+use crate::replica::consumer::{self, Checkpoint, ConsumerAction, ConsumerCommand, ConsumerState, Declaration};
 use crate::replica::{Command, Outcome, ShardId};
 
 const NAME_BYTES_MAX: usize = 512;
@@ -49,6 +49,9 @@ pub struct ConsumerSpec {
     pub queue_bytes_max: Option<u64>,
     /// A full queue discards its oldest message instead of the new one.
     pub discard_oldest: bool,
+    /// Messages stay queued and are written after their Message Expiry Interval. Below cluster
+    /// version 7 the queue still expires them.
+    pub keep_expired: bool,
     pub batch_messages_max: usize,
     /// A larger message is a batch of its own.
     pub batch_bytes_max: usize,
@@ -79,6 +82,7 @@ impl ConsumerSpec {
             queue_messages_max: 1_000_000,
             queue_bytes_max: None,
             discard_oldest: false,
+            keep_expired: false,
             batch_messages_max: 2_000,
             batch_bytes_max: 4 << 20,
             linger: Duration::ZERO,
@@ -212,9 +216,7 @@ impl Task {
     async fn run<S: Sink>(&self, hold: Option<StartHold>, mut make_sink: impl FnMut() -> S) {
         let node = self.client.node();
         let Some(cluster) = node.cluster() else { return };
-        if self.control.stop.run_until_cancelled(self.declare(cluster, hold)).await.is_none() {
-            return;
-        }
+        let Some(has_set_expiry) = self.control.stop.run_until_cancelled(self.declare(cluster, hold)).await else { return };
         self.control.declared.cancel();
         let shard = shard_of(cluster, &self.spec.name);
         let should_run = || cluster.leads(shard) && !cluster.is_stale() && cluster.has_caught_up();
@@ -241,18 +243,20 @@ impl Task {
         };
         tokio::select! {
             () = running => {}
-            () = self.maintain(cluster) => {}
+            () = self.maintain(cluster, has_set_expiry) => {}
         }
     }
 
-    async fn declare(&self, cluster: &Cluster, mut hold: Option<StartHold>) {
+    /// Returns whether `keep_expired` is in effect too.
+    async fn declare(&self, cluster: &Cluster, mut hold: Option<StartHold>) -> bool {
         cluster.raise_version_early();
         let (mut old_since, mut is_reported) = (None, false);
         loop {
             if cluster.is_ready() && cluster.cluster_version() >= ConsumerCommand::SINCE {
+                let can_set_expiry = cluster.cluster_version() >= Checkpoint::SINCE;
                 let is_known = read(cluster, &self.spec.name).is_some_and(|queue| queue.declaration == self.declaration);
-                if is_known || self.submit_declaration(cluster).await {
-                    return;
+                if (!can_set_expiry || self.set_expiry(cluster).await) && (is_known || self.submit_declaration(cluster).await) {
+                    return can_set_expiry;
                 }
             } else if cluster.is_ready()
                 && old_since.get_or_insert_with(Instant::now).elapsed() > OLD_RELEASE_WAIT
@@ -271,14 +275,28 @@ impl Task {
         submit(cluster, &self.spec.name, ConsumerAction::Declare(self.declaration.clone())).await.is_ok()
     }
 
+    /// Stores `keep_expired` in the queue's shard. Returns whether it is in effect.
+    async fn set_expiry(&self, cluster: &Cluster) -> bool {
+        let (name, shard) = (self.spec.name.as_str(), shard_of(cluster, &self.spec.name));
+        let Some(change) = cluster.read(shard, |state| state.keep_expired_command(name, self.spec.keep_expired)) else {
+            return false;
+        };
+        let Some(command) = change else { return true };
+        matches!(cluster.submit_everywhere(shard, Command::Consumer(Box::new(command))).await, Ok(Outcome::Done))
+    }
+
     /// Keeps the declaration in line with the configuration. Ends when a retired consumer is gone.
-    async fn maintain(&self, cluster: &Cluster) {
+    async fn maintain(&self, cluster: &Cluster, mut has_set_expiry: bool) {
         let name = self.spec.name.as_str();
         let (mut has_removed_filters, mut differs) = (false, false);
         loop {
             sleep(INTERVAL).await;
             if !cluster.is_ready() {
                 continue;
+            }
+            // Only once, so that nodes with different settings do not change it in turn.
+            if !has_set_expiry && cluster.cluster_version() >= Checkpoint::SINCE {
+                has_set_expiry = self.set_expiry(cluster).await;
             }
             let queue = read(cluster, name);
             if self.control.is_retired.load(Ordering::Acquire) {

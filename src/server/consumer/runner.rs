@@ -327,7 +327,7 @@ impl Runner<'_> {
         reader.keep_queued(batch);
         let now_ms = clock::wall_ms();
         Ok(batch
-            .extract_if(.., |item| item.message.is_expired(now_ms))
+            .extract_if(.., |item| !self.spec.keep_expired && item.message.is_expired(now_ms))
             .map(|item| (item.id.position, QueueStep::Expired))
             .collect())
     }
