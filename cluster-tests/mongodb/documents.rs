@@ -118,6 +118,40 @@ async fn a_value_that_was_retained_before_the_sink_existed_is_stored_once_with_r
 }
 
 #[tokio::test]
+async fn an_added_entry_gets_the_retained_values_that_its_collection_lacks() {
+    let _permit = acquire(Weight::Node);
+    let Some(mut mongo) = Mongo::any() else { return };
+    let mut node = node_with(mongo.section(&[("s/a", "first")], ""));
+    let mut client = Client::connect(node.mqtt(), &Options::v5("sensor")).await;
+    for topic in ["s/a", "s/b"] {
+        client.publish_retained(topic, topic.as_bytes(), QoS::AtLeastOnce).await;
+    }
+    client.disconnect().await;
+    connector::wait_for(&node, "delivered_total", 1);
+    connector::wait_for(&node, "backlog_messages", 0);
+
+    // This value stays in the queue, because its batch is not full.
+    let lingering = "<drain><flush-interval-ms>3600000</flush-interval-ms></drain>";
+    node.config.more = mongo.section(&[("s/a", "first"), ("queued", "first")], lingering);
+    node.stop();
+    node.start();
+    Client::connect(node.mqtt(), &Options::v5("sensor")).await.publish_retained("queued", b"queued", QoS::AtLeastOnce).await;
+
+    let entries = [("s/a", "first"), ("queued", "first"), ("s/#", "first"), ("s/+", "second"), ("#", "second")];
+    node.config.more = mongo.section(&entries, "");
+    for _ in 0..2 {
+        node.stop();
+        node.start();
+        connector::wait_for(&node, "running", 1);
+        connector::wait_for(&node, "backlog_messages", 0);
+    }
+    let mut stored =
+        |collection: &str| mongo.eval(&format!("sorted([d['topic'], d['retain']] for d in db['{collection}'].find())"));
+    assert_eq!(stored("first"), json!([["queued", false], ["s/a", false], ["s/b", true]]));
+    assert_eq!(stored("second"), json!([["queued", false], ["s/a", true], ["s/b", true]]));
+}
+
+#[tokio::test]
 async fn the_example_stores_readings_and_connection_events() {
     let _permit = acquire(Weight::Node);
     let Some(mut mongo) = Mongo::any() else { return };

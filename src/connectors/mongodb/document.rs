@@ -18,7 +18,7 @@ pub(super) struct Reception<'a> {
     pub message: &'a Message,
     /// The first part of the delivery id.
     pub queue: &'a str,
-    /// The position in the queue. `None` for a message that was retained before the queue existed.
+    /// The position in the queue. `None` for a message that was retained before its entry existed.
     pub position: Option<u64>,
     /// The time of reception as the shard stores it, which is the same on all nodes.
     pub stored_at_ms: u64,

@@ -9,6 +9,8 @@ mod dead_letter;
 #[cfg(feature = "mongodb")]
 mod document;
 #[cfg(feature = "mongodb")]
+mod history;
+#[cfg(feature = "mongodb")]
 mod id_field;
 #[cfg(feature = "mongodb")]
 mod max_wait;
@@ -16,6 +18,8 @@ mod max_wait;
 mod metrics;
 #[cfg(feature = "mongodb")]
 pub mod replay;
+#[cfg(feature = "mongodb")]
+mod retained;
 mod settings;
 #[cfg(feature = "mongodb")]
 mod sink;

@@ -4,16 +4,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use troupemq_cluster::Cluster;
-use troupemq_cluster::clock::wall_ms;
 use troupemq_core::replica::{ShardId, consumer};
-use troupemq_mqtt::{Message, topic_filter};
-use troupemq_server::consumer::{Cause, ConsumerSpec, Failure, Item, LeftOut, Sink, Verdict, Written};
+use troupemq_mqtt::Message;
+use troupemq_server::consumer::{Cause, ConsumerSpec, Failure, Item, Sink, Verdict, Written};
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::database::{Server, Unavailable};
 use super::document::{Nanos, Reception};
 use super::metrics::Counters;
+use super::retained::Retained;
 use super::settings::{BufferStrategy, MongoSettings};
 use super::store::Store;
 use super::waiting::Waiting;
@@ -40,12 +40,12 @@ pub fn start(context: &ServiceContext, settings: &MongoSettings) -> Result<(), S
         let (stopping, dropping) = (context.stopping(), max_wait::run(cluster.clone(), settings.buffer, wait));
         context.spawn(stopping.run_until_cancelled_owned(dropping));
     }
-    let shared = Arc::clone(&store);
+    let (shared, client) = (Arc::clone(&store), context.client().clone());
     let consumer = context.consume(spec(settings), move || MongoSink {
         store: Arc::clone(&shared),
         cluster: cluster.clone(),
         server: None,
-        has_stored_retained: false,
+        retained: Retained::new(client.clone(), cluster.clone(), Arc::clone(&shared)),
         nanos: Nanos::default(),
         waiting: Waiting::default(),
         cause: None,
@@ -81,8 +81,7 @@ struct MongoSink {
     store: Arc<Store>,
     cluster: Cluster,
     server: Option<Server>,
-    /// Whether the retained messages from before the queue existed are stored.
-    has_stored_retained: bool,
+    retained: Retained,
     nanos: Nanos,
     waiting: Waiting,
     cause: Option<Cause>,
@@ -119,19 +118,17 @@ impl MongoSink {
     }
 
     async fn try_check(&mut self) -> Result<(), Unavailable> {
+        self.retained.record().await?;
         let server = self.server().await?;
         server.ping().await?;
-        if !self.has_stored_retained {
-            Box::pin(self.store_retained(&server)).await?;
-            self.has_stored_retained = true;
-        }
-        Ok(())
+        Box::pin(self.retained.store_due(&server)).await
     }
 
     async fn try_write(&mut self, batch: &[Item]) -> Result<Written, Unavailable> {
         static KEPT: RateLimited = RateLimited::new(Duration::from_secs(60));
         let server = self.server().await?;
-        let skew_ms = self.skew_ms(shard(&self.cluster));
+        Box::pin(self.retained.store_due(&server)).await?;
+        let skew_ms = skew_ms(&self.cluster, shard(&self.cluster));
         let mut pending = Vec::with_capacity(batch.len());
         for Item { id, message } in batch {
             let (stored_at_ms, nanos) = (stored_at_ms(message, skew_ms), self.nanos.of(id.position, message.received_at_ms));
@@ -140,7 +137,7 @@ impl MongoSink {
         let client = consumer::client_id(NAME);
         self.waiting
             .prune(|position| self.cluster.read(shard(&self.cluster), |state| state.is_queued(&client, position)) != Some(false));
-        let stored = self.store.store(&server, &pending, &mut self.waiting).await?;
+        let stored = self.store.store(&server, &pending, None, &mut self.waiting).await?;
         if stored.verdicts.contains(&Verdict::Done) {
             self.stored_at = Some(Instant::now());
         }
@@ -150,68 +147,13 @@ impl MongoSink {
         }
         Ok(Written { verdicts: stored.verdicts, failure: stored.kept_because.filter(|_| !has_progress).map(Failure::new) })
     }
+}
 
-    /// Stores the messages that were retained before the queue existed, as a new subscriber would
-    /// receive them. No message leaves the queue before this is done, so a queue that has lost one
-    /// needs it no more.
-    async fn store_retained(&self, server: &Server) -> Result<(), Unavailable> {
-        let client = consumer::client_id(NAME);
-        let untouched_since = self.cluster.read(shard(&self.cluster), |state| {
-            let (queue, next_seq) = (state.consumer(NAME)?, state.session(&client)?.queue_head.next_seq);
-            (queue.messages as u64 + 1 == next_seq).then_some(queue.epoch)
-        });
-        let Some(epoch) = untouched_since.flatten() else { return Ok(()) };
-        let created_at_ms = epoch.saturating_add_signed(-self.skew_ms(shard(&self.cluster)));
-        let queue = format!("{}/{NAME}/{epoch}", self.cluster.status().cluster_id.unwrap_or_default());
-        let filters: Vec<&String> = self.store.settings.targets.iter().flat_map(|target| &target.filters).collect();
-        for (index, filter) in filters.iter().enumerate() {
-            let is_new = |message: &&Arc<Message>| {
-                message.received_at_ms < created_at_ms
-                    && !filters[..index].iter().any(|earlier| topic_filter::matches(earlier, &message.topic))
-            };
-            for shard in (0..self.cluster.shards()).map(ShardId) {
-                let mut after = None;
-                loop {
-                    let page_max = self.store.settings.drain.batch_size as usize;
-                    let page =
-                        self.cluster.read(shard, |state| state.retained_range(filter, after.as_deref(), page_max, wall_ms()));
-                    let page = page.unwrap_or_default();
-                    let mut pending = Vec::new();
-                    for message in page.messages.iter().filter(is_new) {
-                        let stored_at_ms = stored_at_ms(message, self.skew_ms(shard));
-                        pending.push(Reception { message, queue: &queue, position: None, stored_at_ms, nanos: 0 });
-                    }
-                    // The broker still has these messages, so one that is refused is not written again.
-                    let stored = self.store.store(server, &pending, &mut Waiting::default()).await?;
-                    for (pending, verdict) in pending.iter().zip(&stored.verdicts) {
-                        match verdict {
-                            Verdict::Done => {}
-                            Verdict::Rejected { reason, detail } => {
-                                self.store.left_out(LeftOut::of_rejection(*reason), detail, pending)
-                            }
-                            Verdict::Retry => self.store.left_out(
-                                LeftOut::Refused,
-                                "MongoDB stored neither a retained message nor a dead letter for it",
-                                pending,
-                            ),
-                        }
-                    }
-                    after = page.through;
-                    if after.is_none() {
-                        break;
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn skew_ms(&self, shard: ShardId) -> i64 {
-        self.cluster.local_shards().get(usize::from(shard.0)).map_or(0, |shard| shard.clock.skew_ms())
-    }
+pub(super) fn skew_ms(cluster: &Cluster, shard: ShardId) -> i64 {
+    cluster.local_shards().get(usize::from(shard.0)).map_or(0, |shard| shard.clock.skew_ms())
 }
 
 /// Undoes the shift to this node's clock, which only messages that can expire have.
-fn stored_at_ms(message: &Message, skew_ms: i64) -> u64 {
+pub(super) fn stored_at_ms(message: &Message, skew_ms: i64) -> u64 {
     message.received_at_ms.saturating_add_signed(if message.message_expiry_interval.is_some() { skew_ms } else { 0 })
 }

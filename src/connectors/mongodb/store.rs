@@ -49,11 +49,12 @@ struct NotStored<'a> {
 }
 
 impl Store {
-    /// After an error, the whole batch must be stored again.
+    /// `only` is the index of the one target to write to. After an error, the whole batch must be stored again.
     pub(super) async fn store(
         &self,
         server: &Server,
         batch: &[Reception<'_>],
+        only: Option<usize>,
         waiting: &mut Waiting,
     ) -> Result<Stored, Unavailable> {
         let payload_id = |reception: &Reception<'_>| {
@@ -64,7 +65,9 @@ impl Store {
         let mut stored = Stored { verdicts: vec![consumer::Verdict::Done; batch.len()], kept_because: None };
         let mut has_target = vec![false; batch.len()];
         let mut unfinished = Vec::new();
-        for (index, target) in self.settings.targets.iter().enumerate() {
+        for (index, target) in
+            self.settings.targets.iter().enumerate().filter(|(index, _)| only.is_none_or(|only| only == *index))
+        {
             let (mut records, mut given_up) = (Vec::new(), Vec::new());
             for (source, (reception, payload_id)) in batch.iter().zip(&payload_ids).enumerate() {
                 if target.filters.iter().any(|filter| topic_filter::matches(filter, &reception.message.topic)) {
