@@ -1,5 +1,7 @@
 //! A server that is down, refuses the login, or loses its answer.
 
+use std::time::Duration;
+
 use troupemq_mqtt::QoS;
 
 use super::connector::{self, logged, node_with};
@@ -106,7 +108,7 @@ async fn a_write_waits_for_majority_and_journal_and_its_repetition_adds_nothing(
     // The server stores the documents, and then reports an error.
     let failure = "{'failCommands': ['insert'], 'writeConcernError': {'code': 64, 'errmsg': 'timed out'}}";
     mongo.eval(&format!("client.admin.command('configureFailPoint', 'failCommand', mode={{'times': 2}}, data={failure})"));
-    mongo.use_uri(format!("{}&w=1&journal=false", mongo.uri));
+    mongo.use_uri(format!("{}&journal=false", mongo.uri));
     let node = node_with(mongo.section(&[("t", "c")], ""));
     publish_all(&node, "t", numbers(0..20)).await;
     connector::wait_for(&node, "delivered_total", 20);
@@ -114,4 +116,34 @@ async fn a_write_waits_for_majority_and_journal_and_its_repetition_adds_nothing(
     assert!(node.metric("troupemq_mongodb_duplicates_total") > 0.0);
     let concerns = mongo.eval("list({(p['command']['writeConcern']['w'], p['command']['writeConcern']['j']) for p in db.system.profile.find({'op': 'insert'})})");
     assert_eq!(concerns, serde_json::json!([["majority", true]]));
+}
+
+#[tokio::test]
+async fn without_the_secondary_beside_an_arbiter_w_1_continues_and_the_default_names_the_cause() {
+    let _permit = acquire(Weight::Cluster);
+    let member = || Mongo::own(&["--replSet", "psa"]);
+    let (Some(mut primary), Some(mut secondary), Some(arbiter)) = (member(), member(), member()) else { return };
+    let members = serde_json::json!([
+        { "_id": 0, "host": format!("127.0.0.1:{}", primary.port()) },
+        { "_id": 1, "host": format!("127.0.0.1:{}", secondary.port()), "priority": 0 },
+        { "_id": 2, "host": format!("127.0.0.1:{}", arbiter.port()), "arbiterOnly": 1 },
+    ]);
+    primary.eval(&format!("client.admin.command('replSetInitiate', {{'_id': 'psa', 'members': {members}}})['ok']"));
+    wait::until("the first member is primary", STORED, || {
+        (primary.eval("client.admin.command('hello')['isWritablePrimary']") == true).then_some(())
+    });
+    secondary.kill();
+
+    let waiting = node_with(primary.section(&[("t", "majority")], ""));
+    primary.use_uri(format!("{}&w=1", primary.uri));
+    let continuing = node_with(primary.section(&[("t", "one")], ""));
+    for node in [&waiting, &continuing] {
+        publish_all(node, "t", numbers(0..20)).await;
+    }
+    connector::wait_for(&continuing, "delivered_total", 20);
+    assert_eq!(primary.payloads("one", 20), numbers(0..20));
+    wait::until("the cause is shown", Duration::from_secs(20), || {
+        connector::health(&waiting).contains("did not confirm the write on enough members").then_some(())
+    });
+    assert_eq!(connector::metric(&waiting, "backlog_messages"), 20);
 }

@@ -1,4 +1,4 @@
-//! Writes to MongoDB with majority and journal, and sorts the server's answers.
+//! Writes to MongoDB with a write concern and the journal, and sorts the server's answers.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use mongodb::Client;
 use mongodb::bson::raw::{CStr, cstr};
 use mongodb::bson::{Bson, Document, RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf, doc, rawdoc};
 use mongodb::error::{Error, ErrorKind};
-use mongodb::options::ClientOptions;
+use mongodb::options::{Acknowledgment, ClientOptions};
 use troupemq_config::settings::Secret;
 
 /// MongoDB's limit for a document. A command may exceed it by 16 KiB.
@@ -15,7 +15,8 @@ pub(super) const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 const ELEMENT_BYTES: usize = 8;
 /// Unless the URI sets `serverSelectionTimeoutMS`. The driver's 30 s would hide an outage.
 const SERVER_SELECTION_TIMEOUT: Duration = Duration::from_secs(3);
-const WRITE_CONCERN_TIMEOUT_MS: i32 = 30_000;
+/// The wait for the write concern. It allows for secondaries that lag.
+pub(super) const CONFIRMATION_WAIT: Duration = Duration::from_secs(30);
 /// Ends the wait for a server that accepted a command and then went silent.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const DUPLICATE_KEY: i32 = 11_000;
@@ -46,13 +47,15 @@ const DOCUMENT_FAULTS: &[i32] = &[
 pub struct Unavailable(pub String);
 
 const NO_ANSWER: &str = "MongoDB did not answer";
-const NO_MAJORITY: &str = "MongoDB did not confirm the write on a majority";
+const NOT_CONFIRMED: &str = "MongoDB did not confirm the write on enough members";
+const NOT_CONFIRMED_ADVICE: &str =
+    "check that the secondaries are up, since an arbiter confirms no write, or set w in <uri>, whose default is majority";
 const COMMAND_REFUSED: &str = "MongoDB refused the command";
 const UNAUTHORIZED: i32 = 13;
 
 impl Unavailable {
     pub(super) fn is_timeout(&self) -> bool {
-        self.0.starts_with(NO_ANSWER) || self.0.starts_with(NO_MAJORITY)
+        self.0.starts_with(NO_ANSWER) || self.0.starts_with(NOT_CONFIRMED)
     }
 
     /// Whether the server works, so that a write to another collection may succeed.
@@ -102,6 +105,8 @@ pub(super) fn replacement(id: RawBsonRef<'_>, condition: Option<(&CStr, &str)>, 
 #[derive(Clone)]
 pub(super) struct Server {
     pub client: Client,
+    /// How long MongoDB waits for the write concern.
+    pub confirmation_wait: Duration,
 }
 
 impl Server {
@@ -112,7 +117,7 @@ impl Server {
         options.server_selection_timeout.get_or_insert(SERVER_SELECTION_TIMEOUT);
         // Commands would otherwise follow the URI's read preference to a secondary.
         options.selection_criteria = None;
-        Ok(Self { client: Client::with_options(options)? })
+        Ok(Self { client: Client::with_options(options)?, confirmation_wait: CONFIRMATION_WAIT })
     }
 
     /// Checks that a server is reachable and accepts the credentials.
@@ -137,7 +142,7 @@ impl Server {
                 continue;
             }
             if !indices.is_empty() && bytes + size > DOCUMENT_BYTES_MAX {
-                let reply = self.run(database, command(kind, collection, &array)).await?;
+                let reply = self.run(database, self.command(kind, collection, &array)).await?;
                 read_reply(&reply, &indices, &mut verdicts)?;
                 (indices, array, bytes) = (Vec::new(), RawArrayBuf::new(), 0);
             }
@@ -146,7 +151,7 @@ impl Server {
             bytes += size + ELEMENT_BYTES;
         }
         if !indices.is_empty() {
-            let reply = self.run(database, command(kind, collection, &array)).await?;
+            let reply = self.run(database, self.command(kind, collection, &array)).await?;
             read_reply(&reply, &indices, &mut verdicts)?;
         }
         Ok(verdicts)
@@ -163,7 +168,8 @@ impl Server {
         for filter in filters {
             deletes.push(rawdoc! { "q": filter, "limit": 1 });
         }
-        let reply = self.run(database, with_write_concern((cstr!("delete"), collection), (cstr!("deletes"), &deletes))).await?;
+        let reply =
+            self.run(database, self.with_write_concern((cstr!("delete"), collection), (cstr!("deletes"), &deletes))).await?;
         read_reply(&reply, &(0..verdicts.len()).collect::<Vec<_>>(), &mut verdicts)?;
         verdicts.into_iter().try_for_each(|verdict| {
             if let Verdict::Refused(reason) | Verdict::Failed(reason) = verdict { Err(Unavailable(reason)) } else { Ok(()) }
@@ -175,30 +181,49 @@ impl Server {
         let reply = tokio::time::timeout(COMMAND_TIMEOUT, database.run_raw_command(command)).await;
         Ok(reply.map_err(|_| Unavailable(format!("{NO_ANSWER} within {} s", COMMAND_TIMEOUT.as_secs())))??)
     }
-}
 
-fn command(kind: Write, collection: &str, statements: &RawArrayBuf) -> RawDocumentBuf {
-    match kind {
-        Write::Insert => with_write_concern((cstr!("insert"), collection), (cstr!("documents"), statements)),
-        Write::Upsert => with_write_concern((cstr!("update"), collection), (cstr!("updates"), statements)),
+    fn command(&self, kind: Write, collection: &str, statements: &RawArrayBuf) -> RawDocumentBuf {
+        match kind {
+            Write::Insert => self.with_write_concern((cstr!("insert"), collection), (cstr!("documents"), statements)),
+            Write::Upsert => self.with_write_concern((cstr!("update"), collection), (cstr!("updates"), statements)),
+        }
+    }
+
+    fn with_write_concern(
+        &self,
+        (name, collection): (&CStr, &str),
+        (field, statements): (&CStr, &RawArrayBuf),
+    ) -> RawDocumentBuf {
+        let members = self.client.write_concern().and_then(|concern| concern.w.as_ref());
+        let mut command = RawDocumentBuf::new();
+        command.append(name, collection);
+        command.append(cstr!("ordered"), false);
+        command.append(cstr!("writeConcern"), write_concern(members, self.confirmation_wait));
+        command.append(field, statements);
+        command
     }
 }
 
-/// Without the journal, a server that is killed loses documents that it has acknowledged.
-fn with_write_concern((name, collection): (&CStr, &str), (field, statements): (&CStr, &RawArrayBuf)) -> RawDocumentBuf {
-    let mut command = RawDocumentBuf::new();
-    command.append(name, collection);
-    command.append(cstr!("ordered"), false);
-    command.append(cstr!("writeConcern"), rawdoc! { "w": "majority", "j": true, "wtimeout": WRITE_CONCERN_TIMEOUT_MS });
-    command.append(field, statements);
-    command
+/// `members` is the `w` of the URI.
+fn write_concern(members: Option<&Acknowledgment>, wait: Duration) -> RawDocumentBuf {
+    let mut concern = RawDocumentBuf::new();
+    match members {
+        // With 0, MongoDB would not report refused documents.
+        Some(Acknowledgment::Nodes(count)) => concern.append(cstr!("w"), i32::try_from(*count).unwrap_or(i32::MAX).max(1)),
+        Some(Acknowledgment::Custom(name)) => concern.append(cstr!("w"), name.as_str()),
+        _ => concern.append(cstr!("w"), "majority"),
+    }
+    // Without the journal, a server that is killed loses documents that it has acknowledged.
+    concern.append(cstr!("j"), true);
+    concern.append(cstr!("wtimeout"), i32::try_from(wait.as_millis()).unwrap_or(i32::MAX));
+    concern
 }
 
 /// Applies a reply's write errors, which may come in any order. `indices` maps the command's
 /// statements to `verdicts`.
 fn read_reply(reply: &Document, indices: &[usize], verdicts: &mut [Verdict]) -> Result<(), Unavailable> {
     if let Ok(error) = reply.get_document("writeConcernError") {
-        return Err(Unavailable(format!("{NO_MAJORITY}: {}", reason(error))));
+        return Err(Unavailable(format!("{NOT_CONFIRMED}: {}; {NOT_CONFIRMED_ADVICE}", reason(error))));
     }
     let empty = doc! {};
     for error in reply.get_array("writeErrors").into_iter().flatten().map(|error| error.as_document().unwrap_or(&empty)) {
@@ -294,6 +319,18 @@ mod tests {
     fn verdicts(reply: &Document) -> Result<Vec<Verdict>, Unavailable> {
         let mut verdicts = vec![Verdict::Stored; 4];
         read_reply(reply, &[0, 2, 3], &mut verdicts).map(|()| verdicts)
+    }
+
+    #[test]
+    fn the_write_concern_has_the_uri_s_members_and_always_the_journal() {
+        let concern = |members: Option<Acknowledgment>| write_concern(members.as_ref(), Duration::from_secs(5));
+        assert_eq!(concern(None), rawdoc! { "w": "majority", "j": true, "wtimeout": 5000 });
+        assert_eq!(concern(Some(Acknowledgment::Nodes(0))), rawdoc! { "w": 1, "j": true, "wtimeout": 5000 });
+        assert_eq!(concern(Some(Acknowledgment::Nodes(2))), rawdoc! { "w": 2, "j": true, "wtimeout": 5000 });
+        assert_eq!(
+            concern(Some(Acknowledgment::Custom("sites".to_owned()))),
+            rawdoc! { "w": "sites", "j": true, "wtimeout": 5000 }
+        );
     }
 
     #[test]

@@ -10,7 +10,7 @@ use troupemq_server::consumer::{Cause, ConsumerSpec, Failure, Item, Sink, Verdic
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
-use super::database::{Server, Unavailable};
+use super::database::{CONFIRMATION_WAIT, Server, Unavailable};
 use super::document::{Nanos, Reception};
 use super::metrics::Counters;
 use super::retained::Retained;
@@ -24,6 +24,8 @@ const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(5);
 const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Messages that stay queued make the sink fail only if no other was stored for this long.
 const PROGRESS_WITHIN: Duration = Duration::from_secs(2);
+/// The wait for the write concern while MongoDB has been fast, so that a lost majority is reported soon.
+const SHORT_CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
 /// A batch fits into one command.
 const BATCH_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
@@ -45,6 +47,7 @@ pub fn start(context: &ServiceContext, settings: &MongoSettings) -> Result<(), S
         store: Arc::clone(&shared),
         cluster: cluster.clone(),
         server: None,
+        is_slow: false,
         retained: Retained::new(client.clone(), cluster.clone(), Arc::clone(&shared)),
         nanos: Nanos::default(),
         waiting: Waiting::default(),
@@ -81,6 +84,8 @@ struct MongoSink {
     store: Arc<Store>,
     cluster: Cluster,
     server: Option<Server>,
+    /// A write has timed out, and none was fast since.
+    is_slow: bool,
     retained: Retained,
     nanos: Nanos,
     waiting: Waiting,
@@ -91,7 +96,12 @@ struct MongoSink {
 
 impl Sink for MongoSink {
     async fn write(&mut self, batch: &[Item]) -> Written {
+        let began = Instant::now();
         let written = self.try_write(batch).await;
+        self.is_slow = match &written {
+            Ok(_) => self.is_slow && began.elapsed() >= SHORT_CONFIRMATION_WAIT / 2,
+            Err(error) => self.is_slow || error.is_timeout(),
+        };
         self.cause = match &written {
             Ok(_) => Some(Cause::Deferred),
             Err(error) if error.is_timeout() => Some(Cause::Slow),
@@ -105,16 +115,20 @@ impl Sink for MongoSink {
     }
 
     async fn check(&mut self) -> Option<Result<(), Failure>> {
-        Some(self.try_check().await.map_err(|Unavailable(text)| Failure::new(text)))
+        let checked = self.try_check().await;
+        self.is_slow |= checked.as_ref().is_err_and(Unavailable::is_timeout);
+        Some(checked.map_err(|Unavailable(text)| Failure::new(text)))
     }
 }
 
 impl MongoSink {
     async fn server(&mut self) -> Result<Server, Unavailable> {
-        if let Some(server) = &self.server {
-            return Ok(server.clone());
-        }
-        Ok(self.server.insert(Box::pin(Server::connect(&self.store.settings.uri)).await?).clone())
+        let mut server = match self.server.clone() {
+            Some(server) => server,
+            None => self.server.insert(Box::pin(Server::connect(&self.store.settings.uri)).await?).clone(),
+        };
+        server.confirmation_wait = if self.is_slow { CONFIRMATION_WAIT } else { SHORT_CONFIRMATION_WAIT };
+        Ok(server)
     }
 
     async fn try_check(&mut self) -> Result<(), Unavailable> {
