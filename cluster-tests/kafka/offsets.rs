@@ -79,6 +79,25 @@ async fn start_at_applies_to_an_added_topic_but_not_to_one_that_was_created_duri
 }
 
 #[tokio::test]
+async fn the_consumer_group_protocol_starts_at_the_end_and_continues_after_a_restart() {
+    if interop_skipped("Kafka") {
+        return;
+    }
+    let mock = Mock::new(1, &[("a", 1)]);
+    write(&mock, "a", 0, &["before the mapping"]);
+    let protocol = "<properties><property><key>group.protocol</key><value>consumer</value></property></properties>";
+    let mapping = from_kafka("in", "a", "<mqtt-payload>${KAFKA_KEY}</mqtt-payload>");
+    let (mut node, _extension) = start_with_session(&kafka_file(&mock.servers, protocol, "", &mapping)).await;
+    servers::wait_committed(&mock.servers, "a", GROUP, 1);
+    write(&mock, "a", 0, &["first"]);
+    servers::wait_committed(&mock.servers, "a", GROUP, 2);
+    assert!(node.stop().success());
+    write(&mock, "a", 0, &["during the restart"]);
+    node.start();
+    expect(&mut receiver(&node).await, &["first", "during the restart"]).await;
+}
+
+#[tokio::test]
 async fn a_start_offset_that_was_never_committed_survives_a_restart() {
     if interop_skipped("Kafka") {
         return;

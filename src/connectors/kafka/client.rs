@@ -55,13 +55,19 @@ pub(super) fn consumer(mapping: &FromKafka) -> Result<ClientConfig, String> {
         // `start-at` is implemented by a first commit, so that a partition added later is read whole.
         .set("auto.offset.reset", "earliest")
         .set("isolation.level", "read_committed")
-        .set("session.timeout.ms", "10000")
-        .set("heartbeat.interval.ms", "1000")
         .set("queued.max.messages.kbytes", "4096")
         .set("queued.min.messages", "10000")
         .set("fetch.queue.backoff.ms", "10")
         .set("statistics.interval.ms", STATISTICS_INTERVAL_MS);
     add_properties(&mut config, &mapping.cluster);
+    // With the protocol `consumer`, the server sets these, and the library refuses them.
+    if config.get("group.protocol").is_none_or(|protocol| !protocol.trim().eq_ignore_ascii_case("consumer")) {
+        for (key, default) in [("session.timeout.ms", "10000"), ("heartbeat.interval.ms", "1000")] {
+            if config.get(key).is_none() {
+                config.set(key, default);
+            }
+        }
+    }
     // Deleted records are found in the statistics.
     if config.get("statistics.interval.ms") == Some("0") {
         config.set("statistics.interval.ms", STATISTICS_INTERVAL_MS);
@@ -94,11 +100,7 @@ pub(super) fn check_consumer(mapping: &FromKafka) -> Result<(), String> {
     if mapping.cluster.properties.is_empty() {
         return Ok(());
     }
-    let Ok(config) = consumer(mapping) else { return Ok(()) };
-    if config.get("group.protocol").is_some_and(|protocol| protocol.eq_ignore_ascii_case("consumer")) {
-        return Err("the Kafka client cannot start: the bridge supports only `group.protocol=classic`".to_owned());
-    }
-    try_create(config, RDKafkaType::RD_KAFKA_CONSUMER)
+    consumer(mapping).map_or(Ok(()), |config| try_create(config, RDKafkaType::RD_KAFKA_CONSUMER))
 }
 
 /// The library finds conflicts only when it creates a client. This one has no server and no group,

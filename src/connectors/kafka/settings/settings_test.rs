@@ -153,9 +153,10 @@ fn properties_with_which_a_client_cannot_start_are_reported() {
         let text = mappings(&[outbound("out", "a", "one")], &[inbound("in", "two", "")]);
         load(&text.replace(CLUSTER, &format!("{CLUSTER}{property}"))).unwrap().1
     };
-    for (key, value) in [("max.in.flight", "10"), ("group.protocol", "consumer"), ("max.poll.interval.ms", "5000")] {
+    for (key, value) in [("max.in.flight", "10"), ("max.poll.interval.ms", "5000")] {
         let text = warnings(key, value);
         assert!(text.matches("will never run").count() == 1 && text.contains(key), "{key}: {text}");
     }
     assert_eq!(warnings("max.in.flight", "5"), "");
+    assert_eq!(warnings("group.protocol", "consumer"), "");
 }
