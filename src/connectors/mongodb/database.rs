@@ -29,15 +29,16 @@ const QUOTED_VALUES: [&str; 4] = ["consideredValue", "consideredValues", "duplic
 /// Codes of errors that describe the server's condition, not the document: network, shutdown,
 /// failover, timeout, lock, authorization, sharding, overload and disk space.
 const SERVER_CONDITIONS: &[i32] = &[
-    6, 7, 13, 18, 24, 46, 50, 63, 64, 70, 71, 75, 82, 83, 89, 91, 112, 117, 133, 134, 146, 150, 189, 202, 215, 249, 262, 358,
-    365, 371, 384, 391, 402, 462, 8000, 9001, 10_107, 11_600, 11_601, 11_602, 12_501, 13_388, 13_435, 13_436, 14_031, 16_500,
+    6, 7, 13, 18, 24, 46, 50, 63, 64, 70, 71, 75, 82, 83, 89, 91, 112, 117, 133, 134, 146, 150, 189, 202, 215, 249, 262, 264,
+    358, 365, 371, 384, 391, 402, 406, 407, 412, 433, 449, 450, 453, 462, 8000, 9001, 10_058, 10_107, 11_600, 11_601, 11_602,
+    12_501, 13_388, 13_435, 13_436, 14_031, 16_500, 46_841, 50_915, 91_331, 10_045_600,
 ];
 
 /// Codes of write errors that describe the document: its values, field names, `_id`, shard key and
 /// size, a validator, an upsert into a time series collection (72), and keys that an index cannot hold.
 const DOCUMENT_FAULTS: &[i32] = &[
-    2, 9, 14, 15, 22, 28, 52, 53, 54, 55, 56, 57, 61, 66, 72, 111, 121, 171, 201, 10_334, 13_026, 13_027, 13_067, 13_068, 16_746,
-    16_755, 16_756, 16_766, 16_804, 17_261, 17_262, 17_280, 17_419, 17_420,
+    2, 9, 14, 15, 22, 28, 52, 53, 54, 55, 56, 57, 61, 66, 72, 111, 116, 121, 171, 201, 378, 10_003, 10_334, 13_026, 13_027,
+    13_067, 13_068, 16_746, 16_755, 16_756, 16_766, 16_804, 17_261, 17_262, 17_280, 17_419, 17_420,
 ];
 
 /// A write whose result is unknown, such as with the server down. Repeating it is safe, because
@@ -365,6 +366,14 @@ mod tests {
         assert!(verdicts(&doc! { "writeErrors": [{ "index": 0, "code": 11602, "errmsg": "stepping down" }] }).is_err());
         assert!(verdicts(&doc! { "writeErrors": [{ "index": 3, "code": 121 }] }).is_err());
         assert!(verdicts(&doc! { "n": 3, "writeConcernError": { "code": 64, "errmsg": "timeout" } }).is_err());
+    }
+
+    #[test]
+    fn a_capped_collection_refuses_a_document_and_a_rate_limit_does_not() {
+        let with_code = |code: i32| verdicts(&doc! { "writeErrors": [{ "index": 0, "code": code, "errmsg": "no" }] });
+        assert_eq!(with_code(116).unwrap()[0], Verdict::Refused("no (code 116)".to_owned()));
+        assert!(with_code(449).is_err());
+        assert!(DOCUMENT_FAULTS.iter().all(|code| !SERVER_CONDITIONS.contains(code)));
     }
 
     #[test]
