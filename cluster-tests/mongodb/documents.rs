@@ -71,6 +71,27 @@ async fn documents_have_bson_types_and_keep_their_order() {
 }
 
 #[tokio::test]
+async fn received_at_with_its_nanos_lies_between_the_publish_and_its_acknowledgement() {
+    const EDGE_NS: u128 = 50_000;
+    let _permit = acquire(Weight::Node);
+    let Some(mut mongo) = Mongo::any() else { return };
+    let node = node_with(mongo.section(&[("t", "c")], ""));
+    let mut client = Client::connect(node.mqtt(), &Options::v5("sensor")).await;
+    let now_ns = || std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos();
+    let mut spans = Vec::new();
+    for number in numbers(0..50) {
+        let before_ns = now_ns();
+        client.publish("t", number.as_bytes(), QoS::AtLeastOnce).await;
+        spans.push(before_ns - EDGE_NS..now_ns() + EDGE_NS);
+    }
+    for (document, span) in mongo.documents("c", 50).iter().zip(spans) {
+        let nanos: u128 = document["receivedAtNanos"]["$numberInt"].as_str().unwrap().parse().unwrap();
+        let at_ns = u128::from(milliseconds(&document["receivedAt"])) * 1_000_000 + nanos;
+        assert!(span.contains(&at_ns), "{at_ns} is outside {span:?}");
+    }
+}
+
+#[tokio::test]
 async fn payload_field_converges_and_counts_its_fallbacks() {
     let _permit = acquire(Weight::Node);
     let Some(mut mongo) = Mongo::any() else { return };

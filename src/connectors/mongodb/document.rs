@@ -9,8 +9,11 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::settings::Target;
 
-/// `receivedAtNanos` counts positions up to here, which leaves the upper half for an overflow.
-const NANOS_CYCLE: u64 = 500_000;
+/// The width of the first and the last range of a millisecond, in which `receivedAtNanos` counts positions.
+const EDGE_NANOS: u64 = 50_000;
+const LAST_EDGE_FROM: u64 = 1_000_000 - EDGE_NANOS;
+/// The count leaves the upper half of a range for an overflow.
+const NANOS_CYCLE: u64 = EDGE_NANOS / 2;
 
 /// A message with the facts of its reception.
 #[derive(Debug, Clone, Copy)]
@@ -112,10 +115,11 @@ pub(super) fn date(ms: u64) -> DateTime {
     DateTime::from_millis(i64::try_from(ms).unwrap_or(i64::MAX))
 }
 
-/// Gives `receivedAtNanos` values that order the messages of one millisecond.
+/// Gives `receivedAtNanos`: the time within the millisecond of reception at which a message was routed.
 ///
-/// The broker stamps messages in milliseconds, so the value comes from the position in the queue. It
-/// is then the same after a failover, except in the one millisecond in which the count overflows.
+/// That time can lie outside the millisecond, as for a message that had to wait. So the first and last
+/// `EDGE_NANOS` take all earlier and later times, and order them by the position in the queue. Such a value
+/// is the same after a failover too, except in the one millisecond in which the count overflows.
 #[derive(Debug, Default)]
 pub(super) struct Nanos {
     /// The newest cycle, and its latest time.
@@ -125,7 +129,17 @@ pub(super) struct Nanos {
 }
 
 impl Nanos {
-    pub(super) fn of(&mut self, position: u64, received_at_ms: u64) -> i32 {
+    pub(super) fn of(&mut self, position: u64, received_at_ms: u64, routed_ns: Option<u32>) -> i32 {
+        let count = self.count(position, received_at_ms);
+        let nanos = match routed_ns.map(u64::from) {
+            Some(0..EDGE_NANOS) => count,
+            Some(measured @ EDGE_NANOS..LAST_EDGE_FROM) => measured,
+            _ => LAST_EDGE_FROM + count,
+        };
+        i32::try_from(nanos).unwrap_or(0)
+    }
+
+    fn count(&mut self, position: u64, received_at_ms: u64) -> u64 {
         let cycle = position / NANOS_CYCLE;
         if cycle > self.current.0 {
             self.previous_ms = Some(self.current.1);
@@ -136,7 +150,7 @@ impl Nanos {
             self.current.1 = self.current.1.max(received_at_ms);
         }
         let has_overflowed = is_current && self.previous_ms.is_some_and(|previous_ms| received_at_ms <= previous_ms);
-        i32::try_from(position % NANOS_CYCLE + u64::from(has_overflowed) * NANOS_CYCLE).unwrap_or(0)
+        position % NANOS_CYCLE + u64::from(has_overflowed) * NANOS_CYCLE
     }
 }
 
@@ -145,10 +159,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn nanos_are_the_routing_time_and_order_the_messages_that_were_routed_outside_their_millisecond() {
+        let mut nanos = Nanos::default();
+        let routed = [0, 0, 50_000, 295_068, 949_999, 950_000, u32::MAX, u32::MAX];
+        let values: Vec<i32> = (1..).zip(routed).map(|(position, routed_ns)| nanos.of(position, 7, Some(routed_ns))).collect();
+        assert_eq!(values, [1, 2, 50_000, 295_068, 949_999, 950_006, 950_007, 950_008]);
+    }
+
+    #[test]
     fn nanos_keep_the_order_within_a_millisecond_across_an_overflow() {
         let mut nanos = Nanos::default();
         let mut times =
-            || (499_990..500_020).map(|position| (position / 7, nanos.of(position, position / 7))).collect::<Vec<_>>();
+            || (499_990..500_020).map(|position| (position / 7, nanos.of(position, position / 7, None))).collect::<Vec<_>>();
         let first = times();
         assert!(first.is_sorted_by(|one, next| one < next), "{first:?}");
         assert!(first.iter().all(|(_, nanos)| (0..1_000_000).contains(nanos)));

@@ -17,6 +17,8 @@ mod max_wait;
 #[cfg(feature = "mongodb")]
 mod metrics;
 #[cfg(feature = "mongodb")]
+mod queue;
+#[cfg(feature = "mongodb")]
 pub mod replay;
 #[cfg(feature = "mongodb")]
 mod retained;

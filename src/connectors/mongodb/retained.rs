@@ -11,7 +11,6 @@ use troupemq_cluster::Cluster;
 use troupemq_cluster::clock::wall_ms;
 use troupemq_core::replica::ShardId;
 use troupemq_core::replica::consumer::{self, Checkpoint};
-use troupemq_core::replica::session::QueueEntry;
 use troupemq_mqtt::Message;
 use troupemq_server::consumer::{LeftOut, Verdict};
 use troupemq_server::internal_client::InternalClient;
@@ -21,6 +20,7 @@ use super::NAME;
 use super::database::{Server, Unavailable};
 use super::document::Reception;
 use super::history::History;
+use super::queue::{self, unreadable};
 use super::sink::{shard, skew_ms, stored_at_ms};
 use super::store::Store;
 use super::waiting::Waiting;
@@ -171,25 +171,16 @@ async fn queued_retained(cluster: &Cluster) -> Result<HashSet<u64>, Unavailable>
     let (shard, client) = (shard(cluster), consumer::client_id(NAME));
     let end = cluster.read(shard, |state| Some(state.session(&client)?.queue_head.next_seq)).flatten().ok_or_else(unreadable)?;
     let (mut after, mut fingerprints) = (0, HashSet::new());
-    loop {
-        let read = cluster.read(shard, |state| state.read_queue(&client, after, QUEUE_PAGE)).ok_or_else(unreadable)?;
-        let first = read.found.first().map(|found| (found.seq, found.entry.is_none()));
-        let Some((first, is_on_disk)) = first.filter(|(seq, _)| *seq < end) else { return Ok(fingerprints) };
-        let entries: Vec<QueueEntry> = match read.fetch.filter(|_| is_on_disk) {
-            Some(fetch) => tokio::task::spawn_blocking(move || fetch.run().ok()).await.ok().flatten().ok_or_else(unreadable)?,
-            None => read.found.into_iter().map_while(|found| found.entry).collect(),
-        };
-        after = entries.last().map_or(first, |entry| entry.seq);
+    while after + 1 < end {
+        let Some((entries, through)) = queue::read(cluster, after, QUEUE_PAGE).await? else { break };
+        after = through;
         let messages = entries.iter().filter_map(|entry| entry.message.as_deref());
         fingerprints.extend(messages.filter(|message| message.retain).map(fingerprint));
         tokio::task::yield_now().await;
     }
+    Ok(fingerprints)
 }
 
 fn fingerprint(message: &Message) -> u64 {
     xxh3_64_with_seed(&message.payload, xxh3_64(str::as_bytes(&message.topic)))
-}
-
-fn unreadable() -> Unavailable {
-    Unavailable("cannot read the sink's queue or the retained messages from this node's replica".to_owned())
 }

@@ -17,7 +17,7 @@ use super::retained::Retained;
 use super::settings::{BufferStrategy, MongoSettings};
 use super::store::Store;
 use super::waiting::Waiting;
-use super::{NAME, max_wait};
+use super::{NAME, max_wait, queue};
 
 /// The longest pause between attempts to reach the server, unless `retry-delay-ms` is longer.
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -144,8 +144,10 @@ impl MongoSink {
         Box::pin(self.retained.store_due(&server)).await?;
         let skew_ms = skew_ms(&self.cluster, shard(&self.cluster));
         let mut pending = Vec::with_capacity(batch.len());
-        for Item { id, message } in batch {
-            let (stored_at_ms, nanos) = (stored_at_ms(message, skew_ms), self.nanos.of(id.position, message.received_at_ms));
+        let routing_times = queue::routing_times(&self.cluster, batch).await?;
+        for (Item { id, message }, routed_ns) in batch.iter().zip(routing_times) {
+            let (stored_at_ms, nanos) =
+                (stored_at_ms(message, skew_ms), self.nanos.of(id.position, message.received_at_ms, routed_ns));
             pending.push(Reception { message, queue: &id.queue, position: Some(id.position), stored_at_ms, nanos });
         }
         let client = consumer::client_id(NAME);

@@ -11,6 +11,7 @@ mod readable;
 mod releases;
 pub mod retained_limits;
 pub(crate) mod routed_sessions;
+mod routing_time;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -313,7 +314,7 @@ pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> 
         client: found.route.client.clone(),
         qos,
         retain: message.retain && found.retain_as_published,
-        subscription_ids: found.subscription_ids.clone(),
+        subscription_ids: routing_time::stamp(&found.route.client, message).unwrap_or_else(|| found.subscription_ids.clone()),
         retained_origin: false,
     })
 }
