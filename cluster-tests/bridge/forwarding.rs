@@ -1,10 +1,11 @@
 //! Topic mapping, protocol versions, transports and loops.
 
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
+use troupemq_mqtt::ReasonCode;
 
 use super::mosquitto::{Mosquitto, PASSWORD};
 use super::{CONNECTOR, extension, login, start, topic};
-use crate::harness::client::{publish, user_property};
+use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;
 use crate::harness::ports;
 use crate::kafka::support::{Extension, connect, subscriber, wait_failing, wait_running};
@@ -131,5 +132,19 @@ async fn overlapping_filters_bring_each_message_in_once() {
     }
     for topic in topics {
         assert_eq!(near.message().await.topic, topic);
+    }
+}
+
+#[tokio::test]
+async fn only_the_dollar_topics_that_a_bridge_names_are_open_to_clients() {
+    let remote = Mosquitto::new("", "");
+    let (node, _extension) = start(remote.port(), "", &[topic("$aws/+", "PUB", ""), topic("$dead/#", "PUB", "")].concat(), "");
+    let mut far = subscriber(remote.address, "$aws/#").await;
+    Client::connect(node.mqtt(), &Options::v5("device").will("$aws/will", "gone", 0)).await.reset();
+    assert_eq!(far.text().await, "gone");
+    for refused in ["$aws/a/b", "$dead/a"] {
+        let mut near = connect(node.mqtt(), "near").await;
+        near.start_publish(publish(refused, b"x", AtLeastOnce)).await.unwrap();
+        assert_eq!(near.closed().await, Some(ReasonCode::ProtocolError), "{refused}");
     }
 }

@@ -116,11 +116,36 @@ async fn a_bridge_sends_after_an_outage_what_its_session_would_have_queued() {
     }
 }
 
+#[tokio::test]
+async fn clients_use_the_dollar_topics_that_a_bridge_names() {
+    let _permit = acquire(Weight::Node);
+    for broker in brokers() {
+        let remote = Mosquitto::new("log_type all", "");
+        let topics = "topic $aws/+/update out 1\ntopic $aws/+/delta in 1\ntopic $iot/# both 1";
+        let (mut near, _daemon, _site) = start(broker, &remote, topics).await;
+        wait::until("the bridge has subscribed", SOON, || (remote.log().matches("Sending SUBACK").count() >= 2).then_some(()));
+        let mut far = Client::connect(remote.address, &Options::v3("far")).await;
+        for filter in ["$aws/+/update", "$iot/up"] {
+            far.subscribe(filter, AtLeastOnce).await;
+        }
+        for filter in ["#", "+/+/update", "$aws/+/delta", "$iot/down"] {
+            near.subscribe(filter, AtLeastOnce).await;
+        }
+        for (up, down) in [("$aws/a/update", "$aws/a/delta"), ("$iot/up", "$iot/down")] {
+            near.publish(up, b"x", AtLeastOnce).await;
+            assert_eq!(far.message().await.topic, up, "{broker:?}");
+            far.publish(down, b"x", AtLeastOnce).await;
+            assert_eq!(near.message().await.topic, down, "{broker:?}");
+        }
+        tokio::join!(near.nothing(), far.nothing());
+    }
+}
+
 #[test]
 fn the_import_names_a_topic_line_that_behaves_differently() {
     let site = Site::new();
     for (line, code, text) in [
-        ("topic $aws/things/+/shadow/update out 1", 2, "is disconnected"),
+        ("topic $dropped/# out 1", 2, "is disconnected"),
         ("topic things/+/shadow/update out 1 \"\" $aws/", 0, "not again at each connect"),
         ("topic $SYS/# in", 0, "incoming messages are dropped"),
         ("topic a in 2", 0, "QoS 2 is bridged as QoS 1"),

@@ -45,6 +45,7 @@ pub(super) struct Negotiated {
 /// The violation that CONNACK reports.
 pub(super) fn negotiate(
     connect: Connect,
+    is_will_bridged: bool,
     peer: Peer,
     settings: &SessionSettings,
     announced_window_max: u16,
@@ -56,7 +57,7 @@ pub(super) fn negotiate(
     }
     check_text(&connect, settings)?;
     let (client_id, client_id_assigned) = client_id(&connect, settings, assigned_id)?;
-    let will = connect.will.map(|w| will::registration(w, &client_id, settings, wall_ms)).transpose()?;
+    let will = connect.will.map(|w| will::registration(w, is_will_bridged, &client_id, settings, wall_ms)).transpose()?;
     let requested_expiry_s = match (connect.protocol, connect.clean_start) {
         (ProtocolVersion::V5, _) => connect.properties.session_expiry_interval.unwrap_or(0),
         (ProtocolVersion::V3_1 | ProtocolVersion::V3_1_1, true) => 0,

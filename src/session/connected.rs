@@ -109,13 +109,19 @@ impl Connected {
         self.pending.iter().any(|(_, q)| matches!(q, PendingRequest::Subscribe(..) | PendingRequest::Unsubscribe(..)))
     }
 
-    /// Handles one packet.
+    /// Handles one packet. `is_bridged`: a bridge names its `$` topic.
     ///
     /// # Errors
     /// The violation that ends the connection.
-    pub(super) fn handle(&mut self, packet: Packet, now: Now, out: &mut Vec<Effect>) -> Result<Next, Violation> {
+    pub(super) fn handle(
+        &mut self,
+        packet: Packet,
+        is_bridged: bool,
+        now: Now,
+        out: &mut Vec<Effect>,
+    ) -> Result<Next, Violation> {
         match packet {
-            Packet::Publish(publish) => self.published(*publish, now, out)?,
+            Packet::Publish(publish) => self.published(*publish, is_bridged, now, out)?,
             Packet::Pubrel(ack) => self.pubrel(ack.packet_id, out),
             Packet::Puback(ack) => self.outbound.puback(&ack, out)?,
             Packet::Pubrec(ack) => self.outbound.pubrec(&ack, &self.peer, out)?,

@@ -165,8 +165,14 @@ impl Inbound {
 
 impl Connected {
     /// PUBLISH from the client.
-    pub(super) fn published(&mut self, publish: Publish, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
-        let handled = self.accept_publish(publish, now, out);
+    pub(super) fn published(
+        &mut self,
+        publish: Publish,
+        is_bridged: bool,
+        now: Now,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Violation> {
+        let handled = self.accept_publish(publish, is_bridged, now, out);
         match handled {
             // The refusal was noted with the verdict.
             Ok(()) | Err(Violation::Refused(_)) => {}
@@ -175,9 +181,9 @@ impl Connected {
         handled
     }
 
-    fn accept_publish(&mut self, publish: Publish, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
+    fn accept_publish(&mut self, publish: Publish, is_bridged: bool, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
         let Publish { qos, packet_id, .. } = publish;
-        let message = self.check(publish, now)?;
+        let message = self.check(publish, is_bridged, now)?;
         match (qos, packet_id) {
             (QoS::AtMostOnce, _) | (_, None) => {
                 if self.breaks_payload_format(&message) {
@@ -381,7 +387,7 @@ impl Connected {
     }
 
     /// Validates a PUBLISH and converts it to a message.
-    fn check(&mut self, publish: Publish, now: Now) -> Result<Message, Violation> {
+    fn check(&mut self, publish: Publish, is_bridged: bool, now: Now) -> Result<Message, Violation> {
         let settings = &self.settings;
         let properties = publish.properties;
         // [MQTT-3.3.4-6]
@@ -392,8 +398,8 @@ impl Connected {
         // Check the topic before an alias is bound to it [MQTT-3.3.2-2].
         if !publish.topic.is_empty() {
             check_topic(&publish.topic, settings)?;
-            // Only the broker publishes to `$` topics.
-            if topic_name::is_reserved(&publish.topic) && !self.peer.kubemq {
+            // Only the broker publishes to `$` topics, unless a bridge names them.
+            if topic_name::is_reserved(&publish.topic) && !is_bridged && !self.peer.kubemq {
                 return Err(Violation::TopicReserved);
             }
         }

@@ -70,7 +70,8 @@ enum State {
 /// An input from the peer.
 #[derive(Debug)]
 enum Input {
-    Packet(Packet),
+    /// With whether a bridge names its `$` topic.
+    Packet(Packet, bool),
     Broken(DecodeError),
     StreamEnded,
 }
@@ -190,14 +191,28 @@ impl Machine {
     /// Handles one packet. `assigned_id` must return a unique client id, for a CONNECT with an
     /// empty one.
     pub fn handle_packet(&mut self, packet: Packet, assigned_id: &dyn Fn() -> String, now: Now, out: &mut Vec<Effect>) {
+        self.handle_classified_packet(packet, false, assigned_id, now, out);
+    }
+
+    /// Like `handle_packet`. With `is_bridged`, a bridge names the topic of the PUBLISH or of the Will,
+    /// so it may begin with `$`.
+    #[doc(hidden)]
+    pub fn handle_classified_packet(
+        &mut self,
+        packet: Packet,
+        is_bridged: bool,
+        assigned_id: &dyn Fn() -> String,
+        now: Now,
+        out: &mut Vec<Effect>,
+    ) {
         if let State::Connected(connected) = &mut self.state {
             connected.keep_alive.on_packet(matches!(packet, Packet::Pingreq), now.mono_ms);
         }
         if !matches!(self.state, State::AwaitConnect { .. }) {
-            return self.handle_input(Input::Packet(packet), now, out);
+            return self.handle_input(Input::Packet(packet, is_bridged), now, out);
         }
         match packet {
-            Packet::Connect(connect) => self.handle_connect(*connect, assigned_id, now, out),
+            Packet::Connect(connect) => self.handle_connect(*connect, is_bridged, assigned_id, now, out),
             // [MQTT-3.1.0-1]
             _ => self.close(out),
         }
@@ -470,14 +485,22 @@ impl Machine {
         }
     }
 
-    fn handle_connect(&mut self, mut connect: Connect, assigned_id: &dyn Fn() -> String, now: Now, out: &mut Vec<Effect>) {
+    fn handle_connect(
+        &mut self,
+        mut connect: Connect,
+        is_bridged: bool,
+        assigned_id: &dyn Fn() -> String,
+        now: Now,
+        out: &mut Vec<Effect>,
+    ) {
         self.protocol = Some(connect.protocol);
         let mut peer = Peer::new(&connect, &self.settings);
         peer.kubemq = self.grammar.is_some();
         let (password, data) = (connect.password.take(), connect.properties.authentication_data.take());
         let checked = self.grammar.map_or(Ok(()), |grammar| connect::apply_grammar(grammar, &mut connect));
-        let negotiate =
-            |()| connect::negotiate(connect, peer, &self.settings, self.announced_window_max, assigned_id, now.wall_ms);
+        let negotiate = |()| {
+            connect::negotiate(connect, is_bridged, peer, &self.settings, self.announced_window_max, assigned_id, now.wall_ms)
+        };
         match checked.and_then(negotiate) {
             Ok((negotiated, registration)) => {
                 let authentication = Authentication::begin(negotiated, registration, password, data, now, out);
@@ -531,7 +554,7 @@ impl Machine {
     fn handle_exchange(&mut self, input: Input, now: Now, out: &mut Vec<Effect>) {
         let State::Authenticating(authentication) = &mut self.state else { return };
         match input {
-            Input::Packet(packet) => match authentication.handle(packet, out) {
+            Input::Packet(packet, _) => match authentication.handle(packet, out) {
                 Ok(Exchanged::Continue) => {}
                 Ok(Exchanged::Left) => self.close(out),
                 Err(violation) => self.fail(violation, now, out),
@@ -553,23 +576,23 @@ impl Machine {
             }
             State::Authenticating(_) => true,
             State::AwaitRegistration(negotiated) if negotiated.method.is_some() => match &input {
-                Input::Packet(Packet::Disconnect(_)) | Input::Broken(_) | Input::StreamEnded => true,
+                Input::Packet(Packet::Disconnect(_), _) | Input::Broken(_) | Input::StreamEnded => true,
                 // [MQTT-3.1.2-30]
-                Input::Packet(_) => return self.fail(Violation::PacketBeforeConnack, now, out),
+                Input::Packet(..) => return self.fail(Violation::PacketBeforeConnack, now, out),
             },
             State::AwaitRegistration(_) => true,
             State::Connected(connected) => match &input {
                 // Acknowledgements and pings do not depend on the client's own requests, so they
                 // skip the backlog.
-                Input::Packet(Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_) | Packet::Pingreq) => false,
-                Input::Packet(Packet::Publish(_)) if connected.subscriptions_are_changing() => true,
-                Input::Packet(_) | Input::Broken(_) | Input::StreamEnded => !self.backlog.is_empty(),
+                Input::Packet(Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_) | Packet::Pingreq, _) => false,
+                Input::Packet(Packet::Publish(_), _) if connected.subscriptions_are_changing() => true,
+                Input::Packet(..) | Input::Broken(_) | Input::StreamEnded => !self.backlog.is_empty(),
             },
         };
         if !waits {
             return self.process(input, now, out);
         }
-        if self.backlog.len() >= BACKLOG_LEN_MAX && matches!(input, Input::Packet(_)) {
+        if self.backlog.len() >= BACKLOG_LEN_MAX && matches!(input, Input::Packet(..)) {
             return self.fail(Violation::BacklogFull, now, out);
         }
         self.backlog.push_back(input);
@@ -582,7 +605,7 @@ impl Machine {
                 self.backlog.clear();
                 return;
             };
-            let publish_is_next = matches!(self.backlog.front(), Some(Input::Packet(Packet::Publish(_))));
+            let publish_is_next = matches!(self.backlog.front(), Some(Input::Packet(Packet::Publish(_), _)));
             if publish_is_next && connected.subscriptions_are_changing() {
                 return;
             }
@@ -597,8 +620,8 @@ impl Machine {
     fn process(&mut self, input: Input, now: Now, out: &mut Vec<Effect>) {
         let State::Connected(connected) = &mut self.state else { return };
         match input {
-            Input::Packet(packet) => {
-                let next = connected.handle(packet, now, out);
+            Input::Packet(packet, is_bridged) => {
+                let next = connected.handle(packet, is_bridged, now, out);
                 self.refusal = connected.inbound.refusal.take().or(self.refusal);
                 match next {
                     Ok(Next::Continue) => {}

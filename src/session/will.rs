@@ -16,11 +16,12 @@ use crate::mqtt::{Message, Origin, topic_name};
 /// The violation that CONNACK reports.
 pub(super) fn registration(
     will: Will,
+    is_bridged: bool,
     client_id: &ByteString,
     settings: &SessionSettings,
     wall_ms: u64,
 ) -> Result<WillRegistration, Violation> {
-    check(&will, settings)?;
+    check(&will, is_bridged, settings)?;
     let properties = will.properties;
     let message = Message {
         topic: will.topic,
@@ -39,14 +40,14 @@ pub(super) fn registration(
     Ok(WillRegistration { message: Box::new(message), delay_interval_s: properties.will_delay_interval.unwrap_or(0) })
 }
 
-fn check(will: &Will, settings: &SessionSettings) -> Result<(), Violation> {
+fn check(will: &Will, is_bridged: bool, settings: &SessionSettings) -> Result<(), Violation> {
     if !topic_name::is_valid(&will.topic) {
         return Err(Violation::WillTopicInvalid);
     }
     if will.topic.len() > usize::from(settings.max_topic_length) {
         return Err(Violation::WillTopicTooLong);
     }
-    if topic_name::is_reserved(&will.topic) {
+    if topic_name::is_reserved(&will.topic) && !is_bridged {
         return Err(Violation::WillTopicReserved);
     }
     // [MQTT-3.2.2-12]

@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use troupemq_server::actor::context::bridged_topics::is_brokers_own;
+
 use super::listeners::{minimum_version, truststore};
 use super::output::Output;
 use super::source::{Block, Line, Options, Source};
 use super::xml::Xml;
-use crate::mqtt::topic_name;
 
 pub(super) const FILE: &str = "extensions/hivemq-bridge-extension/conf/config.xml";
 /// The folder of `config.xml`, relative to [`FILE`].
@@ -118,7 +119,7 @@ fn notifications(head: &Line, options: &mut Options, client_id: &str, bridge: &m
     }
     let topic = line.as_ref().map_or_else(|| format!("$SYS/broker/connection/{client_id}/state"), |line| line.value.clone());
     bridge.set_some("notification-topic", (!is_local_only).then_some(&topic));
-    if topic_name::is_reserved(&topic) {
+    if is_brokers_own(&topic) {
         let message =
             "the bridge's state is not published locally, because its topic is reserved; set a notification_topic without $";
         output.note(line.as_ref().unwrap_or(head), message);
@@ -166,12 +167,12 @@ fn topic(line: &Line, retain_outgoing: bool, output: &mut Output) -> Vec<Xml> {
 
 /// Names what Mosquitto does for a `topic` line and the bridge does not. `local` is the filter on this broker.
 fn report_differences(line: &Line, local: &str, (goes_out, comes_in): (bool, bool), qos: &str, output: &mut Output) {
-    if goes_out && local.starts_with('$') && !local.starts_with("$SYS/") {
-        let message = "a client that publishes to a topic with a leading $ is disconnected; \
+    if goes_out && is_brokers_own(local) && !local.starts_with("$SYS/") {
+        let message = "the broker uses this topic itself, so a client that publishes to it is disconnected; \
                        use another local topic, and put the $ level into the remote prefix";
         output.error(line, message);
-    } else if comes_in && topic_name::is_reserved(local) {
-        output.skip(line, "local topics with a leading $ are reserved, so incoming messages are dropped; add a local prefix");
+    } else if comes_in && is_brokers_own(local) {
+        output.skip(line, "the broker uses this local topic itself, so incoming messages are dropped; add a local prefix");
     }
     if qos == "2" {
         output.note(line, "QoS 2 is bridged as QoS 1, so a lost connection can repeat a message");

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use troupemq_mqtt::packet::{Publish, PublishProperties};
 use troupemq_mqtt::{Message, Origin, UserProperties, topic_name};
+use troupemq_server::actor::context::bridged_topics::{is_brokers_own, is_named_by};
 use troupemq_server::consumer::LeftOut;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -31,7 +32,7 @@ impl Held {
             Self::Excluded => (LeftOut::Excluded, "no <topic> of the bridge takes the message"),
             Self::Loop => (LeftOut::Loop, "the message has come round to a bridge that has carried it"),
             Self::HopLimit => (LeftOut::HopLimit, "the message has reached <hop-count-limit>"),
-            Self::InvalidTopic => (LeftOut::Invalid, "the local topic would be invalid or begin with $"),
+            Self::InvalidTopic => (LeftOut::Invalid, "the local topic would be invalid or reserved"),
         }
     }
 }
@@ -52,7 +53,7 @@ impl Forwarding {
         let route = Route::find(&self.bridge.outbound, &message.topic).ok_or(Held::Excluded)?;
         let topic = route.map(&message.topic).ok_or(Held::InvalidTopic)?;
         // An add-on message copies the properties of the message that it reports, but is a new one.
-        let is_new = topic_name::is_reserved(&message.topic);
+        let is_new = is_brokers_own(&message.topic);
         let crossing = self.crossing(route, Direction::Out, &message.topic, &message.payload);
         let user_properties = self.cross(route, &crossing, &topic, message.user_properties.clone(), is_new)?;
         Ok(Publish {
@@ -77,7 +78,8 @@ impl Forwarding {
     /// The local message for a packet of the remote broker.
     pub fn inbound(&self, publish: Publish, origin: Origin, now_ms: u64) -> Result<Message, Held> {
         let route = Route::find(&self.bridge.inbound, &publish.topic).ok_or(Held::Excluded)?;
-        let topic = route.map(&publish.topic).filter(|topic| !topic_name::is_reserved(topic)).ok_or(Held::InvalidTopic)?;
+        let is_allowed = |topic: &ByteString| !topic_name::is_reserved(topic) || is_named_by(&self.bridge.dollar_filters, topic);
+        let topic = route.map(&publish.topic).filter(is_allowed).ok_or(Held::InvalidTopic)?;
         let may_be_echo = publish.retain || self.bridge.inbound.iter().any(|route| route.share.is_some());
         let crossing = self.crossing(route, Direction::In { may_be_echo }, &publish.topic, &publish.payload);
         let properties = publish.properties;

@@ -61,6 +61,8 @@ impl Bridges for Running {
     type Settings = BridgeSettings;
 
     fn apply(&mut self, settings: &BridgeSettings) -> Result<(), StartError> {
+        let dollar_filters = settings.bridges.iter().flat_map(|bridge| bridge.dollar_filters.iter().cloned());
+        self.context.node().bridged_topics.replace(dollar_filters.collect());
         let removed = self.bridges.extract_if(|name, _| settings.bridges.iter().all(|bridge| bridge.name != *name));
         removed.for_each(|(_, (_, consumer))| consumer.retire());
         for bridge in &settings.bridges {

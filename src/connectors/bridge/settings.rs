@@ -8,6 +8,7 @@ use troupemq_config::tls::ClientTls;
 use troupemq_config::{ExtensionFile, Level, Rule, Section, View};
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{ProtocolVersion, QoS, SubscriptionFilter, UserProperties, topic_filter, topic_name};
+use troupemq_server::actor::context::bridged_topics::{is_brokers_own, is_named_by};
 
 use super::topics::{Destination, Route};
 use crate::bridging::required;
@@ -39,6 +40,8 @@ pub(super) struct Bridge {
     pub remote: Remote,
     pub outbound: Vec<Route>,
     pub inbound: Vec<Route>,
+    /// The local filters that begin with `$`.
+    pub dollar_filters: Vec<String>,
     pub loop_prevention: LoopPrevention,
     pub notification_topic: Option<String>,
     pub local_notification_topic: Option<String>,
@@ -210,6 +213,7 @@ fn bridge(view: &View<'_>) -> Option<Bridge> {
         view.error("no topic; add <topics><topic><filter>..</filter></topic></topics>");
     }
     let (mut outbound, mut inbound) = (Vec::new(), Vec::new());
+    let mut dollar_filters: Vec<String> = Vec::new();
     for topic in &topics {
         let (goes_out, comes_in) = topic.choice("mode", MODES);
         let route = |wanted: bool, prefixes| wanted.then(|| route(topic, name.unwrap_or_default(), prefixes)).flatten();
@@ -219,12 +223,11 @@ fn bridge(view: &View<'_>) -> Option<Bridge> {
         if out.as_ref().is_some_and(|route| route.share.is_some()) {
             topic.at("filter").error("$share applies to mode SUB only; a bridge already sends each message once");
         }
-        if back.as_ref().is_some_and(|route| {
-            route.map(&route.filter.replace(['+', '#'], "x")).is_some_and(|topic| topic_name::is_reserved(&topic))
-        }) {
-            topic.warning(
-                "messages of this entry are dropped, because local topics that begin with $ are reserved; add a <local-prefix>",
-            );
+        let local = out.iter().map(|route| route.filter.clone()).chain(back.iter().map(Route::destination_filter));
+        dollar_filters.extend(local.filter(|filter| filter.starts_with('$') && topic_filter::is_valid(filter)));
+        let sample = back.as_ref().and_then(|route| route.map(&route.filter.replace(['+', '#'], "x")));
+        if sample.is_some_and(|sample| topic_name::is_reserved(&sample) && !is_named_by(&dollar_filters, &sample)) {
+            topic.warning("messages of this entry are dropped, because their local topics are reserved; add a <local-prefix>");
         }
         outbound.extend(out);
         inbound.extend(back);
@@ -234,9 +237,9 @@ fn bridge(view: &View<'_>) -> Option<Bridge> {
         view.at("notification-topic").invalid("a topic without wildcards");
     }
     let local_notification_topic: Option<String> = view.optional("local-notification-topic");
-    if local_notification_topic.as_ref().is_some_and(|topic| !topic_name::is_valid(topic) || topic_name::is_reserved(topic)) {
+    if local_notification_topic.as_ref().is_some_and(|topic| !topic_name::is_valid(topic) || is_brokers_own(topic)) {
         view.at("local-notification-topic")
-            .invalid("a topic without wildcards or a leading $, or $SYS/broker/connection/ID/state");
+            .invalid("a topic without wildcards that the broker does not use itself, or $SYS/broker/connection/ID/state");
     }
     let loop_prevention = match view.optional("loop-prevention/hop-count-limit") {
         _ if !view.flag("loop-prevention/enabled") => LoopPrevention::Off,
@@ -249,6 +252,7 @@ fn bridge(view: &View<'_>) -> Option<Bridge> {
         remote,
         outbound,
         inbound,
+        dollar_filters,
         loop_prevention,
         notification_topic,
         local_notification_topic,

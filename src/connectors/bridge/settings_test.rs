@@ -106,3 +106,17 @@ fn a_bridge_holds_back_only_the_messages_that_it_has_carried() {
     elsewhere.payload = Bytes::from_static(b"a reply with the same user properties");
     assert!(own.outbound(&elsewhere, 0).is_ok());
 }
+
+#[test]
+fn a_dollar_topic_crosses_in_both_directions_without_a_loop() {
+    let loaded = load(&bridge("", "<filter>$aws/#</filter><mode>PUBSUB</mode>")).unwrap().remove(0);
+    let (own, other) = (Forwarding::new(Arc::clone(&loaded), "one"), Forwarding::new(loaded, "two"));
+    let sent = own.outbound(&new_message("$aws/a", Bytes::new(), QoS::AtLeastOnce, Origin::Extension), 0).unwrap();
+    let elsewhere = other.inbound(sent.clone(), Origin::Extension, 0).unwrap();
+    assert_eq!(own.outbound(&elsewhere, 0), Err(Held::Loop));
+
+    let reserved = load(&bridge("", "<filter>$SYS/#</filter><mode>SUB</mode>")).unwrap().remove(0);
+    let mut packet = sent;
+    packet.topic = "$SYS/broker/uptime".into();
+    assert_eq!(Forwarding::new(reserved, "two").inbound(packet, Origin::Extension, 0), Err(Held::InvalidTopic));
+}

@@ -38,6 +38,27 @@ impl Route {
         topic_name::is_valid(&mapped).then(|| mapped.into())
     }
 
+    /// A filter for the topics on the other broker. It has `#` from the first level with a placeholder.
+    pub fn destination_filter(&self) -> String {
+        let mut filter = self.destination_prefix.clone();
+        if self.destination == Destination::default() {
+            return filter + self.filter.strip_prefix(&self.source_prefix).unwrap_or_default();
+        }
+        for (index, pieces) in self.destination.0.iter().enumerate() {
+            if index > 0 {
+                filter.push('/');
+            }
+            for piece in pieces {
+                let Piece::Text(text) = piece else {
+                    filter.truncate(filter.rfind('/').map_or(0, |slash| slash + 1));
+                    return filter + "#";
+                };
+                filter.push_str(text);
+            }
+        }
+        filter
+    }
+
     /// The filter as it is sent in SUBSCRIBE.
     pub fn subscription(&self) -> String {
         self.share.as_ref().map_or_else(|| self.filter.clone(), |share| format!("$share/{share}/{}", self.filter))
@@ -170,6 +191,15 @@ mod tests {
         assert_eq!(nested.map("local").unwrap(), "remote/site");
         assert_eq!(route("one/topic", "one/topic", "another").map("one/topic").unwrap(), "another");
         assert_eq!(route("local/#", "local/", "").map("local"), None);
+    }
+
+    #[test]
+    fn the_destination_filter_covers_the_mapped_topics() {
+        assert_eq!(route("r/a/+", "r/", "$aws/").destination_filter(), "$aws/a/+");
+        for (pattern, expected) in [("$aws/x", "$aws/x"), ("$aws/id-{2}/x", "$aws/#"), ("{2}", "#")] {
+            let mapping = Route { destination: Destination::parse(pattern).unwrap(), ..route("a/#", "", "") };
+            assert_eq!(mapping.destination_filter(), expected);
+        }
     }
 
     #[test]

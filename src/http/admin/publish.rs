@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use bytestring::ByteString;
 use troupemq_mqtt::{Message, QoS, topic_name};
+use troupemq_server::actor::context::bridged_topics::BridgedTopics;
 use troupemq_server::consumer::{self, PublishError};
 use troupemq_session::SessionSettings;
 
@@ -21,7 +22,7 @@ const ROOM_TIMEOUT: Duration = Duration::from_secs(30);
 impl Admin {
     /// Resolves when the message is stored as durably as its QoS requires.
     pub async fn publish(&self, request: PublishRequest) -> Result<PublishResponse, ApiError> {
-        let message = message(request, &self.node.settings.session)?;
+        let message = message(request, &self.node.settings.session, &self.node.bridged_topics)?;
         self.check_current()?;
         let mut publisher = self.client.publisher();
         let sent = tokio::time::timeout(ROOM_TIMEOUT, publisher.send(message)).await;
@@ -43,9 +44,9 @@ fn invalid(field: &str, why: impl std::fmt::Display) -> ApiError {
     ApiError::invalid(format_args!("The field '{field}' is invalid: {why}"))
 }
 
-fn message(request: PublishRequest, limits: &SessionSettings) -> Result<Message, ApiError> {
+fn message(request: PublishRequest, limits: &SessionSettings, bridged: &BridgedTopics) -> Result<Message, ApiError> {
     let topic_name = topic("topic", request.topic)?;
-    if topic_name::is_reserved(&topic_name) {
+    if topic_name::is_reserved(&topic_name) && !bridged.contains(&topic_name) {
         return Err(invalid("topic", "only the broker publishes to topics that start with $"));
     }
     if topic_name.len() > usize::from(limits.max_topic_length) {

@@ -165,7 +165,8 @@ impl Client {
         self.charge_rate(&packet, size_bytes);
         let details = self.refusal_details(&packet);
         let assigned = || effects::assigned_client_id(self.connection);
-        self.machine.handle_packet(packet, &assigned, self.now, &mut self.effects);
+        let is_bridged = self.local.node().bridged_topics.contains_topic_of(&packet);
+        self.machine.handle_classified_packet(packet, is_bridged, &assigned, self.now, &mut self.effects);
         self.skip_answered_ping();
         if let Some(details) = details {
             self.record_early_refusal(details);

@@ -1,5 +1,7 @@
 //! `ServerContext`, the state that all actors of a node share.
 
+#[doc(hidden)]
+pub mod bridged_topics;
 pub mod calls;
 pub mod flapping;
 pub(crate) mod held_connects;
@@ -111,6 +113,8 @@ pub struct ServerContext {
     pub(crate) undeclared_consumers: AtomicUsize,
     pub observers: Observers,
     pub patterns: PatternsSlot,
+    #[doc(hidden)]
+    pub bridged_topics: bridged_topics::BridgedTopics,
     pub(crate) calls: Calls,
     pub(crate) live: LiveSubscribers,
     /// Bytes of QoS 0 messages waiting in all queues of the node.
@@ -152,6 +156,7 @@ impl ServerContext {
             undeclared_consumers: AtomicUsize::new(0),
             observers: Observers::default(),
             patterns: PatternsSlot::default(),
+            bridged_topics: bridged_topics::BridgedTopics::default(),
             calls: Calls::default(),
             live: LiveSubscribers::default(),
             settings,
